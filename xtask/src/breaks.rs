@@ -11,15 +11,15 @@ use crate::workspace::{cargo, read, root, servers};
 
 /// One rule, how it is broken, and the tests that are to fail then.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Break {
-    pub(crate) rule: String,
+struct Break {
+    rule: String,
     file: String,
     before: String,
     after: String,
     /// What `cargo test` is told, to choose the program: `--test stores`.
     program: Vec<String>,
     /// What that is told, to choose the tests: `redis::renew`.
-    pub(crate) tests: Vec<String>,
+    tests: Vec<String>,
 }
 
 /// Stores whose code is run by no test of another one, by a part of their files' paths. Breaks of
@@ -71,7 +71,7 @@ pub(crate) fn run(filter: &str) -> Result<()> {
 }
 
 /// The whole list.
-pub(crate) fn all() -> Result<Vec<Break>> {
+fn all() -> Result<Vec<Break>> {
     parse(&fs::read_to_string(root().join("tests/breaks.txt"))?)
 }
 

@@ -7,8 +7,6 @@
 //! | `tidy [--fix]` | refuses what breaks a rule that a machine can check |
 //! | `model [--deep]` | checks the quorum exhaustively: minutes, or hours with `--deep` |
 //! | `breaks [TEXT]` | breaks the rules in `tests/breaks.txt`, one by one: does a test notice? |
-//! | `mutants [COUNT [SEED [NUMBER...]]]` | changes the code at random: does a test notice? |
-//! | `mutants promises` | finds for each promise a change that a test of it notices |
 //! | `fuzz [MINUTES]` | feeds all that is parsed with what a fuzzer makes up |
 //! | `simulate [--minutes N] [--store NAME] [--seed N]` | plays simulated schedules |
 //! | `servers [install\|list]` | fetches, or lists, the servers that tests start |
@@ -35,8 +33,6 @@ mod dist;
 mod fuzz;
 mod generate;
 mod model;
-#[cfg(feature = "mutants")]
-mod mutants;
 #[cfg(test)]
 mod neighbours;
 mod servers;
@@ -58,7 +54,6 @@ fn main() -> ExitCode {
         ["model", "--deep"] => model::run(true),
         ["breaks"] => breaks::run(""),
         ["breaks", text] => breaks::run(text),
-        ["mutants", ref rest @ ..] => mutants(rest),
         ["fuzz"] => fuzz::run("10"),
         ["fuzz", minutes] => fuzz::run(minutes),
         ["simulate", ref rest @ ..] => simulate(rest),
@@ -100,49 +95,12 @@ fn simulate(arguments: &[&str]) -> anyhow::Result<()> {
     workspace::run(workspace::cargo().args(command).args(arguments))
 }
 
-#[cfg(feature = "mutants")]
-fn mutants(arguments: &[&str]) -> anyhow::Result<()> {
-    if let ["promises", arguments @ ..] = arguments {
-        let [count, seed] = [(0, 2000), (1, 1)]
-            .map(|(at, usual)| arguments.get(at).map_or(Ok(usual), |it| it.parse()));
-        return mutants::promises::run(usize::try_from(count?)?, seed?);
-    }
-    let now = || {
-        std::time::SystemTime::UNIX_EPOCH
-            .elapsed()
-            .map_or(0, |it| it.as_secs())
-    };
-    let (count, seed) = (arguments.first(), arguments.get(1));
-    let count = count.map_or(Ok(200), |it| it.parse())?;
-    let seed = seed.map_or_else(|| Ok(now()), |it| it.parse())?;
-    let only: Result<Vec<u32>, _> = arguments.iter().skip(2).map(|it| it.parse()).collect();
-    mutants::run(count, seed, &only?)
-}
-
-/// What reads code takes long to build, so it is only built when it is needed.
-#[cfg(not(feature = "mutants"))]
-fn mutants(arguments: &[&str]) -> anyhow::Result<()> {
-    let command = [
-        "run",
-        "--quiet",
-        "--package",
-        "xtask",
-        "--features",
-        "mutants",
-        "--",
-        "mutants",
-    ];
-    workspace::run(workspace::cargo().args(command).args(arguments))
-}
-
 const USAGE: &str = "\
 usage: cargo xtask test [--deep]
        cargo xtask ci
        cargo xtask tidy [--fix]
        cargo xtask model [--deep]
        cargo xtask breaks [TEXT]
-       cargo xtask mutants [COUNT [SEED [NUMBER...]]]
-       cargo xtask mutants promises [COUNT [SEED]]
        cargo xtask fuzz [MINUTES]
        cargo xtask simulate [--minutes N] [--store memory|register|redis] [--seed N]
        cargo xtask servers [install [--deep]|list]

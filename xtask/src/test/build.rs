@@ -6,24 +6,24 @@ use std::{
     process::{Command, Stdio},
 };
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use crate::workspace::{cargo, shown};
 
 /// What cargo built.
 #[derive(Debug, Default)]
-pub(crate) struct Built {
-    pub(crate) tests: Vec<Program>,
+pub(super) struct Built {
+    pub(super) tests: Vec<Program>,
     /// Those of the library: documents that run.
     pub(super) examples: Vec<Program>,
 }
 
 /// A program that cargo built.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Program {
+pub(super) struct Program {
     /// As cargo's options name it: `--package leasehold-cli --test cli`.
-    pub(crate) name: String,
+    pub(super) name: String,
     path: PathBuf,
     /// Its package's, where cargo would run it.
     folder: PathBuf,
@@ -32,7 +32,7 @@ pub(crate) struct Program {
 impl Program {
     /// Runs it with all signals as they are by default: `nohup`, and shells for what they put into
     /// the background, have some ignored, and tests send them.
-    pub(crate) fn command(&self) -> Command {
+    pub(super) fn command(&self) -> Command {
         let mut command = Command::new("env");
         command.arg("--default-signal").arg(&self.path);
         command.current_dir(&self.folder);
@@ -46,24 +46,14 @@ pub(super) fn all() -> Result<Built> {
     command.args(["test", "--no-run", "--workspace", "--all-features"]);
     command.arg("--message-format=json-render-diagnostics");
     println!("$ {}", shown(&command));
-    let (built, is_done) = build(&mut command, |_| {})?;
-    if !is_done {
-        bail!("the build failed");
-    }
-    Ok(built)
-}
-
-/// Runs cargo, which builds something and tells it in JSON; also whether all went well.
-pub(crate) fn build(command: &mut Command, mut hear: impl FnMut(&Value)) -> Result<(Built, bool)> {
     let mut child = command.stdout(Stdio::piped()).spawn()?;
     let messages = child.stdout.take().context("cargo's output is piped")?;
     let mut built = Built::default();
     for line in BufReader::new(messages).lines() {
-        let message = serde_json::from_str(&line?)?;
-        built.add(&message);
-        hear(&message);
+        built.add(&serde_json::from_str(&line?)?);
     }
-    Ok((built, child.wait()?.success()))
+    ensure!(child.wait()?.success(), "the build failed");
+    Ok(built)
 }
 
 impl Built {

@@ -7,7 +7,7 @@ use anyhow::{Result, anyhow, bail};
 use self::{plan::plan, side_by_side::run_all};
 use crate::{dist, generate, servers, tidy, workspace::run as run_command};
 
-pub(crate) mod build;
+mod build;
 mod plan;
 mod side_by_side;
 mod tally;

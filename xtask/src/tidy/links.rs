@@ -1,6 +1,6 @@
 //! A link between documents leads somewhere.
 
-use super::{Finding, reach::normal};
+use super::Finding;
 use crate::tree::{File, Tree};
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
@@ -45,6 +45,19 @@ fn dead(tree: &Tree, page: &File) -> Vec<Finding> {
 fn within(path: &str, folder: &str) -> bool {
     path.strip_prefix(folder)
         .is_some_and(|rest| rest.starts_with('/'))
+}
+
+/// Takes `..` out of a path.
+fn normal(path: &str) -> String {
+    let mut parts: Vec<&str> = Vec::new();
+    for part in path.split('/') {
+        match part {
+            "." => {}
+            ".." => drop(parts.pop()),
+            _ => parts.push(part),
+        }
+    }
+    parts.join("/")
 }
 
 #[cfg(test)]

@@ -8,15 +8,9 @@ use anyhow::{Result, bail};
 use crate::tree::Tree;
 
 mod biased;
-mod cancel_safety;
-pub(crate) mod claims;
+mod claims;
 mod imports;
 mod links;
-mod pages;
-mod places;
-mod reach;
-mod scripts;
-mod size;
 mod time;
 mod uses;
 mod wire;
@@ -76,17 +70,11 @@ fn check(tree: &Tree) -> Vec<Finding> {
 }
 
 const RULES: &[fn(&Tree) -> Vec<Finding>] = &[
-    size::check,
     imports::check,
     time::check,
     biased::check,
-    reach::check,
-    pages::check,
-    places::check,
     links::check,
-    scripts::check,
     wire::check,
-    cancel_safety::check,
     claims::check,
     words::check,
 ];

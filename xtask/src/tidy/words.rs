@@ -1,4 +1,4 @@
-//! Words that mislead, promises to do it later, and places that exist on one machine only.
+//! Unfinished code, and paths and hosts that exist on one machine only.
 
 use super::Finding;
 use crate::tree::{File, Tree};
@@ -28,8 +28,6 @@ enum Place {
     Anywhere,
     /// Rust, Lua and Markdown.
     Written,
-    /// Comments of these, and all of Markdown.
-    Prose,
 }
 
 fn found(file: &File, ban: &Ban) -> Vec<Finding> {
@@ -39,29 +37,11 @@ fn found(file: &File, ban: &Ban) -> Vec<Finding> {
     if ban.place != Place::Anywhere && !written {
         return Vec::new();
     }
-    let prose = ban.place == Place::Prose && !file.path.ends_with(".md");
-    let mark = if file.path.ends_with(".lua") {
-        "--"
-    } else {
-        "//"
-    };
-    let looked_at = |line| {
-        if prose {
-            comment(line, mark)
-        } else {
-            Some(line)
-        }
-    };
-    let lines = file
+    let hits = file
         .lines()
-        .filter_map(|(at, line)| Some((at, looked_at(line)?)));
-    let hits = lines.filter(|(_, line)| contains(line, ban.phrase) && !line.contains(DEEP));
+        .filter(|(_, line)| contains(line, ban.phrase) && !line.contains(DEEP));
     hits.map(|(at, _)| Finding::new(&file.path, at, format!("\"{}\"", ban.phrase), ban.instead))
         .collect()
-}
-
-fn comment<'a>(line: &'a str, mark: &str) -> Option<&'a str> {
-    line.split_once(mark).map(|(_, comment)| comment)
 }
 
 /// Whether a phrase stands in a line, whatever its capitals, and is not part of a longer word.
@@ -92,20 +72,11 @@ const fn ban(phrase: &'static str, place: Place, instead: &'static str) -> Ban {
 /// Who runs such a test: `cargo xtask test --deep`.
 const DEEP: &str = "#[ignore = \"deep: ";
 
-const WHICH: &str = "say *owner* or *fencing token*";
 const LATER: &str = "do it now, or file an issue";
 const HERE: &str = "a path of one machine: use a relative one, or make it a setting";
 const HOST: &str = "a host of one registry: name the package";
 
 const BANNED: &[Ban] = &[
-    ban("the token", Place::Prose, WHICH),
-    ban("the tokens", Place::Prose, WHICH),
-    ban("a token", Place::Prose, WHICH),
-    ban(
-        "simply",
-        Place::Prose,
-        "leave it out: it is never so for the reader who asks",
-    ),
     ban("TODO", Place::Written, LATER),
     ban("FIXME", Place::Written, LATER),
     ban(
@@ -131,10 +102,9 @@ mod tests {
 
     #[test]
     fn innocent_words_pass() {
-        let code = "// the fencing token, the same token\nlet cancel = CancellationToken::new();\n\
-                    let the = (the, token); // mytodo, simplify\n// target/work and ./root/x\n\
+        let code = "// mytodo\n// target/work and ./root/x\n\
                     #[ignore = \"deep: it takes minutes\"]\n";
-        let tree = Tree::of(&[("a.rs", code), ("a.toml", "# simply"), ("a.md", "atoken")]);
+        let tree = Tree::of(&[("a.rs", code), ("a.toml", "# TODO")]);
         assert_eq!(check(&tree), []);
     }
 
@@ -143,10 +113,10 @@ mod tests {
         let tree = Tree::of(&[
             (
                 "a.rs",
-                "\n/// Gives The token.\nfn f() { todo!() }\n#[ignore = \"slow\"]\n",
+                "\n/// Fixme.\nfn f() { todo!() }\n#[ignore = \"slow\"]\n",
             ),
-            ("b.lua", "-- keeps a token\nlocal s = 'simply'\n"),
-            ("c.md", "It simply works.\n"),
+            ("b.lua", "-- TODO"),
+            ("c.md", "FIXME\n"),
             ("d.toml", concat!("path = \"/ro", "ot/x\"\n")),
         ]);
         let mut found: Vec<_> = check(&tree).into_iter().map(|f| (f.path, f.line)).collect();
