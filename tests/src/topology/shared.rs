@@ -3,9 +3,12 @@
 //!
 //! `LEASEHOLD_MEMBERS=3` makes them clusters of three.
 
-use std::sync::{
-    LazyLock,
-    atomic::{AtomicU32, Ordering},
+use std::{
+    ops::Deref,
+    sync::{
+        OnceLock,
+        atomic::{AtomicU32, Ordering},
+    },
 };
 
 use leasehold_testkit::servers::{
@@ -13,7 +16,24 @@ use leasehold_testkit::servers::{
     ZooKeeperEnsemble, ZooKeeperOptions,
 };
 
-static ETCD: LazyLock<EtcdCluster> = LazyLock::new(|| {
+/// Like `LazyLock` without poisoning: every test reports why the server did not start.
+struct Shared<T>(OnceLock<T>, fn() -> T);
+
+impl<T> Shared<T> {
+    const fn new(start: fn() -> T) -> Self {
+        Self(OnceLock::new(), start)
+    }
+}
+
+impl<T> Deref for Shared<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        self.0.get_or_init(self.1)
+    }
+}
+
+static ETCD: Shared<EtcdCluster> = Shared::new(|| {
     let options = EtcdOptions {
         until_exit: true,
         ..EtcdOptions::default()
@@ -21,7 +41,7 @@ static ETCD: LazyLock<EtcdCluster> = LazyLock::new(|| {
     EtcdCluster::start_with(members(), &options)
 });
 
-static ZOOKEEPER: LazyLock<ZooKeeperEnsemble> = LazyLock::new(|| {
+static ZOOKEEPER: Shared<ZooKeeperEnsemble> = Shared::new(|| {
     let options = ZooKeeperOptions {
         until_exit: true,
         ..ZooKeeperOptions::default()
@@ -29,15 +49,15 @@ static ZOOKEEPER: LazyLock<ZooKeeperEnsemble> = LazyLock::new(|| {
     ZooKeeperEnsemble::start_with(members(), &options)
 });
 
-static MARIADB: LazyLock<MariadbServer> = LazyLock::new(MariadbServer::start);
+static MARIADB: Shared<MariadbServer> = Shared::new(MariadbServer::start);
 
-static POSTGRES: LazyLock<PostgresServer> = LazyLock::new(PostgresServer::start);
+static POSTGRES: Shared<PostgresServer> = Shared::new(PostgresServer::start);
 
-static S3: LazyLock<S3Server> = LazyLock::new(S3Server::start);
+static S3: Shared<S3Server> = Shared::new(S3Server::start);
 
-static CLUSTER: LazyLock<RedisCluster> = LazyLock::new(RedisCluster::start);
+static CLUSTER: Shared<RedisCluster> = Shared::new(RedisCluster::start);
 
-static SENTINEL: LazyLock<SentinelSet> = LazyLock::new(SentinelSet::start);
+static SENTINEL: Shared<SentinelSet> = Shared::new(SentinelSet::start);
 
 /// The MariaDB, and a prefix that nobody else has.
 #[must_use]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use leasehold::{Client, ErrorKind};
 use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::servers::refusing_address;
 use leasehold_tests::{lost_answer, topology::shared::s3};
 use tokio::time::{Instant, sleep};
 
@@ -81,7 +82,10 @@ async fn b05_b20_lost_answers_and_silent_connections_to_a_bucket_cost_no_lock() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_wrong_with_a_bucket_is_said() {
     let address = s3().0.address();
-    let nobody = format!("endpoint=http://{address}&metadata_endpoint=http://127.0.0.1:1");
+    let nobody = format!(
+        "endpoint=http://{address}&metadata_endpoint=http://{}",
+        refusing_address()
+    );
     for (url, kind, word) in [
         (
             format!("s3://locks/x?{nobody}"),
@@ -89,7 +93,10 @@ async fn what_is_wrong_with_a_bucket_is_said() {
             "no credentials",
         ),
         (
-            "s3://locks/x?endpoint=http://127.0.0.1:1&skip_signature=true".into(),
+            format!(
+                "s3://locks/x?endpoint=http://{}&skip_signature=true",
+                refusing_address()
+            ),
             ErrorKind::Unavailable,
             "refused",
         ),

@@ -6,6 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use leasehold_testkit::servers::require;
 use leasehold_tests::holder::Holder;
 use nix::{
     sys::signal::{Signal, killpg},
@@ -16,6 +17,8 @@ use nix::{
 /// Ctrl-C, which a terminal sends to all that the program started.
 #[test]
 fn a_killed_program_leaves_no_server_and_no_directory() {
+    // Another process starts it, and only this one can report that it is missing.
+    let _ = require("redis-server");
     for signal in [Signal::SIGKILL, Signal::SIGINT, Signal::SIGHUP] {
         // Started in the background by a script, or by nohup, these tests ignore INT or HUP.
         let mut command = Command::new("env");

@@ -24,8 +24,7 @@ pub(crate) struct Browser {
 
 impl Browser {
     pub(crate) fn start(width: u32, height: u32) -> Self {
-        let program = servers::find("chromium");
-        let program = program.expect("chromium is here: cargo xtask servers install --deep");
+        let program = servers::require("chromium");
         let profile = TempDir::new().unwrap();
         // It reads orders from descriptor 3 and answers on 4.
         let script = "exec \"$0\" \"$@\" 3<&0 4>&1 < /dev/null > /dev/null 2>&1";

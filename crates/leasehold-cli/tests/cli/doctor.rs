@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use leasehold_testkit::servers::{RedisServer, SentinelSet};
+use leasehold_testkit::servers::{RedisServer, SentinelSet, refusing_address};
 use serde_json::Value;
 
 use super::kit::{Said, Store, finish};
@@ -138,7 +138,11 @@ fn too_few_sentinels_are_found() {
 
 #[test]
 fn a_store_that_is_away_is_a_finding() {
-    finds(&Store::at("redis://127.0.0.1:1"), "connection", "server");
+    finds(
+        &Store::at(&format!("redis://{}", refusing_address())),
+        "connection",
+        "server",
+    );
     finds(&Store::at("file:/proc/locks.db"), "connection", "file:PATH");
     let wrong = Store::at("nonsense").ask(["doctor"]);
     assert!(

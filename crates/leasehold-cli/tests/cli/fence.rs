@@ -11,7 +11,7 @@ use std::{
     thread,
 };
 
-use leasehold_testkit::servers::{PostgresServer, RedisServer};
+use leasehold_testkit::servers::{PostgresServer, RedisServer, require};
 
 use super::kit::{Said, Store, bare, finish};
 
@@ -31,7 +31,7 @@ fn psql_stops_before_it_commits_what_a_late_holder_did() {
     let server = PostgresServer::start();
     let store = Store::new();
     let psql = || {
-        let mut command = Command::new("psql");
+        let mut command = Command::new(require("psql"));
         command.args(["-XqAt", "-v", "ON_ERROR_STOP=1", &server.url()]);
         command
     };
@@ -91,7 +91,7 @@ fn the_condition_on_the_page_lets_in_where_no_number_is_kept_and_refuses_a_small
     let store = Store::new();
     fs::write(store.path().join("update.sql"), update).unwrap();
     let psql = |arguments: &[&str]| {
-        let mut command = Command::new("psql");
+        let mut command = Command::new(require("psql"));
         command
             .current_dir(store.path())
             .args(["-XAt", &server.url()]);
@@ -115,7 +115,7 @@ fn redis_cli_refuses_a_late_holder() {
     fs::write(store.path().join("admit.lua"), printed(&["redis"])).unwrap();
     let port = server.address().port().to_string();
     let set = |token: &str, state: &str| {
-        let mut command = Command::new("redis-cli");
+        let mut command = Command::new(require("redis-cli"));
         command
             .current_dir(store.path())
             .args(["-p", &port, "--eval", "admit.lua"]);

@@ -2,6 +2,8 @@
 
 use std::{ffi::OsStr, fs, os::unix::ffi::OsStrExt, os::unix::fs::PermissionsExt};
 
+use leasehold_testkit::servers::refusing_address;
+
 use super::kit::{Said, Store, bare, finish, masked};
 
 /// Checks the form: one line that says what is wrong, a blank one, a hint.
@@ -183,7 +185,7 @@ fn what_is_typed_wrong_has_the_form_of_other_errors() {
 #[test]
 fn passwords_are_not_repeated() {
     let store = Store::new();
-    let url = "redis://user:s3cret@127.0.0.1:1/0";
+    let url = &format!("redis://user:s3cret@{}/0", refusing_address());
     let mut command = bare();
     command.args([
         "--url",
@@ -203,8 +205,10 @@ fn passwords_are_not_repeated() {
         "{said:?}"
     );
     assert!(
-        said.stderr
-            .contains("error: redis://user:***@127.0.0.1:1/0: "),
+        said.stderr.contains(&format!(
+            "error: redis://user:***@{}/0: ",
+            refusing_address()
+        )),
         "{said:?}"
     );
     let mut verbose = bare();
@@ -227,14 +231,18 @@ fn passwords_are_not_repeated() {
 #[test]
 fn a_store_that_was_left_out_says_how_to_add_it() {
     for (url, feature, is_built) in [
-        ("etcd://127.0.0.1:1", "etcd", cfg!(feature = "etcd")),
         (
-            "zookeeper://127.0.0.1:1",
+            &format!("etcd://{}", refusing_address()),
+            "etcd",
+            cfg!(feature = "etcd"),
+        ),
+        (
+            &format!("zookeeper://{}", refusing_address()),
             "zookeeper",
             cfg!(feature = "zookeeper"),
         ),
         (
-            "postgres://127.0.0.1:1/x",
+            &format!("postgres://{}/x", refusing_address()),
             "postgres",
             cfg!(feature = "postgres"),
         ),

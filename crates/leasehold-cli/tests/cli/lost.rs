@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use leasehold_testkit::servers::refusing_address;
+
 use super::kit::{Marker, Store, assert_in_time, masked, wait_until};
 
 #[test]
@@ -152,12 +154,13 @@ fn b30_a_store_that_cannot_serve_starts_no_command() {
     assert_eq!((said.code(), said.stdout.as_str()), (122, ""));
     assert!(said.stderr.starts_with("error: "), "{said:?}");
     gate.unlock().unwrap();
-    let unreachable = "redis://127.0.0.1:1";
+    let unreachable = &format!("redis://{}", refusing_address());
     let args = ["--wait", "300ms", "--", "echo", "ran"];
     let said = store.ask([&["--url", unreachable, "run", "j"], &args[..]].concat());
     assert_eq!((said.code(), said.stdout.as_str()), (122, ""));
     assert!(
-        said.stderr.starts_with("error: redis://127.0.0.1:1: "),
+        said.stderr
+            .starts_with(&format!("error: redis://{}: ", refusing_address())),
         "{said:?}"
     );
 }

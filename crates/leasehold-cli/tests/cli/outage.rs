@@ -2,7 +2,10 @@
 
 use std::{thread, time::Duration};
 
-use leasehold_testkit::{proxy::Proxy, servers::RedisServer};
+use leasehold_testkit::{
+    proxy::Proxy,
+    servers::{RedisServer, refusing_address},
+};
 use nix::sys::signal::Signal;
 use tokio::runtime::Runtime;
 
@@ -99,7 +102,10 @@ fn a_store_that_is_down_at_the_start_is_waited_for() {
 #[test]
 fn what_cannot_be_reached_is_said_after_a_while() {
     let mut command = bare();
-    command.env("LEASEHOLD_URL", "redis://:s3cret@127.0.0.1:1");
+    command.env(
+        "LEASEHOLD_URL",
+        format!("redis://:s3cret@{}", refusing_address()),
+    );
     let running = Running::start(command.args(["run", "j", "--wait", "10m", "--", "true"]));
     wait_until("it is said", || running.stderr().contains('\n'));
     running.signal(Signal::SIGTERM);
@@ -107,8 +113,10 @@ fn what_cannot_be_reached_is_said_after_a_while() {
     assert_eq!(said.code(), 143);
     let line = said.stderr.lines().next().unwrap();
     assert!(
-        line.starts_with("warning: cannot reach redis://:***@127.0.0.1:1: ")
-            && line.contains("refused")
+        line.starts_with(&format!(
+            "warning: cannot reach redis://:***@{}: ",
+            refusing_address()
+        )) && line.contains("refused")
             && line.ends_with("; trying for another 9 m 50 s"),
         "{line}"
     );

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use leasehold_testkit::servers::RedisServer;
+use leasehold_testkit::servers::{RedisServer, refusing_address};
 use nix::sys::signal::Signal;
 
 use super::kit::{Marker, Running, Store, assert_in_time, bare, finish, wait_until};
@@ -157,7 +157,7 @@ fn b30_whatever_the_server_says_the_command_is_not_started() {
     for (url, code) in [
         (format!("redis://{address}"), 125),
         (format!("redis://:wrong@{address}"), 125),
-        ("redis://127.0.0.1:1".into(), 122),
+        (format!("redis://{}", refusing_address()), 122),
     ] {
         let said = run(&url);
         assert_eq!((said.code(), said.stdout.as_str()), (code, ""), "{said:?}");

@@ -12,7 +12,7 @@ use super::find;
 /// Who a server runs as: another user when this process is root's, else this process's.
 #[derive(Debug)]
 pub(super) struct Account {
-    user: Option<String>,
+    user: Option<User>,
     home: PathBuf,
 }
 
@@ -21,14 +21,16 @@ impl Account {
     pub(super) fn of(name: &str, folder: &Path) -> Self {
         let root = Uid::effective().is_root();
         let user = root.then(|| {
-            let user = User::from_name(name).expect("the accounts can be read");
-            user.unwrap_or_else(|| panic!("there is no user {name}; its package brings it"))
+            // Debian's packages create the account; conda-forge's do not.
+            let known = |name| User::from_name(name).expect("the accounts can be read");
+            let user = known(name).or_else(|| known("nobody"));
+            user.unwrap_or_else(|| panic!("there is no user {name}, and no user nobody"))
         });
         if let Some(user) = &user {
             chown(folder, Some(user.uid), Some(user.gid)).expect("root may");
         }
         Self {
-            user: user.map(|user| user.name),
+            user,
             home: folder.into(),
         }
     }
@@ -49,8 +51,8 @@ impl Account {
         };
         let setpriv = find("setpriv").expect("setpriv, of the package util-linux");
         let setpriv = setpriv.display().to_string();
-        let who = [format!("--reuid={user}"), format!("--regid={user}")];
-        let [uid, gid] = who;
+        let uid = format!("--reuid={}", user.uid);
+        let gid = format!("--regid={}", user.gid);
         vec![setpriv, uid, gid, "--clear-groups".into(), program]
     }
 }

@@ -9,10 +9,10 @@ use std::{
 
 use super::{
     ask::post,
-    find,
     links::Links,
     member::Member,
     ready::{free_port, wait_until},
+    require,
 };
 
 /// How a cluster's members are started.
@@ -161,7 +161,7 @@ impl EtcdCluster {
     /// `etcdctl` with all members as endpoints, to be given its words.
     #[must_use]
     pub fn ctl_command(&self) -> Command {
-        let mut command = Command::new(program("etcdctl"));
+        let mut command = Command::new(require("etcdctl"));
         command.env("ETCDCTL_API", "3");
         command.arg("--endpoints").arg(join(self.addresses()));
         if let Some([_, _, authority]) = &self.options.tls {
@@ -289,7 +289,7 @@ impl EtcdCluster {
         let cluster: Vec<String> = cluster
             .map(|(at, node)| format!("m{at}=http://{}", node.way))
             .collect();
-        let mut words = vec![program(&server()).display().to_string()];
+        let mut words = vec![require(&server()).display().to_string()];
         let mut add = |option: &str, value: &str| words.push(format!("--{option}={value}"));
         add("name", &format!("m{at}"));
         add("data-dir", "data");
@@ -327,7 +327,7 @@ impl EtcdCluster {
     }
 }
 
-/// `LEASEHOLD_ETCD` names another program, such as `etcd-3.5`.
+/// `LEASEHOLD_ETCD` names another program.
 fn server() -> String {
     std::env::var("LEASEHOLD_ETCD").unwrap_or_else(|_| "etcd".into())
 }
@@ -340,11 +340,6 @@ fn peer_token(members: &[Node]) -> String {
 fn join(addresses: impl Iterator<Item = SocketAddr>) -> String {
     let addresses: Vec<String> = addresses.map(|it| it.to_string()).collect();
     addresses.join(",")
-}
-
-fn program(name: &str) -> PathBuf {
-    find(name)
-        .unwrap_or_else(|| panic!("{name} is not here; install it: cargo xtask servers install"))
 }
 
 #[cfg(test)]

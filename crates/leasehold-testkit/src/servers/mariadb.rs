@@ -2,7 +2,6 @@
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
-    path::PathBuf,
     process::Command,
 };
 
@@ -10,9 +9,10 @@ use tempfile::TempDir;
 
 use super::{
     account::Account,
-    find, home,
+    home,
     leash::Leash,
     ready::{free_port, wait_until},
+    require,
 };
 
 /// A server of this test's own, with one database `test` and no password.
@@ -34,7 +34,7 @@ impl MariadbServer {
         // In a shared one, a server that starts removes the temporary tables of the others.
         let tmpdir = format!("--tmpdir={}", folder.path().display());
         let made = account
-            .command(&program("mariadb-install-db"))
+            .command(&require("mariadb-install-db"))
             .args(["--no-defaults", "--auth-root-authentication-method=normal"])
             .arg(format!("--datadir={}", data.display()))
             .arg(&tmpdir)
@@ -49,7 +49,7 @@ impl MariadbServer {
             // Another process can take the port between this and the start: then try the next.
             let port = free_port();
             let socket = folder.path().join("socket");
-            let mut arguments: Vec<String> = account.prefix(&program("mariadbd"));
+            let mut arguments: Vec<String> = account.prefix(&require("mariadbd"));
             arguments.extend([
                 "--no-defaults".into(),
                 tmpdir.clone(),
@@ -98,7 +98,7 @@ impl MariadbServer {
 
 /// Creates the database, over this server's own socket, once it answers.
 fn database(socket: &std::path::Path) -> impl Fn() -> bool {
-    let client = program("mariadb");
+    let client = require("mariadb");
     let socket = format!("--socket={}", socket.display());
     move || {
         Command::new(&client)
@@ -107,15 +107,6 @@ fn database(socket: &std::path::Path) -> impl Fn() -> bool {
             .output()
             .is_ok_and(|output| output.status.success())
     }
-}
-
-/// Debian keeps the server among the programs of the administrator.
-fn program(name: &str) -> PathBuf {
-    let debian = PathBuf::from("/usr/sbin").join(name);
-    let found = debian.is_file().then_some(debian);
-    find(name)
-        .or(found)
-        .unwrap_or_else(|| panic!("{name} is not here; install it: cargo xtask servers install"))
 }
 
 #[cfg(test)]

@@ -8,6 +8,8 @@ pub use self::{
     etcd::{EtcdCluster, EtcdOptions},
     mariadb::MariadbServer,
     postgres::{PgBouncer, PostgresServer},
+    programs::find,
+    ready::refusing_address,
     redis::{Data, RedisServer},
     s3::S3Server,
     sentinel::SentinelSet,
@@ -29,19 +31,17 @@ mod home;
 mod leash;
 mod links;
 mod member;
+mod programs;
 mod ready;
 mod resp;
 mod snapshot;
 
-/// Finds a program: in the folder that `LEASEHOLD_SERVERS` names (or its `bin`), else on the PATH.
+/// Like [`find`], for a program that the test cannot run without.
+///
+/// # Panics
+///
+/// If it is missing. Outside CI, `cargo xtask test` then reports the test as skipped.
 #[must_use]
-pub fn find(program: &str) -> Option<PathBuf> {
-    let own = std::env::var_os("LEASEHOLD_SERVERS").map(PathBuf::from);
-    let own = own
-        .into_iter()
-        .flat_map(|folder| [folder.join("bin"), folder]);
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    own.chain(std::env::split_paths(&path))
-        .map(|folder| folder.join(program))
-        .find(|file| file.is_file())
+pub fn require(program: &str) -> PathBuf {
+    find(program).unwrap_or_else(|| panic!("{}", programs::missing_message(program)))
 }

@@ -4,11 +4,11 @@ use std::{
     fs::{self, Permissions},
     net::{Ipv4Addr, SocketAddr, TcpStream},
     os::unix::fs::PermissionsExt,
-    path::{Path, PathBuf},
+    path::Path,
     process::Command,
 };
 
-use super::{account::Account, find, member::Member, ready::free_port};
+use super::{account::Account, member::Member, ready::free_port, require};
 
 /// A server of this test's own, with one database `postgres` and no password.
 #[derive(Debug)]
@@ -63,7 +63,7 @@ impl PostgresServer {
             "--username=postgres",
             "--write-recovery-conf",
         ];
-        let mut command = account.command(&program("pg_basebackup"));
+        let mut command = account.command(&require("pg_basebackup"));
         command
             .args(copy)
             .args(["--checkpoint=fast", "--port", &port, "--pgdata"]);
@@ -78,7 +78,7 @@ impl PostgresServer {
     /// It does not.
     pub fn promote(&self) {
         let account = Account::of("postgres", self.process.folder());
-        let mut command = account.command(&program("pg_ctl"));
+        let mut command = account.command(&require("pg_ctl"));
         run(command
             .args(["promote", "--pgdata"])
             .arg(self.process.folder().join("data")));
@@ -88,7 +88,7 @@ impl PostgresServer {
     fn initialised() -> (Member, Account) {
         let process = Member::new("postgres-", false);
         let account = Account::of("postgres", process.folder());
-        let mut command = account.command(&program("initdb"));
+        let mut command = account.command(&require("initdb"));
         let plain = ["--no-sync", "--encoding=UTF8", "--locale=C", "--pgdata"];
         command
             .args(["--auth=trust", "--username=postgres"])
@@ -102,7 +102,7 @@ impl PostgresServer {
         for _ in 0..10 {
             // Another process can take the port between this and the start: then try the next.
             let port = free_port();
-            let mut words = account.prefix(&program("postgres"));
+            let mut words = account.prefix(&require("postgres"));
             words.extend(["-D".into(), data.display().to_string()]);
             let usual = [
                 &format!("port={port}"),
@@ -181,7 +181,7 @@ impl PgBouncer {
     /// It does not start.
     #[must_use]
     pub fn start(server: &PostgresServer) -> Self {
-        let program = find("pgbouncer").expect("pgbouncer is here: cargo xtask servers install");
+        let program = require("pgbouncer");
         let mut process = Member::new("pgbouncer-", false);
         let account = Account::of("postgres", process.folder());
         let settings = process.folder().join("settings");
@@ -226,7 +226,7 @@ fn run(command: &mut Command) {
 /// Asks whether the server on `port` answers and has this data.
 fn program_answers(port: u16, data: &Path) -> impl Fn() -> bool + use<> {
     let lock = data.join("postmaster.pid");
-    let ready = program("pg_isready");
+    let ready = require("pg_isready");
     move || {
         let status = fs::read_to_string(&lock).unwrap_or_default();
         status.lines().nth(3) == Some(&port.to_string())
@@ -235,22 +235,6 @@ fn program_answers(port: u16, data: &Path) -> impl Fn() -> bool + use<> {
                 .status()
                 .is_ok_and(|status| status.success())
     }
-}
-
-/// Debian keeps the server's programs out of the search path.
-fn program(name: &str) -> PathBuf {
-    let debian = || {
-        let versions = fs::read_dir("/usr/lib/postgresql").ok()?;
-        let mut found: Vec<PathBuf> = versions
-            .filter_map(|version| Some(version.ok()?.path().join("bin").join(name)))
-            .filter(|path| path.is_file())
-            .collect();
-        found.sort();
-        found.pop()
-    };
-    debian()
-        .or_else(|| find(name))
-        .unwrap_or_else(|| panic!("{name} is not here; install it: cargo xtask servers install"))
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use std::{
 
 use tempfile::TempDir;
 
-use super::{find, home, leash::Leash, ready::free_port, resp};
+use super::{find, home, leash::Leash, ready::free_port, require, resp};
 
 /// A server of this test's own, with append-only persistence so that a restart can keep the data.
 #[derive(Debug)]
@@ -175,13 +175,10 @@ impl RedisServer {
 
 /// The program that `LEASEHOLD_REDIS` chooses.
 pub(super) fn program() -> PathBuf {
-    let named = std::env::var("LEASEHOLD_REDIS").ok();
-    let names = named
-        .as_deref()
-        .map_or(vec!["redis-server", "valkey-server"], |name| vec![name]);
-    names.iter().find_map(|name| find(name)).unwrap_or_else(|| {
-        panic!("none of {names:?} is here; install them: cargo xtask servers install")
-    })
+    match std::env::var("LEASEHOLD_REDIS") {
+        Ok(name) => require(&name),
+        Err(_) => find("redis-server").unwrap_or_else(|| require("valkey-server")),
+    }
 }
 
 #[cfg(test)]

@@ -9,9 +9,10 @@ use tempfile::TempDir;
 
 use super::{
     ask::http,
-    find, home,
+    home,
     leash::Leash,
     ready::{free_port, wait_until},
+    require,
 };
 
 /// A server of this test's own, with one bucket `locks` that needs no credentials.
@@ -31,8 +32,7 @@ impl S3Server {
     #[must_use]
     pub fn start() -> Self {
         let folder = home::folder("s3-");
-        let program = find("weed")
-            .unwrap_or_else(|| panic!("weed is not here; install it: cargo xtask servers install"));
+        let program = require("weed");
         for _ in 0..10 {
             // Another process can take a port between this and the start: then try the next.
             let mut arguments: Vec<String> = [
@@ -45,7 +45,7 @@ impl S3Server {
                 "-iam=false",
                 "-s3.iam=false",
                 "-s3.port.iceberg=0",
-                "-s3.port.lance=0",
+                "-master.telemetry=false",
                 "-master.volumeSizeLimitMB=16",
                 "-volume.max=10",
                 "-volume.preStopSeconds=0",

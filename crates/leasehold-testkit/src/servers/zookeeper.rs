@@ -4,17 +4,15 @@ use std::{
     fmt::Write as _,
     fs, io,
     net::{Ipv4Addr, SocketAddr},
-    path::{Path, PathBuf},
     time::Duration,
 };
 
 use super::{
     ask::ask,
-    find,
     links::Links,
     member::Member,
     ready::{free_port, wait_until},
-    snapshot,
+    require, snapshot,
 };
 
 /// How an ensemble's servers are started.
@@ -311,8 +309,7 @@ impl ZooKeeperEnsemble {
 
     fn words(&self, at: usize) -> Vec<String> {
         let folder = self.servers[at].process.folder();
-        let java = find("java")
-            .unwrap_or_else(|| panic!("java is not here; install it: cargo xtask servers install"));
+        let java = require("java");
         let mut words = vec![java.display().to_string()];
         words.extend(JAVA.iter().map(|&word| word.to_owned()));
         words.extend(self.options.java.iter().cloned());
@@ -333,16 +330,11 @@ const JAVA: [&str; 6] = [
     "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
 ];
 
-/// Where Debian keeps it; it names what else it needs by itself.
-const JAR: &str = "/usr/share/java/zookeeper.jar";
-
+/// Debian's jar names its other dependencies itself.
 fn class_path() -> String {
-    assert!(
-        Path::new(JAR).is_file(),
-        "{JAR} is not here; install it: cargo xtask servers install"
-    );
-    let log = PathBuf::from("/usr/share/java/slf4j-simple.jar");
-    format!("{JAR}:{}", log.display())
+    let jar = require("zookeeper.jar");
+    let log = jar.with_file_name("slf4j-simple.jar");
+    format!("{}:{}", jar.display(), log.display())
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::{path::Path, process::Command, time::Duration};
 
 use leasehold::{Client, ErrorKind};
-use leasehold_testkit::servers::{EtcdCluster, EtcdOptions};
+use leasehold_testkit::servers::{EtcdCluster, EtcdOptions, refusing_address};
 use leasehold_tests::cluster::LONG;
 
 /// `alice`, who may do what locks need below `lock/` and no more.
@@ -64,7 +64,7 @@ async fn b17_a_user_with_the_least_rights_can_do_all_of_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_is_gone_keeps_nobody_from_logging_in() {
     let cluster = with_users();
-    let url = url(&cluster, "alice:wonder@127.0.0.1:1,");
+    let url = url(&cluster, &format!("alice:wonder@{},", refusing_address()));
     // Each client begins at a member of its own choice.
     for _ in 0..8 {
         let client = Client::connect(&url).await.unwrap();

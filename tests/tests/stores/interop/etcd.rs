@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use leasehold::{Client, Election};
-use leasehold_testkit::servers::EtcdCluster;
+use leasehold_testkit::servers::{EtcdCluster, require};
 use leasehold_tests::holder::Holder;
 use tokio::time::{Duration, Instant, sleep};
 
@@ -14,7 +14,7 @@ use super::{
 };
 
 fn ctl(endpoints: &str, words: &[String]) -> Command {
-    let mut command = Command::new("etcdctl");
+    let mut command = Command::new(require("etcdctl"));
     command
         .env("ETCDCTL_API", "3")
         .arg("--endpoints")

@@ -6,7 +6,7 @@ use std::{
 };
 
 use leasehold::{ErrorKind, backend::redis::Config};
-use leasehold_testkit::servers::RedisServer;
+use leasehold_testkit::servers::{RedisServer, refusing_address};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpListener,
@@ -64,11 +64,7 @@ async fn b19_a_wrong_password_is_denied_and_not_shown() {
 
 #[tokio::test]
 async fn a_refused_connection_is_unavailable() {
-    let address = TcpListener::bind("127.0.0.1:0")
-        .await
-        .unwrap()
-        .local_addr()
-        .unwrap();
+    let address = refusing_address();
     let (kind, message) = refusal(&format!("redis://{address}")).await;
     assert_eq!(
         (kind, message.as_str()),

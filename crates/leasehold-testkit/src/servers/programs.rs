@@ -1,0 +1,26 @@
+//! Locates the programs that tests start. `xtask` compiles this file too, so the installer and the
+//! tests agree on what is missing.
+
+use std::{env, fs, path::PathBuf};
+
+/// Finds a program or a jar: in the folder that `LEASEHOLD_SERVERS` names (or its `bin`), on the
+/// `PATH`, or where Debian keeps servers.
+#[must_use]
+pub fn find(program: &str) -> Option<PathBuf> {
+    let own = env::var_os("LEASEHOLD_SERVERS").map(PathBuf::from);
+    let path = env::var_os("PATH").unwrap_or_default();
+    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
+    let postgres = versions.flatten().map(|it| it.path().join("bin"));
+    own.into_iter()
+        .flat_map(|folder| [folder.join("bin"), folder])
+        .chain(postgres.filter(|it| it.join("postgres").is_file()).max())
+        .chain(env::split_paths(&path))
+        .chain(["/usr/sbin", "/usr/share/java"].map(PathBuf::from))
+        .map(|folder| folder.join(program))
+        .find(|file| file.is_file())
+}
+
+/// The panic message by which `cargo xtask test` recognises a test that lacks `program`.
+pub(crate) fn missing_message(program: &str) -> String {
+    format!("`{program}` is not installed; run `cargo xtask servers install --deep`")
+}
