@@ -15,5 +15,6 @@ mod mysql;
 mod postgres;
 mod redis;
 mod redlock;
+mod released;
 mod servers;
 mod zookeeper;

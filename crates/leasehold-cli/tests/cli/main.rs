@@ -28,6 +28,7 @@ mod queue;
 mod recipes;
 mod redis;
 mod redlock;
+mod released;
 mod run;
 #[cfg(feature = "serve")]
 mod serve;

@@ -1,0 +1,229 @@
+//! Compatibility with the released CLI: its interface still works, and the two versions exclude
+//! each other on every store.
+
+use std::{collections::BTreeSet, fs, path::PathBuf, process::Command};
+
+use leasehold_testkit::servers::{
+    EtcdCluster, MariadbServer, PostgresServer, RedisCluster, RedisServer, S3Server, SentinelSet,
+    ZooKeeperEnsemble, refusing_address, require,
+};
+use serde_json::Value;
+
+use super::kit::{Running, Said, Store, finish, wait_until};
+
+/// What [`interface`] gives for the released CLI.
+const SNAPSHOT: &str = include_str!("released.txt");
+
+#[test]
+fn released_flags_json_fields_and_exit_codes_remain() {
+    let current = interface(&Cli::current());
+    let gone = SNAPSHOT.lines().filter(|line| !current.contains(*line));
+    assert_eq!(gone.collect::<Vec<_>>(), [""; 0]);
+}
+
+#[test]
+#[ignore = "deep: needs a build of the released CLI"]
+fn the_snapshot_describes_the_released_cli() {
+    let lines = interface(&Cli::released()).into_iter();
+    let actual: String = lines.map(|line| line + "\n").collect();
+    let path = concat!(env!("CARGO_TARGET_TMPDIR"), "/released.txt");
+    fs::write(path, &actual).unwrap();
+    assert!(actual == SNAPSHOT, "it differs from {path}");
+}
+
+#[test]
+#[ignore = "deep: needs a build of the released CLI"]
+fn old_and_new_versions_exclude_each_other_on_every_store() {
+    let (old, new) = (Cli::released(), Cli::current());
+    // Each version gets to be the one that initialises the store.
+    for versions in [[&old, &new], [&new, &old]] {
+        let at = |url: String| contend(&Store::at(&url), versions);
+        contend(&Store::new(), versions);
+        at(RedisServer::start().url());
+        at(SentinelSet::start().url());
+        at(RedisCluster::start().url());
+        at(redlock(versions[0]).0.url());
+        at(PostgresServer::start().url());
+        at(MariadbServer::start().url());
+        at(S3Server::start().url("upgrade"));
+        at(EtcdCluster::start(1).url());
+        at(ZooKeeperEnsemble::start(1).url());
+    }
+}
+
+/// Hands one lock from each version to the other, then lets both race for it.
+fn contend(store: &Store, [a, b]: [&Cli; 2]) {
+    let enter = "mkdir inside || exit 9; echo $LEASEHOLD_FENCING_TOKEN >> tokens";
+    let start = |cli: &Cli, work: &str| {
+        let script = format!("{enter}; {work}; rmdir inside");
+        Running::start(cli.command(store, "run job -- sh -c").arg(script))
+    };
+    let succeeds = |run: Running| {
+        let said = run.end();
+        assert_eq!(said.code(), 0, "{}: {said:?}", store.url());
+    };
+    for (holder, other) in [(a, b), (b, a)] {
+        let holding = start(holder, &store.script());
+        store.wait_begun();
+        let waiting = start(other, "true");
+        let said = other.ask(store, "run job --wait 2s -- true");
+        assert_eq!(said.code(), 124, "{}: {said:?}", store.url());
+        store.let_end();
+        [holding, waiting].into_iter().for_each(succeeds);
+        store.begin_again();
+    }
+    let racing = [a, b, a, b, a, b].map(|cli| start(cli, "sleep 0.05"));
+    racing.into_iter().for_each(succeeds);
+    let tokens = fs::read_to_string(store.path().join("tokens")).unwrap();
+    let tokens: Vec<u64> = tokens.lines().map(|it| it.parse().unwrap()).collect();
+    let rising = tokens.is_sorted_by(|a, b| a < b);
+    assert!(tokens.len() == 10 && rising, "{}: {tokens:?}", store.url());
+}
+
+/// One line for each flag, JSON field, environment variable and exit code.
+fn interface(cli: &Cli) -> BTreeSet<String> {
+    let mut lines = BTreeSet::new();
+    let store = Store::new();
+    flags(cli, &store, "", &mut lines);
+    let environment = cli.ask(&store, "run a --also b -- env").stdout;
+    let variables = environment.lines().filter_map(|it| it.split('=').next());
+    let variables = variables.filter(|it| it.starts_with("LEASEHOLD_"));
+    lines.extend(variables.map(|it| format!("env {it}")));
+
+    let lease = cli.ask(&store, "acquire held --ttl 1h").stdout;
+    let _waiter = Running::start(&mut cli.command(&store, "run held -- true"));
+    wait_until("it waits", || store.waiters("held") == 1);
+    let watch = Running::start(&mut cli.command(&store, "watch"));
+    wait_until("an event", || watch.stdout().contains('\n'));
+    json_lines("watch", watch.stdout().lines().next().unwrap(), &mut lines);
+
+    let (quorum, _nodes) = redlock(cli);
+    for call in CALLS {
+        let typed = call
+            .replace("DOWN", &format!("redis://{}", refusing_address()))
+            .replace("REDLOCK", &quorum.url())
+            .replace("LEASE", lease.trim());
+        let said = cli.ask(&store, &typed);
+        lines.insert(format!("exit {call}: {}", said.code()));
+        json_lines(call, &(said.stdout + &said.stderr), &mut lines);
+    }
+    lines
+}
+
+/// In this order. `held` has a holder, whose lease is `LEASE`, and a waiter.
+const CALLS: [&str; 27] = [
+    "run free -- true",
+    "run free -- false",
+    "elect free -- false",
+    "run free -n --url DOWN -- true",
+    "run free --max-hold 300ms -- sleep 50",
+    "run held -n --log-format json -- true",
+    "run held -n -E 7 -- true",
+    "run free --ttl 1 -- true",
+    "run free -- ./locks.db",
+    "run free -- ./missing",
+    "run hourly --once-per 1h -- false",
+    "run hourly --once-per 60m -- false",
+    "acquire held --ttl 1h -n",
+    "acquire other --ttl 1h --json",
+    "status free",
+    "status held --json",
+    "status held --url DOWN",
+    "list held --json",
+    "release --force other --yes --json",
+    "renew LEASE --json",
+    "release LEASE --json",
+    "renew LEASE",
+    "release LEASE",
+    "release nonsense",
+    "acquire held --ttl 30s --url REDLOCK",
+    "status free --json --url REDLOCK",
+    "doctor --json --url DOWN",
+];
+
+/// The flags in the help of `subcommand` and of all below it, and whether each takes a value.
+fn flags(cli: &Cli, store: &Store, subcommand: &str, lines: &mut BTreeSet<String>) {
+    let help = cli.ask(store, &format!("{subcommand} --help")).stdout;
+    let mut section = "";
+    for line in help.lines().filter(|line| !line.trim().is_empty()) {
+        let text = line.trim_start();
+        let head = text.split("  ").next().unwrap();
+        match (section, line.len() - text.len()) {
+            (_, 0) => section = line,
+            ("Commands:", 2) if head != "help" => {
+                flags(cli, store, &format!("{subcommand} {head}"), lines);
+            }
+            ("Global options:", _) if !subcommand.is_empty() => {}
+            (_, 2 | 6) if head.starts_with('-') => {
+                let value = if head.contains('<') { " VALUE" } else { "" };
+                let names = head.split([' ', ',']).filter(|it| it.starts_with('-'));
+                lines.extend(names.map(|name| format!("flag{subcommand} {name}{value}")));
+            }
+            _ => {}
+        }
+    }
+}
+
+fn json_lines(call: &str, output: &str, lines: &mut BTreeSet<String>) {
+    for line in output.lines().filter(|line| line.starts_with('{')) {
+        let value = serde_json::from_str(line).unwrap();
+        fields(&format!("json {call}: "), &value, lines);
+    }
+}
+
+fn fields(path: &str, value: &Value, lines: &mut BTreeSet<String>) {
+    let kind = match value {
+        Value::Object(all) => {
+            let field = |(name, it)| fields(&format!("{path}.{name}"), it, lines);
+            return all.iter().for_each(field);
+        }
+        Value::Array(all) => {
+            let item = |it| fields(&format!("{path}[]"), it, lines);
+            all.iter().for_each(item);
+            "array"
+        }
+        Value::String(_) => "string",
+        Value::Number(_) => "number",
+        Value::Bool(_) => "boolean",
+        Value::Null => "null",
+    };
+    lines.insert(format!("{path} {kind}"));
+}
+
+fn redlock(cli: &Cli) -> (Store, [RedisServer; 3]) {
+    let nodes = [(); 3].map(|()| RedisServer::start());
+    let hosts = nodes.each_ref().map(|node| node.address().to_string());
+    let store = Store::at(&format!("redlock://{}", hosts.join(",")));
+    let said = cli.ask(&store, "first-start");
+    assert_eq!(said.code(), 0, "{said:?}");
+    (store, nodes)
+}
+
+/// One version of the CLI.
+struct Cli(PathBuf);
+
+impl Cli {
+    fn current() -> Self {
+        Self(env!("CARGO_BIN_EXE_leasehold").into())
+    }
+
+    fn released() -> Self {
+        Self(require("leasehold-be79a49"))
+    }
+
+    fn command(&self, store: &Store, arguments: &str) -> Command {
+        let mut command = Command::new(&self.0);
+        command
+            .env_clear()
+            .env("PATH", std::env::var_os("PATH").unwrap())
+            .env("LEASEHOLD_URL", store.url())
+            .current_dir(store.path())
+            .stdin(std::process::Stdio::null())
+            .args(arguments.split_whitespace());
+        command
+    }
+
+    fn ask(&self, store: &Store, arguments: &str) -> Said {
+        finish(&mut self.command(store, arguments))
+    }
+}

@@ -1,0 +1,152 @@
+//! Data written by the released version is read back whole. `tests/released/README.md` describes
+//! the fixtures.
+
+use std::time::Duration;
+
+use leasehold::{
+    Client, FencingToken, Lease, Mode, Status,
+    fence::{Claim, Fence},
+};
+use leasehold_testkit::servers::{
+    EtcdCluster, MariadbServer, PostgresServer, RedisServer, ZooKeeperEnsemble,
+};
+use leasehold_tests::{topology::shared, with_fence};
+use serde_json::{Value, json};
+use tempfile::tempdir;
+
+mod restore;
+
+#[tokio::test]
+async fn file_store() {
+    let folder = tempdir().unwrap();
+    let path = folder.path().join("locks.db");
+    restore::sqlite(&path, "file");
+    check_locks(&format!("file:{}", path.display()), "file").await;
+}
+
+#[tokio::test]
+async fn redis() {
+    let server = [RedisServer::start()];
+    restore::redis(&server, "redis");
+    check_locks(&server[0].url(), "redis").await;
+    check_mark(&server[0].url()).await;
+}
+
+#[tokio::test]
+async fn redlock() {
+    let nodes = [(); 3].map(|()| RedisServer::start());
+    restore::redis(&nodes, "redlock");
+    let hosts = nodes.each_ref().map(|node| node.address().to_string());
+    let url = format!("redlock://{}?max_ttl=60m", hosts.join(","));
+    check_locks(&url, "redlock").await;
+}
+
+#[tokio::test]
+async fn postgres() {
+    let server = PostgresServer::start();
+    restore::postgres(&server.url()).await;
+    check_locks(&server.url(), "postgres").await;
+    check_mark(&server.url()).await;
+}
+
+#[tokio::test]
+async fn mysql() {
+    let server = MariadbServer::start();
+    restore::mysql(&server.url()).await;
+    check_locks(&server.url(), "mysql").await;
+    check_mark(&server.url()).await;
+}
+
+#[tokio::test]
+async fn bucket() {
+    let (server, _) = shared::s3();
+    restore::bucket(&server.url("")).await;
+    check_locks(&server.url("released"), "bucket").await;
+    check_mark(&server.url("")).await;
+}
+
+#[tokio::test]
+async fn etcd() {
+    let server = EtcdCluster::start(1);
+    restore::etcd(&server);
+    check_locks(&server.url(), "etcd").await;
+    check_mark(&server.url()).await;
+}
+
+#[tokio::test]
+async fn zookeeper() {
+    let server = ZooKeeperEnsemble::start(1);
+    let _session = restore::zookeeper(&server).await;
+    check_locks(&server.url(), "zookeeper").await;
+    check_mark(&server.url()).await;
+}
+
+#[tokio::test]
+async fn fence_marks_in_files_and_sqlite() {
+    let folder = tempdir().unwrap();
+    restore::files(folder.path());
+    check_mark(&format!("folder:{}", folder.path().display())).await;
+    let path = folder.path().join("cells.db");
+    restore::sqlite(&path, "fence-sqlite");
+    check_mark(&format!("sqlite:{}", path.display())).await;
+}
+
+/// Every holder and waiter is there and is respected, and a printed lease still works.
+async fn check_locks(url: &str, format: &str) {
+    let fixture = restore::fixture(format);
+    let client = Client::connect(url).await.unwrap();
+    let locks = client.list("").await.unwrap();
+    let summaries: Value = locks.iter().map(summary).collect();
+    assert_eq!(summaries, fixture["locks"]);
+    for lock in &locks {
+        let guard = client.lock(&lock.name).try_acquire().await.unwrap();
+        assert!(guard.is_none(), "{} is taken", lock.name);
+    }
+    // ZooKeeper has no leases that outlive a process.
+    let Some(printed) = fixture["lease"].as_str() else {
+        return assert_eq!(format, "zookeeper");
+    };
+    let lease: Lease = printed.parse().unwrap();
+    assert_eq!(lease.to_string(), printed);
+    let renewed = client.renew(&lease, Duration::from_secs(3600)).await;
+    let renewed = renewed.unwrap();
+    assert_eq!(renewed.to_string(), printed);
+    client.release(renewed).await.unwrap();
+    let lock = client.lock(lease.name().as_str());
+    let next = lock.with_wait(Duration::from_secs(60)).acquire().await;
+    assert!(next.unwrap().fencing_token() > lease.fencing_token());
+}
+
+/// The fields of `leasehold list --json` that do not change with time.
+fn summary(status: &Status) -> Value {
+    let mode = |mode: Mode| match mode {
+        Mode::Permit { limit, weight } => json!({ "permits": weight, "of": limit }),
+        _ => json!(format!("{mode:?}").to_lowercase()),
+    };
+    let holders = status.holders.iter().map(|it| {
+        let kind = format!("{:?}", it.kind).to_lowercase();
+        let token = it.token.map(FencingToken::get);
+        json!({
+            "owner": it.value, "kind": kind, "mode": mode(it.mode),
+            "fencing_token": token, "note": it.note,
+        })
+    });
+    let waiters = status.waiters.iter();
+    let waiters = waiters.map(|it| json!({ "owner": it.value, "mode": mode(it.mode) }));
+    json!({
+        "name": status.name,
+        "holders": holders.collect::<Value>(),
+        "waiters": waiters.collect::<Value>(),
+    })
+}
+
+/// The resource `ledger` was written with fencing token 34.
+async fn check_mark(place: &str) {
+    let token = |number| FencingToken::new(number).unwrap();
+    with_fence!(Place::parse(place), fence => {
+        let stale = fence.claim("ledger", token(33)).await;
+        assert!(stale.is_err_and(|error| error.is_stale()));
+        let mut claim = fence.claim("ledger", token(34)).await.unwrap();
+        assert_eq!(claim.read().await.unwrap(), b"balance 150");
+    });
+}

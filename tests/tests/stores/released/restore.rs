@@ -1,0 +1,112 @@
+//! Loads a fixture into a store through the store's own client, bypassing Leasehold's formats.
+
+use std::{fs, path::Path, time::UNIX_EPOCH};
+
+use leasehold::{backend::bucket, clock::Clock};
+use leasehold_testkit::servers::{EtcdCluster, RedisServer, ZooKeeperEnsemble};
+use object_store::ObjectStoreExt;
+use serde_json::Value;
+use sqlx::{AssertSqlSafe, Connection, Executor, MySqlConnection, PgConnection};
+use zookeeper_client::{Acls, Client, CreateMode};
+
+/// The fixture of `format`, as if it had been written just now.
+pub(super) fn fixture(format: &str) -> Value {
+    let path = format!("{}/released/{format}.json", env!("CARGO_MANIFEST_DIR"));
+    let now = UNIX_EPOCH.elapsed().unwrap();
+    let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap();
+    let text = fs::read_to_string(path)
+        .unwrap()
+        .replace("$NOW_US", &now.as_micros().to_string())
+        .replace("$NOW_MS", &now.as_millis().to_string())
+        .replace("$LATER_MS", &(now.as_millis() + 3_600_000).to_string())
+        .replace("$BOOT_NS", &Clock::system().now().as_nanos().to_string())
+        .replace("$BOOT_ID", boot_id.trim());
+    serde_json::from_str(&text).unwrap()
+}
+
+fn records(format: &str) -> Vec<Vec<String>> {
+    serde_json::from_value(fixture(format)["data"].take()).unwrap()
+}
+
+pub(super) fn files(folder: &Path) {
+    for file in records("fence-file") {
+        fs::write(folder.join(&file[0]), &file[1]).unwrap();
+    }
+}
+
+pub(super) fn sqlite(path: &Path, format: &str) {
+    let database = rusqlite::Connection::open(path).unwrap();
+    let statements = records(format).concat().join(";");
+    database.execute_batch(&statements).unwrap();
+}
+
+pub(super) fn redis(nodes: &[RedisServer], format: &str) {
+    for node in nodes {
+        let info = node.cli(&["INFO", "server"]);
+        let run_id = info.lines().find_map(|line| line.strip_prefix("run_id:"));
+        for command in records(format) {
+            let fill = |word: &String| word.replace("$RUN_ID", run_id.unwrap());
+            let words: Vec<String> = command.iter().map(fill).collect();
+            node.cli(&words.iter().map(String::as_str).collect::<Vec<_>>());
+        }
+    }
+}
+
+pub(super) async fn postgres(url: &str) {
+    let mut connection = PgConnection::connect(url).await.unwrap();
+    for statement in records("postgres").concat() {
+        connection.execute(AssertSqlSafe(statement)).await.unwrap();
+    }
+}
+
+pub(super) async fn mysql(url: &str) {
+    let mut connection = MySqlConnection::connect(url).await.unwrap();
+    for statement in records("mysql").concat() {
+        connection.execute(AssertSqlSafe(statement)).await.unwrap();
+    }
+}
+
+pub(super) async fn bucket(url: &str) {
+    let store = bucket::Config::from_url(url).unwrap().store();
+    for object in records("bucket") {
+        let path = object_store::path::Path::parse(&object[0]).unwrap();
+        store.put(&path, object[1].clone().into()).await.unwrap();
+    }
+}
+
+/// Creates each key at its recorded revision, which is its fencing token.
+pub(super) fn etcd(server: &EtcdCluster) {
+    let mut revision = 1;
+    for record in records("etcd") {
+        let [key, value, created, lease] = record.try_into().unwrap();
+        let created: u64 = created.parse().unwrap();
+        for _ in revision + 1..created {
+            server.ctl(&["put", "padding", "x"]);
+        }
+        revision = created;
+        let granted = (lease == "lease").then(|| server.ctl(&["lease", "grant", "3600"]));
+        let id = granted.as_ref().and_then(|it| it.split(' ').nth(1));
+        server.ctl(&["put", "--lease", id.unwrap_or("0"), &key, &value]);
+    }
+}
+
+/// Creates each claim at its recorded zxid, which is its fencing token. The claims last as long as
+/// the returned session.
+pub(super) async fn zookeeper(server: &ZooKeeperEnsemble) -> Client {
+    let client = Client::connect(&server.connect_string()).await.unwrap();
+    let mut zxid = 0;
+    for record in records("zookeeper") {
+        let [path, data, created] = record.try_into().unwrap();
+        let (mode, created) = match created.parse::<i64>() {
+            Ok(created) => (CreateMode::Ephemeral, created),
+            Err(_) => (CreateMode::Persistent, 0),
+        };
+        while zxid + 1 < created {
+            zxid = client.set_data("/", &[], None).await.unwrap().mzxid;
+        }
+        let options = mode.with_acls(Acls::anyone_all());
+        let node = client.create(&path, data.as_bytes(), &options).await;
+        zxid = node.unwrap().0.czxid;
+    }
+    client
+}
