@@ -5,25 +5,31 @@ use std::{fs, process::Command};
 use anyhow::{Context, Result};
 
 use crate::{
-    test,
-    workspace::{cargo, read, root, run as run_command},
+    released, test,
+    workspace::{cargo, root, run as run_command},
 };
 
 /// The libraries that are published, each after those that it needs.
 const LIBRARIES: [&str; 3] = ["leasehold-core", "leasehold", "leasehold-testkit"];
 
-pub(crate) fn run() -> Result<()> {
+/// Checks formatting and lints, of tests too.
+pub(crate) fn lint() -> Result<()> {
     run_command(cargo().args(["fmt", "--all", "--check"]))?;
-    let lints = [
+    let everything = ["clippy", "--workspace", "--all-targets", "--all-features"];
+    run_command(cargo().args(everything).args(["--", "-D", "warnings"]))
+}
+
+pub(crate) fn run() -> Result<()> {
+    lint()?;
+    features()?;
+    run_command(cargo().args([
         "clippy",
-        "--workspace",
-        "--all-targets",
+        "--package",
+        "leasehold-cli",
         "--",
         "-D",
         "warnings",
-    ];
-    run_command(cargo().args(lints))?;
-    features()?;
+    ]))?;
     // The command as a fresh clone builds it; all other tests see it with every store.
     run_command(cargo().args([
         "test",
@@ -74,20 +80,11 @@ fn packages() -> Result<()> {
     run_command(&mut package)
 }
 
-/// Code that builds with the newest release builds with this version too, unless its number says
-/// otherwise.
+/// Code that builds with the released version still builds, whatever the version numbers say.
 fn compatibility() -> Result<()> {
-    let mut tags = Command::new("git");
-    tags.current_dir(root())
-        .args(["tag", "--merged", "HEAD", "--list", "v*"])
-        .arg("--sort=-version:refname");
-    let tags = read(&mut tags)?;
-    let Some(newest) = tags.lines().next() else {
-        println!("No commit has a tag like v0.1.0 yet, so there is no release to compare with.");
-        return Ok(());
-    };
     let mut check = cargo();
-    check.args(["semver-checks", "--baseline-rev", newest]);
+    check.args(["semver-checks", "--baseline-rev", released::COMMIT]);
+    check.args(["--release-type", "minor", "--all-features"]);
     for name in LIBRARIES {
         check.args(["--package", name]);
     }

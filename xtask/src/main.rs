@@ -3,7 +3,8 @@
 //! | command | what it does |
 //! |---|---|
 //! | `test [--deep]` | servers, build, `tidy`, every test; with `--deep` longer runs of them |
-//! | `ci` | formatting, clippy, documentation with warnings denied, `test` |
+//! | `lint` | `cargo fmt --check`, and clippy with warnings denied |
+//! | `ci` | `lint`, each feature alone, rustdoc, packaging, `cargo semver-checks`, `test` |
 //! | `tidy [--fix]` | refuses what breaks a rule that a machine can check |
 //! | `model [--deep]` | checks the quorum exhaustively: minutes, or hours with `--deep` |
 //! | `breaks [TEXT]` | breaks the rules in `tests/breaks.txt`, one by one: does a test notice? |
@@ -35,6 +36,7 @@ mod generate;
 mod model;
 #[cfg(test)]
 mod neighbours;
+mod released;
 mod servers;
 mod test;
 mod tidy;
@@ -47,6 +49,7 @@ fn main() -> ExitCode {
     let outcome = match arguments[..] {
         ["test"] => test::run(false),
         ["test", "--deep"] => test::run(true),
+        ["lint"] => ci::lint(),
         ["ci"] => ci::run(),
         ["tidy"] => tidy::run(false),
         ["tidy", "--fix"] => tidy::run(true),
@@ -57,8 +60,8 @@ fn main() -> ExitCode {
         ["fuzz"] => fuzz::run("10"),
         ["fuzz", minutes] => fuzz::run(minutes),
         ["simulate", ref rest @ ..] => simulate(rest),
-        ["servers"] | ["servers", "install"] => servers::install(false),
-        ["servers", "install", "--deep"] => servers::install(true),
+        ["servers"] | ["servers", "install"] => servers::install(false).deny(),
+        ["servers", "install", "--deep"] => servers::install(true).deny(),
         ["servers", "list"] => servers::list(),
         ["dist"] => dist::run(),
         ["bench"] => bench::run(None),
@@ -97,6 +100,7 @@ fn simulate(arguments: &[&str]) -> anyhow::Result<()> {
 
 const USAGE: &str = "\
 usage: cargo xtask test [--deep]
+       cargo xtask lint
        cargo xtask ci
        cargo xtask tidy [--fix]
        cargo xtask model [--deep]

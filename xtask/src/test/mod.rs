@@ -1,11 +1,11 @@
 //! Everything that must hold, from a fresh clone: rules, servers, build, tests.
 
-use std::{thread, time::Instant};
+use std::{env, thread, time::Instant};
 
 use anyhow::{Result, anyhow, bail};
 
 use self::{plan::plan, side_by_side::run_all};
-use crate::{dist, generate, servers, tidy, workspace::run as run_command};
+use crate::{dist, generate, released, servers, tidy, workspace::run as run_command};
 
 mod build;
 mod plan;
@@ -17,24 +17,32 @@ mod tally;
 pub(crate) fn run(deep: bool) -> Result<()> {
     let begun = Instant::now();
     tidy::run(false)?;
-    let built = thread::scope(|scope| {
+    let (built, missing) = thread::scope(|scope| {
         // Servers come over the network while the build keeps the cores busy.
         let servers = scope.spawn(|| servers::install(deep));
         let built = build::all()?;
         let servers = servers.join();
-        servers.map_err(|_| anyhow!("the installation of servers panicked"))??;
-        anyhow::Ok(built)
+        let missing = servers.map_err(|_| anyhow!("the installation of servers panicked"))?;
+        anyhow::Ok((built, missing))
     })?;
+    if env::var("CI").is_ok_and(|it| it == "true") {
+        missing.deny()?;
+    }
     generate::run(true)?;
     for example in &built.examples {
         run_command(&mut example.command())?;
     }
     if deep {
+        released::build_cli()?;
         dist::run()?;
     }
     println!("ready after {} s", begun.elapsed().as_secs());
-    let tally = run_all(plan(&built.tests, deep));
+    let tally = run_all(plan(&built.tests, deep), &missing);
     println!("{} s altogether", begun.elapsed().as_secs());
+    if !missing.is_empty() {
+        let count = tally.without_server;
+        print!("{count} tests were skipped because these servers are missing:\n{missing}");
+    }
     println!("{tally}");
     if tally.failed > 0 {
         bail!("tests failed");

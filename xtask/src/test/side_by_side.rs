@@ -13,17 +13,21 @@ use super::{
     plan::{Plan, Run},
     tally::Tally,
 };
-use crate::workspace::{root, side_by_side};
+use crate::{
+    servers::Missing,
+    workspace::{root, side_by_side},
+};
 
 /// Runs all of them, a line for each as it ends, and shows at the end what failed.
-pub(super) fn run_all(plan: Plan) -> Tally {
+pub(super) fn run_all(plan: Plan, missing: &Missing) -> Tally {
     let ended = Mutex::new((Tally::default(), Vec::new()));
     let runs = plan.runs.into_iter().enumerate();
     side_by_side(runs, plan.at_a_time, |(number, run)| {
         let begun = Instant::now();
         let typed = run.typed();
-        let (tally, output) = finish(number, run)
+        let (mut tally, output) = finish(number, run)
             .unwrap_or_else(|error| (Tally::of("", false), format!("{error:#}")));
+        let output = tally.skip_missing(&output, missing);
         println!("{:>4} s  {tally}: {typed}", begun.elapsed().as_secs());
         let Ok(mut ended) = ended.lock() else { return };
         ended.0 += tally;

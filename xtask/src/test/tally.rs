@@ -2,11 +2,15 @@
 
 use std::{fmt, ops::AddAssign};
 
+use crate::servers::Missing;
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Tally {
     pub(super) passed: u64,
     pub(super) failed: u64,
     pub(super) skipped: u64,
+    /// How many of the skipped tests need a missing server.
+    pub(super) without_server: u64,
 }
 
 impl Tally {
@@ -18,6 +22,24 @@ impl Tally {
             tally.failed = 1;
         }
         tally
+    }
+
+    /// Counts the tests that stopped for lack of a server as skipped, and returns `output` without
+    /// their reports.
+    pub(super) fn skip_missing(&mut self, output: &str, missing: &Missing) -> String {
+        const REPORT: &str = "\n---- ";
+        let mut reports = output.split(REPORT);
+        let mut kept: Vec<&str> = reports.next().into_iter().collect();
+        for report in reports {
+            if self.failed > 0 && missing.explains(report) {
+                self.failed -= 1;
+                self.skipped += 1;
+                self.without_server += 1;
+            } else {
+                kept.push(report);
+            }
+        }
+        kept.join(REPORT)
     }
 
     /// Adds what a line like `test result: ok. 3 passed; 0 failed; 1 ignored; …` says.
@@ -44,6 +66,7 @@ impl AddAssign for Tally {
         self.passed += other.passed;
         self.failed += other.failed;
         self.skipped += other.skipped;
+        self.without_server += other.without_server;
     }
 }
 
@@ -53,6 +76,7 @@ impl fmt::Display for Tally {
             passed,
             failed,
             skipped,
+            ..
         } = self;
         write!(f, "{passed} passed, {failed} failed, {skipped} skipped")
     }
@@ -69,6 +93,19 @@ mod tests {
             test result: FAILED. 2 passed; 3 failed; 0 ignored; 0 measured\n";
         let tally = Tally::of(output, false);
         assert_eq!(tally.to_string(), "6 passed, 3 failed, 1 skipped");
+    }
+
+    #[test]
+    fn only_tests_of_a_missing_server_are_skipped() {
+        let absent = "is not installed; run `cargo xtask servers install --deep`";
+        let output = format!(
+            "failures:\n\n---- a stdout ----\n`etcdctl` {absent}\n\n---- b stdout ----\nwrong\n\n\
+             ---- c stdout ----\n`weed` {absent}\ntest result: FAILED. 1 passed; 3 failed\n"
+        );
+        let mut tally = Tally::of(&output, false);
+        let shown = tally.skip_missing(&output, &Missing::only("etcd"));
+        assert_eq!(tally.to_string(), "1 passed, 2 failed, 1 skipped");
+        assert!(shown.contains("wrong") && !shown.contains("etcdctl"));
     }
 
     #[test]

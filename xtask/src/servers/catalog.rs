@@ -1,0 +1,87 @@
+//! The servers that tests start, and the packages that provide them.
+
+/// A server, with the client programs that tests use.
+#[derive(Debug)]
+pub(crate) struct Server {
+    /// The names that tests look for.
+    pub(super) programs: &'static [&'static str],
+    /// Debian packages, separated by spaces. Preferred when they can be installed.
+    pub(super) debian: Option<&'static str>,
+    /// A conda-forge package and its version.
+    pub(super) conda: Option<&'static str>,
+}
+
+/// What the short tier needs.
+pub(super) const SHORT: &[Server] = &[
+    Server {
+        programs: &["redis-server", "redis-cli"],
+        debian: Some("redis-server"),
+        conda: Some("redis-server=7.0"),
+    },
+    Server {
+        programs: &["redis-server-6.2"],
+        debian: None,
+        conda: Some("redis-server=6.2"),
+    },
+    Server {
+        programs: &["valkey-server"],
+        debian: None,
+        conda: Some("valkey-server=9.1"),
+    },
+    Server {
+        programs: &[
+            "postgres",
+            "initdb",
+            "pg_basebackup",
+            "pg_ctl",
+            "pg_isready",
+            "psql",
+        ],
+        debian: Some("postgresql"),
+        conda: Some("postgresql=15"),
+    },
+    Server {
+        programs: &["pgbouncer"],
+        debian: Some("pgbouncer"),
+        conda: None,
+    },
+    Server {
+        programs: &["mariadbd", "mariadb", "mariadb-install-db"],
+        debian: Some("mariadb-server"),
+        conda: None,
+    },
+    Server {
+        programs: &["etcd", "etcdctl"],
+        debian: Some("etcd-server etcd-client"),
+        conda: Some("etcd=3.4"),
+    },
+    Server {
+        programs: &["weed"],
+        debian: None,
+        conda: Some("seaweedfs=4.18"),
+    },
+    Server {
+        programs: &["java"],
+        debian: Some("default-jre-headless"),
+        conda: None,
+    },
+    Server {
+        programs: &["zookeeper.jar"],
+        debian: Some("libzookeeper-java"),
+        conda: None,
+    },
+];
+
+/// What only the deep tier needs.
+pub(super) const DEEP: &[Server] = &[
+    Server {
+        programs: &["mysqld-8.4"],
+        debian: None,
+        conda: Some("mysql-server=8.4"),
+    },
+    Server {
+        programs: &["chromium"],
+        debian: Some("chromium"),
+        conda: None,
+    },
+];
