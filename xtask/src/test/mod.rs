@@ -28,7 +28,11 @@ pub(crate) fn run(deep: bool) -> Result<()> {
     if env::var("CI").is_ok_and(|it| it == "true") {
         missing.deny()?;
     }
-    generate::run(true)?;
+    if missing.is_empty() {
+        generate::run(true)?;
+    } else {
+        println!("skipped: `cargo xtask gen --check`, which needs every server");
+    }
     for example in &built.examples {
         run_command(&mut example.command())?;
     }
