@@ -92,6 +92,7 @@ pub(super) fn no_answer() -> Failure {
 
 fn is_over(text: &str) -> bool {
     text.contains("invalid auth token")
+        || text.contains("revision of auth store is old")
         || text.contains("revision in header is old")
         || text.contains("user name is empty")
 }
