@@ -1,0 +1,1 @@
+//! Redis, Sentinel, Cluster and Redlock.
