@@ -12,9 +12,9 @@ use super::{
     super::{Failure, Owner, Page, Status},
     config::Config,
     failure,
-    place::Place,
+    place::{Identity, Place},
     schema,
-    session::{Identity, Sessions},
+    session::Sessions,
     table,
 };
 use crate::clock::Clock;

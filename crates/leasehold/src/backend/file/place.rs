@@ -14,7 +14,6 @@ use super::{
     config::Config,
     failure,
     rights::Rights,
-    session::{Identity, identity},
 };
 use crate::error::ErrorKind;
 
@@ -83,6 +82,14 @@ impl Place {
         Err(Failure::new(ErrorKind::Protocol, Sent::No, message)
             .with_hint("restart the programs that use it; locks taken in the old one end"))
     }
+}
+
+/// What tells a file from another that took its name.
+pub(super) type Identity = (u64, u64);
+
+#[allow(clippy::needless_pass_by_value)] // reads better where it is used
+pub(super) fn identity(file: Metadata) -> Identity {
+    (file.dev(), file.ino())
 }
 
 fn beside(path: &Path, ending: &str) -> PathBuf {

@@ -4,8 +4,8 @@ use std::{
     fs::File,
     io,
     net::Shutdown,
-    os::{fd::AsRawFd, unix::net::UnixDatagram},
-    path::{Path, PathBuf},
+    os::unix::net::UnixDatagram,
+    path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -26,13 +26,10 @@ use super::{
     failure,
     inspect::Reader,
     place::Place,
-    session::socket_path,
+    session::{address, socket_path},
     watch::{self, Watch},
 };
 use crate::clock::Clock;
-
-/// The longest path that fits into a socket's address on every system, its final NUL included.
-const LONGEST_ADDRESS: usize = 104;
 
 /// Sends and receives the news of one open store.
 #[derive(Debug)]
@@ -168,23 +165,4 @@ impl Post {
             .into_iter()
             .for_each(|event| self.listeners.tell(event));
     }
-}
-
-/// Whether anybody listens for `session`.
-pub(super) fn reaches(directory: &Path, session: &str) -> bool {
-    let connect = || {
-        let handle = File::open(directory)?;
-        UnixDatagram::unbound()?.connect(address(&handle, directory, session))
-    };
-    connect().is_ok()
-}
-
-/// A path to the session's socket that fits into an address.
-fn address(handle: &File, directory: &Path, session: &str) -> PathBuf {
-    let path = socket_path(directory, session);
-    if path.as_os_str().len() < LONGEST_ADDRESS {
-        return path;
-    }
-    let short = format!("/proc/self/fd/{}", handle.as_raw_fd());
-    socket_path(Path::new(&short), session)
 }

@@ -9,8 +9,8 @@ use std::{
     fs::{self, DirBuilder, File, TryLockError},
     io,
     os::{
-        fd::OwnedFd,
-        unix::fs::{DirBuilderExt, MetadataExt},
+        fd::{AsRawFd, OwnedFd},
+        unix::{fs::DirBuilderExt, net::UnixDatagram},
     },
     path::{Path, PathBuf},
     sync::{
@@ -21,11 +21,19 @@ use std::{
 
 use leasehold_core::entry::{Crowd, Waiter};
 
-use super::{super::Failure, failure, post, rights::Rights};
+use super::{
+    super::Failure,
+    failure,
+    place::{Identity, identity},
+    rights::Rights,
+};
 use crate::random::Random;
 
 /// How many files of dead sessions one opening of the store removes.
 const SWEEP: usize = 256;
+
+/// The longest path that fits into a socket's address on every system, its final NUL included.
+const LONGEST_ADDRESS: usize = 104;
 
 /// This process's session: alive until it is dropped and every copy of its descriptor is closed.
 #[derive(Debug)]
@@ -139,7 +147,7 @@ impl Crowd for Sessions<'_> {
         // A session can outlive its process, in a copy of its descriptor: then nobody listens.
         waiter.session.as_deref().is_some_and(|session| {
             !self.is_gone(session)
-                && (self.own == Some(session) || post::reaches(self.directory, session))
+                && (self.own == Some(session) || reaches(self.directory, session))
         })
     }
 }
@@ -183,20 +191,31 @@ pub(super) fn any_lives(directory: &Path) -> bool {
         })
 }
 
-/// What tells a file from another that took its name.
-pub(super) type Identity = (u64, u64);
-
-#[allow(clippy::needless_pass_by_value)] // reads better where it is used
-pub(super) fn identity(file: fs::Metadata) -> Identity {
-    (file.dev(), file.ino())
-}
-
 pub(super) fn lock_path(directory: &Path, id: &str) -> PathBuf {
     directory.join(format!("{id}.lock"))
 }
 
 pub(super) fn socket_path(directory: &Path, id: &str) -> PathBuf {
     directory.join(format!("{id}.sock"))
+}
+
+/// Whether anybody listens for `session`.
+fn reaches(directory: &Path, session: &str) -> bool {
+    let connect = || {
+        let handle = File::open(directory)?;
+        UnixDatagram::unbound()?.connect(address(&handle, directory, session))
+    };
+    connect().is_ok()
+}
+
+/// A path to the session's socket that fits into an address.
+pub(super) fn address(handle: &File, directory: &Path, session: &str) -> PathBuf {
+    let path = socket_path(directory, session);
+    if path.as_os_str().len() < LONGEST_ADDRESS {
+        return path;
+    }
+    let short = format!("/proc/self/fd/{}", handle.as_raw_fd());
+    socket_path(Path::new(&short), session)
 }
 
 fn is_id(text: &str) -> bool {

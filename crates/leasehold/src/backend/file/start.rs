@@ -15,10 +15,10 @@ use super::{
     gate::Gate,
     inspect::Reader,
     log::Log,
-    place::Place,
+    place::{Place, identity},
     post::Post,
     schema,
-    session::{self, Session, Sessions, identity},
+    session::{self, Session, Sessions},
     worker::Worker,
 };
 

@@ -10,10 +10,10 @@ use super::{
     call::Call,
     gate::{Gate, Pass},
     log::{self, Log},
-    place::Place,
+    place::{Identity, Place, identity},
     post::Post,
     schema,
-    session::{Identity, Sessions, identity, lock_path},
+    session::{Sessions, lock_path},
 };
 use crate::clock::Clock;
 

@@ -5,9 +5,9 @@ use std::{collections::BTreeSet, sync::atomic::Ordering};
 use leasehold_core::{Attempt, FencingToken, Grant, Owner, Renewal, Request};
 
 use super::{
-    Redis, health,
+    Redis, findings,
     keys::Keys,
-    reply,
+    reply::{self, grant},
     script::{ACQUIRE, ACQUIRE_ALL, Call},
     together::Deed,
     wire,
@@ -149,10 +149,10 @@ impl Redis {
     /// Nothing depends on equal clocks but the order of fencing tokens after a loss of data.
     fn compare_clocks(&self, server_millis: u64) {
         let here = self.config.clock.wall_micros() / 1000;
-        if health::is_apart(here, server_millis)
+        if findings::is_apart(here, server_millis)
             && !self.clocks_differ.swap(true, Ordering::Relaxed)
         {
-            health::clock(here, server_millis).log(&self.config);
+            findings::clock(here, server_millis).log(&self.config);
         }
     }
 }
@@ -187,11 +187,6 @@ fn with_demand(call: Call, request: &Request) -> Call {
 /// For how many milliseconds a lock lives that nobody renews.
 fn lifetime(request: &Request) -> u64 {
     request.ttl.covering(request.min_hold).as_millis()
-}
-
-/// What a request gets under `token`.
-pub(super) fn grant(token: FencingToken, request: &Request) -> Grant {
-    Grant::new(token, request.ttl).with_first(request.ttl.covering(request.min_hold))
 }
 
 /// Whether one step can take these.

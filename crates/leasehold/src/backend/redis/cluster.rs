@@ -12,7 +12,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{
     config::Config,
-    link::{Fault, Link, within},
+    link::{Fault, Link},
+    open::within,
     push::Router,
     script::Call,
     slot,

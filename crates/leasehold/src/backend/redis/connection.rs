@@ -8,7 +8,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::{
     config::Config,
     handshake::Identity,
-    link::{Link, within},
+    link::Link,
+    open::within,
     push::Router,
     sentinel::Watch,
     state::{Board, State},

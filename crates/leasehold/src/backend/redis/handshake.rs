@@ -5,7 +5,7 @@ use redis::{Pipeline, RedisError, Value, aio::MultiplexedConnection};
 
 use super::{
     config::Config,
-    failure, health,
+    failure, findings,
     reply::{array, field, number, string},
     script::{self, Call, RIGHTS},
     topology::Topology,
@@ -56,7 +56,7 @@ pub(super) async fn greet(
     };
     match before {
         Some(before) => end(connection, before, &identity).await?,
-        None => health::eviction(string(memory).unwrap_or_default()).log(config),
+        None => findings::eviction(string(memory).unwrap_or_default()).log(config),
     }
     Ok(identity)
 }
@@ -142,7 +142,7 @@ fn check_rights(reply: &Value, config: &Config) -> Result<(), Failure> {
             ),
         );
     }
-    health::rights(&missing).log(config);
+    findings::rights(&missing).log(config);
     Ok(())
 }
 

@@ -1,85 +1,23 @@
-//! What a server says of itself that can cost a lock. Locks are given all the same: whoever checks
-//! fencing tokens may accept it.
+//! Queries the servers for `doctor`.
 
-use std::time::Duration;
-
-use redis::{Pipeline, Value};
+use redis::Pipeline;
 
 use super::{
     Redis,
     config::Config,
+    findings::{
+        SENTINELS, SLOTS, clock, disk, eviction, memory, persistence, replicas, rights, verdict,
+        version,
+    },
     handshake,
     link::Link,
-    replicas::Replicas,
-    reply::{array, field, number, string},
+    reply::{array, number, string},
     sentinel::Watch,
 };
 use crate::backend::{
     Failure,
-    health::{Check, Finding, Verdict},
+    health::{Finding, Verdict},
 };
-
-const EVICTION: Check = Check::new(
-    "eviction",
-    "the server throws locks away when its memory is full",
-    "set maxmemory-policy to noeviction",
-);
-const PERSISTENCE: Check = Check::new(
-    "persistence",
-    "a restart of the server forgets locks that are still held",
-    "set appendonly to yes",
-);
-const FSYNC: Check = Check::new(
-    "fsync",
-    "a crash of the server's machine forgets the locks of the last half minute",
-    "set appendfsync to everysec or always",
-);
-const DISK: Check = Check::new(
-    "disk",
-    "a server that cannot save its data refuses locks",
-    "make room on the server's disk, and see its log",
-);
-const MEMORY: Check = Check::new(
-    "memory",
-    "a server whose memory is full gives no new locks",
-    "raise maxmemory, or remove other data",
-);
-const REPLICAS: Check = Check::new(
-    "replicas",
-    "a replica that takes over may lack the last locks, which then have two holders",
-    "add ?replicas=require:1 to the URL of every client, or set min-replicas-to-write to 1",
-);
-const SENTINELS: Check = Check::new(
-    "sentinels",
-    "when one of them is away, the others cannot agree on a new primary",
-    "run three Sentinels, each on a machine of its own",
-);
-const SLOTS: Check = Check::new(
-    "slots",
-    "locks in a slot that no primary has are not to be had",
-    "give the slots to a primary: `redis-cli --cluster fix` does it",
-);
-const CLOCK: Check = Check::new(
-    "clock",
-    "fencing tokens may fall after a loss of data, and leases end early when the clock is set",
-    "synchronise the clocks of the server and of this machine, as chrony does",
-);
-const RIGHTS: Check = Check::new(
-    "rights",
-    "waiters are not told that it is their turn, and have to ask again and again",
-    "give the user the rights to PUBLISH, SUBSCRIBE and PUBSUB on the channels of the prefix",
-);
-const VERSION: Check = Check::new(
-    "version",
-    "old servers lack commands that locks need",
-    "use Redis 6.2 or Valkey 7.2, or later ones",
-);
-
-/// Of a server that refuses INFO, or leaves a part of it out.
-const NOT_TOLD: &str = "the server does not tell this user";
-
-/// By how much the server's clock and this machine's may differ.
-const CLOCKS_APART: u64 = 5000;
 
 impl Redis {
     /// What each server says that can cost a lock.
@@ -136,139 +74,4 @@ pub(super) async fn examine(
         findings.push(clock(here, server.unsigned_abs() * 1000));
     }
     Ok(findings)
-}
-
-/// Whether the server throws locks away, by what INFO memory says.
-pub(super) fn eviction(info: &str) -> Finding {
-    let Some(policy) = field(info, "maxmemory_policy") else {
-        return EVICTION.unknown(NOT_TOLD);
-    };
-    let limit = field(info, "maxmemory").unwrap_or("0");
-    let evicts = limit != "0" && policy != "noeviction";
-    let seen = match limit {
-        "0" => format!("maxmemory-policy {policy}, and no maxmemory"),
-        limit => format!("maxmemory-policy {policy}, maxmemory {limit}"),
-    };
-    EVICTION.found(verdict(evicts, Verdict::Danger), seen)
-}
-
-fn persistence(info: &str, fsync: &Value) -> Vec<Finding> {
-    match field(info, "aof_enabled") {
-        None => vec![PERSISTENCE.unknown(NOT_TOLD)],
-        Some("0") => vec![PERSISTENCE.risk("appendonly no")],
-        Some(_) => vec![PERSISTENCE.good("appendonly yes"), how_synced(fsync)],
-    }
-}
-
-/// Whether waiters can be told, or which rights that takes are `missing`.
-pub(super) fn rights(missing: &[&str]) -> Finding {
-    match missing {
-        [] => RIGHTS.good("the user has all that locks need"),
-        _ => RIGHTS.risk(format!("the user lacks {}", missing.join(", "))),
-    }
-}
-
-/// Whether the clocks agree, here and at the server, in milliseconds.
-pub(super) fn clock(here: u64, server: u64) -> Finding {
-    let off = here.abs_diff(server);
-    let seen = match off {
-        0..1000 => "the server's clock and this machine's agree within a second".into(),
-        _ => {
-            let off = Duration::from_secs(off / 1000);
-            format!("the server's clock and this machine's differ by {off:?}")
-        }
-    };
-    CLOCK.found(verdict(is_apart(here, server), Verdict::Risk), seen)
-}
-
-/// Whether two clocks differ by more than is harmless, in milliseconds.
-pub(super) const fn is_apart(here: u64, server: u64) -> bool {
-    here.abs_diff(server) > CLOCKS_APART
-}
-
-fn version(info: &str) -> Finding {
-    let name = |field_name| field(info, field_name);
-    match (name("valkey_version"), name("redis_version")) {
-        (Some(version), _) => VERSION.good(format!("Valkey {version}")),
-        (_, Some(version)) => VERSION.good(format!("Redis {version}")),
-        _ => VERSION.unknown(NOT_TOLD),
-    }
-}
-
-fn disk(info: &str) -> Finding {
-    let fields = ["aof_last_write_status", "rdb_last_bgsave_status"];
-    let failed = fields
-        .iter()
-        .find(|name| field(info, name).is_some_and(|status| status != "ok"));
-    match failed {
-        _ if info.is_empty() => DISK.unknown(NOT_TOLD),
-        Some(name) => DISK.danger(format!("{name} is err")),
-        None => DISK.good("the server could write last time"),
-    }
-}
-
-fn memory(info: &str) -> Finding {
-    let number = |name| field(info, name)?.parse::<u64>().ok();
-    match (number("used_memory"), number("maxmemory")) {
-        (Some(used), Some(limit)) if limit > 0 => {
-            let percent = used.saturating_mul(100) / limit;
-            let seen = format!("{percent} % of maxmemory are in use");
-            MEMORY.found(verdict(percent > 90, Verdict::Risk), seen)
-        }
-        (None, _) => MEMORY.unknown(NOT_TOLD),
-        _ => MEMORY.good("no maxmemory"),
-    }
-}
-
-fn how_synced(reply: &Value) -> Finding {
-    // In RESP3 it is a map.
-    let value = match reply {
-        Value::Map(pairs) => pairs.first().map(|(_, value)| value),
-        reply => array(reply).and_then(|pair| pair.get(1)),
-    };
-    match value.and_then(string) {
-        Some("no") => FSYNC.risk("appendfsync no"),
-        Some(how) => FSYNC.good(format!("appendfsync {how}")),
-        None => FSYNC.unknown("the user may not ask CONFIG GET appendfsync"),
-    }
-}
-
-fn replicas(info: &str, policy: Replicas) -> Finding {
-    let count = field(info, "connected_slaves").unwrap_or("0");
-    // The server tells this only where it insists on replicas.
-    let insists = field(info, "min_slaves_good_slaves").is_some();
-    match (count, policy) {
-        _ if info.is_empty() => REPLICAS.unknown(NOT_TOLD),
-        ("0", _) => REPLICAS.good("none"),
-        (count, Replicas::Require(_)) => REPLICAS.good(format!("{count}, and locks wait for them")),
-        (count, _) if insists => REPLICAS.good(format!("{count}, and the server insists on some")),
-        (count, _) => REPLICAS.risk(format!("{count}, and nothing waits for them")),
-    }
-}
-
-const fn verdict(is_bad: bool, how_bad: Verdict) -> Verdict {
-    if is_bad { how_bad } else { Verdict::Good }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_server_that_may_lose_locks_is_recognised() {
-        let found = |limit, policy| {
-            let info = format!("# Memory\r\nmaxmemory:{limit}\r\nmaxmemory_policy:{policy}\r\n");
-            eviction(&info).verdict
-        };
-        assert_eq!(found(100, "volatile-lru"), Verdict::Danger);
-        assert_eq!(found(100, "noeviction"), Verdict::Good);
-        assert_eq!(found(0, "volatile-lru"), Verdict::Good);
-        assert_eq!(eviction("").verdict, Verdict::Unknown);
-    }
-
-    #[test]
-    fn clocks_may_differ_a_little() {
-        assert_eq!(clock(10_000, 14_000).verdict, Verdict::Good);
-        assert_eq!(clock(20_000, 14_000).verdict, Verdict::Risk);
-    }
 }

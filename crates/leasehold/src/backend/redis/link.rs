@@ -12,8 +12,7 @@ use std::{
 
 use futures_core::Stream;
 use redis::{
-    AsyncConnectionConfig, Client, Cmd, Pipeline, ProtocolVersion, PushInfo, PushKind, RedisError,
-    Value,
+    Cmd, Pipeline, ProtocolVersion, PushInfo, PushKind, RedisError, Value,
     aio::{MultiplexedConnection, PubSubSink, PubSubStream, SendError},
 };
 use tokio::sync::{OnceCell, Semaphore};
@@ -21,14 +20,14 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{
     config::{Config, Protocol},
+    copies::Copies,
     dial, failure,
     handshake::{self, Identity},
+    open::{client, first_failure, unlimited},
     push::Router,
-    replicas::Copies,
     reply::data,
     script::Call,
     silence::Silence,
-    tls,
     topology::Address,
 };
 use crate::{
@@ -388,20 +387,6 @@ impl fmt::Debug for Link {
     }
 }
 
-/// The result of `future`, unless it takes longer than `limit`.
-pub(super) async fn within<T>(
-    clock: &Clock,
-    limit: Duration,
-    future: impl Future<Output = T>,
-) -> Option<T> {
-    let end = clock.now().after(limit);
-    tokio::select! {
-        biased;
-        result = future => Some(result),
-        () = clock.sleep_until(end) => None,
-    }
-}
-
 /// Passes on pushes until the connection or the link ends.
 async fn read(
     stream: PubSubStream,
@@ -420,41 +405,4 @@ async fn read(
         router.route(message.get_payload_bytes());
     }
     broken.cancel();
-}
-
-/// A connection that nothing was asked of yet, and what ends with it.
-pub(super) type Line = (MultiplexedConnection, Option<DropGuard>);
-
-/// Connects for a few questions, to a server of any kind.
-pub(super) async fn line(config: &Config) -> Result<Line, Failure> {
-    let client = client(config, ProtocolVersion::RESP2)?;
-    let opened = dial::open(&client, config.dialer.as_ref(), unlimited()).await;
-    opened.map_err(|error| failure::from_error(&error, Sent::No))
-}
-
-/// Without limits of the client library: this crate has its own.
-pub(super) fn unlimited() -> AsyncConnectionConfig {
-    AsyncConnectionConfig::new()
-        .set_connection_timeout(None)
-        .set_response_timeout(None)
-}
-
-pub(super) fn client(config: &Config, protocol: ProtocolVersion) -> Result<Client, Failure> {
-    let info = config.connection(protocol)?;
-    let client = match &config.authorities {
-        None => Client::open(info),
-        Some(path) => tls::client(info, path)?,
-    };
-    client.map_err(|error| failure::from_error(&error, Sent::No))
-}
-
-/// Nothing but a greeting was sent.
-fn first_failure(config: &Config, error: &RedisError) -> Failure {
-    let failure = failure::from_error(error, Sent::No);
-    if error.is_connection_dropped() && !error.is_connection_refusal() {
-        return failure.with_hint(format!(
-            "is {config} a Redis server, and does it expect TLS (rediss://)?"
-        ));
-    }
-    failure
 }

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use leasehold_core::{
-    Attempt, Busy, FencingToken, Holder, HolderKind, Mode, Owner, Queued, Released, Renewed,
+    Attempt, Busy, FencingToken, Grant, Holder, HolderKind, Mode, Owner, Queued, Released, Renewed,
     Request, Status, Ttl, Waiting,
 };
 use redis::Value;
 
 use super::{
-    acquire, failure,
+    failure,
     wire::{self, Form, SharedMember},
 };
 use crate::backend::{
@@ -22,7 +22,7 @@ pub(super) fn attempt(reply: &Value, request: &Request) -> Result<(Attempt, Opti
     if let Value::BulkString(token) = reply {
         let token = text(token).and_then(wire::read_token);
         let token = token.ok_or_else(|| odd("acquire", reply))?;
-        let grant = acquire::grant(token, request);
+        let grant = grant(token, request);
         return Ok((Attempt::Granted(grant), None));
     }
     let parts = array(reply).ok_or_else(|| odd("acquire", reply))?;
@@ -37,6 +37,11 @@ pub(super) fn attempt(reply: &Value, request: &Request) -> Result<(Attempt, Opti
         Some("ended") => Ok((Attempt::Ended, None)),
         _ => Err(odd("acquire", reply)),
     }
+}
+
+/// What a request gets under `token`.
+pub(super) fn grant(token: FencingToken, request: &Request) -> Grant {
+    Grant::new(token, request.ttl).with_first(request.ttl.covering(request.min_hold))
 }
 
 /// What vote.lua answered.

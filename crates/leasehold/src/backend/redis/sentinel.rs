@@ -17,7 +17,7 @@ use tokio::{
 use super::{
     config::Config,
     dial, failure,
-    link::{Line, client, unlimited, within},
+    open::{Line, client, unlimited, within},
     topology::{Address, Topology},
 };
 use crate::{

@@ -16,7 +16,7 @@ use super::{
     config::Config,
     connection::Connection,
     failure,
-    link::{line, within},
+    open::{line, within},
     push::Router,
     reply::{array, number, string},
     slot::SLOTS,
