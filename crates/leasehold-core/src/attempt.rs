@@ -107,10 +107,12 @@ impl Grant {
         Self { token, ttl, first }
     }
 
-    /// The same for a lease that lasts for `first` until it is renewed.
+    /// The same for a lease that lasts for `first` until it is renewed. A holder counts on at most
+    /// [`Ttl::MAX`], however long its minimum hold is.
     #[must_use]
     pub const fn with_first(mut self, first: Ttl) -> Self {
-        self.first = first;
+        let is_allowed = first.as_millis() <= Ttl::MAX.as_millis();
+        self.first = if is_allowed { first } else { Ttl::MAX };
         self
     }
 }

@@ -3,7 +3,7 @@ use core::{fmt, time::Duration};
 /// How long a lease lives in the store when nobody renews it: 100 ms to 24 h, in whole
 /// milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ttl(u32);
+pub struct Ttl(u64);
 
 impl Ttl {
     /// The shortest: 100 ms.
@@ -12,6 +12,8 @@ impl Ttl {
     pub const MAX: Self = Self(24 * 60 * 60 * 1000);
     /// What a lock has that asks for nothing else: 30 s.
     pub const DEFAULT: Self = Self(30_000);
+    /// The longest minimum hold that a store keeps: 366 days.
+    pub const MAX_HOLD: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
     /// A TTL of `span`, a fraction of a millisecond rounded up.
     ///
@@ -20,7 +22,7 @@ impl Ttl {
     /// `span` is outside 100 ms to 24 h.
     pub fn new(span: Duration) -> Result<Self, TtlError> {
         let millis = span.as_nanos().div_ceil(1_000_000);
-        match u32::try_from(millis) {
+        match u64::try_from(millis) {
             Ok(millis) if (Self::MIN.0..=Self::MAX.0).contains(&millis) => Ok(Self(millis)),
             _ => Err(TtlError(span)),
         }
@@ -38,13 +40,13 @@ impl Ttl {
     /// The TTL in milliseconds.
     #[must_use]
     pub const fn as_millis(self) -> u64 {
-        self.0 as u64
+        self.0
     }
 
     /// The TTL as a duration.
     #[must_use]
     pub const fn get(self) -> Duration {
-        Duration::from_millis(self.0 as u64)
+        Duration::from_millis(self.0)
     }
 
     /// The TTL nearest to `span` that is allowed.
@@ -54,10 +56,13 @@ impl Ttl {
     }
 
     /// This TTL, or that of a minimum hold if it is longer: so it is kept also if the holder dies
-    /// at once.
+    /// at once. Only this TTL can exceed [`Ttl::MAX`], up to [`Ttl::MAX_HOLD`].
     #[must_use]
     pub fn covering(self, min_hold: Option<Duration>) -> Self {
-        min_hold.map_or(self, |hold| self.max(Self::clamped(hold)))
+        min_hold.map_or(self, |hold| {
+            let millis = hold.min(Self::MAX_HOLD).as_nanos().div_ceil(1_000_000);
+            self.max(Self(millis as u64))
+        })
     }
 }
 

@@ -106,5 +106,5 @@ impl Member {
 
 /// Until when a minimum hold that began at `granted` runs.
 pub(super) fn end_of_hold(granted: Instant, min_hold: Option<Duration>) -> Instant {
-    min_hold.map_or(granted, |hold| granted.after(hold.min(Ttl::MAX.get())))
+    min_hold.map_or(granted, |hold| granted.after(hold.min(Ttl::MAX_HOLD)))
 }

@@ -252,6 +252,9 @@ impl Entry {
         } else {
             // A full TTL from now, so that the caller may count from when it sent this attempt.
             member.lengthen(turn.now, request.ttl.covering(request.min_hold));
+            // A waiter asks for its minimum hold only now.
+            let until = end_of_hold(member.granted, request.min_hold);
+            member.hold_until = member.hold_until.max(until);
             Attempt::Granted(self.granted(at, request))
         };
         self.queue.retain(|waiter| waiter.owner != request.owner);

@@ -131,6 +131,49 @@ pub async fn a_minimum_above_the_ttl_counts(store: &Store) {
     );
 }
 
+/// A repeated attempt adds a minimum hold, which may be longer than the longest TTL.
+pub async fn a_holder_can_add_a_minimum_of_weeks(store: &Store) {
+    const DAY: Duration = Duration::from_secs(24 * 3600);
+    let (peer, other) = (Peer::join(store).await, Peer::join(store).await);
+    if !supported(&peer).await {
+        return;
+    }
+    let mut request = request("monthly", &peer.owner());
+    let lease = peer.granted(&request).await;
+    request.min_hold = Some(15 * DAY);
+    assert_eq!(peer.granted(&request).await.grant.token, lease.grant.token);
+    for kind in [HolderKind::Held, HolderKind::Kept] {
+        let holder = &other.status("monthly").await.holders[0];
+        assert_eq!(holder.kind, kind);
+        let left = holder.remaining.unwrap();
+        assert!((14 * DAY..17 * DAY).contains(&left), "{holder:?}");
+        let release = peer
+            .backend
+            .release(&lease.name, &lease.owner, request.min_hold);
+        release.await.unwrap();
+    }
+}
+
+/// A holder that outlasts its minimum hold and then dies blocks the name for one TTL only.
+pub async fn renewals_do_not_restart_the_minimum(store: &Store) {
+    const HOLD: Duration = Duration::from_secs(60);
+    const TTL: Duration = Duration::from_secs(58);
+    let (peer, other) = (Peer::join(store).await, Peer::join(store).await);
+    if !supported(&peer).await {
+        return;
+    }
+    let mut request = request("renewed", &peer.owner());
+    request.ttl = leasehold::backend::Ttl::new(TTL).unwrap();
+    request.min_hold = Some(HOLD);
+    let lease = peer.granted(&request).await;
+    for pause in [Duration::ZERO, HOLD - TTL] {
+        tokio::time::sleep(pause).await;
+        assert_eq!(peer.renew(&lease, TTL).await, Renewed::Renewed(request.ttl));
+    }
+    let left = other.status("renewed").await.holders[0].remaining.unwrap();
+    assert!(left < TTL + Duration::from_secs(1), "{left:?}");
+}
+
 /// A waiter behind a kept name is served when the minimum is over.
 pub async fn a_waiter_is_served_after_the_minimum(store: &Store) {
     let (peer, waiter) = (Peer::join(store).await, Peer::join(store).await);

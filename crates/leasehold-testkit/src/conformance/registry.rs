@@ -85,6 +85,8 @@ register! {
         an_owner_that_released_is_used_up
         a_late_release_frees_the_name
         a_minimum_above_the_ttl_counts
+        a_holder_can_add_a_minimum_of_weeks
+        renewals_do_not_restart_the_minimum
         a_waiter_is_served_after_the_minimum
     }
     detach {

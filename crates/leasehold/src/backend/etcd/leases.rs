@@ -144,7 +144,7 @@ impl Hook {
 impl Bond for Hook {
     /// Whole seconds, rounded up: never less than what was asked for.
     fn in_effect(&self, ttl: Ttl) -> Ttl {
-        Ttl::clamped(Duration::from_secs(seconds(ttl)))
+        ttl.covering(Some(Duration::from_secs(seconds(ttl))))
     }
 
     fn serves(&self, ttl: Ttl) -> bool {

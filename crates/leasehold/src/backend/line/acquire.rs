@@ -12,7 +12,7 @@ use super::{
     Bond, Entered, Line, New, On, ROUNDS, Steps, attend,
     claims::{Access, Slot, Stage},
     queue::{Behind, Queue, Who},
-    to_the_end,
+    renew, to_the_end,
     wire::Form,
 };
 use crate::backend::{Failure, Sent};
@@ -135,6 +135,14 @@ impl<S: Steps> Asking<S> {
             Stage::Held { token, .. } => Some(token),
             _ => None,
         };
+        let whole = self.request.ttl.covering(self.request.min_hold);
+        if let Some(token) = token.filter(|_| self.request.min_hold.is_some())
+            && !bond.serves(whole)
+        {
+            // A waiter asks for its minimum hold only now.
+            let bond = renew::cover(line, slot, &self.request, token, self.sent).await?;
+            return Ok(bond.map(|bond| self.granted(&bond, token)));
+        }
         // Also that its lease ended, which the store may have noticed and not told yet.
         let told = state.told.filter(|(at, _)| self.sent - *at < FRESH);
         let told = told.filter(|(_, behind)| behind.blocker.entries.len() == 1);
@@ -229,6 +237,9 @@ impl<S: Steps> Asking<S> {
         let Request { ttl, min_hold, .. } = self.request;
         let first = first(bond, ttl, min_hold);
         hold(&self.line, self.slot(), token, first);
+        if first > bond.in_effect(ttl) {
+            self.slot().state().hold_until = Some(self.sent.after(first.get()));
+        }
         attend::attend(&self.line, self.slot());
         Grant::new(token, bond.in_effect(ttl)).with_first(first)
     }

@@ -47,6 +47,9 @@ pub(super) struct State<B> {
     /// When it ends if nothing is heard: a lease with its TTL, a wait with its patience. Others may
     /// hang on the same, so this client sees to it; if it dies, the store does.
     pub(super) until: Instant,
+    /// Set while the bond is sized for a minimum hold: it lasts until then without a keepalive. A
+    /// keepalive would start the whole hold again, and a crashed holder would block the next period.
+    pub(super) hold_until: Option<Instant>,
     /// It is being removed: it is used up.
     pub(super) is_ending: bool,
     /// The TTL that was asked for last.
@@ -84,6 +87,7 @@ impl<B> Default for State<B> {
             bond: None,
             is_uncertain: false,
             until: Instant::ORIGIN,
+            hold_until: None,
             is_ending: false,
             asked: Ttl::DEFAULT,
             seq: 0,

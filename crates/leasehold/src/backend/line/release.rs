@@ -28,6 +28,14 @@ pub(crate) async fn release<S: Steps>(
         let slot = &access.slot;
         let answer = give_up(&line, slot, min_hold).await;
         let mut state = slot.state();
+        let must_stay = match state.stage {
+            Stage::Held { since, .. } => min_hold.is_some_and(|it| line.clock.now() - since < it),
+            stage => stage == Stage::Kept,
+        };
+        if answer.is_err() && must_stay {
+            // Removing it would cut the minimum hold short. The driver retries, or it expires.
+            return answer;
+        }
         let is_left = state.entry.is_some() || state.bond.is_some();
         if answer.as_ref().is_err_and(Failure::is_passing) && is_left {
             // What it hangs on may live on for as long as this process.
@@ -147,7 +155,7 @@ async fn let_go<S: Steps>(line: &Line<S>, slot: &Slot<S::Bond>) -> Result<(), Fa
 
 /// What is left of a minimum hold.
 fn left(hold: Duration, held: Duration) -> Option<Duration> {
-    let hold = hold.min(Ttl::MAX.get());
+    let hold = hold.min(Ttl::MAX_HOLD);
     hold.checked_sub(held).filter(|left| !left.is_zero())
 }
 
@@ -162,7 +170,7 @@ async fn keep<S: Steps>(
         return Ok(Released::NotOurs);
     };
     let now = line.clock.now();
-    let bond = line.steps.bond(Ttl::clamped(left), None).await?;
+    let bond = line.steps.bond(Ttl::MIN.covering(Some(left)), None).await?;
     if !line.keeps(&bond, now).await? {
         return Err(Failure::unavailable(
             "what the name is to be kept by is over",

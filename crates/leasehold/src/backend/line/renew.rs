@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use leasehold_core::{Instant, Mode, Renewal, Renewed};
+use leasehold_core::{FencingToken, Instant, Mode, Renewal, Renewed, Request};
 use tokio::{join, task::JoinSet};
 
 use super::{
@@ -72,7 +72,7 @@ fn known_here<B: super::Bond>(
     renewal: &Renewal,
 ) -> Option<Known<B>> {
     let state = slot.state();
-    let bond = state.bond.clone()?;
+    let bond = state.bond.clone().filter(|_| state.hold_until.is_none())?;
     let is_ours = matches!(state.stage, Stage::Held { token, .. } if token == renewal.token);
     (is_ours && !state.is_ending && !bond.is_over() && bond.serves(renewal.ttl)).then_some(())?;
     Some(Known {
@@ -162,6 +162,27 @@ pub(crate) async fn annotate<S: Steps>(
     Change::new(line, renewal, false).await_with(edit).await
 }
 
+/// Moves a holder's entry to a bond that covers the minimum hold of `request`; `None` if the entry
+/// is gone. The caller has the owner's turn.
+pub(super) async fn cover<S: Steps>(
+    line: &Arc<Line<S>>,
+    slot: &Arc<Slot<S::Bond>>,
+    request: &Request,
+    token: FencingToken,
+    sent: Instant,
+) -> Result<Option<S::Bond>, Failure> {
+    let (name, owner) = (request.name.clone(), request.owner.clone());
+    let ttl = request.ttl.covering(request.min_hold);
+    let renewal = Renewal::new(name, owner, request.mode, token, ttl);
+    let change = Change {
+        sent,
+        ..Change::new(line, &renewal, false)
+    };
+    let answer = Box::pin(change.rewrite(slot, |_| ())).await?;
+    let bond = slot.state().bond.clone();
+    Ok(bond.filter(|_| matches!(answer, Renewed::Renewed(_))))
+}
+
 /// A renewal that rewrites the entry.
 struct Change<S: Steps> {
     line: Arc<Line<S>>,
@@ -240,14 +261,20 @@ impl<S: Steps> Change<S> {
                 }
                 return Ok(lost(&queue));
             };
-            let fits = |bond: &S::Bond| {
-                !self.is_alone && !bond.is_over() && bond.serves(renewal.ttl.max(form.ttl))
-            };
-            let ttl = if self.is_alone {
-                renewal.ttl
+            let mut edited = form.clone();
+            edit(&mut edited);
+            let hold_left = own.hold_until.map(|until| until - self.sent);
+            let is_covered = lives && hold_left.is_some_and(|left| left >= renewal.ttl.get());
+            if is_covered && !self.is_alone && edited == *form {
+                return Ok(Renewed::Renewed(renewal.ttl));
+            }
+            let moves = self.is_alone || hold_left.is_some();
+            let ttl = if moves {
+                renewal.ttl.covering(hold_left)
             } else {
                 renewal.ttl.max(form.ttl)
             };
+            let fits = |bond: &S::Bond| !moves && !bond.is_over() && bond.serves(ttl);
             let (bond, is_new) = match own.bond.clone().filter(fits) {
                 Some(bond) => (bond, false),
                 None => (line.steps.bond(ttl, None).await?, true),
@@ -255,11 +282,9 @@ impl<S: Steps> Change<S> {
             if !line.keeps(&bond, self.sent).await? {
                 continue;
             }
-            let mut form = form.clone();
-            form.ttl = ttl;
-            edit(&mut form);
+            edited.ttl = ttl;
             let ttl = bond.in_effect(renewal.ttl);
-            match line.steps.write(entry, &form, &bond, None).await? {
+            match line.steps.write(entry, &edited, &bond, None).await? {
                 None if is_new => line.steps.let_go(bond).await?,
                 None => {}
                 Some(entry) => {
@@ -267,6 +292,7 @@ impl<S: Steps> Change<S> {
                     {
                         let mut state = slot.state();
                         (state.entry, state.bond) = (Some(entry), Some(bond));
+                        state.hold_until = own.hold_until.filter(|_| is_covered);
                     }
                     hold(line, slot, renewal.token, ttl);
                     attend::attend(line, slot);

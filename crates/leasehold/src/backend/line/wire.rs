@@ -43,7 +43,8 @@ impl Form {
             Mode::Permit { limit, weight } => text.push_str(&format!("p{weight}/{limit}")),
             _ => text.push('x'),
         }
-        text.push_str(&format!(";ttl={}", self.ttl.as_millis()));
+        // A minimum hold can be longer than any TTL that a reader accepts.
+        text.push_str(&format!(";ttl={}", self.ttl.min(Ttl::MAX).as_millis()));
         if let Some(session) = self.session {
             text.push_str(&format!(";session={}", session.as_millis()));
         }

@@ -115,12 +115,10 @@ pub(super) fn holder(value: &[u8], remaining: Option<Duration>, now_micros: u64)
     Some(holder)
 }
 
-/// A span as the scripts take it, rounded up, as long as the longest TTL at most.
+/// A span as the scripts take it, rounded up, as long as the longest minimum hold at most.
 pub(super) fn millis(span: Option<Duration>) -> u64 {
-    let millis = span.unwrap_or_default().as_nanos().div_ceil(1_000_000);
-    u64::try_from(millis)
-        .unwrap_or(u64::MAX)
-        .min(Ttl::MAX.as_millis())
+    let span = span.unwrap_or_default().min(Ttl::MAX_HOLD);
+    u64::try_from(span.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
 /// The bytes that [`printable`] shows as `text`.
