@@ -21,8 +21,15 @@ impl PostgresServer {
     /// Starts a server. Under root it runs as the user `postgres`, as the server insists.
     #[must_use]
     pub fn start() -> Self {
+        Self::start_with(&[])
+    }
+
+    /// The same with settings that override the usual ones, such as `fsync=on`.
+    #[must_use]
+    pub fn start_with(settings: &[&str]) -> Self {
         let (process, account) = Self::initialised();
-        Self::launch(process, &account, &[])
+        let settings: Vec<String> = settings.iter().map(|&it| it.into()).collect();
+        Self::launch(process, &account, &settings)
     }
 
     /// The same that speaks TLS too, with `server.pem` and `server.key` of this folder.
