@@ -1,78 +1,163 @@
-//! Medians, and ratios of medians within a round.
+//! Percentiles of one round, and medians and ratios over all rounds.
 
-use std::{collections::BTreeMap, fmt, time::Duration};
+use std::{fmt, time::Duration};
 
-/// The figures of all subjects over all rounds.
+/// The subject that the others are there for.
+pub(crate) const LEASEHOLD: &str = "Leasehold";
+
+/// What one subject did in one round.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Run {
+    p50: Duration,
+    p99: Duration,
+    per_second: Option<f64>,
+}
+
+impl Run {
+    /// Operations that took these times.
+    pub(crate) fn of(mut samples: Vec<Duration>) -> Self {
+        assert!(!samples.is_empty(), "a round ended without a sample");
+        samples.sort_unstable();
+        Self {
+            p50: samples[samples.len() / 2],
+            p99: samples[samples.len() * 99 / 100],
+            per_second: None,
+        }
+    }
+
+    /// The same for operations that ran back to back for `elapsed`.
+    pub(crate) fn over(samples: Vec<Duration>, elapsed: Duration) -> Self {
+        Self {
+            per_second: Some(samples.len() as f64 / elapsed.as_secs_f64()),
+            ..Self::of(samples)
+        }
+    }
+}
+
+/// A figure of a [`Run`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Metric {
+    P50,
+    P99,
+    Throughput,
+}
+
+impl Metric {
+    fn of(self, run: &Run) -> Option<f64> {
+        match self {
+            Self::P50 => Some(run.p50.as_secs_f64() * 1e6),
+            Self::P99 => Some(run.p99.as_secs_f64() * 1e6),
+            Self::Throughput => run.per_second,
+        }
+    }
+
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::P50 => "p50",
+            Self::P99 => "p99",
+            Self::Throughput => "throughput",
+        }
+    }
+}
+
+/// All rounds of all subjects of one workload. The first subject is the baseline.
 #[derive(Debug)]
 pub(crate) struct Table {
-    title: String,
-    base: &'static str,
-    rounds: BTreeMap<&'static str, Vec<Duration>>,
-    order: Vec<&'static str>,
+    pub(crate) title: String,
+    /// What the subjects are compared by.
+    pub(crate) metric: Metric,
+    subjects: Vec<(&'static str, Vec<Run>)>,
 }
 
 impl Table {
-    pub(crate) fn new(title: &str, base: &'static str) -> Self {
+    pub(crate) fn new(title: impl Into<String>, metric: Metric) -> Self {
         Self {
             title: title.into(),
-            base,
-            rounds: BTreeMap::new(),
-            order: Vec::new(),
+            metric,
+            subjects: Vec::new(),
         }
     }
 
-    /// Takes in what one subject needed in one round.
-    pub(crate) fn add(&mut self, subject: &'static str, samples: Vec<Duration>) {
-        if !self.order.contains(&subject) {
-            self.order.push(subject);
+    /// Records one round of one subject.
+    pub(crate) fn add(&mut self, subject: &'static str, run: Run) {
+        match self.subjects.iter_mut().find(|(it, _)| *it == subject) {
+            Some((_, runs)) => runs.push(run),
+            None => self.subjects.push((subject, vec![run])),
         }
-        self.rounds
-            .entry(subject)
-            .or_default()
-            .push(median(samples));
     }
 
-    /// How many times what the base needed, in each round, sorted.
-    fn ratios(&self, subject: &str) -> Vec<f64> {
-        let of = |subject| self.rounds.get(subject).into_iter().flatten();
-        let mut ratios: Vec<f64> = of(subject)
-            .zip(of(self.base))
-            .map(|(it, base)| it.as_secs_f64() / base.as_secs_f64())
-            .collect();
-        ratios.sort_by(f64::total_cmp);
-        ratios
+    pub(crate) fn baseline(&self) -> &'static str {
+        self.subjects[0].0
+    }
+
+    fn values(&self, subject: &str, metric: Metric) -> impl Iterator<Item = f64> {
+        let found = self.subjects.iter().filter(move |(it, _)| *it == subject);
+        let runs = found.flat_map(|(_, runs)| runs);
+        runs.filter_map(move |run| metric.of(run))
+    }
+
+    /// The median over the rounds, with its unit; empty if it was not measured.
+    pub(crate) fn figure(&self, subject: &str, metric: Metric) -> String {
+        match (Spread::of(self.values(subject, metric)), metric) {
+            (None, _) => String::new(),
+            (Some(it), Metric::Throughput) => format!("{:.0}/s", it.median),
+            (Some(it), _) => format!("{:.0} µs", it.median),
+        }
+    }
+
+    /// The subject's figure divided by the baseline's of the same round.
+    pub(crate) fn ratio(&self, subject: &str) -> Spread {
+        let baseline = self.values(self.baseline(), self.metric);
+        let pairs = self.values(subject, self.metric).zip(baseline);
+        Spread::of(pairs.map(|(it, baseline)| it / baseline)).expect("the subject was measured")
     }
 }
 
-/// As a table of a Markdown page.
+/// As Markdown.
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(
-            f,
-            "| {} | µs | × {} |\n|---|---|---|",
-            self.title, self.base
-        )?;
-        for subject in &self.order {
-            let micros = median(self.rounds[subject].clone()).as_secs_f64() * 1e6;
-            let ratios = self.ratios(subject);
-            let [least, .., most] = ratios[..] else {
-                writeln!(f, "| {subject} | {micros:.0} | |")?;
-                continue;
-            };
-            let ratio = ratios[ratios.len() / 2];
-            writeln!(
-                f,
-                "| {subject} | {micros:.0} | {ratio:.2} ({least:.2} to {most:.2}) |"
-            )?;
+        let mut metrics = vec![Metric::P50, Metric::P99, Metric::Throughput];
+        metrics.retain(|it| self.values(self.baseline(), *it).next().is_some());
+        let names: Vec<_> = metrics.iter().map(|it| it.name()).collect();
+        let (names, compared) = (names.join(" | "), self.metric.name());
+        writeln!(f, "| {} | {names} | {compared} ratio |", self.title)?;
+        writeln!(f, "|---|{}---|", "--:|".repeat(metrics.len()))?;
+        for (at, (subject, _)) in self.subjects.iter().enumerate() {
+            write!(f, "| {subject} |")?;
+            for metric in &metrics {
+                write!(f, " {} |", self.figure(subject, *metric))?;
+            }
+            match at {
+                0 => writeln!(f, " baseline |")?,
+                _ => writeln!(f, " {} |", self.ratio(subject))?,
+            }
         }
         Ok(())
     }
 }
 
-pub(crate) fn median(mut samples: Vec<Duration>) -> Duration {
-    samples.sort_unstable();
-    samples
-        .get(samples.len() / 2)
-        .copied()
-        .unwrap_or(Duration::MAX)
+/// The median and the range of a figure over the rounds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Spread {
+    pub(crate) min: f64,
+    pub(crate) median: f64,
+    pub(crate) max: f64,
+}
+
+impl Spread {
+    pub(crate) fn of(values: impl IntoIterator<Item = f64>) -> Option<Self> {
+        let mut values: Vec<f64> = values.into_iter().collect();
+        values.sort_by(f64::total_cmp);
+        Some(Self {
+            min: *values.first()?,
+            median: values[values.len() / 2],
+            max: *values.last()?,
+        })
+    }
+}
+
+impl fmt::Display for Spread {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:.2} ({:.2}–{:.2})", self.median, self.min, self.max)
+    }
 }

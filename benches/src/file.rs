@@ -5,17 +5,18 @@ use std::{
     io::{BufRead, BufReader, Write},
     path::Path,
     process::{Command, Stdio},
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use anyhow::{Context, Result, ensure};
 use leasehold::Client;
 use rusqlite::Connection;
 
-use crate::{SPAN, figures::Table};
-
-pub(crate) const BARE: &str = "two SQLite transactions";
-pub(crate) const FLOCK: &str = "flock f true";
+use crate::{
+    SPAN, cycles,
+    figures::{LEASEHOLD, Metric, Run, Spread, Table},
+    report::Report,
+};
 
 const TABLES: &str = "
 PRAGMA journal_mode = WAL;
@@ -37,16 +38,26 @@ const RELEASE: [&str; 3] = [
     "COMMIT",
 ];
 
-pub(crate) async fn round(table: &mut Table, home: &Path) -> Result<()> {
-    table.add(BARE, bare(home)?);
-    table.add("leasehold", leasehold(home, SPAN).await?);
+pub(crate) fn url(home: &Path) -> String {
+    format!("file:{}", home.join("locks.db").display())
+}
+
+pub(crate) async fn latency(report: &mut Report) -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let client = Client::connect(&url(home.path())).await?;
+    let mut table = cycles::table("File", 1);
+    for _ in 0..report.rounds {
+        table.add("two SQLite transactions", bare(home.path())?);
+        table.add(LEASEHOLD, cycles::uncontended(&client, 1).await?);
+    }
+    report.headline(table);
     Ok(())
 }
 
-fn bare(home: &Path) -> Result<Vec<Duration>> {
+fn bare(home: &Path) -> Result<Run> {
     let database = Connection::open(home.join("bare.db"))?;
     database.execute_batch(TABLES)?;
-    repeat(|| {
+    cycles::blocking(|| {
         for statement in ACQUIRE.iter().chain(&RELEASE) {
             database.prepare_cached(statement)?.execute([])?;
         }
@@ -54,46 +65,45 @@ fn bare(home: &Path) -> Result<Vec<Duration>> {
     })
 }
 
-async fn leasehold(home: &Path, span: Duration) -> Result<Vec<Duration>> {
-    let url = format!("file:{}", home.join("locks.db").display());
-    let lock = Client::connect(&url).await?.lock("bench");
-    let mut samples = Vec::new();
-    let began = Instant::now();
-    while began.elapsed() < span {
-        let start = Instant::now();
-        lock.acquire().await?.release().await?;
-        samples.push(start.elapsed());
-    }
-    Ok(samples)
-}
-
 /// A short command under a lock of its own, from its start to its end.
-pub(crate) fn commands(table: &mut Table, home: &Path) -> Result<()> {
+pub(crate) fn command(report: &mut Report) -> Result<()> {
     let program = env::current_exe()?.with_file_name("leasehold");
     ensure!(
         program.exists(),
-        "build the command first: cargo build --release"
+        "the CLI is not built: use `cargo xtask bench`"
     );
-    let store = format!("file:{}", home.join("locks.db").display());
-    let run = |command: &mut Command| -> Result<Vec<Duration>> {
-        repeat(|| {
+    let home = tempfile::tempdir()?;
+    let run = |command: &mut Command| {
+        cycles::blocking(|| {
             let status = command.stderr(Stdio::null()).status()?;
             ensure!(status.success(), "{command:?}: {status}");
             Ok(())
         })
     };
-    table.add(
-        FLOCK,
-        run(Command::new("flock").arg(home.join("f")).arg("true"))?,
-    );
-    let mut ours = Command::new(program);
-    ours.args(["run", "--url", &store, "bench", "--", "true"]);
-    table.add("leasehold run bench -- true", run(&mut ours)?);
+    let (mut flock, mut ours) = (Command::new("flock"), Command::new(program));
+    flock.arg(home.path().join("f")).arg("true");
+    ours.args(["run", "--url", &url(home.path()), "x", "--", "true"]);
+    let mut table = Table::new("CLI, `run x -- true` on a file", Metric::P50);
+    for _ in 0..report.rounds {
+        table.add("`flock f true`", run(&mut flock)?);
+        table.add(LEASEHOLD, run(&mut ours)?);
+    }
+    report.headline(table);
+    Ok(())
+}
+
+pub(crate) fn fairness(report: &mut Report) -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let shares = (0..report.rounds).map(|_| crowd(home.path()));
+    let share = Spread::of(shares.collect::<Result<Vec<_>>>()?).context("no round")?;
+    report.detail(format!(
+        "File, 8 processes, one lock: the slowest gets {share} of the grants of the fastest."
+    ));
     Ok(())
 }
 
 /// How many locks the slowest of eight processes got for each one of the fastest.
-pub(crate) fn crowd(home: &Path) -> Result<f64> {
+fn crowd(home: &Path) -> Result<f64> {
     let start = || {
         Command::new(env::current_exe()?)
             .arg(CONTENDER)
@@ -129,20 +139,14 @@ pub(crate) const CONTENDER: &str = "file-contender";
 
 /// One of the crowd: says that it is there, waits for a line, and says how many locks it got.
 pub(crate) async fn contend(home: &Path) -> Result<()> {
-    leasehold(home, Duration::ZERO).await?;
+    let lock = Client::connect(&url(home)).await?.lock("bench");
     println!();
     std::io::stdin().read_line(&mut String::new())?;
-    println!("{}", leasehold(home, 4 * SPAN).await?.len());
-    Ok(())
-}
-
-fn repeat(mut once: impl FnMut() -> Result<()>) -> Result<Vec<Duration>> {
-    let mut samples = Vec::new();
-    let began = Instant::now();
-    while began.elapsed() < SPAN {
-        let start = Instant::now();
-        once()?;
-        samples.push(start.elapsed());
+    let (began, mut grants) = (Instant::now(), 0);
+    while began.elapsed() < 2 * SPAN {
+        lock.acquire().await?.release().await?;
+        grants += 1;
     }
-    Ok(samples)
+    println!("{grants}");
+    Ok(())
 }

@@ -1,124 +1,150 @@
-//! The PostgreSQL store against the database's own advisory locks, and against Redis.
+//! PostgreSQL against a hand-written lease row, and against advisory locks.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::{Duration, Instant},
-};
+use std::sync::{Arc, Mutex};
 
 use anyhow::{Result, ensure};
-use leasehold::{
-    backend::{Backend, ClientId, Name, Renewed, postgres, redis},
-    random::Random,
-};
+use leasehold::Client;
+use leasehold_testkit::servers::PostgresServer;
 use sqlx::{Connection, PgConnection};
-use tokio::task::JoinSet;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::{
-    SPAN,
-    figures::Table,
-    hand_off::{self, HOLD, Watch, stay_out},
-    scale::take,
-    uncontended,
+    cycles::{self, Subject, uncontended},
+    figures::{LEASEHOLD, Metric, Table},
+    hand_off,
+    report::Report,
 };
 
-pub(crate) const ADVISORY: &str = "pg_advisory_lock";
-pub(crate) const REDIS: &str = "leasehold on redis";
-const OURS: &str = "leasehold on postgres";
+const ADVISORY: &str = "`pg_advisory_lock` (no lease, no fencing)";
 
-const LOCK: &str = "SELECT pg_advisory_lock(1)";
-const UNLOCK: &str = "SELECT pg_advisory_unlock(1)";
+const CREATE: &str = "CREATE TABLE leases (
+    name text PRIMARY KEY, token bigint NOT NULL, expires timestamptz NOT NULL)";
+const ACQUIRE: &str = "INSERT INTO leases VALUES ($1, 1, now() + interval '30 s')
+    ON CONFLICT (name) DO UPDATE SET token = leases.token + 1, expires = excluded.expires
+    WHERE leases.expires < now() RETURNING token";
+const RELEASE: &str = "UPDATE leases SET expires = '-infinity' WHERE name = $1 AND token = $2";
 
-pub(crate) async fn uncontended(table: &mut Table, url: &str, redis: &str) -> Result<()> {
-    let mut connection = PgConnection::connect(url).await?;
-    let mut samples = Vec::new();
-    let began = Instant::now();
-    while began.elapsed() < SPAN {
-        let start = Instant::now();
-        sqlx::query(LOCK).execute(&mut connection).await?;
-        sqlx::query(UNLOCK).execute(&mut connection).await?;
-        samples.push(start.elapsed());
+/// A server with PostgreSQL's default durability.
+pub(crate) fn server() -> PostgresServer {
+    PostgresServer::start_with(&["fsync=on"])
+}
+
+pub(crate) async fn cycles(tasks: usize, report: &mut Report) -> Result<()> {
+    let server = server();
+    let mut setup = PgConnection::connect(&server.url()).await?;
+    sqlx::query(CREATE).execute(&mut setup).await?;
+    let pool = Pool::connect(&server.url(), 10).await?;
+    let (row, advisory) = (LeaseRow(pool.clone()), Advisory(pool));
+    let client = Client::connect(&server.url()).await?;
+    let mut table = cycles::table("PostgreSQL", tasks);
+    for _ in 0..report.rounds {
+        table.add("hand-written lease row", uncontended(&row, tasks).await?);
+        table.add(LEASEHOLD, uncontended(&client, tasks).await?);
+        table.add(ADVISORY, uncontended(&advisory, tasks).await?);
     }
-    table.add(ADVISORY, samples);
-    table.add(OURS, uncontended::leasehold(url).await?);
-    table.add(REDIS, uncontended::leasehold(redis).await?);
+    report.headline(table);
     Ok(())
 }
 
-pub(crate) async fn hand_off(
-    table: &mut Table,
-    url: &str,
-    redis: &str,
-    waiters: usize,
-) -> Result<()> {
-    table.add(ADVISORY, advisory(url, waiters).await?);
-    table.add(OURS, hand_off::leasehold(url, waiters).await?);
-    table.add(REDIS, hand_off::leasehold(redis, waiters).await?);
+pub(crate) async fn hand_off(report: &mut Report) -> Result<()> {
+    const GRANTS: usize = 900;
+    let server = server();
+    let advisory = vec![Advisory(Pool::connect(&server.url(), 9).await?); 9];
+    let clients = hand_off::clients(&server.url(), 9).await?;
+    let mut table = hand_off::table("PostgreSQL", 8);
+    for _ in 0..report.rounds {
+        table.add(ADVISORY, hand_off::round(&advisory).await?);
+        table.add(LEASEHOLD, hand_off::round(&clients).await?);
+    }
+    report.detail(table);
+
+    let tasks = vec![clients[0].clone(); 641];
+    let mut table = Table::new("PostgreSQL, hand-off within one client", Metric::P50);
+    let mut starved = 0;
+    // A round takes as long as twenty of the others.
+    for _ in 0..report.rounds.min(3) {
+        table.add("8 waiters", hand_off::round(&tasks[..9]).await?);
+        let (run, unserved) = hand_off::run(&tasks, GRANTS).await?;
+        table.add("640 waiters", run);
+        starved = starved.max(unserved);
+    }
+    report.detail(table);
+    report.detail(format!(
+        "Of the 640 waiters, {starved} were unserved after {GRANTS} grants in the worst round."
+    ));
     Ok(())
 }
 
-/// A connection for each contender: whoever waits can do nothing else with it.
-async fn advisory(url: &str, contenders: usize) -> Result<Vec<Duration>> {
-    let (watch, stop) = (Arc::new(Watch::default()), Arc::new(AtomicBool::new(false)));
-    let mut tasks = JoinSet::new();
-    for _ in 0..=contenders {
-        let mut connection = PgConnection::connect(url).await?;
-        let (watch, stop) = (Arc::clone(&watch), Arc::clone(&stop));
-        tasks.spawn(async move {
-            let mut samples = Vec::new();
-            while !stop.load(Ordering::Relaxed) {
-                let asked = Instant::now();
-                sqlx::query(LOCK).execute(&mut connection).await?;
-                samples.extend(watch.acquired(asked));
-                tokio::time::sleep(HOLD).await;
-                watch.releasing();
-                sqlx::query(UNLOCK).execute(&mut connection).await?;
-                stay_out(&watch, &stop).await;
-            }
-            Ok::<_, sqlx::Error>(samples)
-        });
+/// A connection pool without health checks. That of sqlx pings the server after each use, which
+/// would slow the baselines down.
+#[derive(Clone)]
+struct Pool(Arc<Mutex<Vec<PgConnection>>>, Arc<Semaphore>);
+
+type Pooled = (PgConnection, OwnedSemaphorePermit);
+
+impl Pool {
+    async fn connect(url: &str, size: usize) -> Result<Self> {
+        let mut idle = Vec::new();
+        for _ in 0..size {
+            idle.push(PgConnection::connect(url).await?);
+        }
+        Ok(Self(Arc::new(idle.into()), Arc::new(Semaphore::new(size))))
     }
-    tokio::time::sleep(SPAN.max(HOLD * u32::try_from(4 * contenders)?)).await;
-    stop.store(true, Ordering::Relaxed);
-    let mut samples = Vec::new();
-    while let Some(ended) = tasks.join_next().await {
-        samples.append(&mut ended??);
+
+    async fn take(&self) -> Result<Pooled> {
+        let permit = Arc::clone(&self.1).acquire_owned().await?;
+        let idle = self.0.lock().expect("not poisoned").pop();
+        Ok((idle.expect("a connection for each permit"), permit))
     }
-    Ok(samples)
+
+    fn put(&self, (connection, _permit): Pooled) {
+        self.0.lock().expect("not poisoned").push(connection);
+    }
 }
 
-/// A thousand locks of one process are renewed at once.
-pub(crate) async fn renewals(table: &mut Table, url: &str, redis: &str) -> Result<()> {
-    let config = redis::Config::from_url(redis)?;
-    table.add(REDIS, renew(redis::Redis::connect(config).await?).await?);
-    let config = postgres::Config::from_url(url)?;
-    table.add(
-        OURS,
-        renew(postgres::Postgres::connect(config).await?).await?,
-    );
-    Ok(())
+/// One prepared upsert that returns a counter, and one prepared update.
+#[derive(Clone)]
+struct LeaseRow(Pool);
+
+impl Subject for LeaseRow {
+    type Held = i64;
+
+    async fn acquire(&self, name: &str) -> Result<i64> {
+        let mut pooled = self.0.take().await?;
+        let query = sqlx::query_scalar(ACQUIRE).bind(name);
+        let token = query.fetch_one(&mut pooled.0).await;
+        self.0.put(pooled);
+        Ok(token?)
+    }
+
+    async fn release(&self, name: &str, token: i64) -> Result<()> {
+        let mut pooled = self.0.take().await?;
+        let query = sqlx::query(RELEASE).bind(name).bind(token);
+        let done = query.execute(&mut pooled.0).await;
+        self.0.put(pooled);
+        ensure!(done?.rows_affected() == 1, "{name} was not held");
+        Ok(())
+    }
 }
 
-async fn renew(store: impl Backend) -> Result<Vec<Duration>> {
-    let client = ClientId::new(Random::system().bits());
-    let _events = store.attach(&client);
-    let mut renewals = Vec::new();
-    for number in 0..1000 {
-        renewals.push(take(&store, &client, Name::new(format!("renewed-{number}"))?).await?);
+/// Occupies a connection while it waits or holds, and writes nothing to disk.
+#[derive(Clone)]
+struct Advisory(Pool);
+
+impl Subject for Advisory {
+    type Held = Pooled;
+
+    async fn acquire(&self, name: &str) -> Result<Pooled> {
+        let mut pooled = self.0.take().await?;
+        let query = sqlx::query("SELECT pg_advisory_lock(hashtext($1))");
+        query.bind(name).execute(&mut pooled.0).await?;
+        Ok(pooled)
     }
-    let mut samples = Vec::new();
-    let began = Instant::now();
-    while began.elapsed() < SPAN {
-        let start = Instant::now();
-        let renewed = store.renew(&renewals).await;
-        samples.push(start.elapsed());
-        let is_renewed = |it: &Result<Renewed, _>| matches!(it, Ok(Renewed::Renewed(_)));
-        ensure!(renewed.iter().all(is_renewed), "not renewed");
+
+    async fn release(&self, name: &str, mut pooled: Pooled) -> Result<()> {
+        let query = sqlx::query("SELECT pg_advisory_unlock(hashtext($1))");
+        query.bind(name).execute(&mut pooled.0).await?;
+        self.0.put(pooled);
+        Ok(())
     }
-    for renewal in &renewals {
-        store.release(&renewal.name, &renewal.owner, None).await?;
-    }
-    Ok(samples)
 }

@@ -1,7 +1,7 @@
 //! The floor: a plain socket, no library, one thread.
 
 use std::{
-    io::{BufRead, BufReader, Read, Write},
+    io::{BufRead, BufReader, Write},
     net::TcpStream,
 };
 
@@ -24,12 +24,6 @@ impl Raw {
         })
     }
 
-    /// Sends a command and reads its reply.
-    pub(crate) fn call(&mut self, words: &[&str]) -> Result<String> {
-        self.send(words)?;
-        self.reply()
-    }
-
     pub(crate) fn send(&mut self, words: &[&str]) -> Result<()> {
         let mut message = format!("*{}\r\n", words.len());
         for word in words {
@@ -38,26 +32,13 @@ impl Raw {
         Ok(self.writer.write_all(message.as_bytes())?)
     }
 
-    /// The next reply as text; of an array its last element.
+    /// The next reply as text: a status or an integer.
     pub(crate) fn reply(&mut self) -> Result<String> {
         let mut line = String::new();
         self.reader.read_line(&mut line)?;
         let (kind, rest) = line.trim_end().split_at(1);
         match kind {
             "+" | ":" => Ok(rest.into()),
-            "$" if rest == "-1" => Ok(String::new()),
-            "$" => {
-                let mut text = vec![0; rest.parse::<usize>()? + 2];
-                self.reader.read_exact(&mut text)?;
-                Ok(String::from_utf8_lossy(&text[..text.len() - 2]).into_owned())
-            }
-            "*" => {
-                let mut last = String::new();
-                for _ in 0..rest.parse::<usize>()? {
-                    last = self.reply()?;
-                }
-                Ok(last)
-            }
             _ => bail!("the server says {line:?}"),
         }
     }

@@ -7,13 +7,19 @@ use anyhow::{Result, ensure};
 use leasehold::Client;
 use leasehold_testkit::servers::redis::RedisServer;
 
-use crate::{SPAN, figures::Table, raw::Raw};
+use crate::{
+    SPAN,
+    figures::{Metric, Run, Table},
+    raw::Raw,
+    redis,
+    report::Report,
+};
 
 /// What acquiring is compared with: the same key on plain sockets, asked for on all at once.
-pub(crate) const RAW: &str = "raw parallel round";
+const RAW: &str = "`SET NX` on raw sockets";
 
 /// What starting is compared with.
-pub(crate) const WELL: &str = "all nodes well";
+const WELL: &str = "all nodes healthy";
 
 const HUNG: &str = "one node hung";
 
@@ -26,7 +32,7 @@ struct Ensemble {
 
 impl Ensemble {
     async fn start() -> Result<Self> {
-        let start = |_| RedisServer::start_with(&["--save", "", "--appendonly", "no"]);
+        let start = |_| redis::server();
         let servers: Vec<RedisServer> = (0..3).map(start).collect();
         let addresses: Vec<String> = servers.iter().map(|it| it.address().to_string()).collect();
         let url = format!("redlock://{}", addresses.join(","));
@@ -85,12 +91,17 @@ fn raw(sockets: &mut [Raw]) -> Result<Duration> {
     Ok(took)
 }
 
+pub(crate) async fn latency(report: &mut Report) -> Result<()> {
+    for table in tokio::spawn(rounds(report.rounds)).await?? {
+        report.detail(table);
+    }
+    Ok(())
+}
+
 /// All rounds: each asks the subjects in turn, so that what else the machine does befalls all.
-pub(crate) async fn rounds(
-    acquiring: &mut Table,
-    starting: &mut Table,
-    rounds: usize,
-) -> Result<()> {
+async fn rounds(rounds: usize) -> Result<[Table; 2]> {
+    let mut acquiring = Table::new("Redlock, 3 nodes, acquire", Metric::P50);
+    let mut starting = Table::new("Redlock, 3 nodes, connect and acquire", Metric::P50);
     let (well, hung) = (Ensemble::start().await?, Ensemble::start().await?);
     let mut sockets = well.sockets()?;
     hung.servers[1].pause();
@@ -102,18 +113,18 @@ pub(crate) async fn rounds(
             all.push(well.acquire().await?);
             two.push(hung.acquire().await?);
         }
-        acquiring.add(RAW, bare);
-        acquiring.add(WELL, all);
-        acquiring.add(HUNG, two);
+        acquiring.add(RAW, Run::of(bare));
+        acquiring.add(WELL, Run::of(all));
+        acquiring.add(HUNG, Run::of(two));
         let (mut all, mut two) = (Vec::new(), Vec::new());
         let begun = Instant::now();
         while begun.elapsed() < SPAN {
             all.push(well.begin().await?);
             two.push(hung.begin().await?);
         }
-        starting.add(WELL, all);
-        starting.add(HUNG, two);
+        starting.add(WELL, Run::of(all));
+        starting.add(HUNG, Run::of(two));
     }
     hung.servers[1].resume();
-    Ok(())
+    Ok([acquiring, starting])
 }

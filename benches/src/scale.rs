@@ -11,58 +11,52 @@ use leasehold::{
     Client,
     backend::{
         Attempt, Backend, ClientId, Mode, Name, Owner, Renewal, Renewed, Request, Ttl,
-        redis::{Config, Keys, Prefix, Redis, scripts},
+        redis::{Config, Redis},
     },
     random::Random,
 };
 use leasehold_core::Label;
-use redis::Pipeline;
 use tokio::task::JoinSet;
 
-use crate::{SPAN, crowd::own_cpu, figures::Table};
+use crate::{SPAN, report::Report};
 
 /// The first argument of the process whose memory is measured.
 pub(crate) const CROWD: &str = "redis-memory";
-pub(crate) const PREPARED: &str = "the same commands, prepared before";
 
 const LOCKS: usize = 10_000;
-/// As many as the store renews in one command.
-const BATCH: usize = 256;
 
-/// Adds the client's CPU for renewing ten thousand leases once.
-pub(crate) async fn renewals(table: &mut Table, url: &str) -> Result<()> {
+pub(crate) async fn measure(report: &mut Report) -> Result<()> {
+    let server = crate::redis::server();
+    let [held, waiting] = memory(&server.url())?;
+    let renewal = renewals(&server.url()).await? / u32::try_from(LOCKS)?;
+    report.detail(format!(
+        "Redis, {LOCKS} locks: the client needs {held} bytes per held lock, {waiting} bytes per \
+         waiter, and {} ns of CPU time per renewal.",
+        renewal.as_nanos()
+    ));
+    Ok(())
+}
+
+/// The client's CPU time for renewing all leases once.
+async fn renewals(url: &str) -> Result<Duration> {
     let store = Redis::connect(Config::from_url(url)?).await?;
     let client = ClientId::new(Random::system().bits());
     let _events = store.attach(&client);
     let mut renewals = Vec::new();
     for number in 0..LOCKS {
-        renewals.push(take(&store, &client, Name::new(format!("scale-{number}"))?).await?);
+        renewals.push(take(&store, &client, Name::new(format!("renewed-{number}"))?).await?);
     }
-    let batch = prepared(&renewals)?;
-    let client = redis::Client::open(url)?;
-    let connection = client.get_multiplexed_async_connection().await?;
-    let prepared = async || {
-        let answers: Vec<String> = batch.query_async(&mut connection.clone()).await?;
-        let mut letters = answers.iter().flat_map(|it| it.chars());
-        ensure!(letters.all(|it| it == 'r'), "not renewed");
-        Ok(())
-    };
-    table.add(PREPARED, vec![cpu_for_each(prepared).await?]);
     let ours = async || {
         let renewed = store.renew(&renewals).await;
         let is_renewed = |it: &Result<Renewed, _>| matches!(it, Ok(Renewed::Renewed(_)));
         ensure!(renewed.iter().all(is_renewed), "not renewed");
         Ok(())
     };
-    table.add("leasehold", vec![cpu_for_each(ours).await?]);
-    for renewal in &renewals {
-        store.release(&renewal.name, &renewal.owner, None).await?;
-    }
-    Ok(())
+    cpu_for_each(ours).await
 }
 
 /// One more lock for `client`.
-pub(crate) async fn take(store: &impl Backend, client: &ClientId, name: Name) -> Result<Renewal> {
+async fn take(store: &impl Backend, client: &ClientId, name: Name) -> Result<Renewal> {
     let owner = Owner::new(
         Random::system().wide(),
         client,
@@ -83,34 +77,19 @@ pub(crate) async fn take(store: &impl Backend, client: &ClientId, name: Name) ->
     ))
 }
 
-/// What the store sends for `renewals`.
-fn prepared(renewals: &[Renewal]) -> Result<Pipeline> {
-    let scripts = scripts();
-    let renew = scripts
-        .iter()
-        .find(|it| it.name() == "renew")
-        .context("renew.lua")?;
-    let mut batch = Pipeline::new();
-    for renewals in renewals.chunks(BATCH) {
-        let keys: Vec<Keys> = renewals
-            .iter()
-            .map(|it| Keys::new(&Prefix::default(), &it.name))
-            .collect();
-        let call = batch.cmd("EVALSHA").arg(renew.sha()).arg(keys.len());
-        for keys in &keys {
-            call.arg(keys.lock());
-        }
-        for it in renewals {
-            call.arg(format!("{}{}", it.owner, it.token))
-                .arg(it.ttl.as_millis());
-        }
-    }
-    Ok(batch)
+/// What this process has used so far, to 10 ms.
+fn own_cpu() -> Result<Duration> {
+    let stat = fs::read_to_string("/proc/self/stat")?;
+    // The program's name, the second field, may have spaces.
+    let (_, fields) = stat.rsplit_once(") ").context("no fields")?;
+    let ticks = fields.split(' ').skip(11).take(2).map(str::parse::<u64>);
+    let ticks: u64 = ticks.sum::<Result<_, _>>()?;
+    Ok(Duration::from_millis(10 * ticks))
 }
 
 async fn cpu_for_each(mut once: impl AsyncFnMut() -> Result<()>) -> Result<Duration> {
     let (began, before, mut turns) = (Instant::now(), own_cpu()?, 0);
-    while began.elapsed() < 2 * SPAN {
+    while began.elapsed() < 5 * SPAN {
         once().await?;
         turns += 1;
     }
@@ -118,7 +97,7 @@ async fn cpu_for_each(mut once: impl AsyncFnMut() -> Result<()>) -> Result<Durat
 }
 
 /// The bytes that a client needs for a held lock and for a waiter, in processes of their own.
-pub(crate) fn memory(url: &str) -> Result<[String; 2]> {
+fn memory(url: &str) -> Result<[String; 2]> {
     let measure = |what| {
         let output = Command::new(env::current_exe()?)
             .args([CROWD, url, what])
@@ -154,7 +133,7 @@ pub(crate) async fn crowd(url: &str, what: &str) -> Result<()> {
     println!("{}", (resident()? - before) / LOCKS);
     waiting.shutdown().await;
     drop((held, first));
-    client.shutdown(SPAN).await?;
+    client.shutdown(Duration::from_secs(30)).await?;
     Ok(())
 }
 

@@ -1,34 +1,21 @@
-//! The benchmarks, built to be fast.
+//! Builds the benchmarks with full optimisation, and runs them.
 
-use std::fs;
+use std::{env, process::Command};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
-use crate::workspace::{cargo, read, root, run as run_command};
+use crate::workspace::{cargo, run as run_command};
 
-/// Measures for `rounds`, or as many as the benchmark thinks right, and writes the page about it.
-pub(crate) fn run(rounds: Option<&str>) -> Result<()> {
-    // It measures the command too, and finds it beside itself.
-    let command = [
-        "build",
-        "--release",
-        "--quiet",
-        "--package",
-        "leasehold-cli",
-    ];
-    run_command(cargo().args(command))?;
-    let mut command = cargo();
-    command.args([
-        "run",
-        "--profile",
-        "bench",
-        "--quiet",
-        "--package",
-        "leasehold-bench",
-        "--",
-    ]);
-    command.args(rounds);
-    let page = read(&mut command)?;
-    print!("{page}");
-    Ok(fs::write(root().join("docs/performance.md"), page)?)
+/// Passes `arguments` on to the benchmark: the number of rounds, and the parts to run.
+pub(crate) fn run(arguments: &[&str]) -> Result<()> {
+    // The CLI is measured too. One build gives both the same features, so nothing compiles twice.
+    run_command(
+        cargo()
+            .args(["build", "--profile", "bench"])
+            .args(["--package", "leasehold-bench"])
+            .args(["--package", "leasehold-cli"]),
+    )?;
+    let own = env::current_exe()?;
+    let target = own.ancestors().nth(2).context("no target folder")?;
+    run_command(Command::new(target.join("release/leasehold-bench")).args(arguments))
 }

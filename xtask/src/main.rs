@@ -11,7 +11,7 @@
 //! | `fuzz [MINUTES]` | feeds all that is parsed with what a fuzzer makes up |
 //! | `simulate [--minutes N] [--store NAME] [--seed N]` | plays simulated schedules |
 //! | `servers [install\|list]` | fetches, or lists, the servers that tests start |
-//! | `bench [ROUNDS]` | measures against the raw round trip and other libraries |
+//! | `bench [ROUNDS] [PART...]` | measures against the raw round trip and other libraries |
 //! | `dist` | makes a static program and a Debian package in `target/packages`, and tries them |
 //! | `gen [--check]` | rewrites, or checks, what documents say about the code |
 //!
@@ -64,8 +64,7 @@ fn main() -> ExitCode {
         ["servers", "install", "--deep"] => servers::install(true).deny(),
         ["servers", "list"] => servers::list(),
         ["dist"] => dist::run(),
-        ["bench"] => bench::run(None),
-        ["bench", rounds] => bench::run(Some(rounds)),
+        ["bench", ref rest @ ..] => bench::run(rest),
         ["gen"] => generate::run(false),
         ["gen", "--check"] => generate::run(true),
         _ => {
@@ -108,6 +107,6 @@ usage: cargo xtask test [--deep]
        cargo xtask fuzz [MINUTES]
        cargo xtask simulate [--minutes N] [--store memory|register|redis] [--seed N]
        cargo xtask servers [install [--deep]|list]
-       cargo xtask bench [ROUNDS]
+       cargo xtask bench [ROUNDS] [PART...]
        cargo xtask dist
        cargo xtask gen [--check]";

@@ -1,0 +1,121 @@
+// The etcd baseline: the workloads of src/cycles.rs and src/hand_off.rs with concurrency.Mutex.
+//
+//	Usage: etcd-mutex FLAGS uncontended|contended|hand-off
+//
+// Prints one latency per line, then the elapsed time, all in nanoseconds.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"log"
+	"sync"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
+)
+
+var (
+	endpoint = flag.String("endpoint", "", "host and port of the server")
+	tasks    = flag.Int("tasks", 1, "number of goroutines")
+	span     = flag.Duration("span", 0, "how long to acquire and release")
+	grants   = flag.Int("grants", 0, "number of hand-offs")
+	hold     = flag.Duration("hold", 0, "how long to hold before a hand-off")
+
+	ctx = context.Background()
+
+	state    sync.Mutex // guards the variables below
+	taken    = sync.NewCond(&state)
+	samples  []time.Duration
+	released time.Time
+)
+
+func main() {
+	flag.Parse()
+	workload := flag.Arg(0)
+	var client *clientv3.Client
+	var mutexes []*concurrency.Mutex
+	for task := range *tasks {
+		var err error
+		if client == nil || workload == "hand-off" {
+			client, err = clientv3.New(clientv3.Config{Endpoints: []string{*endpoint}})
+			check(err)
+		}
+		// Mutexes of one session do not exclude each other.
+		session, err := concurrency.NewSession(client)
+		check(err)
+		defer session.Close()
+		name := "go/" + workload
+		if workload == "uncontended" {
+			name += fmt.Sprint(task)
+		}
+		mutex := concurrency.NewMutex(session, name)
+		cycle(mutex) // warm-up
+		mutexes = append(mutexes, mutex)
+	}
+	var group sync.WaitGroup
+	began := time.Now()
+	for _, mutex := range mutexes {
+		if workload == "hand-off" {
+			group.Go(func() { handOff(mutex) })
+		} else {
+			group.Go(func() { cycles(mutex, began) })
+		}
+	}
+	group.Wait()
+	for _, sample := range append(samples, time.Since(began)) {
+		fmt.Println(sample.Nanoseconds())
+	}
+}
+
+func cycle(mutex *concurrency.Mutex) time.Duration {
+	start := time.Now()
+	check(mutex.Lock(ctx))
+	check(mutex.Unlock(ctx))
+	return time.Since(start)
+}
+
+func cycles(mutex *concurrency.Mutex, began time.Time) {
+	own := []time.Duration{cycle(mutex)}
+	for time.Since(began) < *span {
+		own = append(own, cycle(mutex))
+	}
+	state.Lock()
+	defer state.Unlock()
+	samples = append(samples, own...)
+}
+
+func handOff(mutex *concurrency.Mutex) {
+	for {
+		check(mutex.Lock(ctx))
+		state.Lock()
+		if !released.IsZero() && len(samples) < *grants {
+			samples = append(samples, time.Since(released))
+		}
+		count := len(samples)
+		taken.Broadcast()
+		state.Unlock()
+		if count == *grants {
+			check(mutex.Unlock(ctx))
+			return
+		}
+		time.Sleep(*hold)
+		state.Lock()
+		released = time.Now()
+		state.Unlock()
+		check(mutex.Unlock(ctx))
+		state.Lock()
+		for len(samples) == count {
+			taken.Wait()
+		}
+		state.Unlock()
+	}
+}
+
+func check(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}

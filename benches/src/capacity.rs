@@ -1,0 +1,88 @@
+//! How many locks one client gets when it asks for very many at once, and whether it keeps them.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail};
+use leasehold::{Client, ErrorKind};
+use leasehold_testkit::servers::{MariadbServer, ZooKeeperEnsemble, ZooKeeperOptions};
+use sqlx::{Connection, MySqlConnection};
+use tokio::task::JoinSet;
+
+use crate::{etcd, file, postgres, redis, report::Report};
+
+const LOCKS: usize = 50_000;
+const TTL: Duration = Duration::from_secs(10);
+const WAIT: Duration = Duration::from_secs(10);
+
+const HEADER: &str = "| Store | Granted | Last grant after | Timed out | Lost |\n\
+                      |---|--:|--:|--:|--:|\n";
+
+pub(crate) async fn measure(store: &str, report: &mut Report) -> Result<()> {
+    // Each server lives until the end of its arm.
+    let row = match store {
+        "redis" => row("Redis", redis::server().url())?,
+        "postgres" => row("PostgreSQL", postgres::server().url())?,
+        "mysql" => row("MariaDB", mariadb().await?.url())?,
+        "etcd" => row("etcd", etcd::server().url())?,
+        "zookeeper" => row("ZooKeeper", zookeeper().url())?,
+        "file" => row("File", file::url(tempfile::tempdir()?.path()))?,
+        _ => bail!("unknown store {store:?}"),
+    };
+    report.capacity(HEADER, &row);
+    Ok(())
+}
+
+/// Measures on a runtime of its own, so that no release is still retried during the next part.
+fn row(store: &str, url: String) -> Result<String> {
+    tokio::task::block_in_place(|| {
+        let cells = tokio::runtime::Runtime::new()?.block_on(hold(url))?;
+        Ok(format!("| {store} | {cells} |"))
+    })
+}
+
+async fn hold(url: String) -> Result<String> {
+    let client = Client::builder().ttl(TTL).wait(WAIT).connect(&url).await?;
+    let began = Instant::now();
+    let mut tasks = JoinSet::new();
+    for number in 0..LOCKS {
+        let lock = client.lock(format!("capacity-{number}"));
+        tasks.spawn(async move { lock.acquire().await });
+    }
+    let (mut guards, mut last) = (Vec::new(), began);
+    while let Some(taken) = tasks.join_next().await {
+        match taken? {
+            Ok(guard) => {
+                guards.push(guard);
+                last = Instant::now();
+            }
+            Err(error) if matches!(error.kind(), ErrorKind::Busy | ErrorKind::Unavailable) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    // By then each lock has either been renewed or expired.
+    tokio::time::sleep_until((last + TTL).into()).await;
+    let lost = guards.iter().filter(|guard| !guard.is_held()).count();
+    let (granted, took) = (guards.len(), (last - began).as_secs_f64());
+    Ok(format!(
+        "{granted} | {took:.1} s | {} | {lost}",
+        LOCKS - granted
+    ))
+}
+
+/// With MariaDB's default durability.
+async fn mariadb() -> Result<MariadbServer> {
+    let server = MariadbServer::start();
+    let mut connection = MySqlConnection::connect(&server.url()).await?;
+    let durable = sqlx::raw_sql("SET GLOBAL innodb_flush_log_at_trx_commit = 1");
+    durable.execute(&mut connection).await?;
+    Ok(server)
+}
+
+/// With ZooKeeper's default durability.
+fn zookeeper() -> ZooKeeperEnsemble {
+    let options = ZooKeeperOptions {
+        settings: vec!["forceSync=yes".into()],
+        ..ZooKeeperOptions::default()
+    };
+    ZooKeeperEnsemble::start_with(1, &options)
+}

@@ -1,0 +1,101 @@
+//! Collects results, prints them as they come, and writes the marked sections of the docs page.
+
+use std::{fmt::Display, fs, thread};
+
+use anyhow::{Context, Result};
+
+use crate::{
+    chart,
+    figures::{LEASEHOLD, Table},
+    root,
+};
+
+#[derive(Debug)]
+pub(crate) struct Report {
+    pub(crate) rounds: usize,
+    headlines: Vec<Table>,
+    details: String,
+    capacity: String,
+}
+
+impl Report {
+    pub(crate) const fn new(rounds: usize) -> Self {
+        Self {
+            rounds,
+            headlines: Vec::new(),
+            details: String::new(),
+            capacity: String::new(),
+        }
+    }
+
+    /// Adds a table or a paragraph to the details.
+    pub(crate) fn detail(&mut self, text: impl Display) {
+        let text = format!("{}\n\n", text.to_string().trim_end());
+        print!("{text}");
+        self.details.push_str(&text);
+    }
+
+    /// Adds a table to the details, and its result to the summary and the chart.
+    pub(crate) fn headline(&mut self, table: Table) {
+        self.detail(&table);
+        self.headlines.push(table);
+    }
+
+    /// Adds a row to the capacity table, which begins with `header`.
+    pub(crate) fn capacity(&mut self, header: &str, row: &str) {
+        let header = if self.capacity.is_empty() { header } else { "" };
+        let text = format!("{header}{row}\n");
+        print!("{text}");
+        self.capacity.push_str(&text);
+    }
+
+    pub(crate) fn summary(&self) -> Result<String> {
+        let mut text = String::new();
+        if !self.headlines.is_empty() {
+            text += "| Workload | Metric | Leasehold | Baseline | | Ratio |\n";
+            text += "|---|---|--:|--:|---|---|\n";
+        }
+        for table in &self.headlines {
+            text += &format!(
+                "| {} | {} | {} | {} | {} | {} |\n",
+                table.title,
+                table.metric.name(),
+                table.figure(LEASEHOLD, table.metric),
+                table.figure(table.baseline(), table.metric),
+                table.baseline(),
+                table.ratio(LEASEHOLD),
+            );
+        }
+        let info = fs::read_to_string("/proc/cpuinfo")?;
+        let model = info.lines().find(|line| line.starts_with("model name"));
+        let model = model.and_then(|line| line.split_once(": "));
+        Ok(format!(
+            "{text}\nMeasured in {} rounds on {} CPUs ({}), shared by client and server.",
+            self.rounds,
+            thread::available_parallelism()?,
+            model.map_or("unknown model", |(_, model)| model),
+        ))
+    }
+
+    pub(crate) fn publish(&self) -> Result<()> {
+        let path = root().join("docs/performance.md");
+        let mut page = fs::read_to_string(&path)?;
+        for (name, text) in [
+            ("summary", &self.summary()?),
+            ("details", &self.details),
+            ("capacity", &self.capacity),
+        ] {
+            let (open, close) = (format!("<!-- bench: {name} -->"), "<!-- /bench -->");
+            let missing = || format!("{} lacks {open} ... {close}", path.display());
+            let from = page.find(&open).with_context(missing)? + open.len();
+            let to = from + page[from..].find(close).with_context(missing)?;
+            page.replace_range(from..to, &format!("\n\n{}\n\n", text.trim_end()));
+        }
+        fs::write(path, page)?;
+        let chart = chart::svg(&self.headlines);
+        Ok(fs::write(
+            root().join("docs/pictures/performance.svg"),
+            chart,
+        )?)
+    }
+}
