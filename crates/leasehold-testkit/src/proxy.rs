@@ -26,11 +26,17 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
+pub use self::trap::Fault;
+use self::trap::{Stage, Trap};
+
+mod trap;
+
 /// A proxy in front of one server. Its tasks end when it is dropped.
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,
     state: watch::Sender<State>,
+    trap: Arc<Trap>,
     accepting: JoinHandle<()>,
 }
 
@@ -84,10 +90,12 @@ impl Proxy {
             client_cuts: 0,
         };
         let (state, watched) = watch::channel(state);
-        let accepting = tokio::spawn(accept(listener, server, watched));
+        let trap = Arc::default();
+        let accepting = tokio::spawn(accept(listener, server, watched, Arc::clone(&trap)));
         Self {
             address,
             state,
+            trap,
             accepting,
         }
     }
@@ -150,8 +158,26 @@ impl Proxy {
         self.state.send_modify(|state| state.client_cuts += 1);
     }
 
+    /// Lets `skip` requests pass and applies `fault` to the next. A request is what one read from
+    /// any client connection returns.
+    pub fn inject(&self, fault: Fault, skip: usize) {
+        self.trap.stage.send_replace(Stage::Armed(fault, skip));
+    }
+
+    /// Whether the injected fault has hit a request since the last recovery.
+    #[must_use]
+    pub fn was_hit(&self) -> bool {
+        matches!(*self.trap.stage.borrow(), Stage::Hit(_))
+    }
+
+    /// Sends the request that [`Fault::RequestLate`] held back, and waits for the server's reply.
+    pub async fn deliver_late(&self) {
+        self.trap.deliver_late().await;
+    }
+
     /// Passes everything on again. Connections that had bytes thrown away are cut.
     pub fn recover(&self) {
+        self.trap.stage.send_replace(Stage::Idle);
         self.set(Rule::Pass);
     }
 
@@ -166,20 +192,30 @@ impl Drop for Proxy {
     }
 }
 
-async fn accept(listener: TcpListener, server: SocketAddr, state: watch::Receiver<State>) {
+async fn accept(
+    listener: TcpListener,
+    server: SocketAddr,
+    state: watch::Receiver<State>,
+    trap: Arc<Trap>,
+) {
     loop {
         let Ok((client, _)) = listener.accept().await else {
             // Out of descriptors, most likely: others will be closed.
             sleep(Duration::from_millis(10)).await;
             continue;
         };
-        tokio::spawn(serve(client, server, state.clone()));
+        tokio::spawn(serve(client, server, state.clone(), Arc::clone(&trap)));
     }
 }
 
 /// One connection, from its accept to its end.
-async fn serve(client: TcpStream, server: SocketAddr, state: watch::Receiver<State>) {
-    if state.borrow().rule == Rule::Refuse {
+async fn serve(
+    client: TcpStream,
+    server: SocketAddr,
+    state: watch::Receiver<State>,
+    trap: Arc<Trap>,
+) {
+    if state.borrow().rule == Rule::Refuse || *trap.stage.borrow() == Stage::Hit(Fault::Refused) {
         return;
     }
     let Ok(upstream) = TcpStream::connect(server).await else {
@@ -199,14 +235,18 @@ async fn serve(client: TcpStream, server: SocketAddr, state: watch::Receiver<Sta
     let pipe = |direction, from, to| Pipe::new(direction, from, to, state.clone(), &named);
     let mut requests = pipe(Direction::Requests, from_client, to_server);
     let mut replies = pipe(Direction::Replies, from_server, to_client);
-    let lost = tokio::select! {
+    let end = tokio::select! {
         biased;
         _ = over => return,
-        lost = half => lost.map(|now| now.server_cuts != begun.server_cuts),
-        _ = requests.run() => return,
-        _ = replies.run() => return,
+        lost = half => Ok(lost.map(|now| now.server_cuts != begun.server_cuts)),
+        fault = requests.run(Some(&trap)) => Err(fault),
+        _ = replies.run(None) => return,
     };
-    let Ok(server_lost) = lost else { return };
+    let server_lost = match end {
+        Ok(Ok(server_lost)) => server_lost,
+        Err(Ok(Some(fault))) => return trap.apply(fault, requests, replies).await,
+        _ => return,
+    };
     // The halves of the side that is lost go; those of the other stay, unread, until the next cut.
     let client_side = (requests.from, replies.to);
     let server_side = (replies.from, requests.to);
@@ -273,13 +313,13 @@ impl Pipe {
         }
     }
 
-    /// Passes bytes on until either end closes, or bytes are missing.
-    async fn run(&mut self) -> io::Result<()> {
+    /// Passes bytes on until either end closes, bytes are missing, or a fault of `trap` hits.
+    async fn run(&mut self, trap: Option<&Trap>) -> io::Result<Option<Fault>> {
         let mut buffer = vec![0; 64 * 1024];
         loop {
             let rule = self.state.borrow_and_update().rule;
             if self.swallowed && !self.swallows(rule, &[]) {
-                return Ok(());
+                return Ok(None);
             }
             let due = self.held.front().map(|(due, _)| *due);
             let silent = rule == Rule::BlackHole;
@@ -293,7 +333,7 @@ impl Pipe {
                 read = self.from.read(&mut buffer), if !silent => {
                     let read = read?;
                     if read == 0 {
-                        return Ok(());
+                        return Ok(None);
                     }
                     if self.swallows(rule, &buffer[..read]) {
                         self.swallowed = true;
@@ -301,6 +341,9 @@ impl Pipe {
                     }
                     let late = if let Rule::Delay(late) = rule { late } else { Duration::ZERO };
                     self.held.push_back((Instant::now() + late, buffer[..read].to_vec()));
+                    if let Some(fault) = trap.and_then(Trap::count) {
+                        return Ok(Some(fault));
+                    }
                 }
             }
         }
