@@ -7,6 +7,7 @@
 
 mod bucket;
 mod etcd;
+mod every_store;
 mod faults;
 mod fence;
 mod file;

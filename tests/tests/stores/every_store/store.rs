@@ -1,0 +1,223 @@
+//! How to reach each store, and what the witness checks there.
+
+use std::{
+    fmt::Debug,
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
+
+use leasehold::{
+    Client, Guard, Status,
+    backend::{AnyBackend, Holder},
+};
+use leasehold_testkit::{
+    proxy::Proxy,
+    servers::{MariadbServer, RedisServer},
+};
+use leasehold_tests::topology::{Redlock, shared};
+use tokio::{
+    runtime,
+    sync::{Mutex, MutexGuard},
+    task::JoinSet,
+    time::{Instant, sleep},
+};
+
+/// A generous timeout for what should happen at once.
+pub(super) const SOON: Duration = Duration::from_secs(30);
+/// Longer than [`SOON`], so that expiry does not hide a leftover.
+pub(super) const TTL: Duration = Duration::from_secs(50);
+
+/// Makes a URL of the servers' addresses and a session timeout. Owns servers that are not shared.
+type Url = dyn Fn(&[SocketAddr], Duration) -> String + Send + Sync;
+
+pub(super) struct Store(Vec<SocketAddr>, Box<Url>);
+
+impl Store {
+    fn single(at: SocketAddr, url: impl Fn(SocketAddr) -> String + Send + Sync + 'static) -> Self {
+        Self(vec![at], Box::new(move |at, _| url(at[0])))
+    }
+
+    pub(super) fn bucket() -> Self {
+        let (server, folder) = shared::s3();
+        Self::single(server.address(), move |at| {
+            server.url_at(at, folder.trim_end_matches('/')) + "&look_every=200ms"
+        })
+    }
+
+    pub(super) fn etcd() -> Self {
+        Self::single(shared::etcd().0.address(0), |at| format!("etcd://{at}"))
+    }
+
+    pub(super) fn file() -> Self {
+        let home = tempfile::tempdir().unwrap();
+        let url = move || format!("file:{}/locks.db", home.path().display());
+        Self(Vec::new(), Box::new(move |_, _| url()))
+    }
+
+    /// Not shared: the pools of all cases together would exceed `max_connections`.
+    pub(super) fn mysql() -> Self {
+        let server = MariadbServer::start();
+        Self::single(server.address(), move |at| server.url_at(at))
+    }
+
+    pub(super) fn postgres() -> Self {
+        let (server, schema) = shared::postgres();
+        Self::single(server.address(), move |at| {
+            let url = server.url_at(at);
+            let separator = if url.contains('?') { '&' } else { '?' };
+            format!("{url}{separator}schema={schema}")
+        })
+    }
+
+    pub(super) fn redis() -> Self {
+        let server = RedisServer::start();
+        Self::single(server.address(), move |at| {
+            let _running = &server;
+            format!("redis://{at}")
+        })
+    }
+
+    pub(super) fn redlock() -> Self {
+        let nodes = Redlock::of(3);
+        // Faults hit a bare majority.
+        let majority = nodes.0[..2].iter().map(RedisServer::address).collect();
+        let url = move |at: &[SocketAddr], _| {
+            format!("redlock://{},{},{}", at[0], at[1], nodes.0[2].address())
+        };
+        Self(majority, Box::new(url))
+    }
+
+    pub(super) fn zookeeper() -> Self {
+        let url = |at: &[SocketAddr], session: Duration| {
+            format!("zookeeper://{}?session_timeout={session:?}", at[0])
+        };
+        Self(vec![shared::zookeeper().0.address(0)], Box::new(url))
+    }
+
+    /// Runs the cases that `spawn` starts, each to its end, so that all failures are reported.
+    pub(super) fn run(self, spawn: fn(&Site, &mut JoinSet<()>)) {
+        let mut runtime = runtime::Builder::new_multi_thread();
+        let runtime = runtime.worker_threads(2).enable_all().build().unwrap();
+        runtime.block_on(async {
+            let url = (self.1)(&self.0, TTL);
+            let site = Site {
+                witness: connect(&url, SOON).await,
+                store: Arc::new(self),
+                url,
+            };
+            let (mut cases, mut failed) = (JoinSet::new(), 0);
+            spawn(&site, &mut cases);
+            while let Some(case) = cases.join_next().await {
+                failed += u32::from(case.is_err());
+            }
+            assert_eq!(failed, 0, "cases failed");
+        });
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Site {
+    store: Arc<Store>,
+    /// Without a proxy.
+    pub(super) url: String,
+    pub(super) witness: Client,
+}
+
+impl Site {
+    /// Proxies for one client, and its URL. `session` is for a store that has sessions.
+    pub(super) async fn proxies(&self, session: Duration) -> (Vec<Proxy>, String) {
+        let mut proxies = Vec::new();
+        for server in &self.store.0 {
+            proxies.push(Proxy::start(*server).await);
+        }
+        let addresses: Vec<_> = proxies.iter().map(Proxy::address).collect();
+        (proxies, (self.store.1)(&addresses, session))
+    }
+
+    pub(super) async fn status(&self, name: &str) -> Status {
+        retry(name, || self.witness.inspect(name)).await
+    }
+
+    /// The store's record of a lease.
+    pub(super) async fn record(&self, name: &str, owner: &str) -> Option<Holder> {
+        let holders = self.status(name).await.holders;
+        holders.into_iter().find(|holder| holder.value == owner)
+    }
+
+    /// The store keeps the guard's lease at least until its deadline. Returns the time left there.
+    pub(super) async fn assert_backed(&self, guard: &Guard) -> Duration {
+        let deadline = guard.deadline();
+        let record = self
+            .record(guard.name().as_str(), guard.owner().as_str())
+            .await;
+        let stored = record
+            .as_ref()
+            .and_then(|it| it.remaining)
+            .unwrap_or_default();
+        let valid = deadline - self.witness.clock().now();
+        assert!(valid <= stored, "{guard:?} outlasts {record:?}");
+        let is_same =
+            |it: &Holder| (it.token, it.mode) == (Some(guard.fencing_token()), guard.mode());
+        assert!(record.iter().all(is_same), "{guard:?} is not {record:?}");
+        stored
+    }
+
+    pub(super) async fn until(&self, name: &str, is_wanted: fn(&Status) -> bool) {
+        let check = || async {
+            let status = self.status(name).await;
+            if is_wanted(&status) {
+                Ok(())
+            } else {
+                Err(status)
+            }
+        };
+        retry("unexpected entries", check).await;
+    }
+
+    pub(super) async fn until_empty(&self, name: &str) {
+        self.until(name, |it| it.is_free() && it.waiters.is_empty())
+            .await;
+    }
+}
+
+pub(super) async fn connect(url: &str, call_timeout: Duration) -> Client {
+    let _turn = turn(url).await;
+    let builder = || Client::builder().ttl(TTL).wait(SOON).connect_timeout(SOON);
+    retry(url, || builder().call_timeout(call_timeout).connect(url)).await
+}
+
+/// The store without a client, with its default timeouts.
+pub(super) async fn backend(url: &str) -> AnyBackend {
+    let _turn = turn(url).await;
+    retry(url, || AnyBackend::connect(url)).await
+}
+
+/// Connecting to a bucket writes to one object, and SeaweedFS delays each concurrent write by 1 s.
+async fn turn(url: &str) -> Option<MutexGuard<'static, ()>> {
+    static BUCKET: Mutex<()> = Mutex::const_new(());
+    Some(url.starts_with("s3:").then(|| BUCKET.lock())?.await)
+}
+
+/// A lock name that no other case uses, even as a prefix.
+pub(super) fn unique(case: &str) -> String {
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    format!("{}-{case}", NEXT.fetch_add(1, Ordering::Relaxed))
+}
+
+pub(super) async fn retry<T, E: Debug, F>(what: &str, attempt: impl Fn() -> F + Send) -> T
+where
+    F: Future<Output = Result<T, E>> + Send,
+{
+    let begun = Instant::now();
+    loop {
+        match attempt().await {
+            Ok(value) => return value,
+            Err(error) => assert!(begun.elapsed() < SOON, "{what}: {error:?}"),
+        }
+        sleep(Duration::from_millis(10) + begun.elapsed() / 10).await;
+    }
+}

@@ -1,0 +1,255 @@
+//! Independent clients that race with requests that all differ. `LEASEHOLD_SEED` picks others.
+
+use std::{sync::Arc, time::Duration};
+
+use leasehold::{
+    Client, ErrorKind, Guard, Mode, Result,
+    backend::{Backend, Renewal, Renewed, Ttl},
+};
+use leasehold_testkit::{
+    checker::{self, Expect},
+    history::{History, What},
+    sim::dice::Dice,
+};
+use tokio::{sync::Barrier, task::JoinSet, time::Instant};
+
+use super::store::{SOON, Site, backend, connect, retry, unique};
+
+const CLIENTS: usize = 3;
+/// For each client: enough for its requests to be batched.
+const TASKS: usize = 10;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Round {
+    /// Each task takes a free name.
+    Apart,
+    /// All try a few names, and the winners hold until all have their answer.
+    Race,
+    /// The same with multi-locks only, which overlap with those of the other clients.
+    MultiRace,
+    /// All wait for a few names.
+    Queue,
+}
+
+pub(super) fn run(site: &Site, cases: &mut JoinSet<()>) {
+    let seed = std::env::var("LEASEHOLD_SEED").map_or(1, |seed| seed.parse().unwrap());
+    cases.spawn(rounds(site.clone(), Dice::new(seed)));
+    cases.spawn(renewal_batch(site.clone(), Dice::new(seed)));
+    cases.spawn(super::bounds::owner_near_misses(site.clone()));
+}
+
+async fn rounds(site: Site, dice: Dice) {
+    let (history, prefix) = (History::new(site.witness.clock()), unique("mixed"));
+    let mut clients = Vec::new();
+    for _ in 0..CLIENTS {
+        clients.push(connect(&site.url, SOON).await);
+    }
+    // A bucket batches nothing across names, and contention there costs seconds.
+    let tasks = CLIENTS
+        * if site.url.starts_with("s3:") {
+            2
+        } else {
+            TASKS
+        };
+    let repeats = std::env::var_os("LEASEHOLD_DEEP").map_or(1, |_| 20);
+    for round in [
+        Round::Apart,
+        Round::Race,
+        Round::MultiRace,
+        Round::MultiRace,
+        Round::Queue,
+    ]
+    .repeat(repeats)
+    {
+        let barrier = Arc::new(Barrier::new(tasks));
+        let task = |at: usize| {
+            let task = Task {
+                site: site.clone(),
+                history: history.clone(),
+                barrier: Arc::clone(&barrier),
+                dice: dice.split(),
+                round,
+            };
+            task.run(clients[at % CLIENTS].clone(), prefix.clone(), at / CLIENTS)
+        };
+        JoinSet::from_iter((0..tasks).map(task)).join_all().await;
+        for left in retry(&prefix, || site.witness.list(&prefix)).await {
+            site.until_empty(&left.name).await;
+        }
+    }
+    let expect = Expect {
+        exclusion: true,
+        calm: true,
+        idle: None,
+        faults_end: 0,
+        loss_slack: SOON,
+    };
+    let violations = checker::check(&history.records(), &expect);
+    assert!(violations.is_empty(), "{violations:#?}");
+}
+
+struct Task {
+    site: Site,
+    history: History,
+    barrier: Arc<Barrier>,
+    dice: Dice,
+    round: Round,
+}
+
+impl Task {
+    async fn run(self, client: Client, prefix: String, number: usize) {
+        let Self { dice, round, .. } = &self;
+        let (mode, ttl) = (any_mode(&client, dice), any_ttl(dice));
+        let name = |mode| match (round, mode) {
+            (Round::Apart, _) => unique("apart"),
+            (Round::MultiRace, _) => format!("{prefix}-{number}-{}", dice.below(3)),
+            (_, Mode::Permit { .. }) => format!("{prefix}-permits"),
+            _ => format!("{prefix}-{}", dice.below(6)),
+        };
+        let must_get = matches!(round, Round::Apart | Round::Queue);
+        let wait = if must_get { SOON * 2 } else { Duration::ZERO };
+        self.barrier.wait().await;
+        let begun = Instant::now();
+        let outcome: Result<()> = async {
+            if *round == Round::MultiRace || dice.chance(150) {
+                let lock = client.lock_all([Mode::Exclusive; 3].map(name));
+                let all = lock.with_ttl(ttl).with_wait(wait).acquire().await?;
+                self.hold(all.guards(), ttl).await;
+                self.assert_released(all.deadline(), all.release().await);
+            } else if *round == Round::Apart && client.capabilities().min_hold && dice.chance(300) {
+                let (lock, hold) = (client.lock(name(mode)).with_ttl(ttl), any_ttl(dice));
+                let guard = lock.clone().with_min_hold(hold).acquire().await?;
+                self.hold(std::slice::from_ref(&guard), ttl.max(hold)).await;
+                self.assert_released(guard.deadline(), guard.release().await);
+                let kept = self.site.status(lock.name()).await;
+                let left = kept.holders.first().and_then(|it| it.remaining);
+                let total = left.unwrap_or_default() + begun.elapsed();
+                assert!(total > hold * 99 / 100, "minimum hold {hold:?}: {kept:?}");
+            } else {
+                let guard = take(&client, &name(mode), mode, ttl, wait).await?;
+                self.hold(std::slice::from_ref(&guard), ttl).await;
+                self.assert_released(guard.deadline(), guard.release().await);
+            }
+            Ok(())
+        }
+        .await;
+        if let Err(error) = outcome {
+            let is_refusal = error.kind() == ErrorKind::Busy || error.is_retryable();
+            assert!(is_refusal && !must_get, "{round:?}: {error:?}");
+            self.barrier.wait().await;
+        }
+    }
+
+    /// Under contention a release can take longer than the short lease after a hand-off.
+    fn assert_released(&self, deadline: leasehold_core::Instant, outcome: Result<()>) {
+        let is_late = self.site.witness.clock().now() > deadline;
+        assert!(outcome.is_ok() || is_late, "{outcome:?}");
+    }
+
+    async fn hold(&self, guards: &[Guard], ttl: Duration) {
+        let record = |guard: &Guard, what| self.history.record(guard.owner().as_str(), 0, what);
+        for guard in guards {
+            let (name, manner, renewed) = (guard.name().to_string(), guard.mode().into(), true);
+            record(
+                guard,
+                What::Asked {
+                    name,
+                    manner,
+                    renewed,
+                },
+            );
+            let (token, deadline) = (guard.fencing_token().get(), guard.deadline().as_nanos());
+            record(guard, What::Granted { token, deadline });
+        }
+        for guard in guards {
+            let stored = self.site.assert_backed(guard).await;
+            // ZooKeeper keeps every lease for the session timeout.
+            let has_sessions = self.site.witness.capabilities().name == "zookeeper";
+            assert!(
+                stored < ttl * 11 / 10 || has_sessions,
+                "{guard:?}: stored for {stored:?}"
+            );
+        }
+        if self.round != Round::Queue {
+            self.barrier.wait().await;
+        }
+        for guard in guards {
+            let deadline = guard.deadline().as_nanos();
+            record(guard, What::Release { deadline });
+        }
+    }
+}
+
+/// Each lease in one batch gets its own TTL and its own answer, also next to leases that are gone.
+async fn renewal_batch(site: Site, dice: Dice) {
+    let store = backend(&site.url).await;
+    let client = Client::new(store.clone()).unwrap();
+    let (mut guards, mut batch) = (Vec::new(), Vec::new());
+    for _ in 0..24 {
+        let (name, mode) = (unique("batch"), any_mode(&client, &dice));
+        let guard = take(&client, &name, mode, any_ttl(&dice), SOON)
+            .await
+            .unwrap();
+        let (name, owner) = (guard.name().clone(), guard.owner().clone());
+        let ttl = Ttl::clamped(any_ttl(&dice));
+        batch.push(Renewal::new(name, owner, mode, guard.fencing_token(), ttl));
+        guards.push(guard);
+    }
+    for gone in batch.iter().skip(1).step_by(4) {
+        let name = gone.name.as_str();
+        retry(name, || {
+            site.witness.force_release(name, gone.owner.as_str())
+        })
+        .await;
+    }
+    let sent = Instant::now();
+    let renew = || async { Result::<Vec<_>, _>::from_iter(store.renew(&batch).await) };
+    let answers = retry("the batch", renew).await;
+    for (at, renewal) in batch.iter().enumerate() {
+        let record = site
+            .record(renewal.name.as_str(), renewal.owner.as_str())
+            .await;
+        let stored = record
+            .and_then(|it| it.remaining)
+            .map(|it| it + sent.elapsed());
+        let is_right = match answers[at] {
+            Renewed::Renewed(ttl) => stored > Some(ttl.get() * 99 / 100),
+            _ => at % 4 == 1,
+        };
+        assert!(
+            is_right,
+            "{renewal:?}: {:?}, stored for {stored:?}",
+            answers[at]
+        );
+    }
+}
+
+fn any_ttl(dice: &Dice) -> Duration {
+    Duration::from_secs(dice.pick(&[20, 35, 45, 60]))
+}
+
+fn any_mode(client: &Client, dice: &Dice) -> Mode {
+    match dice.below(5) {
+        0 if client.capabilities().shared => Mode::Read,
+        1 if client.capabilities().permits => Mode::permits(3, dice.pick(&[1, 2])).unwrap(),
+        _ => Mode::Exclusive,
+    }
+}
+
+async fn take(
+    client: &Client,
+    name: &str,
+    mode: Mode,
+    ttl: Duration,
+    wait: Duration,
+) -> Result<Guard> {
+    let lock = client.rw_lock(name).with_ttl(ttl).with_wait(wait);
+    match mode {
+        Mode::Read => lock.read().await,
+        Mode::Permit { limit, weight } => {
+            let permits = client.semaphore(name, limit).with_ttl(ttl);
+            permits.with_wait(wait).acquire_many(weight).await
+        }
+        _ => lock.write().await,
+    }
+}
