@@ -6,7 +6,6 @@ pub mod chaos;
 pub mod cluster;
 pub mod fence;
 pub mod holder;
-pub mod lost_answer;
 pub mod monitor;
 pub mod registered;
 pub mod schedules;

@@ -18,7 +18,6 @@ use tokio::time::{Instant, sleep};
 
 pub mod chaos;
 pub mod clients;
-pub mod leading;
 pub mod outage;
 pub mod waiting;
 

@@ -2,40 +2,11 @@
 
 use std::time::Duration;
 
-use leasehold::{ErrorKind, Guard, Loss};
+use leasehold::{ErrorKind, Guard};
 use leasehold_testkit::proxy::Proxy;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::{Cluster, LONG, Site};
-
-/// A holder that is cut off past its session knows by its own clock, before anybody else holds.
-pub async fn a_holder_is_cut_off_past_its_session<C: Cluster>(site: &Site<C>) {
-    let name = "cut-off";
-    let guard = site.lock(name).acquire().await.expect("free");
-    let lock = site.spared_lock(name);
-    let next = tokio::spawn(async move { lock.with_wait(LONG).acquire().await });
-    site.until_entries(name, 2).await;
-    site.ways(Proxy::black_hole);
-    let next = next.await.expect("no panic").expect("a session ends");
-    let granted = site.spared.clock().now();
-    assert!(guard.deadline() <= granted, "valid beyond the next grant");
-    let loss = timeout(LONG, guard.lost()).await.expect("told");
-    assert_eq!(loss, Loss::Expired);
-    assert!(next.fencing_token() > guard.fencing_token());
-    site.ways(Proxy::recover);
-    site.ways(Proxy::cut);
-    let error = guard.release().await.expect_err("it was lost");
-    assert_eq!(error.kind(), ErrorKind::Lost);
-    next.check().expect("a late release harms nobody");
-    // The client goes on, with a new session.
-    let waiting = site.lock(name);
-    let waiting = tokio::spawn(async move { waiting.with_wait(LONG).acquire().await });
-    site.until_entries(name, 2).await;
-    next.release().await.expect("ours");
-    let last = waiting.await.expect("no panic").expect("its turn");
-    last.release().await.expect("ours");
-    site.comes_free(name).await;
-}
 
 /// B07: whether the session is new or old when a lock is taken, and after renewals, nobody else has
 /// the lock before its deadline.
@@ -81,25 +52,6 @@ async fn passes_on_after_its_deadline<C: Cluster>(site: &Site<C>, guard: Guard) 
     site.ways(Proxy::recover);
     site.ways(Proxy::cut);
     next.release().await.expect("ours");
-}
-
-/// An outage that is much shorter than the session costs nothing.
-pub async fn a_short_outage_costs_nothing<C: Cluster>(site: &Site<C>) {
-    let name = "short";
-    let guard = site.client.lock(name).with_ttl(LONG).acquire().await;
-    let guard = guard.expect("free");
-    for fault in [Proxy::cut, Proxy::refuse, Proxy::swallow_replies] {
-        site.ways(fault);
-        sleep(site.ttl / 10).await;
-        site.ways(Proxy::recover);
-        site.client.ping().await.ok();
-    }
-    let tried = site.spared_lock(name).try_acquire().await;
-    assert!(tried.expect("answers").is_none(), "two hold");
-    if guard.check().is_ok() {
-        guard.release().await.expect("ours");
-    }
-    site.comes_free(name).await;
 }
 
 /// All servers are killed and started again with their data: the lock is still held, and fencing

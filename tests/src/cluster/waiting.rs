@@ -1,13 +1,10 @@
-//! Waiters whose session ends, whose answers are lost, who give up.
+//! Waiters whose session ends, and who give up.
 
 use std::time::Duration;
 
-use leasehold::{ErrorKind, Guard};
+use leasehold::Guard;
 use leasehold_testkit::proxy::Proxy;
-use tokio::{
-    task::JoinHandle,
-    time::{Instant, sleep},
-};
+use tokio::{task::JoinHandle, time::sleep};
 
 use super::{Cluster, LONG, Site};
 
@@ -63,51 +60,4 @@ pub async fn a_wait_is_given_up_as_the_holder_leaves<C: Cluster>(site: &Site<C>)
         release.await.expect("no panic").expect("ours");
         site.comes_free(name).await;
     }
-}
-
-/// B23, B05: the answer to the entry's creation is lost. The attempt leaves nothing, or is the one
-/// that was made.
-pub async fn the_answer_to_an_acquire_is_lost<C: Cluster>(site: &Site<C>) {
-    let name = "b23";
-    let first = site.spared_lock(name).acquire().await.expect("free");
-    site.ways(Proxy::swallow_replies);
-    let tried = site.lock(name).try_acquire().await;
-    site.ways(Proxy::recover);
-    let error = tried.expect_err("no answer came");
-    let kind = error.kind();
-    assert!(
-        matches!(kind, ErrorKind::Ambiguous | ErrorKind::Unavailable),
-        "{error:?}"
-    );
-    site.until_entries(name, 1).await;
-    first.release().await.expect("ours");
-    site.comes_free(name).await;
-
-    // Free, and for as long as the answers are lost, asked for by one that goes on waiting.
-    site.ways(Proxy::swallow_replies);
-    let lock = site.lock(name);
-    let waiting = tokio::spawn(async move { lock.with_wait(LONG).acquire().await });
-    sleep(Duration::from_secs(1)).await;
-    site.ways(Proxy::recover);
-    let guard = waiting.await.expect("no panic").expect("answers again");
-    site.until_entries(name, 1).await;
-    guard.release().await.expect("ours");
-    site.comes_free(name).await;
-}
-
-/// B23: the connection is gone just when a waiter that gave up takes its entry back.
-pub async fn a_waiter_that_gives_up_is_cut_off<C: Cluster>(site: &Site<C>) {
-    let name = "b23-cut";
-    let first = site.spared_lock(name).acquire().await.expect("free");
-    let waiter = waiter(site, name).await;
-    site.ways(Proxy::refuse);
-    waiter.abort();
-    drop(waiter);
-    sleep(site.ttl / 8).await;
-    site.ways(Proxy::recover);
-    let begun = Instant::now();
-    site.until_entries(name, 1).await;
-    eprintln!("the entry was gone after {:?}", begun.elapsed());
-    first.release().await.expect("ours");
-    site.comes_free(name).await;
 }

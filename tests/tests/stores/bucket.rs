@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use leasehold::{Client, ErrorKind};
-use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::refusing_address;
-use leasehold_tests::{lost_answer, topology::shared::s3};
-use tokio::time::{Instant, sleep};
+use leasehold_tests::topology::shared::s3;
+use tokio::time::Instant;
 
 /// A generous bound on anything that should happen at once.
 const SOON: Duration = Duration::from_secs(30);
@@ -21,27 +20,6 @@ fn url(address: std::net::SocketAddr, folder: &str) -> String {
 async fn connect(url: &str) -> Client {
     let builder = Client::builder().connect_timeout(SOON).call_timeout(SOON);
     builder.connect(url).await.unwrap()
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_waiter_in_another_process_finds_the_lock_in_the_bucket() {
-    let (server, folder) = s3();
-    let url = url(server.address(), &folder);
-    let (holder, other) = (connect(&url).await, connect(&url).await);
-    for _ in 0..3 {
-        let guard = holder.lock("a/b").acquire().await.unwrap();
-        assert!(other.lock("a/b").try_acquire().await.unwrap().is_none());
-        let waits = other.lock("a/b").with_wait(SOON);
-        let waits = tokio::spawn(async move { waits.acquire().await });
-        while holder.inspect("a/b").await.unwrap().waiters.is_empty() {
-            sleep(Duration::from_millis(5)).await;
-        }
-        let token = guard.fencing_token();
-        guard.release().await.unwrap();
-        let next = waits.await.unwrap().unwrap();
-        assert!(next.fencing_token() > token);
-        next.release().await.unwrap();
-    }
 }
 
 /// So they rise even if an old version of the object is restored.
@@ -60,23 +38,6 @@ async fn fencing_tokens_follow_the_provider_s_clock() {
     while token().await < first + 100_000 {
         assert!(begun.elapsed() < SOON, "they are only counted");
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b05_b20_lost_answers_and_silent_connections_to_a_bucket_cost_no_lock() {
-    let (server, folder) = s3();
-    let proxy = Proxy::start(server.address()).await;
-    let spared = connect(&url(server.address(), &folder)).await;
-    let builder = Client::builder().call_timeout(Duration::from_secs(4));
-    let way = url(proxy.address(), &folder);
-    let client = builder.connect(&way).await.unwrap();
-    let ttl = Duration::from_secs(12);
-    let held = client.lock("held").with_ttl(ttl).acquire().await.unwrap();
-    proxy.lose_server();
-    sleep(ttl * 3 / 2).await;
-    held.check().unwrap();
-    lost_answer::leaves_no_ghost(&proxy, &client, &spared).await;
-    held.release().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

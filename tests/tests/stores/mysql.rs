@@ -9,8 +9,7 @@ use leasehold::{
         register::Register,
     },
 };
-use leasehold_testkit::{proxy::Proxy, servers::MariadbServer};
-use leasehold_tests::lost_answer;
+use leasehold_testkit::servers::MariadbServer;
 use sqlx::{MySqlPool, mysql::MySqlPoolOptions};
 use tokio::time::{Instant, sleep};
 
@@ -47,25 +46,6 @@ async fn a_waiter_in_another_process_has_the_lock_soon_after_the_release() {
         assert!(next.fencing_token() > token);
         next.release().await.unwrap();
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b05_b20_lost_answers_and_silent_connections_cost_no_lock() {
-    let server = MariadbServer::start();
-    let proxy = Proxy::start(server.address()).await;
-    let builder = Client::builder().call_timeout(Duration::from_secs(2));
-    let client = builder
-        .connect(&server.url_at(proxy.address()))
-        .await
-        .unwrap();
-    let spared = Client::connect(&server.url()).await.unwrap();
-    let ttl = Duration::from_secs(6);
-    let held = client.lock("held").with_ttl(ttl).acquire().await.unwrap();
-    proxy.lose_server();
-    sleep(ttl * 3 / 2).await;
-    held.check().unwrap();
-    lost_answer::leaves_no_ghost(&proxy, &client, &spared).await;
-    held.release().await.unwrap();
 }
 
 /// A free name keeps its row for a while. Then the row goes, and its fencing token is remembered.

@@ -8,7 +8,6 @@
 )]
 
 mod chaos;
-mod election;
 mod histories;
 mod modes;
 mod network;

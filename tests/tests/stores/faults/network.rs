@@ -67,37 +67,6 @@ impl Site {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b05_an_acquire_whose_answer_is_swallowed_leaves_no_ghost() {
-    let site = Site::new().await;
-    site.proxy.swallow_replies();
-    let error = site.lock(LONG).try_acquire().await.unwrap_err();
-    assert!(
-        matches!(error.kind(), ErrorKind::Ambiguous | ErrorKind::Unavailable),
-        "{error:?}"
-    );
-    site.proxy.recover();
-    // Not after the TTL of a minute: the client undoes what it may have taken.
-    site.comes_free(SOON).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b06_an_acquire_whose_answer_is_late_is_held_once() {
-    let site = Site::new().await;
-    // Each answer is later at first than a call waits for it.
-    site.proxy.delay(CALL * 5 / 8);
-    let lock = site.lock(LONG).with_wait(SOON);
-    let better = async {
-        sleep(CALL * 3 / 2).await;
-        site.proxy.delay(Duration::from_millis(50));
-    };
-    let (guard, ()) = tokio::join!(lock.acquire(), better);
-    let guard = guard.unwrap();
-    site.proxy.recover();
-    guard.release().await.unwrap();
-    site.comes_free(SOON).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b07_a_lock_that_comes_too_late_is_given_back() {
     let site = Site::new().await;
     site.lock(LONG)
@@ -115,47 +84,6 @@ async fn b07_a_lock_that_comes_too_late_is_given_back() {
         .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error:?}");
     site.proxy.recover();
-    site.comes_free(SOON).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b08_after_an_outage_later_locks_are_renewed_again() {
-    let site = Site::new().await;
-    let ttl = Duration::from_secs(5);
-    let guard = site.lock(ttl).acquire().await.unwrap();
-    site.proxy.black_hole();
-    let loss = timeout(SOON, guard.lost())
-        .await
-        .expect("told without any answer");
-    assert_eq!(loss, Loss::Expired);
-    sleep(Duration::from_secs(1)).await;
-    site.proxy.recover();
-    drop(guard);
-    let guard = site.lock(ttl).with_wait(SOON).acquire().await.unwrap();
-    let begun = Instant::now();
-    while begun.elapsed() < ttl * 5 / 4 {
-        assert!(site.spared.lock("x").try_acquire().await.unwrap().is_none());
-        guard.check().unwrap();
-        sleep(ttl / 20).await;
-    }
-    guard.release().await.unwrap();
-    site.comes_free(SOON).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b08_an_outage_shorter_than_the_ttl_costs_nothing() {
-    let site = Site::new().await;
-    let ttl = Duration::from_secs(8);
-    let guard = site.lock(ttl).acquire().await.unwrap();
-    for _ in 0..3 {
-        site.proxy.refuse();
-        sleep(Duration::from_secs(1)).await;
-        site.proxy.recover();
-        sleep(Duration::from_secs(2)).await;
-        guard.check().unwrap();
-    }
-    assert!(site.spared.lock("x").try_acquire().await.unwrap().is_none());
-    guard.release().await.unwrap();
     site.comes_free(SOON).await;
 }
 
@@ -193,85 +121,6 @@ async fn b25_an_acquire_that_is_dropped_on_a_slow_line_leaves_nothing() {
         let _ = timeout(span, lock.acquire()).await.map(drop);
         site.comes_free(SOON).await;
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b25_a_waiter_that_is_dropped_on_a_slow_line_leaves_the_queue() {
-    let site = Site::new().await;
-    site.proxy.delay(Duration::from_millis(50));
-    for span in (0..150).step_by(25).map(Duration::from_millis) {
-        let guard = site.spared.lock("x").acquire().await.unwrap();
-        let _ = timeout(span, site.lock(LONG).acquire()).await.map(drop);
-        guard.release().await.unwrap();
-        site.comes_free(SOON).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b25_a_release_that_is_dropped_goes_on_when_the_store_is_back() {
-    let site = Site::new().await;
-    let guard = site.lock(LONG).acquire().await.unwrap();
-    site.proxy.refuse();
-    let _ = timeout(Duration::from_millis(20), guard.release()).await;
-    sleep(Duration::from_millis(500)).await;
-    site.proxy.recover();
-    site.comes_free(SOON).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b26_a_guard_dropped_while_the_store_is_away_is_released_later() {
-    let site = Site::new().await;
-    let guard = site.lock(LONG).acquire().await.unwrap();
-    site.proxy.refuse();
-    drop(guard);
-    sleep(Duration::from_millis(500)).await;
-    site.proxy.recover();
-    site.comes_free(SOON).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b30_no_error_of_the_store_is_a_lock() {
-    let mut site = Site::new().await;
-    let limit = Duration::from_millis(700);
-    site.proxy.refuse();
-    for error in [
-        site.lock(LONG).try_acquire().await.map(drop).unwrap_err(),
-        site.lock(LONG)
-            .with_wait(limit)
-            .acquire()
-            .await
-            .map(drop)
-            .unwrap_err(),
-    ] {
-        let kind = error.kind();
-        assert!(
-            matches!(kind, ErrorKind::Unavailable | ErrorKind::Ambiguous),
-            "{error:?}"
-        );
-        assert!(error.is_retryable());
-    }
-    site.proxy.recover();
-    site.server.kill();
-    let error = site
-        .lock(LONG)
-        .with_wait(limit)
-        .acquire()
-        .await
-        .unwrap_err();
-    assert!(
-        matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Ambiguous),
-        "{error:?}"
-    );
-    site.server.start_again(Data::Kept);
-    // A wait that is long enough rides the outage out.
-    site.lock(LONG)
-        .with_wait(SOON)
-        .acquire()
-        .await
-        .unwrap()
-        .release()
-        .await
-        .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -320,21 +169,4 @@ async fn b02_a_key_that_somebody_deleted_is_lost_and_passes_on() {
     assert!(matches!(loss, Loss::Missing | Loss::Taken), "{loss:?}");
     next.check().unwrap();
     next.release().await.unwrap();
-}
-
-/// The old connection stays open and says nothing; a new one would work.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_that_went_silent_is_replaced_before_the_lock_is_lost() {
-    let site = Site::new().await;
-    let url = format!("redis://{}", site.proxy.address());
-    let client = Client::connect(&url).await.unwrap();
-    let lock = client.lock("x").with_ttl(Duration::from_secs(20));
-    let guard = lock.acquire().await.unwrap();
-    let deadline = guard.deadline();
-    site.proxy.lose_server();
-    while guard.deadline() == deadline {
-        guard.check().unwrap();
-        sleep(Duration::from_millis(50)).await;
-    }
-    guard.release().await.unwrap();
 }

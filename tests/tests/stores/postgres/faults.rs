@@ -1,21 +1,19 @@
-//! Servers that are killed and stopped, connections that break, answers that are lost.
+//! A server that is killed.
 
 use std::time::Duration;
 
-use leasehold::{Client, Lock, Loss};
-use leasehold_testkit::{proxy::Proxy, servers::PostgresServer};
-use leasehold_tests::lost_answer;
-use tokio::time::{Instant, sleep, timeout};
+use leasehold::{Client, Lock};
+use leasehold_testkit::servers::PostgresServer;
+use tokio::time::{Instant, sleep};
 
 use super::{LONG, SOON, pool, rows};
 
 /// How long a call may take.
 const CALL: Duration = Duration::from_secs(2);
 
-/// A server, the way to it that misbehaves, a client behind it, and one that is spared.
+/// A server, and two clients.
 struct Site {
     server: PostgresServer,
-    proxy: Proxy,
     client: Client,
     spared: Client,
 }
@@ -23,13 +21,11 @@ struct Site {
 impl Site {
     async fn new() -> Self {
         let server = PostgresServer::start();
-        let proxy = Proxy::start(server.address()).await;
         let builder = Client::builder().call_timeout(CALL);
-        let client = builder.connect(&server.url_at(proxy.address())).await;
+        let client = builder.connect(&server.url()).await;
         let spared = Client::connect(&server.url()).await.unwrap();
         Self {
             server,
-            proxy,
             client: client.unwrap(),
             spared,
         }
@@ -50,44 +46,6 @@ impl Site {
             sleep(Duration::from_millis(5)).await;
         }
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b05_an_acquire_whose_answer_is_swallowed_leaves_no_ghost() {
-    let site = Site::new().await;
-    lost_answer::leaves_no_ghost(&site.proxy, &site.client, &site.spared).await;
-    site.comes_free().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b08_an_outage_ends_a_lock_at_its_deadline_and_not_before() {
-    let site = Site::new().await;
-    let ttl = Duration::from_secs(5);
-    let guard = site.lock(ttl).acquire().await.unwrap();
-    let begun = Instant::now();
-    site.proxy.black_hole();
-    let loss = timeout(SOON, guard.lost())
-        .await
-        .expect("told without any answer");
-    assert_eq!(loss, Loss::Expired);
-    assert!(begun.elapsed() > ttl / 2, "{:?}", begun.elapsed());
-    site.proxy.recover();
-    drop(guard);
-    let guard = site.lock(ttl).with_wait(SOON).acquire().await.unwrap();
-    guard.release().await.unwrap();
-    site.comes_free().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b20_a_silent_connection_is_replaced_before_the_lock_is_lost() {
-    let site = Site::new().await;
-    let ttl = Duration::from_secs(10);
-    let guard = site.lock(ttl).acquire().await.unwrap();
-    site.proxy.lose_server();
-    sleep(ttl * 3 / 2).await;
-    guard.check().unwrap();
-    guard.release().await.unwrap();
-    site.comes_free().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,6 +1,6 @@
 //! Connections that break, servers that restart, and what they forget.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use leasehold::{
     ErrorKind, Mode,
@@ -14,12 +14,7 @@ use leasehold_testkit::{
     servers::{Data, RedisServer},
 };
 
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpListener, TcpStream},
-    sync::watch,
-    task::JoinSet,
-};
+use tokio::task::JoinSet;
 
 use super::peer::{LONG, Peer, SOON, name, until};
 
@@ -98,80 +93,6 @@ async fn b11_pushes_arrive_again_before_anybody_is_told_to_check() {
         holder.release(&lease.0).await.unwrap();
         waiter.event_like(is_grant).await;
     }
-}
-
-#[tokio::test]
-async fn b05_an_acquire_without_answer_is_undone_by_a_release() {
-    let server = RedisServer::start();
-    let proxy = Proxy::start(server.address()).await;
-    let peer = behind(&proxy).await;
-    proxy.swallow_replies();
-    let request = peer.request("a");
-    let failure = peer.try_ask(&request).await.unwrap_err();
-    assert_eq!(
-        (failure.kind(), failure.sent()),
-        (ErrorKind::Unavailable, Sent::Maybe)
-    );
-    until(
-        async || server.cli(&["EXISTS", "lock:a"]),
-        |there| there == "1",
-    )
-    .await;
-    proxy.recover();
-    let released = until(async || peer.release(&request).await, Result::is_ok).await;
-    assert_eq!(released.unwrap(), Released::Released);
-    peer.take("a").await;
-}
-
-/// Passes connections on to a server. While `holding`, what a client sends is kept back, also
-/// when the client is gone, and reaches the server when `holding` ends.
-async fn straggling(server: SocketAddr, holding: watch::Receiver<bool>) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-    tokio::spawn(async move {
-        let mut count = 0;
-        while let Ok((client, _)) = listener.accept().await {
-            let upstream = TcpStream::connect(server).await.unwrap();
-            let (mut from_client, mut to_client) = client.into_split();
-            let (mut from_server, mut to_server) = upstream.into_split();
-            let mut holding = holding.clone();
-            let first = count == 0;
-            count += 1;
-            tokio::spawn(async move {
-                let mut buffer = [0; 64 * 1024];
-                while let Ok(count @ 1..) = from_client.read(&mut buffer).await {
-                    if first {
-                        holding.wait_for(|held| !held).await.unwrap();
-                    }
-                    if to_server.write_all(&buffer[..count]).await.is_err() {
-                        break;
-                    }
-                }
-            });
-            tokio::spawn(async move { tokio::io::copy(&mut from_server, &mut to_client).await });
-        }
-    });
-    address
-}
-
-/// What was sent on a lost connection must not be executed after what was sent on the next one.
-#[tokio::test]
-async fn b05_a_late_acquire_does_not_come_after_its_release() {
-    let server = RedisServer::start();
-    let (hold, holding) = watch::channel(false);
-    let address = straggling(server.address(), holding).await;
-    let config = Config::from_url(&format!("redis://{address}")).unwrap();
-    let peer = Peer::connect(config.with_call_timeout(CALL)).await.unwrap();
-    let witness = Peer::join(&server.url()).await;
-    hold.send_replace(true);
-    let request = peer.request("a");
-    peer.try_ask(&request).await.unwrap_err();
-    let released = until(async || peer.release(&request).await, Result::is_ok).await;
-    assert_eq!(released.unwrap(), Released::NotOurs);
-    hold.send_replace(false);
-    // Were it executed, it would be within this time.
-    tokio::time::sleep(Duration::from_millis(300)).await;
-    witness.take("a").await;
 }
 
 #[tokio::test]

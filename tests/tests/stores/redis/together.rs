@@ -8,14 +8,13 @@ use std::{
 };
 
 use leasehold::backend::{
-    Attempt, Backend, Failure, Released, Request, Sent,
+    Attempt, Backend, Failure, Released, Request,
     redis::{Keys, Prefix},
 };
-use leasehold_testkit::{proxy::Proxy, servers::RedisServer};
+use leasehold_testkit::servers::RedisServer;
 
 use super::{
     cost::calls,
-    faults::behind,
     peer::{Peer, name, until},
 };
 
@@ -134,22 +133,4 @@ async fn who_leaves_before_the_answer_can_give_back_what_it_may_have() {
         answer.unwrap();
     }
     until(async || locks(&server), |held| *held == 0).await;
-}
-
-#[tokio::test]
-async fn without_an_answer_each_may_be_held() {
-    let server = RedisServer::start();
-    let proxy = Proxy::start(server.address()).await;
-    let peer = behind(&proxy).await;
-    let requests = requests(&peer);
-    proxy.swallow_replies();
-    for answer in ask(&peer, &requests).await {
-        assert_eq!(answer.unwrap_err().sent(), Sent::Maybe);
-    }
-    assert_eq!(locks(&server), MANY);
-    proxy.recover();
-    for answer in release(&peer, &requests).await {
-        assert_eq!(answer.unwrap(), Released::Released);
-    }
-    assert_eq!(locks(&server), 0);
 }

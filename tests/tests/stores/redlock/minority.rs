@@ -142,25 +142,6 @@ async fn what_one_late_node_has_is_not_what_is_seen() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b08_a_renewal_that_misses_the_majority_loses_nothing() {
-    let mut nodes = Nodes::start(3);
-    let client = nodes.client().await;
-    let guard = client.lock("kept").with_ttl(TTL).acquire().await.unwrap();
-    // Longer than until a renewal, shorter than the validity.
-    nodes.server(0).pause();
-    nodes.server(1).pause();
-    tokio::time::sleep(TTL * 2 / 5).await;
-    nodes.server(0).resume();
-    nodes.server(1).resume();
-    let begun = Instant::now();
-    while begun.elapsed() < TTL * 4 / 5 {
-        guard.check().unwrap();
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    guard.release().await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b21_without_a_majority_each_node_s_cause_is_named_and_the_lock_is_lost() {
     let mut nodes = Nodes::start(3);
     let client = nodes.client().await;

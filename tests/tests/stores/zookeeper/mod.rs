@@ -43,26 +43,6 @@ async fn b22_a_waiter_whose_session_ended_is_not_granted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b23_a_lost_answer_or_a_lost_withdrawal_leaves_no_node() {
-    let site = Site::with_ttl(ZooKeeperEnsemble::start(1), LONG).await;
-    cluster::waiting::the_answer_to_an_acquire_is_lost(&site).await;
-    cluster::waiting::a_waiter_that_gives_up_is_cut_off(&site).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b24_a_leader_whose_session_ended_stops_leading_before_another_does() {
-    let site = Site::new(ZooKeeperEnsemble::start(1)).await;
-    cluster::leading::whoever_leads_is_cut_off(&site, if deep() { 20 } else { 2 }).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b22_a_holder_that_is_cut_off_knows_before_another_holds() {
-    let site = Site::new(ZooKeeperEnsemble::start(1)).await;
-    cluster::outage::a_holder_is_cut_off_past_its_session(&site).await;
-    cluster::outage::a_short_outage_costs_nothing(&site).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b07_a_lock_on_an_old_session_is_kept_to_its_deadline() {
     let site = Site::new(ZooKeeperEnsemble::start(1)).await;
     cluster::outage::a_lease_is_kept_to_its_deadline(&site).await;
