@@ -1,10 +1,12 @@
 //! etcd.
 
-use std::process::Command;
+use std::{process::Command, time::Duration};
 
+use leasehold::Client;
 use leasehold_testkit::servers::{EtcdCluster, EtcdOptions, require};
+use tokio::time::timeout;
 
-use crate::harness::{Deployment, doctor};
+use crate::harness::{Deployment, block_on, doctor};
 
 /// `doctor` may warn only about the installed version: Debian's has known bugs.
 fn deployment(url: &str) -> Deployment {
@@ -22,8 +24,8 @@ fn defaults() -> EtcdOptions {
     }
 }
 
-#[test]
-fn jwt_logins_survive_a_new_user() {
+/// A member with the documented role, and its URL. Authentication is not enabled yet.
+fn with_jwt() -> (EtcdCluster, String) {
     let home = tempfile::tempdir().unwrap();
     let key = home.path().join("jwt.key").display().to_string();
     let generate = [
@@ -56,11 +58,60 @@ fn jwt_logins_survive_a_new_user() {
         "role add locks",
         "role grant-permission locks readwrite --prefix=true lock/",
         "user grant-role app locks",
-        "auth enable",
     ] {
         cluster.ctl(&command.split(' ').collect::<Vec<_>>());
     }
-    deployment(&format!("etcd://app:secret@{}", cluster.address(0))).run(|_| {
-        cluster.ctl(&["--user=root:secret", "user", "add", "somebody:else"]);
+    let url = format!("etcd://app:secret@{}", cluster.address(0));
+    (cluster, url)
+}
+
+/// Invalidates every JWT.
+fn add_user(cluster: &EtcdCluster, name: &str) {
+    cluster.ctl(&[
+        "--user=root:secret",
+        "user",
+        "add",
+        &format!("{name}:secret"),
+    ]);
+}
+
+#[test]
+fn jwt_logins_survive_new_users() {
+    let (cluster, url) = with_jwt();
+    cluster.ctl(&["auth", "enable"]);
+    deployment(&url).run(|_| ["a", "b", "c"].iter().for_each(|it| add_user(&cluster, it)));
+}
+
+/// A watch stream keeps the token with which it was opened.
+#[test]
+fn watches_survive_a_new_user() {
+    let (cluster, url) = with_jwt();
+    cluster.ctl(&["auth", "enable"]);
+    block_on(async {
+        let client = Client::connect(&url).await.unwrap();
+        for name in ["before", "after"] {
+            let lock = client.lock(name).with_ttl(Duration::from_secs(3600));
+            let guard = lock.acquire().await.unwrap();
+            cluster.ctl(&["--user=root:secret", "del", "--prefix", "lock/"]);
+            timeout(Duration::from_secs(30), guard.lost())
+                .await
+                .expect(name);
+            add_user(&cluster, name);
+        }
     });
+}
+
+#[test]
+fn clients_get_their_passwords_before_authentication_is_enabled() {
+    let (cluster, url) = with_jwt();
+    deployment(&url).run(|_| drop(cluster.ctl(&["auth", "enable"])));
+}
+
+#[test]
+fn a_restarted_member_keeps_the_lock() {
+    let mut cluster = EtcdCluster::start_with(1, &defaults());
+    deployment(&cluster.url())
+        .ttl(Duration::from_secs(12))
+        .allow_errors()
+        .run(|_| cluster.restart(0));
 }

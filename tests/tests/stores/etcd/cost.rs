@@ -76,3 +76,23 @@ async fn a_lock_costs_two_transactions_and_a_hand_off_one_read() {
     assert!((2..=3 + spare()).contains(&cost), "{cost}");
     guard.release().await.unwrap();
 }
+
+/// Load balancers drop connections that carry nothing for a minute.
+#[tokio::test]
+async fn an_idle_client_sends_a_heartbeat_within_a_minute() {
+    let cluster = EtcdCluster::start(1);
+    let _client = Client::connect(&cluster.url()).await.unwrap();
+    tokio::task::yield_now().await;
+    let before = calls(cluster.address(0), "Status");
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(45)).await;
+    tokio::time::resume();
+    let heartbeat = async {
+        while calls(cluster.address(0), "Status") == before {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(15), heartbeat)
+        .await
+        .expect("a heartbeat");
+}

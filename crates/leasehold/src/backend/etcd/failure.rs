@@ -22,36 +22,42 @@ pub(super) enum Remedy {
 pub(super) fn from_status(status: &Status) -> (Failure, Remedy) {
     let text = one_line(status.message());
     match status.code() {
-        _ if is_over(&text) => (
-            refused("the login is over", &text),
-            if text.contains("user name is empty") {
-                Remedy::None
-            } else {
-                Remedy::LogIn
-            },
-        ),
+        _ if is_over(&text) => (refused("not authenticated", &text), Remedy::LogIn),
+        // The maintenance service sends this without its code.
+        _ if text.ends_with("auth: permission denied") => {
+            (refused("access denied", &text), Remedy::None)
+        }
         Code::Unavailable
         | Code::DeadlineExceeded
         | Code::Cancelled
         | Code::Unknown
         | Code::Internal
         | Code::Aborted => (away(status, &text), Remedy::AnotherMember),
+        // This member lags behind the leader.
+        Code::ResourceExhausted if text.contains("too many requests") => (
+            Failure::unavailable(format!("the member is overloaded: {text}")),
+            Remedy::AnotherMember,
+        ),
+        Code::ResourceExhausted if text.contains("space exceeded") => (
+            Failure::no_answer(format!("the database is full: {text}"))
+                .with_hint("compact and defragment it, then run etcdctl alarm disarm"),
+            Remedy::None,
+        ),
         Code::ResourceExhausted => (
-            Failure::unavailable(format!("the server is overloaded or full: {text}")),
+            Failure::unavailable(format!("the server is overloaded: {text}")),
             Remedy::None,
         ),
         Code::Unauthenticated | Code::PermissionDenied => {
-            (refused("the server refuses this user", &text), Remedy::None)
+            (refused("access denied", &text), Remedy::None)
         }
-        Code::InvalidArgument if text.contains("authentication failed") => (
-            refused("the server refuses the password or the user", &text),
-            Remedy::None,
-        ),
+        Code::InvalidArgument if text.contains("authentication failed") => {
+            (refused("wrong user or password", &text), Remedy::None)
+        }
         Code::Unimplemented => (
             Failure::new(
                 ErrorKind::Protocol,
                 Sent::No,
-                format!("this is no etcd: {text}"),
+                format!("not an etcd server: {text}"),
             ),
             Remedy::None,
         ),
@@ -59,7 +65,7 @@ pub(super) fn from_status(status: &Status) -> (Failure, Remedy) {
             Failure::new(
                 ErrorKind::Protocol,
                 Sent::No,
-                format!("the server refuses the request: {text}"),
+                format!("the server rejected the request: {text}"),
             ),
             Remedy::None,
         ),
@@ -73,7 +79,7 @@ pub(super) fn is_lease_gone(status: &Status) -> bool {
 
 /// Whether a fixed revision can no longer be read.
 pub(super) fn is_compacted(status: &Status) -> bool {
-    status.code() == Code::OutOfRange
+    status.code() == Code::OutOfRange && status.message().contains("revision")
 }
 
 /// The store answered something that makes no sense here.
@@ -81,13 +87,13 @@ pub(super) fn garbage(what: &str) -> Failure {
     Failure::new(
         ErrorKind::Protocol,
         Sent::Maybe,
-        format!("this does not answer like an etcd server: {what}"),
+        format!("unexpected response from etcd: {what}"),
     )
 }
 
 /// No answer in time.
 pub(super) fn no_answer() -> Failure {
-    Failure::no_answer("the server does not answer in time")
+    Failure::no_answer("the request timed out")
 }
 
 fn is_over(text: &str) -> bool {
@@ -102,8 +108,10 @@ fn away(status: &Status, text: &str) -> Failure {
         return Failure::unavailable(format!("the server cannot be reached: {text}"))
             .with_source(status.clone());
     }
-    Failure::no_answer(format!("the server is away or has no leader: {text}"))
-        .with_source(status.clone())
+    Failure::no_answer(format!(
+        "the server is unavailable or has no leader: {text}"
+    ))
+    .with_source(status.clone())
 }
 
 /// Whether no connection came about, so that nothing was sent.
@@ -120,7 +128,7 @@ fn is_unconnected(status: &Status) -> bool {
 
 fn refused(message: &str, text: &str) -> Failure {
     Failure::new(ErrorKind::Denied, Sent::No, format!("{message}: {text}"))
-        .with_hint("give a user, a password and a role that may use the prefix")
+        .with_hint("log in as a user whose role has readwrite permission on the prefix")
 }
 
 #[cfg(test)]
@@ -138,10 +146,29 @@ mod tests {
         assert_eq!(from_status(&refused).1, Remedy::LogIn);
         let nobody = Status::invalid_argument("etcdserver: user name is empty");
         let (failure, remedy) = from_status(&nobody);
-        assert_eq!((failure.kind(), remedy), (ErrorKind::Denied, Remedy::None));
+        assert_eq!((failure.kind(), remedy), (ErrorKind::Denied, Remedy::LogIn));
         let gone = Status::not_found("etcdserver: requested lease not found");
         assert!(is_lease_gone(&gone));
+    }
+
+    /// The transaction that crosses the quota is applied and still returns the error.
+    #[test]
+    fn a_full_database_may_have_applied_the_request() {
         let full = Status::resource_exhausted("etcdserver: mvcc: database space exceeded");
-        assert_eq!(from_status(&full).0.sent(), Sent::No);
+        assert_eq!(from_status(&full).0.sent(), Sent::Maybe);
+    }
+
+    #[test]
+    fn a_lagging_member_is_left_for_another() {
+        let (failure, remedy) =
+            from_status(&Status::resource_exhausted("etcdserver: too many requests"));
+        assert_eq!((failure.sent(), remedy), (Sent::No, Remedy::AnotherMember));
+    }
+
+    #[test]
+    fn an_oversized_response_is_not_a_compaction() {
+        let is = |text| is_compacted(&Status::out_of_range(text));
+        assert!(is("etcdserver: mvcc: required revision has been compacted"));
+        assert!(!is("Error, decoded message length too large"));
     }
 }

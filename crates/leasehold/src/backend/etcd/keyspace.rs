@@ -1,6 +1,6 @@
 //! Single keys, beside the locks: for the checking side.
 
-use std::iter::once;
+use std::{iter::once, sync::Arc};
 
 use leasehold_core::{Name, Owner};
 
@@ -16,7 +16,7 @@ use crate::backend::Failure;
 /// The keys of an etcd, each with a mark that is written together with it.
 #[derive(Debug)]
 pub(crate) struct Keyspace {
-    members: Members,
+    members: Arc<Members>,
     prefix: Prefix,
 }
 

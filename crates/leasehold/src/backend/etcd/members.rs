@@ -2,7 +2,7 @@
 
 use std::{
     ops::ControlFlow,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
 
@@ -23,12 +23,20 @@ use tonic_prost::ProstCodec;
 use super::{
     config::Config,
     failure::{self, Remedy},
-    wire::{LoginRequest, LoginResponse},
+    wire::{LoginRequest, LoginResponse, StatusRequest, StatusResponse},
 };
 use crate::backend::{Failure, Sent};
 
 /// A crowd of waiters on one name is read at once.
 const LARGEST_ANSWER: usize = 64 << 20;
+
+/// How often one call may log in again. Each change to a user or role invalidates all JWTs.
+const LOGINS: u32 = 16;
+
+/// Half of the idle timeout that is common in load balancers.
+const HEARTBEAT: Duration = Duration::from_secs(30);
+
+pub(super) const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 
 /// An answer, and whether an earlier try of the same call may have been executed too.
 #[derive(Debug)]
@@ -58,8 +66,8 @@ impl From<Trouble> for Failure {
     fn from(trouble: Trouble) -> Self {
         match trouble {
             Trouble::Failed(failure) => failure,
-            Trouble::LeaseGone => Self::unavailable("the session's lease is over"),
-            Trouble::Compacted => Self::unavailable("the store forgot the revision asked for"),
+            Trouble::LeaseGone => Self::unavailable("the lease has expired"),
+            Trouble::Compacted => Self::unavailable("the revision was compacted"),
         }
     }
 }
@@ -84,12 +92,12 @@ struct InUse {
 
 impl Members {
     /// Connects to nobody yet. `first` chooses whom to try first.
-    pub(super) fn new(config: &Config, first: u64) -> Result<Self, Failure> {
+    pub(super) fn new(config: &Config, first: u64) -> Result<Arc<Self>, Failure> {
         let endpoints = config.endpoints()?;
         let count = u64::try_from(endpoints.len()).unwrap_or(1).max(1);
         let at = usize::try_from(first % count).unwrap_or(0);
         let channel = endpoints[at].connect_lazy();
-        Ok(Self {
+        let members = Arc::new(Self {
             in_use: Mutex::new(InUse {
                 at,
                 moves: 0,
@@ -100,7 +108,9 @@ impl Members {
             login: config.login(),
             ticket: Mutex::new(None),
             limit: config.call_timeout,
-        })
+        });
+        tokio::spawn(heartbeat(Arc::downgrade(&members), members.moves()));
+        Ok(members)
     }
 
     /// Told whenever another member is taken into use.
@@ -258,6 +268,7 @@ impl Members {
         let members = u32::try_from(self.endpoints.len()).unwrap_or(1);
         Tries {
             left: members.max(2),
+            logins: if self.login.is_some() { LOGINS } else { 0 },
             // A single member has the whole limit, for there is nobody else to ask.
             limit: self.limit / members.clamp(1, 3),
             repeated: false,
@@ -338,7 +349,10 @@ impl Members {
                 Some(ticket) => ticket,
                 None => self.log_in(login).await?,
             };
-            headers.insert("token", ticket);
+            // Before 3.5.10, etcd rejects an empty token even with authentication disabled.
+            if !ticket.is_empty() {
+                headers.insert("token", ticket);
+            }
         }
         Ok(request)
     }
@@ -366,15 +380,28 @@ impl Members {
             }
             Err(_) => {
                 self.move_on(moves);
-                return Err(Failure::unavailable("the server does not answer the login"));
+                return Err(Failure::unavailable("the login timed out"));
             }
         };
         let mut ticket: MetadataValue<Ascii> = answer
             .parse()
-            .map_err(|_| failure::garbage("the login's answer"))?;
+            .map_err(|_| failure::garbage("a malformed auth token"))?;
         ticket.set_sensitive(true);
         *lock(&self.ticket) = Some(ticket.clone());
         Ok(ticket)
+    }
+}
+
+/// Keeps the connection in use alive. HTTP/2 pings cannot: etcd forbids them without a stream.
+async fn heartbeat(members: Weak<Members>, mut moves: watch::Receiver<u64>) {
+    loop {
+        let is_due = timeout(HEARTBEAT, moves.changed()).await.is_err();
+        let Some(members) = members.upgrade() else {
+            return;
+        };
+        if is_due {
+            let _: Result<Reply<StatusResponse>, _> = members.call(STATUS, &StatusRequest {}).await;
+        }
     }
 }
 
@@ -384,6 +411,7 @@ type Outcome<A> = Result<Result<A, Status>, Failure>;
 /// The tries of one call.
 struct Tries {
     left: u32,
+    logins: u32,
     limit: Duration,
     repeated: bool,
 }
@@ -407,7 +435,11 @@ impl Tries {
             }
             Ok(Err(status)) => {
                 let (failure, remedy) = failure::from_status(&status);
-                (failure, remedy != Remedy::None)
+                if remedy == Remedy::LogIn && self.logins > 0 {
+                    self.logins -= 1;
+                    return ControlFlow::Continue(());
+                }
+                (failure, remedy == Remedy::AnotherMember)
             }
             Err(failure) => {
                 let again = failure.is_passing();

@@ -1,9 +1,11 @@
 //! The store as the operations see it: typed calls and the parts of transactions.
 
+use std::sync::Arc;
+
 use super::{
     failure::garbage,
     keys::{Prefix, Span},
-    members::{Members, Reply, Trouble},
+    members::{Members, Reply, STATUS, Trouble},
     wire::{
         Compare, DeleteRequest, Done, GrantRequest, GrantResponse, Header, KeepAliveRequest,
         KeepAliveResponse, Op, Operand, PutRequest, RangeRequest, RangeResponse, Relation,
@@ -13,12 +15,10 @@ use super::{
 };
 use crate::backend::Failure;
 
-const STATUS: &str = "/etcdserverpb.Maintenance/Status";
-
 /// The store behind its members.
 #[derive(Debug)]
 pub(super) struct Store {
-    pub(super) members: Members,
+    pub(super) members: Arc<Members>,
     pub(super) prefix: Prefix,
 }
 
@@ -39,7 +39,7 @@ impl Store {
         let answer: Reply<GrantResponse> = self.members.call(path, &request).await?;
         let GrantResponse { id, ttl } = answer.value;
         if id == 0 || ttl < seconds {
-            return Err(garbage("a lease shorter than what was asked for"));
+            return Err(garbage("a lease shorter than requested"));
         }
         Ok((id, ttl))
     }
@@ -191,14 +191,14 @@ pub(super) fn revision(header: Option<&Header>) -> Result<i64, Failure> {
     header
         .map(|header| header.revision)
         .filter(|&revision| revision > 0)
-        .ok_or_else(|| garbage("an answer without a revision"))
+        .ok_or_else(|| garbage("no revision"))
 }
 
 /// The answer of the operation at `at` that reads.
 pub(super) fn range_of(responses: &[ResponseOp], at: usize) -> Result<&RangeResponse, Failure> {
     match responses.get(at).and_then(|it| it.done.as_ref()) {
         Some(Done::Range(range)) => Ok(range),
-        _ => Err(garbage("a transaction without what was to be read")),
+        _ => Err(garbage("a transaction without its range result")),
     }
 }
 
@@ -206,6 +206,6 @@ pub(super) fn range_of(responses: &[ResponseOp], at: usize) -> Result<&RangeResp
 pub(super) fn txn_of(responses: &[ResponseOp], at: usize) -> Result<&TxnResponse, Failure> {
     match responses.get(at).and_then(|it| it.done.as_ref()) {
         Some(Done::Txn(txn)) => Ok(txn),
-        _ => Err(garbage("a transaction without its inner one")),
+        _ => Err(garbage("a transaction without its nested result")),
     }
 }

@@ -1,7 +1,7 @@
 //! Hears of changes: one stream for all that this handle watches.
 
 use std::{
-    collections::HashMap,
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicI64, Ordering},
@@ -55,6 +55,8 @@ struct Watch {
     news: mpsc::UnboundedSender<News>,
     /// Refused once, as happens where the login of the stream is over.
     is_refused: bool,
+    /// The current stream has confirmed it.
+    is_created: bool,
 }
 
 /// The news of one watch, which ends when this is dropped.
@@ -81,6 +83,7 @@ impl Watcher {
             puts,
             news: sender,
             is_refused: false,
+            is_created: false,
         };
         let _ = self.commands.send(Command::Watch(id, watch));
         Watched {
@@ -132,7 +135,7 @@ impl Hearing {
         let mut hearer = Hearer {
             store,
             commands: self.0,
-            watches: HashMap::new(),
+            watches: BTreeMap::new(),
         };
         let mut has_run = false;
         loop {
@@ -146,7 +149,8 @@ impl Hearing {
             let members = &hearer.store.members;
             let moves = members.moves();
             let (requests, outgoing) = mpsc::unbounded_channel();
-            for (&id, watch) in &hearer.watches {
+            for (&id, watch) in &mut hearer.watches {
+                watch.is_created = false;
                 let _ = requests.send(watch.request(id));
             }
             let path = "/etcdserverpb.Watch/Watch";
@@ -172,7 +176,7 @@ impl Hearing {
 struct Hearer {
     store: Arc<Store>,
     commands: mpsc::UnboundedReceiver<Command>,
-    watches: HashMap<i64, Watch>,
+    watches: BTreeMap<i64, Watch>,
 }
 
 /// A stream that is open.
@@ -231,15 +235,26 @@ impl Hearer {
         }
     }
 
+    /// The watch that a response is about. A rejection has the id -1, but responses are in order.
+    fn addressee(&self, answer: &WatchResponse) -> i64 {
+        if answer.canceled
+            && answer.watch_id < 0
+            && let Some((&id, _)) = self.watches.iter().find(|(_, it)| !it.is_created)
+        {
+            return id;
+        }
+        answer.watch_id
+    }
+
     /// Whether a stream with a new login may do better.
     fn is_refused(&mut self, answer: &WatchResponse) -> bool {
         let is_refusal = answer.canceled && answer.compacted == 0;
-        let watch = self.watches.get_mut(&answer.watch_id);
+        let watch = self.watches.get_mut(&self.addressee(answer));
         is_refusal && watch.is_some_and(|it| !std::mem::replace(&mut it.is_refused, true))
     }
 
     fn hear(&mut self, answer: &WatchResponse) {
-        let id = answer.watch_id;
+        let id = self.addressee(answer);
         let Some(watch) = self.watches.get_mut(&id) else {
             return;
         };
@@ -248,7 +263,7 @@ impl Hearer {
         } else if !answer.events.is_empty() {
             News::Changed
         } else if answer.created {
-            watch.is_refused = false;
+            (watch.is_refused, watch.is_created) = (false, true);
             News::Began(answer.header.as_ref().map_or(i64::MAX, |it| it.revision))
         } else {
             // A sign of life.
