@@ -23,8 +23,8 @@ pub(crate) use self::{
     renew::{annotate, detach, downgrade, renew},
     wire::Form,
 };
-use super::{Failure, common::listeners::Listeners};
-use crate::clock::Clock;
+use super::{Failure, Sent, common::listeners::Listeners};
+use crate::{clock::Clock, error::ErrorKind};
 
 mod acquire;
 mod attend;
@@ -215,8 +215,18 @@ impl<S: Steps> Line<S> {
 async fn to_the_end<T: Send + 'static>(
     work: impl Future<Output = Result<T, Failure>> + Send + 'static,
 ) -> Result<T, Failure> {
-    let gone = |_| Failure::no_answer("the client's runtime has ended");
-    tokio::spawn(work).await.map_err(gone)?
+    tokio::spawn(work).await.map_err(|error| {
+        if error.is_panic() {
+            Failure::new(
+                ErrorKind::Protocol,
+                Sent::Maybe,
+                format!("internal error: {error}"),
+            )
+            .with_hint("this is a bug in Leasehold: please report it")
+        } else {
+            Failure::no_answer("the client's runtime has ended")
+        }
+    })?
 }
 
 fn changes_too_fast() -> Failure {

@@ -53,6 +53,8 @@ struct World {
     ends: bool,
     /// The first leaves just before the next is written.
     leaves: bool,
+    /// The step that panics.
+    panics: &'static str,
 }
 
 /// What entries hang on.
@@ -77,6 +79,11 @@ impl Bond for Arc<Thing> {
 }
 
 impl<const MOVES: bool> Fake<MOVES> {
+    fn reach(&self, step: &str) {
+        let panics = self.world().panics;
+        assert_ne!(step, panics, "on purpose");
+    }
+
     fn world(&self) -> MutexGuard<'_, World> {
         self.0.lock().unwrap()
     }
@@ -130,6 +137,7 @@ impl<const MOVES: bool> Steps for Fake<MOVES> {
     }
 
     async fn enter(&self, new: &[New<Arc<Thing>>], on: On<'_>) -> Result<Entered, Failure> {
+        self.reach("enter");
         let mut world = self.world();
         if matches!(on, On::Free) && !world.entries.is_empty() {
             return Ok(Entered::Out(vec![world.queue()]));
@@ -189,6 +197,7 @@ impl<const MOVES: bool> Steps for Fake<MOVES> {
     }
 
     async fn watch(&self, _: &Name, blocker: &Blocker) {
+        self.reach("watch");
         while self
             .check(&blocker.entries)
             .await
@@ -324,4 +333,31 @@ async fn a_silent_holder_s_entry_is_removed_and_the_next_is_told() {
     };
     assert_eq!((owner, seq), (next, 5));
     assert!(token > silent.token);
+}
+
+/// A transient failure would be retried for as long as the caller waits.
+#[tokio::test(start_paused = true)]
+async fn a_panic_in_a_call_fails_its_caller_and_no_later_one() {
+    let (line, request) = (line::<true>(), request(1, Mode::Exclusive));
+    line.steps.world().panics = "enter";
+    let failure = acquire(&line, &request).await.unwrap_err();
+    assert!(!failure.is_passing(), "{failure:?}");
+    assert_eq!(failure.sent(), crate::backend::Sent::Maybe);
+    line.steps.world().panics = "";
+    take(&line, &request).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_whose_watch_panicked_gets_the_lock_at_its_next_attempt() {
+    let line = line::<false>();
+    line.steps.world().panics = "watch";
+    let first = take(&line, &request(1, Mode::Exclusive)).await;
+    let mut request = request(2, Mode::Exclusive);
+    request.wait = Some(Wait::new(0, None, Ttl::DEFAULT.get()));
+    acquire(&line, &request).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    release(&line, &first.name, &first.owner, None)
+        .await
+        .unwrap();
+    assert!(take(&line, &request).await.token > first.token);
 }
