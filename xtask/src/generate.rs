@@ -61,38 +61,23 @@ fn table(backends: &Value) -> Result<String> {
 }
 
 const MEANINGS: &[(&str, &str)] = &[
-    ("networked", "works across machines"),
-    ("fair", "waiters are served first come, first served"),
-    (
-        "tickets",
-        "a waiter that the queue forgot gets its place back",
-    ),
-    ("hand_off", "a release hands the lock to the next waiter"),
-    (
-        "notices_death",
-        "a holder whose process is gone is noticed at once",
-    ),
-    (
-        "asks",
-        "a holder that is to let go keeps the others out until it has",
-    ),
-    (
-        "tells",
-        "a holder that was put out by force hears of it at once",
-    ),
-    ("detach", "a lease can outlive the process that took it"),
-    ("min_hold", "a minimum hold outlives the release"),
-    ("shared", "readers, not only exclusive holders"),
-    ("permits", "permits of a semaphore"),
-    ("downgrade", "a writer can go on as a reader"),
-    ("many", "several names are taken in one step"),
-    (
-        "fresh_owners",
-        "an owner asks once, and is in no queue that others see",
-    ),
-    ("notes", "elections: a leader can publish something"),
-    ("ttl", "the TTL of locks that ask for none"),
-    ("watch_every_ms", "`watch` and `serve` list all locks every"),
+    ("networked", "multiple machines"),
+    ("fair", "FIFO queue"),
+    ("tickets", "an expired waiter regains its place"),
+    ("hand_off", "direct hand-off"),
+    ("notices_death", "immediate crash detection"),
+    ("asks", "graceful force-release"),
+    ("tells", "immediate notice of a force-release"),
+    ("detach", "leases that outlive their process"),
+    ("min_hold", "minimum hold, once per period"),
+    ("shared", "read-write lock"),
+    ("permits", "semaphore"),
+    ("downgrade", "downgrade to reader"),
+    ("many", "multi-lock in one step"),
+    ("fresh_owners", "waiters retry without a queue"),
+    ("notes", "leader election"),
+    ("ttl", "default TTL"),
+    ("watch_every_ms", "`watch` and `serve` poll every"),
 ];
 
 fn replaced(page: &str, table: &str) -> Result<String> {
