@@ -17,7 +17,13 @@ struct Claim<'a> {
 }
 
 fn claims(page: &str) -> impl Iterator<Item = Claim<'_>> {
-    let rows = page.lines().enumerate().filter(|(_, line)| is_claim(line));
+    // Only tables whose last column is "Test" make claims.
+    let mut in_table = false;
+    let rows = page.lines().enumerate().filter(move |(_, line)| {
+        let is_head = line.ends_with("| Test |");
+        in_table = is_head || (in_table && line.starts_with('|'));
+        in_table && !is_head && !line.starts_with("|-")
+    });
     rows.map(|(at, row)| {
         let proof = row.trim_end_matches([' ', '|']).rsplit('|').next();
         let proof = proof.unwrap_or_default();
@@ -57,12 +63,6 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     findings
 }
 
-/// A row of a table whose head's last column is "Test"; the head and its rule are no claims.
-fn is_claim(line: &str) -> bool {
-    let rule = line.chars().all(|c| matches!(c, '|' | '-' | ' ' | ':'));
-    line.starts_with('|') && !rule && !line.trim_end_matches([' ', '|']).ends_with("| Test")
-}
-
 /// The names of all tests and of the conformance suite's cases: whether only deep runs have them.
 fn tests(tree: &Tree) -> BTreeMap<&str, bool> {
     let mut names = BTreeMap::new();
@@ -95,7 +95,8 @@ mod tests {
 
     #[test]
     fn claims_with_tests_pass() {
-        let page = format!("{HEAD}| killed | free at once | `b05_a_crash`, `fair` |\n");
+        let page =
+            format!("{HEAD}| killed | free at once | `b05_a_crash`, `fair` |\n\n| no | claim |");
         let cases = (
             "k/src/conformance/queue.rs",
             "pub async fn fair(backend: &B) {}\n",
