@@ -83,6 +83,10 @@ pub struct Holder {
     pub held_for: Option<Duration>,
     /// What the holder published about itself, such as a leader's address: untrusted text.
     pub note: Option<String>,
+    /// Set in the answer to an attempt on a database or bucket: wall clocks say that the lease has
+    /// expired, which is not yet confirmed. Unless the holder renews it, it is gone for an attempt
+    /// after [`remaining`](Self::remaining).
+    pub seems_expired: bool,
 }
 
 impl Holder {
@@ -97,6 +101,7 @@ impl Holder {
             remaining: Some(remaining),
             held_for: None,
             note: None,
+            seems_expired: false,
         }
     }
 
@@ -111,6 +116,7 @@ impl Holder {
             remaining,
             held_for: None,
             note: None,
+            seems_expired: false,
         }
     }
 

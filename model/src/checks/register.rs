@@ -15,6 +15,12 @@ const TRIES: Register = Register {
     ..Register::DESIGN
 };
 
+/// The same with a minimum hold, which wall clocks may cut short.
+const JOBS: Register = Register {
+    min_hold: true,
+    ..TRIES
+};
+
 /// The first releases, and then is one of those that look when the other's lease ends.
 const HAND_OVER: Register = Register {
     rates: [1_200, 850],
@@ -30,12 +36,18 @@ pub fn hold(effort: Effort) -> Vec<Report> {
         ("register: one waits for another", Register::DESIGN),
         ("register: a release hands over", HAND_OVER),
         ("register: clocks are set while processes try", TRIES),
+        ("register: clocks are set under a minimum hold", JOBS),
     ];
     if effort >= Effort::Full {
         let renews = Register {
             calls: [2, 2],
             ..TRIES
         };
+        let job = Register {
+            min_hold: true,
+            ..renews
+        };
+        models.push(("register: a renewal under a minimum hold", job));
         models.push(("register: clocks are set, and the holder renews", renews));
     }
     let explored = models.into_iter();

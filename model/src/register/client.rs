@@ -111,6 +111,7 @@ impl Register {
         let wait = Arc::make_mut(acquisition).call(now);
         let mut request = Request::new(name(), self.owner(state, at), Mode::Exclusive, ttl());
         request.wait = wait;
+        request.min_hold = self.min_hold.then(|| ttl().get() * 3);
         Some(Command::Acquire(request))
     }
 

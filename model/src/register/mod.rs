@@ -63,6 +63,8 @@ pub struct Register {
     pub locks: [u8; CLIENTS],
     /// Nobody waits, and each attempt is a process of its own that knows nothing.
     pub tries: bool,
+    /// Each attempt asks for a minimum hold of three TTLs, as a scheduled job does.
+    pub min_hold: bool,
     /// How many times all clocks that can be set are set forward at once.
     pub steps: u8,
     /// What is broken.
@@ -78,6 +80,7 @@ impl Register {
         calls: [2, 2],
         locks: [1, 1],
         tries: false,
+        min_hold: false,
         steps: 0,
         mutant: Mutant::None,
     };

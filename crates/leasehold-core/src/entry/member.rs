@@ -29,6 +29,8 @@ pub struct Member {
     pub session: Option<Arc<str>>,
     /// What the holder had published about itself.
     pub note: Option<String>,
+    /// The longest validity ever promised to the holder, where a register store records it.
+    pub longest_promise: Option<Ttl>,
 }
 
 /// What has become of a member.
@@ -62,6 +64,7 @@ impl Member {
             kept: false,
             session: None,
             note: None,
+            longest_promise: None,
         }
     }
 

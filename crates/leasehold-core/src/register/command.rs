@@ -61,6 +61,30 @@ impl Command {
         }
     }
 
+    /// Records in `entry` what `answer` promises.
+    ///
+    /// A non-blocking attempt with a minimum hold is a scheduled job. It is promised only its TTL,
+    /// so that after a crash the next run confirms the expiry within a TTL, however long the hold.
+    pub(super) fn record_promise(&self, answer: &mut Answer, before: &Entry, entry: &mut Entry) {
+        let owner = self.promised(answer);
+        let Some(member) = entry.members.iter_mut().find(|it| Some(&it.owner) == owner) else {
+            return;
+        };
+        let promise = match (self, answer) {
+            (Self::Acquire(request), Answer::Attempt(Attempt::Granted(grant))) => {
+                let is_new = before.members.iter().all(|it| it.owner != member.owner);
+                if is_new && request.wait.is_none() && grant.first > grant.ttl {
+                    grant.first = grant.ttl;
+                    member.longest_promise.get_or_insert(grant.ttl);
+                }
+                grant.first
+            }
+            (_, Answer::Renewed(Renewed::Renewed(ttl))) => *ttl,
+            _ => return,
+        };
+        member.longest_promise = member.longest_promise.map(|it| it.max(promise));
+    }
+
     /// Whose lease `answer` promises a full TTL.
     pub(super) const fn promised(&self, answer: &Answer) -> Option<&Owner> {
         match (self, answer) {

@@ -16,7 +16,7 @@
 use alloc::vec::Vec;
 
 use crate::{
-    Counter, Instant, Owner,
+    Attempt, Busy, Counter, Instant, Owner, Queued,
     entry::{Entry, Notice, Turn},
 };
 
@@ -154,8 +154,12 @@ impl<V: Clone + PartialEq> Desk<V> {
             crowd: &mut Everyone,
             notices: Vec::new(),
         };
-        let run = |command: &Command| command.run(&mut entry, &mut turn);
-        let answers: Vec<Answer> = commands.iter().map(run).collect();
+        let run = |command: &Command| {
+            let mut answer = command.run(&mut entry, &mut turn);
+            command.record_promise(&mut answer, &before, &mut entry);
+            answer
+        };
+        let mut answers: Vec<Answer> = commands.iter().map(run).collect();
         let notices = turn.notices;
         let pairs = commands.iter().zip(&answers);
         let promised: Vec<&Owner> = pairs
@@ -169,6 +173,7 @@ impl<V: Clone + PartialEq> Desk<V> {
         let is_same = before == entry || here.is_polled && is_much_like(&before, &entry, here.now);
         let mut next = value.next((&before, &entry), &promised, here.now, here.write);
         let is_witness = next.witness(&value, age.unwrap_or_default());
+        answers.iter_mut().for_each(|it| mark_expired(it, &next));
         (next.last_token, next.moment) = (counter.last(), here.moment);
         Draft {
             seen: version,
@@ -196,6 +201,17 @@ impl<V: Clone + PartialEq> Desk<V> {
     /// `draft` was sent, and nobody knows whether it was or will be written.
     pub fn unanswered(&mut self, draft: &Draft<V>) {
         self.doubt = Some(draft.seen.clone());
+    }
+}
+
+/// Tells an attempt that the holder in its way seems expired in `value`.
+fn mark_expired(answer: &mut Answer, value: &Value) {
+    if let Answer::Attempt(attempt) = answer
+        && let Attempt::Busy(Busy { holder, .. }) | Attempt::Queued(Queued { holder, .. }) = attempt
+        && let Some(holder) = holder
+    {
+        let stamp = holder.owner().and_then(|owner| value.stamps.get(&owner));
+        holder.seems_expired = stamp.is_some_and(|it| it.seemed_over);
     }
 }
 

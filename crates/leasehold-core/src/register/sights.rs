@@ -39,6 +39,12 @@ impl Sights {
             } else {
                 age.taken_at_its_word()
             };
+            // Wall clocks may end a minimum hold. Only what the holder relies on needs confirming.
+            if let Some(promise) = it.longest_promise
+                && it.expires - WRITTEN <= age.claimed
+            {
+                it.expires = it.expires.min(WRITTEN.after(promise.get()));
+            }
             it.expires = end(&it.owner, it.expires, age);
             it.granted = now.before(WRITTEN - it.granted).before(age.certain);
             let sight = self.0.get(&it.owner);

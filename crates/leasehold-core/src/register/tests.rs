@@ -144,6 +144,72 @@ fn clocks_that_can_be_set_have_to_say_it_twice() {
     assert!(is_granted(&tries(read(&witness, TTL), 5)));
 }
 
+const HOLD: Duration = Duration::from_secs(1800);
+
+/// The grant of an hourly job, and a renewal of it for `ttl`.
+fn hourly_job(ttl: Duration) -> (Draft<u64>, [Command; 1]) {
+    let mut job = request(1);
+    job.min_hold = Some(HOLD);
+    let draft = Desk::default().draft(none(), &[Command::Acquire(job.clone())], at(HERE, 1));
+    let Answer::Attempt(Attempt::Granted(grant)) = draft.answers[0] else {
+        panic!("{draft:?}")
+    };
+    assert_eq!(grant.first.get(), TTL);
+    let renewal = Renewal::new(
+        job.name,
+        job.owner,
+        job.mode,
+        grant.token,
+        Ttl::clamped(ttl),
+    );
+    (draft, [Command::Renew(renewal)])
+}
+
+/// Whether the holder in the way seems expired, and what it has left.
+fn obstacle(draft: &Draft<u64>) -> (bool, Duration) {
+    let Answer::Attempt(Attempt::Busy(busy)) = &draft.answers[0] else {
+        panic!("{draft:?}")
+    };
+    let holder = busy.holder.as_ref().unwrap();
+    (holder.seems_expired, holder.remaining.unwrap())
+}
+
+#[test]
+fn a_crashed_job_is_confirmed_within_its_ttl_not_its_minimum_hold() {
+    let (crashed, renewal) = hourly_job(TTL);
+    let attempt = [Command::Acquire(request(2))];
+    let early = Desk::default().draft(read(&crashed, HOLD - seconds(1)), &attempt, at(THERE, 2));
+    assert_eq!(obstacle(&early), (false, HOLD));
+
+    let mut desk = Desk::default();
+    let noted = desk.draft(read(&crashed, HOLD * 2), &attempt, at(THERE, 2));
+    assert_eq!(obstacle(&noted), (true, TTL));
+    let again = |value: &Draft<u64>, after| {
+        desk.clone()
+            .draft(read(value, seconds(0)), &attempt, at(THERE.after(after), 4))
+    };
+    assert_eq!(
+        obstacle(&again(&noted, TTL - seconds(1))),
+        (true, seconds(1))
+    );
+    assert!(is_granted(&again(&noted, TTL)));
+
+    // The clocks were set, and the holder is alive.
+    let renewed = Desk::default().draft(read(&noted, seconds(0)), &renewal, at(HERE, 3));
+    assert_eq!(obstacle(&again(&renewed, TTL)), (false, TTL));
+}
+
+#[test]
+fn a_confirmation_lasts_as_long_as_the_longest_renewal() {
+    let (mut last, _) = hourly_job(TTL);
+    for (write, ttl) in [(2, TTL * 10), (3, TTL)] {
+        last = Desk::default().draft(read(&last, seconds(0)), &hourly_job(ttl).1, at(HERE, write));
+    }
+    let attempt = [Command::Acquire(request(2))];
+    let noted = Desk::default().draft(read(&last, HOLD * 2), &attempt, at(THERE, 4));
+    assert_eq!(obstacle(&noted), (true, TTL * 10));
+}
+
 #[test]
 fn six_hours_are_beyond_doubt() {
     let (_, first) = taken();

@@ -12,6 +12,9 @@
 //! Times are in microseconds, `left` and `held for` as they were when the value was written. A mode
 //! is `exclusive`, `read` or permits such as `2/5`; a note is percent-encoded behind a `=`, or `-`
 //! for none; a minimum hold of zero is none.
+//!
+//! The `-` may be followed by the longest validity promised to the holder, in milliseconds. Version
+//! 0.1.0 ignores and drops that, and then all of `left` counts as promised.
 
 use std::{fmt::Write, time::Duration};
 
@@ -43,7 +46,10 @@ pub(super) fn to_text(value: &Value) -> String {
         )
     };
     for it in &value.entry.members {
-        let note = it.note.as_deref().map_or("-".into(), |note| {
+        let promise = it
+            .longest_promise
+            .map_or("-".into(), |ttl| format!("-{}", ttl.as_millis()));
+        let note = it.note.as_deref().map_or(promise, |note| {
             format!("={}", utf8_percent_encode(note, NON_ALPHANUMERIC))
         });
         let _ = writeln!(
@@ -119,6 +125,8 @@ fn read_line(value: &mut Value, line: &str) -> Option<()> {
                 Some(note) => Some(percent_decode_str(note).decode_utf8().ok()?.into()),
                 None => None,
             };
+            let promise = note.strip_prefix('-').and_then(|it| it.parse().ok());
+            member.longest_promise = promise.and_then(|it| Ttl::from_millis(it).ok());
             value.entry.members.push(member);
         }
         ("waits", [ticket, ttl, hold, seq]) => {
@@ -197,6 +205,8 @@ mod tests {
                 let mut member = Member::new(owner, mode, token, granted, end);
                 member.kept = share % 2 == 0;
                 member.note.clone_from(&note);
+                member.longest_promise =
+                    Some(Ttl::DEFAULT).filter(|_| note.is_none() && share % 4 > 1);
                 value.entry.members.push(member);
             } else {
                 let mut waiter = Waiter::new(owner, Mode::Read, Ttl::DEFAULT, at, end);
