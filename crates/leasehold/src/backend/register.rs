@@ -14,11 +14,13 @@ mod listener;
 mod store;
 #[cfg(test)]
 mod tests;
+mod unwind;
 mod wire;
 mod work;
 
 pub use listener::Listener;
 pub use store::{RegisterStore, Settings};
+pub(crate) use unwind::catch_panic;
 
 /// A store that replaces a value on condition that it is still the one that was read.
 ///
@@ -180,6 +182,7 @@ pub struct Change<'a, V> {
 pub enum Written<V> {
     /// All changes were made; the new version of each, `None` for a value that was removed.
     Done(Vec<Option<V>>),
-    /// None was made: a value is no longer the one that was seen.
+    /// None was made: a value is no longer the one that was seen, or the store rolled the write
+    /// back in favour of another.
     Changed,
 }

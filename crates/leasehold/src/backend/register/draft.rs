@@ -78,7 +78,10 @@ impl<R: Register> Shared<R> {
         let value = match &*text {
             "" => register::Value::default(),
             text => wire::parse(text).ok_or_else(|| {
-                let message = format!("what {} has there is no lock", self.register.name());
+                let message = format!(
+                    "the value under this name in {} is not a lock",
+                    self.register.name()
+                );
                 Failure::new(ErrorKind::Invalid, Sent::No, message)
             })?,
         };
@@ -144,7 +147,8 @@ impl<R: Register> Shared<R> {
         others.map(message).collect()
     }
 
-    /// Notes waiters that were made holders a while ago and have not heard of it.
+    /// Notes waiters that were made holders a while ago and have not heard of it. Polling starts,
+    /// but without a warning: a slow server or a paused process looks the same.
     fn note_silence(&self, draft: &register::Draft<R::Version>, commands: &[Command]) {
         let now = self.now();
         for command in commands {
@@ -156,7 +160,7 @@ impl<R: Register> Shared<R> {
                 && let Some(member) = draft.before.members.iter().find(|it| it.owner == *owner)
                 && now - member.granted > LATE
             {
-                self.silence.found();
+                self.silence.begin();
             }
         }
     }

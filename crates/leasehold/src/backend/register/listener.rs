@@ -13,8 +13,8 @@ use crate::backend::{
 
 const MESSAGES: Check = Check::new(
     "messages",
-    "waiters are not told that it is their turn, and ask ten times a second instead",
-    "connect without the pool, or let it keep one connection for each session",
+    "waiters get no notifications and poll every 100 ms instead",
+    "connect directly, or run the pooler in session mode",
 );
 
 /// Where a [`Register`](super::Register) passes on what other processes wrote for its clients.
@@ -95,7 +95,9 @@ impl Silence {
     /// That messages were missed, if any were.
     pub(super) fn finding(&self) -> Option<Finding> {
         let is_known = self.is_known.load(Ordering::Relaxed);
-        is_known.then(|| MESSAGES.risk("none arrive, as behind a connection pool"))
+        is_known.then(|| {
+            MESSAGES.risk("a test notification was lost, as behind a pooler in transaction mode")
+        })
     }
 
     pub(super) fn is_there(&self) -> bool {

@@ -8,7 +8,7 @@ use leasehold_core::{
 };
 use tokio::{runtime::Handle, sync::oneshot};
 
-use super::{Listener, Register, listener::Silence, work::Names};
+use super::{Listener, Register, catch_panic, listener::Silence, work::Names};
 use crate::{
     backend::{
         Attempt, Backend, Capabilities, ClientId, Events, Failure, Finding, Grant, Name, Owner,
@@ -172,7 +172,7 @@ async fn sweep<R: Register>(shared: Arc<Shared<R>>, mut closed: oneshot::Receive
             () = shared.clock.sleep_until(next) => {}
         }
         if let Err(failure) = shared.sweep().await {
-            tracing::debug!(%failure, "left what is no longer needed in the store");
+            tracing::debug!(%failure, "cleanup of expired locks failed");
         }
         pause = SWEEP_EVERY;
     }
@@ -202,7 +202,7 @@ impl<R: Register> Shared<R> {
     }
 
     async fn status(self: Arc<Self>, name: Name) -> Result<Status, Failure> {
-        let known = self.look(&name, false).await?;
+        let known = catch_panic(self.look(&name, false)).await??;
         let now = self.now();
         let look = |desk: &mut Desk<_>| desk.observe(&known, now);
         let entry = if known.value.entry.is_empty() {
@@ -303,7 +303,7 @@ impl<R: Register> Backend for RegisterStore<R> {
     async fn acquire_all(&self, requests: &[Request]) -> Result<Option<Vec<Grant>>, Failure> {
         if !self.shared.register.writes_several() {
             return Err(Failure::unsupported(
-                "this store cannot take several locks in one step",
+                "this store cannot acquire several locks atomically",
             ));
         }
         let answer = self.shared.submit_all(requests.to_vec());

@@ -27,6 +27,9 @@ struct State {
     keeps: bool,
     kept: Vec<Kept>,
     writes: u32,
+    floor: u64,
+    /// The next read panics.
+    panics: bool,
 }
 
 /// A key, the version that it is to have, and what is to take its place.
@@ -58,12 +61,14 @@ impl Register for Cells {
     }
 
     async fn read(&self, key: &str) -> Result<Option<Found<u64>>, Failure> {
+        let panics = std::mem::take(&mut self.0.lock().unwrap().panics);
+        assert!(!panics, "a bug in the register");
         let state = self.0.lock().unwrap();
         let found = state.values.get(key).map(|(version, text)| Found {
             version: *version,
             text: text.clone(),
             age: None,
-            floor: 0,
+            floor: state.floor,
         });
         Ok(found)
     }
@@ -84,6 +89,10 @@ impl Register for Cells {
 
     async fn keys(&self, _: &str, _: Option<&str>) -> Result<Vec<String>, Failure> {
         Ok(Vec::new())
+    }
+
+    fn tells(&self) -> bool {
+        true
     }
 }
 
@@ -164,4 +173,53 @@ async fn what_is_no_lock_is_said_so_and_stays() {
     let failure = store(&cells, "a").acquire(&request(1)).await.unwrap_err();
     assert!(!failure.is_passing(), "{failure:?}");
     assert_eq!(cells.0.lock().unwrap().values["x"], (1, text));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_fails_its_caller_and_the_name_stays_usable() {
+    let cells = Cells::default();
+    let store = store(&cells, "a");
+    cells.0.lock().unwrap().panics = true;
+    let failure = store.acquire(&request(1)).await.unwrap_err();
+    let again = tokio::time::timeout(Ttl::DEFAULT.get(), store.acquire(&request(2))).await;
+    assert!(matches!(again, Ok(Ok(Attempt::Granted(_)))), "{again:?}");
+    assert!(
+        !failure.is_passing() && failure.sent() == Sent::Maybe,
+        "{failure:?}"
+    );
+}
+
+/// A store in which owner 1 holds and owner 2 waits, and the waiter's next attempt.
+async fn with_waiter(cells: &Cells) -> (RegisterStore<Cells>, Request) {
+    let store = store(cells, "a");
+    let waits = |seq| {
+        let mut waits = request(2);
+        waits.wait = Some(Wait::new(seq, None, Duration::from_secs(9)));
+        waits
+    };
+    store.acquire(&request(1)).await.unwrap();
+    store.acquire(&waits(0)).await.unwrap();
+    (store, waits(1))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hand_off_takes_its_fencing_token_from_above_the_current_floor() {
+    let cells = Cells::default();
+    let (store, waits) = with_waiter(&cells).await;
+    cells.0.lock().unwrap().floor = 1 << 52;
+    store.release(&name(), &owner(1), None).await.unwrap();
+    let got = store.acquire(&waits).await.unwrap();
+    assert!(
+        matches!(got, Attempt::Granted(it) if it.token.get() > 1 << 52),
+        "{got:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_waiter_is_no_reason_to_blame_a_pooler() {
+    let (store, waits) = with_waiter(&Cells::default()).await;
+    store.release(&name(), &owner(1), None).await.unwrap();
+    tokio::time::advance(Duration::from_secs(3)).await;
+    store.acquire(&waits).await.unwrap();
+    assert_eq!(store.diagnose().await.unwrap(), []);
 }

@@ -15,13 +15,13 @@ use leasehold_core::{
 use tokio::sync::oneshot;
 
 use super::{
-    Register, TOKENS_A_WRITE, Written,
+    Register, TOKENS_A_WRITE, Written, catch_panic,
     draft::Draft,
     store::{Shared, closed},
 };
 use crate::backend::{Failure, Grant, Name, Request, Sent, common::listeners::event};
 
-/// For how long it is tried to change a value while others are faster.
+/// How long to retry a write that others overtake.
 const LIMIT: Duration = Duration::from_secs(10);
 
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
@@ -118,7 +118,8 @@ impl<R: Register> Shared<R> {
                 let _ = ready.await;
                 held.push(done);
             }
-            let _ = reply.send(shared.take_all(&requests).await);
+            let taken = catch_panic(shared.take_all(&requests)).await;
+            let _ = reply.send(taken.unwrap_or_else(Err));
         });
         answer
     }
@@ -155,7 +156,8 @@ impl<R: Register> Shared<R> {
             if commands.is_empty() {
                 continue;
             }
-            match self.change(&name, &commands).await {
+            let changed = catch_panic(self.change(&name, &commands)).await;
+            match changed.unwrap_or_else(Err) {
                 Ok(answers) => {
                     for (reply, answer) in replies.into_iter().zip(answers) {
                         let _ = reply.send(Ok(answer));
@@ -213,13 +215,18 @@ impl<R: Register> Shared<R> {
                     known => known?,
                 },
             };
+            let last_token = known.value.last_token;
             let draft = self.draft(name, known, commands);
+            // A new fencing token needs a fresh floor: the store may have lost commits since.
+            if !is_fresh && draft.next.value.last_token != last_token {
+                continue;
+            }
             if draft.next.matters {
                 if self.write(std::slice::from_ref(&draft)).await? {
                     return Ok(draft.next.answers);
                 }
                 maybe_made = true;
-                patience.pause().await?;
+                patience.pause().await.map_err(Failure::maybe_sent)?;
             } else if is_fresh {
                 return Ok(draft.next.answers);
             }
@@ -268,7 +275,7 @@ impl<R: Register> Shared<R> {
         let look = |name| {
             let shared = Arc::clone(self);
             self.runtime
-                .spawn(async move { shared.look(&name, opens).await })
+                .spawn(async move { catch_panic(shared.look(&name, opens)).await? })
         };
         let looks: Vec<_> = names.map(look).collect();
         let mut known = Vec::with_capacity(looks.len());
@@ -281,7 +288,8 @@ impl<R: Register> Shared<R> {
     /// Replaces all values or none; `false` when others were faster.
     async fn write(&self, drafts: &[Draft<R::Version>]) -> Result<bool, Failure> {
         let changes: Vec<_> = drafts.iter().map(Draft::change).collect();
-        let versions = match self.register.write(&changes).await {
+        let written = catch_panic(self.register.write(&changes)).await;
+        let versions = match written.unwrap_or_else(Err) {
             Ok(Written::Done(versions)) => versions,
             Ok(Written::Changed) => return Ok(false),
             Err(failure) => {
@@ -312,7 +320,7 @@ impl<R: Register> Shared<R> {
             let over = names.iter().filter(|(_, slot)| slot.desk.is_over(now));
             over.map(|(name, _)| name.clone()).collect()
         };
-        let keys = self.register.silent().await?;
+        let keys = catch_panic(self.register.silent()).await??;
         let found = keys
             .iter()
             .filter_map(|key| key.strip_prefix(&*self.prefix));
@@ -346,7 +354,9 @@ impl<'a, R: Register> Patience<'a, R> {
         let Self { shared, begun, .. } = self;
         let spent = shared.now() - *begun;
         if spent > LIMIT {
-            return Err(Failure::unavailable("others changed the lock all the time"));
+            return Err(Failure::unavailable(
+                "every write lost to a concurrent one for 10 s",
+            ));
         }
         self.tries += 1;
         let most = (spent / self.tries).min(LONGEST_PAUSE).as_nanos() as u64;
