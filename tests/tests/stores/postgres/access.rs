@@ -30,7 +30,7 @@ async fn one_printed_statement_makes_the_table_for_a_user_who_may_not() {
 async fn what_is_no_table_of_ours_stays_as_it_is() {
     let server = PostgresServer::start();
     let admin = pool(&server, 1).await;
-    sqlx::raw_sql("CREATE SCHEMA shop")
+    sqlx::raw_sql("CREATE SCHEMA shop CREATE TABLE locks (door text, brand text)")
         .execute(&admin)
         .await
         .unwrap();

@@ -18,6 +18,8 @@ mod advisory;
 mod failover;
 mod faults;
 mod pools;
+#[path = "../sql/mod.rs"]
+mod sql;
 mod tls;
 
 /// A TTL that does not end within a test.

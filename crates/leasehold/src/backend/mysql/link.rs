@@ -1,35 +1,62 @@
-//! The few connections of a store, apart from the program's own, so that locks are renewed also
-//! while those are exhausted.
+//! The store's own connection pool, so that locks are renewed while the application's is exhausted.
 //!
-//! One is used again only after it has answered. What has failed or taken too long is closed: the
-//! server then undoes a transaction that was not committed.
+//! A connection is reused only if it has answered and has no open transaction. Any other is closed,
+//! and the server rolls back.
 
 use std::{
-    ops::{Deref, DerefMut},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
-use sqlx::{ConnectOptions, MySqlConnection};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use leasehold_core::Instant;
+use sqlx::{
+    ConnectOptions, Connection, FromRow, MySql, MySqlConnection,
+    mysql::{MySqlArguments, MySqlRow},
+};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{config::Config, failure};
-use crate::backend::{Failure, Sent, common::sql::TIMED_OUT};
+use crate::backend::{
+    Failure, Sent,
+    common::sql::{self, TIMED_OUT},
+};
+
+pub(super) type Query<'a> = sqlx::query::Query<'a, MySql, MySqlArguments>;
 
 /// How many there are at most. What is committed at the same time shares one write to disk.
 const MOST: usize = 8;
 
+/// A connection that was idle for longer is pinged before use: `wait_timeout` can be one second.
+const PING_AFTER: Duration = Duration::from_millis(500);
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// One that was idle for longer is closed, since a load balancer may have dropped it silently.
+const MAX_IDLE: Duration = Duration::from_secs(50);
+
+/// Overrides the server's defaults. `READ COMMITTED` would fail with a statement-based binary log.
+/// Galera's causal reads come last, because other servers do not know the variable.
+const SESSION: &str = "SET autocommit = 1, sql_safe_updates = 0, innodb_lock_wait_timeout = 1, \
+    sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION'; \
+    SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ; SET wsrep_sync_wait = 1";
+const UNKNOWN_VARIABLE: u16 = 1193;
+
+/// Without the timeout, a client that is paused or cut off would keep its row locks for hours.
+const BEGIN: &str = "SET wait_timeout = 3; START TRANSACTION";
+const COMMIT: &str = "SET wait_timeout = DEFAULT; COMMIT AND NO CHAIN NO RELEASE";
+const ROLLBACK: &str = "SET wait_timeout = DEFAULT; ROLLBACK AND NO CHAIN NO RELEASE";
+
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) config: Config,
-    idle: Mutex<Vec<MySqlConnection>>,
-    room: Arc<Semaphore>,
+    /// Each with the time of its last use, the most recent last.
+    idle: Mutex<Vec<(MySqlConnection, Instant)>>,
+    room: Semaphore,
 }
 
 /// A connection in use.
-#[derive(Debug)]
-pub(super) struct Lent {
+struct Lent<'a> {
     connection: MySqlConnection,
-    _room: OwnedSemaphorePermit,
+    _room: SemaphorePermit<'a>,
 }
 
 impl Link {
@@ -37,33 +64,94 @@ impl Link {
         Self {
             config,
             idle: Mutex::default(),
-            room: Arc::new(Semaphore::new(MOST)),
+            room: Semaphore::new(MOST),
         }
     }
 
+    /// The rows of an idempotent statement, which is retried after conflicts.
+    pub(super) async fn fetch<'q, T>(
+        &self,
+        query: impl Fn() -> Query<'q>,
+    ) -> Result<Vec<T>, Failure>
+    where
+        T: for<'r> FromRow<'r, MySqlRow>,
+    {
+        let once = || async {
+            let mut lent = self.take().await?;
+            let rows = self
+                .answer(Sent::No, query().fetch_all(&mut lent.connection))
+                .await?;
+            self.put_back(lent);
+            Ok(rows)
+        };
+        let rows = sql::retrying(failure::classify, once).await?;
+        rows.iter()
+            .map(|row| T::from_row(row).map_err(sql::malformed))
+            .collect()
+    }
+
+    /// The same for a statement without rows.
+    pub(super) async fn execute<'q>(&self, query: impl Fn() -> Query<'q>) -> Result<(), Failure> {
+        self.fetch::<()>(query).await.map(drop)
+    }
+
+    /// Commits all of `writes` or none; `false` if one matched no row or lost a conflict.
+    pub(super) async fn commit(&self, writes: Vec<Query<'_>>) -> Result<bool, Failure> {
+        let mut lent = self.take().await?;
+        let connection = &mut lent.connection;
+        let in_transaction = writes.len() > 1;
+        let committed = match self.try_commit(connection, writes, in_transaction).await {
+            Err(it) if sql::is_conflict(&it, failure::classify) => false,
+            committed => committed?,
+        };
+        if in_transaction && !committed {
+            self.answer(Sent::No, sqlx::raw_sql(ROLLBACK).execute(connection))
+                .await?;
+        }
+        self.put_back(lent);
+        Ok(committed)
+    }
+
+    async fn try_commit(
+        &self,
+        connection: &mut MySqlConnection,
+        writes: Vec<Query<'_>>,
+        in_transaction: bool,
+    ) -> Result<bool, Failure> {
+        if in_transaction {
+            self.answer(Sent::No, sqlx::raw_sql(BEGIN).execute(&mut *connection))
+                .await?;
+        }
+        let sent = if in_transaction {
+            Sent::No
+        } else {
+            Sent::Maybe
+        };
+        for write in writes {
+            let done = self.answer(sent, write.execute(&mut *connection)).await?;
+            if done.rows_affected() == 0 {
+                return Ok(false);
+            }
+        }
+        if in_transaction {
+            self.answer(Sent::Maybe, sqlx::raw_sql(COMMIT).execute(connection))
+                .await?;
+        }
+        Ok(true)
+    }
+
     /// A connection that is idle, or a new one.
-    pub(super) async fn take(&self) -> Result<Lent, Failure> {
-        let Config {
-            clock,
-            call_timeout,
-            connect_timeout,
-            ..
-        } = &self.config;
-        let room = clock.within(*call_timeout, Arc::clone(&self.room).acquire_owned());
+    async fn take(&self) -> Result<Lent<'_>, Failure> {
+        let clock = &self.config.clock;
+        let room = clock.within(self.config.call_timeout, self.room.acquire());
         let Some(Ok(room)) = room.await else {
             return Err(failure::from(TIMED_OUT, Sent::No));
         };
-        let idle = self
-            .idle
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .pop();
-        let connection = match idle {
+        let connection = match self.take_idle().await {
             Some(connection) => connection,
             None => {
-                let connected = self.config.options.connect();
-                let connected = clock.within(*connect_timeout, connected).await;
-                let connected = connected.unwrap_or(Err(TIMED_OUT));
+                let connected = clock.within(self.config.connect_timeout, Box::pin(self.connect()));
+                let connected = connected.await.unwrap_or(Err(TIMED_OUT));
                 connected.map_err(|error| failure::from(error, Sent::No))?
             }
         };
@@ -73,8 +161,38 @@ impl Link {
         })
     }
 
+    /// The most recently used connection, if it is alive.
+    async fn take_idle(&self) -> Option<MySqlConnection> {
+        let clock = &self.config.clock;
+        let now = clock.now();
+        self.idle().retain(|(_, used)| now - *used < MAX_IDLE);
+        let (mut connection, used) = self.idle().pop()?;
+        if now - used < PING_AFTER
+            || matches!(
+                clock.within(PING_TIMEOUT, connection.ping()).await,
+                Some(Ok(()))
+            )
+        {
+            return Some(connection);
+        }
+        self.idle().retain(|(_, other)| *other > used);
+        None
+    }
+
+    async fn connect(&self) -> Result<MySqlConnection, sqlx::Error> {
+        let mut connection = self.config.options.connect().await?;
+        match sqlx::raw_sql(SESSION).execute(&mut connection).await {
+            Err(sqlx::Error::Database(it))
+                if failure::number(&*it) == UNKNOWN_VARIABLE && it.message().contains("wsrep") =>
+            {
+                Ok(connection)
+            }
+            set => set.map(|_| connection),
+        }
+    }
+
     /// What the server answers in time to a request that is `sent` by this.
-    pub(super) async fn answer<T>(
+    async fn answer<T>(
         &self,
         sent: Sent,
         request: impl Future<Output = Result<T, sqlx::Error>>,
@@ -89,22 +207,11 @@ impl Link {
     }
 
     /// Gives back a connection that has answered all that it was asked.
-    pub(super) fn put_back(&self, lent: Lent) {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        idle.push(lent.connection);
+    fn put_back(&self, lent: Lent<'_>) {
+        self.idle().push((lent.connection, self.config.clock.now()));
     }
-}
 
-impl Deref for Lent {
-    type Target = MySqlConnection;
-
-    fn deref(&self) -> &MySqlConnection {
-        &self.connection
-    }
-}
-
-impl DerefMut for Lent {
-    fn deref_mut(&mut self) -> &mut MySqlConnection {
-        &mut self.connection
+    fn idle(&self) -> MutexGuard<'_, Vec<(MySqlConnection, Instant)>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -5,21 +5,24 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use leasehold_core::Instant;
-use sqlx::{QueryBuilder, Row};
-use tokio::runtime::Handle;
+use sqlx::AssertSqlSafe;
+use tokio::{runtime::Handle, task::JoinHandle};
 
 use super::link::Link;
-use crate::backend::{ClientId, Failure, Sent, register::Listener};
+use crate::backend::{
+    ClientId, Failure,
+    register::{Listener, catch_panic},
+};
 
 /// Who listens, and how eagerly.
 #[derive(Debug)]
 pub(super) struct News {
-    state: Mutex<State>,
+    state: Arc<Mutex<State>>,
     /// Clients may be made outside of it.
     runtime: Handle,
 }
@@ -29,7 +32,7 @@ struct State {
     listeners: BTreeMap<String, Listener>,
     /// When somebody asked for a lock last: a waiter does so every three seconds.
     asked: Option<Instant>,
-    is_read: bool,
+    reader: Option<JoinHandle<()>>,
 }
 
 const EAGER: Duration = Duration::from_millis(100);
@@ -37,64 +40,65 @@ const CALM: Duration = Duration::from_secs(1);
 const LAST_SIGN: Duration = Duration::from_secs(5);
 
 /// Several processes may listen for one client, so what is read stays for a while.
-const REMOVE: &str =
-    "DELETE FROM leasehold_news WHERE written < UTC_TIMESTAMP(6) - INTERVAL 5 SECOND";
+const EXPIRED: &str = "SELECT id FROM leasehold_news \
+    WHERE written < UTC_TIMESTAMP(6) - INTERVAL 5 SECOND ORDER BY id LIMIT 1000";
 
 impl News {
     /// To be called within a tokio runtime.
     pub(super) fn new() -> Self {
         Self {
-            state: Mutex::default(),
+            state: Arc::default(),
             runtime: Handle::current(),
         }
     }
 
     /// From now on reads what is meant for `client`.
-    pub(super) fn listen(
-        self: &Arc<Self>,
-        client: &ClientId,
-        listener: Listener,
-        link: &Arc<Link>,
-    ) {
-        let mut state = self.lock();
+    pub(super) fn listen(&self, client: &ClientId, listener: Listener, link: &Arc<Link>) {
+        let mut state = lock(&self.state);
         state.listeners.insert(client.to_string(), listener);
-        if !std::mem::replace(&mut state.is_read, true) {
-            self.runtime
-                .spawn(read_on(Arc::downgrade(self), Arc::clone(link)));
+        if state.reader.is_none() {
+            let reader = read_on(Arc::clone(&self.state), Arc::clone(link));
+            state.reader = Some(self.runtime.spawn(reader));
         }
     }
 
     /// Somebody asks for a lock, and may have to wait.
     pub(super) fn asked(&self, now: Instant) {
-        self.lock().asked = Some(now);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state).asked = Some(now);
     }
 }
 
+/// The reader keeps the connections open.
+impl Drop for News {
+    fn drop(&mut self) {
+        if let Some(reader) = lock(&self.state).reader.take() {
+            reader.abort();
+        }
+    }
+}
+
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 /// Reads until the store is closed.
-async fn read_on(news: Weak<News>, link: Arc<Link>) {
+async fn read_on(state: Arc<Mutex<State>>, link: Arc<Link>) {
     let clock = &link.config.clock;
     let mut known = BTreeSet::new();
     let mut failed = false;
     loop {
-        let Some(news) = news.upgrade() else {
-            return;
-        };
         let (listeners, asked) = {
-            let state = news.lock();
+            let state = lock(&state);
             (state.listeners.clone(), state.asked)
         };
-        drop(news);
-        match read(&link, &listeners, &mut known).await {
+        let polled = catch_panic(read(&link, &listeners, &mut known)).await;
+        match polled.unwrap_or_else(Err) {
             Ok(()) if std::mem::take(&mut failed) => {
                 listeners.values().for_each(Listener::reconnected);
             }
             Ok(()) => {}
             Err(failure) => {
-                tracing::debug!(%failure, "no news could be read");
+                tracing::debug!(%failure, "polling for notifications failed");
                 failed = true;
             }
         }
@@ -110,28 +114,35 @@ async fn read(
     listeners: &BTreeMap<String, Listener>,
     known: &mut BTreeSet<i64>,
 ) -> Result<(), Failure> {
-    let mut query =
-        QueryBuilder::new("SELECT id, client, message FROM leasehold_news WHERE client IN (");
-    let mut clients = query.separated(", ");
-    for client in listeners.keys() {
-        clients.push_bind(client);
-    }
-    query.push(") ORDER BY id");
-    let mut connection = link.take().await?;
-    let rows = link
-        .answer(Sent::No, query.build().fetch_all(&mut *connection))
-        .await?;
-    let ids: BTreeSet<i64> = rows.iter().map(|row| row.get(0)).collect();
-    for row in rows.iter().filter(|row| !known.contains(&row.get(0))) {
-        if let Some(listener) = listeners.get(row.get::<&str, _>(1)) {
-            listener.hear(row.get(2));
+    let clients = vec!["?"; listeners.len()].join(", ");
+    let select = || {
+        let select = sqlx::query(AssertSqlSafe(format!(
+            "SELECT id, client, message FROM leasehold_news WHERE client IN ({clients}) ORDER BY id"
+        )));
+        listeners
+            .keys()
+            .fold(select, |select, client| select.bind(client))
+    };
+    let rows: Vec<(i64, String, String)> = link.fetch(select).await?;
+    for (id, client, message) in &rows {
+        if let Some(listener) = listeners.get(client).filter(|_| !known.contains(id)) {
+            listener.hear(message);
         }
     }
-    if !ids.is_empty() {
-        let removed = sqlx::query(REMOVE).execute(&mut *connection);
-        link.answer(Sent::No, removed).await?;
+    *known = rows.iter().map(|(id, ..)| *id).collect();
+    if rows.is_empty() {
+        return Ok(());
     }
-    *known = ids;
-    link.put_back(connection);
+    // By primary key: deleting by age would lock the whole table against every hand-off.
+    let expired: Vec<(i64,)> = link.fetch(|| sqlx::query(EXPIRED)).await?;
+    let ids: Vec<String> = expired.iter().map(|(id,)| id.to_string()).collect();
+    if !ids.is_empty() {
+        let delete = format!(
+            "DELETE FROM leasehold_news WHERE id IN ({})",
+            ids.join(", ")
+        );
+        link.commit(vec![sqlx::query(AssertSqlSafe(delete)).persistent(false)])
+            .await?;
+    }
     Ok(())
 }

@@ -11,7 +11,7 @@ CREATE TABLE IF NOT EXISTS leasehold_locks (
     -- Who holds and who waits.
     entry MEDIUMTEXT NOT NULL,
     KEY (is_free, written)
-) ENGINE = InnoDB CHARACTER SET utf8mb4;
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC CHARACTER SET utf8mb4;
 
 -- What one process has to tell the clients of another. Read ten times a second, and gone soon after.
 CREATE TABLE IF NOT EXISTS leasehold_news (

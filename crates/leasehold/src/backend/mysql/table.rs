@@ -5,11 +5,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use sqlx::{Connection, Row, mysql::MySqlRow};
+use sqlx::AssertSqlSafe;
 
-use super::{health, link::Link, news::News};
+use super::{health, link::Link, news::News, schema};
 use crate::backend::{
-    ClientId, Failure, Finding, Sent,
+    ClientId, Failure, Finding,
     register::{Change, Found, Listener, Register, Written},
 };
 
@@ -17,17 +17,18 @@ use crate::backend::{
 #[derive(Debug)]
 pub struct Table {
     link: Arc<Link>,
-    news: Arc<News>,
+    news: News,
 }
 
 const SELECT: &str = "SELECT version, entry, \
     TIMESTAMPDIFF(MICROSECOND, written, UTC_TIMESTAMP(6)), \
-    GREATEST((SELECT token FROM leasehold_locks WHERE name = '~removed'), \
+    GREATEST(COALESCE((SELECT token FROM leasehold_locks WHERE name = '~removed'), 0), \
      TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))) \
     FROM leasehold_locks WHERE name = ?";
 
-const INSERT: &str =
-    "INSERT IGNORE INTO leasehold_locks VALUES (?, ?, UTC_TIMESTAMP(6), 0, TRUE, '')";
+/// `INSERT IGNORE` would also hide errors, such as a truncated name.
+const INSERT: &str = "INSERT INTO leasehold_locks (name, version, written, token, is_free, entry) \
+    VALUES (?, ?, UTC_TIMESTAMP(6), 0, TRUE, '') ON DUPLICATE KEY UPDATE version = version";
 
 const REPLACE: &str = "UPDATE leasehold_locks \
     SET version = ?, written = UTC_TIMESTAMP(6), token = ?, is_free = ?, entry = ? \
@@ -39,35 +40,18 @@ const TELL: &str = "INSERT INTO leasehold_news (client, written, message) \
 const KEYS: &str = "SELECT name FROM leasehold_locks WHERE NOT is_free AND name > ? \
     AND name >= ? AND LEFT(name, LENGTH(?)) = ? ORDER BY name LIMIT 256";
 
-const SILENT: &str = "SELECT name FROM leasehold_locks WHERE NOT is_free AND written < ? LIMIT 256";
+const SILENT: &str = "SELECT name FROM leasehold_locks \
+    WHERE is_free = FALSE AND written < UTC_TIMESTAMP(6) - INTERVAL 10 MINUTE LIMIT 256";
 
-const A_WHILE_AGO: &str = "SELECT CAST(UTC_TIMESTAMP(6) - INTERVAL 10 MINUTE AS CHAR)";
-
-const KEEP_TOKENS: &str = "UPDATE leasehold_locks AS removed JOIN \
-    (SELECT MAX(token) AS greatest FROM leasehold_locks \
-     WHERE is_free AND written < ? AND name <> '~removed') AS old \
-    SET removed.token = GREATEST(removed.token, COALESCE(old.greatest, 0)) \
-    WHERE removed.name = '~removed'";
-
-const REMOVE: &str = "DELETE FROM leasehold_locks \
-    WHERE is_free AND written < ? AND name <> '~removed'";
+const UNUSED: &str = "SELECT name, version, token FROM leasehold_locks WHERE is_free = TRUE \
+    AND written < UTC_TIMESTAMP(6) - INTERVAL 10 MINUTE AND name <> '~removed' LIMIT 64";
 
 impl Table {
     pub(super) fn new(link: Arc<Link>) -> Self {
         Self {
             link,
-            news: Arc::new(News::new()),
+            news: News::new(),
         }
-    }
-
-    async fn select(&self, key: &str) -> Result<Option<Found<i64>>, Failure> {
-        let mut connection = self.link.take().await?;
-        let row = sqlx::query(SELECT)
-            .bind(key.as_bytes())
-            .fetch_optional(&mut *connection);
-        let row = self.link.answer(Sent::No, row).await?;
-        self.link.put_back(connection);
-        Ok(row.as_ref().map(found))
     }
 
     /// A version that no value had before.
@@ -75,66 +59,26 @@ impl Table {
         (self.link.config.random.bits() >> 1).cast_signed()
     }
 
-    /// Makes one change that tells nobody anything, which needs no transaction.
-    async fn replace(&self, change: &Change<'_, i64>, seen: i64) -> Result<Written<i64>, Failure> {
-        let version = self.new_version();
-        let mut connection = self.link.take().await?;
-        let replaced = replacing(change, seen, version).execute(&mut *connection);
-        let replaced = self.link.answer(Sent::Maybe, replaced).await?;
-        self.link.put_back(connection);
-        Ok(match replaced.rows_affected() {
-            0 => Written::Changed,
-            _ => Written::Done(vec![Some(version)]),
-        })
-    }
-
-    /// Makes all changes or none. A transaction that is not committed leaves nothing.
-    async fn replace_all(
-        &self,
-        changes: &[(&Change<'_, i64>, i64)],
-    ) -> Result<Written<i64>, Failure> {
-        let mut versions = vec![None; changes.len()];
-        // In one order, so that two never wait for each other.
-        let mut order: Vec<usize> = (0..changes.len()).collect();
-        order.sort_by_key(|&at| changes[at].0.key);
-        let mut connection = self.link.take().await?;
-        let mut transaction = self.link.answer(Sent::No, connection.begin()).await?;
-        for at in order {
-            let (change, seen) = changes[at];
-            let version = self.new_version();
-            let replaced = replacing(change, seen, version).execute(&mut *transaction);
-            if self.link.answer(Sent::No, replaced).await?.rows_affected() == 0 {
-                self.link.answer(Sent::No, transaction.rollback()).await?;
-                self.link.put_back(connection);
-                return Ok(Written::Changed);
+    /// Deletes the rows of names that have been free for a while. It holds no row lock between
+    /// statements, and a row that was written meanwhile stays.
+    async fn sweep(&self) -> Result<(), Failure> {
+        loop {
+            let rows: Vec<(Vec<u8>, i64, i64)> = self.link.fetch(|| sqlx::query(UNUSED)).await?;
+            let Some(greatest) = rows.iter().map(|(.., token)| *token).max() else {
+                return Ok(());
+            };
+            let raise = || sqlx::query(schema::RAISE_REMOVED).bind(greatest);
+            self.link.execute(raise).await?;
+            let unchanged = vec!["name = ? AND version = ?"; rows.len()].join(" OR ");
+            let delete = format!("DELETE FROM leasehold_locks WHERE {unchanged}");
+            let mut delete = sqlx::query(AssertSqlSafe(delete)).persistent(false);
+            for (name, version, _) in rows {
+                delete = delete.bind(name).bind(version);
             }
-            versions[at] = Some(version);
-            for (client, message) in change.news {
-                let told = sqlx::query(TELL).bind(client.to_string()).bind(message);
-                let told = told.execute(&mut *transaction);
-                self.link.answer(Sent::No, told).await?;
+            if !self.link.commit(vec![delete]).await? {
+                return Ok(());
             }
         }
-        self.link.answer(Sent::Maybe, transaction.commit()).await?;
-        self.link.put_back(connection);
-        Ok(Written::Done(versions))
-    }
-
-    /// Removes the rows of names that have been free for a while. Answers what a while ago was.
-    async fn sweep(&self) -> Result<String, Failure> {
-        let mut connection = self.link.take().await?;
-        let then = sqlx::query_scalar(A_WHILE_AGO).fetch_one(&mut *connection);
-        let then: String = self.link.answer(Sent::No, then).await?;
-        let mut transaction = self.link.answer(Sent::No, connection.begin()).await?;
-        for statement in [KEEP_TOKENS, REMOVE] {
-            let done = sqlx::query(statement)
-                .bind(&then)
-                .execute(&mut *transaction);
-            self.link.answer(Sent::No, done).await?;
-        }
-        self.link.answer(Sent::No, transaction.commit()).await?;
-        self.link.put_back(connection);
-        Ok(then)
     }
 }
 
@@ -146,35 +90,50 @@ impl Register for Table {
     }
 
     async fn read(&self, key: &str) -> Result<Option<Found<i64>>, Failure> {
-        self.select(key).await
+        let select = || sqlx::query(SELECT).bind(key.as_bytes());
+        Ok(self.link.fetch(select).await?.pop().map(found))
     }
 
     async fn open(&self, key: &str) -> Result<Option<Found<i64>>, Failure> {
         self.news.asked(self.link.config.clock.now());
-        if let Some(found) = self.select(key).await? {
+        if let Some(found) = self.read(key).await? {
             return Ok(Some(found));
         }
-        let mut connection = self.link.take().await?;
-        let insert = sqlx::query(INSERT)
-            .bind(key.as_bytes())
-            .bind(self.new_version());
-        self.link
-            .answer(Sent::No, insert.execute(&mut *connection))
-            .await?;
-        self.link.put_back(connection);
-        self.select(key).await
+        let insert = || {
+            sqlx::query(INSERT)
+                .bind(key.as_bytes())
+                .bind(self.new_version())
+        };
+        self.link.execute(insert).await?;
+        self.read(key).await
     }
 
     async fn write(&self, changes: &[Change<'_, i64>]) -> Result<Written<i64>, Failure> {
-        let pairs = changes.iter().map(|it| Some((it, *it.seen?)));
-        // Nothing is created here: `open` did, or the row is gone.
-        let Some(pairs) = pairs.collect::<Option<Vec<_>>>() else {
-            return Ok(Written::Changed);
-        };
-        match pairs[..] {
-            [(change, seen)] if change.news.is_empty() => self.replace(change, seen).await,
-            _ => self.replace_all(&pairs).await,
+        let version = self.new_version();
+        // In one order, so that two never wait for each other.
+        let mut ordered = changes.to_vec();
+        ordered.sort_by_key(|change| change.key);
+        let mut writes = Vec::new();
+        for change in ordered {
+            // Nothing is created here: `open` did, or the row is gone.
+            let Some(seen) = change.seen else {
+                return Ok(Written::Changed);
+            };
+            let replace = sqlx::query(REPLACE)
+                .bind(version)
+                .bind(change.last_token.cast_signed())
+                .bind(change.is_free)
+                .bind(change.text);
+            writes.push(replace.bind(change.key.as_bytes()).bind(seen));
+            for (client, message) in change.news {
+                writes.push(sqlx::query(TELL).bind(client.to_string()).bind(message));
+            }
         }
+        Ok(if self.link.commit(writes).await? {
+            Written::Done(vec![Some(version); changes.len()])
+        } else {
+            Written::Changed
+        })
     }
 
     fn writes_several(&self) -> bool {
@@ -183,34 +142,25 @@ impl Register for Table {
 
     async fn keys(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, Failure> {
         let (prefix, after) = (prefix.as_bytes(), after.unwrap_or("").as_bytes());
-        let keys = sqlx::query(KEYS)
-            .bind(after)
-            .bind(prefix)
-            .bind(prefix)
-            .bind(prefix);
-        let mut connection = self.link.take().await?;
-        let rows = self
-            .link
-            .answer(Sent::No, keys.fetch_all(&mut *connection))
-            .await?;
-        self.link.put_back(connection);
-        Ok(names(&rows))
+        let keys = || {
+            sqlx::query(KEYS)
+                .bind(after)
+                .bind(prefix)
+                .bind(prefix)
+                .bind(prefix)
+        };
+        self.link.fetch(keys).await.map(names)
     }
 
     async fn silent(&self) -> Result<Vec<String>, Failure> {
-        let then = self.sweep().await?;
-        let silent = sqlx::query(SILENT).bind(then);
-        let mut connection = self.link.take().await?;
-        let rows = self
-            .link
-            .answer(Sent::No, silent.fetch_all(&mut *connection))
-            .await?;
-        self.link.put_back(connection);
-        Ok(names(&rows))
+        self.sweep().await?;
+        self.link.fetch(|| sqlx::query(SILENT)).await.map(names)
     }
 
     async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
-        health::examine(&self.link).await
+        let mut findings = health::examine(&self.link).await?;
+        findings.extend(schema::examine(&self.link).await?);
+        Ok(findings)
     }
 
     fn tells(&self) -> bool {
@@ -222,30 +172,17 @@ impl Register for Table {
     }
 }
 
-type Query<'a> = sqlx::query::Query<'a, sqlx::MySql, sqlx::mysql::MySqlArguments>;
-
-fn replacing<'a>(change: &Change<'a, i64>, seen: i64, version: i64) -> Query<'a> {
-    sqlx::query(REPLACE)
-        .bind(version)
-        .bind(change.last_token.cast_signed())
-        .bind(change.is_free)
-        .bind(change.text)
-        .bind(change.key.as_bytes())
-        .bind(seen)
-}
-
-fn found(row: &MySqlRow) -> Found<i64> {
-    // A clock that was set back gives less than nothing.
-    let positive = |at: usize| row.get::<i64, _>(at).try_into().unwrap_or(0);
+fn found((version, text, age, floor): (i64, String, Option<i64>, i64)) -> Found<i64> {
     Found {
-        version: row.get(0),
-        text: row.get(1),
-        age: Some(Duration::from_micros(positive(2))),
-        floor: positive(3),
+        version,
+        text,
+        // A clock that was set back gives less than nothing.
+        age: age.map(|age| Duration::from_micros(age.try_into().unwrap_or(0))),
+        floor: floor.try_into().unwrap_or(0),
     }
 }
 
-fn names(rows: &[MySqlRow]) -> Vec<String> {
-    let name = |row: &MySqlRow| String::from_utf8(row.get(0)).ok();
-    rows.iter().filter_map(name).collect()
+fn names(rows: Vec<(Vec<u8>,)>) -> Vec<String> {
+    let name = |(name,)| String::from_utf8(name).ok();
+    rows.into_iter().filter_map(name).collect()
 }

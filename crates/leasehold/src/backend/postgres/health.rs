@@ -1,58 +1,56 @@
-//! What a server says of itself that can cost a lock.
+//! Server settings that can cost a lock.
 
-use sqlx::{Row, postgres::PgRow};
+use sqlx::{FromRow, postgres::PgRow};
 
-use crate::backend::health::{Check, Finding};
+use crate::backend::{
+    Failure,
+    common::sql,
+    health::{Check, Finding},
+};
 
 const COMMITS: Check = Check::new(
     "commits",
-    "the server forgets its last commits when it crashes, and then two holders are possible",
-    "set synchronous_commit and fsync to on",
+    "a crash can lose committed locks, which allows two holders",
+    "set fsync = on",
 );
 const STANDBYS: Check = Check::new(
     "standbys",
-    "a standby that takes over may lack the last commits, and then two holders are possible",
-    "name a standby in synchronous_standby_names",
+    "a failover to an asynchronous standby can lose committed locks, which allows two holders",
+    "list the standby in synchronous_standby_names",
 );
 const VERSION: Check = Check::new(
     "version",
-    "old servers get no corrections any more",
+    "end-of-life versions get no bug fixes",
     "upgrade the server",
 );
 
-/// Whether commits are sure, as SQL: true if they are not.
-pub(super) const FORGETS: &str =
-    "current_setting('synchronous_commit') = 'off' OR current_setting('fsync') = 'off'";
+/// The columns that [`read`] reads. Every write sets `synchronous_commit` for itself.
+pub(super) const COLUMNS: &str = "current_setting('server_version'), \
+    current_setting('fsync')::bool, (SELECT count(*) FROM pg_stat_replication), \
+    current_setting('synchronous_standby_names') <> ''";
 
-/// The columns that [`read`] reads.
-pub(super) fn columns() -> String {
-    format!(
-        "{FORGETS}, (SELECT count(*) FROM pg_stat_replication), \
-         current_setting('synchronous_standby_names') <> '', current_setting('server_version')"
-    )
-}
-
-/// What stands in the [`columns`] behind the first.
-pub(super) fn read(row: &PgRow) -> Vec<Finding> {
-    let (standbys, are_awaited): (i64, bool) = (row.get(2), row.get(3));
+/// Judges a row of a tag and the [`COLUMNS`].
+pub(super) fn read(row: &PgRow) -> Result<Vec<Finding>, Failure> {
+    let (_, version, fsync, standbys, are_awaited): (i64, &str, bool, i64, bool) =
+        FromRow::from_row(row).map_err(sql::malformed)?;
     let standbys = match (standbys, are_awaited) {
-        (0, _) => STANDBYS.good("none"),
-        (count, true) => STANDBYS.good(format!("{count}, and commits wait for some")),
-        (count, false) => STANDBYS.risk(format!("{count}, and no commit waits for them")),
+        (0, false) => STANDBYS.good("none"),
+        (0, true) => STANDBYS.unknown("none connected, but commits wait for a synchronous one"),
+        (count, true) => STANDBYS.good(format!("{count}, with synchronous replication")),
+        (count, false) => STANDBYS.risk(format!("{count}, all asynchronous")),
     };
-    let version: &str = row.get(4);
-    vec![
+    Ok(vec![
         VERSION.good(format!("PostgreSQL {version}")),
-        commits(row.get(1)),
+        commits(fsync),
         standbys,
-    ]
+    ])
 }
 
-/// Whether the server may forget its last commits.
-pub(super) fn commits(forgets: bool) -> Finding {
-    if forgets {
-        COMMITS.danger("synchronous_commit or fsync is off")
+/// Whether commits survive a crash.
+pub(super) fn commits(fsync: bool) -> Finding {
+    if fsync {
+        COMMITS.good("fsync is on, and locks are committed synchronously")
     } else {
-        COMMITS.good("synchronous_commit and fsync are on")
+        COMMITS.danger("fsync is off")
     }
 }

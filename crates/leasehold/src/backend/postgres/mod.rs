@@ -11,6 +11,7 @@ mod failure;
 mod health;
 mod hearing;
 mod schema;
+mod sequence;
 mod session;
 mod table;
 
@@ -30,8 +31,9 @@ impl Postgres {
     /// Safe: the connection is closed. The table may have been made.
     pub async fn connect(config: Config) -> Result<Self, Failure> {
         let (orders, received) = mpsc::unbounded_channel();
-        let (table, settings) = (Table::new(config.schema.clone(), orders), config.settings());
+        let (schema, settings) = (config.schema.clone(), config.settings());
         let session = session::Session::open(config, received).await?;
+        let table = Table::new(schema, orders, session.floor());
         tokio::spawn(session.run());
         Ok(Self::new(table, settings))
     }

@@ -7,12 +7,16 @@
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+    },
     time::Duration,
 };
 
 use leasehold_core::Instant;
 use sqlx::{
-    AssertSqlSafe, Row,
+    AssertSqlSafe, FromRow, Row,
     postgres::{PgListener, PgNotification, PgRow},
 };
 use tokio::sync::{mpsc, oneshot};
@@ -22,15 +26,29 @@ use super::{
     dial::{Dialed, dial},
     failure::{self, Remedy},
     hearing::Hearing,
+    sequence,
 };
-use crate::backend::{ClientId, Failure, Sent, common::sql::TIMED_OUT, register::Listener};
+use crate::backend::{
+    ClientId, Failure, Sent,
+    common::sql::TIMED_OUT,
+    register::{Listener, catch_panic},
+};
 
 /// How many statements go into one transaction.
 const MOST: usize = 1000;
 
 /// Whoever creates a row waits for another who is about to, but not for a person who has locked it.
 /// The empty row need not be on disk before that which takes its place.
-const BEGIN_READING: &str = "SET LOCAL lock_timeout = '1s'; SET LOCAL synchronous_commit = off; ";
+const BEGIN_READING: &str = "SET LOCAL transaction_isolation = 'read committed'; \
+    SET LOCAL lock_timeout = '1s'; SET LOCAL synchronous_commit = off; ";
+
+/// A grant waits for the disk and for synchronous standbys, whatever the session's default is.
+const BEGIN_WRITING: &str = "SET LOCAL transaction_isolation = 'read committed'; \
+    SELECT -1::int8, set_config('synchronous_commit', 'on', true) \
+    WHERE current_setting('synchronous_commit') IN ('off', 'local'); ";
+
+/// How often an idle connection is used, so that no load balancer or NAT drops it.
+const HEARTBEAT: Duration = Duration::from_secs(30);
 
 /// Between attempts to connect.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
@@ -61,10 +79,18 @@ pub(super) struct Session {
     /// Which of the servers it goes to.
     server: usize,
     hearing: Hearing,
+    /// The [server](sequence::SERVER) whose sequence was last advanced.
+    caught_up: i64,
+    /// A number that was drawn right after that.
+    floor: Arc<AtomicI64>,
+    last_used: Instant,
 }
 
 /// The connection is of no more use.
 struct Lost;
+
+/// The rows of a transaction by tag.
+type Answers = HashMap<i64, Vec<PgRow>>;
 
 /// Where `client` is told of what concerns it.
 pub(super) fn channel(client: &ClientId) -> String {
@@ -77,19 +103,24 @@ impl Session {
         config: Config,
         orders: mpsc::UnboundedReceiver<Order>,
     ) -> Result<Self, Failure> {
-        let Dialed {
-            connection,
-            server,
-            is_direct,
-        } = dial(&config, 0).await?;
-        Ok(Self {
-            hearing: Hearing::new(is_direct, config.clock.now()),
+        let mut session = Self {
+            last_used: config.clock.now(),
             config,
             orders,
             listeners: BTreeMap::new(),
-            connection: Some(connection),
-            server,
-        })
+            connection: None,
+            server: 0,
+            hearing: Hearing::Sure,
+            caught_up: 0,
+            floor: Arc::default(),
+        };
+        session.connection = Some(catch_panic(session.reconnect()).await??);
+        Ok(session)
+    }
+
+    /// A number above the fencing tokens of all commits that the server may have lost.
+    pub(super) fn floor(&self) -> Arc<AtomicI64> {
+        Arc::clone(&self.floor)
     }
 
     /// Runs until nobody can give orders any more.
@@ -101,7 +132,7 @@ impl Session {
                     .clock
                     .sleep_until(self.config.clock.now().after(pause))
                     .await;
-                match self.reconnect().await {
+                match catch_panic(self.reconnect()).await.unwrap_or_else(Err) {
                     Ok(connection) => self.connection = Some(connection),
                     Err(failure) if !self.refuse_all(&failure) => return,
                     Err(_) => {}
@@ -119,17 +150,21 @@ impl Session {
                     Some(order) => self.carry_out(order, &mut connection).await,
                     None => return,
                 },
-                heard = connection.try_recv() => match heard {
-                    Ok(Some(heard)) => {
+                heard = catch_panic(connection.try_recv()) => match heard {
+                    Ok(Ok(Some(heard))) => {
                         self.hearing = Hearing::Sure;
                         self.hand_on(&heard);
                         Ok(())
                     }
-                    Ok(None) | Err(_) => Err(Lost),
+                    _ => Err(Lost),
                 },
                 () = clock.sleep_until(due.unwrap_or(Instant::MAX)), if due.is_some() => {
                     self.look_into_hearing();
                     Ok(())
+                }
+                () = clock.sleep_until(self.last_used.after(HEARTBEAT)) => {
+                    let beat = catch_panic(self.fetch("SELECT".into(), &mut connection)).await;
+                    matches!(beat, Ok(Ok(_))).then_some(()).ok_or(Lost)
                 }
             };
             // What came beside the answers: who gives orders all the time must hear it too.
@@ -168,14 +203,13 @@ impl Session {
             server,
             is_direct,
         } = dial(&self.config, self.server).await?;
-        let listens = connection.listen_all(self.listeners.keys().map(String::as_str));
-        let listens = self
-            .config
-            .clock
-            .within(self.config.call_timeout, listens)
-            .await;
-        let listens = listens.unwrap_or(Err(TIMED_OUT));
-        listens.map_err(|error| failure::from(error, Sent::No).0)?;
+        let failed = |error| failure::from(error, Sent::No).0;
+        self.catch_up(&mut connection).await.map_err(failed)?;
+        if !self.listeners.is_empty() {
+            let listens = connection.listen_all(self.listeners.keys().map(String::as_str));
+            let listens = self.config.clock.within(self.config.call_timeout, listens);
+            listens.await.unwrap_or(Err(TIMED_OUT)).map_err(failed)?;
+        }
         self.server = server;
         self.hearing = Hearing::new(is_direct, self.config.clock.now());
         for listener in self.listeners.values() {
@@ -198,7 +232,7 @@ impl Session {
                 Order::Listen(client, _) if self.listeners.contains_key(&channel(&client)) => {}
                 Order::Listen(client, listener) => {
                     let channel = channel(&client);
-                    let listens = connection.listen(&channel);
+                    let listens = catch_panic(connection.listen(&channel));
                     let listens = self
                         .config
                         .clock
@@ -208,7 +242,7 @@ impl Session {
                         listener.doubt();
                     }
                     self.listeners.insert(channel, listener);
-                    if !matches!(listens, Some(Ok(()))) {
+                    if !matches!(listens, Some(Ok(Ok(())))) {
                         return Err(Lost);
                     }
                 }
@@ -223,54 +257,92 @@ impl Session {
 
     /// Executes all statements in one transaction, or each alone if the server refuses that.
     async fn execute(
-        &self,
+        &mut self,
         statements: Vec<Statement>,
         sent: Sent,
         connection: &mut PgListener,
     ) -> Result<(), Lost> {
         let mut rest = VecDeque::from([statements]);
         while let Some(statements) = rest.pop_front().filter(|it| !it.is_empty()) {
-            let begin = if sent == Sent::No { BEGIN_READING } else { "" };
             let sql = statements
                 .iter()
                 .map(|it| &*it.sql)
                 .collect::<Vec<_>>()
                 .join("; ");
-            let answer =
-                sqlx::raw_sql(AssertSqlSafe(format!("{begin}{sql}"))).fetch_all(&mut *connection);
-            let answer = self
-                .config
-                .clock
-                .within(self.config.call_timeout, answer)
-                .await;
-            match answer.unwrap_or(Err(TIMED_OUT)) {
-                Ok(rows) => {
-                    let mut answers: HashMap<i64, Vec<PgRow>> = HashMap::new();
-                    for row in rows {
-                        answers.entry(row.get(0)).or_default().push(row);
-                    }
+            let answers = match catch_panic(self.transact(&sql, sent, connection)).await {
+                Ok(answers) => answers.map_err(|error| failure::from(error, sent)),
+                Err(panicked) => Err((panicked, Remedy::Reconnect)),
+            };
+            match answers {
+                Ok(mut answers) => {
                     for it in statements {
                         let _ = it
                             .reply
                             .send(Ok(answers.remove(&it.tag).unwrap_or_default()));
                     }
                 }
-                Err(error) => match failure::from(error, sent) {
-                    (_, Remedy::None) if statements.len() > 1 => {
-                        rest.extend(statements.into_iter().map(|it| vec![it]));
+                Err((_, Remedy::None)) if statements.len() > 1 => {
+                    rest.extend(statements.into_iter().map(|it| vec![it]));
+                }
+                Err((failure, remedy)) => {
+                    for it in statements {
+                        let _ = it.reply.send(Err(failure.clone()));
                     }
-                    (failure, remedy) => {
-                        for it in statements {
-                            let _ = it.reply.send(Err(failure.clone()));
-                        }
-                        if remedy == Remedy::Reconnect {
-                            return Err(Lost);
-                        }
+                    if remedy == Remedy::Reconnect {
+                        return Err(Lost);
                     }
-                },
+                }
             }
         }
         Ok(())
+    }
+
+    /// Runs one transaction. Reads count only from a server whose sequence has been advanced.
+    async fn transact(
+        &mut self,
+        sql: &str,
+        sent: Sent,
+        connection: &mut PgListener,
+    ) -> sqlx::Result<Answers> {
+        if sent == Sent::Maybe {
+            return by_tag(
+                self.fetch(format!("{BEGIN_WRITING}{sql}"), connection)
+                    .await?,
+            );
+        }
+        for _ in 0..2 {
+            let reads = format!("{BEGIN_READING}{sql}; SELECT {}", sequence::SERVER);
+            let mut rows = self.fetch(reads, connection).await?;
+            let server: i64 = rows.pop().ok_or(sqlx::Error::RowNotFound)?.try_get(0)?;
+            if server == self.caught_up {
+                return by_tag(rows);
+            }
+            self.catch_up(connection).await?;
+        }
+        let reason = "different servers answer on one connection; send all queries to the primary";
+        Err(std::io::Error::other(reason).into())
+    }
+
+    async fn catch_up(&mut self, connection: &mut PgListener) -> sqlx::Result<()> {
+        // When many clients start at once, their turns can take longer than a read may wait.
+        let sql = sequence::catch_up(&self.config.schema);
+        let sql = format!("{BEGIN_READING}SET LOCAL lock_timeout = '30s'; {sql}");
+        let rows = self.fetch(sql, connection).await?;
+        let (server, floor) = FromRow::from_row(rows.last().ok_or(sqlx::Error::RowNotFound)?)?;
+        self.caught_up = server;
+        self.floor.store(floor, Ordering::Relaxed);
+        Ok(())
+    }
+
+    async fn fetch(
+        &mut self,
+        sql: String,
+        connection: &mut PgListener,
+    ) -> sqlx::Result<Vec<PgRow>> {
+        self.last_used = self.config.clock.now();
+        let rows = sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(connection);
+        let rows = self.config.clock.within(self.config.call_timeout, rows);
+        rows.await.unwrap_or(Err(TIMED_OUT))
     }
 
     /// Refuses what waits for a connection; `false` when nobody can give orders any more.
@@ -286,4 +358,12 @@ impl Session {
             }
         }
     }
+}
+
+fn by_tag(rows: Vec<PgRow>) -> sqlx::Result<Answers> {
+    let mut answers = Answers::new();
+    for row in rows {
+        answers.entry(row.try_get(0)?).or_default().push(row);
+    }
+    Ok(answers)
 }

@@ -1,19 +1,24 @@
 //! The table as a register: one row for each name, none for those that are free.
 
 use std::{
-    sync::atomic::{AtomicI64, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+    },
     time::Duration,
 };
 
-use sqlx::{Row, postgres::PgRow};
+use sqlx::{FromRow, Row, postgres::PgRow};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
-    health,
+    failure::classify,
+    health, schema,
     session::{Order, Statement, channel},
 };
 use crate::backend::{
     ClientId, Failure, Finding,
+    common::sql,
     register::{Change, Found, Listener, Register, Written},
 };
 
@@ -26,14 +31,21 @@ pub struct Table {
     schema: String,
     orders: mpsc::UnboundedSender<Order>,
     tags: AtomicI64,
+    /// Above the fencing tokens of all commits that the server may have lost.
+    floor: Arc<AtomicI64>,
 }
 
 impl Table {
-    pub(super) const fn new(schema: String, orders: mpsc::UnboundedSender<Order>) -> Self {
+    pub(super) const fn new(
+        schema: String,
+        orders: mpsc::UnboundedSender<Order>,
+        floor: Arc<AtomicI64>,
+    ) -> Self {
         Self {
             schema,
             orders,
             tags: AtomicI64::new(0),
+            floor,
         }
     }
 
@@ -55,6 +67,28 @@ impl Table {
         let sent = self.orders.send(Order::Execute(statement));
         sent.map_err(|_| closed())?;
         answer.await.unwrap_or_else(|_| Err(closed().maybe_sent()))
+    }
+
+    /// The same for an idempotent statement, which is retried after conflicts.
+    async fn fetch(&self, text: impl Fn(i64) -> String) -> Result<Vec<PgRow>, Failure> {
+        sql::retrying(classify, || self.execute(false, &text)).await
+    }
+
+    /// Decodes the answer to [`Self::select`].
+    fn found(&self, rows: &[PgRow]) -> Result<Option<Found<i64>>, Failure> {
+        let Some(row) = rows.first() else {
+            return Ok(None);
+        };
+        let (_, version, text, age, floor): (i64, i64, String, i64, i64) =
+            FromRow::from_row(row).map_err(sql::malformed)?;
+        let floor = floor.max(self.floor.load(Ordering::Relaxed));
+        Ok(Some(Found {
+            version,
+            text,
+            // A clock that was set back gives less than nothing.
+            age: Some(Duration::from_micros(age.try_into().unwrap_or(0))),
+            floor: floor.try_into().unwrap_or(0),
+        }))
     }
 
     /// Reads the row of `key`. An empty one was made by [`Register::open`]: the number comes after
@@ -110,7 +144,7 @@ impl Table {
              UPDATE {schema}.locks AS it SET version = nextval('{schema}.numbers'), \
              written = clock_timestamp(), entry = new.entry FROM (VALUES {}) AS new (name, entry) \
              WHERE it.name = new.name AND (SELECT count(*) FROM same) = {} \
-             RETURNING {tag}::int8, it.version, it.name{news}",
+             RETURNING {tag}::int8, it.version, it.name::text{news}",
             seen.join(", "),
             new.join(", "),
             changes.len(),
@@ -139,22 +173,24 @@ impl Register for Table {
     }
 
     async fn read(&self, key: &str) -> Result<Option<Found<i64>>, Failure> {
-        let rows = self.execute(false, |tag| self.select(tag, key)).await?;
-        Ok(rows.first().map(found))
+        let rows = self.fetch(|tag| self.select(tag, key)).await?;
+        self.found(&rows)
     }
 
     async fn open(&self, key: &str) -> Result<Option<Found<i64>>, Failure> {
         let Self { schema, .. } = self;
-        let rows = self.execute(false, |tag| {
+        let name = literal(key);
+        // Polling draws no numbers, so that the sequence stays behind the clock.
+        let rows = self.fetch(|tag| {
             format!(
-                "INSERT INTO {schema}.locks VALUES \
-                 ({}, nextval('{schema}.numbers'), clock_timestamp(), '') \
+                "INSERT INTO {schema}.locks (name, version, written, entry) \
+                 SELECT {name}, nextval('{schema}.numbers'), clock_timestamp(), '' \
+                 WHERE NOT EXISTS (SELECT FROM {schema}.locks WHERE name = {name}) \
                  ON CONFLICT DO NOTHING; {}",
-                literal(key),
                 self.select(tag, key)
             )
         });
-        Ok(rows.await?.first().map(found))
+        self.found(&rows.await?)
     }
 
     async fn write(&self, changes: &[Change<'_, i64>]) -> Result<Written<i64>, Failure> {
@@ -167,7 +203,10 @@ impl Register for Table {
             [(change, seen)] => self.replace(tag, change, seen),
             _ => self.replace_all(tag, &pairs),
         });
-        let rows = rows.await?;
+        let rows = match rows.await {
+            Err(failure) if sql::is_conflict(&failure, classify) => return Ok(Written::Changed),
+            rows => rows?,
+        };
         if rows.len() != changes.len() {
             return Ok(Written::Changed);
         }
@@ -187,30 +226,41 @@ impl Register for Table {
         let Self { schema, .. } = self;
         let prefix = literal(prefix);
         let after = literal(after.unwrap_or(""));
-        let rows = self.execute(false, |tag| {
+        let rows = self.fetch(|tag| {
             format!(
                 "SELECT {tag}::int8, name FROM {schema}.locks WHERE name > {after} \
                  AND name >= {prefix} AND starts_with(name, {prefix}) ORDER BY name LIMIT {PAGE}"
             )
         });
-        Ok(rows.await?.iter().map(|row| row.get(1)).collect())
+        names(&rows.await?)
     }
 
     async fn silent(&self) -> Result<Vec<String>, Failure> {
         let Self { schema, .. } = self;
-        let rows = self.execute(false, |tag| {
+        let rows = self.fetch(|tag| {
             format!(
                 "SELECT {tag}::int8, name FROM {schema}.locks \
                  WHERE written < clock_timestamp() - interval '10 minutes' LIMIT {PAGE}"
             )
         });
-        Ok(rows.await?.iter().map(|row| row.get(1)).collect())
+        names(&rows.await?)
     }
 
     async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
-        let columns = health::columns();
-        let rows = self.execute(false, |tag| format!("SELECT {tag}::int8, {columns}"));
-        Ok(rows.await?.first().map(health::read).unwrap_or_default())
+        let mut findings = Vec::new();
+        for row in self
+            .fetch(|tag| format!("SELECT {tag}::int8, {}", health::COLUMNS))
+            .await?
+        {
+            findings.extend(health::read(&row)?);
+        }
+        for row in self
+            .fetch(|tag| schema::definition(&self.schema, tag))
+            .await?
+        {
+            findings.extend(schema::examine(&self.schema, &row)?);
+        }
+        Ok(findings)
     }
 
     fn tells(&self) -> bool {
@@ -222,15 +272,7 @@ impl Register for Table {
     }
 }
 
-fn found(row: &PgRow) -> Found<i64> {
-    let floor: i64 = row.get(4);
-    Found {
-        version: row.get(1),
-        text: row.get(2),
-        // A clock that was set back gives less than nothing.
-        age: Some(Duration::from_micros(
-            row.get::<i64, _>(3).try_into().unwrap_or(0),
-        )),
-        floor: floor.try_into().unwrap_or(0),
-    }
+fn names(rows: &[PgRow]) -> Result<Vec<String>, Failure> {
+    let name = |row: &PgRow| row.try_get(1).map_err(sql::malformed);
+    rows.iter().map(name).collect()
 }

@@ -1,0 +1,32 @@
+//! Keeps fencing tokens rising when the server has lost commits.
+//!
+//! Tokens come from the sequence `numbers`, which a failover or a restore sets back. So a client
+//! advances it to the server's clock, in microseconds, before it uses a server. Between those
+//! moments the sequence falls behind the clock unless 15 625 numbers are drawn per second, so the
+//! clock is above every token that was lost.
+
+/// The server's clock in microseconds since 1970.
+pub(super) const NOW: &str = "(extract(epoch FROM clock_timestamp()) * 1000000)::int8";
+
+/// Identifies the server. It changes when a pooler fails over without closing our connection.
+pub(super) const SERVER: &str = "(extract(epoch FROM pg_postmaster_start_time()) * 1000000)::int8";
+
+/// The first key of the advisory lock, "leas" in ASCII. The second is the sequence's OID.
+const LOCK_CLASS: i32 = 0x6c65_6173;
+
+/// Statements that advance the sequence. Their last row has [`SERVER`] and a fresh number.
+///
+/// `setval` could undo concurrent draws, so clients take turns, and use it only for a gap of more
+/// than a second. A smaller gap is closed by drawing. Where the clock does not help (it is far
+/// behind, or `setval` is not permitted), 1000 numbers are skipped.
+pub(super) fn catch_up(schema: &str) -> String {
+    let numbers = format!("'{schema}.numbers'");
+    format!(
+        "SELECT pg_advisory_xact_lock({LOCK_CLASS}, {numbers}::regclass::oid::int4); \
+         SELECT setval({numbers}, {NOW}) WHERE has_sequence_privilege({numbers}, 'UPDATE') \
+         AND {NOW} - nextval({numbers}) > 1000000; \
+         SELECT count(nextval({numbers})) FROM (SELECT {NOW} - nextval({numbers}) AS gap) AS it, \
+         generate_series(1, CASE WHEN abs(gap) < 5000000 THEN gap / 64 ELSE 1000 END); \
+         SELECT {SERVER}, nextval({numbers})"
+    )
+}

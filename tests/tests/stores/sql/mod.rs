@@ -1,0 +1,78 @@
+//! The SQL stores under server errors, unusual session defaults and altered tables.
+
+use std::time::Duration;
+
+use leasehold::{
+    Client, ErrorKind, FencingToken,
+    backend::{Attempt, Backend, ClientId, Name, Owner, Request, Sent, health::Verdict},
+};
+use leasehold_core::{Label, Mode, Ttl};
+use tokio::time::{Instant, sleep};
+
+mod mysql;
+mod postgres;
+
+/// A generous bound on anything that should happen at once.
+const SOON: Duration = Duration::from_secs(30);
+
+/// How an attempt ends after the server has failed one of its statements.
+type Outcome = Result<(), (ErrorKind, Sent)>;
+
+const RETRIED: Outcome = Ok(());
+const NOT_EXECUTED: Outcome = Err((ErrorKind::Unavailable, Sent::No));
+const UNKNOWN: Outcome = Err((ErrorKind::Unavailable, Sent::Maybe));
+const INVALID: Outcome = Err((ErrorKind::Invalid, Sent::No));
+const DENIED: Outcome = Err((ErrorKind::Denied, Sent::No));
+
+/// One attempt on a free name, without the driver's retries.
+async fn attempt(store: &impl Backend, name: &str) -> Outcome {
+    let owner = Owner::new(1, &ClientId::new(1), "host", 1, &Label::default());
+    let request = Request::new(
+        Name::new(name).unwrap(),
+        owner,
+        Mode::Exclusive,
+        Ttl::DEFAULT,
+    );
+    let answer = store.acquire(&request).await;
+    let answer = answer.map_err(|failure| (failure.kind(), failure.sent()))?;
+    assert!(matches!(answer, Attempt::Granted(_)), "{answer:?}");
+    Ok(())
+}
+
+async fn lock_and_release(client: &Client, name: &str) -> FencingToken {
+    let guard = client.lock(name).try_acquire().await.unwrap().unwrap();
+    let token = guard.fencing_token();
+    guard.release().await.unwrap();
+    token
+}
+
+async fn until(mut done: impl AsyncFnMut() -> bool) {
+    let begun = Instant::now();
+    while !done().await {
+        assert!(begun.elapsed() < SOON * 2, "the condition never held");
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// How a client reacts to a defect of the lock table.
+#[derive(Debug, PartialEq)]
+enum Reaction {
+    Refuses,
+    Reports(Verdict),
+}
+
+/// The reaction to the table at `url` and the statement offered as a fix; `None` for a sound table.
+async fn table_defect(url: &str) -> Option<(Reaction, String)> {
+    let statement = |advice: &str| advice.split_once("run: ").expect(advice).1.to_owned();
+    match Client::connect(url).await {
+        Err(error) => {
+            assert_eq!(error.kind(), ErrorKind::Invalid, "{error}");
+            Some((Reaction::Refuses, statement(error.hint().unwrap())))
+        }
+        Ok(client) => {
+            let mut findings = client.diagnose().await.into_iter();
+            let found = findings.find(|it| it.topic == "table" && it.verdict > Verdict::Good)?;
+            Some((Reaction::Reports(found.verdict), statement(&found.mend)))
+        }
+    }
+}

@@ -1,0 +1,241 @@
+//! MariaDB.
+
+use std::sync::OnceLock;
+
+use leasehold::backend::{
+    mysql::{Config, Mysql},
+    register::Register,
+};
+use leasehold_testkit::{proxy::Proxy, servers::MariadbServer};
+use sqlx::{AssertSqlSafe, Connection, MySqlConnection, Row};
+use tokio::task::JoinSet;
+
+use super::*;
+
+/// One test's database, with an administrator's session.
+struct Database {
+    url: String,
+    admin: MySqlConnection,
+}
+
+fn shared_server() -> &'static MariadbServer {
+    static SERVER: OnceLock<MariadbServer> = OnceLock::new();
+    SERVER.get_or_init(MariadbServer::start)
+}
+
+impl Database {
+    async fn new(name: &str) -> Self {
+        Self::on(shared_server(), name).await
+    }
+
+    async fn on(server: &MariadbServer, name: &str) -> Self {
+        let mut db = Self {
+            url: format!("{}_{name}", server.url()),
+            admin: MySqlConnection::connect(&server.url()).await.unwrap(),
+        };
+        db.run(&format!("CREATE DATABASE test_{name}; USE test_{name}"))
+            .await;
+        db
+    }
+
+    async fn run(&mut self, sql: &str) {
+        let done = sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut self.admin);
+        done.await.expect(sql);
+    }
+
+    async fn count(&mut self, rows: &str) -> i64 {
+        let sql = sqlx::raw_sql(AssertSqlSafe(format!("SELECT count(*) FROM {rows}")));
+        sql.fetch_one(&mut self.admin).await.unwrap().get(0)
+    }
+
+    async fn connections(&mut self) -> i64 {
+        self.count("information_schema.processlist WHERE db = DATABASE()")
+            .await
+            - 1
+    }
+
+    async fn store(&self) -> Mysql {
+        Mysql::connect(Config::from_url(&self.url).unwrap())
+            .await
+            .unwrap()
+    }
+
+    async fn client(&self) -> Client {
+        Client::connect(&self.url).await.unwrap()
+    }
+
+    /// Fails the next `INSERT` or `UPDATE` of the lock table with this error number.
+    async fn fail_next(&mut self, verb: &str, number: u16) {
+        self.run(&format!(
+            "CREATE OR REPLACE SEQUENCE calls; \
+             CREATE OR REPLACE TRIGGER fail BEFORE {verb} ON leasehold_locks FOR EACH ROW \
+             IF NEXTVAL(calls) = 1 THEN SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = {number}; END IF"
+        ))
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn conflicts_are_retried_and_unknown_errors_are_transient() {
+    let mut db = Database::new("errors").await;
+    let store = db.store().await;
+    for (verb, numbers, expected) in [
+        ("UPDATE", &[1213, 1205, 1020, 1412, 3101][..], RETRIED),
+        ("INSERT", &[1213, 1205], RETRIED),
+        ("UPDATE", &[1047, 1290, 3032], NOT_EXECUTED),
+        ("UPDATE", &[1053, 1180, 1317, 1969, 9001, 60000], UNKNOWN),
+        ("INSERT", &[60000], NOT_EXECUTED),
+        ("UPDATE", &[1054, 1146, 1406], INVALID),
+        ("UPDATE", &[1142], DENIED),
+    ] {
+        for &number in numbers {
+            db.fail_next(verb, number).await;
+            let case = format!("{verb} {number}");
+            assert_eq!(attempt(&store, &case).await, expected, "{case}");
+        }
+    }
+    db.fail_next("UPDATE", 1213).await;
+    let both = db.client().await.lock_all(["a", "b"]).try_acquire().await;
+    assert!(both.unwrap().is_some());
+}
+
+#[tokio::test]
+async fn the_sweep_holds_no_lock_that_an_acquire_needs() {
+    let mut db = Database::new("sweep").await;
+    let (store, client) = (db.store().await, db.client().await);
+    lock_and_release(&client, "hourly").await;
+    // Stops the sweep after it has chosen its rows.
+    db.run(
+        "UPDATE leasehold_locks SET written = written - INTERVAL 1 HOUR; DO GET_LOCK('sweep', 0); \
+         CREATE TRIGGER pause BEFORE UPDATE ON leasehold_locks FOR EACH ROW \
+         IF NEW.name = '~removed' THEN DO GET_LOCK('sweep', 60); END IF",
+    )
+    .await;
+    let sweep = tokio::spawn(async move { store.register().silent().await });
+    let paused = "information_schema.processlist WHERE db = DATABASE() AND state = 'User lock'";
+    until(async || db.count(paused).await == 1).await;
+    let guard = client.lock("hourly").try_acquire().await.unwrap().unwrap();
+    db.run("DO RELEASE_LOCK('sweep')").await;
+    sweep.await.unwrap().unwrap();
+    guard.release().await.unwrap();
+}
+
+#[tokio::test]
+async fn truncated_tables_keep_working() {
+    let mut db = Database::new("truncate").await;
+    let client = db.client().await;
+    let before = lock_and_release(&client, "x").await;
+    db.run("TRUNCATE leasehold_locks; TRUNCATE leasehold_news")
+        .await;
+    assert!(lock_and_release(&client, "x").await > before);
+    // Version 0.1.0 needs this row.
+    db.client().await;
+    assert_eq!(db.count("leasehold_locks WHERE name = '~removed'").await, 1);
+}
+
+#[tokio::test]
+async fn clients_that_start_together_create_the_tables() {
+    let db = Database::new("together").await;
+    let start = |name: u32| {
+        let url = db.url.clone();
+        async move { lock_and_release(&Client::connect(&url).await.unwrap(), &name.to_string()).await }
+    };
+    (0..12).map(start).collect::<JoinSet<_>>().join_all().await;
+}
+
+#[tokio::test]
+async fn an_altered_table_is_reported_with_the_statement_that_fixes_it() {
+    use {Reaction::*, Verdict::*};
+    let mut db = Database::new("altered").await;
+    assert_eq!(table_defect(&db.url).await, None);
+    for (change, expected) in [
+        ("DROP PRIMARY KEY", Refuses),
+        ("DROP PRIMARY KEY, ADD PRIMARY KEY (name, version)", Refuses),
+        ("DROP COLUMN token", Refuses),
+        ("MODIFY token INT NOT NULL", Refuses),
+        ("ENGINE = MyISAM", Reports(Danger)),
+        ("MODIFY name VARCHAR(700) NOT NULL", Reports(Risk)),
+        ("MODIFY name VARBINARY(100) NOT NULL", Reports(Risk)),
+        ("MODIFY entry TEXT NOT NULL", Reports(Risk)),
+        ("MODIFY written DATETIME NOT NULL", Reports(Risk)),
+    ] {
+        db.run(&format!(
+            "TRUNCATE leasehold_locks; ALTER TABLE leasehold_locks {change}"
+        ))
+        .await;
+        let (reaction, fix) = table_defect(&db.url).await.expect(change);
+        assert_eq!(reaction, expected, "{change}");
+        db.run(&fix).await;
+        assert_eq!(table_defect(&db.url).await, None, "{change}");
+    }
+}
+
+#[tokio::test]
+async fn a_client_cut_off_in_a_transaction_does_not_block_the_name() {
+    let mut db = Database::new("cut").await;
+    let proxy = Proxy::start(shared_server().address()).await;
+    let url = format!("{}_cut", shared_server().url_at(proxy.address()));
+    let cut_off = Client::connect(&url).await.unwrap();
+    db.run(
+        "DO GET_LOCK('cut', 0); CREATE TRIGGER pause BEFORE UPDATE ON leasehold_locks FOR EACH ROW \
+         IF NEW.name = 'b' THEN DO GET_LOCK('cut', 60); END IF",
+    )
+    .await;
+    tokio::spawn(async move { cut_off.lock_all(["a", "b"]).try_acquire().await });
+    let paused = "information_schema.processlist WHERE db = DATABASE() AND state = 'User lock'";
+    until(async || db.count(paused).await == 1).await;
+    proxy.lose_client();
+    db.run("DO RELEASE_LOCK('cut')").await;
+    let other = db.client().await;
+    let _guard = other.lock("a").with_wait(SOON).acquire().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_dropped_client_closes_its_connections_without_a_timer() {
+    let mut db = Database::new("dropped").await;
+    let client = db.client().await;
+    lock_and_release(&client, "x").await;
+    // A running blocking task keeps the paused clock from advancing.
+    tokio::time::pause();
+    let (_done, waits) = std::sync::mpsc::channel::<()>();
+    let limit = tokio::task::spawn_blocking(move || waits.recv_timeout(SOON));
+    drop(client);
+    while db.connections().await > 0 {
+        assert!(!limit.is_finished(), "a connection stays open");
+    }
+}
+
+#[tokio::test]
+async fn session_defaults_of_the_server_do_not_matter() {
+    let server = MariadbServer::start();
+    let mut db = Database::on(&server, "defaults").await;
+    db.run(
+        "SET GLOBAL autocommit = 0, GLOBAL completion_type = CHAIN, GLOBAL sql_safe_updates = 1, \
+         GLOBAL innodb_default_row_format = COMPACT, GLOBAL sql_mode = EMPTY_STRING_IS_NULL, \
+         GLOBAL wait_timeout = 2",
+    )
+    .await;
+    let store = db.store().await;
+    // Without the wait, a Galera node may serve a stale row.
+    db.run(
+        "CREATE TRIGGER causal BEFORE UPDATE ON leasehold_locks FOR EACH ROW \
+         IF @@wsrep_sync_wait & 1 = 0 THEN SIGNAL SQLSTATE '45000'; END IF",
+    )
+    .await;
+    until(async || db.connections().await == 0).await;
+    assert_eq!(attempt(&store, "after the idle timeout").await, Ok(()));
+
+    let (holder, waiter) = (db.client().await, db.client().await);
+    let _both = holder.lock_all(["a", "b"]).acquire().await.unwrap();
+    let guard = holder.lock("x").acquire().await.unwrap();
+    assert_eq!(db.count("leasehold_locks WHERE NOT is_free").await, 4);
+
+    db.run("INSERT INTO leasehold_news VALUES (NULL, 'gone', '2020-01-01', 'old')")
+        .await;
+    let lock = waiter.lock("x").with_wait(SOON);
+    let waits = tokio::spawn(async move { lock.acquire().await });
+    until(async || !holder.inspect("x").await.unwrap().waiters.is_empty()).await;
+    guard.release().await.unwrap();
+    let _next = waits.await.unwrap().unwrap();
+    until(async || db.count("leasehold_news WHERE client = 'gone'").await == 0).await;
+}

@@ -1,0 +1,227 @@
+//! PostgreSQL.
+
+use std::sync::OnceLock;
+
+use leasehold::backend::postgres::{Config, Postgres};
+use leasehold_testkit::servers::PostgresServer;
+use sqlx::{AssertSqlSafe, Connection, PgConnection, Row};
+use tokio::task::JoinSet;
+
+use super::*;
+
+/// One test's database, with an administrator's session.
+struct Database {
+    url: String,
+    admin: PgConnection,
+}
+
+impl Database {
+    async fn new(name: &str) -> Self {
+        static SERVER: OnceLock<PostgresServer> = OnceLock::new();
+        let server = SERVER.get_or_init(PostgresServer::start);
+        let mut db = Self {
+            url: format!("postgres://postgres@{}/{name}", server.address()),
+            admin: PgConnection::connect(&server.url()).await.unwrap(),
+        };
+        db.run(&format!("CREATE DATABASE {name}")).await;
+        db.admin = PgConnection::connect(&db.url).await.unwrap();
+        db
+    }
+
+    async fn run(&mut self, sql: &str) {
+        let done = sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut self.admin);
+        done.await.expect(sql);
+    }
+
+    async fn number(&mut self, sql: &str) -> u64 {
+        let row = sqlx::raw_sql(AssertSqlSafe(sql)).fetch_one(&mut self.admin);
+        row.await.expect(sql).get::<i64, _>(0).cast_unsigned()
+    }
+
+    async fn store(&self) -> Postgres {
+        Postgres::connect(Config::from_url(&self.url).unwrap())
+            .await
+            .unwrap()
+    }
+
+    async fn client(&self) -> Client {
+        Client::connect(&self.url).await.unwrap()
+    }
+
+    /// Runs `body` before each `INSERT` or `UPDATE` of the lock table.
+    async fn before(&mut self, verb: &str, body: &str) {
+        self.run(&format!(
+            "DROP FUNCTION IF EXISTS hook CASCADE; \
+             CREATE FUNCTION hook() RETURNS trigger LANGUAGE plpgsql \
+             AS $$ BEGIN {body}; RETURN NEW; END $$; \
+             CREATE TRIGGER hook BEFORE {verb} ON leasehold.locks \
+             FOR EACH ROW EXECUTE FUNCTION hook()"
+        ))
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn conflicts_are_retried_and_unknown_errors_are_transient() {
+    let mut db = Database::new("errors").await;
+    let store = db.store().await;
+    for (verb, codes, expected) in [
+        ("UPDATE", &["40001", "40P01"][..], RETRIED),
+        ("INSERT", &["40001", "40P01"], RETRIED),
+        (
+            "UPDATE",
+            &["25006", "25P03", "54000", "57014", "57P05"],
+            NOT_EXECUTED,
+        ),
+        (
+            "UPDATE",
+            &["08006", "40003", "57P01", "58000", "ZZ999"],
+            UNKNOWN,
+        ),
+        ("INSERT", &["ZZ999"], NOT_EXECUTED),
+        ("UPDATE", &["22001", "42P01"], INVALID),
+        ("UPDATE", &["42501"], DENIED),
+    ] {
+        for code in codes {
+            db.run("DROP SEQUENCE IF EXISTS calls; CREATE SEQUENCE calls")
+                .await;
+            let once = format!("IF nextval('calls') = 1 THEN RAISE SQLSTATE '{code}'; END IF");
+            db.before(verb, &once).await;
+            let case = format!("{verb} {code}");
+            assert_eq!(attempt(&store, &case).await, expected, "{case}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn grants_commit_synchronously_at_read_committed_whatever_the_defaults() {
+    let mut db = Database::new("defaults").await;
+    db.run("ALTER DATABASE defaults SET default_transaction_isolation = serializable")
+        .await;
+    for (default, used) in [
+        ("off", "on"),
+        ("local", "on"),
+        ("remote_apply", "remote_apply"),
+    ] {
+        db.run(&format!(
+            "ALTER DATABASE defaults SET synchronous_commit = {default}"
+        ))
+        .await;
+        let store = db.store().await;
+        let check = format!(
+            "ASSERT current_setting('synchronous_commit') = '{used}'; \
+             ASSERT current_setting('transaction_isolation') = 'read committed'"
+        );
+        db.before("UPDATE", &check).await;
+        assert_eq!(attempt(&store, default).await, Ok(()), "{default}");
+    }
+    // Operators fence a former primary this way.
+    db.run("ALTER DATABASE defaults SET default_transaction_read_only = on")
+        .await;
+    let error = Client::connect(&db.url).await.unwrap_err();
+    assert!(error.to_string().contains("read-only"), "{error}");
+}
+
+/// The database goes back to an earlier state, as after a failover or a restore.
+#[tokio::test]
+async fn fencing_tokens_rise_after_lost_commits() {
+    let mut db = Database::new("restored").await;
+    let client = db.client().await;
+    for idle_micros in [0, 3_600_000_000_u64] {
+        let guard = client.lock("stale row").acquire().await.unwrap();
+        db.run("CREATE TABLE backup AS TABLE leasehold.locks").await;
+        let sequence = db.number("SELECT last_value FROM leasehold.numbers").await - idle_micros;
+        guard.release().await.unwrap();
+        for _ in 0..3 {
+            lock_and_release(&db.client().await, "no row").await;
+        }
+        let lost = lock_and_release(&client, "stale row").await;
+        db.run(&format!(
+            "INSERT INTO leasehold.locks TABLE backup; DROP TABLE backup; \
+             UPDATE leasehold.locks SET entry = regexp_replace(entry, '(exclusive \\S+) \\d+', '\\1 0'); \
+             SELECT setval('leasehold.numbers', {sequence})"
+        ))
+        .await;
+        let after = db.client().await;
+        for name in ["stale row", "no row"] {
+            let token = lock_and_release(&after, name).await;
+            assert!(token > lost, "{name}: {token} after {lost}");
+            // Version 0.1.0 draws its tokens from the sequence alone.
+            assert!(db.number("SELECT last_value FROM leasehold.numbers").await >= token.get());
+        }
+    }
+    let ahead = db
+        .number("SELECT setval('leasehold.numbers', 4000000000000000)")
+        .await;
+    assert!(lock_and_release(&db.client().await, "x").await.get() > ahead);
+}
+
+#[tokio::test]
+async fn the_table_is_created_in_an_existing_schema() {
+    let mut db = Database::new("schemas").await;
+    db.run("CREATE ROLE app LOGIN; CREATE SCHEMA own AUTHORIZATION app")
+        .await;
+    db.run("REVOKE CREATE ON SCHEMA public FROM PUBLIC").await;
+    let url = db.url.replace("postgres@", "app@");
+    let start = |name: u32| {
+        let url = format!("{url}?schema=own");
+        async move { lock_and_release(&Client::connect(&url).await.unwrap(), &name.to_string()).await }
+    };
+    (0..12).map(start).collect::<JoinSet<_>>().join_all().await;
+
+    let public = format!("{url}?schema=public");
+    let error = Client::connect(&public).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Denied, "{error}");
+    db.run(error.hint().unwrap().split_once('\n').unwrap().1)
+        .await;
+    assert_eq!(table_defect(&public).await, None);
+
+    db.run("REVOKE UPDATE ON numbers FROM app; SELECT setval('numbers', 1)")
+        .await;
+    lock_and_release(&Client::connect(&public).await.unwrap(), "x").await;
+    let (reaction, fix) = table_defect(&public).await.unwrap();
+    assert_eq!(reaction, Reaction::Reports(Verdict::Risk));
+    db.run(&fix).await;
+    assert_eq!(table_defect(&public).await, None);
+}
+
+#[tokio::test]
+async fn an_altered_table_is_reported_with_the_statement_that_fixes_it() {
+    use {Reaction::*, Verdict::*};
+    let mut db = Database::new("altered").await;
+    assert_eq!(table_defect(&db.url).await, None);
+    db.run("SET search_path = leasehold; DROP VIEW who").await;
+    for (change, expected) in [
+        ("ALTER TABLE locks DROP CONSTRAINT locks_pkey", Refuses),
+        ("ALTER TABLE locks SET UNLOGGED", Reports(Danger)),
+        (
+            "ALTER TABLE locks ALTER name TYPE varchar(100)",
+            Reports(Risk),
+        ),
+        (
+            "ALTER TABLE locks ALTER entry TYPE varchar(999)",
+            Reports(Risk),
+        ),
+        ("ALTER SEQUENCE numbers INCREMENT BY 1", Refuses),
+        ("ALTER SEQUENCE numbers CACHE 20", Refuses),
+        ("DROP SEQUENCE numbers", Refuses),
+        ("ALTER TABLE locks ALTER version TYPE int", Refuses),
+    ] {
+        db.run(change).await;
+        let (reaction, fix) = table_defect(&db.url).await.expect(change);
+        assert_eq!(reaction, expected, "{change}");
+        db.run(&fix).await;
+        assert_eq!(table_defect(&db.url).await, None, "{change}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "deep: waits for 30 s"]
+async fn an_idle_connection_sends_a_heartbeat() {
+    let mut db = Database::new("idle").await;
+    let _store = db.store().await;
+    let last = "SELECT (extract(epoch FROM max(query_start)) * 1e6)::int8 FROM pg_stat_activity \
+        WHERE datname = 'idle' AND backend_type = 'client backend' AND pid <> pg_backend_pid()";
+    let before = db.number(last).await;
+    until(async || db.number(last).await > before).await;
+}
