@@ -1,1 +1,101 @@
 //! MariaDB and MySQL.
+
+use std::time::Duration;
+
+use leasehold_testkit::servers::MariadbServer;
+
+use crate::harness::{Deployment, doctor};
+
+/// Outlasts a restart or a short maintenance.
+const LONG_TTL: Duration = Duration::from_secs(15);
+
+const IDLE: Duration = Duration::from_secs(3);
+
+/// Creates a user with the documented permissions, and returns its URL.
+fn user(server: &MariadbServer) -> String {
+    server.sql(
+        "CREATE USER app IDENTIFIED BY 'secret'; \
+         GRANT CREATE, SELECT, INSERT, UPDATE, DELETE ON test.* TO app",
+    );
+    format!("mysql://app:secret@{}/test", server.address())
+}
+
+#[test]
+fn a_binary_log_with_autocommit_off() {
+    let server = MariadbServer::start_with(&["--log-bin", "--autocommit=0"]);
+    let url = user(&server);
+    for (flush, sync_binlog, warnings) in [
+        (1, 0, &["danger: commits"][..]),
+        (2, 1, &["danger: commits"]),
+        (3, 0, &[]),
+        (1, 1, &[]),
+    ] {
+        let set = format!(
+            "SET GLOBAL innodb_flush_log_at_trx_commit = {flush}, GLOBAL sync_binlog = {sync_binlog}"
+        );
+        server.sql(&set);
+        assert_eq!(doctor(&url).warnings(), warnings, "{set}");
+    }
+    Deployment::at(url).allow_errors().run(|_| {
+        server.sql("KILL USER app");
+    });
+}
+
+#[test]
+#[ignore = "deep: waits for a long TTL"]
+fn a_crash_loses_no_lock() {
+    let options = ["--log-bin", "--sync-binlog=1", "--binlog-format=STATEMENT"];
+    let mut server = MariadbServer::start_with(&options);
+    Deployment::at(user(&server))
+        .ttl(LONG_TTL)
+        .allow_errors()
+        .run(|_| server.crash_and_restart());
+}
+
+#[test]
+#[ignore = "deep: waits for idle timeouts"]
+fn idle_timeouts_fail_no_call() {
+    let server = MariadbServer::start_with(&["--wait-timeout=1"]);
+    Deployment::at(user(&server)).run(|workload| workload.idle_for(IDLE));
+}
+
+/// Truncating a held lock's row would force-release it, so under load only the other rows go.
+#[test]
+#[ignore = "deep: the stores' tests truncate tables too"]
+fn truncated_tables() {
+    let server = MariadbServer::start_with(&[]);
+    let url = user(&server);
+    assert!(doctor(&url).warnings().is_empty());
+    server.sql("TRUNCATE leasehold_locks");
+    Deployment::at(url).run(|_| {
+        server.sql("TRUNCATE leasehold_news; DELETE FROM leasehold_locks WHERE name = '~removed'");
+    });
+}
+
+#[test]
+#[ignore = "deep: MySQL"]
+fn mysql_with_autocommit_off_safe_updates_and_idle_timeouts() {
+    let server = MariadbServer::mysql(&["--autocommit=0", "--wait-timeout=2"]);
+    server.sql("SET GLOBAL sql_safe_updates = 1");
+    Deployment::at(user(&server)).run(|workload| {
+        workload.idle_for(IDLE);
+        let first = "SELECT coalesce(min(id), 0) FROM leasehold_news";
+        workload.wait_until("old notifications are deleted", || {
+            server.sql(first).parse::<u32>().unwrap() > 1
+        });
+    });
+}
+
+#[test]
+#[ignore = "deep: MySQL"]
+fn mysql_in_offline_mode_is_a_transient_outage() {
+    let server = MariadbServer::mysql(&[]);
+    Deployment::at(user(&server))
+        .ttl(LONG_TTL)
+        .allow_errors()
+        .run(|workload| {
+            server.sql("SET GLOBAL offline_mode = ON");
+            workload.run_for(IDLE);
+            server.sql("SET GLOBAL offline_mode = OFF");
+        });
+}

@@ -56,3 +56,11 @@ impl Account {
         vec![setpriv, uid, gid, "--clear-groups".into(), program]
     }
 }
+
+/// Runs a command that must succeed, and returns what it prints.
+pub(super) fn run(command: &mut Command) -> String {
+    let output = command.output().expect("it can be started");
+    let complaint = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{command:?}: {complaint}");
+    String::from_utf8_lossy(&output.stdout).trim().into()
+}

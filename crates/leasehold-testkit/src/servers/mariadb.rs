@@ -1,17 +1,14 @@
-//! A MariaDB server.
+//! A MariaDB or MySQL server.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
     process::Command,
 };
 
-use tempfile::TempDir;
-
 use super::{
-    account::Account,
-    home,
-    leash::Leash,
-    ready::{free_port, wait_until},
+    account::{Account, run},
+    member::Member,
+    ready::free_port,
     require,
 };
 
@@ -19,62 +16,117 @@ use super::{
 #[derive(Debug)]
 pub struct MariadbServer {
     port: u16,
-    // In this order: the process ends before its data goes.
-    _process: Leash,
-    _folder: TempDir,
+    process: Member,
 }
 
 impl MariadbServer {
-    /// Starts a server. Under root it runs as the user `mysql`.
+    /// Starts a server that checks no permissions and does not flush commits. Under root it runs as
+    /// the user `mysql`.
     #[must_use]
     pub fn start() -> Self {
-        let folder = home::folder("mariadb-");
-        let account = Account::of("mysql", folder.path());
-        let data = folder.path().join("data");
-        // In a shared one, a server that starts removes the temporary tables of the others.
-        let tmpdir = format!("--tmpdir={}", folder.path().display());
-        let made = account
-            .command(&require("mariadb-install-db"))
-            .args(["--no-defaults", "--auth-root-authentication-method=normal"])
-            .arg(format!("--datadir={}", data.display()))
-            .arg(&tmpdir)
-            .output()
-            .expect("mariadb-install-db can be started");
-        assert!(
-            made.status.success(),
-            "mariadb-install-db: {}",
-            String::from_utf8_lossy(&made.stderr)
-        );
+        Self::start_with(&[
+            "--skip-grant-tables",
+            "--skip-networking=0",
+            "--innodb-flush-log-at-trx-commit=2",
+            "--innodb-buffer-pool-size=32M",
+        ])
+    }
+
+    /// Starts MariaDB with its shipped defaults and `options` such as `--log-bin`.
+    #[must_use]
+    pub fn start_with(options: &[&str]) -> Self {
+        let install = ["--auth-root-authentication-method=normal", "--skip-test-db"];
+        Self::launch(("mariadb-install-db", &install), ("mariadbd", options))
+    }
+
+    /// Starts MySQL 8.4 with its shipped defaults and `options`.
+    #[must_use]
+    pub fn mysql(options: &[&str]) -> Self {
+        let options = [&["--loose-mysqlx=OFF"], options].concat();
+        Self::launch(
+            ("mysqld-8.4", &["--initialize-insecure"]),
+            ("mysqld-8.4", &options),
+        )
+    }
+
+    /// Each of the two is a program and its options.
+    fn launch(install: (&str, &[&str]), serve: (&str, &[&str])) -> Self {
+        let process = Member::new("mariadb-", false);
+        let account = Account::of("mysql", process.folder());
+        let folder = process.folder().display().to_string();
+        let places = [
+            "--no-defaults".into(),
+            format!("--datadir={folder}/data"),
+            // In a shared one, a server that starts removes the temporary tables of the others.
+            format!("--tmpdir={folder}"),
+        ];
+        run(account
+            .command(&require(install.0))
+            .args(&places)
+            .args(install.1));
+        let mut server = Self { port: 0, process };
         for _ in 0..10 {
             // Another process can take the port between this and the start: then try the next.
-            let port = free_port();
-            let socket = folder.path().join("socket");
-            let mut arguments: Vec<String> = account.prefix(&require("mariadbd"));
-            arguments.extend([
-                "--no-defaults".into(),
-                tmpdir.clone(),
-                format!("--datadir={}", data.display()),
-                format!("--socket={}", socket.display()),
-                format!("--pid-file={}", folder.path().join("pid").display()),
-                format!("--port={port}"),
+            server.port = free_port();
+            let mut words = account.prefix(&require(serve.0));
+            words.extend(places.clone());
+            words.extend([
+                format!("--socket={folder}/socket"),
+                format!("--pid-file={folder}/pid"),
+                format!("--port={}", server.port),
                 "--bind-address=127.0.0.1".into(),
-                "--skip-grant-tables".into(),
-                "--skip-networking=0".into(),
-                "--innodb-flush-log-at-trx-commit=2".into(),
-                "--innodb-buffer-pool-size=32M".into(),
             ]);
-            let (program, rest) = arguments.split_first().expect("at least the program");
-            let process = Leash::start(program.as_ref(), rest, folder.path());
-            let asked = database(&socket);
-            if wait_until(|| !process.is_alive() || asked()) && process.is_alive() {
-                return Self {
-                    port,
-                    _process: process,
-                    _folder: folder,
-                };
+            words.extend(serve.1.iter().map(|&it| it.into()));
+            server.process.set_words(words);
+            if server.try_start() {
+                return server;
             }
         }
-        panic!("mariadbd does not start");
+        panic!("{} does not start", serve.0);
+    }
+
+    fn try_start(&mut self) -> bool {
+        self.process.launch();
+        let mut create = self.client("CREATE DATABASE IF NOT EXISTS test");
+        self.process
+            .wait_until(|| create.output().is_ok_and(|it| it.status.success()))
+    }
+
+    /// Kills the server and starts it again on its data.
+    ///
+    /// # Panics
+    ///
+    /// It does not start.
+    pub fn crash_and_restart(&mut self) {
+        self.process.kill();
+        assert!(
+            (0..10).any(|_| self.try_start()),
+            "the server does not restart"
+        );
+    }
+
+    /// Runs `sql` as root and returns what it prints.
+    ///
+    /// # Panics
+    ///
+    /// It fails.
+    pub fn sql(&self, sql: &str) -> String {
+        run(self.client(sql).arg("test"))
+    }
+
+    fn client(&self, sql: &str) -> Command {
+        let mut client = Command::new(require("mariadb"));
+        client.args([
+            "--no-defaults",
+            "--user=root",
+            "--skip-column-names",
+            "--execute",
+            sql,
+        ]);
+        client
+            .arg("--socket")
+            .arg(self.process.folder().join("socket"));
+        client
     }
 
     /// Where to connect to, as a URL.
@@ -93,19 +145,6 @@ impl MariadbServer {
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         SocketAddr::from((Ipv4Addr::LOCALHOST, self.port))
-    }
-}
-
-/// Creates the database, over this server's own socket, once it answers.
-fn database(socket: &std::path::Path) -> impl Fn() -> bool {
-    let client = require("mariadb");
-    let socket = format!("--socket={}", socket.display());
-    move || {
-        Command::new(&client)
-            .args(["--no-defaults", "--user=root", &socket])
-            .arg("--execute=CREATE DATABASE IF NOT EXISTS test")
-            .output()
-            .is_ok_and(|output| output.status.success())
     }
 }
 

@@ -8,7 +8,12 @@ use std::{
     process::Command,
 };
 
-use super::{account::Account, member::Member, ready::free_port, require};
+use super::{
+    account::{Account, run},
+    member::Member,
+    ready::free_port,
+    require,
+};
 
 /// A server of this test's own, with one database `postgres` and no password.
 #[derive(Debug)]
@@ -32,7 +37,17 @@ impl PostgresServer {
         Self::launch(process, &account, &settings)
     }
 
-    /// The same that speaks TLS too, with `server.pem` and `server.key` of this folder.
+    /// Runs `sql` as the superuser and returns what it prints.
+    ///
+    /// # Panics
+    ///
+    /// It fails.
+    pub fn sql(&self, sql: &str) -> String {
+        run(Command::new(require("psql")).args(["-XAtq", "-c", sql, &self.url()]))
+    }
+
+    /// A server as from [`start`](Self::start) that speaks TLS too, with `server.pem` and
+    /// `server.key` of this folder.
     ///
     /// # Panics
     ///
@@ -177,7 +192,7 @@ impl PostgresServer {
 #[derive(Debug)]
 pub struct PgBouncer {
     address: SocketAddr,
-    _process: Member,
+    process: Member,
 }
 
 impl PgBouncer {
@@ -188,6 +203,16 @@ impl PgBouncer {
     /// It does not start.
     #[must_use]
     pub fn start(server: &PostgresServer) -> Self {
+        Self::start_as("postgres", server)
+    }
+
+    /// The same, logging in to the server as `user`.
+    ///
+    /// # Panics
+    ///
+    /// It does not start.
+    #[must_use]
+    pub fn start_as(user: &str, server: &PostgresServer) -> Self {
         let program = require("pgbouncer");
         let mut process = Member::new("pgbouncer-", false);
         let account = Account::of("postgres", process.folder());
@@ -195,8 +220,8 @@ impl PgBouncer {
         for _ in 0..10 {
             let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
             let text = format!(
-                "[databases]\n* = host=127.0.0.1 port={} user=postgres\n\
-                 [pgbouncer]\npool_mode = transaction\n\
+                "[databases]\n* = host=127.0.0.1 port={} user={user}\n\
+                 [pgbouncer]\npool_mode = transaction\nadmin_users = admin\n\
                  listen_addr = 127.0.0.1\nlisten_port = {}\nunix_socket_dir =\nauth_type = any\n",
                 server.port,
                 address.port()
@@ -207,13 +232,24 @@ impl PgBouncer {
             process.set_words(words);
             process.launch();
             if process.wait_until(|| TcpStream::connect(address).is_ok()) {
-                return Self {
-                    address,
-                    _process: process,
-                };
+                return Self { address, process };
             }
         }
         panic!("pgbouncer does not start");
+    }
+
+    /// Switches from one server to another. Client connections stay open.
+    ///
+    /// # Panics
+    ///
+    /// It does not reload its settings.
+    pub fn switch(&self, from: &PostgresServer, to: &PostgresServer) {
+        let settings = self.process.folder().join("settings");
+        let text = fs::read_to_string(&settings).expect("a file of ours");
+        let [from, to] = [from, to].map(|server| format!("port={} ", server.port));
+        fs::write(settings, text.replace(&from, &to)).expect("a file of ours");
+        let console = format!("postgres://admin@{}/pgbouncer", self.address);
+        run(Command::new(require("psql")).args(["-X", "-c", "RELOAD", &console]));
     }
 
     /// Where it listens.
@@ -221,13 +257,6 @@ impl PgBouncer {
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
-}
-
-/// Runs a command that must succeed.
-fn run(command: &mut Command) {
-    let output = command.output().expect("it can be started");
-    let complaint = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{command:?}: {complaint}");
 }
 
 /// Asks whether the server on `port` answers and has this data.

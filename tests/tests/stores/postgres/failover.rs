@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{Client, Loss};
-use leasehold_testkit::servers::PostgresServer;
+use leasehold_testkit::servers::{PgBouncer, PostgresServer};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{LONG, SOON, pool};
@@ -70,30 +70,22 @@ async fn until(mut done: impl AsyncFnMut() -> bool) {
     }
 }
 
-/// Where commits wait for the standby, a failover is an outage of seconds and nothing else.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: waits for more than a TTL"]
-async fn b20_a_failover_ends_no_lock_that_the_standby_has() {
-    let mut pair = Pair::start();
-    Pair::set(&pair.primary, "synchronous_standby_names = '*'").await;
-    let synchronous = "pg_stat_replication WHERE sync_state = 'sync'";
-    until(async || Pair::count(&pair.primary, synchronous).await == 1).await;
-    let (holder, other) = (pair.client().await, pair.client().await);
-    let guard = holder.lock("x").acquire().await.unwrap();
-    let waits = other.lock("x").with_wait(LONG);
-    let waits = tokio::spawn(async move { waits.acquire().await });
-    until(async || !holder.inspect("x").await.unwrap().waiters.is_empty()).await;
-    pair.fail_over().await;
-    sleep(TTL * 2).await;
-    guard.check().unwrap();
-    assert!(!waits.is_finished());
-    let stranger = pair.client().await;
-    assert!(stranger.lock("x").try_acquire().await.unwrap().is_none());
-    let token = guard.fencing_token();
-    guard.release().await.unwrap();
-    let next = timeout(SOON, waits).await.unwrap().unwrap().unwrap();
-    assert!(next.fencing_token() > token);
-    next.release().await.unwrap();
+/// The client's connection stays open, so it has to notice the new server by itself.
+#[tokio::test]
+#[ignore = "deep: two servers"]
+async fn fencing_tokens_rise_when_a_pooler_hides_the_failover() {
+    let primary = PostgresServer::start();
+    let pooler = PgBouncer::start(&primary);
+    let client = Client::connect(&primary.url_at(pooler.address()))
+        .await
+        .unwrap();
+    let standby = primary.standby();
+    standby.promote();
+    let other = Client::connect(&primary.url()).await.unwrap();
+    let lost = other.lock("x").acquire().await.unwrap();
+    pooler.switch(&primary, &standby);
+    let next = client.lock("x").with_wait(SOON).acquire().await.unwrap();
+    assert!(next.fencing_token() > lost.fencing_token());
 }
 
 /// A standby that had fallen behind knows nothing of the last locks. Their holders are told, and
