@@ -23,8 +23,12 @@ pub(super) enum Hearing {
     Deaf,
 }
 
-/// Programs that end sooner need not know. Also how long a notification may take.
+/// Programs that end sooner need not know.
 const WHILE: Duration = Duration::from_secs(1);
+
+/// One alone could arrive during a statement, and would prove nothing.
+const PROBES: u32 = 20;
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Hearing {
     pub(super) fn new(is_direct: bool, now: Instant) -> Self {
@@ -47,7 +51,7 @@ impl Hearing {
         match self {
             Self::Unsure(_) => {
                 tokio::spawn(notify(options.clone(), channel.to_owned()));
-                Self::Asked(now.after(WHILE))
+                Self::Asked(now.after(PROBE_TIMEOUT))
             }
             Self::Asked(_) => Self::Deaf,
             other => other,
@@ -58,9 +62,11 @@ impl Hearing {
 /// Where this fails, all stays as if nothing had arrived.
 async fn notify(options: PgConnectOptions, channel: String) -> Result<(), sqlx::Error> {
     let mut connection = options.connect().await?;
-    let statement = format!("SELECT pg_notify('{channel}', '')");
-    sqlx::raw_sql(AssertSqlSafe(statement))
-        .execute(&mut connection)
-        .await?;
+    for _ in 0..PROBES {
+        let statement = format!("SELECT pg_sleep(random() / 10), pg_notify('{channel}', '')");
+        sqlx::raw_sql(AssertSqlSafe(statement))
+            .execute(&mut connection)
+            .await?;
+    }
     connection.close().await
 }
