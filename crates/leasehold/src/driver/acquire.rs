@@ -12,7 +12,7 @@ use tracing::Instrument;
 use super::{
     Driver,
     held::{Held, Identity},
-    reaper::Unfinished,
+    progress::Unfinished,
     registry::{Mailbox, Push},
     release::Undo,
     story::Story,
@@ -47,6 +47,24 @@ pub(crate) struct Ask {
 }
 
 impl Ask {
+    pub(super) fn request(&self, owner: &Owner) -> Request {
+        let mut request = Request::new(self.name.clone(), owner.clone(), self.mode, self.ttl);
+        request.min_hold = self.min_hold;
+        request
+    }
+
+    pub(super) fn identity(&self, owner: Owner, grant: Grant, story: Story) -> Identity {
+        Identity {
+            name: self.name.clone(),
+            owner,
+            mode: self.mode,
+            token: grant.token,
+            min_hold: self.min_hold,
+            renew: self.renew,
+            story,
+        }
+    }
+
     /// How long a lease can live in the store that was granted and of which no one knows.
     pub(super) fn longest(&self) -> Duration {
         self.ttl.get().max(self.min_hold.unwrap_or_default())
@@ -161,13 +179,7 @@ impl<'a> Pursuit<'a> {
         let shared = &self.driver.shared;
         // Read before anything is sent: the validity of what is granted counts from here.
         let sent = shared.clock.now();
-        let mut request = Request::new(
-            self.ask.name.clone(),
-            self.owner.clone(),
-            self.ask.mode,
-            self.ask.ttl,
-        );
-        request.min_hold = self.ask.min_hold;
+        let mut request = self.ask.request(&self.owner);
         request.wait = self.machine.call(sent);
         self.undo.arm();
         let mut limit = self.machine.give_up();
@@ -339,22 +351,8 @@ impl<'a> Pursuit<'a> {
 
     fn hold(&mut self, grant: Grant, sent: Instant) -> Arc<Held> {
         let shared = &self.driver.shared;
-        let Ask {
-            name,
-            mode,
-            renew,
-            min_hold,
-            ..
-        } = self.ask;
-        let identity = Identity {
-            name: name.clone(),
-            owner: self.owner.clone(),
-            mode: *mode,
-            token: grant.token,
-            min_hold: *min_hold,
-            renew: *renew,
-            story: self.story.clone(),
-        };
+        let (owner, story) = (self.owner.clone(), self.story.clone());
+        let identity = self.ask.identity(owner, grant, story);
         let held = shared.begin_holding(identity, sent, grant);
         self.undo.disarm();
         let unread = self.mailbox.take().is_some_and(|it| it.take().is_some());

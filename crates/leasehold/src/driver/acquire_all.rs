@@ -4,13 +4,7 @@ use std::sync::Arc;
 
 use leasehold_core::{Grant, Instant, Owner, Request, validity};
 
-use super::{
-    Driver,
-    acquire::Ask,
-    held::{Held, Identity},
-    release::Undo,
-    story::Story,
-};
+use super::{Driver, acquire::Ask, held::Held, release::Undo, story::Story};
 use crate::{
     backend::Sent,
     error::{Error, ErrorKind, Result},
@@ -26,7 +20,11 @@ pub(crate) async fn try_all(driver: &Arc<Driver>, asks: &[Ask]) -> Result<Option
         .iter()
         .map(|ask| shared.new_owner(&ask.label))
         .collect();
-    let requests: Vec<Request> = asks.iter().zip(&owners).map(request).collect();
+    let requests: Vec<Request> = asks
+        .iter()
+        .zip(&owners)
+        .map(|(ask, owner)| ask.request(owner))
+        .collect();
     let mut undos: Vec<Undo> = asks
         .iter()
         .zip(&owners)
@@ -60,7 +58,7 @@ pub(crate) async fn try_all(driver: &Arc<Driver>, asks: &[Ask]) -> Result<Option
     undos.iter_mut().for_each(Undo::disarm);
     let hold = |((ask, owner), grant): ((&Ask, Owner), Grant)| {
         let story = Story::begin(&ask.name, &shared.settings.meter, sent);
-        shared.begin_holding(identity(ask, owner, grant, story), sent, grant)
+        shared.begin_holding(ask.identity(owner, grant, story), sent, grant)
     };
     // All are among those held before the first is asked for: a shutdown in between ends all.
     let held: Vec<_> = asks.iter().zip(owners).zip(grants).map(hold).collect();
@@ -77,24 +75,6 @@ fn are_fresh(driver: &Driver, sent: Instant, grants: &[Grant]) -> bool {
     })
 }
 
-fn request((ask, owner): (&Ask, &Owner)) -> Request {
-    let mut request = Request::new(ask.name.clone(), owner.clone(), ask.mode, ask.ttl);
-    request.min_hold = ask.min_hold;
-    request
-}
-
 fn undo(driver: &Arc<Driver>, (ask, owner): (&Ask, &Owner)) -> Undo {
     Undo::new(driver, &ask.name, owner, None, ask.longest())
-}
-
-fn identity(ask: &Ask, owner: Owner, grant: Grant, story: Story) -> Identity {
-    Identity {
-        name: ask.name.clone(),
-        owner,
-        mode: ask.mode,
-        token: grant.token,
-        min_hold: ask.min_hold,
-        renew: ask.renew,
-        story,
-    }
 }

@@ -9,10 +9,11 @@ use leasehold_core::{
 };
 
 use super::{
-    Driver, Shared,
+    Driver,
     held::{Held, Identity},
-    reaper::Unfinished,
+    progress::Unfinished,
     release::Undo,
+    shared::Shared,
     story::Story,
 };
 use crate::{

@@ -2,6 +2,7 @@
 
 use std::{
     fmt,
+    ops::Deref,
     sync::{
         Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicU64, Ordering},
@@ -21,13 +22,7 @@ use crate::clock::Clock;
 
 /// A lease with what identifies it and with those who want to know when it is lost.
 pub(crate) struct Held {
-    pub(crate) name: Name,
-    pub(crate) owner: Owner,
-    pub(crate) mode: Mode,
-    pub(crate) token: FencingToken,
-    pub(crate) min_hold: Option<Duration>,
-    pub(crate) renew: Renew,
-    pub(super) story: Story,
+    identity: Identity,
     since: Instant,
     /// What is published about this holder, to be kept alive with the lease.
     note: Mutex<Option<String>>,
@@ -52,26 +47,19 @@ pub(crate) struct Identity {
     pub(crate) story: Story,
 }
 
+impl Deref for Held {
+    type Target = Identity;
+
+    fn deref(&self) -> &Identity {
+        &self.identity
+    }
+}
+
 impl Held {
     pub(super) fn new(identity: Identity, lease: Lease, serial: u64, now: Instant) -> Self {
-        let Identity {
-            name,
-            owner,
-            mode,
-            token,
-            min_hold,
-            renew,
-            story,
-        } = identity;
-        story.acquired(token, now);
+        identity.story.acquired(identity.token, now);
         Self {
-            name,
-            owner,
-            mode,
-            token,
-            min_hold,
-            renew,
-            story,
+            identity,
             since: now,
             note: Mutex::new(None),
             serial,
@@ -189,13 +177,9 @@ impl Held {
     /// The same lease on the same terms, for a holder that goes on in another mode.
     pub(super) fn identity(&self, mode: Mode, now: Instant) -> Identity {
         Identity {
-            name: self.name.clone(),
-            owner: self.owner.clone(),
             mode,
-            token: self.token,
-            min_hold: self.min_hold,
-            renew: self.renew,
             story: self.story.goes_on(now),
+            ..self.identity.clone()
         }
     }
 

@@ -6,9 +6,9 @@ use leasehold_core::{Ttl, lease::Loss};
 use tokio::sync::mpsc::WeakUnboundedSender;
 
 use super::{
-    Shared,
-    reaper::Job,
+    progress::Job,
     registry::{Found, Push},
+    shared::Shared,
 };
 use crate::backend::{Event, Events};
 

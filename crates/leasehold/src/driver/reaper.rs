@@ -1,137 +1,39 @@
 //! Finishes the releases nobody waits for: dropped guards, cancelled acquisitions, unanswered
 //! releases.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
-use leasehold_core::{Instant, Name, Owner};
+use leasehold_core::{Instant, Name, Owner, Released, backoff::Backoff};
 use tokio::{
-    sync::{Notify, Semaphore, mpsc},
+    sync::{Semaphore, mpsc},
     task::JoinSet,
 };
 
-use super::{Shared, release::Attempts};
+use super::{progress::Job, shared::Shared};
+use crate::backend::{Failure, Sent};
 
 /// How many releases are under way at once; more wait their turn.
 const AT_ONCE: usize = 256;
 
-/// One release to finish.
-#[derive(Debug)]
-pub(super) struct Job {
-    pub(super) name: Name,
-    pub(super) owner: Owner,
-    pub(super) min_hold: Option<Duration>,
-    /// When the lease is surely over: after that there is nothing to release.
-    pub(super) until: Instant,
-    pub(super) unfinished: Unfinished,
-}
-
-impl Drop for Job {
-    /// Whatever ended it before the store had answered: its runtime may be gone.
-    fn drop(&mut self) {
-        if !self.unfinished.confirmed {
-            self.unfinished
-                .progress
-                .unconfirmed
-                .fetch_add(1, Ordering::AcqRel);
+/// Runs until the client is gone and every release is finished.
+pub(super) async fn run(shared: Arc<Shared>, mut jobs: mpsc::UnboundedReceiver<Job>) {
+    let turns = Arc::new(Semaphore::new(AT_ONCE));
+    let mut under_way = JoinSet::new();
+    loop {
+        tokio::select! { biased;
+            Some(_) = under_way.join_next() => {}
+            job = jobs.recv() => match job {
+                Some(job) => {
+                    let (shared, turns) = (Arc::clone(&shared), Arc::clone(&turns));
+                    under_way.spawn(async move {
+                        finish(&shared, job, &turns).await;
+                    });
+                }
+                None => break,
+            },
         }
     }
-}
-
-/// How much is under way that a shutdown waits for: queued releases and acquisitions.
-#[derive(Debug, Default)]
-pub(super) struct Progress {
-    left: AtomicUsize,
-    /// Releases that nobody tries any more, over all time.
-    unconfirmed: AtomicUsize,
-    changed: Notify,
-    /// The connection is back: what is between two tries should try now.
-    pub(super) retry: Notify,
-}
-
-impl Progress {
-    /// Waits until nothing is left.
-    pub(super) async fn idle(&self) {
-        loop {
-            let changed = self.changed.notified();
-            if self.left.load(Ordering::Acquire) == 0 {
-                return;
-            }
-            changed.await;
-        }
-    }
-
-    pub(super) fn unconfirmed(&self) -> usize {
-        self.unconfirmed.load(Ordering::Acquire)
-    }
-
-    pub(super) fn retry_now(&self) {
-        self.retry.notify_waiters();
-    }
-}
-
-/// Something under way, until it is dropped.
-#[derive(Debug)]
-pub(super) struct Unfinished {
-    progress: Arc<Progress>,
-    confirmed: bool,
-}
-
-impl Unfinished {
-    pub(super) fn new(progress: &Arc<Progress>) -> Self {
-        progress.left.fetch_add(1, Ordering::AcqRel);
-        Self {
-            progress: Arc::clone(progress),
-            confirmed: false,
-        }
-    }
-}
-
-impl Drop for Unfinished {
-    fn drop(&mut self) {
-        if self.progress.left.fetch_sub(1, Ordering::AcqRel) == 1 {
-            self.progress.changed.notify_waiters();
-        }
-    }
-}
-
-/// The task.
-#[derive(Debug)]
-pub(super) struct Reaper {
-    shared: Arc<Shared>,
-    jobs: mpsc::UnboundedReceiver<Job>,
-}
-
-impl Reaper {
-    pub(super) const fn new(shared: Arc<Shared>, jobs: mpsc::UnboundedReceiver<Job>) -> Self {
-        Self { shared, jobs }
-    }
-
-    /// Runs until the client is gone and every release is finished.
-    pub(super) async fn run(mut self) {
-        let turns = Arc::new(Semaphore::new(AT_ONCE));
-        let mut under_way = JoinSet::new();
-        loop {
-            tokio::select! { biased;
-                Some(_) = under_way.join_next() => {}
-                job = self.jobs.recv() => match job {
-                    Some(job) => {
-                        let (shared, turns) = (Arc::clone(&self.shared), Arc::clone(&turns));
-                        under_way.spawn(async move {
-                            finish(&shared, job, &turns).await;
-                        });
-                    }
-                    None => break,
-                },
-            }
-        }
-        while under_way.join_next().await.is_some() {}
-    }
+    while under_way.join_next().await.is_some() {}
 }
 
 /// Releases until the store answers or nothing can be left to release.
@@ -155,5 +57,74 @@ async fn finish(shared: &Shared, mut job: Job, turns: &Semaphore) {
             return;
         }
         attempts.pause(Instant::MAX).await;
+    }
+}
+
+/// The attempts to tell the store of one release.
+#[derive(Debug)]
+pub(super) struct Attempts<'a> {
+    shared: &'a Shared,
+    name: &'a Name,
+    owner: &'a Owner,
+    min_hold: Option<Duration>,
+    backoff: Backoff,
+    /// One was not answered and may have been executed.
+    may_be_done: bool,
+    /// Why the last one failed that had time to.
+    reason: Option<Failure>,
+}
+
+impl<'a> Attempts<'a> {
+    pub(super) const fn new(
+        shared: &'a Shared,
+        name: &'a Name,
+        owner: &'a Owner,
+        min_hold: Option<Duration>,
+    ) -> Self {
+        const BASE: Duration = Duration::from_millis(50);
+        const CAP: Duration = Duration::from_secs(1);
+        Self {
+            shared,
+            name,
+            owner,
+            min_hold,
+            backoff: Backoff::new(BASE, CAP),
+            may_be_done: false,
+            reason: None,
+        }
+    }
+
+    /// Makes one, which may take until `limit`.
+    pub(super) async fn next(&mut self, limit: Instant) -> Result<Released, Failure> {
+        let shared = self.shared;
+        // A renewal that was decided on before the lease ended goes first.
+        shared.renewing.idle().await;
+        let answer = tokio::select! { biased;
+            answer = shared.backend.release(self.name, self.owner, self.min_hold) => answer,
+            () = shared.clock.sleep_until(limit) => {
+                let reason = self.reason.clone();
+                let no_answer = || shared.no_answer("the release");
+                Err(reason.unwrap_or_else(no_answer).maybe_sent())
+            }
+        };
+        match answer {
+            // It is gone because an attempt before this one released it.
+            Ok(Released::NotOurs) if self.may_be_done => Ok(Released::Released),
+            Err(failure) => {
+                self.may_be_done |= failure.sent() == Sent::Maybe;
+                self.reason = Some(failure.clone());
+                Err(failure)
+            }
+            answer => answer,
+        }
+    }
+
+    /// Waits before the next one, until `limit` or until the connection is back at the latest.
+    pub(super) async fn pause(&mut self, limit: Instant) {
+        let shared = self.shared;
+        let retry = shared.reaping.retry.notified();
+        let pause = self.backoff.next(shared.random.dice());
+        let until = shared.clock.now().after(pause).min(limit);
+        tokio::select! { biased; () = retry => {} () = shared.clock.sleep_until(until) => {} }
     }
 }

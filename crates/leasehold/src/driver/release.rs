@@ -3,19 +3,17 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold_core::{
-    Grant, Instant, Mode, Name, Owner, Released, Renewed,
-    backoff::Backoff,
+    Grant, Mode, Name, Owner, Released, Renewed,
     lease::{Loss, Renew, State},
 };
 
-use super::{Driver, Shared, held::Held, reaper::Unfinished};
+use super::{Driver, held::Held, progress::Unfinished, reaper::Attempts};
 use crate::{
-    backend::{Failure, Sent},
+    backend::Failure,
     error::{Error, ErrorKind, Result},
 };
 
-/// Something that has to be released unless it comes to a good end: dropped while armed, it hands
-/// the release to the reaper.
+/// Releases a lock in the background if it is dropped while armed.
 #[derive(Debug)]
 pub(crate) struct Undo {
     driver: Arc<Driver>,
@@ -79,75 +77,6 @@ impl Undo {
             self.disarm();
         }
         answer
-    }
-}
-
-/// The attempts to tell the store of one release.
-#[derive(Debug)]
-pub(super) struct Attempts<'a> {
-    shared: &'a Shared,
-    name: &'a Name,
-    owner: &'a Owner,
-    min_hold: Option<Duration>,
-    backoff: Backoff,
-    /// One was not answered and may have been executed.
-    may_be_done: bool,
-    /// Why the last one failed that had time to.
-    reason: Option<Failure>,
-}
-
-impl<'a> Attempts<'a> {
-    pub(super) const fn new(
-        shared: &'a Shared,
-        name: &'a Name,
-        owner: &'a Owner,
-        min_hold: Option<Duration>,
-    ) -> Self {
-        const BASE: Duration = Duration::from_millis(50);
-        const CAP: Duration = Duration::from_secs(1);
-        Self {
-            shared,
-            name,
-            owner,
-            min_hold,
-            backoff: Backoff::new(BASE, CAP),
-            may_be_done: false,
-            reason: None,
-        }
-    }
-
-    /// Makes one, which may take until `limit`.
-    pub(super) async fn next(&mut self, limit: Instant) -> Result<Released, Failure> {
-        let shared = self.shared;
-        // A renewal that was decided on before the lease ended goes first.
-        shared.renewing.idle().await;
-        let answer = tokio::select! { biased;
-            answer = shared.backend.release(self.name, self.owner, self.min_hold) => answer,
-            () = shared.clock.sleep_until(limit) => {
-                let reason = self.reason.clone();
-                let no_answer = || shared.no_answer("the release");
-                Err(reason.unwrap_or_else(no_answer).maybe_sent())
-            }
-        };
-        match answer {
-            // It is gone because an attempt before this one released it.
-            Ok(Released::NotOurs) if self.may_be_done => Ok(Released::Released),
-            Err(failure) => {
-                self.may_be_done |= failure.sent() == Sent::Maybe;
-                self.reason = Some(failure.clone());
-                Err(failure)
-            }
-            answer => answer,
-        }
-    }
-
-    /// Waits before the next one, until `limit` or until the connection is back at the latest.
-    pub(super) async fn pause(&mut self, limit: Instant) {
-        let shared = self.shared;
-        let retry = shared.reaping.retry.notified();
-        let pause = self.backoff.next(shared.random.dice());
-        let until = shared.clock.now().after(pause).min(limit);
-        tokio::select! { biased; () = retry => {} () = shared.clock.sleep_until(until) => {} }
     }
 }
 
@@ -298,10 +227,13 @@ pub(crate) fn given_up(held: &Held) -> Error {
     Error::new(ErrorKind::Lost, "already released").with_lock_name(held.name.as_str())
 }
 
-impl Shared {
-    /// The failure of a request that was sent and not answered within the call's limit.
-    pub(crate) fn no_answer(&self, what: &str) -> Failure {
-        // Without the limit: a renewal's, and that of a call near the end of a wait, is shorter.
-        Failure::no_answer(format!("no answer to {what} in time"))
+impl Driver {
+    /// Gives a lease to its caller, unless a shutdown went by before it was among those held.
+    pub(super) fn hand_out(self: &Arc<Self>, held: Arc<Held>) -> Result<Arc<Held>> {
+        if let Err(refused) = self.check_open() {
+            release_later(self, &held);
+            return Err(refused);
+        }
+        Ok(held)
     }
 }

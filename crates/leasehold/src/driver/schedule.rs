@@ -1,0 +1,108 @@
+//! Orders the held leases by their next renewal or deadline. The watchdog reads it.
+
+use std::{
+    collections::BTreeMap,
+    mem,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use leasehold_core::Instant;
+use tokio::sync::Notify;
+
+use super::held::Held;
+
+/// The longest the watchdog sleeps while leases are held: after a suspend its timer is late by as
+/// long as the machine slept, at most this much.
+const LONGEST_NAP: Duration = Duration::from_secs(1);
+
+/// The leases that are held, by when something is to be done about them.
+#[derive(Debug, Default)]
+pub(super) struct Schedule {
+    plan: Mutex<Plan>,
+    pub(super) sooner: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Plan {
+    by_time: BTreeMap<(Instant, u64), Arc<Held>>,
+    /// When the watchdog will look next by itself; none while it waits to be told.
+    wakes: Option<Instant>,
+    /// Nothing was held when it last looked, nor since.
+    is_idle: bool,
+}
+
+impl Schedule {
+    /// Plans the next thing to do about `held`, or drops it if nothing is.
+    pub(super) fn plan(&self, held: &Arc<Held>) {
+        let mut plan = self.lock();
+        plan.take_out(held);
+        let Some(at) = held.wake_at() else { return };
+        held.set_scheduled_at(Some(at));
+        plan.by_time.insert((at, held.serial), Arc::clone(held));
+        plan.is_idle = false;
+        // A watchdog that looks in time anyway is not woken: an uncontended acquire and release
+        // must not cost a switch to another thread.
+        let told = plan.wakes.is_none_or(|wakes| at < wakes);
+        drop(plan);
+        if told {
+            self.sooner.notify_one();
+        }
+    }
+
+    pub(super) fn remove(&self, held: &Held) {
+        self.lock().take_out(held);
+    }
+
+    /// The leases for which something is due at `now`, and with them those that are due soon, so
+    /// that they share a batch.
+    pub(super) fn due(&self, now: Instant) -> Vec<Arc<Held>> {
+        const SOON: Duration = Duration::from_secs(1);
+        let mut plan = self.lock();
+        if plan
+            .by_time
+            .first_key_value()
+            .is_none_or(|((at, _), _)| *at > now)
+        {
+            return Vec::new();
+        }
+        let later = plan.by_time.split_off(&(now.after(SOON), u64::MAX));
+        let due = mem::replace(&mut plan.by_time, later);
+        for held in due.values() {
+            held.set_scheduled_at(None);
+        }
+        due.into_values().collect()
+    }
+
+    /// When to look again; none when nothing has been held for a while. One nap more than needed:
+    /// where a lock is taken and released again and again, each would else wake the watchdog.
+    pub(super) fn next_look(&self, now: Instant) -> Option<Instant> {
+        let mut plan = self.lock();
+        let first = plan.by_time.first_key_value().map(|((at, _), _)| *at);
+        let was_idle = mem::replace(&mut plan.is_idle, first.is_none());
+        let nap = now.after(LONGEST_NAP);
+        plan.wakes = match first {
+            Some(at) => Some(at.min(nap)),
+            None => (!was_idle).then_some(nap),
+        };
+        plan.wakes
+    }
+
+    #[cfg(test)]
+    pub(super) fn len(&self) -> usize {
+        self.lock().by_time.len()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Plan> {
+        self.plan.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Plan {
+    fn take_out(&mut self, held: &Held) {
+        if let Some(at) = held.scheduled_at() {
+            self.by_time.remove(&(at, held.serial));
+            held.set_scheduled_at(None);
+        }
+    }
+}
