@@ -2,9 +2,9 @@
 
 use std::{env, path::PathBuf};
 
-use leasehold::Guard;
+use leasehold::{Guard, MultiGuard};
 
-use crate::{exit::Problem, held::Held};
+use crate::exit::Problem;
 
 /// Read: the store, where `--url` is not given.
 pub(crate) const URL: &str = "LEASEHOLD_URL";
@@ -95,10 +95,10 @@ pub(crate) fn held() -> Vec<String> {
 
 /// What the command of `run` finds in its environment, whatever was inherited.
 /// `names` are those of the command line.
-pub(crate) fn for_command(lease: &Held, names: &[String]) -> Vec<(&'static str, String)> {
+pub(crate) fn for_command(lease: &MultiGuard, names: &[String]) -> Vec<(&'static str, String)> {
     let guards = lease.guards();
     let named = |name: &String| guards.iter().find(|it| it.name().as_str() == name.as_str());
-    let guards_in_order: Vec<&Guard> = names.iter().filter_map(named).copied().collect();
+    let guards_in_order: Vec<&Guard> = names.iter().filter_map(named).collect();
     let tokens: Vec<String> = guards_in_order
         .iter()
         .map(|it| it.fencing_token().to_string())

@@ -21,7 +21,6 @@ mod duration;
 mod env;
 mod exit;
 mod features;
-mod held;
 mod output;
 mod password;
 mod reader;
@@ -30,7 +29,6 @@ mod store;
 mod time;
 mod usage;
 mod wait;
-mod want;
 
 fn main() -> ExitCode {
     let arguments: Vec<OsString> = process_env::args_os().collect();

@@ -1,17 +1,19 @@
 use std::{sync::Arc, time::Duration};
 
-use leasehold_core::{Label, LabelError, Ttl, TtlError, lease::Renew, validity::Drift};
+use leasehold_core::{Label, Ttl, lease::Renew, validity::Drift};
 use tokio::runtime::Handle;
 
 #[cfg(feature = "metrics")]
 use crate::driver::meter::Grouping;
 use crate::{
-    backend::{Backend, ErasedBackend, TokenBase, with_password, without_password},
-    client::{Client, Defaults},
+    backend::{AnyBackend, Backend, ErasedBackend, TokenBase, with_password, without_password},
+    client::Client,
     connect::{self, Options},
-    driver::{Driver, OwnThread, Settings, acquire::LONGEST_WAIT, meter::Meter},
+    driver::{Driver, Settings, acquire::LONGEST_WAIT, meter::Meter},
     error::{Error, ErrorKind, Result},
     random::Random,
+    request::Defaults,
+    runtime::{self, Entered, OwnThread},
 };
 
 /// How a [`Client`] is set up. Ends with [`connect`](Self::connect) or [`build`](Self::build).
@@ -19,19 +21,29 @@ use crate::{
 #[must_use = "a builder does nothing until `connect` or `build` is called"]
 pub struct ClientBuilder {
     prefix: Option<String>,
-    password: Option<String>,
-    wait: Duration,
+    password: Option<Password>,
+    pub(crate) wait: Duration,
     ttl: Option<Duration>,
     renew: Renew,
     label: String,
     process: Option<u32>,
     drift: Drift,
-    connect_timeout: Duration,
+    pub(crate) connect_timeout: Duration,
     call_timeout: Duration,
     own_thread: bool,
     token_base: u64,
     meter: Meter,
     random: Random,
+}
+
+/// Keeps the password out of `Debug` output.
+#[derive(Clone)]
+struct Password(String);
+
+impl std::fmt::Debug for Password {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("***")
+    }
 }
 
 impl Default for ClientBuilder {
@@ -66,7 +78,7 @@ impl ClientBuilder {
     /// The password for the store, in place of one in the URL: for secrets that come in a file or
     /// from a vault.
     pub fn password(mut self, password: impl Into<String>) -> Self {
-        self.password = Some(password.into());
+        self.password = Some(Password(password.into()));
         self
     }
 
@@ -153,7 +165,7 @@ impl ClientBuilder {
         self
     }
 
-    /// Connects to the store that `url` names: `memory:`, `file:PATH`, `redis://HOST:PORT`.
+    /// Connects to the store that `url` names. [`backend`](crate::backend) lists the stores.
     ///
     /// # Errors
     ///
@@ -166,8 +178,16 @@ impl ClientBuilder {
     /// Safe: a connection half made is dropped.
     pub async fn connect(self, url: &str) -> Result<Client> {
         self.defaults(Ttl::DEFAULT)?;
-        let thread = self.thread()?;
-        self.connect_on(thread, url).await
+        let url = self.with_own_password(url)?;
+        // The others name their file themselves, or have no place.
+        let store = url.contains("://").then(|| without_password(&url).into());
+        let named = |error: Error| match error.kind() {
+            ErrorKind::Invalid => error,
+            _ => error.with_store(store.as_ref()),
+        };
+        let (runtime, thread) = self.runtime()?;
+        let backend = Entered::new(&runtime, || connect::open(&url, self.options())).await;
+        self.assemble(backend.map_err(named)?, (runtime, thread), store)
     }
 
     /// Declares that all nodes that a `redlock://` URL names have just been started for the first
@@ -179,27 +199,23 @@ impl ClientBuilder {
     /// `Invalid` when one of them has given locks before, or for another URL; `Unavailable` when
     /// one does not answer. Nothing was declared.
     ///
-    /// # Panics
-    ///
-    /// Outside of a tokio runtime.
-    ///
     /// # Cancel safety
     ///
     /// Safe: it can be repeated.
     pub async fn first_start(self, url: &str) -> Result<()> {
         let url = self.with_own_password(url)?;
-        Box::pin(connect::first_start(&url, self.options())).await
+        runtime::boxed(|| connect::first_start(&url, self.options())).await
     }
 
     /// `url` with the password that was set apart from it.
     fn with_own_password(&self, url: &str) -> Result<String> {
-        let Some(password) = &self.password else {
+        let Some(Password(password)) = &self.password else {
             return Ok(url.to_owned());
         };
         with_password(url, password).ok_or_else(|| {
             let reason = "a password is set, and this store takes none";
             Error::new(ErrorKind::Invalid, reason)
-                .with_hint("only stores with URLs like redis://USER@HOST do")
+                .with_hint("remove the password, or use a URL like redis://USER@HOST")
         })
     }
 
@@ -212,24 +228,10 @@ impl ClientBuilder {
         }
     }
 
-    pub(crate) async fn connect_on(self, thread: Option<OwnThread>, url: &str) -> Result<Client> {
-        let url = self.with_own_password(url)?;
-        // The others name their file themselves, or have no place.
-        let store = url.contains("://").then(|| without_password(&url).into());
-        let named = |error: Error| match error.kind() {
-            ErrorKind::Invalid => error,
-            _ => error.with_store(store.as_ref()),
-        };
-        let options = self.options();
-        let backend = match &thread {
-            // On the heap: it is large, and done once.
-            None => Box::pin(connect::open(&url, options)).await,
-            Some(thread) => {
-                let open = async move { connect::open(&url, options).await };
-                thread.run(open).await?
-            }
-        };
-        self.assemble(backend.map_err(named)?, thread, store)
+    /// Validates the settings and `url` without connecting.
+    pub(crate) fn check(&self, url: &str) -> Result<()> {
+        self.defaults(Ttl::DEFAULT)?;
+        self.with_own_password(url).map(drop)
     }
 
     /// Uses a store that is already open.
@@ -240,32 +242,27 @@ impl ClientBuilder {
     /// is opened by URL.
     pub fn build(self, backend: impl Backend) -> Result<Client> {
         if self.prefix.is_some() {
-            let reason = "a prefix is set where the store is opened, not on a store already open";
+            let reason = "cannot set a prefix on an open store: set it in the store's config";
             return Err(Error::new(ErrorKind::Invalid, reason));
         }
-        let thread = self.thread()?;
-        self.assemble(Arc::new(backend), thread, None)
+        let runtime = self.runtime()?;
+        self.assemble(Arc::new(backend), runtime, None)
     }
 
-    #[cfg(feature = "blocking")]
-    pub(crate) fn build_on(
-        self,
-        thread: Option<OwnThread>,
-        backend: impl Backend,
-    ) -> Result<Client> {
-        self.assemble(Arc::new(backend), thread, None)
-    }
-
-    /// A thread of its own if one is asked for, or if there is no runtime to be on.
-    fn thread(&self) -> Result<Option<OwnThread>> {
-        let wanted = self.own_thread || Handle::try_current().is_err();
-        wanted.then(OwnThread::start).transpose()
+    /// Where the client's tasks run: on its own thread, the current runtime or the background one.
+    fn runtime(&self) -> Result<(Handle, Option<OwnThread>)> {
+        if self.own_thread {
+            let thread = OwnThread::start().map_err(no_thread)?;
+            return Ok((thread.runtime.clone(), Some(thread)));
+        }
+        let current = Handle::try_current().or_else(|_| runtime::background().cloned());
+        Ok((current.map_err(no_thread)?, None))
     }
 
     fn assemble(
         self,
         backend: Arc<dyn ErasedBackend>,
-        thread: Option<OwnThread>,
+        (runtime, thread): (Handle, Option<OwnThread>),
         store: Option<Arc<str>>,
     ) -> Result<Client> {
         let defaults = self.defaults(backend.capabilities().ttl)?;
@@ -277,10 +274,7 @@ impl ClientBuilder {
             meter: self.meter,
             call_limit: self.call_timeout,
         };
-        let runtime = match &thread {
-            Some(thread) => thread.runtime().clone(),
-            None => Handle::current(),
-        };
+        let _context = runtime.enter();
         let backend = match self.token_base {
             0 => backend,
             base => Arc::new(TokenBase::new(backend, base, runtime.clone())),
@@ -293,20 +287,18 @@ impl ClientBuilder {
 
     /// Checks what was set. `ttl` is the store's own.
     fn defaults(&self, ttl: Ttl) -> Result<Defaults> {
-        let ttl = self.ttl.map_or(Ok(ttl), Ttl::new);
-        let ttl = ttl.map_err(|error: TtlError| Error::from(error))?;
-        let label =
-            Label::new(self.label.as_str()).map_err(|error: LabelError| Error::from(error))?;
+        let ttl = self.ttl.map_or(Ok(ttl), Ttl::new)?;
+        let label = Label::new(self.label.as_str())?;
         if self.call_timeout.is_zero() || self.connect_timeout.is_zero() {
             return Err(Error::new(
                 ErrorKind::Invalid,
-                "a timeout of zero lets nothing succeed",
+                "timeouts must be greater than zero",
             ));
         }
         if self.token_base > TokenBase::MAX {
             return Err(Error::new(
                 ErrorKind::Invalid,
-                "a token base is at most 2^52: together with it, fencing tokens stay below 2^53",
+                "the token base must be at most 2^52, so that fencing tokens stay below 2^53",
             ));
         }
         Ok(Defaults {
@@ -316,4 +308,28 @@ impl ClientBuilder {
             label,
         })
     }
+}
+
+impl AnyBackend {
+    /// Opens the store that `url` names, to be wrapped in a backend that counts, delays or writes
+    /// down what it is asked, and then passed to [`Client::new`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::connect`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: a connection half made is dropped.
+    pub async fn connect(url: &str) -> Result<Self> {
+        let options = Client::builder().options();
+        runtime::boxed(|| connect::open(url, options))
+            .await
+            .map(Self)
+    }
+}
+
+pub(crate) fn no_thread(error: std::io::Error) -> Error {
+    let reason = format!("cannot start a thread: {error}");
+    Error::new(ErrorKind::Unavailable, reason)
 }

@@ -1,20 +1,16 @@
 use std::{sync::Arc, time::Duration};
 
-use leasehold_core::{Label, Name, Status, Ttl, lease::Renew};
+use leasehold_core::{Name, Status, Ttl};
 
 use crate::{
     backend::{Backend, Capabilities, Failure},
     builder::ClientBuilder,
     clock::Clock,
     driver::{Driver, adopt},
-    election::Election,
     error::{Error, ErrorKind, Result},
     guard::Guard,
     lease::Lease,
-    lock::Lock,
-    multi_lock::MultiLock,
-    rw_lock::RwLock,
-    semaphore::Semaphore,
+    request::Defaults,
 };
 
 /// A connection to a store of locks. Cheap to clone; clones share everything.
@@ -22,6 +18,8 @@ use crate::{
 /// Renewal and clean-up run on the runtime that was current at `connect`, or on a thread of their
 /// own ([`ClientBuilder::own_thread`]). Dropping the last clone does not end guards that are still
 /// held. When that runtime ends, calls answer `Unavailable` and guards are lost at their deadlines.
+///
+/// Any executor can poll its futures. Outside tokio, one background thread serves all clients.
 ///
 /// In a child forked from this process every call is refused and nothing is released: the lock
 /// belongs to the parent.
@@ -43,17 +41,8 @@ pub struct Client {
     defaults: Arc<Defaults>,
 }
 
-/// What locks have that say nothing of their own.
-#[derive(Debug)]
-pub(crate) struct Defaults {
-    pub(crate) wait: Duration,
-    pub(crate) ttl: Ttl,
-    pub(crate) renew: Renew,
-    pub(crate) label: Label,
-}
-
 impl Client {
-    /// Connects to the store that `url` names: `memory:`, `file:PATH`, `redis://HOST:PORT`.
+    /// Connects to the store that `url` names. [`backend`](crate::backend) lists the stores.
     ///
     /// # Errors
     ///
@@ -90,7 +79,7 @@ impl Client {
         };
         let builder = match std::env::var("LEASEHOLD_TOKEN_BASE") {
             Ok(base) => builder.token_base(base.parse().map_err(|_| {
-                let reason = format!("LEASEHOLD_TOKEN_BASE is not a whole number: {base:?}");
+                let reason = format!("LEASEHOLD_TOKEN_BASE is not an integer: {base:?}");
                 Error::new(ErrorKind::Invalid, reason)
             })?),
             Err(_) => builder,
@@ -132,37 +121,6 @@ impl Client {
             driver,
             defaults: Arc::new(defaults),
         }
-    }
-
-    /// The exclusive lock on `name`. Nothing is sent; a name that is not allowed is refused when
-    /// the lock is used.
-    pub fn lock(&self, name: impl Into<String>) -> Lock {
-        Lock::new(self.clone(), name.into())
-    }
-
-    /// The readers-writer lock on `name`: many readers or one writer. A writer holds the same lock
-    /// as [`lock`](Self::lock) of that name.
-    pub fn rw_lock(&self, name: impl Into<String>) -> RwLock {
-        RwLock::new(self.clone(), name.into())
-    }
-
-    /// The semaphore `name` of `permits` permits: 1 to 1 000 000, the same for all who use it.
-    pub fn semaphore(&self, name: impl Into<String>, permits: u32) -> Semaphore {
-        Semaphore::new(self.clone(), name.into(), permits)
-    }
-
-    /// The election `name`: of all who campaign, one leads.
-    pub fn election(&self, name: impl Into<String>) -> Election {
-        Election::new(self.clone(), name.into())
-    }
-
-    /// All of these locks or none, under one guard.
-    pub fn lock_all<I, S>(&self, names: I) -> MultiLock
-    where
-        I: IntoIterator<Item = S>,
-        S: Into<String>,
-    {
-        MultiLock::new(self.clone(), names.into_iter().map(Into::into).collect())
     }
 
     /// Who holds `name` and who waits for it.
@@ -406,7 +364,7 @@ impl Client {
         }
         let reason = format!("some releases were not confirmed within {limit:?}");
         Err(Error::new(ErrorKind::Ambiguous, reason)
-            .with_hint("what they held stays taken until its TTL"))
+            .with_hint("those locks stay held until their TTL expires"))
     }
 
     pub(crate) const fn driver(&self) -> &Arc<Driver> {

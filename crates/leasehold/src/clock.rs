@@ -136,7 +136,7 @@ impl Clock {
             // Longer sleeps than this gain nothing, and tokio has an upper limit of its own.
             let nap = left.min(Duration::from_secs(24 * 60 * 60));
             match &self.0 {
-                Source::System => tokio::time::sleep(nap).await,
+                Source::System => timer(nap).await,
                 // On the heap: only tests need it, and each wait would carry room for it.
                 Source::Virtual(clock) => Box::pin(self.nap(clock, at, nap)).await,
             }
@@ -150,8 +150,14 @@ impl Clock {
             return;
         }
         let nap = nap - nap / 1_000_000 * clock.drift.load(Ordering::SeqCst);
-        tokio::select! { biased; () = leap => {} () = tokio::time::sleep(nap) => {} }
+        tokio::select! { biased; () = leap => {} () = timer(nap) => {} }
     }
+}
+
+/// A tokio timer that also works outside a runtime.
+fn timer(span: Duration) -> tokio::time::Sleep {
+    let _context = crate::runtime::fallback().map(tokio::runtime::Handle::enter);
+    tokio::time::sleep(span)
 }
 
 impl Virtual {

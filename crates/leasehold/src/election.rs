@@ -11,10 +11,10 @@ use leasehold_core::{
 
 use crate::{
     client::Client,
-    error::{Error, ErrorKind, Result},
+    error::Result,
     guard::Guard,
-    lock::Lock,
-    terms::unless_busy,
+    request,
+    terms::{Terms, terms, unless_busy},
 };
 
 /// An election by name: of all who campaign, one leads until it resigns, dies or is cut off.
@@ -39,8 +39,7 @@ use crate::{
 #[derive(Clone, Debug)]
 #[must_use = "an election does nothing until someone campaigns or observes"]
 pub struct Election {
-    client: Client,
-    lock: Lock,
+    terms: Terms,
 }
 
 /// Who leads.
@@ -71,83 +70,48 @@ impl Leader {
     }
 }
 
-impl Election {
-    /// The longest value a leader can publish, in bytes.
-    pub const MAX_VALUE: usize = 4096;
-
-    pub(crate) fn new(client: Client, name: String) -> Self {
-        Self {
-            lock: Lock::new(client.clone(), name),
-            client,
+impl Client {
+    /// The election `name`: of all who campaign, one leads.
+    pub fn election(&self, name: impl Into<String>) -> Election {
+        Election {
+            terms: Terms::new(self, [name]),
         }
     }
+}
 
-    /// How long to wait for the lead: as [`Lock::with_wait`].
-    pub fn with_wait(mut self, limit: Duration) -> Self {
-        self.lock = self.lock.with_wait(limit);
-        self
-    }
-
-    /// How long a leader that died stays leader: as [`Lock::with_ttl`].
-    pub fn with_ttl(mut self, ttl: Duration) -> Self {
-        self.lock = self.lock.with_ttl(ttl);
-        self
-    }
-
-    /// Words about the candidate for people to read: as [`Lock::with_label`].
-    pub fn with_label(mut self, label: impl Into<String>) -> Self {
-        self.lock = self.lock.with_label(label);
-        self
-    }
-
-    /// The election's name, as given.
-    #[must_use]
-    pub fn name(&self) -> &str {
-        self.lock.name()
-    }
+impl Election {
+    /// The longest value a leader can publish, in bytes.
+    pub const MAX_VALUE: usize = request::MAX_VALUE;
 
     /// Stands for election and waits until this candidate leads, as long as
     /// [`with_wait`](Self::with_wait) says; then publishes `value`.
     ///
     /// # Errors
     ///
-    /// As [`Lock::acquire`]; `Invalid` for a value longer than [`MAX_VALUE`](Self::MAX_VALUE).
-    /// After an error this candidate does not lead.
+    /// As [`Lock::acquire`](crate::Lock::acquire); `Invalid` for a value longer than
+    /// [`MAX_VALUE`](Self::MAX_VALUE). After an error this candidate does not lead.
     ///
     /// # Cancel safety
     ///
     /// Safe: the candidacy is withdrawn, or the leadership resigned, in the background.
     pub async fn campaign(&self, value: impl Into<String>) -> Result<Leadership> {
-        self.stand(&self.lock, value.into()).await
+        let mut request = self.terms.request.clone();
+        request.leader_value = Some(value.into());
+        let guard = self.terms.client.acquire(&request).await?.guards.remove(0);
+        Ok(Leadership { guard })
     }
 
     /// Becomes leader if nobody leads and nobody stands; `None` if not.
     ///
     /// # Errors
     ///
-    /// As [`Lock::try_acquire`] and [`campaign`](Self::campaign).
+    /// As [`Lock::try_acquire`](crate::Lock::try_acquire) and [`campaign`](Self::campaign).
     ///
     /// # Cancel safety
     ///
     /// As [`campaign`](Self::campaign).
     pub async fn try_campaign(&self, value: impl Into<String>) -> Result<Option<Leadership>> {
-        let at_once = self.lock.clone().with_wait(Duration::ZERO);
-        unless_busy(self.stand(&at_once, value.into()).await)
-    }
-
-    async fn stand(&self, lock: &Lock, value: String) -> Result<Leadership> {
-        check_value(&value)?;
-        if !self.client.capabilities().notes {
-            let store = self.client.capabilities().name;
-            let reason =
-                format!("the store {store} keeps no notes about holders, so it has no elections");
-            return Err(Error::new(ErrorKind::Unsupported, reason)
-                .with_hint("file, redis, etcd and zookeeper do"));
-        }
-        let guard = lock.acquire().await?;
-        let leadership = Leadership { guard };
-        leadership.proclaim(value).await?;
-        Ok(leadership)
+        unless_busy(self.clone().with_wait(Duration::ZERO).campaign(value).await)
     }
 
     /// Who leads at this moment; `None` when nobody does.
@@ -160,7 +124,7 @@ impl Election {
     ///
     /// Safe: it changes nothing.
     pub async fn leader(&self) -> Result<Option<Leader>> {
-        let status = self.lock.inspect().await?;
+        let status = self.inspect().await?;
         Ok(status.holders.iter().find_map(Leader::read))
     }
 
@@ -170,6 +134,8 @@ impl Election {
         Observe(Box::pin(next_change(self.clone(), None)))
     }
 }
+
+terms!(Election);
 
 /// A stream of who leads; see [`Election::observe`].
 #[must_use = "a stream does nothing until it is polled"]
@@ -199,7 +165,7 @@ async fn next_change(
     const LOOKS: Duration = Duration::from_millis(500);
     let mut pause = known.is_some();
     loop {
-        let shared = &election.client.driver().shared;
+        let shared = &election.terms.client.driver().shared;
         if pause {
             let until = shared
                 .clock
@@ -263,9 +229,7 @@ impl Leadership {
     ///
     /// Safe: the value may have been published.
     pub async fn proclaim(&self, value: impl Into<String>) -> Result<()> {
-        let value = value.into();
-        check_value(&value)?;
-        self.guard.publish(value).await
+        self.guard.publish(value.into()).await
     }
 
     /// Gives up the lead.
@@ -280,12 +244,4 @@ impl Leadership {
     pub async fn resign(self) -> Result<()> {
         self.guard.release().await
     }
-}
-
-fn check_value(value: &str) -> Result<()> {
-    if value.len() <= Election::MAX_VALUE {
-        return Ok(());
-    }
-    let reason = format!("a value of {} bytes is too long: at most 4096", value.len());
-    Err(Error::new(ErrorKind::Invalid, reason))
 }

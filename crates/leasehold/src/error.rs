@@ -75,13 +75,13 @@ impl Error {
         };
         let message = match &holder {
             Some(holder) if holder.kind == HolderKind::WrongType => {
-                format!("in its place is {holder}{after}")
+                format!("the name is taken by {holder}{after}")
             }
             Some(holder) => format!("held by {holder}{after}"),
-            None => format!("held by another{after}"),
+            None => format!("held by another owner{after}"),
         };
         let mut error = Self::new(ErrorKind::Busy, message)
-            .with_hint("wait longer, or see who holds it and who waits: leasehold status NAME");
+            .with_hint("wait longer, or list the holders and waiters: leasehold status NAME");
         error.0.holder = holder;
         error
     }

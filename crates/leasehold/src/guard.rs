@@ -288,22 +288,14 @@ impl Guard {
     ///
     /// Safe: the store may have lengthened the lease, the deadline here is then the earlier one.
     pub async fn extend(&self, ttl: Duration) -> Result<Instant> {
-        self.begin_extension(ttl)?.await
-    }
-
-    /// Checks what was asked for; the future it answers borrows nothing.
-    pub(crate) fn begin_extension(
-        &self,
-        ttl: Duration,
-    ) -> Result<impl Future<Output = Result<Instant>> + Send + use<>> {
         let ttl = Ttl::new(ttl)?;
         self.check()?;
-        let (driver, held) = (Arc::clone(&self.driver), Arc::clone(&self.held));
-        Ok(async move { extend::extend(&driver, &held, ttl).await })
+        extend::extend(&self.driver, &self.held, ttl).await
     }
 
     /// Publishes `note` about this holder, now and with every renewal.
     pub(crate) async fn publish(&self, note: String) -> Result<()> {
+        crate::request::check_value(&note)?;
         extend::publish(&self.driver, &self.held, note).await
     }
 
@@ -407,8 +399,8 @@ impl Hold for Guard {
         self.lost().await;
     }
 
-    async fn give_back(self) -> Result<()> {
-        self.release().await
+    async fn give_back(&self) -> Result<()> {
+        release::release(&self.driver, &self.held).await
     }
 }
 

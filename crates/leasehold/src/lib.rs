@@ -1,5 +1,5 @@
-//! Locks that work across machines. The [`Guard`] tells you when the lock is lost, and the
-//! [`FencingToken`] protects your data if that comes too late.
+//! Distributed locks with automatic renewal. A [`Guard`] reports when its lock is lost, and a
+//! [`FencingToken`] protects your data from a holder that notices too late.
 //!
 //! ```
 //! # #[tokio::main(flavor = "current_thread")]
@@ -18,39 +18,38 @@
 //! # }
 //! ```
 //!
-//! [`Lock::run`] waits for its turn and renews the lock while the work goes on. Then it releases
-//! the lock. If the lock is lost, it drops the work before another can have the lock.
+//! [`Lock::run`] waits for the lock, renews it while the work runs, and releases it. If the lock is
+//! lost, the work is cancelled.
 //!
-//! # What do you need?
+//! # Lock types and entry points
 //!
-//! | you want | take |
+//! | Need | Use |
 //! |---|---|
-//! | one at a time | [`Client::lock`] |
-//! | many that read, one that writes | [`Client::rw_lock`] |
-//! | at most N at a time | [`Client::semaphore`] |
-//! | several locks, all or none | [`Client::lock_all`] |
-//! | one run in each hour, of many hosts | [`Lock::run_once_per`] |
-//! | one leader, and others who know who it is | [`Client::election`] |
-//! | a guard to keep in a struct, not a closure | [`Lock::acquire`] |
-//! | no async runtime | the feature `blocking` |
+//! | mutex | [`Client::lock`] |
+//! | read-write lock | [`Client::rw_lock`] |
+//! | semaphore | [`Client::semaphore`] |
+//! | multi-lock: all names or none | [`Client::lock_all`] |
+//! | leader election | [`Client::election`] |
+//! | a scheduled job that runs on one of many hosts | [`Lock::run_once_per`] |
+//! | a lock type chosen at run time | [`LockRequest`] |
+//! | a guard instead of a closure | [`Lock::acquire`] |
+//! | to start before the store is up | [`LazyClient`] |
+//! | a synchronous API | the feature `blocking` |
 //!
-//! # Where are the locks?
+//! # Stores
 //!
-//! The URL for [`Client::connect`] says it. Each store is a feature of this crate, and its page
-//! says what it promises: `redis`, `redlock`, `postgres`, `mysql`, `etcd`, `zookeeper`, `file`. The
-//! one in memory is always there, for tests. [`backend`] has them all, and the trait for a store of
-//! your own.
+//! The URL passed to [`Client::connect`] selects the store. Each is a Cargo feature, except for
+//! `memory:`, which is for tests. [`backend`] documents their guarantees and has the trait for a
+//! custom store.
 //!
-//! # What does a guard promise?
+//! # Guarantees
 //!
-//! Until its deadline, the store gives the lock to nobody else. [`Guard::check`] tells by the clock
-//! of this machine whether the deadline has passed, without a request. Three things can break the
-//! promise: clocks whose rates differ by more than 1 %, a store that loses data, and an operator
-//! who ends the lease by force.
+//! Until a guard's deadline, the store grants no conflicting lock. [`Guard::check`] compares the
+//! deadline with the local clock and sends no request. This assumes that clock rates differ by at
+//! most 1 %, that the store loses no data, and that nobody force-releases the lock.
 //!
-//! No lock can stop a process that is paused between a check and its next step. So pass the
-//! [`FencingToken`] to the resource, and let it refuse a smaller one than it has seen: see
-//! [`fence`].
+//! No lock can stop a process that is paused between a check and a write. Pass the
+//! [`FencingToken`] to the resource, and have it reject stale tokens: see [`fence`].
 
 pub mod backend;
 #[cfg(feature = "blocking")]
@@ -67,11 +66,15 @@ mod driver;
 mod election;
 mod error;
 mod guard;
+mod lazy;
 mod lease;
 mod lock;
+mod multi_guard;
 mod multi_lock;
 mod process;
+mod request;
 mod run;
+mod runtime;
 mod rw_lock;
 mod semaphore;
 mod shared_guard;
@@ -82,6 +85,7 @@ pub use client::Client;
 pub use election::{Election, Leader, Leadership, Observe};
 pub use error::{Error, ErrorKind, Result};
 pub use guard::Guard;
+pub use lazy::LazyClient;
 pub use lease::Lease;
 pub use leasehold_core::{
     FencingToken, Holder, HolderKind, Instant, Mode, Name, NodeView, Owner, Status, Ttl, Waiting,
@@ -89,7 +93,9 @@ pub use leasehold_core::{
     validity::Drift,
 };
 pub use lock::Lock;
-pub use multi_lock::{MultiGuard, MultiLock};
+pub use multi_guard::MultiGuard;
+pub use multi_lock::MultiLock;
+pub use request::LockRequest;
 pub use run::RunError;
 pub use rw_lock::RwLock;
 pub use semaphore::Semaphore;

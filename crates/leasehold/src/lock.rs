@@ -38,13 +38,17 @@ pub struct Lock {
     terms: Terms,
 }
 
-impl Lock {
-    pub(crate) fn new(client: Client, name: String) -> Self {
-        Self {
-            terms: Terms::new(client, name),
+impl Client {
+    /// The exclusive lock on `name`. Nothing is sent; a name that is not allowed is refused when
+    /// the lock is used.
+    pub fn lock(&self, name: impl Into<String>) -> Lock {
+        Lock {
+            terms: Terms::new(self, [name]),
         }
     }
+}
 
+impl Lock {
     #[cfg(test)]
     pub(crate) const fn terms(&self) -> &Terms {
         &self.terms
@@ -65,7 +69,7 @@ impl Lock {
     /// # }
     /// ```
     pub const fn with_min_hold(mut self, span: Duration) -> Self {
-        self.terms.min_hold = Some(span);
+        self.terms.request.min_hold = Some(span);
         self
     }
 

@@ -1,18 +1,13 @@
-use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
-
-use leasehold_core::{Instant, Mode, Name, lease::Loss};
+use std::{sync::Arc, time::Duration};
 
 use crate::{
     client::Client,
-    clock::Clock,
-    driver::{
-        acquire::{self, Ask},
-        acquire_all,
-    },
+    driver::{acquire::Ask, acquire_all},
     error::{Error, ErrorKind, Result},
     guard::Guard,
-    run::{self, Hold, RunError},
-    terms::{Terms, terms, unless_busy},
+    multi_guard::MultiGuard,
+    request::{self, LockRequest},
+    terms::{Terms, take, terms, unless_busy},
 };
 
 /// Several locks at once: all or none, under one guard.
@@ -36,19 +31,53 @@ use crate::{
 #[must_use = "a lock does nothing until it is acquired"]
 pub struct MultiLock {
     terms: Terms,
-    names: Vec<String>,
+}
+
+impl Client {
+    /// Acquires what `request` describes: any lock type, on one name or several.
+    ///
+    /// # Errors
+    ///
+    /// As [`LockRequest::validate`] and [`Lock::acquire`](crate::Lock::acquire). After an error
+    /// nothing is held.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: what was acquired is released in the background.
+    pub async fn acquire(&self, request: &LockRequest) -> Result<MultiGuard> {
+        let asks = request.asks(Some(self.defaults()))?;
+        if request.leader_value.is_some() && !self.capabilities().notes {
+            let store = self.capabilities().name;
+            let reason = format!("the {store} store does not support leader election");
+            return Err(Error::new(ErrorKind::Unsupported, reason)
+                .with_hint("see the capability table in docs/choosing-a-backend.md"));
+        }
+        let wait = request.wait.unwrap_or(self.defaults().wait);
+        let guard = match &asks[..] {
+            [ask] => take(self, ask, wait).await?.into(),
+            asks => Box::pin(take_all(self, asks, wait)).await?,
+        };
+        if let Some(value) = &request.leader_value {
+            guard.proclaim(value).await?;
+        }
+        Ok(guard)
+    }
+
+    /// All of these locks or none, under one guard.
+    pub fn lock_all<I, S>(&self, names: I) -> MultiLock
+    where
+        I: IntoIterator<Item = S>,
+        S: Into<String>,
+    {
+        MultiLock {
+            terms: Terms::new(self, names),
+        }
+    }
 }
 
 impl MultiLock {
     /// The most names one multi-lock may have.
-    pub const MAX_NAMES: usize = 256;
-
-    pub(crate) fn new(client: Client, names: Vec<String>) -> Self {
-        Self {
-            terms: Terms::new(client, String::new()),
-            names,
-        }
-    }
+    pub const MAX_NAMES: usize = request::MAX_NAMES;
 
     /// Acquires all locks, waiting in turn as long as [`with_wait`](Self::with_wait) says.
     ///
@@ -61,11 +90,7 @@ impl MultiLock {
     ///
     /// Safe: what was taken is released in the background.
     pub async fn acquire(&self) -> Result<MultiGuard> {
-        let asks = self.asks()?;
-        match self.take_at_once(&asks).await? {
-            AtOnce::Taken(guard) => Ok(guard),
-            AtOnce::Busy | AtOnce::Impossible => self.take_in_turn(&asks, self.terms.wait()).await,
-        }
+        self.terms.client.acquire(&self.terms.request).await
     }
 
     /// Acquires all locks if they are free and nobody waits for them; `None` if not, and then none
@@ -79,260 +104,68 @@ impl MultiLock {
     ///
     /// As [`acquire`](Self::acquire).
     pub async fn try_acquire(&self) -> Result<Option<MultiGuard>> {
-        let asks = self.asks()?;
-        match self.take_at_once(&asks).await? {
-            AtOnce::Taken(guard) => Ok(Some(guard)),
-            AtOnce::Busy => Ok(None),
-            AtOnce::Impossible => unless_busy(self.take_in_turn(&asks, Duration::ZERO).await),
-        }
-    }
-
-    /// Takes one after another, within `wait` for all of them.
-    async fn take_in_turn(&self, asks: &[Ask], wait: Duration) -> Result<MultiGuard> {
-        let clock = self.terms.client.clock();
-        let give_up = clock.now().after(wait);
-        loop {
-            let mut taken = Taken::default();
-            for ask in asks {
-                match self.take(ask, give_up - clock.now()).await {
-                    Ok(guard) => taken.0.push(guard),
-                    Err(error) => {
-                        taken.give_back().await;
-                        return Err(error);
-                    }
-                }
+        let Terms { client, request } = &self.terms;
+        let asks = request.asks(Some(client.defaults()))?;
+        match take_at_once(client, &asks).await {
+            Err(error) if error.kind() == ErrorKind::Unsupported => {
+                unless_busy(take_in_turn(client, &asks, Duration::ZERO).await)
             }
-            // One taken early can be lost while another was waited for: then none is held.
-            match taken.0.iter().find_map(|guard| guard.check().err()) {
-                None => return Ok(MultiGuard { guards: taken.0 }),
-                Some(error) => {
-                    taken.give_back().await;
-                    if clock.now() >= give_up {
-                        return Err(error);
-                    }
-                }
-            }
+            taken => taken,
         }
-    }
-
-    async fn take_at_once(&self, asks: &[Ask]) -> Result<AtOnce> {
-        if !self.terms.client.capabilities().many {
-            return Ok(AtOnce::Impossible);
-        }
-        let driver = self.terms.client.driver();
-        let held = match acquire_all::try_all(driver, asks).await {
-            // More than the store can take in one step.
-            Err(error) if error.kind() == ErrorKind::Unsupported => return Ok(AtOnce::Impossible),
-            held => held?,
-        };
-        let guard = |held| Guard::new(Arc::clone(driver), held);
-        Ok(held.map_or(AtOnce::Busy, |held| {
-            let guards = held.into_iter().map(guard).collect();
-            AtOnce::Taken(MultiGuard { guards })
-        }))
-    }
-
-    async fn take(&self, ask: &Ask, wait: Duration) -> Result<Guard> {
-        let driver = self.terms.client.driver();
-        let held = acquire::acquire(driver, ask, wait).await?;
-        Ok(Guard::new(Arc::clone(driver), held))
-    }
-
-    /// What is asked for, each name once and in order.
-    fn asks(&self) -> Result<Vec<Ask>> {
-        let mut names = self.names.clone();
-        names.sort_unstable();
-        names.dedup();
-        if names.is_empty() || names.len() > Self::MAX_NAMES {
-            let reason = format!(
-                "{} names: a multi-lock takes 1 to {}",
-                names.len(),
-                Self::MAX_NAMES
-            );
-            return Err(Error::new(ErrorKind::Invalid, reason));
-        }
-        let ask = |name| {
-            Terms {
-                name: Name::new(name),
-                ..self.terms.clone()
-            }
-            .ask(Mode::Exclusive)
-        };
-        names.into_iter().map(ask).collect()
     }
 }
 
 terms!(settings MultiLock);
 
-/// What came of taking all in one step.
-enum AtOnce {
-    Taken(MultiGuard),
-    Busy,
-    /// The store cannot, or not so many.
-    Impossible,
+/// Acquires all locks atomically if they are free, and otherwise queues for each.
+async fn take_all(client: &Client, asks: &[Ask], wait: Duration) -> Result<MultiGuard> {
+    let give_up = client.clock().now().after(wait);
+    let taken = take_at_once(client, asks).await;
+    let left = give_up - client.clock().now();
+    match taken {
+        Ok(Some(guard)) => return Ok(guard),
+        Ok(None) => {}
+        Err(error) if error.kind() == ErrorKind::Unsupported => {}
+        Err(error) if error.is_retryable() && !left.is_zero() => {}
+        Err(error) => return Err(error),
+    }
+    take_in_turn(client, asks, left).await
 }
 
-/// Guards on the way to becoming one.
-#[derive(Debug, Default)]
-struct Taken(Vec<Guard>);
-
-impl Taken {
-    /// Releases all; what is not confirmed goes on in the background.
-    async fn give_back(self) {
-        let _ = release_all(self.0).await;
+/// `None` if one is held; `Unsupported` if the store cannot acquire so many atomically.
+async fn take_at_once(client: &Client, asks: &[Ask]) -> Result<Option<MultiGuard>> {
+    if !client.capabilities().many {
+        return Err(Error::new(ErrorKind::Unsupported, "no atomic multi-lock"));
     }
+    let guard = |held| Guard::new(Arc::clone(client.driver()), held);
+    let held = acquire_all::try_all(client.driver(), asks).await?;
+    Ok(held.map(|held| MultiGuard {
+        guards: held.into_iter().map(guard).collect(),
+    }))
 }
 
-/// Several locks that are held, as one: lost as soon as one of them is.
-#[derive(Debug)]
-#[must_use = "if unused, the locks are released at once"]
-pub struct MultiGuard {
-    guards: Vec<Guard>,
-}
-
-impl MultiGuard {
-    /// The guard of each lock, in the order of their names: each has a fencing token of its own.
-    pub fn guards(&self) -> &[Guard] {
-        &self.guards
-    }
-
-    /// The guard of the lock `name`.
-    #[must_use]
-    pub fn guard(&self, name: &str) -> Option<&Guard> {
-        self.guards
-            .iter()
-            .find(|guard| guard.name().as_str() == name)
-    }
-
-    /// Runs `work` under the locks and releases them, as [`Lock::run`](crate::Lock::run) does. The
-    /// work is dropped as soon as one of them is lost.
-    ///
-    /// # Errors
-    ///
-    /// As [`Lock::run`](crate::Lock::run).
-    ///
-    /// # Cancel safety
-    ///
-    /// As [`Lock::run`](crate::Lock::run).
-    pub async fn run<T, F>(self, work: F) -> Result<T, RunError<T>>
-    where
-        F: AsyncFnOnce(&Self) -> T,
-    {
-        run::run(self, work).await
-    }
-
-    /// The earliest deadline.
-    #[must_use]
-    pub fn deadline(&self) -> Instant {
-        self.guards
-            .iter()
-            .map(Guard::deadline)
-            .min()
-            .unwrap_or(Instant::ORIGIN)
-    }
-
-    /// The least validity left.
-    #[must_use]
-    pub fn remaining(&self) -> Duration {
-        self.guards
-            .iter()
-            .map(Guard::remaining)
-            .min()
-            .unwrap_or_default()
-    }
-
-    /// Whether all locks are held.
-    #[must_use]
-    pub fn is_held(&self) -> bool {
-        self.check().is_ok()
-    }
-
-    /// Makes sure all locks are held, by the holder's own clock.
-    ///
-    /// # Errors
-    ///
-    /// `Lost`, with the name of one that is lost.
-    pub fn check(&self) -> Result<()> {
-        self.guards.iter().try_for_each(Guard::check)
-    }
-
-    /// Waits until one of the locks is lost, and says which and why.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe; it may be called any number of times.
-    pub async fn lost(&self) -> (Name, Loss) {
-        let mut losses: Vec<_> = self
-            .guards
-            .iter()
-            .map(|guard| Box::pin(guard.lost()))
-            .collect();
-        poll_fn(|context| {
-            for (loss, guard) in losses.iter_mut().zip(&self.guards) {
-                if let Poll::Ready(loss) = loss.as_mut().poll(context) {
-                    return Poll::Ready((guard.name().clone(), loss));
+/// Takes one after another, within `wait` for all of them.
+async fn take_in_turn(client: &Client, asks: &[Ask], wait: Duration) -> Result<MultiGuard> {
+    let clock = client.clock();
+    let give_up = clock.now().after(wait);
+    loop {
+        let mut taken = MultiGuard { guards: Vec::new() };
+        for ask in asks {
+            match take(client, ask, give_up - clock.now()).await {
+                Ok(guard) => taken.guards.push(guard),
+                Err(error) => {
+                    let _ = taken.release().await;
+                    return Err(error);
                 }
             }
-            Poll::Pending
-        })
-        .await
-    }
-
-    /// Releases all locks at the same time, each whether or not another was lost.
-    ///
-    /// # Errors
-    ///
-    /// That of the first lock, by name, whose release did not end well, as
-    /// [`Guard::release`]; the others are released all the same.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe: the releases go on in the background.
-    pub async fn release(self) -> Result<()> {
-        release_all(self.guards).await
-    }
-}
-
-impl Hold for MultiGuard {
-    fn clock(&self) -> Clock {
-        self.guards.first().map_or_else(Clock::system, Hold::clock)
-    }
-
-    fn check(&self) -> Result<()> {
-        Self::check(self)
-    }
-
-    async fn over(&self) {
-        self.lost().await;
-    }
-
-    async fn give_back(self) -> Result<()> {
-        self.release().await
-    }
-}
-
-/// Releases all `guards` side by side, so that a store that hangs delays them once and not once
-/// each. Answers the error of the first that has one.
-async fn release_all(guards: Vec<Guard>) -> Result<()> {
-    let begin = |guard: Guard| (Box::pin(guard.release()), None);
-    let mut releases: Vec<_> = guards.into_iter().map(begin).collect();
-    poll_fn(|context| {
-        for (release, outcome) in &mut releases {
-            if outcome.is_none()
-                && let Poll::Ready(released) = release.as_mut().poll(context)
-            {
-                *outcome = Some(released);
-            }
         }
-        if releases.iter().all(|(_, outcome)| outcome.is_some()) {
-            Poll::Ready(())
-        } else {
-            Poll::Pending
+        // One taken early can be lost while another was waited for: then none is held.
+        let Err(error) = taken.check() else {
+            return Ok(taken);
+        };
+        let _ = taken.release().await;
+        if clock.now() >= give_up {
+            return Err(error);
         }
-    })
-    .await;
-    releases
-        .into_iter()
-        .filter_map(|(_, outcome)| outcome)
-        .collect()
+    }
 }

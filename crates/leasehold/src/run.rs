@@ -12,11 +12,11 @@ use crate::{
 const FAREWELL: Duration = Duration::from_secs(1);
 
 /// One lock or several that are held.
-pub(crate) trait Hold: Sized {
+pub(crate) trait Hold: Sized + Sync {
     fn clock(&self) -> Clock;
     fn check(&self) -> Result<()>;
     fn over(&self) -> impl Future<Output = ()> + Send;
-    fn give_back(self) -> impl Future<Output = Result<()>> + Send;
+    fn give_back(&self) -> impl Future<Output = Result<()>> + Send;
 }
 
 /// Runs `work` under `held` and releases it; the work is dropped when the lock is lost.
@@ -32,7 +32,7 @@ where
             () = held.over() => None,
         }
     };
-    match (ended, finish(held).await) {
+    match (ended, finish(&held).await) {
         (Some(done), Ok(())) => Ok(done),
         (Some(done), Err(error)) => Err(RunError::LostAfter(done, error)),
         (None, Err(error)) => Err(RunError::Lost(error)),
@@ -42,7 +42,7 @@ where
 
 /// Releases what was held by work that has ended. It fails only if the lock had been lost: that the
 /// store does not confirm the release does not change how the work ended.
-pub(crate) async fn finish<H: Hold>(held: H) -> Result<()> {
+pub(crate) async fn finish<H: Hold>(held: &H) -> Result<()> {
     let clock = held.clock();
     let state = held.check();
     let until = clock.now().after(FAREWELL);
@@ -95,7 +95,7 @@ impl<T> fmt::Display for RunError<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Lost(error) => write!(f, "stopped: {error}"),
-            Self::LostAfter(_, error) => write!(f, "finished too late: {error}"),
+            Self::LostAfter(_, error) => write!(f, "finished without the lock: {error}"),
             Self::NotAcquired(error) => error.fmt(f),
         }
     }

@@ -38,13 +38,17 @@ pub struct RwLock {
     terms: Terms,
 }
 
-impl RwLock {
-    pub(crate) fn new(client: Client, name: String) -> Self {
-        Self {
-            terms: Terms::new(client, name),
+impl Client {
+    /// The readers-writer lock on `name`: many readers or one writer. A writer holds the same lock
+    /// as [`lock`](Self::lock) of that name.
+    pub fn rw_lock(&self, name: impl Into<String>) -> RwLock {
+        RwLock {
+            terms: Terms::new(self, [name]),
         }
     }
+}
 
+impl RwLock {
     /// Acquires the lock to read, waiting its turn as long as [`with_wait`](Self::with_wait) says.
     ///
     /// # Errors

@@ -37,14 +37,17 @@ pub struct Semaphore {
     permits: u32,
 }
 
-impl Semaphore {
-    pub(crate) fn new(client: Client, name: String, permits: u32) -> Self {
-        Self {
-            terms: Terms::new(client, name),
+impl Client {
+    /// The semaphore `name` of `permits` permits: 1 to 1 000 000, the same for all who use it.
+    pub fn semaphore(&self, name: impl Into<String>, permits: u32) -> Semaphore {
+        Semaphore {
+            terms: Terms::new(self, [name]),
             permits,
         }
     }
+}
 
+impl Semaphore {
     /// How many permits there are in all.
     #[must_use]
     pub const fn permits(&self) -> u32 {

@@ -2,7 +2,7 @@
 
 use std::{ffi::OsString, time::Duration};
 
-use leasehold::{Client, Error, Loss};
+use leasehold::{Client, Error, Loss, MultiGuard};
 use nix::sys::signal::Signal;
 
 use super::{
@@ -13,7 +13,6 @@ use super::{
 };
 use crate::{
     exit::{Exit, Problem},
-    held::Held,
     output::{Format, Level, Talk},
     signals::Signals,
     time::{CLOCK, Instant},
@@ -73,7 +72,7 @@ impl Outcome {
 ///
 /// It was not started.
 pub(crate) async fn run(
-    (client, lease): (&Client, &Held),
+    (client, lease): (&Client, &MultiGuard),
     (ready, command): (Ready, &[OsString]),
     environment: Vec<(&str, String)>,
     options: Options,
@@ -132,7 +131,7 @@ impl Options {
 /// A command, its lease, and what happened to them so far.
 pub(super) struct Supervisor<'a> {
     pub(super) client: &'a Client,
-    pub(super) lease: &'a Held,
+    pub(super) lease: &'a MultiGuard,
     pub(super) options: Options,
     pub(super) command: Command,
     pub(super) terminal: Terminal,
@@ -204,7 +203,7 @@ impl Supervisor<'_> {
         tokio::select! {
             biased;
             signal = signals.next_for_command() => Event::Signal(signal),
-            loss = lease.lost(), if lost.is_none() => Event::Lost(loss),
+            (_, loss) = lease.lost(), if lost.is_none() => Event::Lost(loss),
             signal = jobs.next() => Event::Signal(signal),
             news = command.news() => Event::Command(news),
             () = clock.sleep_until(wake) => Event::Look,
@@ -242,7 +241,7 @@ impl Supervisor<'_> {
 }
 
 /// Lets the others have what the command no longer heeds.
-async fn give_up(client: &Client, lease: &Held) -> Result<(), Error> {
+async fn give_up(client: &Client, lease: &MultiGuard) -> Result<(), Error> {
     for guard in lease.guards() {
         let (name, owner) = (guard.name().as_str(), guard.owner().as_str());
         // It may be gone already: this process was told to let go, or lost it.

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use leasehold::LockRequest;
+
 use super::under::Under;
 use crate::{
     check,
@@ -12,7 +14,6 @@ use crate::{
     signals::Signals,
     time::CLOCK,
     wait::{self, Ended},
-    want::Want,
 };
 
 /// How long not to stand after the lead ended: a command that fails at once must not be started
@@ -41,10 +42,10 @@ pub(crate) async fn run(args: &Elect, global: &Global, talk: &Talk) -> Result<Ex
     check::value(&args.value)?;
     let mut ready = Ready::start(&args.holding.command)?;
     let client = Box::pin(under.connect(&mut signals)).await?;
-    let election = client.election(&args.name);
-    let want = Want::Lead(election.with_label(under.label()), args.value.clone());
+    let mut request = LockRequest::new(&names);
+    request.leader_value = Some(args.value.clone());
     loop {
-        let outcome = under.run(&client, &want, ready, &mut signals).await?;
+        let outcome = under.run(&client, &request, ready, &mut signals).await?;
         // A command that cannot be executed will not be the next time either.
         let in_vain = [Exit::NOT_EXECUTABLE, Exit::NOT_FOUND].contains(&outcome.exit);
         if !args.again || outcome.told_to_end || in_vain {

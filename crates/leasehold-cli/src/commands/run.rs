@@ -1,6 +1,6 @@
 //! `leasehold run NAME -- CMD`
 
-use leasehold::Client;
+use leasehold::{LockRequest, Mode};
 
 use super::under::Under;
 use crate::{
@@ -11,7 +11,6 @@ use crate::{
     output::Talk,
     signals::Signals,
     time::CLOCK,
-    want::Want,
 };
 
 /// Runs a command while holding a lock.
@@ -39,26 +38,13 @@ pub(crate) async fn run(args: &Run, global: &Global, talk: &Talk) -> Result<Exit
     check::period(args.once_per)?;
     let ready = Ready::start(&args.holding.command)?;
     let client = Box::pin(under.connect(&mut signals)).await?;
-    let want = want(&client, args, under.label());
-    let outcome = under.run(&client, &want, ready, &mut signals).await?;
+    let mut request = LockRequest::new(&names);
+    request.min_hold = args.at_least;
+    request.mode = match args.permits {
+        Some(limit) => Mode::Permit { limit, weight: 1 },
+        None if args.shared => Mode::Read,
+        None => Mode::Exclusive,
+    };
+    let outcome = under.run(&client, &request, ready, &mut signals).await?;
     Ok(outcome.exit)
-}
-
-fn want(client: &Client, args: &Run, label: String) -> Want {
-    let name = &args.name;
-    if args.shared {
-        Want::AsReader(client.rw_lock(name).with_label(label))
-    } else if let Some(permits) = args.permits {
-        let pool = client.semaphore(name, permits);
-        Want::Permit(pool.with_label(label))
-    } else if !args.also.is_empty() {
-        let all = client.lock_all([name].into_iter().chain(&args.also));
-        Want::Several(all.with_label(label))
-    } else {
-        let lock = client.lock(name).with_label(label);
-        Want::Alone(match args.at_least {
-            Some(span) => lock.with_min_hold(span),
-            None => lock,
-        })
-    }
 }

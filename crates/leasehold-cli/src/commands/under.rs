@@ -2,7 +2,7 @@
 
 use std::{ffi::OsString, time::Duration};
 
-use leasehold::{Client, ErrorKind, Holder, HolderKind, Ttl};
+use leasehold::{Client, ErrorKind, Holder, HolderKind, LockRequest, MultiGuard, Ttl};
 use nix::sys::signal::Signal;
 
 use crate::{
@@ -11,13 +11,11 @@ use crate::{
     cli::{Global, Holding},
     duration, env,
     exit::{Exit, Problem, Scheme},
-    held::Held,
     output::{Level, Talk, lock},
     signals::Signals,
     store::Store,
     time::{CLOCK, Instant},
     wait::{self, Ended},
-    want::Want,
 };
 
 /// What a command is run under.
@@ -74,7 +72,7 @@ impl Under<'_> {
     }
 
     /// What people are told about the holder.
-    pub(super) fn label(&self) -> String {
+    fn label(&self) -> String {
         let program = || {
             let program = self.holding.command.first();
             let program = program.map(|program| program.to_string_lossy());
@@ -91,12 +89,15 @@ impl Under<'_> {
     pub(super) async fn run(
         &self,
         client: &Client,
-        want: &Want,
+        request: &LockRequest,
         ready: Ready,
         signals: &mut Signals,
     ) -> Result<Outcome, Problem> {
         let (waiting, talk) = (self.holding.waiting, self.talk);
-        let taking = want.take(waiting.less(CLOCK.now() - self.begun));
+        let mut request = request.clone();
+        request.label = Some(self.label());
+        request.wait = Some(waiting.less(CLOCK.now() - self.begun));
+        let taking = client.acquire(&request);
         let held = match wait::acquire(client, self.names, taking, waiting, signals, talk).await {
             Ok(held) => held,
             Err(problem) if problem.is_busy() => {
@@ -120,7 +121,7 @@ impl Under<'_> {
         {
             Ok(outcome) => Ok(give_back(held, outcome, signals, talk).await),
             Err(problem) => {
-                let kept = held.guards().into_iter().filter(|_| self.keeps);
+                let kept = held.guards().iter().filter(|_| self.keeps);
                 let kept: Vec<_> = kept
                     .map(|guard| (guard.name().to_string(), guard.owner().to_string()))
                     .collect();
@@ -143,7 +144,7 @@ impl Under<'_> {
         }
     }
 
-    fn options(&self, held: &Held) -> Result<Options, Problem> {
+    fn options(&self, held: &MultiGuard) -> Result<Options, Problem> {
         Ok(Options {
             // A store may have rounded the TTL up.
             grace: self.grace(held.ttl().get())?,
@@ -212,7 +213,12 @@ async fn refuse_nested(client: &Client, names: &[String]) -> Result<(), Problem>
 }
 
 /// Releases what is held, which a signal does not keep from being done.
-async fn give_back(held: Held, outcome: Outcome, signals: &mut Signals, talk: &Talk) -> Outcome {
+async fn give_back(
+    held: MultiGuard,
+    outcome: Outcome,
+    signals: &mut Signals,
+    talk: &Talk,
+) -> Outcome {
     let left = held.remaining();
     let mut release = std::pin::pin!(held.release());
     let mut signal: Option<Signal> = None;

@@ -7,7 +7,7 @@ use super::{
     Attempt, Backend, Capabilities, ClientId, Events, Failure, Finding, Grant, Name, Owner, Page,
     Released, Renewal, Renewed, Request, Status,
 };
-use crate::clock::Clock;
+use crate::{clock::Clock, runtime::boxed};
 
 pub(crate) type Reply<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -56,10 +56,10 @@ impl<B: Backend> ErasedBackend for B {
         Backend::attach(self, client)
     }
     fn acquire<'a>(&'a self, request: &'a Request) -> Reply<'a, Result<Attempt, Failure>> {
-        Box::pin(Backend::acquire(self, request))
+        boxed(|| Backend::acquire(self, request))
     }
     fn renew<'a>(&'a self, renewals: &'a [Renewal]) -> Reply<'a, Vec<Result<Renewed, Failure>>> {
-        Box::pin(Backend::renew(self, renewals))
+        boxed(|| Backend::renew(self, renewals))
     }
     fn release<'a>(
         &'a self,
@@ -67,49 +67,49 @@ impl<B: Backend> ErasedBackend for B {
         owner: &'a Owner,
         min_hold: Option<Duration>,
     ) -> Reply<'a, Result<Released, Failure>> {
-        Box::pin(Backend::release(self, name, owner, min_hold))
+        boxed(|| Backend::release(self, name, owner, min_hold))
     }
     fn detach<'a>(&'a self, renewal: &'a Renewal) -> Reply<'a, Result<Renewed, Failure>> {
-        Box::pin(Backend::detach(self, renewal))
+        boxed(|| Backend::detach(self, renewal))
     }
     fn acquire_all<'a>(
         &'a self,
         requests: &'a [Request],
     ) -> Reply<'a, Result<Option<Vec<Grant>>, Failure>> {
-        Box::pin(Backend::acquire_all(self, requests))
+        boxed(|| Backend::acquire_all(self, requests))
     }
     fn downgrade<'a>(&'a self, renewal: &'a Renewal) -> Reply<'a, Result<Renewed, Failure>> {
-        Box::pin(Backend::downgrade(self, renewal))
+        boxed(|| Backend::downgrade(self, renewal))
     }
     fn annotate<'a>(
         &'a self,
         renewal: &'a Renewal,
         note: Option<&'a str>,
     ) -> Reply<'a, Result<Renewed, Failure>> {
-        Box::pin(Backend::annotate(self, renewal, note))
+        boxed(|| Backend::annotate(self, renewal, note))
     }
     fn inspect<'a>(&'a self, name: &'a Name) -> Reply<'a, Result<Status, Failure>> {
-        Box::pin(Backend::inspect(self, name))
+        boxed(|| Backend::inspect(self, name))
     }
     fn list<'a>(
         &'a self,
         prefix: &'a str,
         after: Option<&'a str>,
     ) -> Reply<'a, Result<Page, Failure>> {
-        Box::pin(Backend::list(self, prefix, after))
+        boxed(|| Backend::list(self, prefix, after))
     }
     fn ask<'a>(&'a self, name: &'a Name, observed: &'a str) -> Reply<'a, Result<bool, Failure>> {
-        Box::pin(Backend::ask(self, name, observed))
+        boxed(|| Backend::ask(self, name, observed))
     }
 
     fn force<'a>(&'a self, name: &'a Name, observed: &'a str) -> Reply<'a, Result<bool, Failure>> {
-        Box::pin(Backend::force(self, name, observed))
+        boxed(|| Backend::force(self, name, observed))
     }
     fn ping(&self) -> Reply<'_, Result<(), Failure>> {
-        Box::pin(Backend::ping(self))
+        boxed(|| Backend::ping(self))
     }
     fn diagnose(&self) -> Reply<'_, Result<Vec<Finding>, Failure>> {
-        Box::pin(Backend::diagnose(self))
+        boxed(|| Backend::diagnose(self))
     }
     fn clock(&self) -> Option<Clock> {
         Backend::clock(self)
@@ -122,28 +122,13 @@ impl<B: Backend> ErasedBackend for B {
 
 /// Any backend behind one pointer, for code that need not exist once per store.
 #[derive(Clone, Debug)]
-pub struct AnyBackend(Arc<dyn ErasedBackend>);
+pub struct AnyBackend(pub(crate) Arc<dyn ErasedBackend>);
 
 impl AnyBackend {
     /// The same store, without its type.
     #[must_use]
     pub fn new(backend: impl Backend) -> Self {
         Self(Arc::new(backend))
-    }
-
-    /// Opens the store that `url` names, to be wrapped in a backend that counts, delays or writes
-    /// down what it is asked, and then passed to [`Client::new`](crate::Client::new).
-    ///
-    /// # Errors
-    ///
-    /// As [`Client::connect`](crate::Client::connect).
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe: a connection half made is dropped.
-    pub async fn connect(url: &str) -> crate::Result<Self> {
-        let options = crate::Client::builder().options();
-        crate::connect::open(url, options).await.map(Self)
     }
 }
 

@@ -74,6 +74,12 @@ fn inside_an_async_program_it_blocks_but_does_not_lock_up() {
         let client = Client::new(Memory::new()).expect("a thread");
         let guard = client.lock("job").acquire().expect("free");
         guard.release().expect("held");
+        super::block_on(async {
+            tokio::task::yield_now().await;
+            for _ in 0..1000 {
+                tokio::task::coop::consume_budget().await;
+            }
+        });
     });
 }
 

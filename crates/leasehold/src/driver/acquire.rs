@@ -377,13 +377,13 @@ impl<'a> Pursuit<'a> {
         let is_withdrawn = !self.left || Box::pin(self.undo.release(WITHDRAWAL)).await.is_ok();
         if self.is_cut_off && !is_withdrawn {
             // Neither the last request nor this was answered: who knows whether another holds it.
-            return shared.error(Failure::no_answer(format!("no answer within {waited:?}")));
+            return shared.error(Failure::no_answer(format!("no response within {waited:?}")));
         }
         match stop {
             Stop::TimedOut | Stop::Busy => busy(self.holder.take()),
             Stop::Conflict(limit) => Error::new(
                 ErrorKind::Conflict,
-                format!("held as a semaphore of {limit} permits, which is not the same limit"),
+                format!("in use as a semaphore of {limit} permits; the limits must match"),
             ),
             Stop::TooSlow => Error::new(
                 ErrorKind::Unavailable,
@@ -392,9 +392,9 @@ impl<'a> Pursuit<'a> {
                     self.ask.ttl
                 ),
             )
-            .with_hint("given back; ask for a longer TTL or look at the way to the store"),
+            .with_hint("the lock was released; increase the TTL or check network latency"),
             Stop::Failed => {
-                let none = || Failure::no_answer(format!("no answer within {waited:?}"));
+                let none = || Failure::no_answer(format!("no response within {waited:?}"));
                 shared.error(self.failure.take().unwrap_or_else(none))
             }
         }

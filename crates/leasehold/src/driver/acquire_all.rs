@@ -52,7 +52,7 @@ pub(crate) async fn try_all(driver: &Arc<Driver>, asks: &[Ask]) -> Result<Option
     if grants.len() != asks.len() || !are_fresh(driver, sent, &grants) {
         let reason = "granted too late: too little of the TTL was left";
         return Err(Error::new(ErrorKind::Unavailable, reason)
-            .with_hint("given back; ask for a longer TTL or look at the way to the store"));
+            .with_hint("the locks were released; increase the TTL or check network latency"));
     }
     driver.check_usable()?;
     undos.iter_mut().for_each(Undo::disarm);

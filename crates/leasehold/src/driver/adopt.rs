@@ -41,7 +41,7 @@ pub(crate) async fn adopt(driver: &Arc<Driver>, lease: &Lease, renew: Renew) -> 
     driver.check_usable()?;
     let left = validity::deadline(sent, ttl, shared.settings.drift) - shared.clock.now();
     if left < validity::minimum(ttl) {
-        let reason = "the store answered so late that little of the lease was left";
+        let reason = "the store responded too slowly: the lease had almost expired";
         return Err(shared.error(Failure::unavailable(reason)));
     }
     let identity = Identity {
@@ -142,5 +142,5 @@ fn already_here() -> Error {
         ErrorKind::Conflict,
         "this client has adopted the lease already",
     )
-    .with_hint("a lease is adopted once; give the guard away, or make a new lease of it")
+    .with_hint("use the existing guard, or call into_lease() on it again")
 }

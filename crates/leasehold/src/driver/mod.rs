@@ -18,6 +18,7 @@ use self::{progress::Job, shared::Shared};
 use crate::{
     backend::{ErasedBackend, Events},
     error::{Error, ErrorKind, Result},
+    runtime::OwnThread,
 };
 
 pub(crate) mod acquire;
@@ -34,10 +35,9 @@ pub(crate) mod release;
 mod schedule;
 mod shared;
 mod story;
-mod thread;
 mod watchdog;
 
-pub(crate) use self::{shared::Settings, thread::OwnThread};
+pub(crate) use self::shared::Settings;
 
 #[cfg(test)]
 mod tests;
@@ -99,7 +99,7 @@ impl Driver {
     /// Refuses what cannot be served: in a forked child, after `shutdown`, without a runtime.
     pub(crate) fn check_usable(&self) -> Result<()> {
         if self.shared.is_forked() {
-            let refused = "this client belongs to another process: connect anew after a fork";
+            let refused = "this client belongs to another process: reconnect after a fork";
             return Err(Error::new(ErrorKind::Unavailable, refused));
         }
         self.check_open()
@@ -110,7 +110,7 @@ impl Driver {
         let refused = if shared.closing.load(Ordering::Acquire) {
             "this client was shut down"
         } else if shared.has_ended() {
-            "the runtime this client was connected on has ended"
+            "this client's runtime has shut down or its background task panicked: reconnect"
         } else {
             return Ok(());
         };
@@ -132,7 +132,7 @@ impl Driver {
         if self.reaper.send(job).is_err() {
             tracing::warn!(
                 target: "leasehold", %name,
-                "not released: its runtime has ended; the name stays taken until its TTL"
+                "not released: the runtime has shut down; the lock expires with its TTL"
             );
         }
     }

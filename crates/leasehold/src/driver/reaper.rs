@@ -52,7 +52,7 @@ async fn finish(shared: &Shared, mut job: Job, turns: &Semaphore) {
         if !failure.is_passing() || shared.clock.now() >= job.until {
             tracing::warn!(
                 target: "leasehold", name = %job.name, error = %failure,
-                "release unconfirmed; the name may stay taken until its TTL"
+                "release unconfirmed; the lock may stay held until its TTL expires"
             );
             return;
         }

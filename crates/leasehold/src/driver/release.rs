@@ -106,7 +106,7 @@ pub(crate) async fn release(driver: &Arc<Driver>, held: &Held) -> Result<()> {
             .shared
             .error(failure)
             .with_lock_name(held.name.as_str())
-            .with_hint("the release is tried again in the background until the TTL has passed")),
+            .with_hint("the release is retried in the background until the TTL expires")),
     }
 }
 

@@ -87,7 +87,7 @@ impl Shared {
     /// The failure of a request that was sent and not answered within the call's limit.
     pub(crate) fn no_answer(&self, what: &str) -> Failure {
         // Without the limit: a renewal's, and that of a call near the end of a wait, is shorter.
-        Failure::no_answer(format!("no answer to {what} in time"))
+        Failure::no_answer(format!("{what} timed out"))
     }
 
     /// A new owner for one acquisition.

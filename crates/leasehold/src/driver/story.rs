@@ -49,7 +49,7 @@ impl Story {
         if is_own {
             warn!(
                 target: "leasehold", parent: &self.span, holder, waited_ms,
-                "still waiting, for a lock that this client holds: does a task wait for itself?"
+                "still waiting for a lock that this client holds: locks are not reentrant"
             );
         } else {
             warn!(target: "leasehold", parent: &self.span, holder, waited_ms, "still waiting");
@@ -63,7 +63,7 @@ impl Story {
     pub(super) fn starts_over(&self) {
         warn!(
             target: "leasehold", parent: &self.span,
-            "granted too late or not confirmed; given back, and asked for again"
+            "granted too late or not confirmed; released, retrying"
         );
     }
 
@@ -110,7 +110,7 @@ impl Story {
     /// Given up by its holder, who may have lost it before.
     pub(super) fn given_up(&self, held: Duration, too_late: bool) {
         let held_ms = millis(held);
-        debug!(target: "leasehold", parent: &self.span, held_ms, too_late, "given up");
+        debug!(target: "leasehold", parent: &self.span, held_ms, too_late, "released");
         self.meter.given_up(held, too_late);
     }
 

@@ -110,7 +110,7 @@ async fn who_waits_for_itself_is_told_so() {
     assert_eq!(error.kind(), ErrorKind::Busy);
     let me = format!("process {}", std::process::id());
     assert!(error.to_string().contains(&me), "{error}");
-    let warning = log.line("does a task wait for itself?");
+    let warning = log.line("locks are not reentrant");
     assert!(
         warning.contains("lock{name=job}") && warning.contains(&me),
         "{warning}"
@@ -195,6 +195,29 @@ async fn a_million_invoices_are_one_series() {
         "{count} {first}"
     );
     assert_eq!(value("leasehold_held", ("group", "invoices")), (1, 0.0));
+}
+
+#[cfg(feature = "metrics")]
+#[tokio::test(start_paused = true)]
+async fn a_lost_lock_leaves_the_held_gauge_at_once_and_only_once() {
+    use metrics_util::debugging::{DebugValue, DebuggingRecorder};
+
+    let recorder = DebuggingRecorder::new();
+    let _records = metrics::set_default_local_recorder(&recorder);
+    let memory = Memory::new();
+    let lock = client(&memory).lock("job");
+    let mut guards = Vec::new();
+    for _ in 0..3 {
+        let guard = lock.acquire().await.expect("free");
+        memory.advance(Duration::from_secs(60));
+        guards.push(guard);
+    }
+    guards[..2].iter().for_each(|it| assert!(!it.is_held()));
+    // Lost and kept; lost and dropped; dropped before the loss was noticed.
+    guards.truncate(1);
+    let seen = recorder.snapshotter().snapshot().into_vec();
+    let held = seen.iter().find(|it| it.0.key().name() == "leasehold_held");
+    assert_eq!(held.expect("recorded").3, DebugValue::Gauge(0.0.into()));
 }
 
 #[tokio::test(start_paused = true)]

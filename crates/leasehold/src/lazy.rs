@@ -1,0 +1,170 @@
+//! A client that validates its URL at once and connects on first use.
+
+use std::{
+    fmt,
+    sync::{Mutex, OnceLock, PoisonError},
+    time::Duration,
+};
+
+use leasehold_core::backoff::Backoff;
+use tokio::{runtime::Handle, task::JoinHandle};
+
+use crate::{
+    backend::without_password,
+    builder::ClientBuilder,
+    client::Client,
+    clock::Clock,
+    error::{Error, ErrorKind, Result},
+    multi_guard::MultiGuard,
+    random::Random,
+    request::LockRequest,
+    runtime,
+};
+
+static CLOCK: Clock = Clock::system();
+
+/// A [`Client`] that connects on first use, for a service that may start before its store.
+/// Concurrent callers share one connection attempt, which goes on if they give up.
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> leasehold::Result<()> {
+/// let locks = leasehold::Client::builder().connect_lazy("memory:")?;
+/// let guard = locks.get().await?.lock("job").acquire().await?;
+/// # guard.release().await
+/// # }
+/// ```
+pub struct LazyClient {
+    builder: ClientBuilder,
+    url: String,
+    client: OnceLock<Client>,
+    attempt: tokio::sync::Mutex<Option<JoinHandle<Result<Client>>>>,
+    last_error: Mutex<Option<Error>>,
+}
+
+impl ClientBuilder {
+    /// Validates `url` and the settings without contacting the store. Needs no runtime.
+    ///
+    /// # Errors
+    ///
+    /// `Invalid` for a bad URL or setting.
+    pub fn connect_lazy(self, url: &str) -> Result<LazyClient> {
+        self.check(url)?;
+        Ok(LazyClient {
+            builder: self,
+            url: url.into(),
+            client: OnceLock::new(),
+            attempt: None.into(),
+            last_error: None.into(),
+        })
+    }
+}
+
+impl LazyClient {
+    /// The client, after one connection attempt if necessary.
+    ///
+    /// # Errors
+    ///
+    /// As [`ClientBuilder::connect`]. The next call tries again.
+    pub async fn get(&self) -> Result<&Client> {
+        self.get_within(Duration::ZERO).await
+    }
+
+    /// The client, retrying transient connection errors for up to `wait`. The first attempt is
+    /// given at least a second; a `wait` of zero is [`get`](Self::get).
+    ///
+    /// # Errors
+    ///
+    /// The last error of [`ClientBuilder::connect`], or `Unavailable` on timeout.
+    pub async fn get_within(&self, wait: Duration) -> Result<&Client> {
+        const SECOND: Duration = Duration::from_secs(1);
+        if let Some(client) = self.connected() {
+            return Ok(client);
+        }
+        let limit = match wait {
+            // The store's own timeout comes first, because its error names the cause.
+            Duration::ZERO => self.builder.connect_timeout.saturating_add(SECOND),
+            wait => wait.max(SECOND),
+        };
+        let (last_try, deadline) = (CLOCK.now().after(wait), CLOCK.now().after(limit));
+        let mut backoff = Backoff::new(Duration::from_millis(50), SECOND);
+        loop {
+            let outcome = tokio::select! { biased;
+                outcome = self.attempt() => outcome,
+                () = CLOCK.sleep_until(deadline) => {
+                    let reason = format!("connection timed out after {limit:.1?}");
+                    Err(self.last_error().unwrap_or_else(|| self.unavailable(reason)))
+                }
+            };
+            if !outcome.as_ref().is_err_and(Error::is_retryable) || CLOCK.now() >= last_try {
+                return outcome;
+            }
+            let retry = CLOCK.now().after(backoff.next(Random::system().dice()));
+            CLOCK.sleep_until(retry.min(last_try)).await;
+        }
+    }
+
+    /// Connects if necessary and acquires. The request's `wait` covers both.
+    ///
+    /// # Errors
+    ///
+    /// As [`get_within`](Self::get_within) and [`Client::acquire`].
+    pub async fn acquire(&self, request: &LockRequest) -> Result<MultiGuard> {
+        if let Some(client) = self.connected() {
+            return client.acquire(request).await;
+        }
+        request.validate()?;
+        let wait = request.wait.unwrap_or(self.builder.wait);
+        let deadline = CLOCK.now().after(wait);
+        let client = self.get_within(wait).await?;
+        let mut request = request.clone();
+        request.wait = Some(deadline - CLOCK.now());
+        client.acquire(&request).await
+    }
+
+    /// The client, if it has connected.
+    pub fn connected(&self) -> Option<&Client> {
+        self.client.get()
+    }
+
+    /// Why the latest connection attempt failed, if it did.
+    pub fn last_error(&self) -> Option<Error> {
+        self.last_error.lock().ok()?.clone()
+    }
+
+    async fn attempt(&self) -> Result<&Client> {
+        let mut attempt = self.attempt.lock().await;
+        loop {
+            if let Some(client) = self.connected() {
+                return Ok(client);
+            }
+            // An abandoned attempt may have failed long ago.
+            let is_stale = attempt.as_ref().is_some_and(JoinHandle::is_finished);
+            let task = attempt.get_or_insert_with(|| {
+                let (builder, url) = (self.builder.clone(), self.url.clone());
+                let _context = runtime::fallback().map(Handle::enter);
+                tokio::spawn(async move { builder.connect(&url).await })
+            });
+            let outcome = task
+                .await
+                .unwrap_or_else(|it| Err(self.unavailable(it.to_string())));
+            *attempt = None;
+            let last_error = self.last_error.lock();
+            *last_error.unwrap_or_else(PoisonError::into_inner) = outcome.as_ref().err().cloned();
+            if outcome.is_ok() || !is_stale {
+                return outcome.map(|client| self.client.get_or_init(|| client));
+            }
+        }
+    }
+
+    fn unavailable(&self, reason: String) -> Error {
+        let store = without_password(&self.url).into();
+        Error::new(ErrorKind::Unavailable, reason).with_store(Some(&store))
+    }
+}
+
+impl fmt::Debug for LazyClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "LazyClient({:?})", without_password(&self.url))
+    }
+}

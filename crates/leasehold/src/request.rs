@@ -1,0 +1,147 @@
+//! Describes what to acquire, and validates it before anything is sent.
+
+use std::time::Duration;
+
+use leasehold_core::{Label, Mode, Name, NameError, Ttl, lease::Renew};
+
+use crate::{
+    driver::acquire::Ask,
+    error::{Error, ErrorKind, Result},
+};
+
+pub(crate) const MAX_NAMES: usize = 256;
+pub(crate) const MAX_VALUE: usize = 4096;
+
+/// What to acquire, as plain data: for programs that choose the lock type at run time. Pass it to
+/// [`Client::acquire`](crate::Client::acquire). A setting left `None` takes the client's default.
+#[derive(Clone, Debug)]
+pub struct LockRequest {
+    /// Sorted and unique.
+    names: Vec<Result<Name, NameError>>,
+    /// Exclusive (the default), read, or semaphore permits.
+    pub mode: Mode,
+    /// See [`Lock::with_wait`](crate::Lock::with_wait).
+    pub wait: Option<Duration>,
+    /// See [`Lock::with_ttl`](crate::Lock::with_ttl).
+    pub ttl: Option<Duration>,
+    /// See [`Lock::with_renew`](crate::Lock::with_renew).
+    pub renew: Option<Renew>,
+    /// See [`Lock::with_label`](crate::Lock::with_label).
+    pub label: Option<String>,
+    /// See [`Lock::with_min_hold`](crate::Lock::with_min_hold).
+    pub min_hold: Option<Duration>,
+    /// Makes this a [campaign](crate::Election::campaign) that publishes the value once elected.
+    pub leader_value: Option<String>,
+}
+
+/// A client's defaults for locks.
+#[derive(Debug)]
+pub(crate) struct Defaults {
+    pub(crate) wait: Duration,
+    pub(crate) ttl: Ttl,
+    pub(crate) renew: Renew,
+    pub(crate) label: Label,
+}
+
+impl LockRequest {
+    /// Requests exclusive locks on all of `names`. Duplicates count once.
+    pub fn new(names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        let mut names: Vec<_> = names.into_iter().map(|it| Name::new(it.into())).collect();
+        names.sort_unstable_by(|a, b| text(a).cmp(text(b)));
+        names.dedup_by(|a, b| text(a) == text(b));
+        Self {
+            names,
+            mode: Mode::Exclusive,
+            wait: None,
+            ttl: None,
+            renew: None,
+            label: None,
+            min_hold: None,
+            leader_value: None,
+        }
+    }
+
+    /// The names, sorted.
+    pub fn names(&self) -> impl ExactSizeIterator<Item = &str> {
+        self.names.iter().map(text)
+    }
+
+    /// Checks the request without a client. Acquiring does the same checks.
+    ///
+    /// # Errors
+    ///
+    /// `Invalid` for a bad name or setting, or for settings that cannot be combined.
+    pub fn validate(&self) -> Result<()> {
+        self.asks(None).map(drop)
+    }
+
+    /// One validated request per name.
+    pub(crate) fn asks(&self, defaults: Option<&Defaults>) -> Result<Vec<Ask>> {
+        let count = self.names.len();
+        if !(1..=MAX_NAMES).contains(&count) {
+            return invalid(format!("expected 1 to {MAX_NAMES} lock names, got {count}"));
+        }
+        let features = [
+            (self.mode.is_shared(), "a read lock or semaphore"),
+            (count > 1, "several names"),
+            (self.min_hold.is_some(), "a minimum hold"),
+            (self.leader_value.is_some(), "an election"),
+        ];
+        let mut used = features.iter().filter(|(is_used, _)| *is_used);
+        if let (Some((_, one)), Some((_, other))) = (used.next(), used.next()) {
+            return invalid(format!("cannot combine {one} with {other}"));
+        }
+        if let Mode::Permit { limit, weight } = self.mode {
+            Mode::permits(limit, weight)?;
+        }
+        self.leader_value.as_deref().map_or(Ok(()), check_value)?;
+        (0..count).map(|index| self.ask(index, defaults)).collect()
+    }
+
+    /// The validated request for the name at `index`.
+    pub(crate) fn ask(&self, index: usize, defaults: Option<&Defaults>) -> Result<Ask> {
+        let name = self.names[index].clone()?;
+        let ask = self.resolve(name, defaults);
+        ask.map_err(|error| error.with_lock_name(text(&self.names[index])))
+    }
+
+    fn resolve(&self, name: Name, defaults: Option<&Defaults>) -> Result<Ask> {
+        if self.min_hold.is_some_and(|span| span > Ttl::MAX.get()) {
+            return invalid("the minimum hold must be at most 24 h");
+        }
+        let renew = self.renew.or(defaults.map(|it| it.renew));
+        if matches!(renew, Some(Renew::AtMost(span)) if span < Ttl::MIN.get()) {
+            return invalid("the maximum hold must be at least 100 ms");
+        }
+        let ttl = defaults.map_or(Ttl::DEFAULT, |it| it.ttl);
+        Ok(Ask {
+            name,
+            mode: self.mode,
+            ttl: self.ttl.map_or(Ok(ttl), Ttl::new)?,
+            renew: renew.unwrap_or_default(),
+            min_hold: self.min_hold.filter(|span| !span.is_zero()),
+            label: match (self.label.as_deref(), defaults) {
+                (None, Some(defaults)) => defaults.label.clone(),
+                (label, _) => Label::new(label.unwrap_or_default())?,
+            },
+        })
+    }
+}
+
+/// Checks what a leader is about to publish.
+pub(crate) fn check_value(value: &str) -> Result<()> {
+    match value.len() {
+        ..=MAX_VALUE => Ok(()),
+        bytes => invalid(format!(
+            "a value of {bytes} bytes is too long: at most {MAX_VALUE}"
+        )),
+    }
+}
+
+fn text(name: &Result<Name, NameError>) -> &str {
+    name.as_ref().map_or_else(NameError::name, Name::as_str)
+}
+
+fn invalid<T>(reason: impl Into<String>) -> Result<T> {
+    Err(Error::new(ErrorKind::Invalid, reason))
+}

@@ -1,0 +1,110 @@
+//! Provides a tokio runtime to callers that have none, or that may block theirs.
+
+use std::{
+    io,
+    pin::Pin,
+    sync::OnceLock,
+    task::{Context, Poll},
+};
+
+use tokio::runtime::{Builder, Handle};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::process;
+
+/// A runtime on a dedicated thread. Once dropped, it finishes the queued releases and exits.
+#[derive(Debug)]
+pub(crate) struct OwnThread {
+    pub(crate) runtime: Handle,
+    _stop: DropGuard,
+}
+
+impl OwnThread {
+    pub(crate) fn start() -> io::Result<Self> {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let stop = CancellationToken::new();
+        let thread = Self {
+            runtime: runtime.handle().clone(),
+            _stop: stop.clone().drop_guard(),
+        };
+        let builder = std::thread::Builder::new().name("leasehold".into());
+        builder.spawn(move || runtime.block_on(until_idle(stop)))?;
+        Ok(thread)
+    }
+}
+
+/// The process-wide runtime, started on first use.
+pub(crate) fn background() -> io::Result<&'static Handle> {
+    // A forked child lacks its parent's thread and appends its own. Reading takes no mutex,
+    // which a child could inherit locked.
+    struct Link(OnceLock<Box<(u32, OwnThread, Self)>>);
+    static FIRST: Link = Link(OnceLock::new());
+    let mut link = &FIRST;
+    loop {
+        match link.0.get().map(Box::as_ref) {
+            Some((id, thread, next)) if *id == process::id() && next.0.get().is_none() => {
+                return Ok(&thread.runtime);
+            }
+            Some((.., next)) => link = next,
+            None => {
+                let own = (process::id(), OwnThread::start()?, Link(OnceLock::new()));
+                let _ = link.0.set(Box::new(own));
+            }
+        }
+    }
+}
+
+/// The background runtime, if the caller is outside tokio.
+pub(crate) fn fallback() -> Option<&'static Handle> {
+    Handle::try_current().err().and_then(|_| background().ok())
+}
+
+/// Boxes a future that needs tokio, so that any executor can poll it.
+pub(crate) fn boxed<'a, F: Future + Send + 'a>(
+    make: impl FnOnce() -> F,
+) -> Pin<Box<dyn Future<Output = F::Output> + Send + 'a>> {
+    match fallback() {
+        None => Box::pin(make()),
+        Some(runtime) => Box::pin(Entered::new(runtime, make)),
+    }
+}
+
+/// A future whose timers, sockets and tasks belong to a given runtime, whoever polls or drops it.
+pub(crate) struct Entered<'a, F>(&'a Handle, Option<Pin<Box<F>>>);
+
+impl<'a, F> Entered<'a, F> {
+    pub(crate) fn new(runtime: &'a Handle, make: impl FnOnce() -> F) -> Self {
+        let _context = runtime.enter();
+        Self(runtime, Some(Box::pin(make())))
+    }
+}
+
+impl<F: Future> Future for Entered<'_, F> {
+    type Output = F::Output;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
+        let _context = self.0.enter();
+        let future = self.1.as_mut();
+        future.map_or(Poll::Pending, |it| it.as_mut().poll(context))
+    }
+}
+
+impl<F> Drop for Entered<'_, F> {
+    fn drop(&mut self) {
+        let _context = self.0.enter();
+        self.1 = None;
+    }
+}
+
+/// Waits until the client is gone, then a little for the releases that are still queued.
+async fn until_idle(gone: CancellationToken) {
+    const LAST_RELEASES: std::time::Duration = std::time::Duration::from_secs(5);
+    gone.cancelled().await;
+    let metrics = Handle::current().metrics();
+    let finished = async {
+        while metrics.num_alive_tasks() > 0 {
+            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        }
+    };
+    let _ = tokio::time::timeout(LAST_RELEASES, finished).await;
+}
