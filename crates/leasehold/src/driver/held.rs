@@ -5,7 +5,7 @@ use std::{
     ops::Deref,
     sync::{
         Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -31,6 +31,8 @@ pub(crate) struct Held {
     /// Where the watchdog's schedule has it; only touched under the schedule's lock.
     pub(super) scheduled: AtomicU64,
     lease: Mutex<Lease>,
+    /// Counts a lost lease once, although both `release` and the drop give it up.
+    was_released: AtomicBool,
     ended: Notify,
     signal: OnceLock<CancellationToken>,
 }
@@ -65,6 +67,7 @@ impl Held {
             serial,
             scheduled: AtomicU64::new(0),
             lease: Mutex::new(lease),
+            was_released: AtomicBool::new(false),
             ended: Notify::new(),
             signal: OnceLock::new(),
         }
@@ -105,7 +108,7 @@ impl Held {
     /// Ends the lease for its holder, who gives it up. Answers where it stood.
     pub(crate) fn release(&self, now: Instant) -> State {
         let before = self.change(|lease| lease.release(now));
-        if before != State::Released {
+        if !self.was_released.swap(true, Ordering::Relaxed) {
             let too_late = matches!(before, State::Lost(_));
             self.story.given_up(now - self.since, too_late);
         }

@@ -76,6 +76,7 @@ mod on {
         }
 
         pub(in crate::driver) fn lost(&self, loss: Loss) {
+            gauge!("leasehold_held", "group" => self.group.clone()).decrement(1.0);
             let cause = match loss {
                 Loss::Missing => "missing",
                 Loss::Revoked => "revoked",
@@ -91,12 +92,13 @@ mod on {
         }
 
         pub(in crate::driver) fn given_up(&self, held: Duration, too_late: bool) {
-            gauge!("leasehold_held", "group" => self.group.clone()).decrement(1.0);
             histogram!("leasehold_hold_seconds", "group" => self.group.clone())
                 .record(held.as_secs_f64());
             if too_late {
                 counter!("leasehold_late_releases_total", "group" => self.group.clone())
                     .increment(1);
+            } else {
+                gauge!("leasehold_held", "group" => self.group.clone()).decrement(1.0);
             }
         }
 

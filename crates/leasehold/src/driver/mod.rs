@@ -82,17 +82,10 @@ impl Driver {
         let reaper = reaper::run(Arc::clone(shared), jobs);
         let watchdog = watchdog::run(Arc::clone(shared), sender.downgrade());
         let pump = pump::run(Arc::clone(shared), events, sender.downgrade());
+        let ending = || Ending(Arc::clone(shared), stop.clone());
         runtime.spawn(reaper);
-        let until = stop.clone();
-        let ending = Ending(Arc::clone(shared), stop.clone());
-        runtime.spawn(async move {
-            let _ending = ending;
-            tokio::select! { biased; () = until.cancelled() => {} () = watchdog => {} }
-        });
-        let until = stop.clone();
-        runtime.spawn(async move {
-            tokio::select! { biased; () = until.cancelled() => {} () = pump => {} }
-        });
+        runtime.spawn(ending().supervise(watchdog));
+        runtime.spawn(ending().supervise(pump));
         (sender, stop)
     }
 
@@ -162,8 +155,16 @@ impl Driver {
     }
 }
 
-/// Notes that the tasks are gone, also when their runtime was dropped under them.
+/// Fails the client's callers when a task panics or its runtime is dropped.
 struct Ending(Arc<Shared>, CancellationToken);
+
+impl Ending {
+    async fn supervise(self, task: impl Future<Output = ()>) {
+        tokio::select! { biased; () = self.1.cancelled() => {} () = task => {} }
+        // The pump may finish early: a store need not send events.
+        self.1.cancelled().await;
+    }
+}
 
 impl Drop for Ending {
     fn drop(&mut self) {

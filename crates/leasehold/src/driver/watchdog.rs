@@ -1,6 +1,14 @@
 //! Renews what is held, in batches, and notices the deadlines that pass.
 
-use std::{collections::BTreeMap, future::poll_fn, mem, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    future::poll_fn,
+    mem,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+    task::Poll,
+    time::Duration,
+};
 
 use leasehold_core::{
     Instant, Renewal, Renewed,
@@ -105,13 +113,13 @@ fn batches(shared: &Shared, now: Instant) -> Vec<Batch> {
 }
 
 /// `call`, which the store has been given once it was polled: from then on a release of the same
-/// leases may follow it.
-async fn given<T>(mut call: Reply<'_, T>, decided: Unfinished) -> T {
+/// leases may follow it. `None` if the backend panics, which counts as a failed call.
+async fn given<T>(mut call: Reply<'_, T>, decided: Unfinished) -> Option<T> {
     let mut decided = Some(decided);
     poll_fn(|context| {
-        let answer = call.as_mut().poll(context);
+        let answer = catch_unwind(AssertUnwindSafe(|| call.as_mut().poll(context)));
         decided = None;
-        answer
+        answer.map_or(Poll::Ready(None), |answer| answer.map(Some))
     })
     .await
 }
@@ -126,10 +134,10 @@ async fn renew(shared: Arc<Shared>, reaper: WeakUnboundedSender<Job>, mut batch:
     }
     let answers = tokio::select! { biased;
         answers = given(shared.backend.renew(&batch.renewals), decided) => answers,
-        () = shared.clock.sleep_until(sent.after(batch.limit)) => Vec::new(),
+        () = shared.clock.sleep_until(sent.after(batch.limit)) => None,
     };
     let now = shared.clock.now();
-    let mut answers = answers.into_iter();
+    let mut answers = answers.into_iter().flatten();
     for held in &batch.held {
         let answer = answers
             .next()
