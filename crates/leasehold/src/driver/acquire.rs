@@ -7,10 +7,12 @@ use leasehold_core::{
     acquisition::{Acquisition, Next, Stop, Terms},
     lease::Renew,
 };
+use tokio::sync::SemaphorePermit;
 use tracing::Instrument;
 
 use super::{
     Driver,
+    admission::Latency,
     held::{Held, Identity},
     progress::Unfinished,
     registry::{Mailbox, Push},
@@ -98,7 +100,13 @@ async fn pursue(
     let mut next = Next::Call;
     loop {
         next = match next {
-            Next::Call => pursuit.call().await,
+            Next::Call => match pursuit.admit().await {
+                Ok(permit) => {
+                    driver.check_open()?;
+                    pursuit.call(permit).await
+                }
+                Err(next) => next,
+            },
             Next::Sleep(until) => pursuit.rest(until).await,
             Next::Confirm(token) => pursuit.confirm(token).await,
             Next::StartOver(pause) => pursuit.start_over(pause).await,
@@ -123,6 +131,8 @@ struct Pursuit<'a> {
     _unfinished: Unfinished,
     /// Nothing was asked yet.
     is_first: bool,
+    /// It has had a place in the store's queue.
+    is_queued: bool,
     /// Something of this owner may be in the store.
     left: bool,
     /// Told to ask again while the last request was under way.
@@ -166,6 +176,7 @@ impl<'a> Pursuit<'a> {
             mailbox,
             _unfinished: Unfinished::new(&shared.reaping),
             is_first: true,
+            is_queued: false,
             left: false,
             has_news: false,
             is_cut_off: false,
@@ -175,7 +186,28 @@ impl<'a> Pursuit<'a> {
         }
     }
 
-    async fn call(&mut self) -> Next {
+    /// Waits until the client has capacity for an attempt. A waiter's heartbeat is never held back:
+    /// it would lose its place.
+    async fn admit(&mut self) -> Result<Option<SemaphorePermit<'a>>, Next> {
+        let shared = &self.driver.shared;
+        let until = match self.mailbox {
+            _ if self.is_queued => return Ok(None),
+            Some(_) if self.is_first => self.machine.give_up().max(self.began.after(FIRST_ANSWER)),
+            Some(_) => self.machine.give_up(),
+            None => self.began.after(shared.settings.call_limit),
+        };
+        let permit = shared.admission.admit(&shared.clock, until).await;
+        permit.map(Some).map_err(|overloaded| {
+            // What the store said to an earlier attempt tells the caller more.
+            self.failure.get_or_insert(overloaded);
+            match self.mailbox {
+                Some(_) => self.machine.woke(until),
+                None => Next::Stop(Stop::Failed),
+            }
+        })
+    }
+
+    async fn call(&mut self, permit: Option<SemaphorePermit<'_>>) -> Next {
         let shared = &self.driver.shared;
         // Read before anything is sent: the validity of what is granted counts from here.
         let sent = shared.clock.now();
@@ -212,6 +244,11 @@ impl<'a> Pursuit<'a> {
                 }
             }
         };
+        if let (Some(permit), Ok(answer)) = (permit, &answer) {
+            let latency = Latency::of(shared.clock.now() - sent, self.ask.ttl);
+            shared.admission.answered(permit, latency);
+            self.is_queued = matches!(answer, Attempt::Queued(_));
+        }
         match (self.take_in(answer), self.has_news) {
             // Told to ask again while the answer was on its way: it may be older than the news.
             (Next::Sleep(_), true) => self.machine.woke(shared.clock.now()),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use leasehold_core::{Grant, Instant, Owner, Request, validity};
 
-use super::{Driver, acquire::Ask, held::Held, release::Undo, story::Story};
+use super::{Driver, acquire::Ask, admission::Latency, held::Held, release::Undo, story::Story};
 use crate::{
     backend::Sent,
     error::{Error, ErrorKind, Result},
@@ -16,6 +16,10 @@ use crate::{
 pub(crate) async fn try_all(driver: &Arc<Driver>, asks: &[Ask]) -> Result<Option<Vec<Arc<Held>>>> {
     driver.check_usable()?;
     let shared = &driver.shared;
+    let until = shared.clock.now().after(shared.settings.call_limit);
+    let permit = shared.admission.admit(&shared.clock, until).await;
+    let permit = permit.map_err(|it| shared.error(it))?;
+    driver.check_open()?;
     let owners: Vec<Owner> = asks
         .iter()
         .map(|ask| shared.new_owner(&ask.label))
@@ -39,6 +43,10 @@ pub(crate) async fn try_all(driver: &Arc<Driver>, asks: &[Ask]) -> Result<Option
             Err(shared.no_answer("the request"))
         }
     };
+    if let (Ok(_), Some(ask)) = (&answer, asks.first()) {
+        let latency = Latency::of(shared.clock.now() - sent, ask.ttl);
+        shared.admission.answered(permit, latency);
+    }
     let nothing_left = match &answer {
         Ok(granted) => granted.is_none(),
         Err(failure) => failure.sent() == Sent::No,

@@ -23,7 +23,9 @@ use crate::{
 
 pub(crate) mod acquire;
 pub(crate) mod acquire_all;
+mod admission;
 pub(crate) mod adopt;
+mod backlog;
 pub(crate) mod extend;
 pub(crate) mod held;
 pub(crate) mod meter;

@@ -50,11 +50,15 @@ impl Progress {
     pub(super) async fn idle(&self) {
         loop {
             let changed = self.changed.notified();
-            if self.left.load(Ordering::Acquire) == 0 {
+            if self.is_idle() {
                 return;
             }
             changed.await;
         }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.left.load(Ordering::Acquire) == 0
     }
 
     pub(super) fn unconfirmed(&self) -> usize {

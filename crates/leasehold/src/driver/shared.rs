@@ -12,6 +12,7 @@ use leasehold_core::{ClientId, Grant, Instant, Label, Name, Owner, lease::Lease,
 use tokio::sync::mpsc;
 
 use super::{
+    admission::Admission,
     held::{Held, Identity},
     meter::Meter,
     progress::{Job, Progress, Unfinished},
@@ -50,6 +51,7 @@ pub(crate) struct Shared {
     pub(crate) client: ClientId,
     pub(super) registry: Registry,
     pub(super) schedule: Schedule,
+    pub(super) admission: Admission,
     pub(super) reaping: Arc<Progress>,
     /// Renewals that were decided on and that the store has not been given yet.
     pub(super) renewing: Arc<Progress>,
@@ -74,6 +76,7 @@ impl Shared {
             client,
             registry: Registry::default(),
             schedule: Schedule::default(),
+            admission: Admission::default(),
             reaping: Arc::default(),
             renewing: Arc::default(),
             host: host_name(),

@@ -6,6 +6,7 @@ mod answers;
 mod ending;
 mod hand_over;
 mod limits;
+mod overload;
 mod panics;
 mod releasing;
 mod requests;

@@ -17,6 +17,8 @@ use leasehold_core::{
 use tokio::{sync::mpsc::WeakUnboundedSender, task::JoinSet};
 
 use super::{
+    admission::Latency,
+    backlog::{Backlog, Due, InFlight},
     held::Held,
     progress::{Job, Unfinished},
     shared::Shared,
@@ -42,16 +44,20 @@ impl Shared {
 /// Runs for ever; the driver drops it with the client.
 pub(super) async fn run(shared: Arc<Shared>, reaper: WeakUnboundedSender<Job>) {
     let mut calls = JoinSet::new();
+    let mut backlog = Backlog::default();
     loop {
         let now = shared.clock.now();
-        for batch in batches(&shared, now) {
-            calls.spawn(renew(Arc::clone(&shared), reaper.clone(), batch));
+        begin_renewals(&shared, now, &mut backlog);
+        for batch in batches(backlog.take(now, &shared.admission)) {
+            let in_flight = backlog.send(batch.held.len());
+            calls.spawn(renew(Arc::clone(&shared), reaper.clone(), batch, in_flight));
         }
         let sooner = shared.schedule.sooner.notified();
         let look = shared
             .schedule
             .next_look(shared.clock.now())
-            .unwrap_or(Instant::MAX);
+            .unwrap_or(Instant::MAX)
+            .min(backlog.next_deadline());
         tokio::select! { biased;
             () = sooner => {}
             Some(_) = calls.join_next() => {}
@@ -81,33 +87,47 @@ impl Batch {
     }
 }
 
-/// Begins the renewals that are due, in batches of leases that can wait about equally long.
-fn batches(shared: &Shared, now: Instant) -> Vec<Batch> {
-    let mut by_limit: BTreeMap<u32, Vec<Batch>> = BTreeMap::new();
+/// Begins the renewals that are due.
+fn begin_renewals(shared: &Shared, now: Instant, backlog: &mut Backlog) {
     for held in shared.schedule.due(now) {
         let renewal = held
             .observe(now)
             .is_held()
             .then(|| held.begin_renewal(now))
             .flatten();
-        if let Some((renewal, limit)) = renewal {
-            let class = limit.as_millis().max(1).ilog2();
-            let batches = by_limit.entry(class).or_default();
-            if batches.last().is_none_or(|batch| batch.held.len() == BATCH) {
-                batches.push(Batch {
-                    held: Vec::new(),
-                    renewals: Vec::new(),
-                    limit,
-                });
-            }
-            if let Some(batch) = batches.last_mut() {
-                batch.limit = batch.limit.min(limit);
-                batch.renewals.push(renewal);
-                batch.held.push(Arc::clone(&held));
-            }
-        }
         // A lease under renewal is still to be looked at when its deadline passes.
         shared.schedule.plan(&held);
+        if let Some((renewal, limit)) = renewal {
+            backlog.push(
+                Due {
+                    held,
+                    renewal,
+                    limit,
+                },
+                now,
+            );
+        }
+    }
+}
+
+/// Batches of leases that can wait about equally long.
+fn batches(due: Vec<Due>) -> Vec<Batch> {
+    let mut by_limit: BTreeMap<u32, Vec<Batch>> = BTreeMap::new();
+    for due in due {
+        let class = due.limit.as_millis().max(1).ilog2();
+        let batches = by_limit.entry(class).or_default();
+        if batches.last().is_none_or(|batch| batch.held.len() == BATCH) {
+            batches.push(Batch {
+                held: Vec::new(),
+                renewals: Vec::new(),
+                limit: due.limit,
+            });
+        }
+        if let Some(batch) = batches.last_mut() {
+            batch.limit = batch.limit.min(due.limit);
+            batch.renewals.push(due.renewal);
+            batch.held.push(due.held);
+        }
     }
     by_limit.into_values().flatten().collect()
 }
@@ -124,7 +144,12 @@ async fn given<T>(mut call: Reply<'_, T>, decided: Unfinished) -> Option<T> {
     .await
 }
 
-async fn renew(shared: Arc<Shared>, reaper: WeakUnboundedSender<Job>, mut batch: Batch) {
+async fn renew(
+    shared: Arc<Shared>,
+    reaper: WeakUnboundedSender<Job>,
+    mut batch: Batch,
+    in_flight: InFlight,
+) {
     let decided = Unfinished::new(&shared.renewing);
     // Read before the call: what the store grants counts from here at the earliest.
     let sent = shared.clock.now();
@@ -137,6 +162,13 @@ async fn renew(shared: Arc<Shared>, reaper: WeakUnboundedSender<Job>, mut batch:
         () = shared.clock.sleep_until(sent.after(batch.limit)) => None,
     };
     let now = shared.clock.now();
+    let latency = Latency::of(now - sent, batch.held[0].ttl());
+    in_flight.finish(latency);
+    // There is room now, and this task may go on for long with the notes.
+    shared.schedule.sooner.notify_one();
+    if latency == Latency::High {
+        shared.admission.back_off();
+    }
     let mut answers = answers.into_iter().flatten();
     for held in &batch.held {
         let answer = answers

@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use leasehold_core::{Grant, Instant};
 use tokio::sync::mpsc;
 
 use crate::{
@@ -77,6 +78,10 @@ struct Line {
     chance: Option<Random>,
     /// What another thread does just before the next renewal is sent.
     between: Option<BoxedWork>,
+    /// How long the store works on each lock of a call.
+    cost: Duration,
+    /// When it will have served all calls so far, also those whose callers are gone.
+    busy_until: Option<Instant>,
 }
 
 impl Shaky {
@@ -99,6 +104,22 @@ impl Shaky {
     /// Another thread does this between the decision to renew and the request.
     pub(super) fn do_before_renewal(&self, work: impl Future<Output = ()> + Send + 'static) {
         self.line().between = Some(BoxedWork(Box::pin(work)));
+    }
+
+    /// From here on the store serves one call at a time, and takes so long for each lock.
+    pub(super) fn slow_down(&self, cost: Duration) {
+        self.line().cost = cost;
+    }
+
+    async fn queue_for(&self, locks: usize) {
+        let clock = Backend::clock(&self.memory).expect("it has one");
+        let until = {
+            let (mut line, now) = (self.line(), clock.now());
+            let cost = line.cost * u32::try_from(locks).expect("a batch");
+            let until = line.busy_until.unwrap_or(now).max(now).after(cost);
+            *line.busy_until.insert(until)
+        };
+        clock.sleep_until(until).await;
     }
 
     pub(super) fn tell(&self, event: Event) {
@@ -137,6 +158,7 @@ impl Shaky {
         call: Call,
         execute: impl Future<Output = T> + Send,
     ) -> Result<T, Failure> {
+        self.queue_for(1).await;
         let fate = self.line().next(call);
         self.pass_as(fate, execute).await
     }
@@ -224,6 +246,11 @@ impl Backend for Shaky {
             .await?
     }
 
+    async fn acquire_all(&self, requests: &[Request]) -> Result<Option<Vec<Grant>>, Failure> {
+        self.queue_for(requests.len()).await;
+        Backend::acquire_all(&self.memory, requests).await
+    }
+
     async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
         let between = self.line().between.take();
         if let Some(BoxedWork(mut work)) = between
@@ -233,6 +260,7 @@ impl Backend for Shaky {
         {
             tokio::spawn(work);
         }
+        self.queue_for(renewals.len()).await;
         let fate = self.line().next(Call::Renew);
         let answers = self.pass_as(fate, Backend::renew(&self.memory, renewals));
         match answers.await {

@@ -1,0 +1,116 @@
+//! Renewals that are due wait here while too many are in flight.
+//!
+//! In the store's queue they would time out and be sent again, which adds load until all are lost.
+//! Here they only stretch the renewal interval. New acquisitions are paused meanwhile, so a client
+//! stops growing at about half of what it could keep.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use leasehold_core::{Instant, Renewal};
+
+use super::{
+    admission::{Admission, Latency, MAX_WINDOW, MIN_WINDOW},
+    held::Held,
+    progress::Unfinished,
+};
+
+/// A renewal to be sent.
+pub(super) struct Due {
+    pub(super) held: Arc<Held>,
+    pub(super) renewal: Renewal,
+    /// Its timeout, counted from when it is sent.
+    pub(super) limit: Duration,
+}
+
+#[derive(Default)]
+pub(super) struct Backlog {
+    /// By when each is sent even if the window is full: it may be full of requests that hang.
+    waiting: BTreeMap<(Instant, u64), Due>,
+    window: Arc<Mutex<Window>>,
+    pause: Option<Unfinished>,
+}
+
+struct Window {
+    size: usize,
+    in_flight: usize,
+}
+
+impl Default for Window {
+    fn default() -> Self {
+        Self {
+            size: MAX_WINDOW / 4,
+            in_flight: 0,
+        }
+    }
+}
+
+impl Backlog {
+    /// A renewal waits for at most half of the validity that its lease has left.
+    pub(super) fn push(&mut self, due: Due, now: Instant) {
+        let latest = now.after((due.held.deadline() - now) / 2);
+        self.waiting.insert((latest, due.held.serial), due);
+    }
+
+    /// When the next renewal can wait no longer.
+    pub(super) fn next_deadline(&self) -> Instant {
+        let first = self.waiting.first_key_value();
+        first.map_or(Instant::MAX, |((latest, _), _)| *latest)
+    }
+
+    /// What is to be sent now, the most urgent first. Pauses `admission` while anything is left.
+    pub(super) fn take(&mut self, now: Instant, admission: &Admission) -> Vec<Due> {
+        let room = {
+            let window = lock(&self.window);
+            window.size.saturating_sub(window.in_flight)
+        };
+        let mut taken = Vec::new();
+        while (taken.len() < room || self.next_deadline() <= now)
+            && let Some((_, due)) = self.waiting.pop_first()
+        {
+            taken.push(due);
+        }
+        self.pause = (!self.waiting.is_empty()).then(|| admission.pause());
+        taken
+    }
+
+    /// Counts so many renewals as in flight until the result is dropped.
+    pub(super) fn send(&self, count: usize) -> InFlight {
+        lock(&self.window).in_flight += count;
+        let window = Arc::clone(&self.window);
+        InFlight { window, count }
+    }
+}
+
+/// The share of one batch in the window.
+pub(super) struct InFlight {
+    window: Arc<Mutex<Window>>,
+    count: usize,
+}
+
+impl InFlight {
+    /// Adapts the window to how long the batch took, whether it was answered or not.
+    pub(super) fn finish(self, latency: Latency) {
+        let mut window = lock(&self.window);
+        let Window { size, in_flight } = *window;
+        let size = match latency {
+            Latency::Low if in_flight >= size => size + self.count,
+            Latency::High => size.min(in_flight).saturating_sub(self.count.div_ceil(2)),
+            _ => size,
+        };
+        window.size = size.clamp(MIN_WINDOW, MAX_WINDOW);
+    }
+}
+
+impl Drop for InFlight {
+    fn drop(&mut self) {
+        lock(&self.window).in_flight -= self.count;
+    }
+}
+
+fn lock(window: &Mutex<Window>) -> MutexGuard<'_, Window> {
+    window.lock().unwrap_or_else(PoisonError::into_inner)
+}
