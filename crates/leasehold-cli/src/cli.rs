@@ -100,7 +100,7 @@ pub(crate) enum Command {
 pub(crate) struct Waiting {
     /// Wait at most this long, for the store and then for the lock [default: 10 minutes for a store
     /// that is down, without limit for the lock]
-    #[arg(long, value_name = "DUR", value_parser = duration::parse)]
+    #[arg(short, long, value_name = "DUR", value_parser = duration::parse)]
     pub(crate) wait: Option<Duration>,
     /// Do not wait: fail if another holds the lock or waits for it
     #[arg(short, long, conflicts_with = "wait")]

@@ -3,7 +3,8 @@
 
 use std::{
     collections::VecDeque,
-    ffi::{OsStr, OsString},
+    ffi::OsString,
+    fs::File,
     io::{self, Write},
     os::{
         fd::OwnedFd,
@@ -28,13 +29,13 @@ use tokio::{
 };
 
 use super::{
+    executable::{self, not_run},
     family::Family,
-    guard::{self, Duty},
-    handover,
-    messages::{Order, Report},
+    guard, handover,
+    messages::{Duty, Order, Report},
     pid_of,
     plan::Plan,
-    program,
+    program, terminal,
 };
 use crate::{
     exit::{Exit, Problem},
@@ -79,6 +80,8 @@ pub(crate) enum News {
     Left(Vec<Pid>),
     /// Some of it cannot be signalled.
     OutOfReach(io::Error),
+    /// The guard process terminates it, because this process did not renew in time.
+    Terminating,
     /// The guard process was killed.
     Unguarded,
     /// Something that can be asked for.
@@ -92,6 +95,7 @@ pub(crate) struct Ready {
     pid: Pid,
     way: StdUnixStream,
     family: Family,
+    pub(super) terminal: Option<File>,
 }
 
 impl Ready {
@@ -99,24 +103,34 @@ impl Ready {
     ///
     /// # Errors
     ///
-    /// It cannot be started.
+    /// It cannot be started, or the program of `command` does not exist.
     pub(crate) fn start(command: &[OsString]) -> Result<Self, Problem> {
+        executable::check(command)?;
         let spawn = || {
             let family = Family::found()?;
             let (way, theirs) = StdUnixStream::pair()?;
-            let child = process::Command::new(program())
+            let terminal = terminal::open();
+            let mut guard = process::Command::new(program());
+            if terminal.is_none() {
+                // A KILL for the caller's group must not end both.
+                guard.process_group(0);
+            }
+            let child = guard
                 .arg0("leasehold")
                 .arg(guard::ARGUMENT)
                 .args(command)
                 .stdin(OwnedFd::from(theirs))
-                // A shell that ends this job with KILL must not end both.
-                .process_group(0)
                 .spawn()?;
             let pid = pid_of(&child);
-            Ok(Self { pid, way, family })
+            Ok(Self {
+                pid,
+                way,
+                family,
+                terminal,
+            })
         };
         spawn().map_err(|error: io::Error| match error.kind() {
-            io::ErrorKind::ArgumentListTooLong => Problem::not_run(name(command), &error),
+            io::ErrorKind::ArgumentListTooLong => not_run(command, &error),
             _ => cannot_start(&error),
         })
     }
@@ -148,7 +162,9 @@ impl Ready {
             .chain([Order::Begin])
             .map(|it| it.to_line())
             .collect();
-        let listen = |Self { pid, way, family }: Self| {
+        let listen = |Self {
+                          pid, way, family, ..
+                      }: Self| {
             (&way).write_all(orders.as_bytes())?;
             way.set_nonblocking(true)?;
             let (reports, orders) = UnixStream::from_std(way)?.into_split();
@@ -178,7 +194,7 @@ impl Ready {
             }
             Ok(Some(Report::Refused(errno))) => {
                 let error = io::Error::from_raw_os_error(errno);
-                Err(Problem::not_run(name(command), &error))
+                Err(not_run(command, &error))
             }
             Ok(Some(_)) => Err(Problem::with_exit(
                 Exit::LOST,
@@ -199,16 +215,12 @@ fn cannot_start(error: &io::Error) -> Problem {
         .hint("the system may be out of processes or memory; the command was not run")
 }
 
-fn name(command: &[OsString]) -> &OsStr {
-    command.first().map_or(OsStr::new(""), OsString::as_os_str)
-}
-
 impl Command {
     async fn first_report(&mut self) -> Option<Report> {
         self.guard.as_mut()?.next().await
     }
 
-    /// Its process id, and its process group.
+    /// Its process id.
     pub(crate) const fn leader(&self) -> Pid {
         self.leader
     }
@@ -244,6 +256,7 @@ impl Command {
                 self.exit = Some(exit);
                 News::Other
             }
+            Some(Report::Terminating) => News::Terminating,
             Some(Report::Left(descendants)) => News::Left(descendants),
             Some(Report::OutOfReach(errno)) => {
                 News::OutOfReach(io::Error::from_raw_os_error(errno))
@@ -339,7 +352,7 @@ impl Command {
         let mut news = News::Other;
         for (pid, status) in self.family.changes() {
             if let Some(guard) = self.guard.as_mut().filter(|guard| guard.pid == pid) {
-                guard.is_dead |= status.stopping_signal().is_none();
+                guard.is_dead |= Exit::of(status).is_some();
             } else if pid == self.leader {
                 match status.stopping_signal() {
                     Some(signal) => news = stopped(signal),

@@ -23,7 +23,10 @@ use rustix::{
     thread::gettid,
 };
 
-use crate::time::{CLOCK, Instant};
+use crate::{
+    procfs,
+    time::{CLOCK, Instant},
+};
 
 /// Linux gives no process id as large as this.
 const NUMBERS: i32 = 1 << 22;
@@ -37,12 +40,14 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// The descendants of this process, who are to end together.
 #[derive(Debug)]
 pub(crate) struct Family {
-    /// The command, which leads a process group.
+    /// The command.
     leader: Option<Pid>,
     /// Children that were there before any command, and that are none of its business.
     strangers: HashSet<Pid>,
     /// Whether processes that made a session of their own may stay.
     daemons_stay: bool,
+    /// The caller's session, which the guard process may leave.
+    session: Pid,
     urging: Urging,
     /// What happened to children and nobody has asked for yet.
     changes: Vec<(Pid, WaitStatus)>,
@@ -73,6 +78,7 @@ impl Family {
             leader: None,
             strangers: HashSet::new(),
             daemons_stay: false,
+            session: getsid(None)?,
             urging: Urging::No,
             changes: Vec::new(),
             tried: process::id().cast_signed(),
@@ -148,8 +154,8 @@ impl Family {
         let mut urging = std::mem::replace(&mut self.urging, Urging::No);
         let outcome = match &mut urging {
             Urging::No => Ok(()),
-            Urging::Ask(_, told) => self.tell_others(Signal::SIGTERM, told),
-            Urging::Kill(_) => self.tell_others(Signal::SIGKILL, &mut HashSet::new()),
+            Urging::Ask(_, told) => self.tell_others(Signal::SIGTERM, None, told),
+            Urging::Kill(_) => self.tell_others(Signal::SIGKILL, None, &mut HashSet::new()),
         };
         self.urging = urging;
         outcome
@@ -180,14 +186,19 @@ impl Family {
     }
 
     fn tell(&mut self, signal: Signal) -> io::Result<()> {
-        match self.leader.filter(|&leader| is_alive(leader)) {
-            Some(leader) => send(signal, leader, true),
-            None => self.tell_others(signal, &mut HashSet::new()),
-        }
+        let leader = self.leader.filter(|&leader| is_alive(leader));
+        let group = leader.and_then(|leader| getpgid(Some(leader)).ok());
+        self.tell_others(signal, group, &mut HashSet::new())
     }
 
-    /// Signals the children that are not in `told`, and notes them there.
-    fn tell_others(&mut self, signal: Signal, told: &mut HashSet<Pid>) -> io::Result<()> {
+    /// Signals the children, or `only` those of one process group, that are not in `told`, and
+    /// notes them there.
+    fn tell_others(
+        &mut self,
+        signal: Signal,
+        only: Option<Pid>,
+        told: &mut HashSet<Pid>,
+    ) -> io::Result<()> {
         let mut outcome = Ok(());
         let leader = self.leader.filter(|&leader| is_alive(leader));
         for pid in leader.into_iter().chain(self.living()) {
@@ -197,10 +208,21 @@ impl Family {
             let group = getpgid(Some(pid)).unwrap_or(pid);
             let is_own = group == pid || Some(group) == self.leader;
             let whom = if is_own { group } else { pid };
-            if told.insert(whom)
-                && let Err(error) = send(signal, whom, is_own)
-            {
-                outcome = Err(error);
+            if only.is_some_and(|only| only != group) || told.contains(&whom) {
+                continue;
+            }
+            // The caller's group has other members, so it is signalled process by process.
+            if !is_own && signal == Signal::SIGKILL {
+                // Before the slower walk, which a chain of forks would outrun.
+                let _ = send(signal, pid, false);
+            }
+            let mut targets = vec![whom];
+            if !is_own {
+                targets = procfs::tree(pid);
+                targets.retain(|&it| it == pid || getpgid(Some(it)) == Ok(group));
+            }
+            for target in targets.into_iter().filter(|&it| told.insert(it)) {
+                outcome = send(signal, target, is_own).and(outcome);
             }
         }
         outcome
@@ -221,7 +243,8 @@ impl Family {
     }
 
     fn may_stay(&self, pid: Pid) -> bool {
-        self.strangers.contains(&pid) || self.daemons_stay && is_daemon(pid)
+        let is_daemon = || getsid(Some(pid)).is_ok_and(|session| session != self.session);
+        self.strangers.contains(&pid) || self.daemons_stay && is_daemon()
     }
 
     fn is_childless(&mut self) -> bool {
@@ -230,7 +253,8 @@ impl Family {
     }
 
     fn bury(&mut self) {
-        let next = || wait(WaitOptions::NOHANG | WaitOptions::UNTRACED).ok()?;
+        let options = WaitOptions::NOHANG | WaitOptions::UNTRACED | WaitOptions::CONTINUED;
+        let next = || wait(options).ok()?;
         let changes = std::iter::from_fn(next);
         self.changes.extend(
             changes.map(|(pid, status)| (Pid::from_raw(pid.as_raw_nonzero().get()), status)),
@@ -285,9 +309,4 @@ fn by_number(pid: Pid) -> Option<WaitId<'static>> {
 fn look(whom: WaitId<'_>) -> rustix::io::Result<bool> {
     let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
     Ok(waitid(whom, options)?.is_some())
-}
-
-/// Whether `pid` has made a session of its own, as what is to outlive its starter does.
-fn is_daemon(pid: Pid) -> bool {
-    matches!((getsid(Some(pid)), getsid(None)), (Ok(theirs), Ok(ours)) if theirs != ours)
 }

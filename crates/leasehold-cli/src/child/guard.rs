@@ -11,7 +11,7 @@ use std::{
         fd::{AsFd, OwnedFd},
         unix::{net::UnixStream, process::CommandExt},
     },
-    process::{Command, Stdio},
+    process::Command,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
@@ -20,24 +20,25 @@ use nix::{
     errno::Errno,
     poll::{PollFd, PollFlags, PollTimeout, poll},
     sys::{
-        signal::{SigSet, Signal},
+        signal::{SigSet, Signal, kill},
         signalfd::{SfdFlags, SignalFd},
         time::TimeSpec,
         timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags},
     },
-    unistd::{Pid, chdir},
+    unistd::{Pid, chdir, getpgrp, getpid, getppid, setpgid, setsid},
 };
 
 use super::{
+    executable,
     family::Family,
     handover,
-    messages::{Order, Report},
+    messages::{Duty, Order, Report},
     plan::Plan,
 };
 use crate::{
     exit::Exit,
-    output::{Format, Level, Talk},
-    signals::is_ignored,
+    output::{Level, Talk},
+    signals::stays_ignored,
     time::{CLOCK, Instant},
 };
 
@@ -46,17 +47,6 @@ pub(crate) const ARGUMENT: &str = "__guard";
 
 /// How long after the command's end its descendants are named.
 const PATIENCE: Duration = Duration::from_secs(1);
-
-/// How to watch over a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Duty {
-    /// How long after the wrapper's end the command may live; `None` to let it be.
-    pub(crate) grace: Option<Duration>,
-    /// Whether descendants with a session of their own may stay.
-    pub(crate) daemons_stay: bool,
-    /// How the guard process writes; `None` for not at all.
-    pub(crate) format: Option<Format>,
-}
 
 /// Starts `command` when the wrapper says so, and watches over it to its end.
 pub(crate) fn run(command: &[OsString]) -> Exit {
@@ -99,7 +89,9 @@ fn stand(command: &[OsString]) -> io::Result<()> {
     // A wrapper that is stopped must not stop this process too.
     wrapper.set_nonblocking(true)?;
     let sources = Sources::open()?;
-    let leader = match start(command, environment, stdin) {
+    // The wrapper leaves this process in the caller's group if the command is to run there.
+    let job = Some(getpgrp()).filter(|&group| group != getpid());
+    let leader = match start(command, &environment, stdin, job) {
         Ok(leader) => leader,
         Err(error) => return tell(&mut wrapper, &Report::failure(Report::Refused, &error)),
     };
@@ -113,6 +105,8 @@ fn stand(command: &[OsString]) -> io::Result<()> {
         duty,
         plan: plan.late(duty.grace),
         ended: None,
+        shares_job: job.is_some(),
+        is_stopped: false,
         named: false,
         talk: None,
         unsent: Vec::new(),
@@ -142,10 +136,7 @@ fn disregard_signals() -> io::Result<()> {
         Signal::SIGTTOU,
     ];
     for signal in NOTED {
-        // Under nohup the command is not to hear of HUP; without job control nothing stops it.
-        let stays_ignored =
-            matches!(signal, Signal::SIGHUP | Signal::SIGTSTP) && is_ignored(signal);
-        if !stays_ignored {
+        if !stays_ignored(signal) {
             signal_hook::flag::register(signal as i32, Arc::new(AtomicBool::new(false)))?;
         }
     }
@@ -153,18 +144,38 @@ fn disregard_signals() -> io::Result<()> {
     Ok(SigSet::empty().thread_set_mask()?)
 }
 
+/// Starts the command in the process group `job`, or else in a new one.
 fn start(
     command: &[OsString],
-    environment: Vec<(String, String)>,
+    environment: &[(String, String)],
     stdin: OwnedFd,
+    job: Option<Pid>,
 ) -> io::Result<Pid> {
+    const OWN: Pid = Pid::from_raw(0);
     let (program, arguments) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
-    let child = Command::new(program)
-        .args(arguments)
-        .envs(environment)
-        .stdin(Stdio::from(stdin))
-        .process_group(0)
-        .spawn()?;
+    // A group of an outer PID namespace has no id here, and can only be inherited.
+    let inherits = job == Some(OWN);
+    if job.is_some() && !inherits {
+        // A KILL or STOP for the job must not reach this process.
+        setpgid(OWN, OWN)?;
+    }
+    let spawn = |command: &mut Command| {
+        if !inherits {
+            command.process_group(job.unwrap_or(OWN).as_raw());
+        }
+        command.args(arguments).envs(environment.iter().cloned());
+        command.stdin(stdin.try_clone()?).spawn()
+    };
+    let child = spawn(&mut Command::new(program)).or_else(|error| {
+        let is_unknown_format = error.raw_os_error() == Some(Errno::ENOEXEC as i32);
+        let script = executable::script(program).filter(|_| is_unknown_format);
+        spawn(Command::new("/bin/sh").arg("--").arg(script.ok_or(error)?))
+    })?;
+    // The kernel takes a parent in another group of the same session for a shell that can continue
+    // the job. Leaving the session avoids that, and is not allowed to a group leader.
+    if job.is_some_and(|job| inherits || setpgid(OWN, job).is_ok()) && setsid().is_err() {
+        let _ = setpgid(OWN, OWN);
+    }
     // The command has its own; this one keeps nobody from unmounting it.
     let _ = chdir("/");
     Ok(super::pid_of(&child))
@@ -206,6 +217,9 @@ struct Guard {
     orders: Orders,
     duty: Duty,
     plan: Plan,
+    /// The command was started in the wrapper's process group, and the wrapper stops with it.
+    shares_job: bool,
+    is_stopped: bool,
     /// When the command itself ended.
     ended: Option<Instant>,
     /// The descendants that outlived it were named.
@@ -294,6 +308,11 @@ impl Guard {
             if pid != self.leader {
                 continue;
             }
+            let was_stopped = std::mem::replace(&mut self.is_stopped, status.stopped());
+            if was_stopped && !self.is_stopped && self.shares_job && self.wrapper.is_some() {
+                // Somebody may have continued or killed the command alone.
+                let _ = kill(getppid(), Signal::SIGCONT);
+            }
             if let Some(signal) = status.stopping_signal() {
                 self.report(&Report::Stopped(signal));
             } else if let Some(exit) = Exit::of(status) {
@@ -306,6 +325,9 @@ impl Guard {
     /// Does what is due.
     fn act(&mut self) {
         let now = CLOCK.now();
+        if now >= self.plan.term.min(self.plan.kill) {
+            self.report(&Report::Terminating);
+        }
         if now >= self.plan.kill {
             self.plan = Plan::NEVER;
             self.say("the command did not end in time, killing it");

@@ -1,45 +1,57 @@
-//! The command and the terminal's job control.
+//! Job control. On a terminal the command shares the wrapper's process group, so the kernel sends
+//! Ctrl-C, Ctrl-Z and `fg` to both. The wrapper only relays them to a command outside that group.
 
-use nix::sys::signal::Signal;
+use nix::{
+    sys::signal::{Signal, killpg},
+    unistd::{getpgid, getpgrp},
+};
 
-use super::supervise::Supervisor;
-use crate::{duration::show, output::Level};
+use super::supervise::{OnLost, Supervisor};
+use crate::{duration::show, output::Level, procfs, time::CLOCK};
 
 impl Supervisor<'_> {
-    /// The command was stopped. If it was for using the terminal, it gets it.
-    pub(super) async fn on_stop(&mut self, signal: Signal) {
-        match signal {
-            Signal::SIGTTIN | Signal::SIGTTOU => {
-                if self.terminal.give(self.command.leader()) {
-                    self.signal(Signal::SIGCONT);
-                } else {
-                    self.suspend(true).await;
-                }
-            }
-            Signal::SIGTSTP if self.terminal.is_given() => self.suspend(true).await,
-            _ => self
-                .talk
-                .say(Level::Info, format!("the command was stopped by {signal}")),
+    /// Ctrl-C or Ctrl-\ was typed.
+    pub(super) fn on_key(&mut self, signal: Signal) {
+        let leader = self.command.leader();
+        // A REPL or `psql` takes any number of Ctrl-C: only one that cannot have an effect counts
+        // towards a kill.
+        let ignores = |&pid| procfs::ignored(pid).contains(signal);
+        let is_handled = self.command.exit().is_none()
+            && getpgid(Some(leader)).unwrap_or_else(|_| getpgrp()) == getpgrp()
+            && !procfs::tree(leader).iter().all(ignores);
+        if is_handled {
+            self.told_to_end = true;
+        } else {
+            self.pass_on(signal);
         }
     }
 
-    /// Stops as a job, and goes on with the command when the shell says so.
-    pub(super) async fn suspend(&mut self, wants_terminal: bool) {
-        let group = self.command.leader();
-        let left = show(self.lease.remaining());
-        self.terminal.take_back(group, false);
-        self.talk.say(
-            Level::Warning,
-            format!(
-                "suspended and not renewing: the command is ended unless it goes on within {left}"
-            ),
-        );
-        self.talk.flush();
-        self.terminal.suspend();
-        self.jobs.resumed().await;
-        if wants_terminal {
-            self.terminal.give(group);
+    /// The command was stopped. The shell only sees the wrapper, which therefore stops too.
+    pub(super) fn on_stop(&self, signal: Signal) {
+        let text = format!("the command was stopped by {signal}");
+        self.talk.say(Level::Info, text);
+        // TTIN and TTOU go to a whole process group anyway.
+        if self.has_terminal && matches!(signal, Signal::SIGSTOP | Signal::SIGTSTP) {
+            let leader = self.command.leader();
+            self.signals.stop_if(|| procfs::is_stopped(leader));
         }
-        self.signal(Signal::SIGCONT);
+    }
+
+    /// Stops together with the command, until the job is continued.
+    pub(super) fn suspend(&self) {
+        // No such group exists while the command shares that of the wrapper.
+        let group = self.command.leader();
+        let _ = killpg(group, Signal::SIGTSTP);
+        let plan = self.plan();
+        let (what, at) = match self.options.on_lost {
+            OnLost::Term => ("the command is terminated", plan.term.min(plan.kill)),
+            OnLost::Warn => ("the lock is lost", self.lease.deadline()),
+        };
+        let left = show(at - CLOCK.now());
+        let text = format!("suspended and not renewing: {what} unless resumed within {left}");
+        self.talk.say(Level::Warning, text);
+        self.talk.flush();
+        self.signals.suspend();
+        let _ = killpg(group, Signal::SIGCONT);
     }
 }

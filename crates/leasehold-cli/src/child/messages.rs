@@ -4,8 +4,19 @@ use std::{io, time::Duration};
 
 use nix::unistd::Pid;
 
-use super::{guard::Duty, plan::Plan};
+use super::plan::Plan;
 use crate::{exit::Exit, output::Format, time::Instant};
+
+/// How to watch over a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Duty {
+    /// How long after the wrapper's end the command may live; `None` to let it be.
+    pub(crate) grace: Option<Duration>,
+    /// Whether descendants with a session of their own may stay.
+    pub(crate) daemons_stay: bool,
+    /// How the guard process writes; `None` for not at all.
+    pub(crate) format: Option<Format>,
+}
 
 /// What the wrapper says.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +44,8 @@ pub(crate) enum Report {
     Signalled,
     /// One of the processes may not be signalled, for the reason with this number.
     OutOfReach(i32),
+    /// The lease is about to expire, and the guard process terminates the command.
+    Terminating,
     /// The command was stopped by this signal.
     Stopped(i32),
     /// The command has ended. What it started may go on.
@@ -94,6 +107,7 @@ impl Report {
         match self {
             Self::Began(pid) => format!("began {pid}\n"),
             Self::Refused(errno) => format!("refused {errno}\n"),
+            Self::Terminating => "terminating\n".into(),
             Self::Signalled => "signalled\n".into(),
             Self::OutOfReach(errno) => format!("out-of-reach {errno}\n"),
             Self::Stopped(signal) => format!("stopped {signal}\n"),
@@ -113,6 +127,7 @@ impl Report {
         Some(match words[..] {
             ["began", number] => Self::Began(pid(&number)?),
             ["refused", errno] => Self::Refused(errno.parse().ok()?),
+            ["terminating"] => Self::Terminating,
             ["signalled"] => Self::Signalled,
             ["out-of-reach", errno] => Self::OutOfReach(errno.parse().ok()?),
             ["stopped", signal] => Self::Stopped(signal.parse().ok()?),
@@ -162,6 +177,7 @@ mod tests {
             Report::Began(pid),
             Report::Refused(2),
             Report::Signalled,
+            Report::Terminating,
             Report::OutOfReach(1),
             Report::Stopped(19),
             Report::Ended(Exit::Code(0)),

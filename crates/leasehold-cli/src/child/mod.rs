@@ -2,8 +2,12 @@
 //!
 //! Three processes, each the parent of the next: the *wrapper*, which is this one, renews the lock
 //! and decides; the [`guard`] process starts the command and ends it, also when the wrapper is
-//! killed or stopped; the command is a process group of its own. Both of the first two inherit what
-//! the command leaves behind, whatever group or session it has moved to: see [`family`].
+//! killed or stopped; the command is last. Both of the first two inherit what the command leaves
+//! behind, whatever group or session it has moved to: see [`family`].
+//!
+//! With a controlling terminal the command stays in the caller's process group, as under
+//! `flock(1)`. Without one it leads its own group, so that a signal from a supervisor reaches it
+//! once, whether it was sent to the wrapper or to the wrapper's group.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -24,6 +28,7 @@ pub(crate) mod plan;
 
 mod command;
 mod ending;
+mod executable;
 mod family;
 mod handover;
 mod jobs;

@@ -3,18 +3,17 @@
 use std::{ffi::OsString, time::Duration};
 
 use leasehold::{Client, Error, Loss, MultiGuard};
-use nix::sys::signal::Signal;
 
 use super::{
     command::{Command, News, Ready},
-    guard::Duty,
+    messages::Duty,
     plan::Plan,
-    terminal::{Jobs, Terminal},
+    terminal::Saved,
 };
 use crate::{
     exit::{Exit, Problem},
     output::{Format, Level, Talk},
-    signals::Signals,
+    signals::{Received, Signals},
     time::{CLOCK, Instant},
 };
 
@@ -73,14 +72,14 @@ impl Outcome {
 /// It was not started.
 pub(crate) async fn run(
     (client, lease): (&Client, &MultiGuard),
-    (ready, command): (Ready, &[OsString]),
+    (mut ready, command): (Ready, &[OsString]),
     environment: Vec<(&str, String)>,
     options: Options,
     signals: &mut Signals,
     talk: &Talk,
 ) -> Result<Outcome, Problem> {
-    let jobs = Jobs::install()
-        .map_err(|error| Problem::usage(format!("cannot watch the terminal: {error}")))?;
+    let has_terminal = ready.terminal.is_some();
+    let saved = ready.terminal.take().and_then(Saved::take);
     lease.check()?;
     let plan = options.plan(lease.deadline());
     let session = client.session();
@@ -94,8 +93,7 @@ pub(crate) async fn run(
         lease,
         options,
         command,
-        terminal: Terminal::open(),
-        jobs,
+        has_terminal,
         signals,
         talk,
         began: CLOCK.now(),
@@ -107,6 +105,10 @@ pub(crate) async fn run(
         said_unreachable: false,
     };
     supervisor.supervise().await;
+    let was_ended = supervisor.killed.or(supervisor.ending).is_some();
+    if let Some(saved) = saved.filter(|_| was_ended) {
+        saved.restore();
+    }
     Ok(supervisor.finish())
 }
 
@@ -134,8 +136,7 @@ pub(super) struct Supervisor<'a> {
     pub(super) lease: &'a MultiGuard,
     pub(super) options: Options,
     pub(super) command: Command,
-    pub(super) terminal: Terminal,
-    pub(super) jobs: Jobs,
+    pub(super) has_terminal: bool,
     pub(super) signals: &'a mut Signals,
     pub(super) talk: &'a Talk,
     /// When the command began.
@@ -155,7 +156,7 @@ pub(super) struct Supervisor<'a> {
 }
 
 enum Event {
-    Signal(Signal),
+    Signal(Received),
     Lost(Loss),
     Command(News),
     Look,
@@ -170,18 +171,19 @@ impl Supervisor<'_> {
             }
             let wake = self.wake();
             match self.next(wake).await {
-                Event::Signal(Signal::SIGTSTP) => {
-                    self.signal(Signal::SIGTSTP);
-                    self.suspend(false).await;
-                }
-                Event::Signal(signal) => self.pass_on(signal),
+                Event::Signal(Received::Stop) => self.suspend(),
+                Event::Signal(Received::Typed(signal)) => self.on_key(signal),
+                Event::Signal(Received::Sent(signal)) => self.pass_on(signal),
                 Event::Lost(loss) => {
                     self.on_loss(loss);
                     if loss == Loss::Revoked && self.options.on_lost == OnLost::Warn {
                         let _ = give_up(self.client, self.lease).await;
                     }
                 }
-                Event::Command(News::Stopped(signal)) => self.on_stop(signal).await,
+                Event::Command(News::Stopped(signal)) => self.on_stop(signal),
+                Event::Command(News::Terminating) => {
+                    self.ending = self.ending.or(Some(CLOCK.now()))
+                }
                 Event::Command(News::Left(descendants)) => self.name(&descendants),
                 Event::Command(News::OutOfReach(error)) => self.say_unreachable(&error),
                 Event::Command(News::Unguarded) => self.on_guard_killed(),
@@ -195,7 +197,6 @@ impl Supervisor<'_> {
         let Self {
             lease,
             command,
-            jobs,
             signals,
             lost,
             ..
@@ -204,7 +205,6 @@ impl Supervisor<'_> {
             biased;
             signal = signals.next_for_command() => Event::Signal(signal),
             (_, loss) = lease.lost(), if lost.is_none() => Event::Lost(loss),
-            signal = jobs.next() => Event::Signal(signal),
             news = command.news() => Event::Command(news),
             () = clock.sleep_until(wake) => Event::Look,
         }
@@ -227,9 +227,7 @@ impl Supervisor<'_> {
         halfway.min(soonest.unwrap_or(Instant::MAX))
     }
 
-    fn finish(mut self) -> Outcome {
-        self.terminal
-            .take_back(self.command.leader(), self.killed.is_some());
+    fn finish(self) -> Outcome {
         let on_account_of_lock = self.ending.is_some() || self.lost.is_some();
         let exit = self.command.exit().filter(|_| !on_account_of_lock);
         Outcome {

@@ -2,7 +2,10 @@
 
 use std::{
     io::{self, IsTerminal, Write},
-    sync::mpsc::{self, SyncSender},
+    sync::{
+        OnceLock,
+        mpsc::{self, SyncSender},
+    },
     thread,
     time::Duration,
 };
@@ -80,11 +83,13 @@ impl Format {
 /// nobody reads, cannot keep a lock from being renewed. What does not fit is dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct Talk {
-    lines: SyncSender<Line>,
     least: Level,
     format: Format,
     colour: bool,
 }
+
+/// The writer thread starts with the first line: most runs print nothing.
+static LINES: OnceLock<SyncSender<Line>> = OnceLock::new();
 
 #[derive(Debug)]
 enum Line {
@@ -96,20 +101,9 @@ impl Talk {
     /// Says what is at least `least`, in `format`; `colour` as the user chose, `None` for where
     /// it makes sense.
     pub(crate) fn new(least: Level, format: Format, colour: Option<bool>) -> Self {
-        let (lines, inbox) = mpsc::sync_channel(1024);
-        // Without the thread the command goes on in silence, rather than not at all.
-        let _ = thread::Builder::new().name("stderr".into()).spawn(move || {
-            for line in inbox {
-                match line {
-                    Line::Text(text) => drop(io::stderr().lock().write_all(text.as_bytes())),
-                    Line::Flush(done) => drop(done.send(())),
-                }
-            }
-        });
         let suits = || io::stderr().is_terminal() && !env::no_color();
         let colour = format == Format::Text && colour.unwrap_or_else(suits);
         Self {
-            lines,
             least,
             format,
             colour,
@@ -165,15 +159,30 @@ impl Talk {
 
     /// Waits until everything said so far is written, or a second is over.
     pub(crate) fn flush(&self) {
+        let Some(lines) = LINES.get() else { return };
         let (done, written) = mpsc::sync_channel(1);
-        if self.lines.try_send(Line::Flush(done)).is_ok() {
+        if lines.try_send(Line::Flush(done)).is_ok() {
             let _ = written.recv_timeout(Duration::from_secs(1));
         }
     }
 
     fn send(&self, line: String) {
-        let _ = self.lines.try_send(Line::Text(line));
+        let _ = LINES.get_or_init(start_writer).try_send(Line::Text(line));
     }
+}
+
+fn start_writer() -> SyncSender<Line> {
+    let (lines, inbox) = mpsc::sync_channel(1024);
+    // Without the thread the command goes on in silence, rather than not at all.
+    let _ = thread::Builder::new().name("stderr".into()).spawn(move || {
+        for line in inbox {
+            match line {
+                Line::Text(text) => drop(io::stderr().lock().write_all(text.as_bytes())),
+                Line::Flush(done) => drop(done.send(())),
+            }
+        }
+    });
+    lines
 }
 
 fn json_line(level: Level, message: &str, facts: Map<String, Value>) -> String {

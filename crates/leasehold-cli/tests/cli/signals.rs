@@ -45,10 +45,10 @@ fn b29_while_connecting() {
     assert!(!store.is_held("j"));
 }
 
-/// Whether `running` has a handler for `signal`.
+/// Whether `running` has blocked `signal`, to read it from a descriptor.
 fn hears(running: &Running, signal: Signal) -> bool {
     let status = fs::read_to_string(format!("/proc/{}/status", running.pid())).unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigBlk:"));
     let mask = u64::from_str_radix(mask.unwrap_or("0").trim(), 16).unwrap();
     mask & (1 << (signal as i32 - 1)) != 0
 }

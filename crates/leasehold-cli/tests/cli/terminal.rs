@@ -12,6 +12,8 @@ use nix::{pty::openpty, unistd::ttyname};
 
 use super::kit::{Marker, Store, wait_until};
 
+mod job_control;
+
 /// A terminal with a shell that does job control.
 pub(crate) struct Terminal {
     keyboard: File,
@@ -21,10 +23,15 @@ pub(crate) struct Terminal {
 
 impl Terminal {
     pub(crate) fn new(store: &Store) -> Self {
+        Self::running(store, "sh -i")
+    }
+
+    /// A terminal whose session leader is `program`, once that has printed the prompt.
+    fn running(store: &Store, program: &str) -> Self {
         let pty = openpty(None, None).unwrap();
         let device = ttyname(&pty.slave).unwrap();
         // A terminal becomes that of the session whose leader opens it.
-        let script = format!("exec sh -i < {0} > {0} 2>&1", device.display());
+        let script = format!("exec {program} < {0} > {0} 2>&1", device.display());
         // Scripts start what they put into the background with INT ignored: these tests too, maybe.
         let shell = Command::new("setsid")
             .args(["env", "--default-signal=INT,QUIT", "sh", "-c", &script])
@@ -32,6 +39,7 @@ impl Terminal {
             .env("PS1", "ready> ")
             .env("LEASEHOLD", env!("CARGO_BIN_EXE_leasehold"))
             .env_remove("ENV")
+            .current_dir(store.path())
             .stdin(Stdio::null())
             .spawn()
             .unwrap();

@@ -12,7 +12,7 @@ use crate::{
     output::{Level, Talk, escape},
     password,
     reader::Reader,
-    signals::Signals,
+    signals,
     store::Store,
 };
 
@@ -36,19 +36,26 @@ pub(crate) async fn run(args: &Serve, global: &Global, talk: &Talk) -> Result<Ex
         .transpose()?;
     if secret.is_none() && !args.listen.ip().is_loopback() {
         let message = format!("{} can be reached from other machines", args.listen);
-        return Err(Problem::usage(message).hint(
-            "give a secret that readers have to know, --secret-file PATH, or listen at 127.0.0.1",
-        ));
+        return Err(Problem::usage(message)
+            .hint("require a secret with --secret-file PATH, or listen on 127.0.0.1"));
     }
+    signals::until_terminated(Box::pin(serve(args, secret, global, talk))).await
+}
+
+async fn serve(
+    args: &Serve,
+    secret: Option<String>,
+    global: &Global,
+    talk: &Talk,
+) -> Result<Exit, Problem> {
     let refused = |error: io::Error| {
-        let message = format!("cannot listen at {}: {error}", args.listen);
-        Problem::usage(message).hint("choose another address with --listen HOST:PORT")
+        let message = format!("cannot listen on {}: {error}", args.listen);
+        Problem::usage(message).hint("choose another address with --listen IP:PORT")
     };
     let store = Store::find(global, talk)?;
     let client = store.connect().await?;
     let listener = TcpListener::bind(args.listen).await.map_err(refused)?;
     let address: SocketAddr = listener.local_addr().map_err(refused)?;
-    let mut signals = Signals::install().map_err(refused)?;
     let mut looks = Reader::new(client.clone(), args.prefix_of_names.clone()).start();
     let board = Arc::new(Board::new(store.object(), secret.is_some()));
     let site = Arc::new(Site {
@@ -63,7 +70,6 @@ pub(crate) async fn run(args: &Serve, global: &Global, talk: &Talk) -> Result<Ex
         format!("http://{address} shows the locks in {store}"),
     );
     tokio::select! { biased;
-        signal = signals.next() => Ok(Exit::Signal(signal as i32)),
         served = async { axum::serve(listener, pages).await } => {
             served.map_err(refused)?;
             Ok(Exit::YES)

@@ -11,7 +11,6 @@ use crate::{
     exit::{Exit, Problem},
     output::{Key, Screen, escape, lock},
     reader::Reader,
-    signals::Signals,
     store::Store,
 };
 
@@ -20,7 +19,6 @@ const TICK: Duration = Duration::from_millis(250);
 
 pub(super) async fn run(reader: Reader, client: Client, store: &Store) -> Result<Exit, Problem> {
     let refused = |error: io::Error| Problem::usage(format!("cannot use the terminal: {error}"));
-    let mut signals = Signals::install().map_err(refused)?;
     let mut table = Table::new(store);
     let mut looks = reader.start();
     let (news, mut heard) = mpsc::unbounded_channel::<String>();
@@ -33,7 +31,6 @@ pub(super) async fn run(reader: Reader, client: Client, store: &Store) -> Result
             .show(&table.lines(Screen::size(), now))
             .map_err(refused)?;
         tokio::select! { biased;
-            signal = signals.next() => return Ok(Exit::Signal(signal as i32)),
             key = keys.recv() => match table.press(key.unwrap_or(Key::Escape)) {
                 Wish::Nothing => {}
                 Wish::Quit => return Ok(Exit::YES),

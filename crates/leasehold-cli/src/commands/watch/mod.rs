@@ -5,6 +5,7 @@ use crate::{
     exit::{Exit, Problem},
     output::{Screen, Talk},
     reader::Reader,
+    signals,
     store::Store,
 };
 
@@ -18,12 +19,21 @@ mod table;
 ///
 /// The store cannot be reached at first, or nothing can be printed.
 pub(crate) async fn run(args: &Watch, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
-    let store = Store::find(global, talk)?;
-    let client = store.connect().await?;
-    let reader = Reader::new(client.clone(), args.prefix_of_names.clone());
-    if Screen::is_there() && !global.json {
-        live::run(reader, client, &store).await
+    let is_live = Screen::is_there() && !global.json;
+    let watch = Box::pin(async {
+        let store = Store::find(global, talk)?;
+        let client = store.connect().await?;
+        let reader = Reader::new(client.clone(), args.prefix_of_names.clone());
+        if is_live {
+            live::run(reader, client, &store).await
+        } else {
+            lines::run(reader, talk).await
+        }
+    });
+    if is_live {
+        // The screen is restored when the future is dropped.
+        signals::until_terminated(watch).await
     } else {
-        lines::run(reader, talk).await
+        watch.await
     }
 }
