@@ -33,10 +33,16 @@ impl Browser {
             .arg(program)
             .args([
                 "--headless=new",
-                "--no-sandbox",
+                "--disable-quic",
+                "--no-first-run",
+                "--disable-background-networking",
+                "--disable-component-update",
+                "--disable-sync",
                 "--disable-gpu",
                 "--hide-scrollbars",
             ])
+            // It does not start as root otherwise.
+            .args(nix::unistd::geteuid().is_root().then_some("--no-sandbox"))
             .arg("--remote-debugging-pipe")
             .arg(format!("--window-size={width},{height}"))
             .arg(format!("--user-data-dir={}", profile.path().display()))

@@ -2,7 +2,8 @@
 
 use std::{fs, path::PathBuf, process::Command};
 
-use leasehold_testkit::servers::RedisServer;
+use leasehold_testkit::servers::{Data, RedisServer};
+use nix::sys::signal::Signal;
 
 use super::{
     browser::Browser,
@@ -55,8 +56,8 @@ fn company(store: &Store) -> Vec<Running> {
 fn a_lock_appears_on_the_page_passes_on_and_is_ended_by_a_click() {
     let server = RedisServer::start();
     let store = Store::at(&server.url());
-    let page = Page::with_secret(&store, "open sesame");
-    let mut browser = Browser::start(1280, 640);
+    let page = Page::with_secret(&store, "öffne dich €");
+    let mut browser = Browser::start(1280, 720);
     browser.open(&format!("http://{}/", page.address));
     browser.wait_for("!document.getElementById('none').hidden");
     let mut runs = company(&store);
@@ -70,6 +71,7 @@ fn a_lock_appears_on_the_page_passes_on_and_is_ended_by_a_click() {
     browser.wait_for(&holder("web-4"));
     browser.click("#locks tr:nth-child(2) button");
     browser.wait_for("document.querySelector('#history .expired') !== null");
+    browser.wait_for("/^(.*\\d:\\d\\d:\\d\\d){3}$/.test(by('axis').textContent)");
     browser.picture(&pictures().join("page.png"));
 
     // A wrong secret ends nothing.
@@ -79,7 +81,7 @@ fn a_lock_appears_on_the_page_passes_on_and_is_ended_by_a_click() {
     browser.wait_for("document.getElementById('answer').textContent.includes('secret')");
     assert!(store.is_held("deploy"));
     browser.run("document.getElementById('secret').select()");
-    browser.write("open sesame");
+    browser.write("öffne dich €");
     browser.click("#end");
     browser.wait_for("!document.getElementById('sure').open");
     browser.wait_for(&holder("web-5"));
@@ -124,4 +126,45 @@ fn a_picture_of_the_table_is_taken() {
          <pre style='font:14px/1.3 \"DejaVu Sans Mono\",monospace;margin:0'>{html}</pre>"
     ));
     browser.picture(&pictures().join("watch.png"));
+}
+
+#[test]
+#[ignore = "deep: needs a browser"]
+fn the_dashboard_tells_similar_names_apart_and_marks_stale_data() {
+    let mut server = RedisServer::start();
+    let store = Store::at(&server.url());
+    for (name, ttl) in [
+        ("job", "59m"),
+        ("job\u{200b}", "23h"),
+        ("job\u{202e}x", "1h"),
+    ] {
+        store.ask(["acquire", name, "--ttl", ttl]);
+    }
+    let page = Page::with_secret(&store, "s");
+    let mut browser = Browser::start(1280, 640);
+    browser.open(&format!("http://{}/", page.address));
+    browser.wait_for("rows.size === 3");
+    let names = browser.run("[...rows.values()].map(it => it.cells[0].innerText).join(' ')");
+    assert_eq!(names, r"job $'job\U0000200b' $'job\U0000202ex'");
+    let cells = "[...document.querySelectorAll('.number')]";
+    let is_cut = format!("{cells}.some(it => it.scrollWidth > it.clientWidth)");
+    assert_eq!(browser.run(&is_cut), false);
+    browser.click("#locks tr:nth-child(2) button");
+    browser.wait_for("document.querySelector('#holders button') !== null");
+    browser.click("#holders button");
+    browser.wait_for("by('whose').textContent.includes('U0000200b')");
+    browser.click("#cancel");
+
+    server.kill();
+    browser.wait_for("document.querySelector('.stale #trouble').innerText.includes('state at')");
+    browser.picture(&pictures().join("stale.png"));
+    let left = "left(locks.get('job'))";
+    assert_eq!(browser.run(left), browser.run(left));
+    server.start_again(Data::Kept);
+    browser.wait_for("by('trouble').hidden");
+
+    page.server.signal(Signal::SIGSTOP);
+    browser.wait_for("by('trouble').innerText.includes('Reconnecting')");
+    page.server.signal(Signal::SIGCONT);
+    browser.wait_for("by('trouble').hidden");
 }

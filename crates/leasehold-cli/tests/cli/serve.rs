@@ -14,7 +14,7 @@ use super::kit::{Running, Store, wait_until};
 /// A page that is served.
 pub(crate) struct Page {
     pub(crate) address: String,
-    _server: Running,
+    pub(crate) server: Running,
 }
 
 struct Answer {
@@ -33,10 +33,7 @@ impl Page {
         };
         wait_until("it listens", || address().is_some());
         let address = address().expect("it listens");
-        let page = Self {
-            address,
-            _server: server,
-        };
+        let page = Self { address, server };
         wait_until("the first look", || page.get("/healthz").status == 200);
         page
     }
@@ -122,7 +119,9 @@ fn programs_get_what_the_page_shows() {
 #[test]
 fn a_store_that_is_away_is_told_by_healthz_and_the_page_lives_on() {
     let mut server = leasehold_testkit::servers::RedisServer::start();
-    let page = Page::start(&Store::at(&server.url()), &[]);
+    let store = Store::at(&server.url());
+    store.ask(["acquire", "j", "--ttl", "10m"]);
+    let page = Page::start(&store, &[]);
     server.kill();
     wait_until("it is noticed", || page.get("/healthz").status == 503);
     assert!(
@@ -130,8 +129,20 @@ fn a_store_that_is_away_is_told_by_healthz_and_the_page_lives_on() {
             .text
             .contains("leasehold_store_answers 0")
     );
+    assert!(!page.get("/metrics").text.contains("locks_held"));
+    let (all, one) = (page.json("/api/locks"), page.json("/api/lock?name=j"));
+    for answer in [&all, &one] {
+        assert_eq!(answer["stale"], true, "{answer}");
+        assert!(answer["trouble"].is_string() && answer["observed_at"].is_string());
+    }
+    // The last known state does not get new times.
+    assert_eq!(store.ask(["status", "j"]).code(), 2);
+    let later = page.json("/api/locks");
+    assert_eq!(later["locks"][0]["holders"], one["holders"]);
+    assert_eq!(later["observed_at"], all["observed_at"]);
     server.start_again(leasehold_testkit::servers::Data::Kept);
     wait_until("it is back", || page.get("/healthz").status == 200);
+    assert_eq!(page.json("/api/locks")["stale"], false);
 }
 
 #[test]
@@ -167,4 +178,75 @@ fn other_machines_and_other_names_see_nothing_without_the_secret() {
     let asked = |headers: &str| page.ask("GET", "/api/locks", headers, "").status;
     assert_eq!(asked("Host: evil.example"), 401);
     assert_eq!(asked("Host: evil.example\r\nAuthorization: Bearer s"), 200);
+}
+
+#[test]
+fn near_misses_of_the_secret_are_rejected() {
+    let store = Store::new();
+    let page = Page::with_secret(&store, "sesame");
+    // Each with "me:" and itself in base 64.
+    for (shown, basic, status) in [
+        ("", "bWU6", 401),
+        ("s", "bWU6cw==", 401),
+        ("sesam", "bWU6c2VzYW0=", 401),
+        ("sesames", "bWU6c2VzYW1lcw==", 401),
+        ("Sesame", "bWU6U2VzYW1l", 401),
+        ("sesame", "bWU6c2VzYW1l", 200),
+    ] {
+        for header in [
+            format!("Authorization: Basic {basic}"),
+            format!("Authorization: Bearer {shown}"),
+            format!("X-Leasehold-Secret: {shown}"),
+        ] {
+            let remote = format!("Host: locks.example\r\n{header}");
+            assert_eq!(
+                page.ask("GET", "/api/locks", &remote, "").status,
+                status,
+                "{header}"
+            );
+            let local = format!("Host: localhost\r\n{header}");
+            let ended = page.ask("POST", "/api/end", &local, r#"{"name":"j","owner":"o"}"#);
+            let may_end = status == 200 && !header.contains("Basic");
+            assert_eq!(ended.status, if may_end { 200 } else { 403 }, "{header}");
+        }
+    }
+}
+
+#[test]
+fn a_secret_need_not_be_ascii_and_passes_a_proxy_with_its_own_login() {
+    let store = Store::new();
+    let page = Page::with_secret(&store, "pä%41");
+    for header in [
+        "Authorization: Bearer pä%41",
+        "Authorization: Basic cHJveHk6eA==\r\nX-Leasehold-Secret: pä%41",
+        "X-Leasehold-Secret: p%C3%A4%2541",
+    ] {
+        let headers = format!("Host: locks.example\r\n{header}");
+        let ended = page.ask("POST", "/api/end", &headers, r#"{"name":"j","owner":"o"}"#);
+        assert_eq!(ended.status, 200, "{header}");
+    }
+}
+
+#[test]
+fn without_a_secret_a_foreign_host_is_named_and_not_asked_for_a_password() {
+    let store = Store::new();
+    let answer = Page::start(&store, &[]).ask("GET", "/", "Host: locks.example", "");
+    assert_eq!(answer.status, 403);
+    for part in ["\"locks.example\"", "Host: localhost", "--secret-file"] {
+        assert!(answer.text.contains(part), "{}", answer.text);
+    }
+}
+
+#[test]
+fn a_held_lock_is_never_reported_as_free() {
+    let store = Store::new();
+    for name in ["a/two words", "a/c++", "b"] {
+        store.ask(["acquire", name, "--ttl", "10m"]);
+    }
+    let page = Page::start(&store, &["a/"]);
+    for query in ["a/two+words", "a/two%20words", "a/c%2B%2B", "a/c++"] {
+        let lock = page.json(&format!("/api/lock?name={query}"));
+        assert_eq!(lock["held"], true, "{lock}");
+    }
+    assert_eq!(page.get("/api/lock?name=b").status, 404);
 }

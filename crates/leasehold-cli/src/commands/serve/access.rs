@@ -1,9 +1,15 @@
 //! Who may see the locks, and who may end a lease.
 
+use std::net::IpAddr;
+
 use axum::http::{
     HeaderMap,
     header::{AUTHORIZATION, HOST},
 };
+use percent_encoding::percent_decode;
+
+/// Carries the secret, plain or percent-encoded, when a proxy uses `Authorization` itself.
+const SECRET: &str = "x-leasehold-secret";
 
 /// What a request has to show.
 #[derive(Debug)]
@@ -28,7 +34,8 @@ impl Access {
             let is_port = port.bytes().all(|byte| byte.is_ascii_digit());
             if is_port { name } else { host }
         });
-        let is_own = matches!(name, "localhost" | "127.0.0.1" | "[::1]");
+        let address = name.trim_matches(['[', ']']).parse::<IpAddr>();
+        let is_own = name == "localhost" || address.is_ok_and(|it| it.is_loopback());
         self.is_local && is_own || self.knows(headers, true)
     }
 
@@ -38,22 +45,32 @@ impl Access {
         self.knows(headers, false)
     }
 
+    pub(super) const fn has_secret(&self) -> bool {
+        self.secret.is_some()
+    }
+
     fn knows(&self, headers: &HeaderMap, as_password: bool) -> bool {
-        let (Some(secret), Some(shown)) = (&self.secret, headers.get(AUTHORIZATION)) else {
+        let Some(secret) = &self.secret else {
             return false;
         };
-        let shown = shown.to_str().unwrap_or_default();
-        match shown.split_once(' ') {
-            Some(("Bearer", shown)) => is_same(shown.as_bytes(), secret.as_bytes()),
-            Some(("Basic", shown)) if as_password => {
-                let shown = decoded(shown).unwrap_or_default();
-                // Whatever the user is called.
-                let begin = shown.iter().position(|&byte| byte == b':');
-                let shown = begin.map(|at| &shown[at + 1..]).unwrap_or_default();
-                is_same(shown, secret.as_bytes())
-            }
-            _ => false,
-        }
+        let header = |name: &str| headers.get(name).map(|value| value.as_bytes());
+        let scheme = |name: &[u8]| header(AUTHORIZATION.as_str())?.strip_prefix(name);
+        let basic = scheme(b"Basic ").filter(|_| as_password).and_then(decoded);
+        // The user name does not matter.
+        let password = basic
+            .as_ref()
+            .and_then(|it| it.splitn(2, |&byte| byte == b':').nth(1));
+        let unescaped: Option<Vec<u8>> = header(SECRET).map(|it| percent_decode(it).collect());
+        let shown = [
+            scheme(b"Bearer "),
+            password,
+            header(SECRET),
+            unescaped.as_deref(),
+        ];
+        shown
+            .into_iter()
+            .flatten()
+            .any(|it| is_same(it, secret.as_bytes()))
     }
 }
 
@@ -65,10 +82,10 @@ fn is_same(shown: &[u8], secret: &[u8]) -> bool {
 }
 
 /// The bytes that `text` stands for in base 64.
-fn decoded(text: &str) -> Option<Vec<u8>> {
+fn decoded(text: &[u8]) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     let (mut bits, mut count) = (0_u32, 0);
-    for byte in text.trim_end_matches('=').bytes() {
+    for &byte in text.iter().take_while(|&&byte| byte != b'=') {
         let digit = match byte {
             b'A'..=b'Z' => byte - b'A',
             b'a'..=b'z' => byte - b'a' + 26,

@@ -13,8 +13,9 @@ use tokio::sync::broadcast;
 use super::{history::History, metrics::Metrics};
 use crate::{
     commands::show,
+    output::word,
     reader::{Look, later},
-    time::{self, CLOCK, Instant},
+    time::{self, CLOCK, Instant, Wall},
 };
 
 /// How many changes are kept for a browser that is slow. After more it is told everything anew.
@@ -33,6 +34,8 @@ pub(super) struct Board {
 #[derive(Debug)]
 struct Known {
     at: Instant,
+    /// The same moment by the wall clock; `None` before the first successful poll.
+    observed: Option<Wall>,
     took: Duration,
     locks: BTreeMap<String, Status>,
     /// Why the store does not answer.
@@ -48,9 +51,10 @@ impl Board {
         Self {
             known: Mutex::new(Known {
                 at: CLOCK.now(),
+                observed: None,
                 took: Duration::ZERO,
                 locks: BTreeMap::new(),
-                trouble: Some("it is being asked for the first time".into()),
+                trouble: Some("waiting for the first poll".into()),
                 history: History::default(),
                 metrics: Metrics::default(),
             }),
@@ -66,17 +70,17 @@ impl Board {
         let (was_at, since) = (known.at, now - look.at);
         let jitter = JITTER + look.took.max(known.took);
         let is_back = known.trouble.take().is_some();
+        (known.at, known.observed, known.took) = (look.at, wall.before(since), look.took);
         let mut locks = BTreeMap::new();
         let mut changed = Vec::new();
         for lock in look.locks {
-            let before = known.locks.remove(&lock.name);
+            let before = known.locks.remove(&lock.name).filter(|_| !is_back);
             if before.is_none_or(|before| !is_same((&before, was_at), (&lock, look.at), jitter)) {
-                changed.push(Value::Object(show::object(&later(&lock, since))));
+                changed.push(Value::Object(known.object(&lock)));
             }
             locks.insert(lock.name.clone(), lock);
         }
         let gone = std::mem::replace(&mut known.locks, locks);
-        (known.at, known.took) = (look.at, look.took);
         for change in &look.changes {
             known.metrics.count(change.what);
             let lock = known.locks.get(&change.name);
@@ -89,7 +93,7 @@ impl Board {
         history.limit(|name| locks.contains_key(name));
         if is_back || !changed.is_empty() || !gone.is_empty() {
             let gone: Vec<&String> = gone.keys().collect();
-            self.tell(&json!({ "locks": changed, "gone": gone, "trouble": null }));
+            self.tell(&known.dated(json!({ "locks": changed, "gone": gone })));
         }
     }
 
@@ -98,7 +102,7 @@ impl Board {
         let mut known = self.known();
         if known.trouble.as_deref() != Some(reason) {
             known.trouble = Some(reason.into());
-            self.tell(&json!({ "locks": [], "gone": [], "trouble": reason }));
+            self.tell(&known.dated(json!({ "locks": known.objects(), "gone": [] })));
         }
     }
 
@@ -109,16 +113,16 @@ impl Board {
         let mut all = self.about.clone();
         all.insert("all".into(), true.into());
         all.insert("locks".into(), known.objects());
-        all.insert("trouble".into(), json!(known.trouble));
-        (Value::Object(all).to_string(), news)
+        (known.dated(all.into()).to_string(), news)
     }
 
     /// All locks, as `leasehold list --json` has them.
     pub(super) fn locks(&self) -> Value {
         let mut all = self.about.clone();
         all.insert("version".into(), 1.into());
-        all.insert("locks".into(), self.known().objects());
-        Value::Object(all)
+        let known = self.known();
+        all.insert("locks".into(), known.objects());
+        known.dated(all.into())
     }
 
     /// One lock as `leasehold status --json` has it, and what happened to it.
@@ -126,10 +130,16 @@ impl Board {
         let known = self.known();
         let free = || Status::new(name.into(), Vec::new(), Vec::new());
         let lock = known.locks.get(name).cloned().unwrap_or_else(free);
-        let mut object = show::object(&later(&lock, CLOCK.now() - known.at));
+        let mut object = known.object(&lock);
         object.insert("version".into(), 1.into());
         object.insert("history".into(), known.history.of(name).into());
-        Value::Object(object)
+        known.dated(object.into())
+    }
+
+    /// Whether `name` has a holder, a waiter or a history.
+    pub(super) fn has(&self, name: &str) -> bool {
+        let known = self.known();
+        known.locks.contains_key(name) || !known.history.of(name).is_empty()
     }
 
     /// For Prometheus.
@@ -156,12 +166,34 @@ impl Board {
 
 impl Known {
     fn objects(&self) -> Value {
-        let since = CLOCK.now() - self.at;
-        let locks = self.locks.values();
-        locks
-            .map(|lock| Value::Object(show::object(&later(lock, since))))
-            .collect()
+        self.locks.values().map(|lock| self.object(lock)).collect()
     }
+
+    /// `lock` as it is now, or as it was last seen if the store is unavailable.
+    fn object(&self, lock: &Status) -> Map<String, Value> {
+        let since = self.trouble.is_none().then(|| CLOCK.now() - self.at);
+        let mut object = show::object(&later(lock, since.unwrap_or_default()));
+        for (index, holder) in lock.holders.iter().enumerate() {
+            let expires = holder.remaining.and_then(|it| self.observed?.after(it));
+            let acquired = holder.held_for.and_then(|it| self.observed?.before(it));
+            object["holders"][index]["expires_at"] = timestamp(expires);
+            object["holders"][index]["acquired_at"] = timestamp(acquired);
+        }
+        object.insert("display_name".into(), word(&lock.name).into());
+        object
+    }
+
+    /// Adds to `object` when it was true, and why there is nothing newer.
+    fn dated(&self, mut object: Value) -> Value {
+        object["observed_at"] = timestamp(self.observed);
+        object["stale"] = self.trouble.is_some().into();
+        object["trouble"] = json!(self.trouble);
+        object
+    }
+}
+
+fn timestamp(wall: Option<Wall>) -> Value {
+    json!(wall.map(|it| it.to_string()))
 }
 
 /// Whether a browser that knows the first look at a lock need not be told of the second. A lease

@@ -36,28 +36,30 @@ impl Metrics {
         let gauges = [
             (
                 "store_answers",
-                "Whether the store answered the last look",
+                "Whether the last poll of the store succeeded",
                 u64::from(answers),
             ),
             ("store_locks_held", "Locks that are held", held as u64),
             (
                 "store_waiting",
-                "Those that wait for a lock",
+                "Waiters across all locks",
                 waiting().sum::<usize>() as u64,
             ),
             (
                 "store_longest_queue",
-                "Those that wait for one lock, at most",
+                "Waiters in the longest queue",
                 waiting().max().unwrap_or(0) as u64,
             ),
             (
                 "store_longest_hold_seconds",
-                "How long a lock has been held, at most",
+                "Age of the oldest current hold",
                 longest,
             ),
         ];
         let mut text = String::new();
-        for (name, help, value) in gauges {
+        // While the store is unavailable the others are unknown.
+        let known = if answers { &gauges[..] } else { &gauges[..1] };
+        for (name, help, value) in known {
             // Writing to a string cannot fail.
             let _ = write!(
                 text,
@@ -68,7 +70,7 @@ impl Metrics {
         let name = "leasehold_store_events_total";
         let _ = write!(
             text,
-            "# HELP {name} What was seen to happen.\n# TYPE {name} counter\n"
+            "# HELP {name} Lock events observed.\n# TYPE {name} counter\n"
         );
         let counts = [
             (What::Acquired, self.acquired),

@@ -61,6 +61,7 @@ async fn serve(
     let site = Arc::new(Site {
         client,
         board: Arc::clone(&board),
+        prefix: args.prefix_of_names.clone(),
         access: Access::new(address.ip().is_loopback(), secret),
         talk: talk.clone(),
     });

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use axum::{
     body::{Body, to_bytes},
     extract::{Request, State},
-    http::{HeaderValue, Method, StatusCode, header},
+    http::{HeaderMap, HeaderValue, Method, StatusCode, header},
     response::{IntoResponse, Response},
 };
 use leasehold::Client;
@@ -33,6 +33,8 @@ const LARGEST_REQUEST: usize = 16 * 1024;
 pub(super) struct Site {
     pub(super) client: Client,
     pub(super) board: Arc<Board>,
+    /// Only names with this prefix are on the board.
+    pub(super) prefix: String,
     pub(super) access: Access,
     pub(super) talk: Talk,
 }
@@ -65,14 +67,14 @@ impl Site {
                     let reason = if may_see {
                         reason
                     } else {
-                        "no answer from the store".into()
+                        "the store is unavailable".into()
                     };
                     (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response()
                 }
             };
         }
         if !may_see {
-            return refused();
+            return self.refuse(request.headers());
         }
         if path == "/api/end" {
             return match *request.method() {
@@ -90,24 +92,59 @@ impl Site {
             "/metrics" => text("text/plain; version=0.0.4", board.metrics()),
             "/api/events" => stream::respond(Arc::clone(board)),
             "/api/locks" => object(StatusCode::OK, &board.locks()),
-            "/api/lock" => match name(request.uri().query()) {
-                Some(name) => object(StatusCode::OK, &board.lock(&name)),
-                None => wrong("the name is missing: /api/lock?name=NAME"),
-            },
-            _ => (StatusCode::NOT_FOUND, "there is no such page\n").into_response(),
+            "/api/lock" => self.lock(request.uri().query().unwrap_or_default()),
+            _ => (StatusCode::NOT_FOUND, "not found\n").into_response(),
         }
+    }
+
+    /// The lock that `query` names.
+    fn lock(&self, query: &str) -> Response {
+        let value = query.split('&').find_map(|it| it.strip_prefix("name="));
+        let value = value.unwrap_or_default();
+        let decode = |text: &str| Some(percent_decode_str(text).decode_utf8().ok()?.into_owned());
+        let Some(name) = decode(&value.replace('+', " ")).filter(|it| !it.is_empty()) else {
+            return wrong("the name is missing: /api/lock?name=NAME");
+        };
+        // `+` is a space, but a name such as `c++` is found unencoded too.
+        let literal = decode(value).filter(|it| self.board.has(it) && !self.board.has(&name));
+        let name = literal.unwrap_or(name);
+        if !name.starts_with(&self.prefix) {
+            let reason = format!("only names that start with {:?} are served", self.prefix);
+            return object(StatusCode::NOT_FOUND, &json!({ "error": reason }));
+        }
+        object(StatusCode::OK, &self.board.lock(&name))
+    }
+
+    /// Asks for a password only if there is one.
+    fn refuse(&self, headers: &HeaderMap) -> Response {
+        let host = headers.get(header::HOST).and_then(|it| it.to_str().ok());
+        let host = host.unwrap_or_default();
+        if self.access.has_secret() {
+            let reason = format!(
+                "requests for host {host:?} need the secret of --secret-file: as the password, \
+                 as a bearer token, or in the X-Leasehold-Secret header\n"
+            );
+            let challenge = "Basic realm=\"leasehold\", charset=\"UTF-8\"";
+            let ask = [(header::WWW_AUTHENTICATE, challenge)];
+            return (StatusCode::UNAUTHORIZED, ask, reason).into_response();
+        }
+        let reason = format!(
+            "host {host:?} is not allowed: have the proxy send \"Host: localhost\", or start \
+             leasehold serve with --secret-file PATH\n"
+        );
+        (StatusCode::FORBIDDEN, reason).into_response()
     }
 
     /// Ends the lease that the request names.
     async fn end(&self, request: Request) -> Response {
         if !self.access.may_end(request.headers()) {
-            let reason = "the secret is missing or wrong: Authorization: Bearer SECRET";
+            let reason = "the secret is missing or wrong (X-Leasehold-Secret, or a bearer token)";
             return object(StatusCode::FORBIDDEN, &json!({ "error": reason }));
         }
         let body = to_bytes(request.into_body(), LARGEST_REQUEST).await;
         let body: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
         let (Some(name), Some(owner)) = (body["name"].as_str(), body["owner"].as_str()) else {
-            return wrong("the body is to be {\"name\": …, \"owner\": …}");
+            return wrong("the body must be {\"name\": …, \"owner\": …}");
         };
         let said = Mutex::new(Vec::new());
         let say = |level, text: String| {
@@ -138,20 +175,6 @@ impl Site {
             }
         }
     }
-}
-
-/// The value of `name` in a query.
-fn name(query: Option<&str>) -> Option<String> {
-    let value = query?.split('&').find_map(|it| it.strip_prefix("name="))?;
-    let name = percent_decode_str(value).decode_utf8().ok()?;
-    Some(name.into_owned()).filter(|name| !name.is_empty())
-}
-
-fn refused() -> Response {
-    let reason = "this page is for this machine (http://127.0.0.1), or for those who know the \
-                  secret of --secret-file\n";
-    let ask = [(header::WWW_AUTHENTICATE, "Basic realm=\"leasehold\"")];
-    (StatusCode::UNAUTHORIZED, ask, reason).into_response()
 }
 
 fn wrong(reason: &str) -> Response {

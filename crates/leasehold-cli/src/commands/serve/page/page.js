@@ -9,10 +9,33 @@ const STEP = 200; // rows that are added at a time: nobody reads ten thousand
 let shown = STEP;
 let chosen = null;
 let canEnd = false;
+let frozenAt = null; // while the data is stale, its times stand still
+let events;
 
-const events = new EventSource('api/events');
-events.onmessage = message => take(JSON.parse(message.data));
-events.onerror = () => trouble('The connection to leasehold serve is lost. Trying again …');
+function connect() {
+  events = new EventSource('api/events');
+  events.onmessage = message => take(JSON.parse(message.data));
+  events.onerror = disconnect;
+}
+
+function disconnect() {
+  events.close();
+  trouble('The connection to leasehold serve is lost, so this data is stale. Reconnecting …');
+}
+
+// An EventSource neither notices a server that hangs nor reconnects after a proxy's error page.
+async function heartbeat() {
+  try {
+    await fetch('healthz', {signal: AbortSignal.timeout(5000)});
+    if (events.readyState === EventSource.CLOSED) connect();
+  } catch {
+    disconnect();
+  }
+  setTimeout(heartbeat, 2000);
+}
+
+connect();
+heartbeat();
 
 function take(news) {
   const now = performance.now();
@@ -24,7 +47,8 @@ function take(news) {
   }
   for (const name of news.gone ?? []) locks.delete(name);
   for (const lock of news.locks) locks.set(lock.name, {...lock, at: now});
-  trouble(news.trouble && `No news from the store: ${news.trouble}`);
+  const state = news.observed_at ? `Showing the state at ${clock(news.observed_at)}` : 'No data yet';
+  trouble(news.stale && `${state}. The store is unavailable: ${news.trouble}`);
   draw();
   const isAbout = news.all || news.gone?.includes(chosen) || news.locks.some(it => it.name === chosen);
   if (chosen !== null && isAbout) look();
@@ -32,14 +56,18 @@ function take(news) {
 
 function trouble(text) {
   by('trouble').hidden = !text;
-  if (by('trouble').textContent !== (text || '')) by('trouble').textContent = text || '';
+  set(by('trouble'), text || '');
+  frozenAt = text ? frozenAt ?? performance.now() : null;
+  document.body.classList.toggle('stale', Boolean(text));
 }
 
 // ---- the table
 
-const since = lock => performance.now() - lock.at;
+const since = lock => Math.max(0, (frozenAt ?? performance.now()) - lock.at);
 const left = lock => Math.min(...lock.holders.map(it => it.remaining_ms ?? Infinity)) - since(lock);
 const held = lock => Math.max(-1, ...lock.holders.map(it => it.held_for_ms ?? -1)) + since(lock);
+const isKept = holder => holder.kind === 'kept';
+const describe = holder => (isKept(holder) ? 'minimum hold after ' : '') + holder.who;
 const waiting = lock => lock.waiters.length + (lock.more_waiters ?? 0);
 
 const orders = {
@@ -70,12 +98,12 @@ function draw() {
   // Rows that stay where they are are not touched: whoever reads or points at one is not disturbed.
   let place = by('locks').firstElementChild;
   for (const lock of page) {
-    const row = rows.get(lock.name) ?? newRow(lock.name);
+    const row = rows.get(lock.name) ?? newRow(lock);
     fill(row, lock);
     if (row === place) place = place.nextElementSibling;
     else by('locks').insertBefore(row, place);
   }
-  by('none').hidden = all.length > 0;
+  by('none').hidden = all.length > 0 || frozenAt !== null;
   by('more').hidden = all.length <= shown;
   by('more').textContent = `Show more (${all.length - page.length} left)`;
   const count = [...locks.values()];
@@ -83,22 +111,22 @@ function draw() {
   set(by('sums'), `${count.filter(it => it.held).length} held, ${sum} waiting`);
 }
 
-function newRow(name) {
+function newRow({name, display_name}) {
   const row = document.createElement('tr');
   for (let cell = 0; cell < 5; cell++) row.insertCell().className = cell > 1 ? 'number' : '';
   const button = document.createElement('button');
   button.type = 'button';
-  button.textContent = name;
+  button.textContent = display_name;
   button.onclick = () => choose(name);
   row.cells[0].append(button);
-  row.cells[0].title = name;
+  row.cells[0].title = display_name;
   rows.set(name, row);
   return row;
 }
 
 function fill(row, lock) {
   const [first, ...others] = lock.holders;
-  const who = first ? first.who + (others.length ? ` and ${others.length} more` : '') : 'nobody yet';
+  const who = first ? describe(first) + (others.length ? ` and ${others.length} more` : '') : 'none';
   set(row.cells[1], who);
   row.cells[1].title = who;
   set(row.cells[4], waiting(lock) || '');
@@ -109,40 +137,48 @@ function fill(row, lock) {
 
 function count(row, lock) {
   const rest = left(lock);
-  set(row.cells[2], !lock.held ? '' : rest === Infinity ? 'for ever' : span(rest));
+  set(row.cells[2], !lock.held ? '' : rest === Infinity ? 'no expiry' : span(rest));
   set(row.cells[3], held(lock) < since(lock) ? '' : span(held(lock)));
   row.classList.toggle('late', lock.held && rest <= 3000);
 }
 
 setInterval(() => {
   for (const [name, row] of rows) count(row, locks.get(name));
+  if (detail) timeline(detail);
 }, 1000);
 
 // ---- one lock
 
+let detail = null; // the chosen lock with its history
+let requests = 0;
+
 function choose(name) {
   chosen = name;
   history.replaceState(null, '', name === null ? '#' : '#' + encodeURIComponent(name));
-  by('one').hidden = name === null;
+  if (name === null) by('one').hidden = true;
   draw();
   if (name !== null) look().then(() => by('one-name').focus({preventScroll: true}));
 }
 
 async function look() {
-  const name = chosen;
-  const answer = await fetch('api/lock?name=' + encodeURIComponent(name));
-  if (!answer.ok || name !== chosen) return;
-  const lock = await answer.json();
-  set(by('one-name'), lock.name);
+  const request = ++requests;
+  const lock = await fetch('api/lock?name=' + encodeURIComponent(chosen))
+    .then(answer => answer.ok ? answer.json() : null)
+    .catch(() => null);
+  if (request !== requests || chosen === null) return;
+  by('one').hidden = !lock;
+  detail = lock && {...lock, at: performance.now()};
+  if (!lock) return;
+  set(by('one-name'), lock.display_name);
   by('holders').replaceChildren(...lock.holders.map(holder => {
     const token = holder.fencing_token ? `, fencing token ${holder.fencing_token}` : '';
-    const item = line(holder.who, (holder.note ? `says ${holder.note}` : '') + token);
+    const item = line(describe(holder), (holder.note ? `value ${holder.note}` : '') + token);
     if (canEnd) {
       const end = document.createElement('button');
       end.type = 'button';
-      end.textContent = 'End …';
-      end.setAttribute('aria-label', `End the lease of ${holder.who}`);
-      end.onclick = () => ask(lock.name, holder);
+      end.textContent = 'Release …';
+      end.setAttribute('aria-label', `Force-release the lock of ${holder.who}`);
+      end.onclick = () => ask(lock, holder);
       item.append(end);
     }
     return item;
@@ -151,36 +187,46 @@ async function look() {
   by('waiters').replaceChildren(...lock.waiters.map(waiter => line(waiter.who)));
   if (!lock.waiters.length) by('waiters').append(nobody());
   if (lock.more_waiters) by('waiters').append(line(`and ${lock.more_waiters} more`));
+  timeline(detail);
   past(lock.history);
 }
 
 function nobody() {
-  const item = line('nobody');
+  const item = line('none');
   item.className = 'nobody';
   return item;
 }
 
 function line(text, small) {
   const item = document.createElement('li');
-  item.textContent = text;
+  set(item, text);
   if (small) {
     const more = document.createElement('small');
-    more.textContent = ' ' + small.replace(/^, /, '');
+    set(more, ' ' + small.replace(/^, /, ''));
     item.append(more);
   }
   return item;
 }
 
 const ENDS = {
-  hold: {released: 'held it and released it', expired: 'lost it: it was not renewed in time'},
-  wait: {acquired: 'waited and got it', 'gave-up': 'waited and gave up'},
+  hold: {released: 'released', expired: 'lease expired'},
+  wait: {acquired: 'waited, then acquired', 'gave-up': 'gave up waiting'},
 };
 
-function past(spans) {
+function timeline(lock) {
+  const spans = lock.history;
+  by('timeline').hidden = !spans.length;
+  if (!spans.length) return;
   const time = text => Date.parse(text);
-  const last = spans.length ? Math.max(...spans.map(it => time(it.to ?? new Date().toISOString()))) : 0;
-  const first = Math.min(...spans.map(it => time(it.from)));
-  const whole = Math.max(last - first, 1000);
+  const now = time(lock.observed_at) + since(lock); // by the server's clock
+  const last = Math.max(...spans.flatMap(it => [time(it.from), it.to ? time(it.to) : now]));
+  const first = Math.min(last - 2000, ...spans.map(it => time(it.from)));
+  const whole = last - first;
+  by('axis').replaceChildren(...[first, first + whole / 2, last].map(at => {
+    const tick = document.createElement('span');
+    tick.textContent = clock(at);
+    return tick;
+  }));
   // One lane for each owner that overlaps with others.
   const lanes = [];
   const bars = spans.map(it => {
@@ -196,12 +242,14 @@ function past(spans) {
     bar.title = it.who;
     return bar;
   });
-  by('line').style.height = lanes.length ? `${lanes.length + .4}rem` : 0;
+  by('line').style.height = `${lanes.length + .4}rem`;
   by('line').replaceChildren(...bars);
+}
+
+function past(spans) {
   by('history').replaceChildren(...spans.toReversed().slice(0, 30).map(it => {
-    const clock = text => new Date(text).toLocaleTimeString([], {hour12: false});
-    const how = it.end ? ENDS[it.what][it.end] ?? it.end : it.what === 'hold' ? 'holds it' : 'waits';
-    const item = line(`${it.who} ${how}`, `${clock(it.from)} – ${it.to ? clock(it.to) : 'now'}`);
+    const how = it.end ? ENDS[it.what][it.end] ?? it.end : it.what === 'hold' ? 'holding' : 'waiting';
+    const item = line(`${it.who}: ${how}`, `${clock(it.from)} – ${it.to ? clock(it.to) : 'now'}`);
     item.className = it.end ?? '';
     return item;
   }));
@@ -211,9 +259,9 @@ function past(spans) {
 
 let victim = null;
 
-function ask(name, holder) {
+function ask({name, display_name}, holder) {
   victim = {name, owner: holder.owner};
-  by('whose').textContent = `${holder.who} holds ${name}.`;
+  set(by('whose'), `${holder.who} holds ${display_name}.`);
   by('answer').textContent = '';
   by('end').disabled = false;
   by('sure').showModal();
@@ -226,13 +274,13 @@ by('sure').querySelector('form').onsubmit = async submit => {
   try {
     const answer = await fetch('api/end', {
       method: 'POST',
-      headers: {Authorization: `Bearer ${by('secret').value}`},
+      headers: {'X-Leasehold-Secret': encodeURIComponent(by('secret').value)},
       body: JSON.stringify(victim),
     });
     const {ended, error} = await answer.json();
     if (error) throw new Error(error);
     if (ended) by('sure').close();
-    else by('answer').textContent = 'It did not hold the lock any more.';
+    else by('answer').textContent = 'It no longer holds the lock.';
   } catch (error) {
     by('answer').textContent = error.message;
     by('end').disabled = false;
@@ -243,7 +291,16 @@ by('sure').querySelector('form').onsubmit = async submit => {
 
 // A text that is set anew is read out anew, and moves what the reader has selected.
 function set(element, text) {
-  if (element.textContent !== String(text)) element.textContent = text;
+  // Labels and values are untrusted: invisible and bidirectional characters are spelled out.
+  const visible = String(text).replace(/[\p{Cc}\p{Cf}]/gu, it => `\\u{${it.codePointAt(0).toString(16)}}`);
+  if (element.textContent !== visible) element.textContent = visible;
+}
+
+// The time of day, with the date unless it is today.
+function clock(time) {
+  const date = new Date(time);
+  const isToday = date.toDateString() === new Date().toDateString();
+  return date.toLocaleTimeString([], {hourCycle: 'h23', ...isToday ? {} : {month: 'short', day: 'numeric'}});
 }
 
 function span(millis) {
