@@ -97,6 +97,12 @@ impl Error {
         self
     }
 
+    /// The same `Busy` error, with more known about its holder.
+    pub(crate) fn with_holder(mut self, message: String, holder: Holder) -> Self {
+        (self.0.message, self.0.holder) = (message, Some(holder));
+        self
+    }
+
     pub(crate) fn with_loss(mut self, loss: Loss) -> Self {
         self.0.loss = Some(loss);
         self

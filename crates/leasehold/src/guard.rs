@@ -50,6 +50,10 @@ impl Guard {
         Self { driver, held }
     }
 
+    pub(crate) fn held(&self) -> &Held {
+        &self.held
+    }
+
     /// The lock's name.
     #[must_use]
     pub fn name(&self) -> &Name {
@@ -379,7 +383,7 @@ impl Guard {
             mode: held.mode,
             token: held.token,
             ttl: held.ttl(),
-            min_hold: held.min_hold,
+            min_hold: held.min_hold(),
         };
         release::detach(&self.driver, held).await?;
         Ok(lease)

@@ -71,6 +71,7 @@ mod lease;
 mod lock;
 mod multi_guard;
 mod multi_lock;
+mod once_per;
 mod process;
 mod request;
 mod run;
@@ -95,6 +96,7 @@ pub use leasehold_core::{
 pub use lock::Lock;
 pub use multi_guard::MultiGuard;
 pub use multi_lock::MultiLock;
+pub use once_per::OncePer;
 pub use request::LockRequest;
 pub use run::RunError;
 pub use rw_lock::RwLock;

@@ -1,11 +1,12 @@
 use std::time::Duration;
 
-use leasehold_core::{HolderKind, Mode, Ttl};
+use leasehold_core::Mode;
 
 use crate::{
     client::Client,
-    error::{Error, ErrorKind, Result},
+    error::Result,
     guard::Guard,
+    once_per::OncePer,
     run::RunError,
     terms::{Terms, terms},
 };
@@ -55,7 +56,8 @@ impl Lock {
     }
 
     /// Keeps the name taken for at least this long after the grant, also after a release or a
-    /// crash: for short jobs on hosts whose clocks differ. At most 24 h.
+    /// crash: for short jobs on hosts whose clocks differ. At most 24 h. A waiter that never gets
+    /// its guard starts no hold.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -108,12 +110,10 @@ impl Lock {
         guard.run(work).await
     }
 
-    /// Runs `work` once per `period`, of all hosts that come for it: `None` on the others.
+    /// Runs `work` on one host per `period`; `None` on the others.
     ///
-    /// Each host calls this at the same times by its own clock, as cron does. The first has the
-    /// lock, and the name stays taken for half a period, however short the work is. So the clocks
-    /// may be up to half a period apart. If the work fails or its host dies, nobody repeats it in
-    /// that period.
+    /// A run that fails or crashes is not repeated in its period. [`OncePer`] can retry it, and
+    /// states how much clock skew is tolerated.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -146,27 +146,16 @@ impl Lock {
     where
         F: AsyncFnOnce(&Guard) -> T,
     {
-        match self.acquire_once_per(period).await {
+        match self.once_per(period).acquire().await {
             Ok(Some(guard)) => guard.run(work).await.map(Some),
             Ok(None) => Ok(None),
             Err(error) => Err(RunError::NotAcquired(error)),
         }
     }
 
-    /// The lock for the first that comes in `period`; `None` for the others.
-    pub(crate) async fn acquire_once_per(&self, period: Duration) -> Result<Option<Guard>> {
-        let half = (period / 2).min(Ttl::MAX.get());
-        let once = self.clone().with_min_hold(half).with_wait(Duration::ZERO);
-        let is_older = |busy: &Error| {
-            let holder = busy.holder().filter(|it| it.kind == HolderKind::Held);
-            holder
-                .and_then(|it| it.held_for)
-                .is_some_and(|held_for| held_for > half)
-        };
-        match once.acquire().await {
-            Err(busy) if busy.kind() == ErrorKind::Busy && !is_older(&busy) => Ok(None),
-            taken => taken.map(Some),
-        }
+    /// This lock as a periodic job: [`run_once_per`](Self::run_once_per) with more control.
+    pub fn once_per(&self, period: Duration) -> OncePer {
+        OncePer::new(self.terms.clone(), period)
     }
 
     /// Acquires the lock, waiting its turn: first come, first served where the store can. It waits

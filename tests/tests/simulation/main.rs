@@ -8,6 +8,7 @@ use std::ops::Range;
 use leasehold_tests::schedules::Simulated;
 
 mod memory;
+mod once_per;
 mod redis;
 mod register;
 

@@ -65,6 +65,7 @@ struct Pursuit<'a> {
 struct Asking<'a> {
     machine: Acquisition,
     owner: &'a str,
+    waits: bool,
     /// What the machine made of the last answer; none while there is none.
     next: Option<Next>,
 }
@@ -139,6 +140,7 @@ impl<'a> Pursuit<'a> {
             Asking {
                 machine: Acquisition::new(terms),
                 owner,
+                waits: terms.waits,
                 next: None,
             }
         });
@@ -146,6 +148,14 @@ impl<'a> Pursuit<'a> {
             asking.next,
             Some(Next::StartOver(_) | Next::Hold { .. } | Next::Stop(_))
         );
+        let is_granted = matches!(asking.next, Some(Next::Hold { .. } | Next::Confirm(_)))
+            || !self.pushed.is_empty();
+        if asking.waits && wait.is_none() && is_granted && asking.owner == owner {
+            // A waiter repeats a granted request to start its minimum hold: this answer counts.
+            asking.machine.call(now);
+            (asking.next, self.lease) = (None, None);
+            return Ok(());
+        }
         if asking.owner != owner {
             let is_pushed = !self.pushed.is_empty();
             if !is_over && !is_pushed {

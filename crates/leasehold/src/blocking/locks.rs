@@ -42,7 +42,7 @@ impl Lock {
         period: Duration,
         work: impl FnOnce(&Guard) -> T,
     ) -> Result<Option<T>, RunError<T>> {
-        let guard = block_on(self.0.acquire_once_per(period)).map_err(RunError::NotAcquired)?;
+        let guard = block_on(self.0.once_per(period).acquire()).map_err(RunError::NotAcquired)?;
         guard.map(|guard| Guard(guard).run(work)).transpose()
     }
 

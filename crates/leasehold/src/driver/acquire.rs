@@ -103,10 +103,13 @@ async fn pursue(
             Next::Call => match pursuit.admit().await {
                 Ok(permit) => {
                     driver.check_open()?;
-                    pursuit.call(permit).await
+                    pursuit.call(permit, false).await
                 }
                 Err(next) => next,
             },
+            Next::Hold { .. } | Next::Confirm(_) if pursuit.owes_min_hold => {
+                pursuit.start_min_hold().await
+            }
             Next::Sleep(until) => pursuit.rest(until).await,
             Next::Confirm(token) => pursuit.confirm(token).await,
             Next::StartOver(pause) => pursuit.start_over(pause).await,
@@ -139,6 +142,8 @@ struct Pursuit<'a> {
     has_news: bool,
     /// The time was up while a request was under way.
     is_cut_off: bool,
+    /// The minimum hold was left out of the last request.
+    owes_min_hold: bool,
     failure: Option<Failure>,
     holder: Option<Holder>,
     /// When to say next that this takes long.
@@ -180,6 +185,7 @@ impl<'a> Pursuit<'a> {
             left: false,
             has_news: false,
             is_cut_off: false,
+            owes_min_hold: false,
             failure: None,
             holder: None,
             says_so_at: began.after(LONG),
@@ -207,12 +213,24 @@ impl<'a> Pursuit<'a> {
         })
     }
 
-    async fn call(&mut self, permit: Option<SemaphorePermit<'_>>) -> Next {
+    /// Repeats a granted request with its minimum hold. A waiter queues without it: otherwise a
+    /// hand-off to a paused or dead process would block the name for the whole hold.
+    async fn start_min_hold(&mut self) -> Next {
+        (self.is_first, self.left) = (true, true);
+        let next = self.call(None, true).await;
+        self.owes_min_hold = !matches!(next, Next::Hold { .. } | Next::Confirm(_));
+        next
+    }
+
+    async fn call(&mut self, permit: Option<SemaphorePermit<'_>>, is_granted: bool) -> Next {
         let shared = &self.driver.shared;
         // Read before anything is sent: the validity of what is granted counts from here.
         let sent = shared.clock.now();
         let mut request = self.ask.request(&self.owner);
-        request.wait = self.machine.call(sent);
+        request.wait = self.machine.call(sent).filter(|_| !is_granted);
+        let can_defer =
+            |_: &mut _| request.wait.is_some() && shared.backend.capabilities().min_hold;
+        self.owes_min_hold = request.min_hold.take_if(can_defer).is_some();
         self.undo.arm();
         let mut limit = self.machine.give_up();
         if self.is_first {
@@ -220,7 +238,7 @@ impl<'a> Pursuit<'a> {
         }
         self.is_first = false;
         let limit = limit.min(sent.after(shared.settings.call_limit));
-        let mailbox = self.mailbox.clone();
+        let mailbox = self.mailbox.clone().filter(|_| !is_granted);
         self.has_news = false;
         let answer = {
             let call = shared.backend.acquire(&request);

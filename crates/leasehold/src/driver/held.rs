@@ -24,6 +24,9 @@ use crate::clock::Clock;
 pub(crate) struct Held {
     identity: Identity,
     since: Instant,
+    /// A minimum hold that only applies once the work is complete.
+    completion_hold: OnceLock<Duration>,
+    is_complete: AtomicBool,
     /// What is published about this holder, to be kept alive with the lease.
     note: Mutex<Option<String>>,
     /// Orders leases that are due at the same instant.
@@ -63,6 +66,8 @@ impl Held {
         Self {
             identity,
             since: now,
+            completion_hold: OnceLock::new(),
+            is_complete: AtomicBool::new(false),
             note: Mutex::new(None),
             serial,
             scheduled: AtomicU64::new(0),
@@ -71,6 +76,21 @@ impl Held {
             ended: Notify::new(),
             signal: OnceLock::new(),
         }
+    }
+
+    pub(crate) fn hold_on_completion(&self, hold: Duration) {
+        let _ = self.completion_hold.set(hold);
+    }
+
+    pub(crate) fn complete(&self) {
+        self.is_complete.store(true, Ordering::Release);
+    }
+
+    /// The minimum hold that a release asks for.
+    pub(crate) fn min_hold(&self) -> Option<Duration> {
+        let is_complete = self.is_complete.load(Ordering::Acquire);
+        let earned = self.completion_hold.get().filter(|_| is_complete);
+        self.identity.min_hold.or(earned.copied())
     }
 
     pub(crate) fn ttl(&self) -> Ttl {

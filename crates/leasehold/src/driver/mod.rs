@@ -146,7 +146,7 @@ impl Driver {
             if lease.release(shared.clock.now()).is_held() {
                 lease.give_signal();
                 shared.forget(&lease);
-                self.reap(&lease.name, &lease.owner, lease.min_hold, lease.longest());
+                self.reap(&lease.name, &lease.owner, lease.min_hold(), lease.longest());
             }
         }
         let until = shared.clock.now().after(limit);

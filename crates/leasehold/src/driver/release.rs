@@ -208,7 +208,7 @@ fn end(driver: &Arc<Driver>, held: &Held) -> Result<(Undo, State)> {
     let before = held.release(shared.clock.now());
     shared.forget(held);
     let ttl = held.longest();
-    let mut undo = Undo::new(driver, &held.name, &held.owner, held.min_hold, ttl);
+    let mut undo = Undo::new(driver, &held.name, &held.owner, held.min_hold(), ttl);
     if before != State::Released {
         undo.arm();
     }

@@ -1,0 +1,273 @@
+//! Periodic jobs in virtual time, with skewed clocks, crashes and a new machine for every run.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use leasehold::{
+    Client, ErrorKind, RunError,
+    backend::{
+        Failure,
+        memory::Memory,
+        register::{Change, Found, Register, RegisterStore, Settings, Written},
+    },
+    clock::Clock,
+    random::Random,
+};
+use tokio::time::{Instant, sleep, sleep_until};
+
+const MINUTE: Duration = Duration::from_secs(60);
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// One row of a database: its version, its text, and when it was written.
+#[derive(Clone, Debug, Default)]
+struct Row(Arc<Mutex<Option<(u64, String, Instant)>>>);
+
+impl Register for Row {
+    type Version = u64;
+
+    fn name(&self) -> &'static str {
+        "row"
+    }
+
+    async fn read(&self, _: &str) -> Result<Option<Found<u64>>, Failure> {
+        let row = self.0.lock().unwrap().clone();
+        Ok(row.map(|(version, text, at)| Found {
+            version,
+            text,
+            age: Some(at.elapsed()),
+            floor: 0,
+        }))
+    }
+
+    async fn write(&self, changes: &[Change<'_, u64>]) -> Result<Written<u64>, Failure> {
+        let mut row = self.0.lock().unwrap();
+        let version = row.as_ref().map(|row| row.0);
+        if version != changes[0].seen.copied() {
+            return Ok(Written::Changed);
+        }
+        let next = version.unwrap_or(0) + 1;
+        *row = Some((next, changes[0].text.into(), Instant::now()));
+        Ok(Written::Done(vec![Some(next)]))
+    }
+
+    async fn keys(&self, _: &str, _: Option<&str>) -> Result<Vec<String>, Failure> {
+        Ok(Vec::new())
+    }
+}
+
+#[derive(Clone)]
+enum Store {
+    /// Expires leases by its own clock, as Redis does.
+    Memory(Memory),
+    /// Leaves expiry to the clients, as PostgreSQL, MySQL and buckets do.
+    Register(Row),
+}
+
+impl Store {
+    /// A client on a machine that has just booted, and whose wall clock shows `wall`.
+    fn client(&self, seed: u64, wall: Duration) -> Client {
+        let builder = Client::builder().random(Random::seeded(seed));
+        let client = match self {
+            Self::Memory(memory) => builder.build(memory.clone()),
+            Self::Register(row) => {
+                let clock = Clock::virtual_time();
+                clock.leap(wall);
+                let settings = Settings::new()
+                    .with_clock(clock)
+                    .with_random(Random::seeded(!seed))
+                    .with_machine(&seed.to_string());
+                builder.build(RegisterStore::new(row.clone(), settings))
+            }
+        };
+        client.unwrap()
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fate {
+    Succeeds,
+    Fails,
+    Crashes,
+}
+
+/// One host's call. Times are in thousandths of a period.
+#[derive(Clone, Copy, Debug)]
+struct Call {
+    seed: u64,
+    period: u32,
+    /// How far the host's clock is behind.
+    skew: u32,
+    length: u32,
+    fate: Fate,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Outcome {
+    Ran { from: Instant, to: Instant },
+    Skipped,
+    Blocked,
+}
+
+#[derive(Clone)]
+struct Schedule {
+    store: Store,
+    start: Instant,
+    period: Duration,
+    retry: bool,
+}
+
+impl Schedule {
+    fn arrival(&self, call: Call) -> Instant {
+        self.start + self.period * call.period + self.period / 1000 * call.skew
+    }
+
+    async fn play(self, call: Call) -> Outcome {
+        sleep_until(self.arrival(call)).await;
+        let client = self
+            .store
+            .client(call.seed, self.period * (call.period + 1));
+        let ttl = (self.period / 20).min(20 * MINUTE);
+        let lock = client.lock("job").with_ttl(ttl);
+        let job = lock.once_per(self.period).with_retry_failed(self.retry);
+        let guard = match job.acquire().await {
+            Ok(Some(guard)) => guard,
+            Ok(None) => return Outcome::Skipped,
+            Err(error) if error.kind() == ErrorKind::Busy => return Outcome::Blocked,
+            Err(error) => panic!("{call:?}: {error}"),
+        };
+        let from = Instant::now();
+        sleep(self.period / 1000 * call.length).await;
+        if call.fate == Fate::Succeeds {
+            job.complete(&guard);
+        }
+        match call.fate {
+            // To the store, a crash is a lease that is neither renewed nor released.
+            Fate::Crashes => drop(guard.into_lease().await.unwrap()),
+            _ => guard.release().await.unwrap(),
+        }
+        Outcome::Ran {
+            from,
+            to: Instant::now(),
+        }
+    }
+
+    /// Checks each call against the runs of its period and those that were alive when it came.
+    fn check(&self, log: &[(Call, Outcome)]) {
+        let runs = log.iter().filter_map(|&(call, outcome)| match outcome {
+            Outcome::Ran { from, to } => Some((call, from, to)),
+            _ => None,
+        });
+        let runs: Vec<_> = runs.collect();
+        let counts = |run: &Call| !self.retry || run.fate == Fate::Succeeds;
+        for &(call, outcome) in log {
+            let came = self.arrival(call);
+            let mut others = runs.iter().filter(|(run, ..)| run.seed != call.seed);
+            let is_right = match outcome {
+                Outcome::Ran { from: start, .. } => !others.any(|(run, from, to)| {
+                    *from <= start && (*to > start || run.period == call.period && counts(run))
+                }),
+                Outcome::Skipped => others
+                    .any(|(run, _, to)| run.period == call.period && (counts(run) || *to >= came)),
+                Outcome::Blocked => {
+                    others.any(|(run, _, to)| run.period < call.period && *to >= came)
+                }
+            };
+            let near = || {
+                log.iter()
+                    .filter(|it| it.0.period.abs_diff(call.period) <= 1)
+            };
+            assert!(
+                is_right,
+                "{call:?} {outcome:?} in {:#?}",
+                near().collect::<Vec<_>>()
+            );
+        }
+    }
+}
+
+/// Plays `periods` periods on both kinds of store, with jobs of these `lengths`.
+async fn play(period: Duration, periods: u32, lengths: &[u32], retry: bool) {
+    for store in [
+        Store::Memory(Memory::new()),
+        Store::Register(Row::default()),
+    ] {
+        let schedule = Schedule {
+            store,
+            start: Instant::now(),
+            period,
+            retry,
+        };
+        let random = Random::seeded(period.as_secs());
+        let below = |limit: usize| random.bits() as usize % limit;
+        let mut calls = Vec::new();
+        for period in 0..periods {
+            for _ in 0..below(5) {
+                let call = Call {
+                    seed: calls.len() as u64,
+                    period,
+                    skew: [0, below(20), below(400)][below(3)] as u32,
+                    length: lengths[below(lengths.len())],
+                    fate: [Fate::Succeeds, Fate::Fails, Fate::Crashes][below(3)],
+                };
+                calls.push((call, tokio::spawn(schedule.clone().play(call))));
+            }
+        }
+        let mut log = Vec::new();
+        for (call, task) in calls {
+            log.push((call, task.await.unwrap()));
+        }
+        schedule.check(&log);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_starts_exactly_once_in_every_period() {
+    play(2 * MINUTE, 300, &[0, 5, 100, 450, 700, 990, 1300], false).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_retries_a_job_starts_until_it_has_succeeded() {
+    play(2 * MINUTE, 300, &[0, 5, 20, 100, 700, 1300], true).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn weekly_monthly_and_yearly_jobs_start_exactly_once() {
+    for (days, periods) in [(7, 20), (30, 10), (365, 3)] {
+        play(days * DAY, periods, &[0, 1], false).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_that_fails_or_is_cancelled_can_be_retried() {
+    let lock = Store::Memory(Memory::new()).client(0, DAY).lock("job");
+    let run = |result: Result<(), ()>| {
+        let job = lock.once_per(DAY).with_retry_failed(true);
+        tokio::spawn(async move {
+            let work = job.run(async move |_| {
+                sleep(MINUTE).await;
+                result
+            });
+            work.await.unwrap()
+        })
+    };
+    let cancelled = run(Ok(()));
+    sleep(MINUTE / 2).await;
+    cancelled.abort();
+    assert_eq!(run(Err(())).await.unwrap(), Some(Err(())));
+    assert_eq!(run(Ok(())).await.unwrap(), Some(Ok(())));
+    assert_eq!(run(Ok(())).await.unwrap(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hold_left_by_a_longer_period_is_reported() {
+    let lock = Store::Memory(Memory::new()).client(0, DAY).lock("job");
+    lock.run_once_per(7 * DAY, async |_| ()).await.unwrap();
+    sleep(DAY).await;
+    let daily = lock.run_once_per(DAY, async |_| ()).await;
+    assert!(
+        matches!(&daily, Err(RunError::NotAcquired(it)) if it.kind() == ErrorKind::Busy),
+        "{daily:?}"
+    );
+}
