@@ -3,11 +3,10 @@
 use std::{ffi::OsString, net::SocketAddr, path::PathBuf, time::Duration};
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
-use leasehold::Ttl;
 
-use crate::{child::OnLost, duration, exit::Scheme, output::Format};
+use crate::{check, child::OnLost, duration, exit::Scheme, output::Format};
 
-/// Run commands under locks that know when they are lost.
+/// Run commands under distributed locks
 #[derive(Debug, Parser)]
 #[command(
     name = "leasehold",
@@ -32,35 +31,35 @@ Durations need a unit: 250ms, 1.5s, 1m30s, 2h.";
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct Global {
-    /// The store: file:PATH, file: (the user's own), redis://HOST:PORT,
+    /// The store: file:PATH, file: (per-user default), redis://HOST:PORT,
     /// postgres://USER@HOST/DATABASE, mysql://USER@HOST/DATABASE, s3://BUCKET/FOLDER, gs://…,
     /// az://…, redlock://HOST,HOST,HOST, etcd://HOST:PORT, zookeeper://HOST:PORT
     /// [env: LEASEHOLD_URL] [default: file:]
     #[arg(long, global = true, value_name = "URL")]
     pub(crate) url: Option<String>,
-    /// Take the store's password from the first line of PATH rather than from the URL
+    /// Read the store's password from the first line of PATH
     #[arg(long, global = true, value_name = "PATH")]
     pub(crate) password_file: Option<PathBuf>,
-    /// What is put before every name in the store [env: LEASEHOLD_PREFIX]
+    /// Prefix for every lock name in the store [env: LEASEHOLD_PREFIX]
     #[arg(long, global = true, value_name = "TEXT")]
     pub(crate) prefix: Option<String>,
-    /// How long one try to connect to the store may take
+    /// Timeout for each connection attempt
     #[arg(long, global = true, value_name = "DUR", default_value = "5s")]
     #[arg(value_parser = duration::parse)]
     pub(crate) connect_timeout: Duration,
     /// Print data on stdout as one JSON object
     #[arg(long, global = true)]
     pub(crate) json: bool,
-    /// Say only why something failed
+    /// Print errors only
     #[arg(short, long, global = true, conflicts_with = "verbose")]
     pub(crate) quiet: bool,
-    /// Say also what went well, and show owners in full; twice, what goes on inside
+    /// More output, and full owner ids; -vv for debug logs
     #[arg(short, long, global = true, action = clap::ArgAction::Count)]
     pub(crate) verbose: u8,
     /// Colours on stderr [env: NO_COLOR]
     #[arg(long, global = true, value_name = "WHEN", default_value = "auto")]
     pub(crate) color: Color,
-    /// How lines on stderr look
+    /// Format of messages on stderr
     #[arg(long, global = true, value_name = "FORMAT", default_value = "text")]
     pub(crate) log_format: Format,
 }
@@ -76,33 +75,86 @@ pub(crate) enum Color {
     Never,
 }
 
-/// What can be done.
+// Only the chosen subcommand's arguments are built. A doc comment on one of their structs would
+// replace the help text here.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
+    /// Run a command while holding a lock
+    ///
+    /// The lock is renewed until the command and all its descendants have exited. If renewal fails,
+    /// they get TERM when only the grace period is left, and KILL shortly before the lease expires.
+    /// A guard process does this even if leasehold itself is killed or stopped.
     Run(Run),
+    /// Run a command while elected leader
+    ///
+    /// The command starts when this candidate wins, and is terminated before another can lead, as
+    /// with `run`. The election is the exclusive lock NAME; the term is its fencing token.
     Elect(Elect),
+    /// Acquire a lock and print its lease, for scripts that cannot use `run`
+    ///
+    /// Nothing renews the lock: call `leasehold renew` within the TTL, and `leasehold release` at
+    /// the end. Anyone who has the lease can do both, so treat it as a secret.
     Acquire(Acquire),
+    /// Renew a lease and print it
+    ///
+    /// On failure the old lease is printed: `lease=$(leasehold renew "$lease")` never loses it.
+    ///
+    /// Exit status: 0 renewed, 1 the lock was lost, 2 error.
     Renew(Renew),
+    /// Release a lease, or force-release a lock
+    ///
+    /// Exit status: 0 released, 1 no longer held, 2 error.
     Release(Release),
+    /// Show a lock's holders and waiters
+    ///
+    /// Exit status: 0 held, 1 free, 2 error.
     Status(Status),
+    /// List locks that have holders or waiters
     List(List),
+    /// Show a live table of locks, or stream their events
+    ///
+    /// On a terminal: arrow keys select a lock, Enter shows its waiters, x force-releases it.
+    ///
+    /// In a pipe: one JSON line per event (held, acquired, released, expired, waits, gave-up). The
+    /// store is polled at most once a second, so shorter holds can be missed.
     Watch(Watch),
+    /// Serve the web dashboard, a JSON API and Prometheus metrics
+    ///
+    /// Read-only and local by default, at http://127.0.0.1:7420. Routes: /api/locks,
+    /// /api/lock?name=NAME, /api/events (server-sent events), /metrics, /healthz.
     Serve(Serve),
+    /// Check the store for unsafe settings
+    ///
+    /// Each finding comes with its consequence and a fix. A test lock, leasehold-doctor, is
+    /// acquired, renewed, handed over and released. Nothing else is changed.
+    ///
+    /// Exit status: 0 healthy, 1 problems found, 2 error.
     Doctor(Doctor),
+    /// Initialise the new nodes of a redlock:// URL
+    ///
+    /// Run it once after setup. Otherwise the nodes are excluded from the quorum for max_ttl,
+    /// because an empty node may have lost locks that are still held. Fails if a node has granted
+    /// locks before or is unreachable.
     FirstStart(FirstStart),
+    /// Print SQL or scripts that check fencing tokens
+    ///
+    /// `leasehold run` passes the token in LEASEHOLD_FENCING_TOKEN. The resource stores the highest
+    /// token it has seen and rejects lower ones, atomically with the write.
     Fence(Fence),
+    /// Print shell completions
     Completions(Completions),
+    /// Write man pages into a directory
     Man(Man),
 }
 
-/// How long to wait for a lock that another holds.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct Waiting {
-    /// Wait at most this long, for the store and then for the lock [default: 10 minutes for a store
-    /// that is down, without limit for the lock]
-    #[arg(short, long, value_name = "DUR", value_parser = duration::parse)]
+    /// Timeout for connecting and acquiring; a plain number means seconds [default: 10 minutes for
+    /// an unavailable store, unlimited for the lock]
+    #[arg(short, long, value_name = "DUR", value_parser = check::wait)]
     pub(crate) wait: Option<Duration>,
-    /// Do not wait: fail if another holds the lock or waits for it
+    /// Fail at once if the lock has a holder or waiters
     #[arg(short, long, conflicts_with = "wait")]
     pub(crate) no_wait: bool,
 }
@@ -124,81 +176,62 @@ impl Waiting {
     }
 }
 
-/// Run a command while holding a lock
-///
-/// The command is started once the lock is held, never through a shell, and the lock is renewed
-/// until the command and everything it started have ended. If the lock cannot be renewed, all of it
-/// is ended before another could get the lock: TERM at the deadline less the grace, KILL shortly
-/// before the deadline. A guard process does so even when this one was killed or stopped.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = RUN_AFTER_HELP)]
 pub(crate) struct Run {
     /// The lock's name: 1 to 512 bytes without control characters
+    #[arg(value_parser = check::name)]
     pub(crate) name: String,
-    /// Hold it together with other readers, and not with a run without --shared
-    #[arg(long, conflicts_with_all = ["permits", "also", "at_least"])]
+    /// Take a shared (read) lock instead of an exclusive one
+    #[arg(short, long, conflicts_with_all = ["permits", "also", "at_least"])]
     pub(crate) shared: bool,
-    /// Let up to N runs of this name go on at the same time; all of them say the same N
+    /// Semaphore: allow N concurrent runs; all must give the same N
     #[arg(long, value_name = "N", conflicts_with_all = ["also", "at_least"])]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) permits: Option<u32>,
-    /// Hold this lock as well, all or none; may be given up to 255 times
+    /// Also acquire this lock, all or none; repeatable up to 255 times
     #[arg(long, value_name = "NAME", conflicts_with = "at_least")]
+    #[arg(value_parser = check::name)]
     pub(crate) also: Vec<String>,
-    /// Keep the name taken for at least this long, however short the command is
-    #[arg(long, value_name = "DUR", value_parser = duration::parse)]
+    /// Minimum hold: block others this long, even after a release; at most 24h
+    #[arg(long, value_name = "DUR", value_parser = check::at_least)]
     pub(crate) at_least: Option<Duration>,
-    /// Run it on one of all hosts that come for it in the same period, such as 1h for an hourly
-    /// job; the others end quietly with status 0
-    #[arg(long, value_name = "PERIOD", value_parser = duration::parse)]
+    /// Run on only one host per period, such as 1h or 7d; the others exit silently with status 0
+    #[arg(long, value_name = "PERIOD", value_parser = check::period)]
     #[arg(conflicts_with_all = ["at_least", "shared", "permits", "also", "wait", "no_wait"])]
     pub(crate) once_per: Option<Duration>,
+    /// With --once-per: a failed or crashed run does not use up its period, so a retry runs
+    #[arg(long, requires = "once_per")]
+    pub(crate) retry_failed: bool,
     #[command(flatten)]
     pub(crate) holding: Holding,
 }
 
-impl Run {
-    /// The same with `--once-per` in the words of the other options: the first to come keeps the
-    /// name for half a period, so that clocks may be apart by as much.
-    pub(crate) fn spelled_out(&self) -> Self {
-        let mut run = self.clone();
-        if let Some(period) = self.once_per {
-            run.at_least = Some((period / 2).min(Ttl::MAX.get()));
-            run.holding.waiting.no_wait = true;
-            run.holding.conflict_exit_code.get_or_insert(0);
-        }
-        run
-    }
-}
-
-/// How a lock is held while a command runs, and the command.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Holding {
-    /// How long the lock outlives a holder that stops renewing it: 100ms to 24h
-    /// [default: 30s, in a bucket 60s]
-    #[arg(long, value_name = "DUR", value_parser = duration::parse)]
+    /// How long the lock lasts without renewal: 100ms to 24h [default: 30s, in a bucket 60s]
+    #[arg(long, value_name = "DUR", value_parser = check::ttl)]
     pub(crate) ttl: Option<Duration>,
     #[command(flatten)]
     pub(crate) waiting: Waiting,
-    /// End the command after this long, with exit status 123
+    /// Terminate the command after this long, with exit status 123
     #[arg(long, value_name = "DUR", value_parser = duration::parse)]
     pub(crate) max_hold: Option<Duration>,
-    /// How long before the deadline the command is asked to end: at most a third of the TTL
-    /// [default: a quarter of the TTL, at most 5s]
+    /// Send TERM this long before the lease expires: at most a third of the TTL [default: a quarter
+    /// of the TTL, at most 5s]
     #[arg(long, value_name = "DUR", value_parser = duration::parse)]
     pub(crate) grace: Option<Duration>,
     /// What to do when the lock is lost or about to be
     #[arg(long, value_name = "WHAT", default_value = "term")]
     pub(crate) on_lost: OnLost,
-    /// Release the lock though daemons that the command started go on: processes with a session
-    /// of their own
+    /// Do not wait for daemons (processes in their own session) that the command started
     #[arg(long)]
     pub(crate) leave_daemons: bool,
     /// The exit status when the lock was not acquired in time [default: 124]
     #[arg(short = 'E', long, value_name = "CODE")]
     pub(crate) conflict_exit_code: Option<u8>,
-    /// Words about the holder for those who look [default: the command's name]
-    #[arg(long, value_name = "TEXT")]
+    /// Label shown by `status` and `list` [default: the command's name]
+    #[arg(long, value_name = "TEXT", value_parser = check::label)]
     pub(crate) label: Option<String>,
     /// The command and its arguments
     #[arg(last = true, required = true, value_name = "CMD", num_args = 1..)]
@@ -209,40 +242,37 @@ pub(crate) struct Holding {
 const RUN_AFTER_HELP: &str = "\
 Exit status:
   the command's own; 128+n if signal n ended it
-  122  the store could not be reached, or was down when the wait ended
-  123  the lock was lost, or --max-hold was over, while the command ran
-  124  another held the lock for the whole wait (-E changes it)
-  125  wrong usage or configuration; the command was not run
+  122  the store was unavailable
+  123  the lock was lost, or --max-hold expired, while the command ran
+  124  timed out waiting for the lock (-E changes it), or --once-per missed its period
+  125  invalid usage or configuration; the command was not run
   126  the command cannot be executed
-  127  there is no such command
+  127  command not found
 
 Environment of the command:
   LEASEHOLD_NAME, LEASEHOLD_OWNER, LEASEHOLD_FENCING_TOKEN, LEASEHOLD_TTL_MS
   LEASEHOLD_FENCING_TOKENS: with --also, those of all its locks in the order given
-  LEASEHOLD_HELD: by it a nested run of the same name is refused
+  LEASEHOLD_HELD: owners of the enclosing runs, to detect a self-deadlock
 
 Example, the same line in the crontabs of several hosts:
   0 3 * * *  leasehold run nightly --once-per 1d --max-hold 6h -- backup --all";
 
-/// Run a command only while leading
-///
-/// Of all who stand for the election NAME, one leads, under a term that is greater than any before.
-/// The command is started once this one leads, and ended before another can lead, as `run` does. It
-/// is the exclusive lock NAME: the term is its fencing token.
 #[derive(Args, Debug)]
 #[command(after_help = ELECT_AFTER_HELP)]
 pub(crate) struct Elect {
     /// The election's name: 1 to 512 bytes without control characters
+    #[arg(value_parser = check::name)]
     pub(crate) name: String,
-    /// What the leader says of itself to those who look, such as its address
+    /// Value that the leader publishes, such as its address
     #[arg(
         long,
         value_name = "TEXT",
         default_value = "",
         hide_default_value = true
     )]
+    #[arg(value_parser = check::value)]
     pub(crate) value: String,
-    /// Stand again when the command has ended or the lead was lost, until a signal ends it
+    /// Campaign again when the command exits or leadership is lost, until terminated
     #[arg(long, conflicts_with_all = ["wait", "no_wait", "conflict_exit_code"])]
     pub(crate) again: bool,
     #[command(flatten)]
@@ -251,155 +281,114 @@ pub(crate) struct Elect {
 
 const ELECT_AFTER_HELP: &str = "\
 Exit status:
-  as that of `leasehold run`: the command's own, 123 when the lead was lost, 124 when it was not
+  as that of `leasehold run`: the command's own, 123 when leadership was lost, 124 when it was not
   won in time; with --again, that of the last command, or 128+n when signal n ended the wait;
   126 and 127 end it too
 
 Environment of the command:
   as with `leasehold run`; LEASEHOLD_FENCING_TOKEN is the term
 
-Example, one scheduler at a time and another within a minute when its machine fails:
+Example, one active scheduler with automatic failover:
   leasehold elect scheduler --again --value $(hostname):8080 -- scheduler";
 
-/// Acquire a lock for a script that cannot be wrapped, and print its lease
-///
-/// The lock then lives by its TTL alone: renew it in time with `leasehold renew`, and give it back
-/// with `leasehold release`. Whoever has the lease can do both, so treat it as a secret.
 #[derive(Args, Debug)]
 pub(crate) struct Acquire {
     /// The lock's name: 1 to 512 bytes without control characters
+    #[arg(value_parser = check::name)]
     pub(crate) name: String,
     /// How long the lock lasts unless it is renewed: 100ms to 24h
-    #[arg(long, value_name = "DUR", value_parser = duration::parse)]
+    #[arg(long, value_name = "DUR", value_parser = check::ttl)]
     pub(crate) ttl: Duration,
     #[command(flatten)]
     pub(crate) waiting: Waiting,
-    /// Keep the name taken for at least this long, however soon it is released
-    #[arg(long, value_name = "DUR", value_parser = duration::parse)]
+    /// Minimum hold: block others this long, even after a release; at most 24h
+    #[arg(long, value_name = "DUR", value_parser = check::at_least)]
     pub(crate) at_least: Option<Duration>,
-    /// Words about the holder for those who look [default: the name of the program that called]
-    #[arg(long, value_name = "TEXT")]
+    /// Label shown by `status` and `list` [default: the calling program's name]
+    #[arg(long, value_name = "TEXT", value_parser = check::label)]
     pub(crate) label: Option<String>,
 }
 
-/// Renew a lease, and print it as it is from then on
-///
-/// If that fails, it is printed as it was: `lease=$(leasehold renew "$lease")` never loses it.
-///
-/// Exit status: 0 renewed, 1 the lock was lost, 2 error.
 #[derive(Args, Debug)]
 pub(crate) struct Renew {
     /// The lease that `leasehold acquire` printed, or - to read it from stdin
     pub(crate) lease: String,
-    /// How long the lock is to last from now on, if that is longer than the lease's own TTL
+    /// Extend the lock to this long from now, if longer than the lease's TTL
+    // Its range is checked later, so that the lease is printed even then.
     #[arg(long, value_name = "DUR", value_parser = duration::parse)]
     pub(crate) ttl: Option<Duration>,
 }
 
-/// Release a lease, or end someone else's by force
-///
-/// Exit status: 0 released, 1 it was not held any more, 2 error.
 #[derive(Args, Debug)]
 pub(crate) struct Release {
     /// The lease that `leasehold acquire` printed, or - to read it from stdin
     #[arg(required_unless_present = "force", conflicts_with = "force")]
     pub(crate) lease: Option<String>,
-    /// End whatever holds NAME, though its holder may still be at work
+    /// Force-release NAME, even if its holder is still running
     #[arg(long, value_name = "NAME", requires = "yes")]
+    #[arg(value_parser = check::name)]
     pub(crate) force: Option<String>,
     /// Only this holder: the owner that `leasehold status -v` shows
     #[arg(long, value_name = "OWNER", requires = "force", conflicts_with = "all")]
     pub(crate) owner: Option<String>,
-    /// All holders, where there are several
+    /// All holders of a shared lock or semaphore
     #[arg(long, requires = "force")]
     pub(crate) all: bool,
-    /// That this is meant
+    /// Confirm
     #[arg(long, requires = "force")]
     pub(crate) yes: bool,
 }
 
-/// Show who holds a lock and who waits for it
-///
-/// Exit status: 0 held, 1 free, 2 error.
 #[derive(Args, Debug)]
 pub(crate) struct Status {
     /// The lock's name
+    #[arg(value_parser = check::name)]
     pub(crate) name: String,
 }
 
-/// List the locks that are held or waited for
 #[derive(Args, Debug)]
 pub(crate) struct List {
-    /// Only names that begin with this
+    /// Only names with this prefix
     #[arg(default_value = "", hide_default_value = true, value_name = "PREFIX")]
     pub(crate) prefix_of_names: String,
 }
 
-/// Watch the locks that are held or waited for
-///
-/// On a terminal this is a table that changes with the store: choose a lock with the arrow keys,
-/// see who waits for it with Enter, end its holder's lease with x.
-///
-/// In a pipe each thing that happens is a JSON object in a line: held (at the start), acquired,
-/// released, expired (its holder did not renew it), waits, gave-up. What comes and goes between two
-/// looks, a second apart or more, is not seen.
 #[derive(Args, Debug)]
 pub(crate) struct Watch {
-    /// Only names that begin with this
+    /// Only names with this prefix
     #[arg(default_value = "", hide_default_value = true, value_name = "PREFIX")]
     pub(crate) prefix_of_names: String,
 }
 
-/// Serve a page that shows the locks as they change
-///
-/// The page is for this machine alone, at http://127.0.0.1:7420, and can change nothing. The same
-/// data are at /api/locks as JSON, at /api/events as server-sent events, and in sums at /metrics
-/// for Prometheus; /healthz says whether the store answers.
 #[derive(Args, Debug)]
 pub(crate) struct Serve {
-    /// Only names that begin with this
+    /// Only names with this prefix
     #[arg(default_value = "", hide_default_value = true, value_name = "PREFIX")]
     pub(crate) prefix_of_names: String,
-    /// Where to listen; for other machines only with --secret-file
+    /// Listen address; a non-loopback address requires --secret-file
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7420")]
     pub(crate) listen: SocketAddr,
-    /// Let those end leases who know the first line of PATH; other machines see nothing without it
+    /// File whose first line is the secret for remote access and force-release
     #[arg(long, value_name = "PATH")]
     pub(crate) secret_file: Option<PathBuf>,
 }
 
-/// Look the store over for what could cost a lock
-///
-/// Each line says what was read, and where something is wrong also what happens and how to mend it.
-/// A lock called leasehold-doctor is acquired, renewed, defended against a wrong owner, handed over
-/// and released. Nothing else is changed.
-///
-/// Exit status: 0 all is well, 1 something is to be mended, 2 error.
 #[derive(Args, Debug)]
 pub(crate) struct Doctor {}
 
-/// Tell the nodes of a redlock:// URL that they are new
-///
-/// To be run once, when the nodes are set up. Without it they have no vote for max_ttl, because a
-/// node that is empty may have forgotten locks that are still held. It is refused where a node has
-/// given locks before, or cannot be reached.
 #[derive(Args, Debug)]
 pub(crate) struct FirstStart {}
 
-/// Print what a resource needs to refuse a holder that comes too late
-///
-/// A command under `leasehold run` finds its fencing token in LEASEHOLD_FENCING_TOKEN. The resource
-/// keeps the largest it has seen and refuses smaller ones, in the same step as the write.
 #[derive(Args, Debug)]
 pub(crate) struct Fence {
-    /// What is to refuse
+    /// The kind of resource to protect
     pub(crate) resource: Fenced,
-    /// For sql: in which dialect
+    /// SQL dialect
     #[arg(long, value_name = "NAME", default_value = "postgres")]
     pub(crate) database: Database,
 }
 
-/// What is to refuse.
+/// The kind of resource to protect
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum Fenced {
     /// Statements for a transaction in a database.
@@ -408,7 +397,7 @@ pub(crate) enum Fenced {
     Redis,
     /// The contract between a client and a service.
     Http,
-    /// A shell script around curl, for S3 and its like.
+    /// A shell script using curl, for S3-compatible storage.
     S3,
 }
 
@@ -423,17 +412,15 @@ pub(crate) enum Database {
     Sqlite,
 }
 
-/// Print the completions for a shell
 #[derive(Args, Debug)]
 pub(crate) struct Completions {
-    /// Which shell
+    /// Target shell
     pub(crate) shell: clap_complete::Shell,
 }
 
-/// Write the manual pages into a directory
 #[derive(Args, Debug)]
 pub(crate) struct Man {
-    /// Where to
+    /// Output directory
     pub(crate) dir: PathBuf,
 }
 

@@ -1,8 +1,7 @@
 //! Every exit status of the command, and what leads to which.
 
 use std::{
-    ffi::OsStr,
-    io,
+    fmt,
     process::{self, ExitCode},
 };
 
@@ -10,7 +9,7 @@ use leasehold::{Error, ErrorKind};
 use rustix::process::{Resource, Rlimit, WaitStatus, getrlimit, setrlimit};
 use signal_hook::low_level::emulate_default_handler;
 
-use crate::output::{self, escape};
+use crate::output;
 
 /// How a program ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,14 +109,14 @@ impl Scheme {
 }
 
 /// Why the command ends without having done what was asked: one line, and what to do about it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Problem {
     pub(crate) message: String,
     pub(crate) hint: Option<String>,
     cause: Cause,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Cause {
     Usage,
     Library(ErrorKind),
@@ -152,16 +151,6 @@ impl Problem {
         }
     }
 
-    /// `program` cannot be run.
-    pub(crate) fn not_run(program: &OsStr, error: &io::Error) -> Self {
-        let exit = match error.kind() {
-            io::ErrorKind::NotFound => Exit::NOT_FOUND,
-            _ => Exit::NOT_EXECUTABLE,
-        };
-        let program = escape(&program.to_string_lossy());
-        Self::with_exit(exit, format!("cannot run {program}: {error}"))
-    }
-
     /// The same with what to do about it.
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
@@ -182,6 +171,14 @@ impl Problem {
         }
     }
 }
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for Problem {}
 
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {

@@ -8,7 +8,7 @@ use std::{
 
 use crate::{
     cli::{Cli, Color, Command, Global},
-    exit::{Exit, Problem, Scheme},
+    exit::{Exit, Problem},
     output::{Format, Level, Talk},
 };
 
@@ -63,16 +63,14 @@ fn run(arguments: &[OsString]) -> Exit {
         }
         Err(error) => {
             let scheme = usage::scheme(arguments);
-            complain(&usage::problem(&error, scheme), scheme)
+            let format = usage::choice(arguments, "--log-format").unwrap_or(Format::Text);
+            let colour = usage::choice(arguments, "--color").and_then(colour);
+            let talk = Talk::new(Level::Error, format, colour);
+            talk.problem(&usage::problem(&error, scheme));
+            talk.flush();
+            scheme.usage()
         }
     }
-}
-
-fn complain(problem: &Problem, scheme: Scheme) -> Exit {
-    let talk = Talk::new(Level::Error, Format::Text, None);
-    talk.problem(problem);
-    talk.flush();
-    problem.exit(scheme)
 }
 
 fn talk(global: &Global) -> Talk {
@@ -82,12 +80,15 @@ fn talk(global: &Global) -> Talk {
         (false, 1) => Level::Info,
         (false, _) => Level::Debug,
     };
-    let colour = match global.color {
+    Talk::new(least, global.log_format, colour(global.color))
+}
+
+const fn colour(choice: Color) -> Option<bool> {
+    match choice {
         Color::Auto => None,
         Color::Always => Some(true),
         Color::Never => Some(false),
-    };
-    Talk::new(least, global.log_format, colour)
+    }
 }
 
 fn dispatch(cli: Cli, talk: &Talk) -> Result<Exit, Problem> {

@@ -62,8 +62,8 @@ impl Signals {
     /// # Errors
     ///
     /// The process is out of file descriptors.
-    pub(crate) fn install() -> Result<Self, String> {
-        Self::for_command().map_err(|it| it.message)
+    pub(crate) fn install() -> Result<Self, Problem> {
+        Self::receive(&[], &[])
     }
 
     /// Also receives the signals that concern a command: USR1, USR2 and job control.
@@ -182,7 +182,7 @@ fn is_pending(descriptor: &SignalFd) -> bool {
 pub(crate) async fn until_terminated(
     work: impl Future<Output = Result<Exit, Problem>>,
 ) -> Result<Exit, Problem> {
-    let mut signals = Signals::receive(&[], &[])?;
+    let mut signals = Signals::install()?;
     tokio::select! {
         biased;
         signal = signals.next() => Ok(Exit::Signal(signal as i32)),

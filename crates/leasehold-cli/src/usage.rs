@@ -1,8 +1,8 @@
 //! clap's complaints in the form of all others: one line, then what to do about it.
 
-use std::ffi::OsString;
+use std::{error::Error, ffi::OsString};
 
-use clap::error::ErrorKind;
+use clap::{ValueEnum, error::ErrorKind};
 
 use crate::{
     cli::definition,
@@ -20,6 +20,14 @@ pub(crate) fn scheme(arguments: &[OsString]) -> Scheme {
     }
 }
 
+/// The value of `option` in a command line that could not be parsed.
+pub(crate) fn choice<T: ValueEnum>(arguments: &[OsString], option: &str) -> Option<T> {
+    let words = arguments.iter().filter_map(|word| word.to_str());
+    let words = words.take_while(|word| *word != "--");
+    let parts = words.flat_map(|word| word.splitn(2, '='));
+    T::from_str(parts.skip_while(|part| *part != option).nth(1)?, false).ok()
+}
+
 /// Whether `error` is what was asked for: help or the version.
 pub(crate) fn is_answer(error: &clap::Error) -> bool {
     matches!(
@@ -32,6 +40,9 @@ pub(crate) fn is_answer(error: &clap::Error) -> bool {
 pub(crate) fn problem(error: &clap::Error, scheme: Scheme) -> Problem {
     if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
         return Problem::usage("a subcommand is missing").hint("see leasehold --help");
+    }
+    if let Some(problem) = error.source().and_then(|it| it.downcast_ref::<Problem>()) {
+        return problem.clone();
     }
     let rendered = error.render().to_string();
     let mut message = Vec::new();

@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 
 use crate::{
     cli::Waiting,
-    commands::held,
+    commands::show::held,
     exit::{Exit, Problem},
     output::{Level, Talk, events, lock},
     signals::Signals,
@@ -83,7 +83,7 @@ pub(crate) fn stopped(signal: Signal) -> Problem {
 }
 
 /// Waits until the store has nothing left of the wait, unless a second signal comes.
-async fn leave(client: &Client, signals: &mut Signals, talk: &Talk) {
+pub(crate) async fn leave(client: &Client, signals: &mut Signals, talk: &Talk) {
     let message = match unless_signalled(signals, client.shutdown(FAREWELL)).await {
         Ended::Done(Ok(())) => return,
         Ended::Done(Err(error)) => error.to_string(),

@@ -3,7 +3,6 @@
 use super::lease;
 use crate::{
     caller::Caller,
-    check,
     cli::{Acquire, Global},
     exit::{Exit, Problem},
     output::Talk,
@@ -19,12 +18,7 @@ use crate::{
 ///
 /// It was not acquired.
 pub(crate) async fn run(args: &Acquire, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
-    let mut signals = Signals::install()
-        .map_err(|error| Problem::usage(format!("cannot watch for signals: {error}")))?;
-    check::name(&args.name)?;
-    check::ttl(args.ttl)?;
-    check::at_least(args.at_least)?;
-    check::label(args.label.as_deref())?;
+    let mut signals = Signals::install()?;
     let (begun, caller) = (CLOCK.now(), Caller::find());
     let store = Store::find(global, talk)?.held_by(caller.pid);
     store.note(talk);

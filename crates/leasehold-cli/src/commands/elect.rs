@@ -6,7 +6,6 @@ use leasehold::LockRequest;
 
 use super::under::Under;
 use crate::{
-    check,
     child::Ready,
     cli::{Elect, Global},
     exit::{Exit, Problem},
@@ -26,8 +25,7 @@ const PACE: Duration = Duration::from_secs(1);
 ///
 /// The command was not run.
 pub(crate) async fn run(args: &Elect, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
-    let mut signals = Signals::install()
-        .map_err(|error| Problem::usage(format!("cannot watch for signals: {error}")))?;
+    let mut signals = Signals::for_command()?;
     let names = [args.name.clone()];
     let under = Under {
         names: &names,
@@ -35,11 +33,10 @@ pub(crate) async fn run(args: &Elect, global: &Global, talk: &Talk) -> Result<Ex
         global,
         talk,
         begun: CLOCK.now(),
-        keeps: false,
         once_per: None,
+        retry_failed: false,
     };
     under.check()?;
-    check::value(&args.value)?;
     let mut ready = Ready::start(&args.holding.command)?;
     let client = Box::pin(under.connect(&mut signals)).await?;
     let mut request = LockRequest::new(&names);

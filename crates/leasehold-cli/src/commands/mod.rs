@@ -23,13 +23,11 @@ mod renew;
 mod run;
 #[cfg(feature = "serve")]
 mod serve;
-mod show;
+pub(crate) mod show;
 mod status;
 mod table;
 mod under;
 mod watch;
-
-pub(crate) use show::held;
 
 /// Runs a command that needs the store.
 ///
@@ -54,7 +52,7 @@ pub(crate) async fn run_async(
         #[cfg(feature = "serve")]
         Command::Serve(args) => Box::pin(serve::run(&args, global, talk)).await,
         #[cfg(not(feature = "serve"))]
-        Command::Serve(_) => Err(crate::features::missing("the page", "serve")),
+        Command::Serve(_) => Err(crate::features::missing("the dashboard", "serve")),
         Command::Doctor(_) => Box::pin(doctor::run(global, talk)).await,
         Command::FirstStart(_) => first_start::run(global, talk).await,
         Command::Fence(args) => fence::run(&args),

@@ -20,7 +20,6 @@ use crate::{
 /// It was not held any more, or the store does not answer.
 pub(crate) async fn run(args: &Release, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
     let given = args.lease.as_deref().map(given).transpose()?;
-    args.force.as_deref().map_or(Ok(()), check::name)?;
     let store = Store::find(global, talk)?;
     let client = store.wait_for(Waiting::NOT, talk).await?;
     if let Some(name) = &args.force {

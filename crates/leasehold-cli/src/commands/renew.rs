@@ -1,10 +1,9 @@
 //! `leasehold renew LEASE`
 
-use leasehold::Lease;
+use leasehold::{Error, Lease, Ttl};
 
 use super::lease;
 use crate::{
-    check,
     cli::{Global, Renew, Waiting},
     exit::{Exit, Problem},
     output::{self, Talk},
@@ -33,7 +32,7 @@ pub(crate) async fn run(args: &Renew, global: &Global, talk: &Talk) -> Result<Ex
 
 async fn renew(given: &Lease, args: &Renew, global: &Global, talk: &Talk) -> Result<(), Problem> {
     let ttl = args.ttl.unwrap_or(given.ttl().get());
-    check::ttl(ttl)?;
+    Ttl::new(ttl).map_err(Error::from)?;
     let store = Store::find(global, talk)?;
     let client = store.wait_for(Waiting::NOT, talk).await?;
     let asked = CLOCK.now();

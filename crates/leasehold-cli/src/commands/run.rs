@@ -4,7 +4,6 @@ use leasehold::{LockRequest, Mode};
 
 use super::under::Under;
 use crate::{
-    check,
     child::Ready,
     cli::{Global, Run},
     exit::{Exit, Problem},
@@ -19,9 +18,7 @@ use crate::{
 ///
 /// The command was not run.
 pub(crate) async fn run(args: &Run, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
-    let args = &args.spelled_out();
-    let mut signals = Signals::install()
-        .map_err(|error| Problem::usage(format!("cannot watch for signals: {error}")))?;
+    let mut signals = Signals::for_command()?;
     let mut names = vec![args.name.clone()];
     names.extend(args.also.iter().cloned());
     let under = Under {
@@ -30,12 +27,10 @@ pub(crate) async fn run(args: &Run, global: &Global, talk: &Talk) -> Result<Exit
         global,
         talk,
         begun: CLOCK.now(),
-        keeps: args.at_least.is_some(),
         once_per: args.once_per,
+        retry_failed: args.retry_failed,
     };
     under.check()?;
-    check::at_least(args.at_least)?;
-    check::period(args.once_per)?;
     let ready = Ready::start(&args.holding.command)?;
     let client = Box::pin(under.connect(&mut signals)).await?;
     let mut request = LockRequest::new(&names);

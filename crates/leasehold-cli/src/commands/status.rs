@@ -2,7 +2,6 @@
 
 use super::show;
 use crate::{
-    check,
     cli::{Global, Status},
     exit::{Exit, Problem},
     output::{self, Level, Talk},
@@ -15,7 +14,6 @@ use crate::{
 ///
 /// It cannot be found out.
 pub(crate) async fn run(args: &Status, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
-    check::name(&args.name)?;
     let store = Store::find(global, talk)?;
     let client = store.connect().await?;
     let status = client.inspect(&args.name).await;

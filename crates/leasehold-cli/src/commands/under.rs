@@ -2,21 +2,24 @@
 
 use std::{ffi::OsString, time::Duration};
 
-use leasehold::{Client, ErrorKind, Holder, HolderKind, LockRequest, MultiGuard, Ttl};
+use leasehold::{Client, ErrorKind, LockRequest, MultiGuard, OncePer, Ttl};
 use nix::sys::signal::Signal;
 
 use crate::{
-    check,
     child::{self, Options, Outcome, Ready, plan},
-    cli::{Global, Holding},
+    cli::{Global, Holding, Waiting},
     duration, env,
     exit::{Exit, Problem, Scheme},
+    nested,
     output::{Level, Talk, lock},
     signals::Signals,
     store::Store,
     time::{CLOCK, Instant},
     wait::{self, Ended},
 };
+
+/// After this long a wait is checked for a self-deadlock.
+const CONTENDED: Duration = Duration::from_millis(200);
 
 /// What a command is run under.
 pub(super) struct Under<'a> {
@@ -27,10 +30,9 @@ pub(super) struct Under<'a> {
     pub(super) talk: &'a Talk,
     /// From when on it waits, for the store and then for the lock.
     pub(super) begun: Instant,
-    /// Whether the name stays taken for a while, however short the command is.
-    pub(super) keeps: bool,
     /// How often the command is to run, of all hosts together.
     pub(super) once_per: Option<Duration>,
+    pub(super) retry_failed: bool,
 }
 
 impl Under<'_> {
@@ -40,10 +42,6 @@ impl Under<'_> {
     ///
     /// It cannot be.
     pub(super) fn check(&self) -> Result<(), Problem> {
-        self.names.iter().try_for_each(|name| check::name(name))?;
-        self.holding.ttl.map_or(Ok(()), check::ttl)?;
-        check::label(self.holding.label.as_deref())?;
-        check::program(&self.holding.command)?;
         // Without --ttl it is the store's own, which is not known yet.
         let longest = self.holding.ttl.unwrap_or(Ttl::MAX.get());
         self.grace(longest).map(drop)
@@ -59,10 +57,10 @@ impl Under<'_> {
         store.note(self.talk);
         // On the heap: what connects, over TLS too, is large.
         let ready = Box::pin(async {
-            let client = store.wait_for(self.holding.waiting, self.talk).await?;
+            let client = store.wait_for(self.waiting(), self.talk).await?;
             let ttl = self.holding.ttl.unwrap_or(client.capabilities().ttl.get());
             self.grace(ttl)?;
-            refuse_nested(&client, self.names).await?;
+            nested::check_environment(&client, self.names).await?;
             Ok(client)
         });
         match wait::unless_signalled(signals, ready).await {
@@ -93,18 +91,17 @@ impl Under<'_> {
         ready: Ready,
         signals: &mut Signals,
     ) -> Result<Outcome, Problem> {
-        let (waiting, talk) = (self.holding.waiting, self.talk);
-        let mut request = request.clone();
-        request.label = Some(self.label());
-        request.wait = Some(waiting.less(CLOCK.now() - self.begun));
-        let taking = client.acquire(&request);
-        let held = match wait::acquire(client, self.names, taking, waiting, signals, talk).await {
+        let talk = self.talk;
+        let job = self.once_per.map(|period| {
+            let lock = client.lock(&self.names[0]).with_label(self.label());
+            lock.once_per(period).with_retry_failed(self.retry_failed)
+        });
+        let held = match Box::pin(self.acquire(client, request, job.as_ref(), signals)).await? {
             Ok(held) => held,
-            Err(problem) if problem.is_busy() => {
-                let overrun = self.overrun(client).await;
-                return overrun.map_or_else(|| self.busy(problem), Err);
+            Err(busy) => {
+                let nested = nested::find_ancestor(client, self.names).await;
+                return nested.map_or_else(|| self.busy(busy), Err);
             }
-            Err(problem) => return Err(problem),
         };
         let options = self.options(&held)?;
         let environment = env::for_command(&held, self.names);
@@ -119,9 +116,15 @@ impl Under<'_> {
         )
         .await
         {
-            Ok(outcome) => Ok(give_back(held, outcome, signals, talk).await),
+            Ok(outcome) => {
+                if let Some(job) = job.filter(|_| outcome.exit == Exit::YES) {
+                    held.guards().iter().for_each(|guard| job.complete(guard));
+                }
+                Ok(give_back(held, outcome, signals, talk).await)
+            }
             Err(problem) => {
-                let kept = held.guards().iter().filter(|_| self.keeps);
+                let keeps = request.min_hold.is_some() || job.is_some();
+                let kept = held.guards().iter().filter(|_| keeps);
                 let kept: Vec<_> = kept
                     .map(|guard| (guard.name().to_string(), guard.owner().to_string()))
                     .collect();
@@ -144,6 +147,55 @@ impl Under<'_> {
         }
     }
 
+    /// The inner error is a conflict, whose exit status `-E` sets.
+    async fn acquire(
+        &self,
+        client: &Client,
+        request: &LockRequest,
+        job: Option<&OncePer>,
+        signals: &mut Signals,
+    ) -> Result<Result<MultiGuard, Problem>, Problem> {
+        let (waiting, names) = (self.waiting(), self.names);
+        let mut request = request.clone();
+        request.label = Some(self.label());
+        request.wait = Some(waiting.less(CLOCK.now() - self.begun));
+        // The outer error gets a description of the holders; the inner one is final.
+        let taking = async {
+            if let Some(job) = job {
+                let taken = job.acquire().await.map_err(Problem::from);
+                return Ok(taken.map(|guard| guard.map(MultiGuard::from)));
+            }
+            let nested = async {
+                CLOCK.sleep_until(CLOCK.now().after(CONTENDED)).await;
+                nested::find_ancestor(client, names).await
+            };
+            tokio::select! {
+                biased;
+                held = client.acquire(&request) => held.map(|held| Ok(Some(held))),
+                Some(problem) = nested => Ok(Err(problem)),
+            }
+        };
+        let skipped = || {
+            Problem::busy(format!(
+                "{}: the job already started in this period",
+                lock(&names[0])
+            ))
+        };
+        match wait::acquire(client, names, taking, waiting, signals, self.talk).await {
+            Ok(Ok(held)) => Ok(held.ok_or_else(skipped)),
+            Ok(Err(problem)) => {
+                wait::leave(client, signals, self.talk).await;
+                Err(problem)
+            }
+            Err(problem) if problem.is_busy() => Ok(Err(problem)),
+            Err(problem) => Err(problem),
+        }
+    }
+
+    fn waiting(&self) -> Waiting {
+        self.once_per.map_or(self.holding.waiting, |_| Waiting::NOT)
+    }
+
     fn options(&self, held: &MultiGuard) -> Result<Options, Problem> {
         Ok(Options {
             // A store may have rounded the TTL up.
@@ -162,26 +214,9 @@ impl Under<'_> {
         })
     }
 
-    /// Why a period is left out: who began in an earlier one is still at work. That is no reason to
-    /// be quiet, for it may hang.
-    async fn overrun(&self, client: &Client) -> Option<Problem> {
-        let half = self.once_per? / 2;
-        let status = client.inspect(self.names.first()?).await.ok()?;
-        let is_older = |it: &&Holder| {
-            it.kind == HolderKind::Held && it.held_for.is_some_and(|held_for| held_for > half)
-        };
-        let holder = status.holders.iter().find(is_older)?;
-        let since = duration::show(holder.held_for?);
-        let message = format!(
-            "{}: left out this time, for {holder} has been at it for {since}",
-            lock(&status.name)
-        );
-        Some(Problem::busy(message).hint("--max-hold ends a command that hangs"))
-    }
-
     /// It was not to be had in time. With `-E 0` that is as it should be, and no word is said.
     fn busy(&self, problem: Problem) -> Result<Outcome, Problem> {
-        match self.holding.conflict_exit_code {
+        match self.holding.conflict_exit_code.or(self.once_per.map(|_| 0)) {
             None => Err(problem),
             Some(code) => {
                 if code == 0 {
@@ -193,23 +228,6 @@ impl Under<'_> {
             }
         }
     }
-}
-
-/// Refuses what would wait for itself: a run under a lock that a run around it holds.
-async fn refuse_nested(client: &Client, names: &[String]) -> Result<(), Problem> {
-    let around = env::held();
-    if around.is_empty() {
-        return Ok(());
-    }
-    for name in names {
-        let holders = client.inspect(name).await?.holders;
-        if holders.iter().any(|holder| around.contains(&holder.value)) {
-            let message = format!("{} is already held by a run around this one", lock(name));
-            return Err(Problem::usage(message)
-                .hint("run the inner command without leasehold, or under another name"));
-        }
-    }
-    Ok(())
 }
 
 /// Releases what is held, which a signal does not keep from being done.

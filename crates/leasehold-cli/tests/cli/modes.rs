@@ -8,6 +8,8 @@ use serde_json::json;
 
 use super::kit::{Running, Store, wait_until};
 
+mod once_per;
+
 /// One store of each kind; the server runs as long as it is there.
 fn stores() -> (RedisServer, [Store; 2]) {
     let server = RedisServer::start();
@@ -248,7 +250,7 @@ fn a_job_that_still_runs_in_the_next_period_is_no_quiet_end() {
     wait_until("half a period is over", || {
         let said = store.ask(job("0"));
         assert!([0, 124].contains(&said.code()), "{said:?}");
-        said.stderr.contains("left out this time, for process ") && said.code() == 124
+        said.stderr.contains("skipped: still blocked by process ") && said.code() == 124
     });
     drop(holder);
 }

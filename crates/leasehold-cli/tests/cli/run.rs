@@ -184,7 +184,7 @@ fn a_nested_run_of_the_same_name_is_refused() {
     assert_eq!((said.code(), said.stdout.as_str()), (125, ""));
     assert_eq!(
         said.stderr,
-        "error: lock \"j\" is already held by a run around this one\n\n\
+        "error: lock \"j\" is already held by an enclosing run\n\n\
          hint: run the inner command without leasehold, or under another name\n"
     );
     let other = store.ask(["run", "j", "--", inner, "run", "k", "--", "echo", "once"]);
@@ -390,4 +390,61 @@ fn a_line_of_a_shell_in_quotes_leads_to_one() {
     std::os::unix::fs::symlink("/bin/true", &name).unwrap();
     let name = name.to_str().unwrap();
     assert_eq!(store.ask(["run", "j", "--", name]).code(), 0);
+}
+
+#[test]
+fn a_script_needs_no_shebang_and_a_crlf_one_is_explained() {
+    let store = Store::new();
+    let run = |text: &str| {
+        // Written by a child: a descriptor that another test's fork inherits makes a file busy.
+        let write = "printf \"$0\" > job; chmod +x job";
+        finish(
+            Command::new("sh")
+                .args(["-c", write, text])
+                .current_dir(store.path()),
+        );
+        let mut command = store.command(["run", "j", "--", "job", "a b"]);
+        finish(command.env("PATH", store.path()))
+    };
+    let said = run("echo \"$1\" $LEASEHOLD_NAME; exit 3\n");
+    assert_eq!((said.code(), said.stdout.as_str()), (3, "a b j\n"));
+    let said = run("#!/bin/sh\r\ntrue\r\n");
+    assert_eq!(said.code(), 127);
+    assert!(
+        said.stderr.contains(r#"interpreter "/bin/sh\r""#),
+        "{said:?}"
+    );
+    assert!(said.stderr.contains("CRLF"), "{said:?}");
+    let binary = run(r"\177ELF\0\necho ran\n");
+    assert_eq!((binary.code(), binary.stdout.as_str()), (126, ""));
+}
+
+#[test]
+fn a_nested_run_is_refused_behind_a_cleared_environment() {
+    let store = Store::new();
+    let (inner, url) = (env!("CARGO_BIN_EXE_leasehold"), store.url());
+    for (name, option, code) in [("j", "--wait=30s", 125), ("j", "-n", 125), ("k", "-n", 0)] {
+        let outer = ["run", "j", "--", "env", "-i", inner, "--url", &url];
+        let said = store.ask(outer.iter().chain(&["run", name, option, "--", "true"]));
+        assert_eq!(said.code(), code, "{said:?}");
+        assert_eq!(said.stderr.contains("enclosing run"), code == 125);
+    }
+}
+
+#[test]
+fn the_short_options_of_flock_work() {
+    let store = Store::new();
+    let _reader = store.start(["run", "-s", "j", "--", "sh", "-c", &store.script()]);
+    store.wait_begun();
+    for (options, code) in [
+        ("-sn", 0),
+        ("-sw60", 0),
+        ("-w0.1", 124),
+        ("-w100ms", 124),
+        ("-w0", 124),
+        ("-w-1", 125),
+    ] {
+        let said = store.ask(["run", options, "j", "--", "true"]);
+        assert_eq!(said.code(), code, "{options}: {said:?}");
+    }
 }

@@ -1,0 +1,166 @@
+//! `--once-per`, `--retry-failed` and `--at-least` on every store that has a minimum hold.
+
+use std::{
+    fs,
+    process::Command,
+    thread,
+    time::{Duration, Instant},
+};
+
+use leasehold_testkit::servers::{
+    EtcdCluster, MariadbServer, PostgresServer, RedisServer, S3Server,
+};
+use nix::sys::signal::Signal;
+
+use crate::kit::{Marker, Running, Store, wait_until};
+
+/// Starts `leasehold ARGUMENTS` as a pod would: on a machine with a boot id of its own.
+fn start(store: &Store, arguments: &str) -> Running {
+    if store.url().starts_with("file:") {
+        return store.start(arguments.split(' '));
+    }
+    let script = "r=/proc/sys/kernel/random; cat $r/uuid > $$.id; \
+                  mount --bind $$.id $r/boot_id && exec \"$0\" \"$@\"";
+    let mut command = Command::new("unshare");
+    command.args(["--user", "--map-root-user", "--mount", "sh", "-c", script]);
+    command
+        .arg(env!("CARGO_BIN_EXE_leasehold"))
+        .args(arguments.split(' '));
+    Running::start(
+        command
+            .env("LEASEHOLD_URL", store.url())
+            .current_dir(store.path()),
+    )
+}
+
+/// Starts `job` on `hosts` machines at once; how many ran it.
+fn runs(store: &Store, job: &str, hosts: usize) -> usize {
+    let all: Vec<_> = (0..hosts)
+        .map(|_| start(store, &format!("{job} -- echo")))
+        .collect();
+    let all = all.into_iter().map(Running::end);
+    let all = all.inspect(|said| assert_eq!(said.code(), 0, "{said:?}"));
+    all.map(|said| said.stdout.len()).sum()
+}
+
+/// Kills a run of `job` that has worked for `time`.
+fn crash(store: &Store, job: &str, time: Duration) {
+    let marker = Marker::new();
+    let run = start(store, &format!("{job} -- sleep {}", marker.text()));
+    marker.wait_alive(1);
+    thread::sleep(time);
+    run.signal(Signal::SIGKILL);
+    marker.wait_alive(0);
+}
+
+fn hours_left(store: &Store, name: &str) -> u64 {
+    let left = &store.status(name)["holders"][0]["remaining_ms"];
+    left.as_u64().unwrap_or(0).div_ceil(3_600_000)
+}
+
+fn a_crash_costs_no_later_period(store: &Store, name: &str, work: Duration) {
+    const PERIOD: Duration = Duration::from_secs(20);
+    let job = format!("run {name} --ttl 3s --once-per 20s");
+    let first = Instant::now();
+    crash(store, &job, work);
+    for period in 1..3 {
+        thread::sleep((PERIOD * period).saturating_sub(first.elapsed()));
+        assert_eq!(runs(store, &job, 3), 1, "{name} in period {period}");
+    }
+}
+
+fn a_monthly_job_uses_up_its_period_even_if_it_fails(store: &Store) {
+    let job = "run monthly --once-per 30d";
+    assert_eq!(start(store, &format!("{job} -- false")).end().code(), 1);
+    crash(store, "run crashed --once-per 30d", Duration::ZERO);
+    for name in ["monthly", "crashed"] {
+        assert!((360..400).contains(&hours_left(store, name)), "{name}");
+        assert_eq!(runs(store, &format!("run {name} --once-per 30d"), 1), 0);
+    }
+}
+
+fn a_failed_or_crashed_run_can_be_retried(store: &Store) {
+    let job = "run retried --ttl 3s --once-per 7d --retry-failed";
+    assert_eq!(start(store, &format!("{job} -- false")).end().code(), 1);
+    crash(store, job, Duration::ZERO);
+    assert_eq!(runs(store, job, 3), 1);
+    assert_eq!(runs(store, job, 1), 0);
+    assert!((84..94).contains(&hours_left(store, "retried")));
+}
+
+fn a_waiter_s_minimum_hold_starts_with_its_guard(store: &Store) {
+    let lease = store.ask(["acquire", "handed", "--ttl", "10m"]).stdout;
+    let marker = Marker::new();
+    let waiter = start(
+        store,
+        &format!("run handed --at-least 10h -- sleep {}", marker.text()),
+    );
+    wait_until("it waits", || store.waiters("handed") == 1);
+    // A process that is stopped inside the file store's gate would block the others.
+    let gate = fs::exists(store.file())
+        .unwrap()
+        .then(|| store.close_gate());
+    waiter.signal(Signal::SIGSTOP);
+    wait_until("it is stopped", || {
+        let status = fs::read_to_string(format!("/proc/{}/status", waiter.pid()));
+        status.unwrap().contains("(stopped)")
+    });
+    gate.inspect(|gate| gate.unlock().unwrap());
+    assert_eq!(store.ask(["release", lease.trim()]).code(), 0);
+    assert!(hours_left(store, "handed") <= 1);
+    waiter.signal(Signal::SIGCONT);
+    marker.wait_alive(1);
+    waiter.signal(Signal::SIGKILL);
+    waiter.end();
+    assert!(hours_left(store, "handed") >= 10);
+}
+
+fn all_scenarios(url: &str) {
+    let store = &Store::at(url);
+    assert_eq!(runs(store, "run first", 1), 1);
+    thread::scope(|scope| {
+        scope.spawn(|| a_crash_costs_no_later_period(store, "early", Duration::ZERO));
+        scope.spawn(|| a_crash_costs_no_later_period(store, "late", Duration::from_secs(15)));
+        scope.spawn(|| a_monthly_job_uses_up_its_period_even_if_it_fails(store));
+        scope.spawn(|| a_failed_or_crashed_run_can_be_retried(store));
+        scope.spawn(|| a_waiter_s_minimum_hold_starts_with_its_guard(store));
+    });
+}
+
+#[test]
+fn periodic_jobs_in_a_file() {
+    let store = &Store::new();
+    a_monthly_job_uses_up_its_period_even_if_it_fails(store);
+    a_failed_or_crashed_run_can_be_retried(store);
+    a_waiter_s_minimum_hold_starts_with_its_guard(store);
+}
+
+#[test]
+#[ignore = "deep: takes three periods"]
+fn periodic_jobs_on_redis() {
+    all_scenarios(&RedisServer::start().url());
+}
+
+#[test]
+#[ignore = "deep: takes three periods"]
+fn periodic_jobs_on_postgres() {
+    all_scenarios(&PostgresServer::start().url());
+}
+
+#[test]
+#[ignore = "deep: takes three periods"]
+fn periodic_jobs_on_mariadb() {
+    all_scenarios(&MariadbServer::start().url());
+}
+
+#[test]
+#[ignore = "deep: takes three periods"]
+fn periodic_jobs_on_etcd() {
+    all_scenarios(&EtcdCluster::start(1).url());
+}
+
+#[test]
+#[ignore = "deep: takes three periods"]
+fn periodic_jobs_on_s3() {
+    all_scenarios(&S3Server::start().url("cron"));
+}
