@@ -87,7 +87,7 @@ pub(crate) async fn leave(client: &Client, signals: &mut Signals, talk: &Talk) {
     let message = match unless_signalled(signals, client.shutdown(FAREWELL)).await {
         Ended::Done(Ok(())) => return,
         Ended::Done(Err(error)) => error.to_string(),
-        Ended::Signal(signal) => format!("{signal} came before the store had answered"),
+        Ended::Signal(signal) => format!("{signal} arrived before the store responded"),
     };
     let message = format!("{message}; the name may stay taken until its TTL");
     talk.say(Level::Warning, message);
@@ -114,9 +114,9 @@ async fn refusal(client: &Client, names: &[String], waiting: Waiting, error: &Er
     }
     let message = match held(&holders) {
         Some(held) => format!("{lock} is {held}"),
-        None if waiters > 0 => format!("{lock} is waited for by others"),
+        None if waiters > 0 => format!("{lock} has waiters queued"),
         // Whoever had it when it was asked for: nobody was seen.
-        None => format!("{lock} was not to be had, and is free by now"),
+        None => format!("{lock} could not be acquired in time; it is free now"),
     };
     let hint = if waiting.no_wait {
         "wait for it with --wait DUR, or see who waits with leasehold status"
@@ -142,7 +142,7 @@ async fn keep_telling(client: &Client, names: &[String], talk: &Talk) {
         let (name, status) = in_the_way(client, names).await;
         let news = match status {
             Ok(status) => situation(&status),
-            Err(error) => format!("the store does not answer: {error}"),
+            Err(error) => format!("the store is unavailable: {error}"),
         };
         talk.say(Level::Note, format!("waiting for {}: {news}", lock(name)));
         pause = pause.saturating_mul(10).min(Duration::from_secs(3600));

@@ -203,7 +203,7 @@ impl Ready {
             Ok(None) | Err(_) => {
                 // The command may have begun all the same.
                 started.family.end();
-                let error = io::Error::other("the guard process does not come up");
+                let error = io::Error::other("the guard process did not start");
                 Err(cannot_start(&error))
             }
         }

@@ -32,15 +32,15 @@ impl Supervisor<'_> {
             if now >= plan.term {
                 let left = show(self.lease.deadline() - now);
                 self.end(format!(
-                    "the lock lasts {left} more and is not renewed: ending the command"
+                    "the lease expires in {left} and is not renewed: terminating the command"
                 ));
             } else if self.max_hold().is_some_and(|limit| now >= limit) {
-                self.end("--max-hold is over: ending the command".into());
+                self.end("--max-hold expired: terminating the command".into());
             }
         }
         let plan = self.plan();
         if now >= plan.kill {
-            self.kill("the command did not end in time: killing it");
+            self.kill("the command did not exit in time: killing it");
         }
         self.command.plan(plan);
         self.command.urge();
@@ -93,10 +93,10 @@ impl Supervisor<'_> {
             OnLost::Warn => {
                 self.talk.say(
                     Level::Warning,
-                    "the command goes on without the lock (--on-lost warn)",
+                    "the command continues without the lock (--on-lost warn)",
                 );
             }
-            OnLost::Term if self.ending.is_none() => self.end("ending the command".into()),
+            OnLost::Term if self.ending.is_none() => self.end("terminating the command".into()),
             OnLost::Term => {}
         }
     }
@@ -108,9 +108,9 @@ impl Supervisor<'_> {
         } else if self.ending.is_some() {
             self.signal(Signal::SIGTERM);
         } else if self.options.on_lost == OnLost::Term {
-            self.end("the guard process was killed: ending the command".into());
+            self.end("the guard process was killed: terminating the command".into());
         } else {
-            let text = "the guard process was killed: nobody ends the command if this process is";
+            let text = "the guard process was killed: the command would now outlive this process";
             self.talk.say(Level::Warning, text);
         }
     }
@@ -126,7 +126,7 @@ impl Supervisor<'_> {
             return;
         }
         self.talk
-            .say(Level::Info, format!("{signal} passed on to the command"));
+            .say(Level::Info, format!("{signal} forwarded to the command"));
         self.signal(signal);
     }
 

@@ -330,11 +330,11 @@ impl Guard {
         }
         if now >= self.plan.kill {
             self.plan = Plan::NEVER;
-            self.say("the command did not end in time, killing it");
+            self.say("the command did not exit in time, killing it");
             self.signal(Signal::SIGKILL);
         } else if now >= self.plan.term {
             self.plan.term = Instant::MAX;
-            self.say("the wrapper does not act, ending the command");
+            self.say("the wrapper is unresponsive, terminating the command");
             self.signal(Signal::SIGTERM);
         } else {
             let _ = self.family.urge();
@@ -399,7 +399,7 @@ impl Guard {
             return;
         };
         if !self.family.is_gone() {
-            self.say("the wrapper is gone, ending the command");
+            self.say("the wrapper is gone, terminating the command");
             self.signal(Signal::SIGTERM);
         }
         self.plan = self.plan.ending(CLOCK.now(), grace);

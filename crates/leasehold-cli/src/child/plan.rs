@@ -77,7 +77,7 @@ pub(crate) fn grace(wanted: Option<Duration>, ttl: Duration) -> Result<Duration,
     }
     if wanted < LEAST {
         return Err(format!(
-            "a grace of {wanted:?} is too short to end anything in: at least 20 ms"
+            "a grace of {wanted:?} is too short: at least 20 ms"
         ));
     }
     Ok(wanted)

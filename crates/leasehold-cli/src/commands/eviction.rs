@@ -46,7 +46,7 @@ pub(super) async fn evict(
             }
         }
         let text = format!(
-            "{}: the holder did not let go and may still be at work",
+            "{}: the holder did not release and may still be running",
             lock(name)
         );
         say(Level::Warning, text);

@@ -47,7 +47,7 @@ pub(crate) async fn hand_out(
     let printed = output::print(&text(&lease, asked, json));
     let reason = match printed {
         Ok(true) => return Ok(()),
-        Ok(false) => "nobody reads it".into(),
+        Ok(false) => "stdout is closed".into(),
         Err(error) => error.to_string(),
     };
     talk.say(

@@ -43,7 +43,7 @@ fn given(text: &str) -> Result<Lease, Problem> {
         }
         let name = word(text);
         problem.hint(format!(
-            "to end whatever holds the lock {name}: leasehold release --force {name} --yes"
+            "to force-release the lock {name}: leasehold release --force {name} --yes"
         ))
     })
 }
@@ -64,7 +64,7 @@ async fn force(
     for victim in choose(&holders, name, args)? {
         if eviction::evict(client, name, victim, &|level, text| talk.say(level, text)).await? {
             let who = show::describe(victim);
-            talk.say(Level::Note, format!("{}: ended {who}", lock(name)));
+            talk.say(Level::Note, format!("{}: force-released {who}", lock(name)));
             hit.push(Value::from(victim.value.as_str()));
         }
     }
@@ -99,7 +99,7 @@ fn choose<'a>(
     }
     if holders.len() > 1 && !args.all {
         let message = format!("{} has {} holders", lock(name), holders.len());
-        let hint = "name one with --owner, as leasehold status -v shows it, or say --all";
+        let hint = "select one with --owner (see leasehold status -v), or use --all";
         return Err(Problem::usage(message).hint(hint));
     }
     Ok(holders.iter().collect())

@@ -31,7 +31,7 @@ pub(crate) enum What {
     Expired,
     /// Somebody waits for it.
     Waits,
-    /// Somebody waits no more, and did not get it.
+    /// Somebody gave up waiting, and did not get it.
     GaveUp,
 }
 

@@ -44,7 +44,7 @@ fn b27_a_killed_wrapper_s_command_is_gone_before_its_lock_is_free() {
     let said = running.end();
     assert_eq!(
         said.stderr,
-        "warning: guard process: the wrapper is gone, ending the command\n"
+        "warning: guard process: the wrapper is gone, terminating the command\n"
     );
 }
 
@@ -113,7 +113,7 @@ fn a_command_whose_guard_process_is_killed_is_ended() {
     assert_eq!(said.code(), 123, "{said:?}");
     assert!(
         said.stderr
-            .contains("warning: the guard process was killed: ending the command\n"),
+            .contains("warning: the guard process was killed: terminating the command\n"),
         "{said:?}"
     );
 }

@@ -135,7 +135,8 @@ fn force_wants_to_be_meant_and_says_whom_it_hit() {
     assert_eq!(said.code(), 0);
     assert_eq!(said.json()["owners"][0], owner.as_str());
     assert!(
-        said.stderr.starts_with("note: lock \"j\": ended process "),
+        said.stderr
+            .starts_with("note: lock \"j\": force-released process "),
         "{said:?}"
     );
     let again = store.ask(["release", "--force", "j", "--yes"]);

@@ -18,14 +18,14 @@ fn b27_a_lock_that_is_released_by_force_ends_the_whole_group() {
     assert_eq!(forced.code(), 0);
     assert_eq!(
         masked(&forced.stderr, &store).replace(&host(&store), "HOST"),
-        "note: lock \"j\": ended process N on HOST (sh), N m N s left\n"
+        "note: lock \"j\": force-released process N on HOST (sh), N m N s left\n"
     );
     let said = running.end();
     assert_in_time(begun, Duration::from_secs(10));
     assert_eq!(said.code(), 123);
     assert_eq!(
         said.stderr,
-        "warning: lock \"j\" lost: it was released by force\nwarning: ending the command\n"
+        "warning: lock \"j\" lost: it was released by force\nwarning: terminating the command\n"
     );
     assert_eq!(marker.alive(), 0);
 }
@@ -45,7 +45,7 @@ fn b27_a_command_that_ignores_term_is_killed_after_the_grace() {
     assert_eq!(said.code(), 123);
     // On a machine that is busy enough, the guard process is first.
     assert!(
-        said.stderr.contains("the command did not end in time"),
+        said.stderr.contains("the command did not exit in time"),
         "{said:?}"
     );
     assert_eq!(marker.alive(), 0);
@@ -73,7 +73,7 @@ fn b27_with_the_store_away_the_command_ends_before_the_lease() {
     );
     assert!(lines[0].ends_with(" left"), "{said:?}");
     assert!(
-        lines[1].ends_with("ms more and is not renewed: ending the command"),
+        lines[1].ends_with("ms more and is not renewed: terminating the command"),
         "{said:?}"
     );
 }
@@ -132,7 +132,7 @@ fn on_lost_warn_only_tells() {
     assert_eq!(
         said.stderr,
         "warning: lock \"j\" lost: it was released by force\n\
-         warning: the command goes on without the lock (--on-lost warn)\n"
+         warning: the command continues without the lock (--on-lost warn)\n"
     );
 }
 

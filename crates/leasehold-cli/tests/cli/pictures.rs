@@ -157,7 +157,6 @@ fn the_dashboard_tells_similar_names_apart_and_marks_stale_data() {
 
     server.kill();
     browser.wait_for("document.querySelector('.stale #trouble').innerText.includes('state at')");
-    browser.picture(&pictures().join("stale.png"));
     let left = "left(locks.get('job'))";
     assert_eq!(browser.run(left), browser.run(left));
     server.start_again(Data::Kept);

@@ -280,7 +280,7 @@ fn max_hold_ends_the_command() {
     assert_eq!(said.code(), 123);
     assert_eq!(
         said.stderr,
-        "warning: --max-hold is over: ending the command\n"
+        "warning: --max-hold expired: terminating the command\n"
     );
     assert_eq!(marker.alive(), 0);
     assert!(!store.is_held("j"));
@@ -302,10 +302,10 @@ fn max_hold_ends_the_command() {
     // On a machine that is busy enough, the guard process is first to kill.
     assert!(
         said.stderr
-            .starts_with("warning: --max-hold is over: ending the command\n")
+            .starts_with("warning: --max-hold expired: terminating the command\n")
     );
     assert!(
-        said.stderr.contains("the command did not end in time"),
+        said.stderr.contains("the command did not exit in time"),
         "{said:?}"
     );
     assert_eq!(marker.alive(), 0);

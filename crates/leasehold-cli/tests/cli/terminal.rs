@@ -123,7 +123,7 @@ fn ctrl_c_ends_the_command_and_a_second_one_kills_it() {
     marker.wait_alive(1);
     // Two that come together count as one, and one too many is the shell's.
     terminal.press("\u{3}");
-    terminal.wait_for("SIGINT passed on");
+    terminal.wait_for("SIGINT forwarded");
     terminal.press("\u{3}");
     terminal.wait_for("interrupted a second time");
     terminal.wait_for("status 137");

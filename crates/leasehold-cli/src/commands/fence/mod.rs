@@ -41,21 +41,17 @@ fn sql(database: Database) -> String {
     } = statements;
     let begin = statements.begin(Some(Ttl::DEFAULT)).replace("; ", ";\n");
     let limit = match database {
-        Database::Mysql => {
-            "30 is the lock's TTL in seconds: the server ends what is silent for longer"
-        }
-        Database::Postgres => {
-            "30000 is $LEASEHOLD_TTL_MS: the server ends what is silent for longer"
-        }
-        Database::Sqlite => "a stopped process blocks all others that write, until it is killed",
+        Database::Mysql => "30 is the lock's TTL in seconds: the idle transaction timeout",
+        Database::Postgres => "30000 is $LEASEHOLD_TTL_MS: the idle transaction timeout",
+        Database::Sqlite => "a stopped process blocks all other writers until it is killed",
     };
     let verdict = if statements.claim_answers {
-        "A row is answered: go on. None: ROLLBACK, another holds the lock by now; it is at"
+        "If no row is returned, your token is stale: ROLLBACK. The current token is"
     } else {
-        "Then look; if it is more than your fencing token: ROLLBACK, another holds the lock"
+        "If this returns more than your fencing token, yours is stale: ROLLBACK"
     };
     let end = statements.lift.map_or(String::new(), |lift| {
-        format!("\n-- In the end, in one message.\nCOMMIT; {lift};\n")
+        format!("\n-- Finally, in one round trip.\nCOMMIT; {lift};\n")
     });
     format!(
         "-- {name}\n\n\

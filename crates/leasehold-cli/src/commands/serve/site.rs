@@ -160,7 +160,10 @@ impl Site {
             };
             let ended = eviction::evict(&self.client, name, holder, &say).await?;
             if ended {
-                say(Level::Note, format!("{}: ended {holder}", lock(name)));
+                say(
+                    Level::Note,
+                    format!("{}: force-released {holder}", lock(name)),
+                );
             }
             Ok::<bool, leasehold::Error>(ended)
         };

@@ -17,7 +17,7 @@ pub(super) async fn run(mut reader: Reader, talk: &Talk) -> Result<Exit, Problem
         let lines: String = match reader.look().await {
             Ok(look) => {
                 if std::mem::take(&mut is_away) {
-                    talk.say(Level::Note, "the store answers again");
+                    talk.say(Level::Note, "the store is available again");
                 }
                 look.changes.iter().map(line).collect()
             }

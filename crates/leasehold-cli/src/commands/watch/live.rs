@@ -51,7 +51,7 @@ async fn end(client: Client, name: String, holder: Holder, news: mpsc::Unbounded
     let meanwhile = |_, text| say(text);
     let ended = eviction::evict(&client, &name, &holder, &meanwhile).await;
     say(match ended {
-        Ok(true) => format!("{}: ended {holder}", lock(&name)),
+        Ok(true) => format!("{}: force-released {holder}", lock(&name)),
         Ok(false) => format!("{}: {holder} did not hold it", lock(&name)),
         Err(error) => escape(&error.to_string()),
     });

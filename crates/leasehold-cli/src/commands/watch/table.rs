@@ -101,7 +101,7 @@ impl<'a> Table<'a> {
                 What::Expired => format!("{BOLD}lost: {who} did not renew it in time{PLAIN}"),
                 What::Released => format!("released by {who}"),
                 What::Acquired => format!("acquired by {who}"),
-                What::GaveUp => format!("{who} waits no more"),
+                What::GaveUp => format!("{who} gave up waiting"),
                 What::Held | What::Waits => continue,
             };
             self.tell(format!("{}: {text}", lock(&change.name)));
@@ -191,15 +191,15 @@ impl<'a> Table<'a> {
         if let Some((name, who)) = &self.asked {
             let lock = lock(name);
             return format!(
-                "{BOLD}end the lease of {who} on {lock}? It is asked to stop first.   \
+                "{BOLD}force-release {who} on {lock}? It is asked to stop first.   \
                  y yes   any other key no{PLAIN}"
             );
         }
         match self.mode {
-            Mode::Filter => format!("names with: {}_   Enter keep   Esc show all", self.filter),
-            Mode::One => "Enter back   x end its lease".into(),
+            Mode::Filter => format!("filter: {}_   Enter keep   Esc show all", self.filter),
+            Mode::One => "Enter back   x force-release".into(),
             Mode::All => format!(
-                "↑↓ choose   Enter look into   x end its lease   / filter   s sort by {}   q quit",
+                "↑↓ select   Enter details   x force-release   / filter   s sort by {}   q quit",
                 self.order.next().word()
             ),
         }

@@ -249,7 +249,7 @@ function timeline(lock) {
 function past(spans) {
   by('history').replaceChildren(...spans.toReversed().slice(0, 30).map(it => {
     const how = it.end ? ENDS[it.what][it.end] ?? it.end : it.what === 'hold' ? 'holding' : 'waiting';
-    const item = line(`${it.who}: ${how}`, `${clock(it.from)} – ${it.to ? clock(it.to) : 'now'}`);
+    const item = line(`${it.who}: ${how}`, it.to ? `${clock(it.from)} – ${clock(it.to)}` : `since ${clock(it.from)}`);
     item.className = it.end ?? '';
     return item;
   }));
