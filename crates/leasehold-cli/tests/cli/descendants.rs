@@ -17,7 +17,7 @@ use super::kit::{Marker, Running, Store, wait_until};
 const STARTED: [(&str, &str); 9] = [
     ("a group", "$beat plain & $beat plain"),
     ("under timeout", "timeout 1h $beat plain"),
-    ("a job of a shell", "set -m; $beat plain & wait"),
+    ("a job of a shell", "bash -c 'set -m; $beat plain & wait'"),
     ("a session", "setsid $beat plain"),
     ("a daemon", "$beat daemon; sleep 60"),
     ("a daemon alone", "$beat daemon"),
@@ -25,7 +25,7 @@ const STARTED: [(&str, &str); 9] = [
     ("a chain of forks", "exec $beat chain"),
     (
         "a chain of forks as a job",
-        "set -m; $beat chain & sleep 60",
+        "bash -c 'set -m; $beat chain & sleep 60'",
     ),
 ];
 
