@@ -96,7 +96,7 @@ fn dispatch(cli: Cli, talk: &Talk) -> Result<Exit, Problem> {
     if global.json && !command.has_data() {
         return Err(
             Problem::usage("this subcommand has no data to print as JSON")
-                .hint("for lines on stderr there is --log-format json"),
+                .hint("use --log-format json for messages on stderr"),
         );
     }
     match command {

@@ -50,7 +50,7 @@ pub(crate) async fn run(args: &Elect, global: &Global, talk: &Talk) -> Result<Ex
         }
         let exit = outcome.exit.get();
         let name = word(&args.name);
-        let text = format!("the command ended with {exit}: standing for {name} again");
+        let text = format!("the command exited with {exit}: campaigning for {name} again");
         talk.say(Level::Note, text);
         let clock = CLOCK;
         let pause = clock.sleep_until(clock.now().after(PACE));

@@ -185,7 +185,7 @@ fn ctrl_z_stops_who_stands_again_after_a_command() {
     let store = Store::new();
     let mut terminal = Terminal::new(&store);
     terminal.press("$LEASEHOLD elect j --again -- true\n");
-    terminal.wait_for("standing for j again");
+    terminal.wait_for("campaigning for j again");
     terminal.press("\u{1a}");
     terminal.wait_for("Stopped");
     terminal.press("kill -9 %1\n");
