@@ -1,7 +1,7 @@
 //! Users that may not do everything.
 
 use leasehold::{
-    ErrorKind,
+    Client, ErrorKind,
     backend::{Attempt, Backend, Event, Mode, Released, Renewed, Wait},
 };
 use leasehold_testkit::servers::RedisServer;
@@ -157,5 +157,35 @@ async fn b17_a_right_lost_on_the_way_ends_no_lease() {
     server.cli(&["ACL", "SETUSER", "locks", "+get"]);
     for lease in [&lease, &shared] {
         assert!(matches!(peer.renew(lease).await, Ok(Renewed::Renewed(_))));
+    }
+}
+
+#[tokio::test]
+async fn another_database_needs_select() {
+    let server = RedisServer::start();
+    let url = format!("{}/3", user(&server, &documented()));
+    Peer::join(&url).await.take("a").await;
+    server.cli(&["ACL", "SETUSER", "locks", "-select"]);
+    let failure = Peer::try_join(&url).await.err().unwrap();
+    assert_eq!(failure.kind(), ErrorKind::Denied, "{failure}");
+    assert!(failure.message().contains("select"), "{failure}");
+}
+
+#[tokio::test]
+async fn redlock_names_the_permissions_that_only_it_needs() {
+    let servers = [0; 3].map(|_| RedisServer::start());
+    let nodes = servers
+        .each_ref()
+        .map(|it| user(it, &documented()).replace("redis://", ""));
+    let url = format!("redlock://{}", nodes.join(","));
+    for error in [
+        Client::builder().first_start(&url).await.unwrap_err(),
+        Client::connect(&url).await.unwrap_err(),
+    ] {
+        assert_eq!(error.kind(), ErrorKind::Denied, "{error}");
+        assert!(
+            error.hint().unwrap().contains("+hmget +hlen +hexists"),
+            "{error:?}"
+        );
     }
 }

@@ -10,11 +10,13 @@ use leasehold::{
     Client, ErrorKind,
     backend::{
         Failure,
+        node::{News, Node, Reply, Session},
         redlock::{Redlock, Settings},
     },
 };
 use leasehold_testkit::servers::{Data, RedisServer};
 use leasehold_tests::topology;
+use tokio::sync::mpsc;
 
 use super::{Nodes, node, until};
 
@@ -190,4 +192,52 @@ async fn one_odd_client_shuts_nobody_out() {
         let guard = client.lock("open").acquire().await.unwrap();
         guard.release().await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn the_hint_is_about_what_prevents_a_quorum() {
+    let mut new = topology::Redlock::unknown(3);
+    let client = Client::connect(&new.url()).await.unwrap();
+    let refusal = async || client.lock("a").try_acquire().await.unwrap_err();
+    // In the message, which is all that a waiter logs.
+    until("first-start is named", async || {
+        refusal().await.to_string().contains("first-start")
+    })
+    .await;
+    new.0[1].kill();
+    new.0[2].kill();
+    until("both are down", async || {
+        refusal().await.to_string().matches("refused").count() == 2
+    })
+    .await;
+    let error = refusal().await;
+    assert!(error.hint().unwrap().contains("listen"), "{error:?}");
+    assert!(!error.to_string().contains("clock"), "{error}");
+}
+
+#[tokio::test]
+async fn a_panic_in_the_tasks_of_the_nodes_is_a_permanent_error() {
+    #[derive(Debug)]
+    struct Broken;
+
+    impl Node for Broken {
+        fn address(&self) -> String {
+            "broken".into()
+        }
+
+        fn news(&self) -> mpsc::Receiver<News> {
+            mpsc::channel(1).1
+        }
+
+        fn session(&self) -> Reply<'_, Result<Arc<dyn Session>, Failure>> {
+            panic!("on purpose")
+        }
+    }
+
+    let connected = Redlock::connect(vec![Arc::new(Broken)], Settings::new()).await;
+    let failure = connected.unwrap_err();
+    assert!(
+        !failure.is_passing() && failure.message().contains("panicked"),
+        "{failure}"
+    );
 }

@@ -114,7 +114,7 @@ async fn a_release_that_all_nodes_refuse_says_why_at_once() {
         let address = server.address().to_string();
         assert!(message.contains(&address), "{address} in {message}");
     }
-    assert!(message.contains("lacks a right"), "{message}");
+    assert!(message.contains("missing permission"), "{message}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -7,6 +7,25 @@ use crate::{
     error::ErrorKind,
 };
 
+/// Error codes that are worth a retry, with their meaning.
+const TRANSIENT: [(&str, &str); 9] = [
+    ("LOADING", "the server is still loading its data"),
+    ("BUSY", "the server is busy with a script"),
+    ("MASTERDOWN", "the server is a replica without its primary"),
+    ("READONLY", "the server is a read-only replica"),
+    (
+        "MISCONF",
+        "the server cannot save its data and refuses writes",
+    ),
+    (
+        "NOREPLICAS",
+        "the server has too few replicas and refuses writes",
+    ),
+    ("OOM", "the server's memory is full"),
+    ("CLUSTERDOWN", "the cluster is down"),
+    ("TRYAGAIN", "the cluster is moving the slot"),
+];
+
 /// The failure behind an error of the client library; `sent` says whether the request had gone
 /// out when the connection was to blame.
 pub(super) fn from_error(error: &RedisError, sent: Sent) -> Failure {
@@ -55,28 +74,21 @@ fn from_server(code: &str, detail: Option<&str>) -> Failure {
     // Inside a script the code that matters is in the text.
     let says = |word: &str| code == word || detail.contains(word);
     let unavailable = |message: &str| Failure::unavailable(format!("{message}: {text}"));
-    let codes: [(&str, &str); 9] = [
-        ("LOADING", "the server is still loading its data"),
-        ("BUSY", "the server is busy with a script"),
-        ("MASTERDOWN", "the server is a replica without its primary"),
-        ("READONLY", "the server is a read-only replica"),
-        (
-            "MISCONF",
-            "the server cannot save its data and refuses writes",
-        ),
-        (
-            "NOREPLICAS",
-            "the server has too few replicas and refuses writes",
-        ),
-        ("OOM", "the server's memory is full"),
-        ("CLUSTERDOWN", "the cluster is down"),
-        ("TRYAGAIN", "the cluster is moving the slot"),
-    ];
-    if says("NOPERM") || detail.contains("ACL failure") || detail.contains("can't run this command")
+    // The client library passes on a denied SELECT without its code.
+    if [
+        "NOPERM",
+        "ACL failure",
+        "can't run this command",
+        "has no permissions",
+    ]
+    .into_iter()
+    .any(says)
     {
-        return denied(&format!("the user lacks a right: {text}")).with_hint(
-            "the rights it needs are on the Redis store's page, under Server requirements",
-        );
+        return lacks(&text);
+    }
+    if says("not allowed after non deterministic commands") {
+        return Failure::unsupported(format!("the server rejects the lock scripts: {text}"))
+            .with_hint("set lua-replicate-commands to yes");
     }
     if says("NOAUTH") {
         return denied("the server asks for a password").with_hint("give user and password");
@@ -87,7 +99,7 @@ fn from_server(code: &str, detail: Option<&str>) -> Failure {
     if code == "DENIED" {
         return denied(&format!("the server refuses connections from here: {text}"));
     }
-    for (word, message) in codes {
+    for (word, message) in TRANSIENT {
         if says(word) {
             return unavailable(message);
         }
@@ -131,6 +143,12 @@ pub(super) fn ends_connection(error: &RedisError) -> bool {
         || error.detail().is_some_and(|text| text.contains("READONLY"));
     let io = error.is_io_error() || error.kind() == redis::ErrorKind::Parse;
     wrong_server || io || error.is_unrecoverable_error()
+}
+
+/// The user's ACL does not allow `what`.
+pub(super) fn lacks(what: &str) -> Failure {
+    denied(&format!("missing permission: {what}"))
+        .with_hint("grant the permissions under \"Server requirements\" on the Redis store's page")
 }
 
 fn denied(message: &str) -> Failure {
@@ -186,6 +204,11 @@ mod tests {
                 ErrorKind::Unavailable,
             ),
             ("ERR", "unknown command 'EVALSHA'", ErrorKind::Unsupported),
+            (
+                "ERR",
+                "Write commands not allowed after non deterministic commands",
+                ErrorKind::Unsupported,
+            ),
             ("MOVED", "1 127.0.0.1:1", ErrorKind::Unsupported),
         ];
         for (code, detail, kind) in cases {

@@ -135,12 +135,7 @@ fn check_rights(reply: &Value, config: &Config) -> Result<(), Failure> {
     let missing = missing(reply);
     let is_for_pushes = |command: &&str| matches!(*command, "publish" | "pubsub");
     if !missing.iter().all(is_for_pushes) {
-        let message = format!("the user lacks a right: {}", missing.join(", "));
-        return Err(
-            Failure::new(ErrorKind::Denied, Sent::No, message).with_hint(
-                "the rights it needs are on the Redis store's page, under Server requirements",
-            ),
-        );
+        return Err(failure::lacks(&missing.join(", ")));
     }
     findings::rights(&missing).log(config);
     Ok(())

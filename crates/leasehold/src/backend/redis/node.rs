@@ -173,7 +173,18 @@ impl Session for RedisSession {
                     Unmarked::Always => "0",
                 })
                 .arg(how.terms);
-            let (mark, since) = reply::mark(&self.link.run(&call).await?)?;
+            // mark.lua uses every command that the handshake does not check.
+            let reply = self
+                .link
+                .run(&call)
+                .await
+                .map_err(|fault| match Failure::from(fault) {
+                    failure if failure.kind() == ErrorKind::Denied => {
+                        failure.with_hint("a Redlock user also needs +hmget +hlen +hexists")
+                    }
+                    failure => failure,
+                });
+            let (mark, since) = reply::mark(&reply?)?;
             if mark.complete_for.is_some() {
                 *self.mark() = format!("{run}@{since}").into();
             }

@@ -387,8 +387,7 @@ impl Loss {
             .iter()
             .flatten()
             .filter_map(|it| it.as_ref().err());
-        let hint = refused.filter_map(Failure::hint).next();
-        match hint.or_else(|| self.seats.iter().find_map(|it| it.as_ref().err()?.hint())) {
+        match refused.filter_map(Failure::hint).next() {
             Some(hint) => failure.with_hint(hint),
             None => failure,
         }

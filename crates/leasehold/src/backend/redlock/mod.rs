@@ -60,12 +60,18 @@ impl Redlock {
             let listening = Arc::clone(&waiters).listen(news, nodes.settings.clone());
             let (nodes, stop) = (Arc::clone(&nodes), stop.clone());
             let waiters = Arc::clone(&waiters);
-            tokio::spawn(async move {
+            let supervised = Arc::clone(&nodes);
+            let task = tokio::spawn(async move {
                 tokio::select! { biased;
                     () = stop.cancelled() => {}
                     // Leases are renewed then, and so given to the node if it lacks them.
                     () = nodes.attend(at, || waiters.listeners.tell(Event::Reconnected)) => {}
                     () = listening => {}
+                }
+            });
+            tokio::spawn(async move {
+                if task.await.is_err_and(|error| error.is_panic()) {
+                    supervised.abandon(at);
                 }
             });
         }

@@ -24,11 +24,14 @@ use super::{
     config::Settings,
     member::{Member, Met, Standing, lock},
     round::Rest,
-    seat::{NoVote, Seat},
+    seat::{self, NoVote, Seat},
 };
-use crate::backend::{
-    Failure,
-    node::{Greeting, Mark, Node, Session, Unmarked},
+use crate::{
+    backend::{
+        Failure, Sent,
+        node::{Greeting, Mark, Node, Session, Unmarked},
+    },
+    error::ErrorKind,
 };
 
 /// How often a node is greeted again, to see whether its clock is still right.
@@ -126,8 +129,11 @@ impl Nodes {
         for member in &self.members {
             let named = |failure: Failure| {
                 let message = format!("{}: {failure}", member.address);
-                Failure::new(failure.kind(), failure.sent(), message)
-                    .with_hint("a first start is declared when all nodes are there")
+                Failure::new(failure.kind(), failure.sent(), message).with_hint(
+                    failure
+                        .hint()
+                        .unwrap_or("first-start needs all nodes to be up"),
+                )
             };
             let session = member.node.session().await.map_err(named)?;
             let mark = self.meet(&*session, Unmarked::Look).await;
@@ -165,6 +171,11 @@ impl Nodes {
                 }
             }
         }
+    }
+
+    /// Excludes the node `at` for good: its task has panicked.
+    pub(super) fn abandon(&self, at: usize) {
+        self.set(at, Standing::Away(Failure::panicked()));
     }
 
     /// Greets the node again and again.
@@ -277,7 +288,12 @@ impl Nodes {
                 return Err(NoVote::HasReplicas);
             }
             if !is_clock_right(self.size, &offsets, at) {
-                return Err(NoVote::ClockOff);
+                let is_alone = offsets.iter().flatten().count() < self.size.majority();
+                return Err(if is_alone {
+                    NoVote::Alone
+                } else {
+                    NoVote::ClockOff
+                });
             }
             match met.votes_from {
                 None => Err(NoVote::Coming),
@@ -350,11 +366,7 @@ impl Nodes {
     /// A failure that says of each node why it has no vote.
     pub(super) fn no_majority(&self, what: &str, seats: &[Seat]) -> Failure {
         let cause = |seat: &Seat| seat.as_ref().err().map(ToString::to_string);
-        let failure = self.failure(what, seats.iter().map(cause));
-        match seats.iter().find_map(|seat| seat.as_ref().err()?.hint()) {
-            Some(hint) => failure.with_hint(hint),
-            None => failure,
-        }
+        self.failure(what, seats.iter().map(cause))
     }
 
     /// A failure that says what each node said, where it said something.
@@ -367,10 +379,27 @@ impl Nodes {
         let causes: Vec<String> = members
             .filter_map(|(member, cause)| Some(format!("{}: {}", member.address, cause?)))
             .collect();
-        Failure::unavailable(format!(
-            "no majority of the nodes {what}; {}",
-            causes.join("; ")
-        ))
+        let mut message = format!("no majority of the nodes {what}; {}", causes.join("; "));
+        let seats = self.seats();
+        if seats
+            .iter()
+            .all(|seat| matches!(seat, Err(NoVote::MayHaveForgotten(_))))
+        {
+            // Waiters log the message without the hint.
+            message.push_str("; if all nodes are new, run `leasehold first-start`");
+        }
+        // Retrying cannot help where permanent errors alone prevent a majority.
+        let prevents = |kind: &ErrorKind| {
+            let has = |seat: &&Seat| matches!(seat, Err(NoVote::Away(it)) if it.kind() == *kind);
+            seats.iter().filter(has).count() > self.size.spare()
+        };
+        let kind = [ErrorKind::Denied, ErrorKind::Protocol]
+            .into_iter()
+            .find(prevents);
+        let failure = Failure::new(kind.unwrap_or(ErrorKind::Unavailable), Sent::No, message);
+        seat::hint(&seats)
+            .into_iter()
+            .fold(failure, Failure::with_hint)
     }
 
     /// Notes that a lease is given up.

@@ -1,6 +1,6 @@
 //! Whether a node has a vote, and if not, why.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, mem::discriminant, sync::Arc, time::Duration};
 
 use crate::{
     backend::{Failure, node::Session},
@@ -20,6 +20,8 @@ pub(super) enum NoVote {
     SameAs(String),
     HasReplicas,
     ClockOff,
+    /// Too few nodes are connected to compare its clock with.
+    Alone,
     /// For this long.
     MayHaveForgotten(Duration),
     /// It is there, and leaves everything unanswered.
@@ -50,7 +52,7 @@ impl NoVote {
     /// What to do about it.
     pub(super) fn hint(&self) -> Option<&str> {
         match self {
-            Self::Away(failure) => failure.hint(),
+            Self::Away(failure) => failure.hint().or(Some("start the node, or check its log")),
             Self::MayHaveForgotten(_) => Some(
                 "a node that was restarted is kept out for max_ttl; if all of them have just been \
                  started for the first time, say so once with `leasehold first-start`",
@@ -59,6 +61,19 @@ impl NoVote {
             _ => None,
         }
     }
+}
+
+/// The hint for the cause that excludes the most nodes.
+pub(super) fn hint(seats: &[Seat]) -> Option<&str> {
+    let causes = || seats.iter().filter_map(|seat| seat.as_ref().err());
+    let weight = |cause: &&NoVote| {
+        let alike = causes().filter(|it| discriminant(*it) == discriminant(*cause));
+        (alike.count(), matches!(cause, NoVote::Away(_)))
+    };
+    causes()
+        .filter(|it| it.hint().is_some())
+        .max_by_key(weight)?
+        .hint()
 }
 
 impl fmt::Display for NoVote {
@@ -80,6 +95,7 @@ impl fmt::Display for NoVote {
                     "no vote for another {seconds} s: it may have forgotten leases"
                 )
             }
+            Self::Alone => f.write_str("up, waiting for the other nodes"),
             Self::Silent => f.write_str("does not answer"),
         }
     }
