@@ -54,6 +54,50 @@ impl SentinelSet {
         this
     }
 
+    /// A primary, two replicas and so many Sentinels, with the shipped timeouts and no append-only
+    /// file. A failover always promotes server 1.
+    ///
+    /// # Panics
+    ///
+    /// If they are not ready for a failover within a minute.
+    #[must_use]
+    pub fn with_defaults(sentinels: usize) -> Self {
+        let common = ["--repl-diskless-sync-delay", "0", "--appendonly", "no"];
+        let mut servers = vec![RedisServer::start_with(&common)];
+        let port = servers[0].address().port().to_string();
+        for priority in ["100", "0"] {
+            let follow = [
+                "--replicaof",
+                "127.0.0.1",
+                &port,
+                "--replica-priority",
+                priority,
+            ];
+            let replica = RedisServer::start_with(&[&common[..], &follow].concat());
+            assert!(wait_until(|| replica.cli(&["ROLE"]).contains("connected")));
+            servers.push(replica);
+        }
+        let start = |_| Sentinel::start(&format!("127.0.0.1 {port}"), "");
+        let this = Self {
+            sentinels: (0..sentinels).map(start).collect(),
+            servers,
+        };
+        this.tell_all(&[
+            "SENTINEL",
+            "SET",
+            SERVICE,
+            "down-after-milliseconds",
+            "30000",
+        ]);
+        this.tell_all(&["SENTINEL", "SET", SERVICE, "failover-timeout", "180000"]);
+        this.wait_until_whole();
+        let are_known = |replicas: String| replicas.matches("master-link-status\nok").count() == 2;
+        assert!(wait_until(|| this
+            .ask(&["REPLICAS", SERVICE])
+            .is_some_and(are_known)));
+        this
+    }
+
     /// A server that runs already, and a Sentinel that finds it under `host` and `port` and has
     /// these further lines in its file.
     #[must_use]
@@ -89,6 +133,22 @@ impl SentinelSet {
     pub fn tell(&self, words: &[&str]) {
         let told = resp::command(self.sentinels[0].address, words);
         told.unwrap_or_else(|error| panic!("{words:?}: {error}"));
+    }
+
+    /// Sends a command to every Sentinel.
+    ///
+    /// # Panics
+    ///
+    /// If one rejects it.
+    pub fn tell_all(&self, words: &[&str]) {
+        for address in self.sentinels() {
+            resp::command(address, words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
+        }
+    }
+
+    /// The addresses of the Sentinels.
+    pub fn sentinels(&self) -> impl Iterator<Item = SocketAddr> {
+        self.sentinels.iter().map(|it| it.address)
     }
 
     /// Stops a Sentinel where it stands; connections stay open and silent.

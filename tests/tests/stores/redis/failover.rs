@@ -1,8 +1,18 @@
 //! Primaries that are replaced while locks are in use.
 
-use std::{fs, path::Path, process::Command, thread::sleep, time::Duration};
+use std::{
+    fs,
+    path::Path,
+    process::Command,
+    sync::atomic::{AtomicBool, Ordering},
+    thread::sleep,
+    time::Duration,
+};
 
-use leasehold::{Client, Guard, Loss};
+use leasehold::{
+    Client, Guard, Loss,
+    backend::redis::{Config, Redis},
+};
 use leasehold_testkit::{servers::RedisServer, sim::dice::Dice};
 use leasehold_tests::{
     chaos::{Crew, now},
@@ -16,7 +26,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::peer::{LONG, SOON, until};
+use super::peer::{LONG, SOON, dial, until};
 
 pub(super) const ACTOR: &str = env!("CARGO_BIN_EXE_actor");
 const HOLDER: &str = env!("CARGO_BIN_EXE_holder");
@@ -93,6 +103,23 @@ async fn b20_a_lock_follows_the_name_of_its_server() {
     holder.tell("release");
     holder.expect("ok");
     assert_eq!(new.cli(&["EXISTS", "lock:a"]), "0");
+}
+
+#[tokio::test]
+async fn a_panic_while_reconnecting_fails_the_waiters() {
+    let server = RedisServer::start();
+    let (address, has_dialed) = (server.address(), AtomicBool::new(false));
+    let config = Config::from_url(&server.url())
+        .unwrap()
+        .with_dialer(move || {
+            assert!(!has_dialed.swap(true, Ordering::Relaxed), "on purpose");
+            dial(address)
+        });
+    let client = Client::new(Redis::connect(config).await.unwrap()).unwrap();
+    server.cli(&["CLIENT", "KILL", "USER", "default"]);
+    let waited = timeout(SOON, client.lock("a").acquire()).await;
+    let error = waited.expect("it does not hang").unwrap_err();
+    assert!(error.to_string().contains("panicked"), "{error}");
 }
 
 /// Processes use locks while primaries are replaced twenty times, by command and by kill. Locks may

@@ -1,12 +1,12 @@
 //! One client of a server, as the driver would use it.
 
-use std::time::Duration;
+use std::{net::SocketAddr, time::Duration};
 
 use leasehold::{
     backend::{
         Attempt, Backend, ClientId, Event, Events, Failure, Grant, Mode, Name, Owner, Queued,
         Released, Renewal, Renewed, Request, Ttl, Wait,
-        redis::{Config, Redis},
+        redis::{Config, Dialed, Redis},
     },
     random::Random,
 };
@@ -118,6 +118,11 @@ impl Peer {
             }
         }
     }
+}
+
+/// A plain connection, for a custom dialer.
+pub(crate) fn dial(address: SocketAddr) -> Dialed {
+    Box::pin(async move { Ok(Box::new(tokio::net::TcpStream::connect(address).await?) as _) })
 }
 
 pub(crate) fn name(text: &str) -> Name {

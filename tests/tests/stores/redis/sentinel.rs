@@ -2,7 +2,7 @@
 
 use leasehold::{
     Client, ErrorKind,
-    backend::{Event, Released},
+    backend::{Event, Released, Renewed},
 };
 use leasehold_testkit::servers::{RedisServer, SentinelSet};
 
@@ -57,6 +57,57 @@ async fn b19_sentinels_and_server_have_credentials_of_their_own() {
     let unknown = set.url().replace("/main", "/other");
     let failure = Peer::try_join(&unknown).await.err().expect("refused");
     assert_eq!(failure.kind(), ErrorKind::Invalid, "{failure}");
+}
+
+/// The old primary keeps answering as a primary throughout, and the second replica lags.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_stage_of_a_planned_failover_leads_to_the_old_primary() {
+    let set = SentinelSet::with_defaults(1);
+    set.tell(&[
+        "ACL",
+        "SETUSER",
+        "minimal",
+        "on",
+        ">p",
+        "resetchannels",
+        "+sentinel|master",
+    ]);
+    let minimal = format!("{}?sentinel_user=minimal&sentinel_password=p", set.url());
+    let refusal = async |url: &str| {
+        let joined = until(async || Peer::try_join(url).await, Result::is_err).await;
+        let failure = joined.err().unwrap();
+        assert_eq!(failure.kind(), ErrorKind::Unavailable, "{failure}");
+        failure
+    };
+    let holder = Peer::join(&set.url()).await;
+    let lease = holder.take("held").await;
+    failover::until_copied(set.server(0)).await;
+
+    set.server(1).pause();
+    set.server(2).pause();
+    set.tell(&["SENTINEL", "FAILOVER", "main"]);
+    let failure = refusal(&set.url()).await;
+    assert!(failure.message().contains("failover"), "{failure}");
+    let _ = until(async || holder.renew(&lease).await, Result::is_err).await;
+
+    set.server(1).resume();
+    until(async || set.primary(), |it| *it == 1).await;
+    Peer::join(&set.url()).await.take("new").await;
+    assert_eq!(set.server(1).cli(&["EXISTS", "lock:new"]), "1");
+    let failure = refusal(&minimal).await;
+    assert!(
+        failure
+            .hint()
+            .unwrap()
+            .contains("+sentinel|get-master-addr-by-name")
+    );
+    let renewed = until(async || holder.renew(&lease).await, Result::is_ok).await;
+    assert!(matches!(renewed, Ok(Renewed::Renewed(_))), "{renewed:?}");
+
+    set.server(2).resume();
+    let late = until(async || Peer::try_join(&minimal).await, Result::is_ok).await;
+    late.unwrap().take("late").await;
+    assert_eq!(set.server(1).cli(&["EXISTS", "lock:late"]), "1");
 }
 
 /// A replica passes on what its primary publishes: also to a waiter that is still connected to it

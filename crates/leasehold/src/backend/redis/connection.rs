@@ -244,7 +244,10 @@ impl Mender {
     async fn pause(&self, backoff: &mut Backoff) {
         let clock = &self.config.clock;
         let pause = backoff.next(self.config.random.bits());
-        clock.sleep_until(clock.now().after(pause)).await;
+        match &self.sentinels {
+            Some(sentinels) => drop(within(clock, pause, sentinels.event()).await),
+            None => clock.sleep_until(clock.now().after(pause)).await,
+        }
     }
 
     /// Pushes must arrive again before anybody re-checks.
@@ -258,6 +261,10 @@ impl Mender {
 
 impl Drop for Mender {
     fn drop(&mut self) {
-        self.board.set(State::Ended);
+        self.board.set(if std::thread::panicking() {
+            State::Down(0, Some(Failure::panicked()))
+        } else {
+            State::Ended
+        });
     }
 }

@@ -395,6 +395,8 @@ async fn read(
     stop: CancellationToken,
 ) {
     let mut stream = pin!(stream);
+    // Also on a panic: a link that gets no pushes is to be replaced.
+    let _broken = broken.drop_guard();
     loop {
         let message = tokio::select! {
             biased;
@@ -404,5 +406,4 @@ async fn read(
         let Some(message) = message else { break };
         router.route(message.get_payload_bytes());
     }
-    broken.cancel();
 }

@@ -1,7 +1,8 @@
-//! Asking Sentinels which server is the primary.
+//! Finds the primary through Sentinels.
 //!
-//! What they push is a hint: they are asked every second all the same. They learn of a failover one
-//! after another, and one that is cut off never does, so of their answers the latest epoch counts.
+//! They are polled every second, and at once when one publishes an event. They learn of a failover
+//! at different times, so the most advanced answer wins. The old primary accepts writes throughout
+//! a planned failover; clients must leave it before its replica is promoted.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -23,18 +24,24 @@ use super::{
 use crate::{
     backend::{Failure, Sent},
     clock::Clock,
+    error::ErrorKind,
 };
 
 /// How often they are asked although they have told nothing.
 const RECHECK: Duration = Duration::from_secs(1);
 /// How long one of them may take, connecting included.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// How long the others may take once a majority has answered. Only the Sentinel that leads a
+/// failover knows that it has begun.
+const GRACE: Duration = Duration::from_millis(100);
 
 /// Connections to the Sentinels of one service.
 #[derive(Debug)]
 pub(super) struct Watch {
     sentinels: Vec<Arc<Sentinel>>,
     told: Arc<Notify>,
+    /// The rank of the last answer that was used.
+    last: Mutex<Option<(u64, Stage)>>,
     service: String,
     clock: Clock,
 }
@@ -42,9 +49,26 @@ pub(super) struct Watch {
 /// The primary as one of them knows it.
 struct Found {
     epoch: u64,
+    stage: Stage,
     address: Address,
     /// How many Sentinels watch it, as far as that one knows.
     watchers: usize,
+}
+
+/// What a Sentinel's address is worth, in the order in which these occur within one epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    /// A replica has been promoted, and the address is still that of the old primary.
+    Stale,
+    Current,
+    /// A replica is being promoted, so further writes at the address would be lost.
+    Promoting,
+}
+
+impl Found {
+    const fn rank(&self) -> (u64, Stage) {
+        (self.epoch, self.stage)
+    }
 }
 
 impl Watch {
@@ -69,6 +93,7 @@ impl Watch {
         Some(Self {
             sentinels: sentinels.addresses.iter().map(sentinel).collect(),
             told,
+            last: Mutex::default(),
             service: sentinels.service.clone(),
             clock: config.clock.clone(),
         })
@@ -85,46 +110,76 @@ impl Watch {
         most
     }
 
-    /// Where the primary is, by the word of a majority of the Sentinels, or of as many as answer.
+    /// The address of the primary. There is none while a replica is being promoted.
     pub(super) async fn primary(&self) -> Result<Address, Failure> {
-        let mut asked = JoinSet::new();
-        for sentinel in &self.sentinels {
-            asked.spawn(Arc::clone(sentinel).ask());
+        let found = self.latest().await?;
+        let failure = Failure::unavailable("a Sentinel failover is in progress");
+        match found.stage {
+            Stage::Current => Ok(found.address),
+            Stage::Promoting => Err(failure),
+            Stage::Stale => Err(failure.with_hint(
+                "grant the Sentinel user +sentinel|get-master-addr-by-name to reconnect sooner",
+            )),
         }
-        let (mut found, mut refused) = (Vec::<Found>::new(), None::<Failure>);
-        while let Some(answer) = asked.join_next().await {
-            match answer {
-                Ok(Ok(answer)) => found.push(answer),
-                // What is wrong for good says more than that one of them is away.
-                Ok(Err(failure)) if refused.as_ref().is_none_or(Failure::is_passing) => {
-                    refused = Some(failure);
-                }
-                _ => {}
-            }
-            if found.len() > self.sentinels.len() / 2 {
-                break;
-            }
-        }
-        let latest = found.into_iter().max_by_key(|it| it.epoch);
-        latest
-            .map(|it| it.address)
-            .ok_or_else(|| refused.unwrap_or_else(|| Failure::unavailable("no Sentinel answers")))
     }
 
-    /// Ends when the primary is another than the server at `address`.
+    /// Returns when the server at `address` must no longer be used.
     pub(super) async fn moved_from(&self, address: &Address) {
+        let (service, mut failed_polls) = (&self.service, 0_u64);
         loop {
-            let told = self.told.notified();
-            match self.primary().await {
-                Ok(primary) if primary != *address => {
-                    let service = &self.service;
-                    tracing::info!(%service, %primary, "another server is the primary");
-                    return;
+            let event = self.event();
+            match self.latest().await {
+                Ok(found) if found.stage == Stage::Current && found.address == *address => {
+                    failed_polls = 0;
                 }
-                _ => {}
+                Ok(_) => return tracing::info!(%service, former = %address, "failover"),
+                Err(error) => {
+                    failed_polls += 1;
+                    // A single failure may just be a closed connection.
+                    if failed_polls == 2 {
+                        tracing::warn!(
+                            %service, %error,
+                            "no Sentinel responds: a failover would go unnoticed"
+                        );
+                    }
+                }
             }
-            let _ = within(&self.clock, RECHECK, told).await;
+            let _ = within(&self.clock, RECHECK, event).await;
         }
+    }
+
+    /// Completes at the next event from any Sentinel.
+    pub(super) fn event(&self) -> impl Future<Output = ()> {
+        self.told.notified()
+    }
+
+    /// The most advanced of the answers.
+    async fn latest(&self) -> Result<Found, Failure> {
+        let mut last = self.last.lock().await;
+        let ask = |sentinel| Sentinel::ask(Arc::clone(sentinel));
+        let mut asked: JoinSet<_> = self.sentinels.iter().map(ask).collect();
+        let (mut found, mut refused) = (Vec::<Found>::new(), None::<Failure>);
+        let mut limit = PATIENCE * 2;
+        while let Some(Some(answer)) = within(&self.clock, limit, asked.join_next()).await {
+            match answer.unwrap_or_else(|_| Err(Failure::panicked())) {
+                Ok(answer) => found.push(answer),
+                // A permanent error says more than a transient one.
+                Err(failure) if refused.as_ref().is_none_or(Failure::is_passing) => {
+                    refused = Some(failure);
+                }
+                Err(_) => {}
+            }
+            // Going back to an earlier state takes everybody's answer, or their timeouts.
+            let best = found.iter().map(Found::rank).max();
+            if found.len() > self.sentinels.len() / 2 && best >= *last {
+                limit = GRACE;
+            }
+        }
+        // Slow ones finish connecting, for the next poll.
+        asked.detach_all();
+        let best = found.into_iter().max_by_key(Found::rank);
+        best.inspect(|best| *last = Some(best.rank()))
+            .ok_or_else(|| refused.unwrap_or_else(|| Failure::unavailable("no Sentinel responds")))
     }
 }
 
@@ -138,23 +193,39 @@ struct Sentinel {
 
 impl Sentinel {
     async fn ask(self: Arc<Self>) -> Result<Found, Failure> {
-        let mut question = redis::cmd("SENTINEL");
-        question.arg("MASTER").arg(&self.service);
-        let answer = within(&self.config.clock, PATIENCE, async {
-            let mut line = self.line().await?;
-            let reply = line.send_packed_command(&question).await;
-            let reply = reply.and_then(Value::extract_error);
-            reply.map_err(|error| self.refusal(&error))
-        });
+        let answer = within(&self.config.clock, PATIENCE, self.find());
         let answer = answer
             .await
             .unwrap_or_else(|| Err(Failure::no_answer(format!("no answer for {PATIENCE:?}"))));
         if answer.as_ref().is_err_and(Failure::is_passing) {
             *self.line.lock().await = None;
         }
-        answer
-            .and_then(|reply| self.read(reply))
-            .map_err(|failure| self.name(&failure))
+        answer.map_err(|failure| self.name(&failure))
+    }
+
+    /// `MASTER` shows the new epoch with the old address until all replicas follow the new primary.
+    /// The address is read second, so it is never older than the epoch.
+    async fn find(&self) -> Result<Found, Failure> {
+        let mut found = self.read(self.query("MASTER").await?)?;
+        if found.stage == Stage::Stale {
+            let reply = match self.query("GET-MASTER-ADDR-BY-NAME").await {
+                Err(failure) if failure.kind() == ErrorKind::Denied => return Ok(found),
+                reply => reply?,
+            };
+            let (host, port): (String, u16) = redis::from_redis_value(reply)
+                .map_err(|_| failure::garbage("SENTINEL GET-MASTER-ADDR-BY-NAME"))?;
+            found.address = self.config.address.with_host(&host, port);
+            found.stage = Stage::Current;
+        }
+        Ok(found)
+    }
+
+    async fn query(&self, subcommand: &str) -> Result<Value, Failure> {
+        let mut command = redis::cmd("SENTINEL");
+        command.arg(subcommand).arg(&self.service);
+        let reply = self.line().await?.send_packed_command(&command).await;
+        let reply = reply.and_then(Value::extract_error);
+        reply.map_err(|error| self.refusal(&error))
     }
 
     /// The connection there is, or a new one.
@@ -179,9 +250,17 @@ impl Sentinel {
         let settings = unlimited().set_push_sender(pushes);
         let client = client(&self.config, ProtocolVersion::RESP3)?;
         let opened = dial::open(&client, self.config.dialer.as_ref(), settings).await;
-        let mut line = opened.map_err(|error| failure::from_error(&error, Sent::No))?;
+        let line = opened.map_err(|error| failure::from_error(&error, Sent::No))?;
         // Without the right to it they are asked every second.
-        let _ = line.0.subscribe("+switch-master").await;
+        let subscribe = |channel: &'static str| {
+            let mut connection = line.0.clone();
+            async move { connection.subscribe(channel).await }
+        };
+        let _ = tokio::join!(
+            subscribe("+elected-leader"),
+            subscribe("+promoted-slave"),
+            subscribe("+switch-master"),
+        );
         Ok(line)
     }
 
@@ -203,6 +282,12 @@ impl Sentinel {
             let (host, port) = (fields.get("ip")?, fields.get("port")?.parse().ok()?);
             Some(Found {
                 epoch: fields.get("config-epoch")?.parse().ok()?,
+                stage: match fields.get("failover-state").map(String::as_str) {
+                    // A candidate that has not won its election may never do anything.
+                    None | Some("none" | "wait_start") => Stage::Current,
+                    Some("reconf_slaves" | "update_config") => Stage::Stale,
+                    Some(_) => Stage::Promoting,
+                },
                 address: self.config.address.with_host(host, port),
                 watchers: fields.get("num-other-sentinels")?.parse::<usize>().ok()? + 1,
             })
