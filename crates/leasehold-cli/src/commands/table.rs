@@ -1,12 +1,19 @@
 //! Columns for people to read.
 
+/// A longer cell sticks out instead of widening its column.
+const WIDEST: usize = 200;
+
 /// `rows` under `head`, each line behind `indent`; without the columns that nobody fills.
 pub(super) fn table<const N: usize>(indent: &str, head: [&str; N], rows: &[[String; N]]) -> String {
     let is_used = |column: &usize| rows.iter().any(|row| !row[*column].is_empty());
     let columns: Vec<usize> = (0..N).filter(is_used).collect();
     let head = head.map(String::from);
     let lines = || std::iter::once(&head).chain(rows);
-    let width = |column: usize| lines().map(|row| row[column].chars().count()).max();
+    let width = |column: usize| {
+        lines()
+            .map(|row| row[column].chars().take(WIDEST).count())
+            .max()
+    };
     let widths: Vec<usize> = columns.iter().filter_map(|&column| width(column)).collect();
     let line = |row: &[String; N]| {
         let cells = columns.iter().zip(&widths);
@@ -16,4 +23,16 @@ pub(super) fn table<const N: usize>(indent: &str, head: [&str; N], rows: &[[Stri
         format!("{indent}{}\n", cells.join("  ").trim_end())
     };
     lines().map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_huge_cell_does_not_widen_the_other_lines() {
+        let text = table("", ["A", "B"], &[["x".repeat(1 << 16), "y".into()]]);
+        let lengths: Vec<usize> = text.lines().map(str::len).collect();
+        assert_eq!(lengths, [WIDEST + 3, (1 << 16) + 3]);
+    }
 }

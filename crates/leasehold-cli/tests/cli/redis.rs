@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use leasehold_testkit::servers::{RedisServer, refusing_address};
+use leasehold_testkit::servers::{RedisServer, SentinelSet, refusing_address};
 use nix::sys::signal::Signal;
 
 use super::kit::{Marker, Running, Store, assert_in_time, bare, finish, wait_until};
@@ -226,5 +226,36 @@ fn who_waits_for_a_free_lock_is_told_why() {
         "{said}"
     );
     server.cli(&["CONFIG", "SET", "maxmemory", "0"]);
+    assert_eq!(running.end().code(), 0);
+}
+
+#[test]
+fn a_large_foreign_value_is_shown_in_one_short_line() {
+    let server = RedisServer::start();
+    let store = Store::at(&server.url());
+    server.cli(&["SET", "lock:big", &"x".repeat(1 << 16)]);
+    for arguments in [
+        &["list"][..],
+        &["status", "big"],
+        &["release", "--force", "big", "--yes"],
+    ] {
+        let said = store.ask(arguments);
+        assert_eq!(said.code(), 0, "{said:?}");
+        assert!(said.stdout.len() + said.stderr.len() < 500, "{said:?}");
+    }
+    assert_eq!(server.cli(&["EXISTS", "lock:big"]), "0");
+}
+
+#[test]
+fn a_holder_warns_when_no_sentinel_responds() {
+    let set = SentinelSet::of(1, 1);
+    let store = Store::at(&set.url());
+    let running = store.start(["run", "j", "--", "sh", "-c", &store.script()]);
+    store.wait_begun();
+    set.pause_sentinel(0);
+    wait_until("it warns", || {
+        running.stderr().contains("no Sentinel responds")
+    });
+    store.let_end();
     assert_eq!(running.end().code(), 0);
 }

@@ -149,3 +149,26 @@ async fn b18_another_type_behind_one_lock_ends_no_other_lease() {
         peer.release(&kept).await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn a_large_foreign_value_is_abbreviated_and_can_be_force_released() {
+    let server =
+        RedisServer::start_with(&["--client-output-buffer-limit", "pubsub", "1mb", "0", "0"]);
+    let peer = Peer::join(&server.url()).await;
+    server.cli(&["SETRANGE", "lock:x", "2000000", "a"]);
+    // A waiter is subscribed, so the limit applies to its connection.
+    peer.queue("x").await;
+    let shown = async || {
+        peer.redis.list("", None).await.unwrap().entries[0].holders[0]
+            .value
+            .clone()
+    };
+    let stale = shown().await;
+    assert!(
+        stale.len() < 500 && stale.contains("2000001 bytes"),
+        "{stale}"
+    );
+    server.cli(&["SETRANGE", "lock:x", "1000000", "b"]);
+    assert!(!peer.redis.force(&name("x"), &stale).await.unwrap());
+    assert!(peer.redis.force(&name("x"), &shown().await).await.unwrap());
+}

@@ -3,7 +3,7 @@
 -- KEYS[1]  lock      KEYS[2]  fence     KEYS[3]  queue     KEYS[4]  waiters   KEYS[5]  held
 --                    what they hold: common.lua
 -- KEYS[6]  notes     hash: holder -> its note
--- ARGV[1]  observed  the owner, or the whole value of the lock
+-- ARGV[1]  observed  the owner, or the value of the lock: whole, or as inspect.lua abbreviates it
 -- ARGV[2]  channel   of the client in the owner; empty for a foreign value
 --
 -- Returns  1         it was there, and is gone
@@ -17,7 +17,9 @@ local observed = ARGV[1]
 
 -- Removes what was observed: whether it was there, and the owner to tell, who holds it no more.
 local function remove(state)
+  local digest = state.kind == 'foreign' and string.match(observed, ' bytes, sha1 (%x+)%)$')
   local whole = state.value == observed and state.kind ~= 'shared'
+    or digest and digest == redis.sha1hex(state.value)
   if state.kind ~= 'free' and state.kind ~= 'wrong' and (whole or state.owner == observed) then
     call('DEL', lock, KEYS[6])
     return true, state.kind == 'exclusive' and state.owner

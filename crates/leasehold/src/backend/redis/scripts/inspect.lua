@@ -7,7 +7,7 @@
 --
 -- Returns  {type, value, remaining, now, held, queue, wants, notes, length}
 --          type       what TYPE says of the lock: none, string, or what is no lock
---          value      of the lock; empty unless it is a string
+--          value      of the lock; empty unless it is a string, abbreviated if it is long
 --          remaining  ms until it expires; -1 never, -2 absent
 --          now        the server's time in µs
 --          held       shared holder, expiry in ms, and so on; dead ones among them
@@ -25,6 +25,11 @@ local call = redis.call
 local time = call('TIME')
 local kind = call('TYPE', KEYS[1]).ok
 local value = kind == 'string' and call('GET', KEYS[1]) or ''
+-- Longer than any value of ours. Large replies get a subscribed connection closed.
+if #value > 2048 then
+  value = string.sub(value, 1, 40) .. '... (' .. #value .. ' bytes, sha1 ' .. redis.sha1hex(value)
+    .. ')'
+end
 local held = {}
 if string.sub(value, 1, 8) == '~shared:' then
   held = call('ZRANGE', KEYS[5], 0, -1, 'WITHSCORES')
