@@ -104,6 +104,26 @@ async fn b20_what_a_promoted_member_lacks_is_lost_at_once() {
     failover::what_the_new_primary_lacks_is_lost_at_once(RedisCluster::start()).await;
 }
 
+/// Such members announce `?` as their host, in CLUSTER SLOTS and in redirections.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_without_a_hostname_are_reached_by_ip() {
+    let cluster = RedisCluster::of(2, 0);
+    let prefer = [
+        "CONFIG",
+        "SET",
+        "cluster-preferred-endpoint-type",
+        "hostname",
+    ];
+    if (0..2).any(|member| cluster.server(member).try_cli(&prefer).is_err()) {
+        return; // Redis 6.2 has no hostnames
+    }
+    let peer = Peer::join(&cluster.url()).await;
+    let lease = peer.take("a").await;
+    cluster.move_slots([(cluster.slot("lock:a"), 1 - cluster.primary("lock:a"))]);
+    let released = until(async || peer.release(&lease.0).await, Result::is_ok).await;
+    assert_eq!(released.unwrap(), Released::Released);
+}
+
 /// The locks of the other primaries are renewed meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "deep: a failover takes seconds"]

@@ -1,8 +1,15 @@
 //! What a client finds at a server, where the command alone cannot plant the fault.
 
+use std::{
+    io::{Read, Write},
+    net::TcpListener,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
 use leasehold::{
     Client,
     backend::{
+        Backend,
         health::Verdict,
         redis::{Config, Redis},
     },
@@ -10,7 +17,7 @@ use leasehold::{
 };
 use leasehold_testkit::servers::{RedisCluster, RedisServer};
 
-use super::peer::until;
+use super::{peer::until, replicas::pair};
 
 #[tokio::test]
 async fn slots_without_a_primary_are_found() {
@@ -43,4 +50,64 @@ async fn clocks_that_are_apart_are_found() {
     assert_eq!(verdict(Clock::system()).await, Verdict::Good);
     // It begins in 1970.
     assert_eq!(verdict(Clock::virtual_time()).await, Verdict::Risk);
+}
+
+async fn verdict_on(topic: &str, url: &str) -> Verdict {
+    let redis = Redis::connect(Config::from_url(url).unwrap())
+        .await
+        .unwrap();
+    let findings = redis.diagnose().await.unwrap();
+    let about = findings.iter().find(|it| it.topic == topic);
+    about.unwrap_or_else(|| panic!("{findings:?}")).verdict
+}
+
+#[tokio::test]
+async fn a_replica_whose_clock_is_ahead_is_a_risk() {
+    // The replica announces the port of a mock that answers TIME.
+    let mock = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = mock.local_addr().unwrap().port().to_string();
+    let (primary, _replica) = pair(&["--replica-announce-port", &port]).await;
+    let answering = std::thread::spawn(move || {
+        let (mut client, _) = mock.accept().unwrap();
+        client
+            .read_exact(&mut [0; b"*1\r\n$4\r\nTIME\r\n".len()])
+            .unwrap();
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap() + Duration::from_secs(4);
+        write!(
+            client,
+            "*2\r\n+{}\r\n+{}\r\n",
+            now.as_secs(),
+            now.subsec_micros()
+        )
+        .unwrap();
+        (mock, client)
+    });
+    assert_eq!(
+        verdict_on("replica clock", &primary.url()).await,
+        Verdict::Risk
+    );
+    let _silent = answering.join().unwrap();
+    assert_eq!(
+        verdict_on("replica clock", &primary.url()).await,
+        Verdict::Unknown
+    );
+}
+
+#[tokio::test]
+async fn only_acknowledged_replication_is_good() {
+    let (primary, _replica) = pair(&[]).await;
+    primary.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    for (policy, expected) in [
+        ("off", Verdict::Risk),
+        ("prefer:1", Verdict::Risk),
+        ("require:1", Verdict::Good),
+        ("require:2", Verdict::Danger),
+    ] {
+        let url = format!("{}?replicas={policy}", primary.url());
+        assert_eq!(verdict_on("replicas", &url).await, expected, "{policy}");
+    }
+    assert_eq!(
+        verdict_on("replica clock", &primary.url()).await,
+        Verdict::Good
+    );
 }

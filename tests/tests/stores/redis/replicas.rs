@@ -1,24 +1,21 @@
 //! Locks that replicas are to have too.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use leasehold::{
     ErrorKind,
-    backend::{Attempt, Event, Released, Sent, Wait},
+    backend::{Attempt, Backend, Event, Released, Renewal, Renewed, Sent, Wait, redis::Config},
 };
-use leasehold_testkit::servers::SentinelSet;
+use leasehold_testkit::servers::{RedisCluster, RedisServer};
 
 use super::{
     failover::until_copied,
-    peer::{LONG, Peer, until},
+    peer::{LONG, Peer, dial, until},
 };
 
 #[tokio::test]
 async fn a_lock_that_too_few_replicas_have_is_had_only_by_those_who_do_not_insist() {
-    // One replica; the Sentinel only starts them.
-    let set = SentinelSet::of(2, 1);
-    let (primary, replica) = (set.server(0), set.server(1));
-    // A new replica takes a moment until it says what it has.
-    primary.cli(&["SET", "first", ""]);
-    until_copied(primary).await;
+    let (primary, replica) = pair(&[]).await;
     let url = |replicas| format!("{}?replicas={replicas}", primary.url());
     let strict = Peer::join(&url("require:1")).await;
     let mut other = Peer::join(&url("require:1")).await;
@@ -49,4 +46,117 @@ async fn a_lock_that_too_few_replicas_have_is_had_only_by_those_who_do_not_insis
     )
     .await
     .unwrap();
+}
+
+/// A primary, and a replica with these settings that has caught up.
+pub(super) async fn pair(settings: &[&str]) -> (RedisServer, RedisServer) {
+    let primary = RedisServer::start_with(&["--repl-diskless-sync-delay", "0"]);
+    let replica = RedisServer::start_with(settings);
+    replica.cli(&[
+        "REPLICAOF",
+        "127.0.0.1",
+        &primary.address().port().to_string(),
+    ]);
+    until(
+        async || replica.cli(&["ROLE"]),
+        |it| it.contains("connected"),
+    )
+    .await;
+    primary.cli(&["SET", "first", ""]);
+    until_copied(&primary).await;
+    (primary, replica)
+}
+
+#[tokio::test]
+async fn with_require_a_renewal_counts_only_if_a_replica_has_it() {
+    let (primary, replica) = pair(&[]).await;
+    let strict = Peer::join(&format!("{}?replicas=require:1", primary.url())).await;
+    let lenient = Peer::join(&format!("{}?replicas=prefer:1", primary.url())).await;
+    let (lease, deleted) = (strict.take("a").await, strict.take("b").await);
+    let (request, grant) = lease.clone();
+    let renewal = Renewal::new(
+        request.name,
+        request.owner,
+        request.mode,
+        grant.token,
+        request.ttl,
+    );
+    assert!(matches!(
+        strict.renew(&lease).await,
+        Ok(Renewed::Renewed(_))
+    ));
+
+    replica.pause();
+    assert!(matches!(
+        lenient.renew(&lease).await,
+        Ok(Renewed::Renewed(_))
+    ));
+    // A loss needs no confirmation.
+    primary.cli(&["DEL", "lock:b"]);
+    assert_eq!(strict.renew(&deleted).await.unwrap(), Renewed::Missing);
+    for answer in [
+        strict.renew(&lease).await,
+        strict.redis.detach(&renewal).await,
+        strict.redis.annotate(&renewal, Some("note")).await,
+        strict.redis.downgrade(&renewal).await,
+    ] {
+        let failure = answer.unwrap_err();
+        assert_eq!(
+            (failure.kind(), failure.sent()),
+            (ErrorKind::Unavailable, Sent::Maybe)
+        );
+        assert!(failure.message().contains("replicas"), "{failure}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "deep: a cluster with replicas takes seconds to form"]
+async fn a_shard_without_its_replica_fails_only_its_own_renewals() {
+    let cluster = RedisCluster::of(2, 2);
+    let (plain, mut renewals) = (Peer::join(&cluster.url()).await, Vec::new());
+    for name in ["a", "b"] {
+        let (it, grant) = plain.take(name).await;
+        renewals.push(Renewal::new(
+            it.name,
+            it.owner,
+            it.mode,
+            grant.token,
+            it.ttl,
+        ));
+        until_copied(cluster.server(cluster.primary(&format!("lock:{name}")))).await;
+    }
+    cluster.server(2 + cluster.primary("lock:a")).pause();
+    let strict = Peer::join(&format!("{}?replicas=require:1", cluster.url())).await;
+    let answers = strict.redis.renew(&renewals).await;
+    assert!(
+        matches!(answers[..], [Err(_), Ok(Renewed::Renewed(_))]),
+        "{answers:?}"
+    );
+}
+
+#[tokio::test]
+async fn an_idle_timeout_on_the_server_fails_no_acquisition() {
+    let (primary, _replica) = pair(&[]).await;
+    let peer = Peer::join(&format!("{}?replicas=require:1", primary.url())).await;
+    peer.take("a").await;
+    primary.cli(&["CONFIG", "SET", "timeout", "1"]);
+    until(
+        async || primary.cli(&["CLIENT", "LIST"]),
+        |it| !it.contains("cmd=wait"),
+    )
+    .await;
+    peer.take("b").await;
+}
+
+/// As behind a virtual IP that has just moved.
+#[tokio::test]
+async fn the_replicas_of_another_server_confirm_nothing() {
+    let (alone, (other, _replica)) = (RedisServer::start(), pair(&[]).await);
+    let (addresses, has_moved) = ([alone.address(), other.address()], AtomicBool::new(false));
+    let config = Config::from_url(&format!("{}?replicas=require:1", alone.url())).unwrap();
+    let config = config
+        .with_dialer(move || dial(addresses[usize::from(has_moved.swap(true, Ordering::Relaxed))]));
+    let peer = Peer::connect(config).await.unwrap();
+    let failure = peer.try_ask(&peer.request("a")).await.unwrap_err();
+    assert!(failure.message().contains("another server"), "{failure}");
 }

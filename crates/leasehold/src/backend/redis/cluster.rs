@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use leasehold_core::backoff::Backoff;
 use redis::{RedisError, Value};
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{
@@ -19,7 +19,7 @@ use super::{
     slot,
     slots::{Node, Slots},
 };
-use crate::backend::Failure;
+use crate::backend::{Failure, Sent};
 
 /// For how long a call is tried again whose keys are on the move. Longer waits are the driver's.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -30,6 +30,7 @@ const PASSES: usize = 3;
 #[derive(Debug)]
 pub(super) struct Cluster {
     slots: Arc<Slots>,
+    watcher: JoinHandle<()>,
     /// Ends the task that watches where slots are.
     _stop: DropGuard,
 }
@@ -48,6 +49,8 @@ impl Elsewhere {
     fn read(error: &RedisError) -> Option<Self> {
         let there = || error.redirect_node().map(|(address, _)| address.to_owned());
         match error.code()? {
+            // The member has no hostname for the target. The next refresh has its IP.
+            "MOVED" | "ASK" if there()?.starts_with("?:") => Some(Self::Between),
             "MOVED" => there().map(Self::Moved),
             "ASK" => there().map(Self::Ask),
             "TRYAGAIN" => Some(Self::Between),
@@ -99,7 +102,7 @@ impl Cluster {
             Err(Failure::unavailable(message))
         })?;
         let stop = CancellationToken::new();
-        tokio::spawn({
+        let watcher = tokio::spawn({
             let (slots, stop) = (Arc::clone(&slots), stop.clone());
             async move {
                 tokio::select! { biased; () = stop.cancelled() => {} () = slots.watch() => {} }
@@ -107,6 +110,7 @@ impl Cluster {
         });
         Ok(Self {
             slots,
+            watcher,
             _stop: stop.drop_guard(),
         })
     }
@@ -116,13 +120,49 @@ impl Cluster {
         self.reach(slot::of(key.as_bytes())).await
     }
 
-    /// The connections to all primaries.
-    pub(super) async fn links(&self) -> Result<Vec<Arc<Link>>, Failure> {
-        let mut links = Vec::new();
-        for node in self.slots.nodes() {
-            links.push(node.connection.link().await?);
+    /// Pings all primaries at once: the connections to those that respond, and a failure that
+    /// names the others.
+    pub(super) async fn probe(&self) -> (Vec<Arc<Link>>, Option<Failure>) {
+        let (config, nodes) = (self.slots.config(), self.slots.nodes());
+        // Leaves the caller time to use those that respond.
+        let limit = config.call_timeout / 5 * 2;
+        let mut pings = Vec::new();
+        for node in &nodes {
+            let (node, clock) = (Arc::clone(node), config.clock.clone());
+            let ping = async move {
+                let link = node.connection.link().await?;
+                match link.ask(&redis::cmd("PING")).await {
+                    Err(Fault::Gone(failure)) => Err(failure),
+                    _ => Ok(link),
+                }
+            };
+            pings.push(tokio::spawn(
+                async move { within(&clock, limit, ping).await },
+            ));
         }
-        Ok(links)
+        let (mut links, mut causes, mut kind) = (Vec::new(), Vec::new(), None);
+        for (node, ping) in nodes.iter().zip(pings) {
+            let failure = match ping.await {
+                Ok(Some(Ok(link))) => {
+                    links.push(link);
+                    continue;
+                }
+                Ok(Some(Err(failure))) => failure,
+                Ok(None) => Failure::unavailable(format!("no response within {limit:?}")),
+                Err(_) => Failure::panicked(),
+            };
+            kind = Some(failure.kind());
+            causes.push(format!("shard {}: {failure}", self.slots.describe(node)));
+        }
+        (
+            links,
+            kind.map(|kind| Failure::new(kind, Sent::No, causes.join("; "))),
+        )
+    }
+
+    pub(super) fn present_for(&self, key: &str) -> Option<Arc<Link>> {
+        let (_, node) = self.slots.owner(slot::of(key.as_bytes())).ok()?;
+        node.connection.present()
     }
 
     pub(super) fn present(&self) -> Vec<Arc<Link>> {
@@ -171,7 +211,11 @@ impl Cluster {
                 let node = self.slots.at(slot, &there);
                 node.connection.link().await?.run_asking(call).await
             }
-            Some(Elsewhere::Between) | None => answer,
+            Some(Elsewhere::Between) => {
+                self.slots.doubt();
+                answer
+            }
+            None => answer,
         }
     }
 
@@ -257,6 +301,9 @@ impl Cluster {
     /// The connection to the primary that has the slot. When it cannot be had, another may have
     /// taken that one's place.
     async fn reach(&self, slot: u16) -> Result<Arc<Link>, Failure> {
+        if self.watcher.is_finished() {
+            return Err(Failure::panicked());
+        }
         loop {
             let (_, node) = self.slots.owner(slot)?;
             match node.connection.link().await {

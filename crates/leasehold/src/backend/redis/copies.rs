@@ -14,7 +14,7 @@ use super::{
     failure,
     keys::Keys,
     open::{Line, line, within},
-    reply::{array, number},
+    reply::{array, field, number},
 };
 use crate::backend::{Failure, Sent};
 
@@ -29,56 +29,90 @@ pub(super) struct Copies(Mutex<Last>);
 #[derive(Debug, Default)]
 struct Last {
     line: Option<Line>,
-    begun: Option<Instant>,
-    count: u32,
+    /// When it was asked for, and the count.
+    answer: Option<(Instant, Result<u32, Failure>)>,
 }
 
 impl Copies {
-    /// How many replicas have all that the server had when this was called, as soon as it is
-    /// `wanted`.
+    /// How many replicas have everything that the server process `run` had when this was called.
+    /// Returns as soon as `wanted` do.
     pub(super) async fn count(
         &self,
         server: &Config,
+        run: Option<&str>,
         keys: &Keys,
         wanted: u32,
     ) -> Result<u32, Failure> {
         let clock = &server.clock;
         let asked = clock.now();
         let mut last = self.0.lock().await;
-        // An answer for another that began to ask later is one for this too.
-        if last.begun.is_some_and(|begun| begun > asked) {
-            return Ok(last.count);
+        // A WAIT that began after this call covers it too.
+        if let Some((begun, count)) = &last.answer
+            && *begun > asked
+        {
+            return count.clone();
         }
-        let (known, begun) = (last.line.take(), clock.now());
+        let (kept, begun) = (last.line.take(), clock.now());
         let answer = within(clock, PATIENCE * 2, async {
-            let mut line = match known {
-                Some(line) => line,
-                None => line(server).await?,
-            };
-            let mut both = Pipeline::new();
-            both.cmd("SET")
-                .arg(format!("{}:copied", keys.fence()))
-                .arg("")
-                .arg("PX")
-                .arg(1000);
-            both.cmd("WAIT")
-                .arg(wanted)
-                .arg(PATIENCE.as_millis().to_string());
-            let replies = line.0.send_packed_commands(&both, 0, both.len()).await;
-            let replies = replies.and_then(|replies| Value::Array(replies).extract_error());
-            let replies = replies.map_err(|error| failure::from_error(&error, Sent::Maybe))?;
-            let count = array(&replies).and_then(|replies| number(replies.last()?));
-            let count = count.and_then(|count| u32::try_from(count).ok());
-            Ok((line, count.ok_or_else(|| failure::garbage("WAIT"))?))
+            // The server may have closed an idle connection, and repeating is harmless.
+            if let Some(line) = kept
+                && let Ok(answer) = wait(line, keys, wanted).await
+            {
+                return Ok(answer);
+            }
+            wait(connect(server, run).await?, keys, wanted).await
         });
-        let answer = answer.await;
-        let silent = || Err(Failure::no_answer("no answer about replicas"));
-        let (line, count) = answer.unwrap_or_else(silent)?;
-        *last = Last {
-            line: Some(line),
-            begun: Some(begun),
-            count,
+        let count = match answer.await {
+            Some(Ok((line, count))) => {
+                last.line = Some(line);
+                Ok(count)
+            }
+            // It may be about these keys alone, so it is not shared.
+            Some(Err(failure)) => return Err(failure),
+            None => Err(timed_out()),
         };
-        Ok(count)
+        last.answer = Some((begun, count.clone()));
+        count
     }
+}
+
+pub(super) fn timed_out() -> Failure {
+    Failure::no_answer("timed out waiting for replicas")
+}
+
+/// A DNS name or a virtual IP may lead elsewhere by now.
+async fn connect(server: &Config, run: Option<&str>) -> Result<Line, Failure> {
+    let mut line = line(server).await?;
+    if run.is_some() {
+        let info = redis::cmd("INFO")
+            .arg("server")
+            .query_async(&mut line.0)
+            .await;
+        let info: String = info.map_err(|error| failure::from_error(&error, Sent::No))?;
+        if field(&info, "run_id") != run {
+            return Err(Failure::no_answer(
+                "the address now leads to another server",
+            ));
+        }
+    }
+    Ok(line)
+}
+
+async fn wait(mut line: Line, keys: &Keys, wanted: u32) -> Result<(Line, u32), Failure> {
+    let mut both = Pipeline::new();
+    both.cmd("SET")
+        .arg(format!("{}:copied", keys.fence()))
+        .arg(("", "PX", 1000));
+    both.cmd("WAIT")
+        .arg(wanted)
+        .arg(PATIENCE.as_millis().to_string());
+    let replies = line.0.send_packed_commands(&both, 0, both.len()).await;
+    let replies = replies.and_then(|replies| Value::Array(replies).extract_error());
+    let replies = replies.map_err(|error| match error.redirect_node() {
+        Some(_) => Failure::no_answer("the slot is being migrated"),
+        None => failure::from_error(&error, Sent::Maybe),
+    })?;
+    let count = array(&replies).and_then(|replies| number(replies.last()?));
+    let count = count.and_then(|count| u32::try_from(count).ok());
+    Ok((line, count.ok_or_else(|| failure::garbage("WAIT"))?))
 }

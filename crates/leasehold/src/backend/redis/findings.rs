@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
+use leasehold_core::Ttl;
 use redis::Value;
 
 use super::{
     replicas::Replicas,
-    reply::{array, field, string},
+    reply::{entry, field, string},
 };
 use crate::backend::health::{Check, Finding, Verdict};
 
@@ -39,7 +40,7 @@ const MEMORY: Check = Check::new(
 const REPLICAS: Check = Check::new(
     "replicas",
     "a replica that takes over may lack the last locks, which then have two holders",
-    "add ?replicas=require:1 to the URL of every client, or set min-replicas-to-write to 1",
+    "add ?replicas=require:1 to the URL of every client",
 );
 pub(super) const SENTINELS: Check = Check::new(
     "sentinels",
@@ -50,6 +51,16 @@ pub(super) const SLOTS: Check = Check::new(
     "slots",
     "locks in a slot that no primary has are not to be had",
     "give the slots to a primary: `redis-cli --cluster fix` does it",
+);
+pub(super) const SHARD: Check = Check::new(
+    "shard",
+    "locks in the slots of an unavailable shard cannot be acquired or renewed",
+    "restart its primary, or promote a replica with CLUSTER FAILOVER FORCE",
+);
+pub(super) const REPLICA_CLOCK: Check = Check::new(
+    "replica clock",
+    "after a failover to a server whose clock is ahead, leases expire early: two holders",
+    "synchronize the clocks of primary and replicas to within 1% of the shortest TTL",
 );
 const CLOCK: Check = Check::new(
     "clock",
@@ -116,6 +127,16 @@ pub(super) fn clock(here: u64, server: u64) -> Finding {
     CLOCK.found(verdict(is_apart(here, server), Verdict::Risk), seen)
 }
 
+/// Judges the skew between a replica and its primary by the drift allowance of the default TTL.
+pub(super) fn replica_clock(skew: Duration) -> Finding {
+    let shortest = skew * 100;
+    let seen = match skew {
+        Duration::ZERO => "no measurable skew".into(),
+        _ => format!("{skew:?} off the primary's: unsafe for TTLs below {shortest:?}"),
+    };
+    REPLICA_CLOCK.found(verdict(shortest > Ttl::DEFAULT.get(), Verdict::Risk), seen)
+}
+
 /// Whether two clocks differ by more than is harmless, in milliseconds.
 pub(super) const fn is_apart(here: u64, server: u64) -> bool {
     here.abs_diff(server) > CLOCKS_APART
@@ -156,12 +177,7 @@ pub(super) fn memory(info: &str) -> Finding {
 }
 
 fn how_synced(reply: &Value) -> Finding {
-    // In RESP3 it is a map.
-    let value = match reply {
-        Value::Map(pairs) => pairs.first().map(|(_, value)| value),
-        reply => array(reply).and_then(|pair| pair.get(1)),
-    };
-    match value.and_then(string) {
+    match entry(reply, "appendfsync") {
         Some("no") => FSYNC.risk("appendfsync no"),
         Some(how) => FSYNC.good(format!("appendfsync {how}")),
         None => FSYNC.unknown("the user may not ask CONFIG GET appendfsync"),
@@ -169,15 +185,24 @@ fn how_synced(reply: &Value) -> Finding {
 }
 
 pub(super) fn replicas(info: &str, policy: Replicas) -> Finding {
-    let count = field(info, "connected_slaves").unwrap_or("0");
-    // The server tells this only where it insists on replicas.
-    let insists = field(info, "min_slaves_good_slaves").is_some();
-    match (count, policy) {
-        _ if info.is_empty() => REPLICAS.unknown(NOT_TOLD),
-        ("0", _) => REPLICAS.good("none"),
-        (count, Replicas::Require(_)) => REPLICAS.good(format!("{count}, and locks wait for them")),
-        (count, _) if insists => REPLICAS.good(format!("{count}, and the server insists on some")),
-        (count, _) => REPLICAS.risk(format!("{count}, and nothing waits for them")),
+    let Some(Ok(count)) = field(info, "connected_slaves").map(str::parse::<u32>) else {
+        return REPLICAS.unknown(NOT_TOLD);
+    };
+    match policy {
+        Replicas::Require(wanted) if count < wanted => REPLICAS
+            .danger(format!(
+                "{count} connected and {wanted} required: nothing can be acquired"
+            ))
+            .with_mend("start more replicas, or require fewer"),
+        Replicas::Require(wanted) => REPLICAS.good(format!(
+            "{count}; acquisitions and renewals wait for {wanted}"
+        )),
+        _ if count == 0 => REPLICAS.good("none"),
+        // Reported only where min-replicas-to-write is set.
+        _ if field(info, "min_slaves_good_slaves").is_some() => REPLICAS.risk(format!(
+            "{count}; min-replicas-to-write only bounds their lag"
+        )),
+        _ => REPLICAS.risk(format!("{count}, with asynchronous replication")),
     }
 }
 

@@ -1,29 +1,48 @@
 //! Queries the servers for `doctor`.
 
-use redis::Pipeline;
+use std::{sync::Arc, time::Duration};
+
+use redis::{Pipeline, Value};
 
 use super::{
     Redis,
     config::Config,
+    failure,
     findings::{
-        SENTINELS, SLOTS, clock, disk, eviction, memory, persistence, replicas, rights, verdict,
-        version,
+        REPLICA_CLOCK, SENTINELS, SHARD, SLOTS, clock, disk, eviction, memory, persistence,
+        replica_clock, replicas, rights, verdict, version,
     },
     handshake,
     link::Link,
+    open::{line, within},
     reply::{array, number, string},
     sentinel::Watch,
 };
-use crate::backend::{
-    Failure,
-    health::{Finding, Verdict},
+use crate::{
+    backend::{
+        Failure, Sent,
+        health::{Finding, Verdict},
+    },
+    clock::Clock,
 };
 
 impl Redis {
     /// What each server says that can cost a lock.
     pub(super) async fn examine(&self) -> Result<Vec<Finding>, Failure> {
-        let links = self.servers.links().await?;
-        let mut findings = Vec::new();
+        let (links, missing) = self.servers.probe().await;
+        let is_alone = links.len() == 1 && missing.is_none();
+        let mut findings = match missing {
+            Some(failure) if links.is_empty() => return Err(failure),
+            Some(failure) => vec![SHARD.danger(failure.message())],
+            None => Vec::new(),
+        };
+        let mut tasks = Vec::new();
+        for link in &links {
+            let (link, config) = (Arc::clone(link), self.config.clone());
+            tasks.push(tokio::spawn(
+                async move { examine(&link, &config, false).await },
+            ));
+        }
         if let Some(sentinels) = Watch::new(&self.config) {
             let count = sentinels.watchers().await;
             let verdict = verdict(count < 3, Verdict::Risk);
@@ -33,11 +52,12 @@ impl Redis {
             let verdict = verdict(count > 0, Verdict::Danger);
             findings.push(SLOTS.found(verdict, format!("{count} slots without a primary")));
         }
-        for link in &links {
-            for finding in examine(link, &self.config, false).await? {
-                findings.push(match links.len() {
-                    1 => finding,
-                    _ => finding.at(link.address.to_string()),
+        for (link, task) in links.iter().zip(tasks) {
+            for finding in task.await.map_err(|_| Failure::panicked())?? {
+                findings.push(if is_alone || finding.place.is_some() {
+                    finding
+                } else {
+                    finding.at(link.address.to_string())
                 });
             }
         }
@@ -59,7 +79,7 @@ pub(super) async fn examine(
     questions.add_command(handshake::rights(config).command);
     let replies = link.ask_all(&questions).await?;
     let [info, time, fsync, missing] = &replies[..] else {
-        return Err(super::failure::garbage("too few replies"));
+        return Err(failure::garbage("too few replies"));
     };
     let info = string(info).unwrap_or_default();
     let mut findings = vec![version(info), eviction(info), memory(info), disk(info)];
@@ -73,5 +93,66 @@ pub(super) async fn examine(
         let here = config.clock.wall_micros() / 1000;
         findings.push(clock(here, server.unsigned_abs() * 1000));
     }
+    findings.extend(replica_clocks(link, config).await);
     Ok(findings)
+}
+
+/// Compares the clock of each replica with that of the primary behind `link`.
+async fn replica_clocks(link: &Link, config: &Config) -> Vec<Finding> {
+    const LIMIT: Duration = Duration::from_secs(1);
+    let role = link.ask(&redis::cmd("ROLE")).await.unwrap_or(Value::Nil);
+    let role = redis::from_redis_value::<(String, i64, Vec<Value>)>(role);
+    let primary = offset(&config.clock, async {
+        Ok(link.ask(&redis::cmd("TIME")).await?)
+    })
+    .await;
+    let (Ok((_, _, replicas)), Ok(primary)) = (role, primary) else {
+        return vec![REPLICA_CLOCK.unknown("ROLE or TIME failed on the primary")];
+    };
+    let mut tasks = Vec::new();
+    for (host, port, _) in replicas
+        .into_iter()
+        .flat_map(redis::from_redis_value::<(String, u16, i64)>)
+    {
+        let replica = config.at(link.address.with_host(&host, port));
+        tasks.push(tokio::spawn(async move {
+            let finding = match within(&replica.clock, LIMIT, offset_of(&replica)).await {
+                Some(Ok((least, most))) => {
+                    // Only the skew that latency cannot explain.
+                    let skew = (least - primary.1).max(primary.0 - most).max(0);
+                    replica_clock(Duration::from_millis(skew.unsigned_abs()))
+                }
+                Some(Err(failure)) => REPLICA_CLOCK.unknown(failure.message()),
+                None => REPLICA_CLOCK.unknown(format!("no response within {LIMIT:?}")),
+            };
+            finding.at(replica.address.to_string())
+        }));
+    }
+    let mut findings = Vec::new();
+    for task in tasks {
+        findings.extend(task.await);
+    }
+    findings
+}
+
+async fn offset_of(server: &Config) -> Result<(i64, i64), Failure> {
+    let mut line = line(server).await?;
+    let time = async {
+        let reply = redis::cmd("TIME").query_async(&mut line.0).await;
+        reply.map_err(|error| failure::from_error(&error, Sent::No))
+    };
+    offset(&server.clock, time).await
+}
+
+/// Lower and upper bound, in milliseconds, of how far the reply to `TIME` is ahead of `clock`.
+async fn offset(
+    clock: &Clock,
+    time: impl Future<Output = Result<Value, Failure>>,
+) -> Result<(i64, i64), Failure> {
+    let now = || clock.now().as_millis().cast_signed();
+    let (sent, reply, received) = (now(), time.await?, now());
+    let (seconds, micros): (u32, u32) =
+        redis::from_redis_value(reply).map_err(|_| failure::garbage("TIME"))?;
+    let server = i64::from(seconds) * 1000 + i64::from(micros / 1000);
+    Ok((server - received - 1, server - sent + 1))
 }

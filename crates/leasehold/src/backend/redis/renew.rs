@@ -6,7 +6,7 @@ use leasehold_core::{Renewal, Renewed, Ttl};
 use redis::Value;
 
 use super::{
-    Redis, failure,
+    Redis,
     keys::Keys,
     reply,
     script::{ANNOTATE, Call, DOWNGRADE, RENEW, RENEW_SHARED},
@@ -23,6 +23,13 @@ impl Redis {
         &self,
         renewals: &[Renewal],
     ) -> Vec<Result<Renewed, Failure>> {
+        // Just below the driver's timeout, which would discard the answers that have arrived.
+        let limit = (patience(renewals) * 7 / 4).min(Duration::from_millis(1900));
+        self.replicated(renewals, limit, || self.renew_on_primaries(renewals))
+            .await
+    }
+
+    async fn renew_on_primaries(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
         let (shared, exclusive): (Vec<usize>, Vec<usize>) =
             (0..renewals.len()).partition(|&index| renewals[index].mode.is_shared());
         // In a cluster the keys of a call must be in one slot, and while that moves in one place.
@@ -73,12 +80,12 @@ impl Redis {
     }
 
     async fn run_for_lease(&self, call: &Call, renewal: &Renewal) -> Result<Renewed, Failure> {
-        let reply = self.servers.run(call).await?;
-        let answers = reply::renewed(&reply, &[renewal.ttl])?;
-        answers.first().copied().ok_or_else(|| {
-            let script = call.script.name();
-            failure::garbage(&format!("{script}: {reply:?}"))
-        })
+        let renewals = std::slice::from_ref(renewal);
+        let run = || async { read(&[0], renewals, self.servers.run(call).await) };
+        let mut answers = self
+            .replicated(renewals, self.config.call_timeout, run)
+            .await;
+        answers.pop().unwrap_or(Ok(Renewed::Missing))
     }
 
     /// The call for a batch that is exclusive or shared throughout.

@@ -1,17 +1,16 @@
 //! The `replicas` option.
 
-/// How many replicas are to have a lock before it counts as had.
+/// How many replicas must acknowledge a lock before it counts as acquired.
 ///
-/// This narrows the window in which a failover loses a lock, and does not close it: a replica may
-/// be promoted that was not among those that confirmed.
+/// A failover can still lose the lock if it promotes a replica that was not among them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Replicas {
-    /// None is waited for.
+    /// Does not wait for replicas.
     #[default]
     Off,
-    /// So many are waited for, half a second at most; then the lock is had all the same.
+    /// Acquisitions wait up to 500 ms for this many, and then succeed anyway.
     Prefer(u32),
-    /// Without so many the lock is given back.
+    /// Acquisitions and renewals fail unless this many acknowledge them.
     Require(u32),
 }

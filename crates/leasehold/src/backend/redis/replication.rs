@@ -1,11 +1,14 @@
 //! Applies the `replicas` option: a write counts only after replicas have acknowledged it.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use leasehold_core::Name;
+use leasehold_core::{Name, Renewal, Renewed};
+use tokio::task::JoinSet;
 
-use super::{Redis, link::Link, replicas::Replicas};
+use super::{Redis, copies, link::Link, open::within, replicas::Replicas};
 use crate::backend::Failure;
+
+type Answers = Vec<Result<Renewed, Failure>>;
 
 impl Redis {
     /// The connection to the server that is about to give a lock, if replicas are to have it too.
@@ -25,29 +28,100 @@ impl Redis {
         giver: Option<Arc<Link>>,
         name: &Name,
     ) -> Result<(), Failure> {
-        match giver {
-            Some(link) => Box::pin(self.wait_for_copies(&link, name)).await,
-            None => Ok(()),
+        let (Some(link), Replicas::Prefer(wanted) | Replicas::Require(wanted)) =
+            (giver, self.config.replicas)
+        else {
+            return Ok(());
+        };
+        match (
+            Box::pin(self.confirm(link, name, wanted)).await,
+            self.config.replicas,
+        ) {
+            (Err(failure), Replicas::Prefer(_)) => {
+                tracing::debug!(%failure, "acquired without replicas");
+                Ok(())
+            }
+            (confirmed, _) => confirmed,
         }
     }
 
-    async fn wait_for_copies(&self, link: &Link, name: &Name) -> Result<(), Failure> {
-        let (Replicas::Prefer(wanted) | Replicas::Require(wanted)) = self.config.replicas else {
-            return Ok(());
+    /// Runs `renew`, which must be idempotent. With `require`, a success that too few replicas
+    /// acknowledge within `limit` becomes a failure, so a holder on a partitioned primary expires
+    /// no later than its lease on the replicas.
+    pub(super) async fn replicated<F: Future<Output = Answers> + Send>(
+        &self,
+        renewals: &[Renewal],
+        limit: Duration,
+        renew: impl Fn() -> F + Send,
+    ) -> Answers {
+        let Replicas::Require(wanted) = self.config.replicas else {
+            return renew().await;
         };
-        let server = self.config.at(link.address.clone());
-        let failure = match link.copies.count(&server, &self.keys(name), wanted).await {
-            // Another server than the one that gave the lock proves nothing.
-            Ok(_) if link.is_broken() => Failure::no_answer("the connection was lost"),
-            Ok(count) if count >= wanted => return Ok(()),
-            Ok(count) => Failure::no_answer(format!("{count} of {wanted} replicas have the lock"))
-                .with_hint("are the replicas connected? INFO replication tells"),
-            Err(failure) => failure.maybe_sent(),
-        };
-        if let Replicas::Prefer(_) = self.config.replicas {
-            tracing::debug!(%failure, "the lock is had all the same");
-            return Ok(());
+        let clock = &self.config.clock;
+        let end = clock.now().after(limit);
+        // Only a connection that was up from start to end is known to have carried the renewal.
+        let mut links = self.servers.present();
+        let mut answers = renew().await;
+        let current = self.servers.present();
+        if current.iter().any(|link| position(&links, link).is_none()) {
+            links = current;
+            answers = renew().await;
         }
-        Err(failure)
+        let mut groups = vec![Vec::new(); links.len()];
+        for (index, (answer, renewal)) in answers.iter_mut().zip(renewals).enumerate() {
+            if let Ok(renewed @ Renewed::Renewed(_)) = *answer {
+                *answer = Err(copies::timed_out());
+                let link = self.servers.present_for(&self.prefix().lock(&renewal.name));
+                if let Some(at) = link.and_then(|link| position(&links, &link)) {
+                    groups[at].push((index, renewed));
+                }
+            }
+        }
+        let mut waits = JoinSet::new();
+        for (link, group) in links.into_iter().zip(groups) {
+            // At random: a migrating slot rejects the marker, and must not fail every retry.
+            if let Some(at) = (self.config.random.bits() as usize).checked_rem(group.len()) {
+                let confirmed = self.confirm(link, &renewals[group[at].0].name, wanted);
+                waits.spawn(async move { (group, confirmed.await) });
+            }
+        }
+        while let Some(Some(Ok((group, confirmed)))) =
+            within(clock, end - clock.now(), waits.join_next()).await
+        {
+            for (index, renewed) in group {
+                answers[index] = confirmed.clone().map(|()| renewed);
+            }
+        }
+        // Aborting a WAIT would close its connection.
+        waits.detach_all();
+        answers
     }
+
+    /// Succeeds once `wanted` replicas have all that was written over `link`.
+    fn confirm(
+        &self,
+        link: Arc<Link>,
+        name: &Name,
+        wanted: u32,
+    ) -> impl Future<Output = Result<(), Failure>> + use<> {
+        let (server, keys) = (self.config.at(link.address.clone()), self.keys(name));
+        async move {
+            let run = link.identity.run.as_deref();
+            let failure = match link.copies.count(&server, run, &keys, wanted).await {
+                // Another server than the one that gave the lock proves nothing.
+                Ok(_) if link.is_broken() => Failure::no_answer("the connection was lost"),
+                Ok(count) if count >= wanted => return Ok(()),
+                Ok(count) => {
+                    Failure::no_answer(format!("{count} of {wanted} replicas acknowledged"))
+                        .with_hint("check the replicas with INFO replication")
+                }
+                Err(failure) => failure.maybe_sent(),
+            };
+            Err(failure)
+        }
+    }
+}
+
+fn position(links: &[Arc<Link>], link: &Arc<Link>) -> Option<usize> {
+    links.iter().position(|it| Arc::ptr_eq(it, link))
 }

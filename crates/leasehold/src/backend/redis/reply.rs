@@ -259,6 +259,12 @@ pub(super) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     line.and_then(|rest| rest.strip_prefix(':'))
 }
 
+/// A string in a map, which RESP2 sends as a flat array.
+pub(super) fn entry<'a>(map: &'a Value, key: &str) -> Option<&'a str> {
+    let (_, value) = map.as_map_iter()?.find(|(it, _)| string(it) == Some(key))?;
+    string(value)
+}
+
 pub(super) fn array(value: &Value) -> Option<&[Value]> {
     match value {
         Value::Array(items) => Some(items),

@@ -42,11 +42,20 @@ impl Servers {
         }
     }
 
-    /// The connections to all of them, one after another.
+    /// The connections to all of them.
     pub(super) async fn links(&self) -> Result<Vec<Arc<Link>>, Failure> {
+        let (links, missing) = self.probe().await;
+        missing.map_or(Ok(links), Err)
+    }
+
+    /// The connections to the primaries that respond, and a failure that names the others.
+    pub(super) async fn probe(&self) -> (Vec<Arc<Link>>, Option<Failure>) {
         match self {
-            Self::One(connection) => Ok(vec![connection.link().await?]),
-            Self::Cluster(cluster) => Box::pin(cluster.links()).await,
+            Self::One(connection) => match connection.link().await {
+                Ok(link) => (vec![link], None),
+                Err(failure) => (Vec::new(), Some(failure)),
+            },
+            Self::Cluster(cluster) => Box::pin(cluster.probe()).await,
         }
     }
 
@@ -55,6 +64,14 @@ impl Servers {
         match self {
             Self::One(connection) => connection.present().into_iter().collect(),
             Self::Cluster(cluster) => cluster.present(),
+        }
+    }
+
+    /// The connection to the server that has `key`, if it is up.
+    pub(super) fn present_for(&self, key: &str) -> Option<Arc<Link>> {
+        match self {
+            Self::One(connection) => connection.present(),
+            Self::Cluster(cluster) => cluster.present_for(key),
         }
     }
 

@@ -18,7 +18,7 @@ use super::{
     failure,
     open::{line, within},
     push::Router,
-    reply::{array, number, string},
+    reply::{array, entry, number, string},
     slot::SLOTS,
     topology::{Address, Topology},
 };
@@ -120,6 +120,23 @@ impl Slots {
             Failure::unavailable(format!("no primary of the cluster has slot {slot}"))
                 .with_hint("CLUSTER INFO and CLUSTER SLOTS say what is missing")
         })
+    }
+
+    /// The address of a primary with its slots, for messages.
+    pub(super) fn describe(&self, node: &Node) -> String {
+        let map = self.lock();
+        let (mut ranges, mut first) = (Vec::new(), 0);
+        for run in map.owners.chunk_by(u16::eq) {
+            let owner = map.nodes.get(usize::from(run[0]));
+            if owner.is_some_and(|owner| owner.address == node.address) {
+                ranges.push(format!("{first}-{}", first + run.len() - 1));
+            }
+            first += run.len();
+        }
+        if ranges.len() > 8 {
+            ranges.splice(8.., ["...".to_owned()]);
+        }
+        format!("{} (slots {})", node.address, ranges.join(", "))
     }
 
     /// How many slots no primary has.
@@ -284,12 +301,17 @@ fn read(replies: &[Value], asked: &Address) -> Result<View, Failure> {
             let [from, to, primary, ..] = array(range)? else {
                 return None;
             };
-            let [host, port, ..] = array(primary)? else {
+            let [host, port, rest @ ..] = array(primary)? else {
                 return None;
             };
             let port = u16::try_from(number(port)?).ok()?;
             // A member that does not know how it is reached, or is not to say it.
-            let host = string(host).filter(|host| !host.is_empty());
+            let host = match string(host) {
+                // It is to announce a hostname and has none.
+                Some("?") => rest.get(1).and_then(|metadata| entry(metadata, "ip")),
+                host => host,
+            };
+            let host = host.filter(|host| !host.is_empty());
             let address =
                 host.map_or_else(|| asked.with_port(port), |it| asked.with_host(it, port));
             let bound = |value| u16::try_from(number(value)?).ok().filter(|&it| it < SLOTS);
