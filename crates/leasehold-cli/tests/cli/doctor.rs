@@ -44,17 +44,23 @@ fn finds(store: &Store, topic: &str, mend: &str) {
 #[test]
 fn good_stores_have_no_complaint() {
     let server = redis(&[]);
-    for store in [Store::new(), Store::at(&server.url())] {
+    // A file store in a temporary directory has that one risk.
+    finds(&Store::new(), "sharing", "absolute path");
+    for (store, risks) in [(Store::new(), 1), (Store::at(&server.url()), 0)] {
         let said = store.ask(["doctor", "--json"]);
-        assert_eq!(complaints(&said), [""; 0], "{said:?}");
+        assert_eq!(complaints(&said).len(), risks, "{said:?}");
         assert!(!said.stdout.contains("unknown"), "{said:?}");
         let topics = ["acquire", "renew", "wrong owner", "hand over", "release"];
         for topic in topics {
             assert!(said.stdout.contains(&format!("\"topic\":\"{topic}\"")));
         }
         let text = store.ask(["doctor"]);
-        assert_eq!((text.code(), text.stderr.as_str()), (0, ""));
-        assert!(text.stdout.starts_with("IN ORDER"), "{text:?}");
+        assert_eq!(
+            (text.code(), text.stderr.as_str()),
+            (i32::from(risks > 0), "")
+        );
+        let table = text.stdout.split("\n\n").nth(risks).unwrap();
+        assert!(table.starts_with("IN ORDER"), "{text:?}");
         // Nothing of the lock that was tried out is left.
         assert_eq!(store.ask(["status", "leasehold-doctor"]).code(), 1);
     }
@@ -100,7 +106,7 @@ fn missing_rights_are_found_and_what_a_server_does_not_tell_is_unknown() {
     finds(&login("quiet"), "rights", "PUBLISH");
     let all = ["ACL", "SETUSER", "weak", "on", ">p", "~*", "&*", "+@all"];
     server.cli(&[&all[..], &["-del"]].concat());
-    finds(&login("weak"), "connection", "rights");
+    finds(&login("weak"), "connection", "permissions");
     let all = ["ACL", "SETUSER", "guest", "on", ">p", "~*", "&*", "+@all"];
     server.cli(&[&all[..], &["-config", "-info"]].concat());
     let said = login("guest").ask(["doctor", "--json"]);
@@ -176,7 +182,9 @@ fn a_disk_that_is_nearly_full_and_one_that_cannot_be_written_are_found() {
         doctor.arg(env!("CARGO_BIN_EXE_leasehold"));
         complaints(&finish(doctor.args(["doctor", "--json"])))
     };
-    assert_eq!(found("size=12m"), ["risk disk: make room on that disk"]);
+    let mut full = found("size=12m");
+    full.retain(|it| !it.starts_with("risk sharing: "));
+    assert_eq!(full, ["risk disk: make room on that disk"]);
     let unwritable = found("ro");
     assert!(
         unwritable[0].starts_with("danger connection: "),

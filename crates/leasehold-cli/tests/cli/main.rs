@@ -14,6 +14,7 @@ mod bucket;
 mod descendants;
 mod doctor;
 mod fence;
+mod file;
 mod guard;
 mod input;
 mod kit;

@@ -114,15 +114,7 @@ impl FencedFile {
 
     /// Does `then` under the lock, once the mark lets it.
     fn admit<T>(&self, then: impl FnOnce() -> io::Result<T>) -> Result<T> {
-        let mut mark = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(&self.mark)
-            .map_err(Error::store)?;
-        // Given up when the file is closed, also by a crash.
-        mark.lock().map_err(Error::store)?;
+        let mut mark = self.lock_mark().map_err(Error::store)?;
         let mut text = String::new();
         mark.read_to_string(&mut text).map_err(Error::store)?;
         let seen = match text.trim() {
@@ -137,6 +129,28 @@ impl FencedFile {
             self.raise(&mut mark).map_err(Error::store)?;
         }
         then().map_err(Error::store)
+    }
+
+    /// Opens the mark and locks it until the file is closed.
+    fn lock_mark(&self) -> io::Result<File> {
+        let mark = match File::create_new(&self.mark) {
+            Ok(mark) => {
+                // A mark that stayed root's would shut out the folder's owner.
+                if rustix::process::geteuid().is_root() {
+                    let folder = fs::metadata(self.mark.with_file_name("."))?;
+                    let _ = fchown(&mark, Some(folder.uid()), Some(folder.gid()));
+                }
+                mark
+            }
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+            Err(_) => OpenOptions::new().read(true).write(true).open(&self.mark)?,
+        };
+        loop {
+            match mark.lock() {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                locked => return locked.map(|()| mark),
+            }
+        }
     }
 
     fn raise(&self, mark: &mut File) -> io::Result<()> {

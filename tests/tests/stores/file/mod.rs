@@ -4,5 +4,6 @@ mod crash;
 mod crowd;
 mod fork;
 mod refused;
+mod signals;
 mod storm;
 mod users;

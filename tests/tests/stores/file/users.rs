@@ -127,3 +127,26 @@ fn an_open_store_is_closed_to_others_by_its_owner() {
         assert_eq!(fs::metadata(path).unwrap().mode() & 0o077, 0, "{path:?}");
     }
 }
+
+#[test]
+fn what_root_creates_in_a_user_s_home_belongs_to_the_user() {
+    let Some(home) = home() else { return };
+    let alice = home.path().join("alice");
+    fs::create_dir(&alice).unwrap();
+    chown(&alice, Some(ALICE), Some(ALICE)).unwrap();
+    for user in [0, ALICE] {
+        let mut command = run_as(user, "022", &home.path().join("holder"));
+        command.env("HOME", &alice).env_remove("XDG_STATE_HOME");
+        Holder::spawn(command.args(["file:", "try", "x"])).expect("granted");
+    }
+    leasehold::fence::file::claim(alice.join("data"), leasehold::FencingToken::MAX).unwrap();
+    for path in [
+        ".local",
+        ".local/state",
+        ".local/state/leasehold/locks.db",
+        ".data.fence",
+    ] {
+        let found = fs::metadata(alice.join(path)).unwrap();
+        assert_eq!((found.uid(), found.gid()), (ALICE, ALICE), "{path}");
+    }
+}

@@ -6,6 +6,7 @@
 //! was asked for. While somebody waits for the gate, calls gather, and then share a transaction.
 
 use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
     sync::{Mutex, PoisonError, TryLockError},
     thread::{self, Thread},
 };
@@ -62,8 +63,13 @@ impl Desk {
 
     /// The life of the thread.
     pub(super) fn keep(&self) {
-        while self.serve_all() {
-            thread::park();
+        loop {
+            match catch_unwind(AssertUnwindSafe(|| self.serve_all())) {
+                Ok(true) => thread::park(),
+                Ok(false) => return,
+                // The transaction is rolled back and its callers fail. The others are served.
+                Err(_) => {}
+            }
         }
     }
 

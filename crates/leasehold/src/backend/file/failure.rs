@@ -37,13 +37,20 @@ pub(super) fn locked(path: &Path) -> Failure {
         .with_hint("close transactions that an SQLite client has open on it")
 }
 
+/// Whether another connection is in the way. `SQLITE_PROTOCOL` is a lost race for the WAL index.
+pub(super) fn is_busy(error: &rusqlite::Error) -> bool {
+    use ErrorCode::{DatabaseBusy, DatabaseLocked, FileLockingProtocolFailed};
+    matches!(
+        error.sqlite_error_code(),
+        Some(DatabaseBusy | DatabaseLocked | FileLockingProtocolFailed)
+    )
+}
+
 /// A failure of SQLite on the database `path`; the transaction it befell is rolled back.
 pub(super) fn sql(path: &Path, error: rusqlite::Error) -> Failure {
     let file = path.display();
     let (kind, message, hint) = match error.sqlite_error_code() {
-        Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked) => {
-            return locked(path).with_source(error);
-        }
+        _ if is_busy(&error) => return locked(path).with_source(error),
         Some(ErrorCode::NotADatabase | ErrorCode::DatabaseCorrupt) => (
             ErrorKind::Protocol,
             format!("{file} is damaged: {error}"),

@@ -12,7 +12,6 @@ use std::{
 };
 
 use leasehold_core::Instant;
-use rusqlite::ErrorCode;
 
 use super::{super::Failure, config::Config, failure, place::Place};
 use crate::{clock::Clock, process};
@@ -80,9 +79,7 @@ impl Gate {
 
     /// Waits for the gate without limit.
     pub(super) fn pass(&self) -> Result<Pass<'_>, Failure> {
-        self.file
-            .lock()
-            .map_err(|error| failure::io("lock", &self.place.gate, error))?;
+        lock(&self.file, &self.place.gate)?;
         self.enter()
     }
 
@@ -108,13 +105,7 @@ impl Pass<'_> {
         let mut is_noted = false;
         while is_wanted() {
             let outcome = attempt();
-            let is_locked = outcome.as_ref().is_err_and(|error| {
-                let code = error.sqlite_error_code();
-                matches!(
-                    code,
-                    Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked)
-                )
-            });
+            let is_locked = outcome.as_ref().is_err_and(failure::is_busy);
             if is_locked != is_noted {
                 self.note(if is_locked { OUTSIDER } else { id })?;
                 is_noted = is_locked;
@@ -148,6 +139,16 @@ impl Drop for Pass<'_> {
     fn drop(&mut self) {
         // Unlocked rather than closed: a child between fork and exec may have the file open too.
         let _ = self.0.file.unlock();
+    }
+}
+
+/// Waits for an exclusive lock on `file`, through signal handlers without `SA_RESTART` too.
+pub(super) fn lock(file: &File, path: &Path) -> Result<(), Failure> {
+    loop {
+        match file.lock() {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            locked => return locked.map_err(|error| failure::io("lock", path, error)),
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Looking without touching: read transactions beside the gate.
 
 use std::{
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
@@ -12,7 +12,8 @@ use super::{
     super::{Failure, Owner, Page, Status},
     config::Config,
     failure,
-    place::{Identity, Place},
+    integrity::Integrity,
+    place::Place,
     schema,
     session::Sessions,
     table,
@@ -29,7 +30,7 @@ pub(super) struct Reader {
     /// How long another program may keep the database locked.
     limit: Duration,
     place: Place,
-    opened: Option<Identity>,
+    integrity: Arc<Integrity>,
     prefix: String,
     clock: Clock,
 }
@@ -42,11 +43,11 @@ pub(super) struct Seen {
 }
 
 impl Reader {
-    pub(super) fn new(opened: Option<Identity>, place: &Place, config: &Config) -> Self {
+    pub(super) fn new(integrity: Arc<Integrity>, place: &Place, config: &Config) -> Self {
         Self {
             connection: Mutex::default(),
             limit: config.limit,
-            opened,
+            integrity,
             place: place.clone(),
             prefix: config.prefix.clone(),
             clock: config.clock.clone(),
@@ -135,7 +136,7 @@ impl Reader {
         &self,
         look: impl FnOnce(&Connection) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        self.place.check_database(self.opened)?;
+        self.integrity.check()?;
         // A transaction ends when it is dropped, also by a panic, so the connection stays whole.
         let mut opened = self
             .connection

@@ -9,9 +9,9 @@ use tokio::{
 
 use super::{
     Attempt, Backend, Capabilities, ClientId, Events, Failure, Finding, Grant, Name, Owner, Page,
-    Released, Renewal, Renewed, Request, Sent, Status,
+    Released, Renewal, Renewed, Request, Status,
 };
-use crate::{clock::Clock, error::ErrorKind, process};
+use crate::{clock::Clock, process};
 
 mod batch;
 mod boot;
@@ -22,6 +22,7 @@ mod failure;
 mod gate;
 mod health;
 mod inspect;
+mod integrity;
 mod log;
 mod place;
 mod post;
@@ -42,6 +43,7 @@ use batch::Batch;
 use call::{Call, Claim};
 use desk::Desk;
 use inspect::Reader;
+use integrity::Integrity;
 use place::Place;
 use post::Post;
 use session::Session;
@@ -64,7 +66,8 @@ struct Parts {
     place: Place,
     calls: mpsc::Sender<Call>,
     desk: Arc<Desk>,
-    session: Session,
+    session: Arc<Session>,
+    integrity: Arc<Integrity>,
     post: Arc<Post>,
     reader: Arc<Reader>,
 }
@@ -84,6 +87,9 @@ impl File {
     /// Safe: a store that was opened for nobody is closed again.
     pub async fn open(config: Config) -> Result<Self, Failure> {
         let place = Place::find(&config)?;
+        if let Some(finding) = health::second_default(&place, &config) {
+            tracing::warn!("{finding}");
+        }
         let (calls, queue) = mpsc::channel(desk::QUEUE);
         let (sender, opened) = oneshot::channel();
         let thread = {
@@ -96,7 +102,7 @@ impl File {
             .map_err(|error| failure::io("start a thread for", &place.database, error))?;
         let opened = tokio::select! {
             biased;
-            opened = opened => opened.unwrap_or_else(|_| Err(ended(Sent::No))),
+            opened = opened => opened.unwrap_or_else(|_| Err(Failure::panicked())),
             () = patience(&config, config.connect_limit) => {
                 Err(gate::closed(&place, config.connect_limit))
             }
@@ -107,6 +113,7 @@ impl File {
                 calls,
                 desk: opened.desk,
                 session: opened.session,
+                integrity: opened.integrity,
                 post: opened.post,
                 reader: opened.reader,
             }),
@@ -153,10 +160,12 @@ impl File {
         let call = Call::new(Arc::clone(&claim), weight, work, reply);
         let asked = async {
             if parts.calls.send(call).await.is_err() {
-                return Err(ended(Sent::No));
+                return Err(Failure::panicked());
             }
             parts.desk.attend();
-            answer.await.unwrap_or_else(|_| Err(ended(Sent::Maybe)))
+            answer
+                .await
+                .unwrap_or_else(|_| Err(Failure::panicked().maybe_sent()))
         };
         tokio::select! {
             biased;
@@ -180,7 +189,7 @@ impl File {
         tokio::select! {
             biased;
             seen = task::spawn_blocking(move || look(&reader)) => {
-                seen.unwrap_or_else(|_| Err(ended(Sent::No)))
+                seen.unwrap_or_else(|_| Err(Failure::panicked()))
             }
             () = patience(&self.config, self.config.limit) => Err(Failure::unavailable(format!(
                 "{} took longer than {:?}",
@@ -207,6 +216,9 @@ impl File {
         };
         match self.call(renewals.len(), Dropped::GivesUp, renew).await {
             Ok(answers) => answers,
+            Err(_) if self.parts().is_ok_and(|it| it.integrity.has_changed()) => {
+                vec![Ok(Renewed::Missing); renewals.len()]
+            }
             Err(failure) => vec![Err(failure); renewals.len()],
         }
     }
@@ -234,11 +246,6 @@ impl Drop for GiveUp {
 async fn patience(config: &Config, limit: Duration) {
     let clock = &config.clock;
     clock.sleep_until(clock.now().after(limit)).await;
-}
-
-fn ended(sent: Sent) -> Failure {
-    let message = "the store's thread has ended";
-    Failure::new(ErrorKind::Unavailable, sent, message)
 }
 
 impl Backend for File {
@@ -383,7 +390,7 @@ impl Backend for File {
     }
 
     async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
-        health::examine(&self.parts()?.place)
+        health::examine(&self.parts()?.place, &self.config)
     }
 
     fn clock(&self) -> Option<Clock> {

@@ -1,21 +1,20 @@
 //! Which files belong to a store, and whether they are where a store can work.
 
 use std::{
-    fs::{self, DirBuilder, Metadata},
+    fs::{self, Metadata},
     io,
-    os::unix::fs::{DirBuilderExt, MetadataExt},
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 
 use super::{
-    super::{Failure, Sent},
+    super::Failure,
     config::Config,
     failure,
-    rights::Rights,
+    rights::{self, Rights},
 };
-use crate::error::ErrorKind;
 
 /// As for names: news carry both.
 const LONGEST_PREFIX: usize = 512;
@@ -48,11 +47,7 @@ impl Place {
         if config.own_directory
             && let Some(directory) = path.parent()
         {
-            DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(directory)
-                .map_err(|error| failure::io("create", directory, error))?;
+            rights::create_directories(directory)?;
         }
         let (database, found) = settle(&path)?;
         let directory = database.parent().unwrap_or(Path::new("/"));
@@ -68,19 +63,6 @@ impl Place {
     /// The file beside the database whose name has `ending` more.
     pub(super) fn beside(&self, ending: &str) -> PathBuf {
         beside(&self.database, ending)
-    }
-
-    /// Whether the database is still the file that was `opened`: what is written to one that was
-    /// removed, nobody else sees.
-    pub(super) fn check_database(&self, opened: Option<Identity>) -> Result<(), Failure> {
-        if fs::metadata(&self.database).ok().map(identity) == opened {
-            return Ok(());
-        }
-        let path = self.database.display();
-        let message = format!("{path} was removed or replaced while in use");
-        // Waiting does not mend it, so it does not count as an outage.
-        Err(Failure::new(ErrorKind::Protocol, Sent::No, message)
-            .with_hint("restart the programs that use it; locks taken in the old one end"))
     }
 }
 

@@ -25,6 +25,7 @@ use super::{
     config::Config,
     failure,
     inspect::Reader,
+    integrity::Integrity,
     place::Place,
     session::{address, socket_path},
     watch::{self, Watch},
@@ -56,6 +57,7 @@ impl Post {
         session: &Arc<str>,
         config: &Config,
         reader: Arc<Reader>,
+        integrity: Arc<Integrity>,
     ) -> Result<Arc<Self>, Failure> {
         let directory = &place.sessions;
         let path = socket_path(directory, session);
@@ -80,7 +82,7 @@ impl Post {
         let listener = Arc::clone(&post);
         thread::Builder::new()
             .name("leasehold-ear".into())
-            .spawn(move || listener.listen())
+            .spawn(move || listener.listen(&integrity))
             .map_err(explain)?;
         Ok(post)
     }
@@ -106,20 +108,11 @@ impl Post {
     /// Looks after a waiter of this process until it is granted or [`Post::unwatch`]ed.
     pub(super) fn watch(&self, owner: &Owner, key: &str, ticket: u64, patience: Duration) {
         let until = self.clock.now().after(patience);
-        if self.watch.add(owner, key, ticket, until) {
-            // Wakes the listening thread, which does not look while nobody waits.
-            let to = address(&self.handle, &self.directory, &self.session);
-            let _ = self.mouth.send_to(b"wake", to);
-        }
+        self.watch.add(owner, key, ticket, until);
     }
 
     pub(super) fn unwatch(&self, owner: &Owner) {
         self.watch.remove(owner);
-    }
-
-    /// Tells every client that its leases are over.
-    pub(super) fn session_lost(&self) {
-        self.listeners.tell(Event::SessionLost);
     }
 
     /// Stops receiving.
@@ -128,12 +121,12 @@ impl Post {
         let _ = self.ear.shutdown(Shutdown::Both);
     }
 
-    fn listen(&self) {
+    fn listen(&self, integrity: &Integrity) {
+        let mut was_lost = false;
         let mut buffer = [0; wire::BUFFER];
         let (mut looked, mut rest) = (self.clock.now(), watch::PERIOD);
         while !self.closed.load(Ordering::SeqCst) {
-            let idle = self.watch.is_idle();
-            let _ = self.ear.set_read_timeout((!idle).then_some(rest));
+            let _ = self.ear.set_read_timeout(Some(rest));
             let heard = self.ear.recv(&mut buffer);
             let is_late = heard.as_ref().is_err_and(|error| {
                 matches!(
@@ -147,7 +140,8 @@ impl Post {
                 Err(_) => return,
             }
             let now = self.clock.now();
-            if is_late || !idle && now - looked >= rest {
+            if is_late || now - looked >= rest {
+                was_lost = self.report_loss(integrity, was_lost);
                 for owner in self.watch.look(now) {
                     self.deliver(Some(Event::Again { owner }));
                 }
@@ -155,6 +149,25 @@ impl Post {
                 rest = watch::PERIOD.max((looked - now) * 10);
             }
         }
+    }
+
+    /// Ends the leases of all clients if files of the store have changed, and returns whether so.
+    /// It repeats the event, for a grant that was still on its way to the caller.
+    fn report_loss(&self, integrity: &Integrity, was_lost: bool) -> bool {
+        let changed = integrity.check().err().filter(|_| integrity.has_changed());
+        let is_lost = changed.is_some() || integrity.is_session_gone();
+        // A store that is being closed removes its own session file.
+        if !is_lost || self.closed.load(Ordering::SeqCst) {
+            return false;
+        }
+        if was_lost {
+            // The clients have had one period to notice.
+            integrity.step_aside();
+        } else if let Some(failure) = changed {
+            tracing::warn!("{failure}");
+        }
+        self.listeners.tell(Event::SessionLost);
+        true
     }
 
     fn deliver(&self, event: Option<Event>) {

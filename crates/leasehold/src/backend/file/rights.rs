@@ -4,11 +4,11 @@
 //! file gives the right to read without the right to write.
 
 use std::{
-    fs::{self, Metadata, OpenOptions},
+    fs::{self, DirBuilder, Metadata, OpenOptions},
     io,
     os::{
         fd::AsRawFd,
-        unix::fs::{MetadataExt, OpenOptionsExt},
+        unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
     },
     path::Path,
 };
@@ -41,6 +41,14 @@ impl Rights {
             group: found.gid(),
             is_shared: found.mode() & 0o030 == 0o030,
         })
+    }
+
+    /// Who may use the store, for messages.
+    pub(super) fn users(&self) -> String {
+        match self.is_shared {
+            true => format!("uid {} and gid {}", self.owner, self.group),
+            false => format!("uid {}", self.owner),
+        }
     }
 
     /// Creates the file `path` with these rights from its first moment on; does nothing when it
@@ -90,6 +98,7 @@ impl Rights {
         if me.is_root() && found.st_uid == 0 && self.owner != 0 {
             // The root of a container may not know the owner.
             let _ = change(Some(Uid::from_raw(self.owner)), None);
+            let _ = change(None, Some(Gid::from_raw(self.group)));
         }
         // A user who is not in the directory's group must not let a group of its own in.
         let is_shared = self.is_shared
@@ -112,5 +121,23 @@ impl Rights {
             Mode::from_raw_mode(special | mode),
             AtFlags::empty(),
         )
+    }
+}
+
+/// Creates `path` and its missing parents with mode 0700. Root gives each to the owner of the
+/// directory above it, so that one run with a user's `HOME` does not shut that user out.
+pub(super) fn create_directories(path: &Path) -> Result<(), Failure> {
+    let Some(parent) = path.parent().filter(|_| !path.exists()) else {
+        return Ok(());
+    };
+    create_directories(parent)?;
+    match DirBuilder::new().mode(0o700).create(path) {
+        Ok(()) => Rights {
+            is_shared: false,
+            ..Rights::find(parent, None)?
+        }
+        .apply(path),
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        Err(error) => Err(failure::io("create", path, error)),
     }
 }

@@ -7,26 +7,21 @@
 use std::{
     collections::HashMap,
     fs::{self, DirBuilder, File, TryLockError},
-    io,
+    io::{self, Write},
     os::{
         fd::{AsRawFd, OwnedFd},
         unix::{fs::DirBuilderExt, net::UnixDatagram},
     },
     path::{Path, PathBuf},
     sync::{
-        Arc,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
 };
 
 use leasehold_core::entry::{Crowd, Waiter};
 
-use super::{
-    super::Failure,
-    failure,
-    place::{Identity, identity},
-    rights::Rights,
-};
+use super::{super::Failure, failure, gate, rights::Rights};
 use crate::random::Random;
 
 /// How many files of dead sessions one opening of the store removes.
@@ -39,7 +34,7 @@ const LONGEST_ADDRESS: usize = 104;
 #[derive(Debug)]
 pub(super) struct Session {
     id: Arc<str>,
-    lock: File,
+    lock: Mutex<Option<File>>,
     directory: PathBuf,
     shared: AtomicBool,
 }
@@ -67,11 +62,10 @@ impl Session {
                 break (id, path, lock);
             }
         };
-        lock.lock()
-            .map_err(|error| failure::io("lock", &path, error))?;
+        gate::lock(&lock, &path)?;
         Ok(Self {
             id,
-            lock,
+            lock: Mutex::new(Some(lock)),
             directory: directory.into(),
             shared: AtomicBool::new(false),
         })
@@ -81,14 +75,31 @@ impl Session {
         &self.id
     }
 
-    pub(super) fn identity(&self) -> Option<Identity> {
-        self.lock.metadata().ok().map(identity)
+    /// Writes `text` into the session's file, unless the disk is full.
+    pub(super) fn describe(&self, text: &str) {
+        if let Some(file) = &mut *self.file() {
+            let _ = file.write_all(text.as_bytes());
+        }
+    }
+
+    /// Closes this process's descriptor. A supervisor's copy keeps the session alive.
+    pub(super) fn close(&self) {
+        *self.file() = None;
     }
 
     /// A descriptor that keeps the session alive while any process has it open.
     pub(super) fn share(&self) -> io::Result<OwnedFd> {
         self.shared.store(true, Ordering::SeqCst);
-        Ok(self.lock.try_clone()?.into())
+        let file = self.file();
+        Ok(file
+            .as_ref()
+            .ok_or(io::ErrorKind::NotFound)?
+            .try_clone()?
+            .into())
+    }
+
+    fn file(&self) -> MutexGuard<'_, Option<File>> {
+        self.lock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -182,13 +193,16 @@ pub(super) fn sweep(directory: &Path) {
 
 /// Whether any session of the store lives.
 pub(super) fn any_lives(directory: &Path) -> bool {
+    living(directory).next().is_some()
+}
+
+/// The files of the sessions that are alive.
+pub(super) fn living(directory: &Path) -> impl Iterator<Item = File> {
     let names = fs::read_dir(directory).into_iter().flatten().flatten();
     names
         .filter(|entry| entry.path().extension().is_some_and(|it| it == "lock"))
-        .any(|entry| match File::open(entry.path()) {
-            Ok(file) => matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)),
-            Err(_) => false,
-        })
+        .flat_map(|entry| File::open(entry.path()))
+        .filter(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
 pub(super) fn lock_path(directory: &Path, id: &str) -> PathBuf {

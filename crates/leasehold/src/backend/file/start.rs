@@ -1,6 +1,6 @@
 //! The opening of a store: everything under the gate, on the thread that will write to it.
 
-use std::{cell::Cell, fs, sync::Arc};
+use std::{sync::Arc, thread, time::Duration};
 
 use rusqlite::{Transaction, TransactionBehavior};
 use tokio::sync::{mpsc, oneshot};
@@ -12,10 +12,11 @@ use super::{
     call::Call,
     config::Config,
     desk::Desk,
-    gate::Gate,
+    gate::{Gate, Pass},
     inspect::Reader,
+    integrity::{self, Integrity},
     log::Log,
-    place::{Place, identity},
+    place::Place,
     post::Post,
     schema,
     session::{self, Session, Sessions},
@@ -26,7 +27,8 @@ use super::{
 #[derive(Debug)]
 pub(super) struct Opened {
     pub(super) desk: Arc<Desk>,
-    pub(super) session: Session,
+    pub(super) session: Arc<Session>,
+    pub(super) integrity: Arc<Integrity>,
     pub(super) post: Arc<Post>,
     pub(super) reader: Arc<Reader>,
 }
@@ -62,8 +64,8 @@ fn open(
     boot::check_time_namespace()?;
     let boot = config.boot.clone().map_or_else(boot::id, Ok)?;
     let gate = Gate::open(&place, config)?;
-    let pass = gate.pass()?;
     let is_wanted = || !opened.is_closed();
+    let pass = enter(&gate, &place, config.connect_limit / 2, is_wanted)?;
     let Some(connection) = schema::open(&place, &boot, &pass, is_wanted)? else {
         return Ok(None);
     };
@@ -73,10 +75,20 @@ fn open(
     };
     boot::begin(&transaction, &place, &boot, &config.clock, gate.last_used)?;
     let path = &place.database;
-    let database = fs::metadata(path).ok().map(identity);
-    let reader = Arc::new(Reader::new(database, &place, config));
-    let session = Session::begin(&place.sessions, &place.rights, &config.random)?;
-    let post = Post::open(&place, session.id(), config, Arc::clone(&reader))?;
+    let session = Arc::new(Session::begin(
+        &place.sessions,
+        &place.rights,
+        &config.random,
+    )?);
+    let integrity = Arc::new(Integrity::record(&place, &session)?);
+    let reader = Arc::new(Reader::new(Arc::clone(&integrity), &place, config));
+    let post = Post::open(
+        &place,
+        session.id(),
+        config,
+        Arc::clone(&reader),
+        Arc::clone(&integrity),
+    )?;
     session::sweep(&place.sessions);
     let sessions = Sessions::new(&place.sessions);
     let own = Arc::clone(session.id());
@@ -95,15 +107,34 @@ fn open(
         clock: config.clock.clone(),
         boot,
         session: Arc::clone(session.id()),
-        identities: [database, session.identity()],
+        integrity: Arc::clone(&integrity),
         post: Arc::clone(&post),
-        session_lost: Cell::new(false),
         place,
     };
     Ok(Some(Opened {
         desk: Arc::new(Desk::new(worker, calls)),
         session,
+        integrity,
         post,
         reader,
     }))
+}
+
+/// Passes the gate once no session uses replaced files any more, waiting up to `limit` for that.
+fn enter<'a>(
+    gate: &'a Gate,
+    place: &Place,
+    mut limit: Duration,
+    is_wanted: impl Fn() -> bool,
+) -> Result<Pass<'a>, Failure> {
+    const PAUSE: Duration = Duration::from_millis(100);
+    loop {
+        let pass = gate.pass()?;
+        match integrity::admit(place) {
+            Err(_) if limit >= PAUSE && is_wanted() => drop(pass),
+            admitted => return admitted.map(|()| pass),
+        }
+        thread::park_timeout(PAUSE);
+        limit -= PAUSE;
+    }
 }

@@ -40,20 +40,15 @@ impl Watch {
         }
     }
 
-    /// Looks after a waiter from now on; `true` if it is the first.
-    pub(super) fn add(&self, owner: &Owner, key: &str, ticket: u64, until: Instant) -> bool {
+    /// Looks after a waiter from now on.
+    pub(super) fn add(&self, owner: &Owner, key: &str, ticket: u64, until: Instant) {
         let mut waiting = self.lock();
         let key = key.into();
         waiting.insert(owner.clone(), Waiting { key, ticket, until });
-        waiting.len() == 1
     }
 
     pub(super) fn remove(&self, owner: &Owner) {
         self.lock().remove(owner);
-    }
-
-    pub(super) fn is_idle(&self) -> bool {
-        self.lock().is_empty()
     }
 
     /// Those who should ask again: who hold a lock without having been told, and the first of this

@@ -1,6 +1,6 @@
 //! Who writes: passes the gate, and does many calls in one transaction.
 
-use std::{cell::Cell, fs, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use rusqlite::{Connection, Transaction, TransactionBehavior};
 
@@ -9,11 +9,12 @@ use super::{
     batch::Batch,
     call::Call,
     gate::{Gate, Pass},
+    integrity::Integrity,
     log::{self, Log},
-    place::{Identity, Place, identity},
+    place::Place,
     post::Post,
     schema,
-    session::{Sessions, lock_path},
+    session::Sessions,
 };
 use crate::clock::Clock;
 
@@ -27,10 +28,8 @@ pub(super) struct Worker {
     pub(super) clock: Clock,
     pub(super) boot: String,
     pub(super) session: Arc<str>,
-    /// The database and the session's file as they were when they were opened.
-    pub(super) identities: [Option<Identity>; 2],
+    pub(super) integrity: Arc<Integrity>,
     pub(super) post: Arc<Post>,
-    pub(super) session_lost: Cell<bool>,
 }
 
 /// A turn to write. The transaction ends before the gate opens.
@@ -99,7 +98,7 @@ impl Worker {
         busy: Duration,
         is_wanted: impl FnMut() -> bool,
     ) -> Result<Option<Turn<'a>>, Failure> {
-        self.check_identity()?;
+        self.integrity.check_main_file()?;
         let path = &self.place.database;
         let begin = || {
             self.connection.busy_timeout(busy)?;
@@ -109,23 +108,13 @@ impl Worker {
         let Some(begun) = pass.outlast(is_wanted, begin)? else {
             return Ok(None);
         };
-        let sessions =
-            Sessions::with_own(&self.place.sessions, &self.session, self.session_lost.get());
+        let sessions = Sessions::with_own(
+            &self.place.sessions,
+            &self.session,
+            self.integrity.is_session_gone(),
+        );
         let own = Arc::clone(&self.session);
         let batch = Batch::begin(begun, path, &self.clock, own, sessions, &self.boot)?;
         Ok(Some(Turn { batch, pass }))
-    }
-
-    /// Whether the files are still the ones that were opened: others would not see what is written
-    /// to a file that was removed, nor that its session lives.
-    fn check_identity(&self) -> Result<(), Failure> {
-        let [database, session] = self.identities;
-        self.place.check_database(database)?;
-        let lock = lock_path(&self.place.sessions, &self.session);
-        if !self.session_lost.get() && fs::metadata(lock).ok().map(identity) != session {
-            self.session_lost.set(true);
-            self.post.session_lost();
-        }
-        Ok(())
     }
 }

@@ -120,6 +120,61 @@ async fn a_removed_database_stops_those_who_had_it_open() {
 }
 
 #[tokio::test]
+async fn a_holder_is_told_before_a_replaced_database_can_be_opened() {
+    let (home, backup) = (Home::new(), Home::new());
+    let mut a = home.open().await;
+    let (request, grant) = a.take("x").await;
+    drop(backup.open().await);
+    for name in ["locks.db", "locks.db-wal", "locks.db-shm"] {
+        fs::rename(backup.0.path().join(name), home.0.path().join(name)).unwrap();
+    }
+    let _b = home.open().await;
+    assert_eq!(a.events.try_recv(), Ok(Event::SessionLost));
+    let renewed = a.file.renew(&[renewal(&request, grant)]).await;
+    assert!(matches!(renewed[..], [Ok(Renewed::Missing)]), "{renewed:?}");
+}
+
+#[tokio::test]
+async fn a_missing_log_is_named_with_the_process_that_still_uses_it() {
+    for name in ["locks.db-wal", "locks.db-shm"] {
+        let home = Home::new();
+        let mut a = home.open().await;
+        let _ = a.take("x").await;
+        fs::remove_file(home.0.path().join(name)).unwrap();
+        let config = home.config().with_connect_limit(Duration::from_secs(2));
+        let failure = File::open(config).await.unwrap_err();
+        let process = format!("process {}", std::process::id());
+        assert!(failure.is_passing(), "{failure}");
+        assert!(failure.message().contains(name), "{failure}");
+        assert!(failure.message().contains(&process), "{failure}");
+        assert_eq!(a.event().await, Event::SessionLost);
+    }
+}
+
+#[tokio::test]
+async fn a_panic_on_the_writer_thread_fails_only_its_callers() {
+    let home = Home::new();
+    let a = home.open().await;
+    // The first call always runs on the thread.
+    let call = a
+        .file
+        .call::<()>(1, super::super::Dropped::GivesUp, |_| panic!("on purpose"));
+    let failure = call.await.unwrap_err();
+    assert!(!failure.is_passing(), "{failure}");
+    for _ in 0..200 {
+        a.file.ping().await.unwrap();
+    }
+}
+
+#[test]
+fn a_lost_race_for_the_wal_index_is_transient() {
+    let code = rusqlite::ffi::Error::new(rusqlite::ffi::SQLITE_PROTOCOL);
+    let error = rusqlite::Error::SqliteFailure(code, None);
+    let failure = super::super::failure::sql("locks.db".as_ref(), error);
+    assert!(failure.is_passing(), "{failure}");
+}
+
+#[tokio::test]
 async fn a_broken_row_fails_its_name_alone() {
     let home = Home::new();
     let a = home.open().await;

@@ -1,0 +1,75 @@
+//! The CLI on the file store: which file it is, who shares it, and what if it disappears.
+
+use std::fs;
+
+use super::kit::{Store, bare, finish};
+
+#[test]
+fn a_moved_store_stops_the_command_before_the_next_one_starts() {
+    let store = Store::new();
+    let stopped = store.path().join("stopped");
+    let stopped = stopped.to_str().unwrap();
+    let script = format!(
+        "trap 'sleep 0.5; touch {stopped}; exit' TERM; {}",
+        store.script()
+    );
+    let first = store.start(["run", "j", "--ttl", "1h", "--", "sh", "-c", &script]);
+    store.wait_begun();
+    fs::rename(store.file(), store.path().join("backup")).unwrap();
+    let next = store.ask(["run", "j", "--", "test", "-e", stopped]);
+    assert_eq!(next.code(), 0, "{next:?}");
+    let first = first.end();
+    assert_eq!(first.code(), 123, "{first:?}");
+    assert!(first.stderr.contains("removed or replaced"), "{first:?}");
+}
+
+#[test]
+fn a_second_default_store_is_warned_about() {
+    let home = tempfile::tempdir().unwrap();
+    let warning = |state: &str| {
+        let mut command = bare();
+        command
+            .env("HOME", home.path())
+            .env("XDG_STATE_HOME", home.path().join(state));
+        let said = finish(command.args(["run", "j", "--", "true"]));
+        assert_eq!(said.code(), 0, "{said:?}");
+        said.stderr
+    };
+    assert_eq!(warning("custom"), "");
+    assert_eq!(warning(".local/state"), "");
+    let both = warning("custom");
+    for path in [
+        "/custom/leasehold/locks.db",
+        "/.local/state/leasehold/locks.db",
+    ] {
+        assert!(both.contains(path), "{both}");
+    }
+}
+
+#[test]
+fn doctor_says_who_does_not_share_the_store() {
+    let store = Store::new();
+    for (url, reason) in [
+        ("file:", "each user"),
+        ("file:locks.db", "working directory"),
+        (&store.url(), "temporary directory"),
+    ] {
+        let mut command = bare();
+        command
+            .env("HOME", store.path())
+            .env_remove("XDG_STATE_HOME");
+        let said = finish(
+            command
+                .current_dir(store.path())
+                .args(["doctor", "--url", url]),
+        );
+        let line = said
+            .stdout
+            .lines()
+            .find(|it| it.starts_with("risk: sharing: /"));
+        assert!(
+            line.is_some_and(|it| it.contains(reason) && it.contains("uid")),
+            "{said:?}"
+        );
+    }
+}
