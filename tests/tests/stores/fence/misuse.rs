@@ -102,3 +102,22 @@ fn a_request_without_a_fencing_token_or_with_zero_is_told_what_it_needs() {
         assert!(head.contains("fencing-token-seen: 34"), "{head}");
     });
 }
+
+#[test]
+fn a_command_too_long_for_lua_is_refused_before_anything_runs() {
+    let server = RedisServer::start();
+    run(async {
+        let data = fence::redis(&server.url()).await;
+        let mut claim = data.claim("a", FencingToken::MAX).await.unwrap();
+        let mut add = async |members: u32| {
+            let mut commands = redis::pipe();
+            commands
+                .incr("count", 1)
+                .sadd("a", Vec::from_iter(0..members));
+            claim.run::<(u32, u32)>(&commands).await
+        };
+        let error = add(8100).await.unwrap_err();
+        assert!(matches!(error, Error::Invalid { .. }), "{error:?}");
+        assert_eq!(add(7898).await.unwrap(), (1, 7898));
+    });
+}

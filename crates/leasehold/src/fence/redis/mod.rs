@@ -34,6 +34,9 @@ use super::{Claim, Error, Fence, Pass, Result, pass};
 /// The script, for any language: its head says what goes in and what comes out.
 pub const SCRIPT: &str = include_str!("admit.lua");
 
+/// Lua in Redis unpacks fewer than 8000 values.
+const MAX_WORDS: usize = 7900;
+
 static ADMIT: LazyLock<Script> = LazyLock::new(|| Script::new(SCRIPT));
 
 /// The keys of one server, by a connection that can be cloned: multiplexed, or a manager.
@@ -82,7 +85,8 @@ impl<C: ConnectionLike + Send> Claimed<C> {
     /// # Errors
     ///
     /// [`Error::Stale`], and then none was run. [`Error::Store`] when one fails: those before it
-    /// have been run, as in every script.
+    /// have been run, as in every script. [`Error::Invalid`], before anything is sent, for a
+    /// command of more than 7900 arguments including its name.
     ///
     /// # Cancel safety
     ///
@@ -92,7 +96,15 @@ impl<C: ConnectionLike + Send> Claimed<C> {
         call.key(format!("fence:{{{}}}", self.resource))
             .arg(self.token.get());
         for command in commands.cmd_iter() {
-            call.arg(command.args_iter().len());
+            let words = command.args_iter().len();
+            if words > MAX_WORDS {
+                let message = format!("a command has {words} arguments; the limit is {MAX_WORDS}");
+                return Err(Error::invalid(
+                    message,
+                    "split it into several in the same pipeline",
+                ));
+            }
+            call.arg(words);
             for word in command.args_iter() {
                 match word {
                     Arg::Simple(word) => call.arg(word),
