@@ -184,7 +184,7 @@ fn a_disk_that_is_nearly_full_and_one_that_cannot_be_written_are_found() {
     };
     let mut full = found("size=12m");
     full.retain(|it| !it.starts_with("risk sharing: "));
-    assert_eq!(full, ["risk disk: make room on that disk"]);
+    assert_eq!(full, ["risk disk: free some disk space"]);
     let unwritable = found("ro");
     assert!(
         unwritable[0].starts_with("danger connection: "),

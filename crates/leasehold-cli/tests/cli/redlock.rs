@@ -130,7 +130,10 @@ fn status_shows_which_nodes_have_no_vote_yet_and_for_how_long() {
     let said = store.ask(["status", "j"]);
     assert_eq!(said.code(), 0, "{said:?}");
     let line = line(&said, &nodes, 0);
-    assert!(line.contains("; no vote for another "), "{line}");
+    assert!(
+        line.contains("; excluded from the quorum for another "),
+        "{line}"
+    );
     let object = store.status("j");
     let left = object["nodes"][0]["no_vote_for_ms"].as_u64().unwrap();
     assert!(left > 0 && left < 100_000, "{left}");
@@ -153,5 +156,8 @@ fn a_first_start_is_declared_by_a_command_of_its_own() {
     assert_eq!(acquired.code(), 0, "{acquired:?}");
     let again = store.ask(["first-start"]);
     assert_eq!(again.code(), 2, "{again:?}");
-    assert!(again.stderr.contains("has given locks before"), "{again:?}");
+    assert!(
+        again.stderr.contains("has granted locks before"),
+        "{again:?}"
+    );
 }

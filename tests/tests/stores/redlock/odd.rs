@@ -149,7 +149,7 @@ async fn a_node_whose_clock_is_off_has_no_vote() {
     let error = client.lock("clocks").try_acquire().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     assert!(
-        error.to_string().contains("its clock is not within"),
+        error.to_string().contains("its clock is more than"),
         "{error}"
     );
 }

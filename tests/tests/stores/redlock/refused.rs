@@ -139,7 +139,12 @@ async fn a_node_that_just_started_has_no_vote_and_says_for_how_long() {
     let client = nodes.client().await;
     let error = client.lock("new").try_acquire().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
-    assert!(error.to_string().contains("no vote for another"), "{error}");
+    assert!(
+        error
+            .to_string()
+            .contains("excluded from the quorum for another"),
+        "{error}"
+    );
 }
 
 #[tokio::test]
@@ -153,7 +158,7 @@ async fn a_first_start_is_declared_once_and_only_where_no_lock_was_given() {
     let refused = declare().await.unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Invalid, "{refused}");
     assert!(
-        refused.to_string().contains("has given locks before"),
+        refused.to_string().contains("has granted locks before"),
         "{refused}"
     );
     // One that is empty is not enough, nor are two of which the third may know better.
@@ -171,7 +176,12 @@ async fn a_first_start_is_declared_once_and_only_where_no_lock_was_given() {
         .try_acquire()
         .await
         .unwrap_err();
-    assert!(error.to_string().contains("no vote for another"), "{error}");
+    assert!(
+        error
+            .to_string()
+            .contains("excluded from the quorum for another"),
+        "{error}"
+    );
 }
 
 /// Neither another `max_ttl` nor another list of nodes keeps anybody from voting, whoever came

@@ -63,7 +63,10 @@ async fn a_node_without_a_vote_counts_in_no_renewal_and_no_release() {
     until("the guard is lost", async || !guard.is_held()).await;
     let error = lock.try_acquire().await.unwrap_err();
     let message = error.to_string();
-    assert!(message.contains("no vote for another"), "{message}");
+    assert!(
+        message.contains("excluded from the quorum for another"),
+        "{message}"
+    );
     drop(guard);
     until("all are told to give it up", async || {
         nodes.values("kept").iter().all(|value| value == "(nil)")
@@ -95,7 +98,12 @@ async fn a_release_needs_a_majority_of_those_that_vote() {
     .await;
     let error = guard.release().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Ambiguous, "{error}");
-    assert!(error.to_string().contains("no vote for another"), "{error}");
+    assert!(
+        error
+            .to_string()
+            .contains("excluded from the quorum for another"),
+        "{error}"
+    );
     assert_eq!(nodes.values("released"), ["(nil)"; 3]);
 }
 

@@ -87,11 +87,8 @@ impl<'a> Batch<'a> {
                 "this process's session file beside {} is gone",
                 self.path.display()
             );
-            return Err(
-                Failure::new(ErrorKind::Protocol, Sent::No, message).with_hint(
-                    "remove nothing from the .d directory while programs run; connect anew",
-                ),
-            );
+            return Err(Failure::new(ErrorKind::Protocol, Sent::No, message)
+                .with_hint("remove nothing from the .d directory while programs run; reconnect"));
         }
         Ok(Arc::clone(&self.session))
     }

@@ -23,9 +23,9 @@ pub(super) fn io(act: &str, path: &Path, error: io::Error) -> Failure {
     let failure = Failure::new(kind, Sent::No, message).with_source(error);
     match kind {
         ErrorKind::Denied => failure.with_hint(
-            "a store is for those who may write its directory; name another with --url file:PATH",
+            "this needs write permission on the directory; or use another store: --url file:PATH",
         ),
-        ErrorKind::Invalid => failure.with_hint("name another file with --url file:PATH"),
+        ErrorKind::Invalid => failure.with_hint("choose another file with --url file:PATH"),
         _ => failure,
     }
 }
@@ -59,7 +59,7 @@ pub(super) fn sql(path: &Path, error: rusqlite::Error) -> Failure {
         Some(ErrorCode::ReadOnly | ErrorCode::CannotOpen | ErrorCode::PermissionDenied) => (
             ErrorKind::Denied,
             format!("cannot write {file}: {error}"),
-            Some("the store needs to write the file and beside it"),
+            Some("the store needs write permission on the file and its directory"),
         ),
         Some(ErrorCode::DiskFull | ErrorCode::SystemIoFailure | ErrorCode::OutOfMemory) => (
             ErrorKind::Unavailable,
@@ -68,7 +68,7 @@ pub(super) fn sql(path: &Path, error: rusqlite::Error) -> Failure {
         ),
         _ => (
             ErrorKind::Protocol,
-            format!("{file} does not answer as a store of Leasehold: {error}"),
+            format!("{file} is not a valid Leasehold store: {error}"),
             Some("stop all programs that use it, then move it away: a new one is created"),
         ),
     };

@@ -167,7 +167,7 @@ pub(super) fn closed(place: &Place, limit: Duration) -> Failure {
             "waited {limit:?} for {gate}, last taken by process {pid}"
         ))
         .with_hint(format!(
-            "is process {pid} stopped? look with: ps -o pid,stat,args {pid}"
+            "is process {pid} stopped? check with: ps -o pid,stat,args {pid}"
         )),
         None => Failure::unavailable(format!("waited {limit:?} for {gate}")),
     }

@@ -16,7 +16,7 @@ use crate::backend::{
 const DISK: Check = Check::new(
     "disk",
     "on a full disk no new process can use the store",
-    "make room on that disk",
+    "free some disk space",
 );
 const SHARING: Check = Check::new(
     "sharing",
@@ -31,7 +31,7 @@ const ROOM: u64 = 16 << 20;
 pub(super) fn examine(place: &Place, config: &Config) -> Result<Vec<Finding>, Failure> {
     let directory = place.database.parent().unwrap_or(&place.database);
     let disk = statvfs(directory)
-        .map_err(|error| failure::io("look at the disk of", directory, error.into()))?;
+        .map_err(|error| failure::io("check the disk of", directory, error.into()))?;
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
     let verdict = if free < ROOM {
         Verdict::Risk

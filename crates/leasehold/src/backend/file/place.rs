@@ -104,10 +104,11 @@ fn settle(path: &Path) -> Result<(PathBuf, Option<Metadata>), Failure> {
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             if fs::symlink_metadata(path).is_ok() {
-                return Err(
-                    Failure::invalid(format!("{} is a link to nowhere", path.display()))
-                        .with_hint("create the file it points to, empty, or remove the link"),
-                );
+                return Err(Failure::invalid(format!(
+                    "{} is a dangling symbolic link",
+                    path.display()
+                ))
+                .with_hint("create the file it points to, empty, or remove the link"));
             }
             let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else {
                 return Err(Failure::invalid(format!(
@@ -182,7 +183,7 @@ const OTHERS: [(u32, &str); 12] = [
 #[cfg(target_os = "linux")]
 fn check_file_system(directory: &Path) -> Result<(), Failure> {
     let found = rustix::fs::statfs(directory)
-        .map_err(|error| failure::io("look at the file system of", directory, error.into()))?;
+        .map_err(|error| failure::io("check the file system of", directory, error.into()))?;
     // The kernel's numbers have 32 bits; the field's width and sign differ between systems.
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
     judge(found.f_type as u32, directory)
@@ -199,7 +200,7 @@ fn judge(kind: u32, directory: &Path) -> Result<(), Failure> {
     );
     let directory = directory.display();
     Err(Failure::invalid(format!(
-        "{directory} is on a file system that is {name}: its locks may not hold"
+        "{directory} is on an unsupported file system ({name}): file locks may not work"
     ))
     .with_hint("name a file on a local disk with --url file:PATH, or use a server: redis://HOST"))
 }

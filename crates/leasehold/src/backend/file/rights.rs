@@ -79,7 +79,7 @@ impl Rights {
     /// Gives these rights to what is at `path`, whatever it is, if it belongs to this user.
     pub(super) fn apply(&self, path: &Path) -> Result<(), Failure> {
         self.try_apply(path)
-            .map_err(|error| failure::io("set the rights of", path, error.into()))
+            .map_err(|error| failure::io("set the permissions of", path, error.into()))
     }
 
     fn try_apply(&self, path: &Path) -> rustix::io::Result<()> {

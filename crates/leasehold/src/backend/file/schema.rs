@@ -183,7 +183,7 @@ fn recognise(path: &Path) -> Result<(), Failure> {
         Ok(found) => judge(path, found),
         Err(error) if error.sqlite_error_code() == Some(ErrorCode::NotADatabase) => Err(foreign(
             path,
-            "not a store of Leasehold, nor any SQLite database",
+            "not a Leasehold store, nor any SQLite database",
         )),
         Err(error) => Err(failure::sql(path, error)),
     }
@@ -205,12 +205,12 @@ fn judge(path: &Path, marks: (i64, i64)) -> Result<(), Failure> {
             Err(foreign(path, "the store of a newer version of Leasehold")
                 .with_hint("update this program, or give it a file of its own"))
         }
-        (APPLICATION_ID, _) => Err(foreign(path, "a damaged store of Leasehold")),
+        (APPLICATION_ID, _) => Err(foreign(path, "a damaged Leasehold store")),
         _ => Err(foreign(path, "a database of another program")),
     }
 }
 
 fn foreign(path: &Path, what: &str) -> Failure {
     Failure::invalid(format!("{} is {what}", path.display()))
-        .with_hint("name another file with --url file:PATH; this one was not changed")
+        .with_hint("choose another file with --url file:PATH; this one was not changed")
 }

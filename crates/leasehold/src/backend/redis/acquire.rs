@@ -83,7 +83,7 @@ impl Redis {
             return Ok(Some(Vec::new()));
         };
         if self.servers.are_apart() && keys.iter().any(|it| it.slot() != first.slot()) {
-            let message = "one step takes locks of one slot of the cluster";
+            let message = "an atomic multi-lock needs all names in one cluster slot";
             return Err(Failure::unsupported(message).with_hint(
                 "names with the same text in braces, as {x}/a and {x}/b, share a slot",
             ));
@@ -193,9 +193,12 @@ fn lifetime(request: &Request) -> u64 {
 fn check(requests: &[Request]) -> Result<(), Failure> {
     let names: BTreeSet<_> = requests.iter().map(|request| &request.name).collect();
     let complaint = if requests.len() > MOST {
-        format!("{} locks: one step takes at most {MOST}", requests.len())
+        format!(
+            "{} locks: an atomic multi-lock takes at most {MOST}",
+            requests.len()
+        )
     } else if names.len() < requests.len() {
-        "one step takes each lock once".to_owned()
+        "a multi-lock has a duplicate name".to_owned()
     } else {
         return Ok(());
     };

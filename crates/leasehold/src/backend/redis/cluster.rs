@@ -70,7 +70,7 @@ impl Fault {
 fn unsettled(fault: Fault) -> Failure {
     match fault {
         Fault::Refused(error) if Elsewhere::read(&error).is_some() => {
-            Failure::unavailable(format!("the cluster is moving the slot: {error}"))
+            Failure::unavailable(format!("the slot is being migrated: {error}"))
         }
         fault => fault.into(),
     }
@@ -229,7 +229,7 @@ impl Cluster {
         let mut answers: Vec<Result<Value, Fault>> = Vec::new();
         answers.resize_with(calls.len(), || {
             Err(Fault::Gone(Failure::no_answer(format!(
-                "no answer for {limit:?}"
+                "no response within {limit:?}"
             ))))
         });
         let mut left: Vec<usize> = (0..calls.len()).collect();

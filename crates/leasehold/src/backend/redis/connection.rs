@@ -117,7 +117,7 @@ impl Connection {
             }
         });
         found.await.unwrap_or_else(|| {
-            let message = "the connection is lost and not back yet";
+            let message = "the connection was lost; still reconnecting";
             Err(match self.board.state() {
                 State::Down(_, Some(cause)) => unsent(&cause),
                 _ => Failure::unavailable(message),
@@ -183,7 +183,7 @@ impl Mender {
             }
             link = self.replace(Some(link), &mut backoff).await;
             self.board.set(State::Up(Arc::clone(&link)));
-            tracing::info!(server = %self.config, "connected again");
+            tracing::info!(server = %self.config, "reconnected");
             self.router.listeners.tell(Event::Reconnected);
         }
     }

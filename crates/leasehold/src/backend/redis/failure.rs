@@ -23,7 +23,7 @@ const TRANSIENT: [(&str, &str); 9] = [
     ),
     ("OOM", "the server's memory is full"),
     ("CLUSTERDOWN", "the cluster is down"),
-    ("TRYAGAIN", "the cluster is moving the slot"),
+    ("TRYAGAIN", "the slot is being migrated"),
 ];
 
 /// The failure behind an error of the client library; `sent` says whether the request had gone
@@ -33,7 +33,7 @@ pub(super) fn from_error(error: &RedisError, sent: Sent) -> Failure {
         return from_server(code, error.detail());
     }
     if error.kind() == redis::ErrorKind::AuthenticationFailed {
-        return denied("the server refuses the password or the user");
+        return denied("authentication failed: wrong user or password");
     }
     if error.kind() == redis::ErrorKind::Parse {
         return Failure::new(ErrorKind::Protocol, sent, no_redis(&error.to_string()));
@@ -47,12 +47,9 @@ pub(super) fn from_error(error: &RedisError, sent: Sent) -> Failure {
             "does a server listen at this address?",
         )
     } else if error.is_timeout() {
-        (
-            "no answer in time",
-            "does the server hang, or the network on the way to it?",
-        )
+        ("timed out", "check the server and the network")
     } else if error.is_connection_dropped() {
-        ("the connection was closed", "look into the server's log")
+        ("the connection was closed", "check the server's log")
     } else {
         let message = one_line(&error.to_string());
         return Failure::new(ErrorKind::Unavailable, sent, message).with_source(error.clone());
@@ -91,10 +88,11 @@ fn from_server(code: &str, detail: Option<&str>) -> Failure {
             .with_hint("set lua-replicate-commands to yes");
     }
     if says("NOAUTH") {
-        return denied("the server asks for a password").with_hint("give user and password");
+        return denied("the server requires a password")
+            .with_hint("put the credentials in the URL, or use --password-file");
     }
     if says("WRONGPASS") || detail.contains("AUTH") || detail.contains("invalid password") {
-        return denied("the server refuses the password or the user");
+        return denied("authentication failed: wrong user or password");
     }
     if code == "DENIED" {
         return denied(&format!("the server refuses connections from here: {text}"));
@@ -114,14 +112,14 @@ fn from_server(code: &str, detail: Option<&str>) -> Failure {
         return Failure::new(
             ErrorKind::Unsupported,
             Sent::No,
-            format!("the server lacks a command: {text}"),
+            format!("the server does not support a command: {text}"),
         );
     }
     // A proxy's, or from the middle of a script that met what should not be there.
     Failure::new(
         ErrorKind::Protocol,
         Sent::Maybe,
-        format!("the server answers with an error: {text}"),
+        format!("the server returned an error: {text}"),
     )
 }
 
@@ -131,10 +129,7 @@ pub(super) fn garbage(what: &str) -> Failure {
 }
 
 fn no_redis(what: &str) -> String {
-    format!(
-        "this does not answer like a Redis server: {}",
-        one_line(what)
-    )
+    format!("unexpected reply for a Redis server: {}", one_line(what))
 }
 
 /// Whether the connection is to be given up: it is broken, or leads to the wrong server.

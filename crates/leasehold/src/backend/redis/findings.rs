@@ -8,49 +8,49 @@ use redis::Value;
 
 use super::{
     replicas::Replicas,
-    reply::{entry, field, string},
+    reply::{entry, field},
 };
 use crate::backend::health::{Check, Finding, Verdict};
 
 const EVICTION: Check = Check::new(
     "eviction",
-    "the server throws locks away when its memory is full",
+    "the server evicts locks when its memory is full",
     "set maxmemory-policy to noeviction",
 );
 const PERSISTENCE: Check = Check::new(
     "persistence",
-    "a restart of the server forgets locks that are still held",
+    "a server restart loses locks that are still held",
     "set appendonly to yes",
 );
 const FSYNC: Check = Check::new(
     "fsync",
-    "a crash of the server's machine forgets the locks of the last half minute",
+    "a host crash loses the locks of the last 30 s",
     "set appendfsync to everysec or always",
 );
 const DISK: Check = Check::new(
     "disk",
     "a server that cannot save its data refuses locks",
-    "make room on the server's disk, and see its log",
+    "free disk space on the server, and check its log",
 );
 const MEMORY: Check = Check::new(
     "memory",
-    "a server whose memory is full gives no new locks",
+    "a server whose memory is full grants no new locks",
     "raise maxmemory, or remove other data",
 );
 const REPLICAS: Check = Check::new(
     "replicas",
-    "a replica that takes over may lack the last locks, which then have two holders",
+    "a failover or a partitioned primary can leave a lock with two holders",
     "add ?replicas=require:1 to the URL of every client",
 );
 pub(super) const SENTINELS: Check = Check::new(
     "sentinels",
-    "when one of them is away, the others cannot agree on a new primary",
-    "run three Sentinels, each on a machine of its own",
+    "with one Sentinel down, the others have no majority for a failover",
+    "run three Sentinels on separate machines",
 );
 pub(super) const SLOTS: Check = Check::new(
     "slots",
-    "locks in a slot that no primary has are not to be had",
-    "give the slots to a primary: `redis-cli --cluster fix` does it",
+    "locks in a slot without a primary cannot be acquired",
+    "assign the slots with `redis-cli --cluster fix`",
 );
 pub(super) const SHARD: Check = Check::new(
     "shard",
@@ -64,13 +64,13 @@ pub(super) const REPLICA_CLOCK: Check = Check::new(
 );
 const CLOCK: Check = Check::new(
     "clock",
-    "fencing tokens may fall after a loss of data, and leases end early when the clock is set",
-    "synchronise the clocks of the server and of this machine, as chrony does",
+    "fencing tokens may decrease after data loss, and a clock step expires leases early",
+    "synchronize the server's clock and this machine's with NTP",
 );
 const RIGHTS: Check = Check::new(
     "rights",
-    "waiters are not told that it is their turn, and have to ask again and again",
-    "give the user the rights to PUBLISH, SUBSCRIBE and PUBSUB on the channels of the prefix",
+    "waiters are not notified, and poll every 100 ms",
+    "grant the user PUBLISH, SUBSCRIBE and PUBSUB on the channels of the prefix",
 );
 const VERSION: Check = Check::new(
     "version",
@@ -79,7 +79,7 @@ const VERSION: Check = Check::new(
 );
 
 /// Of a server that refuses INFO, or leaves a part of it out.
-const NOT_TOLD: &str = "the server does not tell this user";
+const NOT_TOLD: &str = "INFO is denied or omits this";
 
 /// By how much the server's clock and this machine's may differ.
 const CLOCKS_APART: u64 = 5000;
@@ -109,7 +109,7 @@ pub(super) fn persistence(info: &str, fsync: &Value) -> Vec<Finding> {
 /// Whether waiters can be told, or which rights that takes are `missing`.
 pub(super) fn rights(missing: &[&str]) -> Finding {
     match missing {
-        [] => RIGHTS.good("the user has all that locks need"),
+        [] => RIGHTS.good("all required permissions"),
         _ => RIGHTS.risk(format!("the user lacks {}", missing.join(", "))),
     }
 }
@@ -159,7 +159,7 @@ pub(super) fn disk(info: &str) -> Finding {
     match failed {
         _ if info.is_empty() => DISK.unknown(NOT_TOLD),
         Some(name) => DISK.danger(format!("{name} is err")),
-        None => DISK.good("the server could write last time"),
+        None => DISK.good("the last write succeeded"),
     }
 }
 
@@ -180,7 +180,7 @@ fn how_synced(reply: &Value) -> Finding {
     match entry(reply, "appendfsync") {
         Some("no") => FSYNC.risk("appendfsync no"),
         Some(how) => FSYNC.good(format!("appendfsync {how}")),
-        None => FSYNC.unknown("the user may not ask CONFIG GET appendfsync"),
+        None => FSYNC.unknown("CONFIG GET appendfsync is denied"),
     }
 }
 

@@ -79,7 +79,7 @@ fn check_role(reply: &Value) -> Result<bool, Failure> {
             .is_some_and(|it| !it.is_empty())),
         Some("slave") => Err(Failure::unavailable(REPLICA).with_hint("connect to its primary")),
         Some("sentinel") => Err(Failure::unsupported("the server is a Sentinel")
-            .with_hint("connect to the primary that it watches")),
+            .with_hint("use a redis-sentinel:// URL")),
         _ => Err(failure::garbage(&format!("ROLE: {reply:?}"))),
     }
 }

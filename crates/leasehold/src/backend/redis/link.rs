@@ -310,7 +310,7 @@ impl Link {
             Ok(()) => Ok(true),
             Err(fault) => match Failure::from(fault) {
                 failure if failure.kind() == ErrorKind::Denied => {
-                    tracing::warn!(%failure, "no pushes: waiters ask again every 100 ms");
+                    tracing::warn!(%failure, "no notifications: waiters poll every 100 ms");
                     Ok(false)
                 }
                 failure => Err(failure),
@@ -359,7 +359,7 @@ impl Link {
             }
             () = self.clock.sleep_until(end) => {
                 self.broken.cancel();
-                let message = format!("no answer for {limit:?}");
+                let message = format!("no response within {limit:?}");
                 Err(Fault::Gone(Failure::no_answer(message)))
             }
         }

@@ -60,9 +60,9 @@ impl RedisNode {
     async fn open(&self) -> Result<Arc<dyn Session>, Failure> {
         let link = self.connection.link().await.map_err(alone)?;
         if link.identity.run.is_none() {
-            let message = "the server does not tell its run_id, and may have been restarted";
+            let message = "the server does not report its run_id, so restarts would go unnoticed";
             return Err(Failure::new(ErrorKind::Denied, Sent::No, message)
-                .with_hint("give the user the right to INFO"));
+                .with_hint("grant the user +info"));
         }
         let prefix = self.config.prefix().clone();
         Ok(Arc::new(RedisSession {
@@ -134,7 +134,9 @@ impl RedisSession {
         if !self.mark().is_empty() {
             self.link.give_up();
         }
-        Err(Failure::unavailable("no vote: it has lost its data"))
+        Err(Failure::unavailable(
+            "excluded from the quorum: it has lost its data",
+        ))
     }
 
     async fn publish(&self, channel: String, news: String) {

@@ -65,7 +65,10 @@ impl Redis {
                     Err(_) => break,
                 },
                 Some(reason) => {
-                    tracing::warn!(reason, "released, but the next waiter could not be told");
+                    tracing::warn!(
+                        reason,
+                        "released, but the next waiter could not be notified"
+                    );
                     break;
                 }
             }

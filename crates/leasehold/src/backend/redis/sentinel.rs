@@ -194,9 +194,11 @@ struct Sentinel {
 impl Sentinel {
     async fn ask(self: Arc<Self>) -> Result<Found, Failure> {
         let answer = within(&self.config.clock, PATIENCE, self.find());
-        let answer = answer
-            .await
-            .unwrap_or_else(|| Err(Failure::no_answer(format!("no answer for {PATIENCE:?}"))));
+        let answer = answer.await.unwrap_or_else(|| {
+            Err(Failure::no_answer(format!(
+                "no response within {PATIENCE:?}"
+            )))
+        });
         if answer.as_ref().is_err_and(Failure::is_passing) {
             *self.line.lock().await = None;
         }
@@ -269,8 +271,8 @@ impl Sentinel {
             .detail()
             .is_some_and(|text| text.contains("No such master"))
         {
-            let message = format!("it watches no primary called {:?}", self.service);
-            return Failure::invalid(message).with_hint("SENTINEL MASTERS lists what it watches");
+            let message = format!("it monitors no primary named {:?}", self.service);
+            return Failure::invalid(message).with_hint("SENTINEL MASTERS lists the names");
         }
         failure::from_error(error, Sent::No)
     }

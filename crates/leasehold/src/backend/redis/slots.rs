@@ -228,10 +228,10 @@ impl Slots {
         let Topology::Cluster(seeds) = &self.config.topology else {
             return Err(Failure::invalid("the configuration names no cluster"));
         };
-        let mut failure = Failure::unavailable("no member of the cluster answers");
+        let mut failure = Failure::unavailable("no cluster node responds");
         for address in seeds.iter().chain(nodes.iter().map(|node| &node.address)) {
             let asked = within(clock, PATIENCE, self.inquire(address, &questions)).await;
-            match asked.unwrap_or_else(|| Err(Failure::unavailable("no answer in time"))) {
+            match asked.unwrap_or_else(|| Err(Failure::unavailable("timed out"))) {
                 Ok(view) => return Ok(view),
                 Err(refused) => failure = refused,
             }
@@ -287,7 +287,7 @@ fn read(replies: &[Value], asked: &Address) -> Result<View, Failure> {
                 .is_some_and(|it| it.contains("cluster support disabled"))
             {
                 Failure::invalid("the server is not part of a cluster")
-                    .with_hint("one server alone has a URL that begins with redis://")
+                    .with_hint("use redis:// for a standalone server")
             } else {
                 failure
             },

@@ -148,7 +148,7 @@ impl Future for Attended<'_> {
         let reply = ready!(Pin::new(answer).poll(cx));
         self.answer = None;
         Poll::Ready(reply.unwrap_or_else(|_| {
-            let failure = Failure::no_answer("the runtime that asked was shut down");
+            let failure = Failure::no_answer("the task that sent the request has ended");
             Err(Fault::Gone(failure))
         }))
     }

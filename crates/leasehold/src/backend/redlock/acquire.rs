@@ -366,11 +366,11 @@ impl Loss {
             Some(match (seat, vote) {
                 (Err(no_vote), _) => no_vote.to_string(),
                 (_, None) => match self.took {
-                    Some(took) => format!("no answer within {took:.0?}"),
+                    Some(took) => format!("no response within {took:.0?}"),
                     None => return None,
                 },
                 (_, Some(Err(failure))) => failure.message().to_owned(),
-                (_, Some(Ok(Vote::Granted(_)))) => "granted, and given back".to_owned(),
+                (_, Some(Ok(Vote::Granted(_)))) => "granted, then released".to_owned(),
                 (_, Some(Ok(Vote::Busy(held)))) => match &held.holder {
                     Some(holder) => format!("held by {}", holder.value),
                     None => "held".to_owned(),
@@ -378,8 +378,8 @@ impl Loss {
             })
         });
         let what = match self.defeat {
-            Defeat::TooLate => "answered in time",
-            _ => "can be had",
+            Defeat::TooLate => "responded in time",
+            _ => "is available",
         };
         let failure = nodes.failure(what, causes);
         let refused = self

@@ -10,13 +10,13 @@ use crate::backend::health::{Check, Finding, Verdict};
 
 const VOTE: Check = Check::new(
     "vote",
-    "fewer nodes than listed decide, and each further one that is away may stop all locks",
-    "start the node, or see its log",
+    "with this node excluded, another failure may cost the quorum",
+    "start the node, or check its log",
 );
 const COUNT: Check = Check::new(
     "nodes",
-    "an odd number from 3 on tolerates more for what it costs",
-    "list 3 or 5 nodes that stand alone",
+    "fewer than 3 nodes tolerate no failure, and an even count no more than the odd one below",
+    "list 3 or 5 standalone nodes",
 );
 
 /// How long nodes are waited for that are being connected to.
@@ -47,7 +47,7 @@ pub(super) async fn examine(nodes: &Nodes) -> Vec<Finding> {
 
 fn vote(seat: &Seat) -> Finding {
     let no_vote = match seat {
-        Ok(_) => return VOTE.good("it votes"),
+        Ok(_) => return VOTE.good("in the quorum"),
         Err(no_vote) => no_vote,
     };
     let finding = VOTE.found(
@@ -60,7 +60,7 @@ fn vote(seat: &Seat) -> Finding {
     );
     match no_vote {
         NoVote::SameAs(_) | NoVote::HasReplicas => {
-            finding.with_mend("list servers that stand alone, each once")
+            finding.with_mend("list standalone servers, each once")
         }
         other => match other.hint() {
             Some(hint) => finding.with_mend(hint.to_owned()),

@@ -45,11 +45,11 @@ where
         (Some(Ok(_)), _) => None,
         (Some(Err(failure)), _) => Some(failure.to_string()),
         (None, Err(no_vote)) => Some(no_vote.to_string()),
-        (None, Ok(_)) => Some("no answer".into()),
+        (None, Ok(_)) => Some("no response".into()),
     };
     let seats = nodes.seats();
     let causes = seats.iter().zip(&answers).map(cause);
-    Err(nodes.failure("answers", causes).maybe_sent())
+    Err(nodes.failure("responds", causes).maybe_sent())
 }
 
 /// The word of each node, of those too that have no vote.
@@ -60,7 +60,7 @@ fn words(nodes: &Nodes, answers: &Answers<Status>) -> Vec<NodeView> {
         let (holders, failure) = match &answers[at] {
             Some(Ok(status)) => (Some(status.holders.clone()), None),
             Some(Err(failure)) => (None, Some(failure.to_string())),
-            None => (None, Some("no answer".to_owned())),
+            None => (None, Some("no response".to_owned())),
         };
         let view = NodeView::new(address, holders);
         match (seat, failure) {

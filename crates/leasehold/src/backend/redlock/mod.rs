@@ -111,19 +111,18 @@ impl Redlock {
         let max = self.nodes.settings.max_ttl;
         if request.mode != Mode::Exclusive {
             return Err(Failure::unsupported(
-                "redlock: has no readers and no permits; all other stores do",
+                "redlock: does not support read-write locks or semaphores; all other stores do",
             ));
         }
         if request.min_hold.is_some() {
             return Err(Failure::unsupported(
-                "redlock: keeps no name for a minimum hold; file:, redis: and etcd: do",
+                "redlock: does not support a minimum hold; file:, redis: and etcd: do",
             ));
         }
         if request.ttl.get() > max {
             let message = format!("a TTL of {:?} is above max_ttl, {max:?}", request.ttl.get());
-            return Err(Failure::invalid(message).with_hint(
-                "a node that forgot is kept out for max_ttl: give all clients a longer one",
-            ));
+            return Err(Failure::invalid(message)
+                .with_hint("use a shorter TTL, or raise max_ttl on all clients"));
         }
         Ok(())
     }
@@ -173,7 +172,7 @@ impl Backend for Redlock {
 
     async fn acquire_all(&self, _requests: &[Request]) -> Result<Option<Vec<Grant>>, Failure> {
         Err(Failure::unsupported(
-            "redlock: takes no several locks in one step; all other stores do",
+            "redlock: does not support atomic multi-locks; all other stores do",
         ))
     }
 

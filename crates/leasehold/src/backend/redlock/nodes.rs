@@ -93,7 +93,7 @@ impl Nodes {
                     && no_vote.is_hopeless()
                 {
                     return Err(Failure::invalid(format!("{}: {no_vote}", member.address))
-                        .with_hint("list servers that stand alone, each once"));
+                        .with_hint("list standalone servers, each once"));
                 }
             }
             let is_met = |seat: &&Seat| matches!(seat, Ok(_) | Err(NoVote::MayHaveForgotten(_)));
@@ -113,7 +113,7 @@ impl Nodes {
             }
             let is_away = |seat: &&Seat| matches!(seat, Err(NoVote::Away(_)));
             if now >= end || seats.iter().filter(is_away).count() > self.size.spare() {
-                return Err(self.no_majority("is there", &seats));
+                return Err(self.no_majority("is reachable", &seats));
             }
             tokio::select! { biased;
                 () = changed => {}
@@ -138,9 +138,9 @@ impl Nodes {
             let session = member.node.session().await.map_err(named)?;
             let mark = self.meet(&*session, Unmarked::Look).await;
             if mark.map_err(named)?.is_used {
-                let message = format!("{} has given locks before", member.address);
+                let message = format!("{} has granted locks before", member.address);
                 return Err(Failure::invalid(message).with_hint(
-                    "this is no first start; a node that restarted votes after max_ttl",
+                    "first-start is for new nodes; a restarted one rejoins after max_ttl",
                 ));
             }
             sessions.push(session);
@@ -257,7 +257,7 @@ impl Nodes {
             tracing::error!(
                 own = self.terms,
                 other = terms,
-                "another client of these nodes has other nodes or another max_ttl: locks may be \
+                "another client uses different nodes or a different max_ttl: locks may be \
                  held twice"
             );
             *odd = Some(terms);
@@ -439,7 +439,7 @@ impl Nodes {
         if !member.was_hopeless(hopeless.is_some())
             && let Some(cause) = hopeless
         {
-            tracing::warn!(node = member.address, %cause, "a node of the list can never vote");
+            tracing::warn!(node = member.address, %cause, "a listed node cannot join the quorum");
         }
         self.changed.notify_waiters();
     }

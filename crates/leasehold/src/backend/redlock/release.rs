@@ -53,7 +53,7 @@ pub(super) async fn run(leave: Leave) -> Result<Released, Failure> {
         nodes.owe(at, &leave.name, &leave.owner);
     }
     let cause = |seat: &Seat| match seat {
-        Ok(_) => Some("does not answer".to_owned()),
+        Ok(_) => Some("no response".to_owned()),
         Err(no_vote) => Some(no_vote.to_string()),
     };
     let mut causes: Vec<Option<String>> = seats.iter().map(cause).collect();

@@ -132,7 +132,7 @@ impl Poll {
                 let (name, node) = (&claim.name, &self.nodes.members[at].address);
                 match planted.first() {
                     Some(Ok(Renewed::Renewed(_))) => {
-                        tracing::info!(%name, node, "gave the lease again to a node that lost it");
+                        tracing::info!(%name, node, "restored the lease on a node that lost it");
                     }
                     other => tracing::debug!(%name, node, ?other, "not given again"),
                 }

@@ -54,10 +54,10 @@ impl NoVote {
         match self {
             Self::Away(failure) => failure.hint().or(Some("start the node, or check its log")),
             Self::MayHaveForgotten(_) => Some(
-                "a node that was restarted is kept out for max_ttl; if all of them have just been \
-                 started for the first time, say so once with `leasehold first-start`",
+                "a restarted node is excluded for max_ttl; if all nodes have just been \
+                 started for the first time, run `leasehold first-start`",
             ),
-            Self::ClockOff => Some("set the nodes' clocks"),
+            Self::ClockOff => Some("synchronize the nodes' clocks"),
             _ => None,
         }
     }
@@ -79,24 +79,24 @@ pub(super) fn hint(seats: &[Seat]) -> Option<&str> {
 impl fmt::Display for NoVote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Coming => f.write_str("not ready yet"),
+            Self::Coming => f.write_str("connecting"),
             Self::Away(failure) => failure.fmt(f),
-            Self::SameAs(address) => write!(f, "no vote: it is the same server as {address}"),
+            Self::SameAs(address) => write!(f, "excluded: it is the same server as {address}"),
             Self::HasReplicas => {
-                f.write_str("no vote: it has replicas, one of which could take its place")
+                f.write_str("excluded: it has replicas, and a failover can lose locks")
             }
             Self::ClockOff => {
-                f.write_str("no vote: its clock is not within 5 s of those of a majority")
+                f.write_str("excluded: its clock is more than 5 s from the majority's")
             }
             Self::MayHaveForgotten(left) => {
                 let seconds = left.as_secs() + 1;
                 write!(
                     f,
-                    "no vote for another {seconds} s: it may have forgotten leases"
+                    "excluded from the quorum for another {seconds} s: new or restarted"
                 )
             }
             Self::Alone => f.write_str("up, waiting for the other nodes"),
-            Self::Silent => f.write_str("does not answer"),
+            Self::Silent => f.write_str("no response"),
         }
     }
 }
