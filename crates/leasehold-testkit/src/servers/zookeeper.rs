@@ -99,8 +99,19 @@ impl ZooKeeperEnsemble {
     }
 
     fn draw_up(servers: usize, options: &ZooKeeperOptions) -> Self {
+        let mut ensemble = Self {
+            servers: Vec::new(),
+            options: options.clone(),
+            links: options.links.then(Links::new),
+        };
+        ensemble.configure(servers);
+        ensemble
+    }
+
+    /// Adds servers up to this number, and writes the settings of all.
+    fn configure(&mut self, servers: usize) {
         let on_free_port = || SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
-        let links = options.links.then(Links::new);
+        let (links, options) = (&self.links, &self.options);
         let server = |at| {
             let (quorum, election) = (on_free_port(), on_free_port());
             let way = |target| links.as_ref().map_or(target, |it| it.open(at, target));
@@ -112,18 +123,25 @@ impl ZooKeeperEnsemble {
                 ways: (way(quorum), way(election)),
             }
         };
-        let servers = (0..servers).map(server).collect();
-        let mut ensemble = Self {
-            servers,
-            options: options.clone(),
-            links,
-        };
-        for at in 0..ensemble.servers.len() {
-            ensemble.write_settings(at);
-            let words = ensemble.words(at);
-            ensemble.servers[at].process.set_words(words);
+        self.servers
+            .extend((self.servers.len()..servers).map(server));
+        for at in 0..servers {
+            self.write_settings(at);
+            let words = self.words(at);
+            self.servers[at].process.set_words(words);
         }
-        ensemble
+    }
+
+    /// Restarts a standalone server, with its data, as the leader of an ensemble of three.
+    pub fn grow(&mut self) {
+        self.kill(0);
+        self.configure(3);
+        // The two empty servers must not form a quorum of their own.
+        for some in [0..2, 2..3] {
+            some.clone().for_each(|at| self.start_again(at));
+            let started = some.into_iter().all(|at| self.is_ready(at));
+            assert!(started, "the ensemble does not start");
+        }
     }
 
     /// Where to connect to, as a URL with all servers.

@@ -15,11 +15,16 @@ pub(super) fn from_error(error: Error) -> Failure {
                 .with_hint("log in with zookeeper://user:password@host, as the nodes' creator did")
         }
         Error::QuotaExceeded => {
-            Failure::new(ErrorKind::Denied, Sent::No, "ZooKeeper's quota is used up")
+            Failure::new(ErrorKind::Denied, Sent::No, "ZooKeeper's quota is exceeded")
         }
-        Error::Unimplemented => Failure::unsupported(
-            "this ZooKeeper is too old: 3.6 or later is needed, or another store, such as redis",
-        ),
+        Error::Unimplemented => {
+            Failure::unsupported("this ZooKeeper is too old: 3.6 or later is required")
+        }
+        // EphemeralOnLocalSession
+        Error::UnexpectedErrorCode(-120) => {
+            Failure::unsupported("ZooKeeper allows no ephemeral nodes in a local session")
+                .with_hint("set localSessionsUpgradingEnabled=true on the servers")
+        }
         Error::Throttled | Error::NotReadOnly | Error::NoHosts | Error::Timeout => {
             Failure::unavailable(format!("ZooKeeper: {error}"))
         }

@@ -10,17 +10,17 @@ use crate::backend::{
 
 const SESSION: Check = Check::new(
     "session",
-    "a holder loses its locks when the servers are away for longer than a guard is valid",
-    "allow longer sessions: maxSessionTimeout at the servers, ?session_timeout= in the URL",
+    "a holder loses its locks when the servers are unavailable for longer than a guard is valid",
+    "allow longer sessions: maxSessionTimeout on the servers, ?session_timeout= in the URL",
 );
 const WINDOW: Check = Check::new(
     "sync window",
-    "two holders are possible if a server that is cut off answers for longer than that",
-    "say what (2 syncLimit + 1) tickTime is at the servers: ?sync_window=22s",
+    "two holders are possible if a partitioned server keeps answering for longer than this",
+    "set ?sync_window= to the servers' (2 syncLimit + 1) tickTime",
 );
 const SERVERS: Check = Check::new(
     "servers",
-    "two servers are down as soon as one of them is",
+    "an ensemble of two loses its quorum when either server fails",
     "run three servers, or one",
 );
 
@@ -32,25 +32,28 @@ pub(super) async fn examine(sessions: &Sessions) -> Result<Vec<Finding>, Failure
     let session = sessions.current().await?;
     let mut findings = vec![validity(&session)];
     let count = members(&session.client).await?;
+    let (configured, window) = (sessions.config().sync_window, session.window.get());
     findings.push(match count {
-        None => SERVERS.unknown("this user may not read the list of servers"),
+        None => SERVERS.unknown("this user may not read the member list"),
+        Some(0) if configured.is_none() && window.is_some() => {
+            SERVERS.unknown("an ensemble, but this server lists no members")
+        }
         Some(2) => SERVERS.risk("2"),
         Some(count) => SERVERS.good(count.max(1).to_string()),
     });
-    let config = sessions.config();
-    findings.push(match config.sync_window {
-        Some(window) => WINDOW.good(format!("{window:?}, as the URL says")),
-        None if count.is_some_and(|it| it < 2) => WINDOW.good("none: one server stands alone"),
-        None => WINDOW.unknown(format!(
-            "the servers do not tell; ZooKeeper's own settings make {:?} of it",
-            super::Config::SYNC_WINDOW
-        )),
+    findings.push(match (configured, window) {
+        (Some(Duration::ZERO), _) if count > Some(1) => WINDOW.danger("set to 0 on an ensemble"),
+        (Some(window), _) => WINDOW.good(format!("{window:?}, as configured")),
+        (None, None) => WINDOW.good("none: the server is standalone"),
+        (None, Some(window)) => {
+            WINDOW.unknown(format!("estimated at {window:?}, assuming syncLimit=5"))
+        }
     });
     Ok(findings)
 }
 
 fn validity(session: &Session) -> Finding {
-    let (timeout, usable) = (session.timeout.get(), session.usable);
+    let (timeout, usable) = (session.timeout.get(), session.usable());
     let is_short = usable < SHORT;
     let verdict = if is_short {
         Verdict::Risk

@@ -3,8 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold_core::{Instant, Ttl, backoff::Backoff};
-use tokio::sync::watch;
-use zookeeper_client::{Acl, Acls, Client, Error, Permission, SessionState};
+use tokio::sync::{OnceCell, watch};
+use tokio_util::sync::CancellationToken;
+use zookeeper_client::{
+    Acl, Acls, Client, CreateMode, Error, MultiWriteResult, Permission, SessionState,
+};
 
 use super::{config::Config, failure::from_error};
 use crate::{
@@ -13,6 +16,8 @@ use crate::{
     error::ErrorKind,
 };
 
+mod window;
+
 /// A session with the servers.
 #[derive(Debug)]
 pub(super) struct Session {
@@ -20,15 +25,73 @@ pub(super) struct Session {
     pub(super) id: i64,
     /// For how long the servers keep what hangs on it when nothing more is heard.
     pub(super) timeout: Ttl,
-    /// For how long a lease is surely kept, from when an answered request was sent.
-    pub(super) usable: Duration,
+    /// For how long a partitioned server may keep answering. Unset while it seems standalone.
+    pub(super) window: OnceCell<Duration>,
+    servers: String,
     creator_only: bool,
 }
 
 impl Session {
     /// The TTL that a lease has which asks for `ttl`: no longer than the session is surely kept.
     pub(super) fn effective(&self, ttl: Ttl) -> Ttl {
-        ttl.min(Ttl::clamped(self.usable))
+        ttl.min(Ttl::clamped(self.usable()))
+    }
+
+    /// For how long a lease is surely kept, from when an answered request was sent.
+    pub(super) fn usable(&self) -> Duration {
+        self.timeout
+            .get()
+            .saturating_sub(self.window.get().copied().unwrap_or_default())
+    }
+
+    /// Fails if the sync window leaves no validity.
+    pub(super) fn check_usable(&self) -> Result<(), Failure> {
+        let timeout = self.client.session_timeout();
+        let window = self.window.get().copied().unwrap_or_default();
+        if timeout.saturating_sub(window) >= Ttl::MIN.get() {
+            return Ok(());
+        }
+        Err(Failure::invalid(format!(
+            "a session of {timeout:?} has no usable validity: a partitioned server may keep \
+             answering for {window:?}"
+        ))
+        .with_hint(
+            "allow longer sessions (maxSessionTimeout, ?session_timeout=), or set ?sync_window= \
+             to the servers' (2 syncLimit + 1) tickTime",
+        ))
+    }
+
+    /// Learns from a new transaction id whether the server is part of an ensemble, whatever its
+    /// member list says: the upper half is the leader's epoch, and zero on a standalone server.
+    pub(super) async fn observe(&self, zxid: i64) {
+        if zxid >> 32 != 0 {
+            self.assume_ensemble().await;
+        }
+    }
+
+    async fn assume_ensemble(&self) {
+        self.window
+            .get_or_init(|| Box::pin(window::estimate(&self.servers)))
+            .await;
+    }
+
+    /// A session survives the restart with which its server joins an ensemble. This gets a new
+    /// transaction id from a transaction that leaves nothing behind.
+    async fn recheck_standalone(&self, config: &Config) -> Option<()> {
+        let path = config
+            .tree()
+            .ok()?
+            .node(&format!("leasehold-{:x}", self.id));
+        let mut writer = self.client.new_multi_writer();
+        writer
+            .add_create(&path, &[], &CreateMode::Ephemeral.with_acls(self.acls()))
+            .ok()?;
+        writer.add_set_data(&path, &[], None).ok()?;
+        writer.add_delete(&path, None).ok()?;
+        if let MultiWriteResult::SetData { stat } = writer.commit().await.ok()?.get(1)? {
+            self.observe(stat.mzxid).await;
+        }
+        Some(())
     }
 
     /// What an entry says that hangs on this session: those who look on are told how long it stays
@@ -65,9 +128,9 @@ impl Session {
         if parents.iter().all(|one| !harms(one) || is_ours(one)) {
             return Ok(());
         }
-        let message = format!("others may remove what is below the node {parent}");
-        let hint = "it was made without acl=creator: set its access list, or remove it when nobody \
-                    uses it; servers do so about a minute after it was last used";
+        let message = format!("other users may delete the children of {parent}");
+        let hint = "it was created without acl=creator: set its ACL, or delete it while it is \
+                    unused; the servers do so about a minute after its last use";
         Err(Failure::new(ErrorKind::Denied, Sent::Maybe, message).with_hint(hint))
     }
 
@@ -78,36 +141,27 @@ impl Session {
         if let Some(login) = &config.login {
             connector = connector.with_auth("digest", login.as_bytes());
         }
-        let client = connector.connect(&patiently(&config.servers)).await;
-        let client = client.map_err(refused)?;
+        let servers = patiently(&config.servers);
+        let client = connector.connect(&servers).await.map_err(refused)?;
         let timeout = client.session_timeout();
-        let window = match config.sync_window {
-            Some(window) => window,
-            // One that grew out of a single server may still say that it is one.
-            None if config.servers.contains(',') => Config::SYNC_WINDOW,
-            None => sync_window(&client).await?,
-        };
-        let usable = timeout.saturating_sub(window);
-        if usable < Ttl::MIN.get() {
-            return Err(Failure::invalid(format!(
-                "a session of {timeout:?} has no usable validity: a server that is cut off may \
-                 answer for {window:?} more, so that only fencing tokens would protect"
-            ))
-            .with_hint(
-                "allow longer sessions (maxSessionTimeout, ?session_timeout=), or say what the \
-                 servers' (2 syncLimit + 1) tickTime is: ?sync_window=",
-            ));
-        }
-        tracing::debug!(
-            target: "leasehold", id = %client.session_id(), ?timeout, ?usable, "session"
-        );
-        Ok(Self {
+        let session = Self {
             id: client.session_id().0,
             client,
             timeout: Ttl::clamped(timeout),
-            usable,
+            window: OnceCell::new_with(config.sync_window),
+            servers,
             creator_only: config.creator_only,
-        })
+        };
+        if config.sync_window.is_none()
+            && (config.servers.contains(',')
+                || members(&session.client).await?.is_none_or(|it| it > 1))
+        {
+            session.assume_ensemble().await;
+        }
+        session.check_usable()?;
+        let (id, usable) = (session.client.session_id(), session.usable());
+        tracing::debug!(target: "leasehold", %id, ?timeout, ?usable, "session");
+        Ok(session)
     }
 }
 
@@ -123,20 +177,8 @@ fn patiently(servers: &str) -> String {
 fn refused(error: Error) -> Failure {
     match error {
         Error::AuthFailed => from_error(error),
-        error => {
-            Failure::unavailable(format!("no server gives a session: {error}")).with_source(error)
-        }
+        error => Failure::unavailable(format!("cannot open a session: {error}")).with_source(error),
     }
-}
-
-/// For how long a server that is cut off from the others may go on answering: none where there are
-/// no others. How the servers are set cannot be asked for, so it is what ZooKeeper's own settings
-/// make of it.
-async fn sync_window(client: &Client) -> Result<Duration, Failure> {
-    Ok(match members(client).await? {
-        Some(0 | 1) => Duration::ZERO,
-        _ => Config::SYNC_WINDOW,
-    })
 }
 
 /// How many servers there are; none are listed where one stands alone. `None` where this user may
@@ -169,6 +211,8 @@ pub(super) enum Change {
 pub(super) struct Sessions {
     config: Config,
     current: watch::Sender<Option<Arc<Session>>>,
+    /// The task that replaces an expired session has ended, as by a panic.
+    unattended: CancellationToken,
 }
 
 impl Sessions {
@@ -179,11 +223,15 @@ impl Sessions {
             session = Session::open(&config) => session?,
             () = config.clock.sleep_until(limit) => {
                 let limit = config.connect_timeout;
-                return Err(Failure::unavailable(format!("no server answers within {limit:?}")));
+                return Err(Failure::unavailable(format!("connecting timed out after {limit:?}")));
             }
         };
         let current = watch::Sender::new(Some(Arc::new(session)));
-        Ok(Self { config, current })
+        Ok(Self {
+            config,
+            current,
+            unattended: CancellationToken::new(),
+        })
     }
 
     pub(super) const fn clock(&self) -> &Clock {
@@ -204,6 +252,11 @@ impl Sessions {
         let limit = self.config.clock.now().after(limit);
         tokio::select! { biased;
             session = self.wait() => Ok(session),
+            () = self.unattended.cancelled() => Err(Failure::new(
+                ErrorKind::Protocol,
+                Sent::No,
+                "internal error: the task that maintains the session has ended",
+            ).with_hint("create a new client")),
             () = self.config.clock.sleep_until(limit) => Err(Failure::new(
                 ErrorKind::Unavailable,
                 Sent::No,
@@ -239,10 +292,11 @@ impl Sessions {
 
     /// Follows the session and replaces it when it is over, for ever. `tell` hears what happens.
     pub(super) async fn keep(&self, tell: impl Fn(Change) + Sync) {
+        let _running = self.unattended.clone().drop_guard();
         loop {
             let session = self.current.borrow().clone();
             if let Some(session) = session {
-                follow(&session, &tell).await;
+                follow(&session, &self.config, &tell).await;
                 self.current.send_replace(None);
                 tell(Change::Over);
             }
@@ -274,7 +328,7 @@ impl Sessions {
 
 /// Follows a session to its end. The library notices the end late, long after every lease on it
 /// has ended by its holder's clock: for them it is only the confirmation.
-async fn follow(session: &Session, tell: &(impl Fn(Change) + Sync)) {
+async fn follow(session: &Session, config: &Config, tell: &(impl Fn(Change) + Sync)) {
     let mut states = session.client.state_watcher();
     let mut state = states.state();
     loop {
@@ -284,7 +338,12 @@ async fn follow(session: &Session, tell: &(impl Fn(Change) + Sync)) {
         }
         state = states.changed().await;
         match state {
-            SessionState::SyncConnected => tell(Change::Reconnected),
+            SessionState::SyncConnected => {
+                if !session.window.initialized() {
+                    session.recheck_standalone(config).await;
+                }
+                tell(Change::Reconnected);
+            }
             _ => tracing::debug!(target: "leasehold", id = session.id, %state, "session"),
         }
     }
@@ -293,6 +352,23 @@ async fn follow(session: &Session, tell: &(impl Fn(Change) + Sync)) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn callers_fail_permanently_once_the_session_task_has_ended() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("zookeeper://{}", silent.local_addr().unwrap());
+        let mut config = Config::from_url(&url).unwrap();
+        config.clock = Clock::virtual_time();
+        let sessions = Sessions {
+            config,
+            current: watch::Sender::new(None),
+            unattended: CancellationToken::new(),
+        };
+        assert!(sessions.current().await.unwrap_err().is_passing());
+        // Drops the future, as a panic does.
+        let _ = tokio::time::timeout(Duration::ZERO, sessions.keep(drop)).await;
+        assert!(!sessions.current().await.unwrap_err().is_passing());
+    }
 
     #[test]
     fn a_round_through_the_servers_is_long() {

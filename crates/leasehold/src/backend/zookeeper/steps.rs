@@ -60,6 +60,7 @@ impl Steps for Nodes {
     async fn keep(&self, bonds: &[Arc<Session>], _: Instant) -> Result<Vec<bool>, Failure> {
         let mut kept: Vec<bool> = Vec::with_capacity(bonds.len());
         for (at, bond) in bonds.iter().enumerate() {
+            bond.check_usable()?;
             let before = bonds[..at].last().filter(|last| last.id == bond.id);
             kept.push(match before {
                 Some(_) => kept[at - 1],
@@ -102,6 +103,8 @@ impl Steps for Nodes {
             && new.again
             && let Some(found) = self.left_by_the_last(new).await?
         {
+            session.observe(found.0.created).await;
+            session.check_usable().map_err(Failure::maybe_sent)?;
             return Ok(Entered::In(vec![found]));
         }
         if let On::Free = on {
@@ -118,6 +121,8 @@ impl Steps for Nodes {
             let mut entered = Vec::with_capacity(new.len());
             for (name, (entry, children)) in names.iter().zip(created.clone()) {
                 let parent = self.tree.node(name.as_str());
+                session.observe(entry.created).await;
+                session.check_usable()?;
                 session.is_guarded(&parent, &entry.key).await?;
                 let client = &session.client;
                 let queue = read::queue(client, &parent, children, Some(&entry), false).await?;
@@ -159,7 +164,7 @@ impl Steps for Nodes {
                     who: Who::Ours(form.clone()),
                     ..entry.clone()
                 })),
-                _ => Err(protocol("ZooKeeper answered something else than was asked")),
+                _ => Err(protocol("unexpected response to setData")),
             },
             Err(MultiWriteError::OperationFailed {
                 source: Error::NoNode | Error::BadVersion,
@@ -346,7 +351,7 @@ impl Nodes {
     ) -> Result<Vec<(Entry, Vec<String>)>, Failure> {
         let path = |result| match result {
             MultiWriteResult::Create { path, .. } => Ok(path),
-            _ => Err(protocol("ZooKeeper answered something else than a node")),
+            _ => Err(protocol("unexpected response to create")),
         };
         let paths: Vec<String> = results.into_iter().map(path).collect::<Result<_, _>>()?;
         let seen = read::nodes(&session.client, &paths).await?;
@@ -354,7 +359,7 @@ impl Nodes {
         let lists = self.children(session, &names).await?;
         let mut created = Vec::with_capacity(new.len());
         for (((path, seen), new), children) in paths.into_iter().zip(seen).zip(new).zip(lists) {
-            let gone = || Failure::no_answer("a node was removed at once, by another");
+            let gone = || Failure::no_answer("another client deleted the new node");
             let stat = seen.ok_or_else(gone)?.stat;
             created.push((read::own(path, session.sign(&new.form), &stat), children));
         }
@@ -390,5 +395,5 @@ fn version(entry: &Entry) -> i32 {
 }
 
 fn vanishes() -> Failure {
-    Failure::unavailable("the node of a name is removed again and again")
+    Failure::unavailable("the lock's parent node keeps being deleted")
 }

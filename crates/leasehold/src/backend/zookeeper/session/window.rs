@@ -1,0 +1,63 @@
+//! Estimates an ensemble's sync window, `(2 syncLimit + 1) tickTime`.
+//!
+//! Clients can read neither setting. But session timeouts are limited to between 2 and 20 ticks by
+//! default, so the limits reveal the tick. `syncLimit` is assumed to be 5, as in `zoo_sample.cfg`.
+
+use std::time::Duration;
+
+use zookeeper_client::Client;
+
+/// The tick of `zoo_sample.cfg`, and the shortest that is ever assumed.
+const SAMPLE_TICK: Duration = Duration::from_secs(2);
+/// The tick of a server without `tickTime`.
+const DEFAULT_TICK: Duration = Duration::from_secs(3);
+
+/// The sync window of `servers`. Opens one or two sessions, and closes them at once.
+pub(super) async fn estimate(servers: &str) -> Duration {
+    let negotiate = |timeout| async move {
+        let connector = Client::connector().with_session_timeout(timeout);
+        Some(connector.connect(servers).await.ok()?.session_timeout())
+    };
+    tick(negotiate).await.unwrap_or(DEFAULT_TICK) * 11
+}
+
+/// `None` if the timeouts that the servers grant do not reveal it.
+async fn tick<F: Future<Output = Option<Duration>> + Send>(
+    negotiate: impl Fn(Duration) -> F + Send,
+) -> Option<Duration> {
+    // No shorter: it is also the time that the client library allows for connecting.
+    let min = negotiate(Duration::from_secs(3)).await?;
+    if let Some(tick) = [SAMPLE_TICK, DEFAULT_TICK]
+        .into_iter()
+        .find(|it| *it * 2 == min)
+    {
+        return Some(tick);
+    }
+    let max = negotiate(min * 20).await?;
+    (max == min * 10 || max <= SAMPLE_TICK * 20).then(|| SAMPLE_TICK.max(max / 20))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_session_limits_reveal_the_tick() {
+        let secs = Duration::from_secs;
+        for (min, max, expected) in [
+            (4, 40, Some(2)),
+            (6, 60, Some(3)),
+            (10, 100, Some(5)),
+            (2, 20, Some(2)),
+            (4, 60, Some(2)),
+            (6, 40, Some(3)),
+            (10, 40, Some(2)),
+            (1, 60, None),
+            (10, 600, None),
+        ] {
+            let negotiate =
+                |asked: Duration| async move { Some(asked.clamp(secs(min), secs(max))) };
+            assert_eq!(tick(negotiate).await, expected.map(secs), "{min} to {max}");
+        }
+    }
+}
