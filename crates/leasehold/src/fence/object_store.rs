@@ -88,11 +88,16 @@ impl Objects {
         content: Bytes,
     ) -> Result<Option<Version>> {
         let body = PutPayload::from_iter([Bytes::from(format!("{line}\n")), content.clone()]);
+        let creates = condition == PutMode::Create;
         match self.0.put_opts(&path(name)?, body, condition.into()).await {
             Ok(done) => Ok(Some(Version {
                 condition: unless_changed(done.e_tag, done.version),
                 content,
             })),
+            Err(error @ StoreError::NotFound { .. }) if creates => Err(Error::invalid(
+                format!("no such bucket: {error}"),
+                "create the bucket, or correct its name",
+            )),
             Err(
                 StoreError::Precondition { .. }
                 | StoreError::AlreadyExists { .. }

@@ -4,10 +4,12 @@
 //! Later ones only look whether what must be refused still is: software is changed, and buckets are
 //! copied to other providers.
 
+use std::time::Duration;
+
 use object_store::path::Path;
-use tokio::task::JoinSet;
 
 use super::{
+    failure::is_throttled,
     keys,
     objects::{Objects, Version},
 };
@@ -18,8 +20,8 @@ use crate::backend::{Failure, register::Found};
 const PASSED: &str =
     "leasehold has seen that writes are refused here if their condition is not met";
 
-/// So many write at once on one condition. Some providers need a second to refuse one of them.
-const RIVALS: usize = 2;
+/// How long a throttled client waits: long enough for the winner of a race to record its result.
+const THROTTLED: Duration = Duration::from_millis(1200);
 
 /// How often it is begun again because other clients try the same.
 const TRIES: usize = 20;
@@ -33,20 +35,25 @@ pub(super) async fn prove(objects: &Objects) -> Result<(), Failure> {
     let mut refusals = 0;
     for _ in 0..TRIES {
         let Some(Found { version, text, .. }) = objects.get(path).await? else {
-            objects.put(path, None, &attempt(objects)).await?;
+            // If it conflicts, another client has created it.
+            let _ = objects.put(path, None, &attempt(objects)).await?;
             continue;
         };
         let former = text.strip_prefix(PASSED).and_then(Version::parse);
         if let Some(former) = former {
             return refuses(objects, path, &former).await;
         }
-        match race(objects, path, &version).await?[..] {
+        let Some(winners) = race(objects, path, &version).await? else {
+            objects.pause(THROTTLED).await;
+            continue;
+        };
+        match winners[..] {
             // Another client was faster, unless nothing has changed.
             [] => {
                 let now = objects.get(path).await?;
                 refusals += usize::from(now.is_some_and(|now| now.version == version));
                 if refusals == REFUSALS {
-                    return Err(unfit(objects, "refuses writes whose condition is met"));
+                    return Err(unfit("rejects valid conditional writes"));
                 }
             }
             [ref winner] => {
@@ -56,30 +63,36 @@ pub(super) async fn prove(objects: &Objects) -> Result<(), Failure> {
                 let _ = objects.put(path, Some(winner), &note).await;
                 return Ok(());
             }
-            _ => return Err(ignores(objects)),
+            _ => return Err(ignores()),
         }
     }
     Err(Failure::unavailable(
-        "too many clients try the bucket at once",
+        "the bucket is throttled, or too many clients are connecting at once",
     ))
 }
 
-/// Writes several times at once in place of `seen`. Answers what was written.
-async fn race(objects: &Objects, path: &Path, seen: &Version) -> Result<Vec<Version>, Failure> {
-    let mut rivals = JoinSet::new();
-    for _ in 0..RIVALS {
-        let (objects, path, seen) = (objects.clone(), path.clone(), seen.clone());
-        rivals.spawn(async move { objects.put(&path, Some(&seen), &attempt(&objects)).await });
+/// Replaces `seen` twice at once. Returns what was written, or `None` if throttling let nothing in.
+async fn race(
+    objects: &Objects,
+    path: &Path,
+    seen: &Version,
+) -> Result<Option<Vec<Version>>, Failure> {
+    let rival = || async { objects.put_once(path, Some(seen), &attempt(objects)).await };
+    let (mut winners, mut throttled) = (Vec::new(), false);
+    for outcome in <[_; 2]>::from(tokio::join!(rival(), rival())) {
+        match outcome {
+            Err(failure) if is_throttled(&failure) => throttled = true,
+            outcome => winners.extend(outcome?.ok()),
+        }
     }
-    let written = rivals.join_all().await.into_iter();
-    written.filter_map(Result::transpose).collect()
+    Ok(Some(winners).filter(|it| !throttled || !it.is_empty()))
 }
 
 /// Makes sure that nothing is written in place of a `former` version, or of none.
 async fn refuses(objects: &Objects, path: &Path, former: &Version) -> Result<(), Failure> {
     for seen in [None, Some(former)] {
-        if objects.put(path, seen, &attempt(objects)).await?.is_some() {
-            return Err(ignores(objects));
+        if objects.put(path, seen, &attempt(objects)).await?.is_ok() {
+            return Err(ignores());
         }
     }
     Ok(())
@@ -91,17 +104,14 @@ fn attempt(objects: &Objects) -> String {
     format!("leasehold tries here whether writes are refused: {number:x}")
 }
 
-fn ignores(objects: &Objects) -> Failure {
-    unfit(objects, "ignores the conditions of writes (If-Match)")
+fn ignores() -> Failure {
+    unfit("ignores write preconditions (If-Match)")
 }
 
-fn unfit(objects: &Objects, fault: &str) -> Failure {
-    let message = format!(
-        "{} cannot carry locks: its provider {fault}",
-        objects.config
-    );
+fn unfit(fault: &str) -> Failure {
+    let message = format!("cannot store locks: the provider {fault}");
     Failure::invalid(message).with_hint(
         "Amazon S3, Google Cloud Storage, Azure and Cloudflare R2 can; so can current versions of \
-         most servers with the API of S3",
+         most S3-compatible servers",
     )
 }

@@ -1,6 +1,6 @@
 //! What went wrong at the provider, in the words of this crate.
 
-use std::error::Error as StdError;
+use std::{error::Error as StdError, fmt::Display, iter::successors};
 
 use object_store::{
     Error,
@@ -20,14 +20,40 @@ const LOGINS: [&str; 4] = [
     "/metadata/identity",
 ];
 
+/// Hints by what the provider's response contains. The first match applies.
+const HINTS: [(&[&str], &str); 5] = [
+    (
+        &["RequestTimeTooSkewed", "Request date header too old"],
+        "synchronise this machine's clock",
+    ),
+    (
+        &["ExpiredToken", "TokenRefreshRequired"],
+        "the credentials have expired: renew them",
+    ),
+    (
+        &[
+            "InvalidAccessKeyId",
+            "SignatureDoesNotMatch",
+            "AuthenticationFailed",
+        ],
+        "check the access key and its secret in the environment",
+    ),
+    (
+        &[
+            "AuthorizationHeaderMalformed",
+            "incorrectly configured region",
+        ],
+        "set the bucket's region with ?region= or AWS_REGION",
+    ),
+    (
+        &["Content-MD5"],
+        "Object Lock requires checksums: add ?checksum_algorithm=sha256 to the URL",
+    ),
+];
+
 /// The failure behind an error of a request that was `sent` or not.
 pub(super) fn from(error: Error, sent: Sent) -> Failure {
-    let mut chain = Vec::new();
-    let mut next: Option<&dyn StdError> = Some(&error);
-    while let Some(cause) = next {
-        chain.push(cause);
-        next = cause.source();
-    }
+    let chain: Vec<_> = causes(&error).collect();
     let texts: Vec<String> = chain.iter().map(ToString::to_string).collect();
     let said = texts.last().map_or("", String::as_str);
     let status = texts.iter().find_map(|text| status(text));
@@ -43,29 +69,79 @@ pub(super) fn from(error: Error, sent: Sent) -> Failure {
     let refused = |kind, message: &str| Failure::new(kind, Sent::No, message);
     let failure = match &error {
         _ if lacks_login && (never_left || is_final) => {
-            refused(ErrorKind::Denied, "no credentials were found").with_hint(
-                "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or what your provider has",
-            )
+            refused(ErrorKind::Denied, "no credentials were found")
+                .with_hint("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or their equivalents")
         }
         Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
             refused(ErrorKind::Denied, &message(said)).with_hint(
-                "locks need the rights to read and write objects in the folder, and to list them",
+                "grant s3:GetObject, s3:PutObject and s3:ListBucket, or their equivalents",
             )
         }
+        _ if said.contains("ExpiredToken") => refused(ErrorKind::Denied, &message(said)),
         Error::NotFound { .. } => refused(ErrorKind::Invalid, &message(said))
-            .with_hint("create the bucket, or mend its name in the URL"),
+            .with_hint("create the bucket, or correct its name in the URL"),
         Error::Generic { .. } if !is_final => {
             let sent = if never_left { Sent::No } else { sent };
             Failure::new(ErrorKind::Unavailable, sent, message(said))
         }
         _ => refused(ErrorKind::Invalid, &message(said)),
     };
-    failure.with_source(error)
+    match hint(&error, said) {
+        Some(hint) => failure.with_hint(hint).with_source(error),
+        None => failure.with_source(error),
+    }
+}
+
+fn hint(error: &Error, response: &str) -> Option<&'static str> {
+    if matches!(error, Error::PermissionDenied { path, .. } if path.ends_with('.'))
+        && response.contains("AuthenticationFailed")
+    {
+        return Some("Azure may reject a name that ends with a dot: rename the lock");
+    }
+    let matches = |codes: &[&str]| codes.iter().any(|code| response.contains(code));
+    HINTS.iter().find(|it| matches(it.0)).map(|it| it.1)
+}
+
+/// The failure of a write that is rejected as a conflict, although nobody else writes.
+pub(super) fn unwritable(error: Error) -> Failure {
+    let response = causes(&error).last().map(ToString::to_string);
+    let reason = message(&response.unwrap_or_default());
+    Failure::unavailable(format!(
+        "writes conflict although the object is unchanged: {reason}"
+    ))
+    .with_hint("check for a folder of the same name, a lease on the blob, or a caching proxy")
+    .with_source(error)
+}
+
+/// Adds the bucket to an `Invalid` failure to connect. The client does so for all other kinds.
+pub(super) fn naming(failure: Failure, bucket: &impl Display) -> Failure {
+    if failure.kind() != ErrorKind::Invalid {
+        return failure;
+    }
+    let hint = failure
+        .hint()
+        .unwrap_or("check the URL and the bucket's settings");
+    let named = Failure::invalid(format!("{bucket}: {failure}")).with_hint(hint);
+    match failure.source() {
+        Some(source) => named.with_source(source),
+        None => named,
+    }
+}
+
+/// Whether the provider asks to slow down.
+pub(super) fn is_throttled(failure: &Failure) -> bool {
+    causes(failure).any(|it| matches!(status(&it.to_string()), Some(429 | 503)))
+}
+
+fn causes<'a>(
+    error: &'a (dyn StdError + 'static),
+) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
+    successors(Some(error), |&it| it.source())
 }
 
 /// The failure of a request that has taken longer than it may.
 pub(super) fn too_slow(sent: Sent) -> Failure {
-    Failure::new(ErrorKind::Unavailable, sent, "no answer in time")
+    Failure::new(ErrorKind::Unavailable, sent, "the request timed out")
 }
 
 /// The number in "non-2xx status code: 503 Service Unavailable: …".

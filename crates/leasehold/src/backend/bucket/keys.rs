@@ -42,7 +42,7 @@ pub(super) fn object(folder: &Path, key: &str) -> Result<Path, Failure> {
     }
     if folder.as_ref().len() + text.len() >= LONGEST {
         let message = "the name is too long for an object in a bucket";
-        let hint = "characters such as / and { count as three there, of 1024 with the folder's";
+        let hint = "the limit is 1024 bytes with the folder; characters such as / count as three";
         return Err(Failure::invalid(message).with_hint(hint));
     }
     beneath(folder, &text)
@@ -55,7 +55,7 @@ pub(super) fn canary(folder: &Path) -> Result<Path, Failure> {
 
 fn beneath(folder: &Path, text: &str) -> Result<Path, Failure> {
     Path::parse(format!("{folder}/{text}"))
-        .map_err(|error| Failure::invalid("no object can have this name").with_source(error))
+        .map_err(|error| Failure::invalid("invalid object name").with_source(error))
 }
 
 /// The key whose object this is; `None` for the objects of others.

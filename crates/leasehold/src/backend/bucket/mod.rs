@@ -6,6 +6,7 @@ use crate::backend::{Failure, Sent, register::RegisterStore};
 mod canary;
 mod config;
 mod connector;
+mod credentials;
 mod failure;
 mod keys;
 mod objects;
@@ -32,7 +33,9 @@ impl Bucket {
         let (clock, limit) = (config.clock.clone(), config.connect_timeout);
         let objects = Objects::new(config);
         let proved = clock.within(limit, canary::prove(&objects)).await;
-        proved.unwrap_or_else(|| Err(failure::too_slow(Sent::No)))?;
+        proved
+            .unwrap_or_else(|| Err(failure::too_slow(Sent::No)))
+            .map_err(|it| failure::naming(it, &objects.config))?;
         Ok(Self::new(objects, settings))
     }
 }

@@ -5,7 +5,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use leasehold_core::Ttl;
+use leasehold_core::{Ttl, backoff::jittered};
 use object_store::{
     Error, GetResult, ObjectStore, ObjectStoreExt, PutMode, PutPayload, PutResult, UpdateVersion,
     path::Path,
@@ -34,6 +34,17 @@ const AT_ONCE: usize = 64;
 
 /// No value of ours is larger, and what others have put there is not read.
 const LARGEST: u64 = 1 << 20;
+
+/// Pauses in milliseconds between throttled writes. Their sums end just after whole seconds,
+/// because Google Cloud Storage allows one write per second to an object.
+const THROTTLED: [u64; 5] = [150, 350, 550, 1050, 1050];
+
+/// Pauses in milliseconds between writes that conflict while the object is unchanged. Some
+/// providers reject all of several concurrent writes.
+const UNCHANGED: [u64; 5] = [20, 60, 180, 400, 800];
+
+/// The new version, or the error by which the provider says that the condition is not met.
+type Conditional = Result<Version, Error>;
 
 /// A page of a listing.
 const PAGE: usize = 256;
@@ -87,24 +98,53 @@ impl Objects {
         }
     }
 
-    /// Writes an object; `None` when the provider says that the condition is not met.
+    pub(super) async fn pause(&self, span: Duration) {
+        let clock = &self.config.clock;
+        clock.sleep_until(clock.now().after(span)).await;
+    }
+
+    /// Writes an object, and retries while it is throttled. The condition makes that safe.
     pub(super) async fn put(
         &self,
         path: &Path,
         seen: Option<&Version>,
         text: &str,
-    ) -> Result<Option<Version>, Failure> {
+    ) -> Result<Conditional, Failure> {
+        let mut outcome = self.put_once(path, seen, text).await;
+        for millis in THROTTLED {
+            if !outcome.as_ref().is_err_and(failure::is_throttled) {
+                break;
+            }
+            self.pause(Duration::from_millis(millis)).await;
+            outcome = self
+                .put_once(path, seen, text)
+                .await
+                .map_err(Failure::maybe_sent);
+        }
+        outcome
+    }
+
+    pub(super) async fn put_once(
+        &self,
+        path: &Path,
+        seen: Option<&Version>,
+        text: &str,
+    ) -> Result<Conditional, Failure> {
         if text.len() as u64 > LARGEST {
-            return Err(Failure::invalid("too many hold this name or wait for it"));
+            return Err(Failure::invalid(
+                "the lock has too many holders and waiters",
+            ));
         }
         let mode = seen.map_or(PutMode::Create, |Version(it)| PutMode::Update(it.clone()));
         let text = PutPayload::from(text.to_owned());
         let put = self.config.store.put_opts(path, text, mode.into());
         match self.answer(Sent::Maybe, put).await? {
             Ok(PutResult { e_tag, version, .. }) => {
-                Ok(Some(Version(UpdateVersion { e_tag, version })))
+                Ok(Ok(Version(UpdateVersion { e_tag, version })))
             }
-            Err(Error::Precondition { .. } | Error::AlreadyExists { .. }) => Ok(None),
+            Err(error @ (Error::Precondition { .. } | Error::AlreadyExists { .. })) => {
+                Ok(Err(error))
+            }
             Err(error) => Err(failure::from(error, Sent::Maybe)),
         }
     }
@@ -126,15 +166,22 @@ impl Register for Objects {
             return Err(Failure::unsupported("a bucket writes one object at a time"));
         };
         let path = keys::object(&self.config.folder, change.key)?;
-        if let Some(version) = self.put(&path, change.seen, change.text).await? {
-            return Ok(Written::Done(vec![Some(version)]));
-        }
-        // What is on the way to the provider may have sent this twice, and tell how the second one
-        // ended. No two writes have the same text.
-        match self.get(&path).await {
-            Ok(Some(now)) if now.text == change.text => Ok(Written::Done(vec![Some(now.version)])),
-            Ok(_) => Ok(Written::Changed),
-            Err(error) => Err(error.maybe_sent()),
+        let mut pauses = UNCHANGED.into_iter().map(Duration::from_millis);
+        loop {
+            let conflict = match self.put(&path, change.seen, change.text).await? {
+                Ok(version) => return Ok(Written::Done(vec![Some(version)])),
+                Err(conflict) => conflict,
+            };
+            // A retry, ours or a proxy's, conflicts with its own first write. Texts are unique.
+            match self.get(&path).await.map_err(Failure::maybe_sent)? {
+                Some(now) if now.text == change.text => {
+                    return Ok(Written::Done(vec![Some(now.version)]));
+                }
+                now if now.as_ref().map(|it| &it.version) == change.seen => {}
+                _ => return Ok(Written::Changed),
+            }
+            let pause = pauses.next().ok_or_else(|| failure::unwritable(conflict))?;
+            self.pause(jittered(pause, self.config.random.bits())).await;
         }
     }
 

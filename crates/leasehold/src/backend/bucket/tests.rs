@@ -1,9 +1,10 @@
 //! What a lock costs, and which provider is refused, on objects in memory.
 
 use std::{
+    collections::HashMap,
     fmt,
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -30,6 +31,8 @@ struct Provider {
     writes: AtomicU64,
     /// Makes the next write twice, and tells how the second one ended.
     repeats: AtomicBool,
+    /// For each object, a timer that runs for a second after its last write.
+    written: Mutex<HashMap<Path, tokio::task::JoinHandle<()>>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -46,6 +49,10 @@ enum Fault {
     RefusesAll,
     /// The same for the first two that come at once.
     RefusesAtFirst,
+    /// Allows one write per second to an object.
+    Throttles,
+    /// Has no such bucket.
+    Missing,
 }
 
 impl fmt::Display for Provider {
@@ -70,6 +77,29 @@ impl ObjectStore for Provider {
             Fault::RefusesAll if is_update => options.mode = PutMode::Create,
             Fault::RefusesAtFirst if is_update && self.writes.load(Ordering::Relaxed) <= 3 => {
                 options.mode = PutMode::Create;
+            }
+            Fault::Throttles => {
+                if self
+                    .written
+                    .lock()
+                    .unwrap()
+                    .get(at)
+                    .is_some_and(|it| !it.is_finished())
+                {
+                    let source = "non-2xx status code: 429 Too Many Requests".into();
+                    return Err(object_store::Error::Generic {
+                        store: "GCS",
+                        source,
+                    });
+                }
+                let written = self.objects.put_opts(at, body, options).await?;
+                let timer = tokio::spawn(sleep(Duration::from_secs(1)));
+                self.written.lock().unwrap().insert(at.clone(), timer);
+                return Ok(written);
+            }
+            Fault::Missing => {
+                let (path, source) = (at.to_string(), "NoSuchBucket".into());
+                return Err(object_store::Error::NotFound { path, source });
             }
             Fault::Races => {
                 let now = self.objects.get_opts(at, GetOptions::default()).await;
@@ -200,10 +230,10 @@ async fn an_hour_of_holding_and_of_waiting_costs_so_many_requests() {
 #[tokio::test(start_paused = true)]
 async fn a_provider_that_ignores_conditions_is_refused_by_name() {
     for (fault, word) in [
-        (Fault::IgnoresAll, "ignores the conditions"),
-        (Fault::IgnoresMatch, "ignores the conditions"),
-        (Fault::Races, "ignores the conditions"),
-        (Fault::RefusesAll, "refuses writes whose condition is met"),
+        (Fault::IgnoresAll, "ignores write preconditions"),
+        (Fault::IgnoresMatch, "ignores write preconditions"),
+        (Fault::Races, "ignores write preconditions"),
+        (Fault::RefusesAll, "rejects valid conditional writes"),
     ] {
         let provider = Provider::with(fault);
         // Also by those who come later.
@@ -213,7 +243,7 @@ async fn a_provider_that_ignores_conditions_is_refused_by_name() {
             assert_eq!(error.kind(), ErrorKind::Invalid, "{fault:?}");
             let said = error.to_string();
             assert!(
-                said.contains("a provider/locks cannot carry locks"),
+                said.contains("a provider/locks: cannot store locks"),
                 "{said}"
             );
             assert!(said.contains(word), "{fault:?}: {said}");
@@ -267,4 +297,40 @@ async fn a_write_that_was_made_twice_is_recognised() {
     let guard = client.lock("a").acquire().await.unwrap();
     provider.repeats.store(true, Ordering::Relaxed);
     guard.release().await.expect("it was released");
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_first_clients_connect_at_one_write_per_second() {
+    for stagger in [0, 30, 170, 400, 900] {
+        let (provider, clock) = (Provider::with(Fault::Throttles), Clock::virtual_time());
+        let mut clients = tokio::task::JoinSet::new();
+        for seed in 0..5 {
+            let (provider, clock) = (Arc::clone(&provider), clock.clone());
+            clients.spawn(async move { client(&provider, &clock, seed).await });
+            sleep(Duration::from_millis(stagger)).await;
+        }
+        clients.join_all().await;
+        sleep(Duration::from_secs(2)).await;
+        provider.counted();
+        let later = client(&provider, &clock, 5).await;
+        assert_eq!(provider.counted(), (1, 2), "the result was recorded");
+        for _ in 0..2 {
+            let guard = later.lock("a").try_acquire().await.unwrap().unwrap();
+            guard.release().await.unwrap();
+        }
+    }
+}
+
+#[cfg(feature = "fence-object-store")]
+#[tokio::test]
+async fn a_fence_in_a_missing_bucket_fails_at_the_first_write() {
+    use crate::fence::{Fence, object_store::Objects};
+    let provider = Provider::with(Fault::Missing);
+    let fence = Objects::new(Arc::clone(&provider) as _);
+    let error = fence
+        .claim("a", crate::FencingToken::MAX)
+        .await
+        .unwrap_err();
+    assert!(error.to_string().contains("no such bucket"), "{error}");
+    assert_eq!(provider.counted().1, 1);
 }
