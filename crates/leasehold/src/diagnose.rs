@@ -19,42 +19,42 @@ const LIMIT: Duration = Duration::from_secs(5);
 
 const STORE: Check = Check::new(
     "store",
-    "what the store does not tell may be wrong",
-    "give this user the right to ask, or ask as another",
+    "settings that cannot be read may be unsafe",
+    "run doctor as a user with permission to read them",
 );
 const LEFTOVERS: Check = Check::new(
     "leftovers",
-    "a name that is taken without an expiry stays taken for ever",
-    "see whose it is with leasehold status NAME, and remove it",
+    "a lock without an expiry stays held forever",
+    "find its owner with leasehold status NAME, and remove it",
 );
 const ACQUIRE: Check = Check::new(
     "acquire",
-    "nobody can take a lock",
-    "see the store's log, and what else is found here",
+    "no lock can be acquired",
+    "check the store's log and the other findings",
 );
 const RENEW: Check = Check::new(
     "renew",
     "every holder loses its lock after one TTL",
-    "see the store's log, and what else is found here",
+    "check the store's log and the other findings",
 );
 const STRANGER: Check = Check::new(
     "wrong owner",
-    "a late request of an old holder ends or lengthens the lock of the new one",
-    "connect to the server itself: something between here and there answers in its place",
+    "a former holder's delayed request can release or extend the current holder's lock",
+    "connect directly to the server: a proxy is answering in its place",
 );
 const HAND_OVER: Check = Check::new(
     "hand over",
     "waiters do not get the lock when it is released, or not in time",
-    "see the store's log, and what else is found here",
+    "check the store's log and the other findings",
 );
 const RELEASE: Check = Check::new(
     "release",
-    "a lock stays taken for its whole TTL after its work is done",
-    "see the store's log, and what else is found here",
+    "a lock stays held for its whole TTL after its work is done",
+    "check the store's log and the other findings",
 );
 const SPEED: Check = Check::new(
     "speed",
-    "a store that is this slow lets holders lose their locks",
+    "at this latency, renewals can miss their deadline",
     "use longer TTLs, or find out what keeps the store busy",
 );
 
@@ -89,7 +89,7 @@ impl Client {
         }
         // Behind the trial, in which it shows whether messages arrive.
         let asked = self.driver().shared.backend.diagnose();
-        let mut findings = match self.bounded(asked, "the question").await {
+        let mut findings = match self.bounded(asked, "diagnose").await {
             Ok(findings) => findings,
             Err(error) => vec![STORE.unknown(error.to_string())],
         };
@@ -117,7 +117,7 @@ async fn leftovers(client: &Client) -> Finding {
         .take(3)
         .collect();
     match found[..] {
-        [] => LEFTOVERS.good("every name that is taken comes free by itself"),
+        [] => LEFTOVERS.good("every lock has an expiry"),
         _ => LEFTOVERS.risk(format!("without an expiry: {}", found.join(", "))),
     }
 }
@@ -156,7 +156,7 @@ async fn try_out(client: &Client, found: &mut Vec<Finding>) -> Result<(), Findin
     found.push(RELEASE.good(took(clock.now() - releasing)));
 
     let ttl = client.defaults().ttl.get();
-    let seen = format!("the slowest answer took {slowest:.0?}, and locks last for {ttl:?}");
+    let seen = format!("latency up to {slowest:.0?}, with a TTL of {ttl:?}");
     // A renewal that is this slow leaves no time for another try.
     found.push(if slowest > ttl / 20 {
         SPEED.risk(seen)
@@ -193,8 +193,10 @@ async fn refuses_strangers(client: &Client, holder: &Guard) -> Result<Finding> {
     let holds = client.inspect(name.as_str()).await?.holders;
     let still_holds = holds.iter().any(|it| it.value == holder.owner().as_str());
     Ok(match (renewed, released, still_holds) {
-        (Some(Ok(Renewed::Renewed(_))), ..) => STRANGER.danger("it could renew"),
-        (_, Released::Released | Released::Kept, _) => STRANGER.danger("it could release"),
+        (Some(Ok(Renewed::Renewed(_))), ..) => STRANGER.danger("another owner could renew"),
+        (_, Released::Released | Released::Kept, _) => {
+            STRANGER.danger("another owner could release")
+        }
         (_, _, false) => STRANGER.danger("the lock was gone afterwards"),
         _ => STRANGER.good("refused"),
     })

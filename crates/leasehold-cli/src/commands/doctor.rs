@@ -16,8 +16,8 @@ use crate::{
 
 const CONNECTION: Check = Check::new(
     "connection",
-    "nobody can take a lock",
-    "see whether a server runs there, and its log",
+    "no lock can be acquired",
+    "check that the server is running, and its log",
 );
 
 /// Looks the store over.
@@ -47,7 +47,7 @@ pub(crate) async fn run(global: &Global, talk: &Talk) -> Result<Exit, Problem> {
         object.insert("findings".into(), findings.into());
         output::json(object)?;
     } else {
-        talk.say(Level::Info, format!("looked over {store}"));
+        talk.say(Level::Info, format!("checked {store}"));
         output::data(&text(&findings, global.verbose > 0))?;
     }
     Ok(if is_well { Exit::YES } else { Exit::NO })

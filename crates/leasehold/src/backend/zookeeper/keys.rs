@@ -24,7 +24,7 @@ impl Tree {
         let mut base = String::new();
         for part in path.split('/').filter(|part| !part.is_empty()) {
             if part == "." || part == ".." || part.contains(char::is_control) {
-                return Err("the prefix has a part that is no name of a ZooKeeper node");
+                return Err("the prefix is not a valid ZooKeeper path");
             }
             base.push('/');
             base.push_str(part);

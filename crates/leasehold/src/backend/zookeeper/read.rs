@@ -181,12 +181,12 @@ pub(super) async fn nodes(client: &Client, paths: &[String]) -> Result<Vec<Optio
                 MultiReadResult::Data { data, stat } => Some(Seen::new(&data, stat)),
                 MultiReadResult::Error { err: Error::NoNode } => None,
                 MultiReadResult::Error { err } => return Err(from_error(err)),
-                _ => return Err(protocol("ZooKeeper answered something else than data")),
+                _ => return Err(protocol("unexpected response to getData")),
             });
         }
     }
     if seen.len() != paths.len() {
-        return Err(protocol("ZooKeeper answered for another number of nodes"));
+        return Err(protocol("wrong number of results in a multi-read"));
     }
     Ok(seen)
 }
@@ -210,12 +210,12 @@ pub(super) async fn children(
                 MultiReadResult::Children { children } => children,
                 MultiReadResult::Error { err: Error::NoNode } => Vec::new(),
                 MultiReadResult::Error { err } => return Err(from_error(err)),
-                _ => return Err(protocol("ZooKeeper answered something else than children")),
+                _ => return Err(protocol("unexpected response to getChildren")),
             });
         }
     }
     if lists.len() != paths.len() {
-        return Err(protocol("ZooKeeper answered for another number of nodes"));
+        return Err(protocol("wrong number of results in a multi-read"));
     }
     Ok(lists)
 }
