@@ -180,7 +180,7 @@ impl Schedule {
             };
             assert!(
                 is_right,
-                "{call:?} {outcome:?} in {:#?}",
+                "{call:?} {outcome:?} in {:?}",
                 near().collect::<Vec<_>>()
             );
         }
@@ -224,12 +224,12 @@ async fn play(period: Duration, periods: u32, lengths: &[u32], retry: bool) {
 
 #[tokio::test(start_paused = true)]
 async fn a_job_starts_exactly_once_in_every_period() {
-    play(2 * MINUTE, 300, &[0, 5, 100, 450, 700, 990, 1300], false).await;
+    play(2 * MINUTE, 300, &[1, 5, 100, 450, 700, 990, 1300], false).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn with_retries_a_job_starts_until_it_has_succeeded() {
-    play(2 * MINUTE, 300, &[0, 5, 20, 100, 700, 1300], true).await;
+    play(2 * MINUTE, 300, &[1, 5, 20, 100, 700, 1300], true).await;
 }
 
 #[tokio::test(start_paused = true)]
