@@ -2,72 +2,14 @@
 
 use std::time::Duration;
 
-/// Unit and nanoseconds, the longest first.
-const UNITS: [(&str, u64); 7] = [
-    ("d", 86_400_000_000_000),
-    ("h", 3_600_000_000_000),
-    ("m", 60_000_000_000),
-    ("s", 1_000_000_000),
-    ("ms", 1_000_000),
-    ("us", 1_000),
-    ("ns", 1),
-];
-
-/// Reads `1.5s`, `1m30s`, `250ms`. A number without a unit is refused: every reader would think
-/// of another one.
+/// [`leasehold::backend::parse_duration`] as a value parser.
 ///
 /// # Errors
 ///
 /// What is wrong, in one line, then a line that begins with `hint:`.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    let example = "\nhint: write a number with a unit, such as 250ms, 1.5s, 1m30s or 2h";
-    let mut rest = text;
-    let mut nanos: u128 = 0;
-    let mut last = u64::MAX;
-    if rest.is_empty() {
-        return Err(format!("a duration is missing{example}"));
-    }
-    while !rest.is_empty() {
-        let digits = rest
-            .find(|c: char| !c.is_ascii_digit() && c != '.')
-            .unwrap_or(rest.len());
-        let (number, tail) = rest.split_at(digits);
-        let letters = tail
-            .find(|c: char| !c.is_ascii_alphabetic())
-            .unwrap_or(tail.len());
-        let (unit, tail) = tail.split_at(letters);
-        if number.is_empty() {
-            return Err(format!("{text:?} is not a duration{example}"));
-        }
-        if unit.is_empty() && tail.is_empty() {
-            let hint = format!("\nhint: write {number}s, {number}ms or {number}m");
-            return Err(format!("a duration needs a unit{hint}"));
-        }
-        let Some((_, scale)) = UNITS.iter().find(|(name, _)| *name == unit) else {
-            return Err(format!("{unit:?} is no unit of time{example}"));
-        };
-        if *scale >= last {
-            return Err(format!("{text:?} has its units out of order{example}"));
-        }
-        last = *scale;
-        nanos = scaled(number, *scale)
-            .and_then(|part| nanos.checked_add(part))
-            .ok_or_else(|| format!("{text:?} is not a duration{example}"))?;
-        rest = tail;
-    }
-    u64::try_from(nanos)
-        .map(Duration::from_nanos)
-        .map_err(|_| format!("{text:?} is longer than anything here can last"))
-}
-
-/// `number`, which may have a fraction, times `scale`; a rest below a nanosecond counts as one.
-fn scaled(number: &str, scale: u64) -> Option<u128> {
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
-    let whole: u128 = whole.parse().ok()?;
-    let digits = u32::try_from(fraction.len()).ok().filter(|&n| n <= 18)?;
-    let part: u128 = fraction.parse().ok()?;
-    let part = (part * u128::from(scale)).div_ceil(10_u128.pow(digits));
-    whole.checked_mul(u128::from(scale))?.checked_add(part)
+    leasehold::backend::parse_duration(text)
+        .map_err(|error| format!("{error}\nhint: {}", error.hint().unwrap_or_default()))
 }
 
 /// `span` for people, in the two units that matter: `18 s`, `1 m 30 s`, `250 ms`.
@@ -113,6 +55,10 @@ mod tests {
             ("2h", 7_200_000),
             ("1d1ms", 86_400_001),
             ("0s", 0),
+            ("5min", 300_000),
+            ("30 s", 30_000),
+            ("1w", 604_800_000),
+            (" 1 hour 30 minutes\r", 5_400_000),
             ("0.25m", 15_000),
         ] {
             assert_eq!(parse(text), Ok(Duration::from_millis(millis)), "{text}");
@@ -122,7 +68,7 @@ mod tests {
     #[test]
     fn b03_what_could_mean_two_things_is_refused_with_a_hint() {
         for text in [
-            "", "30", "-5s", "5 s", "5x", "5M", "s", "1s1m", "1s2s", "1.2.3s", "١s",
+            "", "30", "-5s", "1h30", "1 2s", "5x", "5M", "s", "1s1m", "1s2s", "1.2.3s", "١s",
         ] {
             let complaint = parse(text).expect_err(text);
             assert!(complaint.contains("\nhint: "), "{text}: {complaint}");

@@ -8,7 +8,7 @@ use crate::exit::Problem;
 ///
 /// It was left out.
 pub(crate) fn check(url: &str) -> Result<(), Problem> {
-    let scheme = url.split(':').next().unwrap_or_default();
+    let scheme = url.split([':', '+']).next().unwrap_or_default();
     let feature = match scheme {
         "s3" | "gs" | "az" if !cfg!(feature = "bucket") => "bucket",
         "etcd" | "etcds" if !cfg!(feature = "etcd") => "etcd",

@@ -4,11 +4,11 @@ use std::{fs::File, io::Read, path::Path};
 
 use crate::{exit::Problem, output::escape};
 
-/// The first line of the file at `path`.
+/// The first line of the file at `path`, without a BOM.
 ///
 /// # Errors
 ///
-/// It cannot be read, or is empty.
+/// It cannot be read, or that line is empty or exceeds 64 KiB.
 pub(crate) fn read(path: &Path) -> Result<String, Problem> {
     const LONGEST: u64 = 64 * 1024;
     let shown = escape(&path.to_string_lossy());
@@ -16,10 +16,11 @@ pub(crate) fn read(path: &Path) -> Result<String, Problem> {
     File::open(path)
         .and_then(|file| file.take(LONGEST).read_to_string(&mut text))
         .map_err(|error| Problem::usage(format!("cannot read the password in {shown}: {error}")))?;
-    match text.lines().next() {
-        Some(line) if !line.is_empty() => Ok(line.into()),
-        _ => Err(Problem::usage(format!(
-            "no password in the first line of {shown}"
-        ))),
-    }
+    let line = text.split(['\r', '\n']).next().unwrap_or("");
+    let message = match line.trim_start_matches('\u{feff}') {
+        _ if line.len() as u64 == LONGEST => format!("the first line of {shown} exceeds 64 KiB"),
+        "" => format!("no password in the first line of {shown}"),
+        password => return Ok(password.into()),
+    };
+    Err(Problem::usage(message).hint("put the password alone in the file's first line"))
 }

@@ -7,8 +7,8 @@ use std::{
 };
 
 use leasehold::{
-    Client, ClientBuilder, Error,
-    backend::{file, without_password},
+    Client, ClientBuilder, Error, ErrorKind,
+    backend::{Failure, file, without_password},
 };
 use serde_json::{Map, Value, json};
 
@@ -28,6 +28,12 @@ const LONGEST_OUTAGE: Duration = Duration::from_secs(600);
 /// After how long it is said what cannot be reached.
 const SILENCE: Duration = Duration::from_secs(10);
 
+/// Connecting gets this long even under a shorter `--wait`, which must still get a free lock.
+const SHORTEST_CONNECT: Duration = Duration::from_secs(1);
+
+/// How long an attempt to connect may outlast `--wait`.
+const LAST_ATTEMPT: Duration = Duration::from_millis(100);
+
 /// A store that is not connected yet.
 pub(crate) struct Store {
     url: String,
@@ -36,6 +42,7 @@ pub(crate) struct Store {
     /// `None` for what the store has by default.
     prefix: Option<String>,
     connect_timeout: Duration,
+    has_padded_password: bool,
     builder: ClientBuilder,
 }
 
@@ -57,14 +64,15 @@ impl Store {
         }
         let by_default = named.is_none();
         let url = named.unwrap_or_else(|| "file:".into());
-        if url == "memory:" {
-            let message = "memory: is a store within one process, and locks out nobody here";
+        let shown = without_password(&url);
+        if shown.eq_ignore_ascii_case("memory:") {
+            let message = "memory: is a store within one process, and excludes no other process";
             return Err(Problem::usage(message).hint("use file:PATH or redis://HOST:PORT"));
         }
-        features::check(&url)?;
+        features::check(&shown)?;
         let prefix = match &global.prefix {
             Some(prefix) => Some(prefix.clone()),
-            None => env::prefix()?,
+            None => env::prefix()?.inspect(|prefix| warn_if_odd(prefix, talk)),
         };
         let mut builder = Client::builder()
             .connect_timeout(global.connect_timeout)
@@ -72,14 +80,18 @@ impl Store {
         if let Some(prefix) = &prefix {
             builder = builder.prefix(prefix);
         }
+        let mut has_padded_password = false;
         if let Some(path) = &global.password_file {
-            builder = builder.password(password::read(path)?);
+            let password = password::read(path)?;
+            has_padded_password = password.trim() != password;
+            builder = builder.password(password);
         }
         Ok(Self {
             url,
             by_default,
             prefix,
             connect_timeout: global.connect_timeout,
+            has_padded_password,
             builder,
         })
     }
@@ -104,6 +116,8 @@ impl Store {
         if self.by_default && talk.is_watched() {
             let message = format!("local store {self}; other users and machines do not see it");
             talk.say(Level::Note, message);
+        } else {
+            talk.say(Level::Info, format!("using {self}"));
         }
     }
 
@@ -117,7 +131,7 @@ impl Store {
     ///
     /// Safe.
     pub(crate) async fn connect(&self) -> Result<Client, Problem> {
-        self.try_once().await.map_err(Problem::from)
+        self.try_once().await.map_err(|error| self.problem(error))
     }
 
     /// Connects, and tries again while the store is away: as long as `waiting` has it, or else for
@@ -136,12 +150,21 @@ impl Store {
         } else {
             waiting.wait.unwrap_or(LONGEST_OUTAGE)
         };
+        let is_bounded = waiting.wait.is_some_and(|wait| !wait.is_zero());
+        let cutoff = limit.max(SHORTEST_CONNECT);
         let begun = CLOCK.now();
+        let end = begun.after(cutoff).after(LAST_ATTEMPT);
         let reason = Mutex::new(String::from("no answer yet"));
         tokio::select! {
             biased;
             client = self.try_until(begun.after(limit), &reason) => {
-                client.map_err(Problem::from)
+                client.map_err(|error| self.problem(error))
+            }
+            // Later than the last retry starts, so that one which fails at once gives its reason.
+            () = async { CLOCK.sleep_until(end).await }, if is_bounded => {
+                let message = format!("{self}: no answer within {}", duration::show(cutoff));
+                let hint = "check the server and the network, or raise --wait";
+                Err(Error::from(Failure::unavailable(message).with_hint(hint)).into())
             }
             never = async {
                 CLOCK.sleep_until(begun.after(SILENCE)).await;
@@ -174,6 +197,14 @@ impl Store {
         }
     }
 
+    fn problem(&self, error: Error) -> Problem {
+        if self.has_padded_password && error.kind() == ErrorKind::Denied {
+            let hint = "the password in --password-file starts or ends with white space";
+            return Problem::from(error).hint(hint);
+        }
+        error.into()
+    }
+
     async fn try_once(&self) -> Result<Client, Error> {
         // On the heap: it holds the connecting of every kind of store.
         Box::pin(self.builder.clone().connect(&self.url)).await
@@ -197,17 +228,34 @@ impl Store {
         ])
     }
 
-    /// The URL without passwords, and with the path of the user's own file store.
+    /// The URL without passwords, and with the absolute path of a file store.
     fn address(&self) -> String {
         match file::Config::from_url(&self.url) {
-            Ok(config) => format!("file:{}", config.path().display()),
+            Ok(config) => {
+                let path = std::path::absolute(config.path());
+                format!(
+                    "file:{}",
+                    path.as_deref().unwrap_or(config.path()).display()
+                )
+            }
             Err(_) => without_password(&self.url),
         }
     }
 }
 
+/// An env file easily leaves a prefix empty, quoted or padded, which selects other locks.
+fn warn_if_odd(prefix: &str, talk: &Talk) {
+    if prefix.is_empty() || prefix.trim().trim_matches(['"', '\'', '\u{feff}']) != prefix {
+        let warning = format!(
+            "{} is {prefix:?} and is used literally; if that is intended, pass --prefix {prefix:?}",
+            env::PREFIX
+        );
+        talk.say(Level::Warning, warning);
+    }
+}
+
 fn has_password(url: &str) -> bool {
-    without_password(url) != url
+    without_password(url).contains("***")
 }
 
 /// For people: where it is, and under which prefix names are looked for.

@@ -1,307 +1,207 @@
 //! From a URL to a store.
 
-use std::{sync::Arc, time::Duration};
+// Which parts are used depends on the stores that are compiled in.
+#![cfg_attr(not(all(feature = "etcd", feature = "redlock")), allow(unused))]
 
-#[cfg(feature = "bucket")]
-use crate::backend::bucket;
-#[cfg(feature = "etcd")]
-use crate::backend::etcd;
-#[cfg(feature = "file")]
-use crate::backend::file::{Config, File};
-#[cfg(feature = "mysql")]
-use crate::backend::mysql;
-#[cfg(feature = "postgres")]
-use crate::backend::postgres;
-#[cfg(feature = "redis")]
-use crate::backend::redis;
-#[cfg(feature = "zookeeper")]
-use crate::backend::zookeeper;
-#[cfg(feature = "redlock")]
-use crate::backend::{node::Node, redlock};
+use std::{pin::Pin, sync::Arc, time::Duration};
+
 use crate::{
-    backend::{ErasedBackend, memory::Memory},
+    backend::{
+        self, ErasedBackend, Failure,
+        common::{
+            address::{Parts, trimmed},
+            setters::TIMEOUT,
+            url::unencoded,
+            warnings,
+        },
+        memory::Memory,
+    },
     error::{Error, ErrorKind, Result},
     random::Random,
 };
 
 /// What a store is opened with besides its URL.
 #[derive(Clone, Debug)]
-#[cfg_attr(
-    not(any(
-        feature = "bucket",
-        feature = "etcd",
-        feature = "file",
-        feature = "mysql",
-        feature = "postgres",
-        feature = "redis",
-        feature = "zookeeper"
-    )),
-    allow(dead_code)
-)]
 pub(crate) struct Options {
     pub(crate) prefix: Option<String>,
+    /// The URL's `connect_timeout` counts while this is the default.
     pub(crate) connect_timeout: Duration,
     pub(crate) call_timeout: Duration,
     pub(crate) random: Random,
 }
 
+/// Connects to a store when it is polled.
+type Connecting = Pin<Box<dyn Future<Output = Result<Arc<dyn ErasedBackend>>> + Send>>;
+
+/// Validates `url` and the prefix. Needs no runtime and does not contact the store.
+pub(crate) fn check(url: &str, options: &Options) -> Result<()> {
+    prepare(url, options).map(drop)
+}
+
 /// Opens the store that `url` names.
 pub(crate) async fn open(url: &str, options: Options) -> Result<Arc<dyn ErasedBackend>> {
-    let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
-    match scheme {
-        "memory" if url == "memory:" => Ok(Arc::new(Memory::new())),
-        "s3" | "gs" | "az" => open_bucket(url, options).await,
-        "etcd" | "etcds" => open_etcd(url, options).await,
-        "file" => open_file(url, options).await,
-        "mysql" | "mariadb" => open_mysql(url, options).await,
-        "postgres" | "postgresql" => open_postgres(url, options).await,
-        "redis" | "rediss" | "redis+unix" | "redis-sentinel" | "rediss-sentinel"
-        | "redis-cluster" | "rediss-cluster" | "valkey" | "valkeys" | "valkey+unix"
-        | "valkey-sentinel" | "valkeys-sentinel" | "valkey-cluster" | "valkeys-cluster"
-        | "unix" => open_redis(url, options).await,
-        "redlock" | "redlocks" => open_redlock(url, options).await,
-        "zookeeper" => open_zookeeper(url, options).await,
-        _ => Err(unknown(url, scheme)),
+    let connecting = prepare(url, &options)?;
+    for warning in warnings::of(url) {
+        warnings::log_once(warning.to_string());
+    }
+    connecting.await.map_err(|error| explained(error, url))
+}
+
+/// The `Config` of a store for a URL, with the options applied.
+macro_rules! config {
+    ($store:ident, $url:expr, $options:expr) => {{
+        let mut config = backend::$store::Config::from_url($url)?;
+        if $options.connect_timeout != TIMEOUT {
+            config = config.with_connect_timeout($options.connect_timeout);
+        }
+        if let Some(prefix) = &$options.prefix {
+            config = config.with_prefix(prefix)?;
+        }
+        config
+            .with_call_timeout($options.call_timeout)
+            .with_random($options.random.clone())
+    }};
+}
+
+fn prepare(url: &str, options: &Options) -> Result<Connecting> {
+    let scheme = Parts::of(url).scheme;
+    macro_rules! store {
+        ($feature:literal, $store:ident::$type:ident) => {
+            store!(
+                $feature,
+                backend::$store::$type::connect(config!($store, url, options))
+            )
+        };
+        ($feature:literal, $connect:expr) => {{
+            #[cfg(feature = $feature)]
+            return Ok(erased($connect));
+            #[cfg(not(feature = $feature))]
+            return Err(feature_off(&scheme, $feature));
+        }};
+    }
+    // A little earlier than the driver times out: these stores can name the cause.
+    let early = options.call_timeout - (options.call_timeout / 10).min(Duration::from_millis(100));
+    match scheme.split(['+', '-']).next().unwrap_or("") {
+        "memory" if trimmed(url).eq_ignore_ascii_case("memory:") => {
+            Ok(erased(async { Ok(Memory::new()) }))
+        }
+        "s3" | "gs" | "az" => store!("bucket", bucket::Bucket),
+        "mysql" | "mariadb" => store!("mysql", mysql::Mysql),
+        "postgres" | "postgresql" => store!("postgres", postgres::Postgres),
+        "redis" | "rediss" | "valkey" | "valkeys" | "unix" => store!("redis", redis::Redis),
+        "zookeeper" => store!("zookeeper", zookeeper::ZooKeeper),
+        "etcd" | "etcds" => store!("etcd", {
+            backend::etcd::Etcd::connect(config!(etcd, url, options).with_call_timeout(early))
+        }),
+        "file" => store!("file", {
+            let config = backend::file::Config::from_url(url)?
+                .with_prefix(options.prefix.clone().unwrap_or_default())
+                .with_connect_limit(options.connect_timeout)
+                .with_limit(early);
+            backend::file::File::open(config.with_random(options.random.clone()))
+        }),
+        "redlock" | "redlocks" => store!("redlock", {
+            on_nodes(url, options, backend::redlock::Redlock::connect)?
+        }),
+        _ => Err(unknown(trimmed(url), &scheme)),
     }
 }
 
-fn unknown(url: &str, scheme: &str) -> Error {
-    let message = if url.is_empty() {
-        "the URL of the store is empty".to_owned()
-    } else if scheme.is_empty() {
-        "the URL of the store has no scheme".to_owned()
-    } else {
-        let shown: String = scheme
-            .chars()
-            .take(20)
-            .flat_map(char::escape_debug)
-            .collect();
-        format!("no store is known for URLs that begin with {shown}:")
-    };
-    Error::new(ErrorKind::Invalid, message).with_hint(
-        "known are file:PATH, redis://HOST:PORT, redis-sentinel://HOST,HOST/NAME, \
-         redis-cluster://HOST,HOST, postgres://USER@HOST:PORT/DATABASE, \
-         mysql://USER@HOST:PORT/DATABASE, s3://BUCKET/FOLDER, gs://BUCKET/FOLDER, \
-         az://CONTAINER/FOLDER, \
-         redlock://HOST:PORT,HOST:PORT,..., etcd://HOST:PORT,HOST:PORT,..., \
-         zookeeper://HOST:PORT,HOST:PORT,... and memory:",
-    )
-}
-
-#[cfg(feature = "bucket")]
-async fn open_bucket(url: &str, options: Options) -> Result<Arc<dyn ErasedBackend>> {
-    let mut config = bucket::Config::from_url(url)?
-        .with_connect_timeout(options.connect_timeout)
-        .with_call_timeout(options.call_timeout)
-        .with_random(options.random);
-    if let Some(prefix) = options.prefix {
-        config = config.with_prefix(&prefix)?;
-    }
-    Ok(Arc::new(bucket::Bucket::connect(config).await?))
-}
-
-#[cfg(not(feature = "bucket"))]
-async fn open_bucket(url: &str, _: Options) -> Result<Arc<dyn ErasedBackend>> {
-    Err(feature_off(url, "bucket"))
-}
-
-#[cfg(feature = "etcd")]
-async fn open_etcd(url: &str, options: Options) -> Result<Arc<dyn ErasedBackend>> {
-    // A little earlier than the driver loses patience: the store knows what is wrong.
-    let limit = options.call_timeout;
-    let limit = limit - (limit / 10).min(Duration::from_millis(100));
-    let mut config = etcd::Config::from_url(url)?
-        .with_connect_timeout(options.connect_timeout)
-        .with_call_timeout(limit)
-        .with_random(options.random);
-    if let Some(prefix) = options.prefix {
-        config = config.with_prefix(&prefix)?;
-    }
-    Ok(Arc::new(etcd::Etcd::connect(config).await?))
-}
-
-#[cfg(not(feature = "etcd"))]
-async fn open_etcd(url: &str, _: Options) -> Result<Arc<dyn ErasedBackend>> {
-    Err(feature_off(url, "etcd"))
-}
-
-#[cfg(feature = "file")]
-async fn open_file(url: &str, options: Options) -> Result<Arc<dyn ErasedBackend>> {
-    // A little earlier than the driver loses patience: the store knows who is in the way.
-    let limit = options.call_timeout;
-    let limit = limit - (limit / 10).min(Duration::from_millis(100));
-    let config = Config::from_url(url)?
-        .with_prefix(options.prefix.unwrap_or_default())
-        .with_connect_limit(options.connect_timeout)
-        .with_limit(limit)
-        .with_random(options.random);
-    Ok(Arc::new(File::open(config).await?))
-}
-
-#[cfg(feature = "mysql")]
-async fn open_mysql(url: &str, options: Options) -> Result<Arc<dyn ErasedBackend>> {
-    let mut config = mysql::Config::from_url(url)?
-        .with_connect_timeout(options.connect_timeout)
-        .with_call_timeout(options.call_timeout)
-        .with_random(options.random);
-    if let Some(prefix) = options.prefix {
-        config = config.with_prefix(&prefix)?;
-    }
-    Ok(Arc::new(mysql::Mysql::connect(config).await?))
-}
-
-#[cfg(feature = "postgres")]
-async fn open_postgres(url: &str, options: Options) -> Result<Arc<dyn ErasedBackend>> {
-    let mut config = postgres::Config::from_url(url)?
-        .with_connect_timeout(options.connect_timeout)
-        .with_call_timeout(options.call_timeout)
-        .with_random(options.random);
-    if let Some(prefix) = options.prefix {
-        config = config.with_prefix(&prefix)?;
-    }
-    Ok(Arc::new(postgres::Postgres::connect(config).await?))
-}
-
-#[cfg(feature = "redis")]
-async fn open_redis(url: &str, options: Options) -> Result<Arc<dyn ErasedBackend>> {
-    let mut config = redis::Config::from_url(url)?
-        .with_connect_timeout(options.connect_timeout)
-        .with_call_timeout(options.call_timeout)
-        .with_random(options.random);
-    if let Some(prefix) = options.prefix {
-        config = config.with_prefix(&prefix)?;
-    }
-    Ok(Arc::new(redis::Redis::connect(config).await?))
-}
-
-#[cfg(feature = "redlock")]
-async fn open_redlock(url: &str, options: Options) -> Result<Arc<dyn ErasedBackend>> {
-    let (nodes, settings) = nodes(url, options)?;
-    Ok(Arc::new(redlock::Redlock::connect(nodes, settings).await?))
+fn erased<B: backend::Backend>(
+    connect: impl Future<Output = std::result::Result<B, Failure>> + Send + 'static,
+) -> Connecting {
+    Box::pin(async { Ok(Arc::new(connect.await?) as _) })
 }
 
 /// Declares that the nodes that `url` names have just been started for the first time.
 pub(crate) async fn first_start(url: &str, options: Options) -> Result<()> {
-    if !url.starts_with("redlock") {
-        let message = "only the nodes of a redlock: URL have to be told of their first start";
-        return Err(Error::new(ErrorKind::Invalid, message)
-            .with_hint("nothing is to be done: this store can be used at once"));
+    if !Parts::of(url).scheme.starts_with("redlock") {
+        let message = "only the nodes of a redlock: URL need a first start";
+        return Err(Error::new(ErrorKind::Invalid, message).with_hint("this store is ready to use"));
     }
+    check(url, &options)?;
     #[cfg(feature = "redlock")]
-    {
-        let (nodes, settings) = nodes(url, options)?;
-        Ok(redlock::Redlock::first_start(nodes, settings).await?)
-    }
-    #[cfg(not(feature = "redlock"))]
-    open_redlock(url, options).await.map(drop)
+    on_nodes(url, &options, backend::redlock::Redlock::first_start)?.await?;
+    Ok(())
 }
 
-/// The nodes that `url` names, which begin to connect, and what holds for all of them.
+/// Validates `url`. The future starts connecting to its nodes and does `work` with them.
 #[cfg(feature = "redlock")]
-fn nodes(url: &str, options: Options) -> Result<(Vec<Arc<dyn Node>>, redlock::Settings)> {
-    let redlock::Config { settings, nodes } = redlock::Config::from_url(url)?;
-    let mut servers: Vec<Arc<dyn Node>> = Vec::new();
-    for url in nodes {
-        let mut config = redis::Config::from_url(&url)?
-            .with_connect_timeout(options.connect_timeout)
-            .with_call_timeout(options.call_timeout)
-            .with_random(options.random.clone());
-        if let Some(prefix) = &options.prefix {
-            config = config.with_prefix(prefix)?;
-        }
-        servers.push(Arc::new(redis::RedisNode::start(config)));
+fn on_nodes<F: Future + Send>(
+    url: &str,
+    options: &Options,
+    work: fn(Vec<Arc<dyn backend::node::Node>>, backend::redlock::Settings) -> F,
+) -> Result<impl Future<Output = F::Output> + use<F>> {
+    let all = backend::redlock::Config::from_url(url)?;
+    let node = |url: &String| Ok(config!(redis, url, options));
+    let nodes = all.nodes.iter().map(node).collect::<Result<Vec<_>>>()?;
+    let mut settings = all.settings.with_random(options.random.clone());
+    if options.connect_timeout != TIMEOUT {
+        settings = settings.with_connect_timeout(options.connect_timeout);
     }
-    let settings = settings
-        .with_connect_timeout(options.connect_timeout)
-        .with_random(options.random);
-    Ok((servers, settings))
+    let start = |config| Arc::new(backend::redis::RedisNode::start(config)) as _;
+    Ok(async move {
+        let nodes = nodes.into_iter().map(start).collect();
+        work(nodes, settings).await
+    })
 }
 
-#[cfg(feature = "zookeeper")]
-async fn open_zookeeper(url: &str, options: Options) -> Result<Arc<dyn ErasedBackend>> {
-    let mut config = zookeeper::Config::from_url(url)?
-        .with_connect_timeout(options.connect_timeout)
-        .with_call_timeout(options.call_timeout)
-        .with_random(options.random);
-    if let Some(prefix) = options.prefix {
-        config = config.with_prefix(&prefix)?;
+/// The error of a first connection, with the hints that all stores share.
+fn explained(error: Error, url: &str) -> Error {
+    let (parts, message) = (Parts::of(url), error.to_string());
+    if !parts.head.is_empty() && parts.is_ambiguous() {
+        // The store's own message may repeat a piece of the password as a host or a name.
+        let cause = unencoded();
+        let error = Error::new(error.kind(), format!("cannot connect, and {cause}"));
+        error.with_hint(cause.hint().unwrap_or_default())
+    } else if message.contains("CaUsedAsEndEntity") {
+        error.with_hint(
+            "the server's self-signed certificate is marked as a CA: create it again with \
+             -addext basicConstraints=critical,CA:FALSE -addext subjectAltName=DNS:HOST",
+        )
+    } else if message.contains("UnknownIssuer") {
+        error.with_hint(
+            "name the server's CA file: ?ca= (Redis, etcd), ?sslrootcert= (SQL) or SSL_CERT_FILE",
+        )
+    } else {
+        error
     }
-    Ok(Arc::new(zookeeper::ZooKeeper::connect(config).await?))
 }
 
-#[cfg(not(feature = "zookeeper"))]
-async fn open_zookeeper(url: &str, _: Options) -> Result<Arc<dyn ErasedBackend>> {
-    Err(feature_off(url, "zookeeper"))
+fn unknown(url: &str, scheme: &str) -> Error {
+    let message = match (url, scheme) {
+        ("", _) => "the URL of the store is empty".into(),
+        (_, "") => "the URL of the store has no scheme".into(),
+        _ => format!("unknown URL scheme {scheme:.20}:"),
+    };
+    Error::new(ErrorKind::Invalid, message).with_hint(
+        "known are file:PATH, redis://HOST, redis-sentinel://HOST,HOST/NAME, redis-cluster://, \
+         redlock://, postgres://, mysql://, etcd://, zookeeper://, s3://, gs://, az:// or memory:",
+    )
 }
 
-#[cfg(not(feature = "redlock"))]
-async fn open_redlock(url: &str, _: Options) -> Result<Arc<dyn ErasedBackend>> {
-    Err(feature_off(url, "redlock"))
-}
-
-#[cfg(not(feature = "file"))]
-async fn open_file(url: &str, _: Options) -> Result<Arc<dyn ErasedBackend>> {
-    Err(feature_off(url, "file"))
-}
-
-#[cfg(not(feature = "mysql"))]
-async fn open_mysql(url: &str, _: Options) -> Result<Arc<dyn ErasedBackend>> {
-    Err(feature_off(url, "mysql"))
-}
-
-#[cfg(not(feature = "postgres"))]
-async fn open_postgres(url: &str, _: Options) -> Result<Arc<dyn ErasedBackend>> {
-    Err(feature_off(url, "postgres"))
-}
-
-#[cfg(not(feature = "redis"))]
-async fn open_redis(url: &str, _: Options) -> Result<Arc<dyn ErasedBackend>> {
-    Err(feature_off(url, "redis"))
-}
-
-#[cfg(not(all(
-    feature = "bucket",
-    feature = "etcd",
-    feature = "file",
-    feature = "mysql",
-    feature = "postgres",
-    feature = "redis",
-    feature = "redlock",
-    feature = "zookeeper"
-)))]
-fn feature_off(url: &str, feature: &str) -> Error {
-    let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
+#[allow(dead_code)] // with all stores compiled in
+fn feature_off(scheme: &str, feature: &str) -> Error {
     let message = format!("this program was built without the store for {scheme}: URLs");
-    Error::new(ErrorKind::Invalid, message).with_hint(format!(
-        "build the crate leasehold with the feature {feature:?}"
-    ))
+    let hint = format!("build the crate leasehold with the feature {feature:?}");
+    Error::new(ErrorKind::Invalid, message).with_hint(hint)
 }
 
-#[cfg(all(
-    test,
-    feature = "etcd",
-    feature = "file",
-    feature = "mysql",
-    feature = "postgres",
-    feature = "redlock",
-    feature = "zookeeper"
-))]
+#[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn any_url_is_read_or_refused() {
-        bolero::check!().for_each(|url: &[u8]| {
-            let url = &*String::from_utf8_lossy(url);
-            let _ = (
-                etcd::Config::from_url(url),
-                Config::from_url(url),
-                mysql::Config::from_url(url),
-                postgres::Config::from_url(url),
-                redis::Config::from_url(url),
-                redlock::Config::from_url(url),
-                zookeeper::Config::from_url(url),
-            );
+        let options = crate::Client::builder().options();
+        let options = std::panic::AssertUnwindSafe(options);
+        bolero::check!().for_each(|text: &[u8]| {
+            let text = String::from_utf8_lossy(text);
+            let _ = (check(&text, &options), backend::parse_duration(&text));
+            for scheme in "etcd file mysql postgres redis-sentinel redlock zookeeper".split(' ') {
+                let url = format!("{scheme}://{text}");
+                let _ = (check(&url, &options), backend::without_password(&url));
+            }
         });
     }
 }

@@ -59,8 +59,8 @@ fn b03_durations() {
         ("0s", "TTL 0ns is outside 100 ms to 24 h"),
         ("99ms", "TTL 99ms is outside 100 ms to 24 h"),
         ("25h", "TTL 90000s is outside 100 ms to 24 h"),
-        ("9999999999999d", "is longer than anything here can last"),
-        ("5 minutes", "is no unit of time"),
+        ("9999999999999d", "is too large"),
+        ("5 moons", "is not a duration"),
         ("", "a duration is missing"),
     ] {
         let said = store.ask(["run", "j", "--ttl", ttl, "--", "echo", "ran"]);
@@ -104,10 +104,7 @@ fn stores() {
         ("", "is empty"),
         ("nonsense", "no scheme"),
         ("memory:", "a store within one process"),
-        (
-            "consul://h",
-            "no store is known for URLs that begin with consul:",
-        ),
+        ("consul://h", "unknown URL scheme consul:"),
         ("file:/no/such/directory/locks.db", "/no/such/directory"),
         ("file:/tmp", "is not a regular file"),
     ] {

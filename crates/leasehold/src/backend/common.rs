@@ -1,32 +1,29 @@
-//! What several stores need, once: the parts of URLs, foreign text, the clients that are told.
+//! What several stores share: URLs, settings, connecting, foreign text, notifications.
+
+// Each store uses its own subset.
+#![cfg_attr(
+    not(all(
+        feature = "bucket",
+        feature = "etcd",
+        feature = "file",
+        feature = "mysql",
+        feature = "postgres",
+        feature = "redlock",
+        feature = "zookeeper"
+    )),
+    allow(dead_code, unused_imports, unused_macros)
+)]
 
 pub(crate) mod address;
-#[cfg(any(
-    feature = "etcd-tls",
-    feature = "mysql",
-    feature = "postgres",
-    feature = "redis-tls"
-))]
-pub(crate) mod authorities;
+pub(crate) mod duration;
+pub(crate) mod files;
 pub(crate) mod listeners;
+pub(crate) mod net;
 pub(crate) mod setters;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 pub(crate) mod sql;
-#[cfg(any(
-    feature = "bucket",
-    feature = "etcd",
-    feature = "mysql",
-    feature = "postgres",
-    feature = "redis",
-    feature = "zookeeper"
-))]
+pub(crate) mod ssl;
 pub(crate) mod text;
-#[cfg(any(
-    feature = "bucket",
-    feature = "etcd",
-    feature = "redis",
-    feature = "zookeeper"
-))]
 pub(crate) mod url;
-#[cfg_attr(not(feature = "file"), allow(dead_code))]
+pub(crate) mod warnings;
 pub(crate) mod wire;

@@ -22,7 +22,9 @@ pub use leasehold_core::{
 use tokio::sync::mpsc;
 
 pub use self::{
-    capabilities::Capabilities, common::address::without_password, erased::AnyBackend,
+    capabilities::Capabilities,
+    common::{address::without_password, duration::parse_duration},
+    erased::AnyBackend,
     health::Finding,
 };
 pub(crate) use self::{
@@ -35,7 +37,7 @@ use crate::{clock::Clock, error::ErrorKind};
 #[cfg(feature = "bucket")]
 pub mod bucket;
 mod capabilities;
-mod common;
+pub(crate) mod common;
 mod erased;
 #[cfg(feature = "etcd")]
 pub mod etcd;

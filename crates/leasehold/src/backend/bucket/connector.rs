@@ -2,6 +2,7 @@
 
 use std::{
     error::Error,
+    fmt,
     sync::{
         Arc, LazyLock, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -12,10 +13,17 @@ use std::{
 use async_trait::async_trait;
 use chrono::DateTime;
 use object_store::{
-    ClientConfigKey, ClientOptions,
+    ClientConfigKey as Key, ClientOptions,
     client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService},
 };
-use rustls::{ClientConfig, RootCertStore, crypto::ring};
+use reqwest::{NoProxy, Proxy, dns, header::HeaderValue};
+use rustls::{
+    ClientConfig, RootCertStore,
+    crypto::ring,
+    pki_types::{CertificateDer, pem::PemObject},
+};
+
+use crate::backend::common::{address::is_in, duration::parse_duration, net, warnings};
 
 /// Makes connections that do TLS with `ring`, as all of this crate does, and trust whom the system
 /// trusts.
@@ -37,9 +45,8 @@ static TRUSTED: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
 });
 
 /// The connections to one host.
-#[derive(Debug)]
 struct Connections {
-    allows_http: bool,
+    options: ClientOptions,
     client: Mutex<reqwest::Client>,
     /// A request was given up. Its connection is silent, and so may be all others.
     is_silent: AtomicBool,
@@ -50,33 +57,88 @@ struct Unanswered<'a>(Option<&'a AtomicBool>);
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let allows_http = options.get_config_value(&ClientConfigKey::AllowHttp);
-        let allows_http = allows_http.as_deref() == Some("true");
-        let client = client(allows_http).map_err(|source| object_store::Error::Generic {
+        let client = client(options).map_err(|source| object_store::Error::Generic {
             store: "HTTP",
             source,
         })?;
         Ok(HttpClient::new(Connections {
-            allows_http,
+            options: options.clone(),
             client: Mutex::new(client),
             is_silent: AtomicBool::new(false),
         }))
     }
 }
 
-fn client(allows_http: bool) -> Result<reqwest::Client, Box<dyn Error + Send + Sync>> {
+impl dns::Resolve for Connector {
+    fn resolve(&self, name: dns::Name) -> dns::Resolving {
+        Box::pin(
+            async move { Ok(Box::new(net::resolve(name.as_str(), 0).await?.into_iter()) as _) },
+        )
+    }
+}
+
+fn client(options: &ClientOptions) -> Result<reqwest::Client, Box<dyn Error + Send + Sync>> {
+    let defaults = ClientOptions::new();
+    let get = |key| {
+        options
+            .get_config_value(&key)
+            .filter(|it| Some(it) != defaults.get_config_value(&key).as_ref())
+    };
+    let is_on = |key| get(key).is_some_and(|it| is_in("1 true on yes y", &it.to_lowercase()));
+    let span = |key| get(key).map(|it| parse_duration(&it)).transpose();
+    for key in [Key::AllowInvalidCertificates, Key::Http2Only] {
+        if is_on(key) {
+            warnings::log_once(format!("the option {} is not supported", key.as_ref()));
+        }
+    }
+    let mut trusted = match is_on(Key::NoSystemCertificates) {
+        true => RootCertStore::empty().into(),
+        false => Arc::clone(&TRUSTED),
+    };
+    let pem = get(Key::ProxyCaCertificate).unwrap_or_default();
+    for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
+        Arc::make_mut(&mut trusted).add(certificate?)?;
+    }
     let tls = ClientConfig::builder_with_provider(ring::default_provider().into())
         .with_safe_default_protocol_versions()?
-        .with_root_certificates(Arc::clone(&TRUSTED))
+        .with_root_certificates(trusted)
         .with_no_client_auth();
-    let client = reqwest::Client::builder()
+    let mut client = reqwest::Client::builder()
         .tls_backend_preconfigured(tls)
-        .https_only(!allows_http)
-        .connect_timeout(CONNECT_TIMEOUT)
+        .https_only(!is_on(Key::AllowHttp))
+        .dns_resolver(Connector)
+        .connect_timeout(span(Key::ConnectTimeout)?.unwrap_or(CONNECT_TIMEOUT))
+        .user_agent(get(Key::UserAgent).as_deref().unwrap_or("leasehold"))
         // One that goes silent then costs one request, and not all that share it.
-        .http1_only()
-        .build()?;
-    Ok(client)
+        .http1_only();
+    if let Some(proxy) = get(Key::ProxyUrl) {
+        let excluded = get(Key::ProxyExcludes).and_then(|it| NoProxy::from_string(&it));
+        let proxy = Proxy::all(proxy).map_err(|_| "proxy_url is not a URL")?;
+        client = client.proxy(proxy.no_proxy(excluded));
+    }
+    if let Some(limit) = span(Key::Timeout)?.or(span(Key::ReadTimeout)?) {
+        client = client.timeout(limit);
+    }
+    if let Some(limit) = span(Key::PoolIdleTimeout)? {
+        client = client.pool_idle_timeout(limit);
+    }
+    if let Some(count) = get(Key::PoolMaxIdlePerHost) {
+        client = client.pool_max_idle_per_host(count.parse()?);
+    }
+    // Any crate in the program can enable decompression, which removes `Content-Length`.
+    Ok(client
+        .no_gzip()
+        .no_brotli()
+        .no_zstd()
+        .no_deflate()
+        .build()?)
+}
+
+/// Without the options: a proxy's URL may contain a password.
+impl fmt::Debug for Connections {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Connections")
+    }
 }
 
 impl Connections {
@@ -84,7 +146,7 @@ impl Connections {
     fn current(&self) -> reqwest::Client {
         let mut current = self.client.lock().unwrap_or_else(PoisonError::into_inner);
         if self.is_silent.swap(false, Ordering::Relaxed)
-            && let Ok(new) = client(self.allows_http)
+            && let Ok(new) = client(&self.options)
         {
             *current = new;
         }
@@ -94,7 +156,12 @@ impl Connections {
 
 #[async_trait]
 impl HttpService for Connections {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        if request.method() == "GET" {
+            // A caching proxy would answer with an old version of the lock.
+            let fresh = HeaderValue::from_static("no-cache");
+            request.headers_mut().insert("cache-control", fresh);
+        }
         let client = self.current();
         let mut unanswered = Unanswered(Some(&self.is_silent));
         let answer = client.call(request).await;

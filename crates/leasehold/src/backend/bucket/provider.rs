@@ -10,19 +10,28 @@ use object_store::{
 };
 
 use super::connector::Connector;
-use crate::backend::Failure;
+use crate::backend::{
+    Failure,
+    common::{
+        files,
+        url::{Url, decoded},
+    },
+};
 
-/// Sets `$options` on `$builder`, which has read the environment.
+/// Sets the options of `$url` that `$builder` knows. It has read the environment.
 macro_rules! open {
-    ($builder:expr, $options:expr) => {{
+    ($builder:expr, $url:expr) => {{
         let mut builder = $builder;
-        for (key, value) in $options {
-            let known = key.parse().map_err(|_| unknown(key))?;
-            builder = builder.with_config(known, value.as_str());
-            if value.starts_with("http://") {
-                builder =
-                    builder.with_config("allow_http".parse().map_err(|_| unknown(key))?, "true");
+        for (key, value) in std::mem::take(&mut $url.options) {
+            let Some(known) = key.parse().ok().filter(|_| key != "connect_timeout") else {
+                $url.options.push((key, value));
+                continue;
+            };
+            let value = decoded(value)?;
+            if value.starts_with("http://") && !key.contains("proxy") {
+                builder = builder.with_config("allow_http".parse().map_err(refused)?, "true");
             }
+            builder = builder.with_config(known, value);
         }
         // A lock must know what was sent, so nothing is sent twice.
         let retry = RetryConfig {
@@ -37,44 +46,35 @@ macro_rules! open {
     }};
 }
 
-pub(super) fn open(
-    scheme: &str,
-    bucket: &str,
-    options: &[(&str, String)],
-) -> Result<Arc<dyn ObjectStore>, Failure> {
-    for (key, _) in options {
+pub(super) fn open(url: &mut Url<'_>, bucket: &str) -> Result<Arc<dyn ObjectStore>, Failure> {
+    files::check_variables(
+        "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE AWS_WEB_IDENTITY_TOKEN_FILE \
+         AZURE_FEDERATED_TOKEN_FILE GOOGLE_APPLICATION_CREDENTIALS",
+    )?;
+    url.known
+        .extend(["endpoint", "region", "the other keys of object_store"]);
+    for (key, _) in &url.options {
         if ["key", "secret", "token"].iter().any(|it| key.contains(it)) {
             let message = format!("the URL has the option {key:?}, which may be a secret");
             return Err(Failure::invalid(message).with_hint("set it in the environment instead"));
         }
     }
-    match scheme {
+    match url.parts.scheme.as_str() {
         "s3" => open!(
             AmazonS3Builder::from_env()
                 .with_bucket_name(bucket)
                 .with_conditional_put(S3ConditionalPut::ETagMatch),
-            options
+            url
         ),
         "gs" => open!(
             GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket),
-            options
+            url
         ),
-        "az" => open!(
+        _ => open!(
             MicrosoftAzureBuilder::from_env().with_container_name(bucket),
-            options
+            url
         ),
-        _ => Err(Failure::invalid(
-            "the URL does not begin with s3://, gs:// or az://",
-        )),
     }
-}
-
-fn unknown(key: &str) -> Failure {
-    let message = format!("the URL has an option that is not known: {key:?}");
-    Failure::invalid(message).with_hint(
-        "known are prefix, look_every, and what the crate object_store has for this provider, \
-         such as region and endpoint",
-    )
 }
 
 fn refused(error: object_store::Error) -> Failure {

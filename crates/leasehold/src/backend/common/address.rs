@@ -1,69 +1,211 @@
-//! The URLs of stores, with and without their passwords.
-
-use std::ops::Range;
+//! Splitting a URL, and finding the passwords in it even if they are not percent-encoded.
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-/// `url` for people to see: without its passwords.
+/// Options that are surely no piece of a password: they may follow one, or contain an `@`.
+const PLAIN: &str = "application_name ca channel_binding client_name db dbname host options \
+    password prefix replicas resp schema sentinel_password sentinel_user socket ssl-ca ssl-cert \
+    ssl-key ssl-mode sslcert sslkey sslmode sslrootcert user username";
+
+/// `url` without its passwords, for messages and logs. Where a password is not percent-encoded,
+/// everything that could be part of it is hidden.
 #[must_use]
 pub fn without_password(url: &str) -> String {
-    let (url, options) = url.split_once('?').unwrap_or((url, ""));
-    let mut shown = with_users(url, |user| match user.split_once(':') {
-        Some((name, password)) if !password.is_empty() => format!("{name}:***"),
-        _ => user.into(),
-    });
-    let mut separator = '?';
-    for option in options.split('&').filter(|option| !option.is_empty()) {
-        let hidden = option
-            .split_once("password=")
-            .map(|(name, _)| format!("{name}password=***"));
-        shown.push(separator);
-        shown.push_str(hidden.as_deref().unwrap_or(option));
-        separator = '&';
+    let parts = Parts::of(url);
+    if parts.scheme == "file" {
+        return trimmed(url).into();
+    }
+    let rest = match (parts.rest.split_once(':'), parts.rest.rsplit_once('@')) {
+        (Some((user, _)), Some((hidden, after))) if parts.is_ambiguous() => {
+            // The last `@` may itself be in the value of a password option.
+            let after = if hidden.contains("password=") {
+                ""
+            } else {
+                after
+            };
+            format!("{user}:***@{after}")
+        }
+        _ => parts.map_nodes(
+            |node| match (node.credentials(), node.text.split_once(':')) {
+                ((user, Some(password)), _) if !password.is_empty() => node.with(user, "***"),
+                // Cut off before the `@`, as by a `#` in an env file.
+                (_, Some((user, _))) if !node.has_valid_hosts() => format!("{user}:***"),
+                _ => node.text.into(),
+            },
+        ),
+    };
+    let (address, query) = rest.split_once('?').unwrap_or((&rest, ""));
+    let mut shown = format!("{}{address}", parts.head.to_ascii_lowercase());
+    // A connection string of libpq or .NET in place of a URL.
+    if let Some(at) = shown.to_ascii_lowercase().find("password=") {
+        return format!("{}password=***", &shown[..at]);
+    }
+    let (mut separator, mut follows_secret) = ('?', false);
+    for (key, value) in options(query) {
+        if !follows_secret || is_in(PLAIN, key) {
+            follows_secret |= is_secret(key, value);
+            let value = if is_secret(key, value) { "***" } else { value };
+            shown.push_str(&format!("{separator}{key}={value}"));
+            separator = '&';
+        }
     }
     shown
 }
 
 /// `url` with this password in place of any other; `None` if its store takes none.
 pub(crate) fn with_password(url: &str, password: &str) -> Option<String> {
-    authority(url)?;
-    let password = utf8_percent_encode(password, NON_ALPHANUMERIC);
-    Some(with_users(url, |user| {
-        let name = user.split(':').next().unwrap_or("");
-        format!("{name}:{password}")
-    }))
+    let parts = Some(Parts::of(url)).filter(|it| !it.head.is_empty() && it.scheme != "file")?;
+    let password = utf8_percent_encode(password, NON_ALPHANUMERIC).to_string();
+    let rest = parts.map_nodes(|node| node.with(node.credentials().0, &password));
+    Some(format!("{}{rest}", parts.head))
 }
 
-/// `url` with `change` made to its user and password, which may be nothing.
-fn with_users(url: &str, change: impl Fn(&str) -> String) -> String {
-    let Some(range) = authority(url) else {
-        return url.into();
-    };
-    let (scheme, hosts, rest) = (&url[..range.start], &url[range.clone()], &url[range.end..]);
-    let host = |text: &str| match text.rsplit_once('@') {
-        Some((user, address)) => format!("{}@{address}", change(user)),
-        None => match change("") {
-            user if user.is_empty() => text.into(),
-            user => format!("{user}@{text}"),
-        },
-    };
-    let hosts = if scheme.starts_with("redlock") {
-        // Each node of the list has a user of its own.
-        hosts.split(',').map(host).collect::<Vec<_>>().join(",")
-    } else {
-        host(hosts)
-    };
-    format!("{scheme}{hosts}{rest}")
+/// `url` without what env files leave around a value: white space, a BOM, a pair of quotes.
+pub(crate) fn trimmed(url: &str) -> &str {
+    let url = url.trim_start_matches('\u{feff}').trim();
+    let inside = |quote| url.strip_prefix(quote)?.strip_suffix(quote);
+    inside('"').or(inside('\'')).map_or(url, str::trim)
 }
 
-/// Where users and hosts are in `url`.
-fn authority(url: &str) -> Option<Range<usize>> {
-    let start = url.find("://")? + 3;
-    let nodes = url.starts_with("redlock");
-    // The nodes of a list may have paths.
-    let ends: &[char] = if nodes { &['?'] } else { &['/', '?', '#'] };
-    let end = url[start..].find(ends).map_or(url.len(), |at| start + at);
-    Some(start..end)
+/// The parts of a URL, still percent-encoded. Any string can be split.
+pub(crate) struct Parts<'a> {
+    /// In lower case, without a driver such as `+psycopg2`. Empty if there is none.
+    pub(crate) scheme: String,
+    /// The scheme as written with its `://`, or nothing.
+    pub(crate) head: &'a str,
+    rest: &'a str,
+    /// One, except for Redlock.
+    pub(crate) nodes: Vec<Node<'a>>,
+    pub(crate) query: &'a str,
+}
+
+/// `[login@]hosts[/path]`
+#[derive(Clone, Copy)]
+pub(crate) struct Node<'a> {
+    pub(crate) text: &'a str,
+    login: &'a str,
+    pub(crate) hosts: &'a str,
+    /// With its leading slash.
+    pub(crate) path: &'a str,
+}
+
+impl<'a> Parts<'a> {
+    pub(crate) fn of(url: &'a str) -> Self {
+        let url = trimmed(url);
+        let fits = |c: char| c.is_ascii_alphanumeric() || "+-._".contains(c);
+        let split = url.split_once(':').filter(|it| it.0.chars().all(fits));
+        let (scheme, rest) = split.unwrap_or_default();
+        let rest = rest.strip_prefix("//").unwrap_or(url);
+        let mut scheme = scheme.to_ascii_lowercase();
+        if let Some((store, _)) = scheme.split_once('+')
+            && is_in("postgres postgresql mysql mariadb", store)
+        {
+            scheme = store.into();
+        }
+        let (address, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let nodes = address.split(|c| c == ',' && scheme.starts_with("redlock"));
+        Self {
+            nodes: nodes.map(Node::of).collect(),
+            head: &url[..url.len() - rest.len()],
+            scheme,
+            rest,
+            query,
+        }
+    }
+
+    /// Whether a password may contain an unencoded delimiter, so that any part may be a piece of
+    /// it: a `:` comes before an `@` that does not end a login.
+    pub(crate) fn is_ambiguous(&self) -> bool {
+        let first = self.nodes[0];
+        let lacks_password = |it: &Node<'_>| it.text.contains('@') && !it.login.contains(':');
+        let is_cut = |it: &Node<'_>| {
+            let is_number = it.path.chars().skip(1).all(|c| c.is_ascii_digit());
+            let is_whole = is_number && !it.hosts.is_empty() && it.has_valid_hosts();
+            !is_whole || lacks_password(it) && !lacks_password(&first)
+        };
+        let is_stray = |(key, value): (&str, &str)| {
+            key.contains('@') || value.contains('@') && !is_in(PLAIN, key)
+        };
+        let has_later_login = self.nodes[1..].iter().any(|it| it.text.contains('@'));
+        let has_colon = |it: &Node<'_>| it.login.contains(':') || it.hosts.contains(':');
+        self.nodes.iter().any(has_colon)
+            && (first.path.contains('@')
+                || options(self.query).any(is_stray)
+                || has_later_login && self.nodes.iter().any(is_cut))
+    }
+
+    /// All after the scheme, with each node changed.
+    fn map_nodes(&self, change: impl Fn(&Node<'_>) -> String) -> String {
+        let nodes: Vec<String> = self.nodes.iter().map(change).collect();
+        nodes.join(",") + self.rest.find('?').map_or("", |at| &self.rest[at..])
+    }
+}
+
+impl<'a> Node<'a> {
+    fn of(text: &'a str) -> Self {
+        let text = text.trim_start();
+        let (authority, path) = text.split_at(text.find('/').unwrap_or(text.len()));
+        let (login, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
+        Self {
+            text,
+            login,
+            hosts,
+            path,
+        }
+    }
+
+    /// The user and the password.
+    pub(crate) fn credentials(&self) -> (&'a str, Option<&'a str>) {
+        let split = self.login.split_once(':');
+        split.map_or((self.login, None), |(user, secret)| (user, Some(secret)))
+    }
+
+    fn has_valid_hosts(&self) -> bool {
+        entries(self.hosts).all(|entry| host_and_port(entry).is_some())
+    }
+
+    fn with(&self, user: &str, password: &str) -> String {
+        format!("{user}:{password}@{}{}", self.hosts, self.path)
+    }
+}
+
+/// The entries of a host list that are not empty; one empty entry if there are none.
+pub(crate) fn entries(list: &str) -> impl Iterator<Item = &str> {
+    let mut entries = list.split(',').map(str::trim).filter(|it| !it.is_empty());
+    std::iter::once(entries.next().unwrap_or("")).chain(entries)
+}
+
+/// Splits `host[:port]`. An IPv6 address keeps its brackets.
+pub(crate) fn host_and_port(text: &str) -> Option<(&str, Option<u16>)> {
+    let (host, port) = text.split_at(match text.starts_with('[') {
+        true => text.find(']')? + 1,
+        false => text.find(':').unwrap_or(text.len()),
+    });
+    if matches!(port, "" | ":") {
+        return Some((host, None));
+    }
+    let port = port.strip_prefix(':')?.parse().ok()?;
+    (port != 0).then_some((host, Some(port)))
+}
+
+/// The names and values in a query.
+pub(crate) fn options(query: &str) -> impl Iterator<Item = (&str, &str)> {
+    let options = query.split('&').filter(|option| !option.is_empty());
+    options.map(|option| option.split_once('=').unwrap_or((option, "")))
+}
+
+/// Whether this option is a credential, or a URL that contains one.
+pub(crate) fn is_secret(key: &str, value: &str) -> bool {
+    let words = ["pass", "pwd", "secret", "token", "key"];
+    let key = key.to_ascii_lowercase();
+    words.iter().any(|word| key.contains(word)) && !is_in("sslkey ssl-key ssl_key", &key)
+        || key == "sig"
+        || (value.contains('@') || value.contains("%40")) && !is_in(PLAIN, &key)
+}
+
+/// Whether `word` is in the space-separated `list`.
+pub(crate) fn is_in(list: &str, word: &str) -> bool {
+    list.split(' ').any(|it| it == word)
 }
 
 #[cfg(test)]
@@ -77,7 +219,7 @@ mod tests {
             ("redis://u@h", "redis://u@h"),
             ("redis://u:p@h:1/2", "redis://u:***@h:1/2"),
             ("redis://:p@h:1/2", "redis://:***@h:1/2"),
-            ("redis://u:p@q@h/x@y", "redis://u:***@h/x@y"),
+            ("redis://u:p@q@h/x@y", "redis://u:***@y"),
             (
                 "redlock://:p@a:1,b/2,u:q@c/3?db=1",
                 "redlock://:***@a:1,b/2,u:***@c/3?db=1",

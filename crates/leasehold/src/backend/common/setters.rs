@@ -1,5 +1,62 @@
 //! What every store can be told, and in the same words.
 
+/// The default timeout for connecting and for a call.
+pub(crate) const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// Declares a store's `Config`: the given fields, and `connect_timeout`, `call_timeout`, `clock`
+/// and `random`. `Config::new` takes the required fields.
+macro_rules! config {
+    (
+        $(#[$doc:meta])*
+        required { $($(#[$about:meta])* $field:ident: $type:ty,)+ }
+        optional { $($(#[$note:meta])* $option:ident: $kind:ty = $default:expr,)+ }
+    ) => {
+        $(#[$doc])*
+        #[derive(Clone)]
+        pub struct Config {
+            $($(#[$about])* pub(super) $field: $type,)+
+            $($(#[$note])* pub(super) $option: $kind,)+
+            pub(super) connect_timeout: std::time::Duration,
+            pub(super) call_timeout: std::time::Duration,
+            #[allow(dead_code)] // etcd uses the system's
+            pub(super) clock: $crate::clock::Clock,
+            pub(super) random: $crate::random::Random,
+        }
+
+        impl Config {
+            pub(super) fn new($($field: $type),+) -> Self {
+                Self {
+                    $($field,)+
+                    $($option: $default,)+
+                    connect_timeout: $crate::backend::common::setters::TIMEOUT,
+                    call_timeout: $crate::backend::common::setters::TIMEOUT,
+                    clock: $crate::clock::Clock::system(),
+                    random: $crate::random::Random::system(),
+                }
+            }
+
+            /// Takes the URL options that all stores have.
+            fn with_common(mut self, url: &mut Url<'_>) -> Result<Self, Failure> {
+                self.connect_timeout = url.connect_timeout()?.unwrap_or(self.connect_timeout);
+                url.take("prefix")?.iter().try_fold(self, |it, prefix| it.with_prefix(prefix))
+            }
+
+            $crate::backend::common::setters::setters!(connect_timeout call_timeout random);
+        }
+
+        impl std::fmt::Debug for Config {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.debug_struct("Config")
+                    .field("address", &self.to_string())
+                    .field("prefix", &self.prefix)
+                    .field("connect_timeout", &self.connect_timeout)
+                    .field("call_timeout", &self.call_timeout)
+                    .finish_non_exhaustive()
+            }
+        }
+    };
+}
+
 /// Setters of a `Config`, over fields of the same names.
 macro_rules! setters {
     ($($field:ident)+) => { $($crate::backend::common::setters::setters!(@$field);)+ };
@@ -52,6 +109,29 @@ macro_rules! setters {
             self.machine = Some(machine.into());
             self
         }
+
+        pub(super) fn settings(&self) -> $crate::backend::register::Settings {
+            $crate::backend::register::Settings::new()
+                .with_prefix(&self.prefix)
+                .with_clock(self.clock.clone())
+                .with_random(self.random.clone())
+                .on_machine(self.machine.clone())
+        }
+    };
+    (@login) => {
+        /// The user to log in as.
+        #[must_use]
+        pub fn with_username(mut self, username: impl Into<String>) -> Self {
+            self.username = Some(username.into());
+            self
+        }
+
+        /// The password to log in with.
+        #[must_use]
+        pub fn with_password(mut self, password: impl Into<String>) -> Self {
+            self.password = Some(password.into());
+            self
+        }
     };
     (@random) => {
         /// Where random bits come from: for tests that replay.
@@ -63,4 +143,4 @@ macro_rules! setters {
     };
 }
 
-pub(crate) use setters;
+pub(crate) use {config, setters};

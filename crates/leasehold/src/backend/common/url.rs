@@ -1,119 +1,202 @@
-//! What the URLs of all servers have: who logs in, hosts and ports, a path, options.
+//! The URL parser of all stores. A store takes its options by name, and the rest is refused.
 //!
-//! Complaints name the part that is wrong and never repeat any of it: where a password was not
-//! encoded, a piece of it can be anywhere.
+//! Errors name the part that is wrong and never repeat a value.
 
-use super::text::decoded;
+use std::{fmt, time::Duration};
 
-pub(crate) type Complaint = &'static str;
+use percent_encoding::percent_decode_str;
 
-/// The parts of a URL as they are written.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Parts<'a> {
-    pub(crate) scheme: &'a str,
-    login: Option<&'a str>,
-    pub(crate) hosts: &'a str,
-    /// What is behind the hosts' slash; none where there is nothing.
-    pub(crate) path: Option<&'a str>,
-    options: &'a str,
+use super::{
+    address::{self, Parts, entries, host_and_port, is_in, is_secret},
+    duration::parse_duration,
+};
+use crate::backend::Failure;
+
+/// A URL that is being read. Lists of names are separated by spaces.
+pub(crate) struct Url<'a> {
+    pub(crate) parts: Parts<'a>,
+    /// Those not taken yet, still percent-encoded.
+    pub(crate) options: Vec<(&'a str, &'a str)>,
+    /// The options that the store has asked for.
+    pub(crate) known: Vec<&'static str>,
 }
 
-/// A user and a password, as far as they are given.
-type Login = (Option<String>, Option<String>);
-
-impl<'a> Parts<'a> {
-    pub(crate) fn of(url: &'a str) -> Result<Self, Complaint> {
-        let (scheme, rest) = url
-            .split_once("://")
-            .ok_or("the URL does not begin with a scheme, such as redis://")?;
-        if rest.contains('#') {
-            return Err("the URL has a #: in a password, write it as %23");
+impl<'a> Url<'a> {
+    /// What `build` makes of `text`, which must have one of `schemes`.
+    pub(crate) fn read<T>(
+        text: &'a str,
+        schemes: &str,
+        build: impl FnOnce(&mut Self) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let parts = Parts::of(text);
+        if parts.head.is_empty() || !is_in(schemes, &parts.scheme) {
+            let hint = format!("start it with {}://", schemes.replace(' ', "://, "));
+            return Err(Failure::invalid("the URL has no scheme of this store").with_hint(hint));
         }
-        let (rest, options) = rest.split_once('?').unwrap_or((rest, ""));
-        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
-        let (login, hosts) = authority
-            .rsplit_once('@')
-            .map_or((None, authority), |(login, hosts)| (Some(login), hosts));
-        Ok(Self {
-            scheme,
-            login,
-            hosts,
-            path: Some(path).filter(|path| !path.is_empty()),
+        // A name may contain an `@`, as in `shop@primary`, but no address follows it then.
+        let is_ambiguous = parts.is_ambiguous();
+        let after = parts.nodes[0].path.split_once('@').unwrap_or_default().1;
+        let is_address = after.contains([':', '/', ',']) && !parts.scheme.contains("unix");
+        if text.contains('#') || is_ambiguous && (is_address || parts.nodes.len() > 1) {
+            return Err(unencoded());
+        }
+        let (options, known) = (address::options(parts.query).collect(), Vec::new());
+        let mut url = Self {
+            parts,
             options,
-        })
-    }
-
-    pub(crate) fn login(&self) -> Result<Login, Complaint> {
-        let Some(login) = self.login else {
-            return Ok((None, None));
+            known,
         };
-        let (user, password) = login
-            .split_once(':')
-            .map_or((login, None), |(user, password)| (user, Some(password)));
-        let user = decoded(user, "the URL's user is not UTF-8")?;
-        let password = password.map(|it| decoded(it, "the URL's password is not UTF-8"));
-        Ok((
-            Some(user).filter(|user| !user.is_empty()),
-            password.transpose()?,
-        ))
+        let built = build(&mut url).and_then(|built| match url.options.first() {
+            Some((key, _)) => Err(url.unsupported(key)),
+            None => Ok(built),
+        });
+        built.map_err(|failure| if is_ambiguous { unencoded() } else { failure })
     }
 
-    /// Each option's name and value.
-    pub(crate) fn options(&self) -> impl Iterator<Item = Result<(&'a str, String), Complaint>> {
-        let options = self.options.split('&').filter(|text| !text.is_empty());
-        options.map(|option| {
-            let (key, value) = option.split_once('=').unwrap_or((option, ""));
-            Ok((key, decoded(value, "an option of the URL is not UTF-8")?))
+    /// The user and the password: from before the `@`, or else from options.
+    pub(crate) fn login(&mut self) -> Result<(Option<String>, Option<String>), Failure> {
+        let (user, password) = self.parts.nodes[0].credentials();
+        let user = Some(decoded(user)?).filter(|user| !user.is_empty());
+        let password = password.map(decoded).transpose()?;
+        let user = user.or(self.take("user username")?);
+        Ok((user, password.or(self.take("password")?)))
+    }
+
+    /// At least one host, each with its own port or else `port`.
+    pub(crate) fn hosts(&self, port: u16) -> Result<Vec<(&'a str, u16)>, Failure> {
+        let is_odd = |c: char| c.is_control() || c.is_whitespace() || "%${}<>;\"".contains(c);
+        let host = |entry| match host_and_port(entry) {
+            Some(("", own)) => Ok(("127.0.0.1", own.unwrap_or(port))),
+            Some((host, own)) if !host.contains(is_odd) => Ok((host, own.unwrap_or(port))),
+            _ => Err(invalid_host()),
+        };
+        entries(self.parts.nodes[0].hosts).map(host).collect()
+    }
+
+    /// The same as `host:port`.
+    pub(crate) fn addresses(&self, port: u16) -> Result<Vec<String>, Failure> {
+        let hosts = self.hosts(port)?.into_iter();
+        Ok(hosts.map(|(host, port)| format!("{host}:{port}")).collect())
+    }
+
+    /// The path without its leading slash, still percent-encoded.
+    pub(crate) fn path(&self) -> &'a str {
+        self.parts.nodes[0].path.get(1..).unwrap_or("")
+    }
+
+    /// Takes all values of an option, still percent-encoded. The first of `names` is its own, the
+    /// others are aliases.
+    pub(crate) fn take_all(&mut self, names: &'static str) -> Vec<&'a str> {
+        self.known.extend(names.split(' ').next());
+        let taken = self.options.extract_if(.., |(key, _)| is_in(names, key));
+        taken.map(|(_, value)| value).collect()
+    }
+
+    /// Takes an option. Its last value counts.
+    pub(crate) fn take(&mut self, names: &'static str) -> Result<Option<String>, Failure> {
+        self.take_all(names).pop().map(decoded).transpose()
+    }
+
+    /// Takes an option that `parse` must accept.
+    pub(crate) fn parsed<T>(
+        &mut self,
+        names: &'static str,
+        expected: &str,
+        parse: impl FnOnce(&str) -> Option<T>,
+    ) -> Result<Option<T>, Failure> {
+        let Some(value) = self.take(names)? else {
+            return Ok(None);
+        };
+        let name = names.replace(' ', " or ");
+        let invalid = Failure::invalid(format!("invalid value for the URL option {name}"));
+        let invalid = || invalid.with_hint(format!("expected {expected}"));
+        parse(&value).map(Some).ok_or_else(invalid)
+    }
+
+    /// Takes an option that is one of `choices`, each with its aliases, in any case.
+    pub(crate) fn choice<T: Copy>(
+        &mut self,
+        names: &'static str,
+        choices: &[(&str, T)],
+    ) -> Result<Option<T>, Failure> {
+        let words: Vec<_> = choices
+            .iter()
+            .flat_map(|it| it.0.split(' ').next())
+            .collect();
+        self.parsed(names, &words.join(" or "), |value| {
+            let value = value.to_ascii_lowercase();
+            Some(choices.iter().find(|it| is_in(it.0, &value))?.1)
         })
     }
-}
 
-/// A host, without the brackets of an IPv6 address, and its port or `port`.
-#[cfg(any(feature = "etcd", feature = "redis", feature = "zookeeper"))]
-pub(crate) fn host(text: &str, port: u16) -> Result<(&str, u16), Complaint> {
-    const PORT: Complaint = "the URL's port is not a number from 1 to 65535 \
-        (special characters in a password are written as %XX)";
-    let (host, given) = if let Some(rest) = text.strip_prefix('[') {
-        let (host, given) = rest.split_once(']').ok_or("the URL's host lacks a ]")?;
-        match given {
-            "" => (host, ""),
-            given => (host, given.strip_prefix(':').ok_or(PORT)?),
-        }
-    } else {
-        text.split_once(':').unwrap_or((text, ""))
-    };
-    let port = match given {
-        "" => port,
-        given => given.parse().ok().filter(|&port| port != 0).ok_or(PORT)?,
-    };
-    if host.contains(|c: char| c.is_control() || c.is_whitespace() || c == '%') {
-        return Err("the URL's host has a character that no host name has");
+    /// Takes a duration from `least` milliseconds to a day.
+    pub(crate) fn span(
+        &mut self,
+        name: &'static str,
+        least: u128,
+    ) -> Result<Option<Duration>, Failure> {
+        let fits = |span: &Duration| (least..=86_400_000).contains(&span.as_millis());
+        let expected = format!("a duration from {least}ms to 24h, such as 30s");
+        self.parsed(name, &expected, |it| parse_duration(it).ok().filter(fits))
     }
-    Ok((if host.is_empty() { "127.0.0.1" } else { host }, port))
+
+    /// Takes `connect_timeout`. As in libpq, a bare number is seconds and zero sets nothing.
+    pub(crate) fn connect_timeout(&mut self) -> Result<Option<Duration>, Failure> {
+        let parse = |it: &str| {
+            parse_duration(it)
+                .or(parse_duration(&format!("{it}s")))
+                .ok()
+        };
+        let limit = self.parsed("connect_timeout socket_connect_timeout", "seconds", parse)?;
+        Ok(limit.filter(|limit| !limit.is_zero()))
+    }
+
+    /// Drops options that are meant for other clients. Each is `name`, or `name=value` if only
+    /// that value is harmless.
+    pub(crate) fn ignore(&mut self, list: &str) {
+        let is_listed = |&mut (key, value): &mut (&str, &str)| {
+            is_in(list, key) || is_in(list, &format!("{key}={}", value.to_ascii_lowercase()))
+        };
+        for (key, _) in self.options.extract_if(.., is_listed) {
+            tracing::debug!("ignoring the URL option {key}");
+        }
+    }
+
+    fn unsupported(&self, key: &str) -> Failure {
+        let mut before = address::options(self.parts.query).take_while(|it| it.0 != key);
+        let name = match before.any(|(key, value)| is_secret(key, value)) {
+            true => "after the password (in a password, write & as %26)".into(),
+            false => format!("{:?}", key.chars().take(60).collect::<String>()),
+        };
+        let hint = format!("remove it; supported options: {}", self.known.join(", "));
+        Failure::invalid(format!("unsupported URL option {name}")).with_hint(hint)
+    }
 }
 
-/// `host:port` of each of several.
-#[cfg(any(feature = "etcd", feature = "zookeeper"))]
-pub(crate) fn hosts(text: &str, port: u16) -> Result<Vec<String>, Complaint> {
-    let written = |(host, port): (&str, u16)| match host.contains(':') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
-    };
-    text.split(',')
-        .map(|it| host(it, port).map(written))
-        .collect()
+pub(crate) fn decoded(text: &str) -> Result<String, Failure> {
+    let text = percent_decode_str(text).decode_utf8().map(Into::into);
+    text.map_err(|_| Failure::invalid("the URL is not UTF-8").with_hint("write % as %25"))
 }
 
-/// A whole number with `ms`, `s` or `m`, at most a day.
-#[cfg(any(feature = "bucket", feature = "zookeeper"))]
-pub(crate) fn span(text: &str) -> Option<std::time::Duration> {
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let unit = match &text[digits.len()..] {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        _ => return None,
-    };
-    let millis = digits.parse::<u64>().ok()?.checked_mul(unit)?;
-    (millis <= 86_400_000).then(|| std::time::Duration::from_millis(millis))
+/// Writes the address of a store. What precedes an `@` in it may be a piece of a password.
+pub(crate) fn show(f: &mut fmt::Formatter<'_>, scheme: &str, address: &str) -> fmt::Result {
+    match address.rsplit_once('@') {
+        Some((_, after)) => write!(f, "{scheme}://***@{after}"),
+        None => write!(f, "{scheme}://{address}"),
+    }
+}
+
+/// The URL does not have the `form` of its store.
+pub(crate) fn malformed(what: &str, form: &str) -> Failure {
+    Failure::invalid(format!("the URL {what}")).with_hint(format!("write {form}"))
+}
+
+pub(crate) fn invalid_host() -> Failure {
+    let form = "HOST:PORT or [IPV6]:PORT, with a port from 1 to 65535";
+    malformed("has an invalid host or port", form)
+}
+
+pub(crate) fn unencoded() -> Failure {
+    let form = "/ as %2F, ? as %3F, # as %23, @ as %40 and , as %2C in passwords, names and values";
+    malformed("has a special character that is not percent-encoded", form)
 }

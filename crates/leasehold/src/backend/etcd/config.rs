@@ -4,28 +4,31 @@ use std::{fmt, path::PathBuf, time::Duration};
 
 use tonic::transport::Endpoint;
 
-use super::{keys::Prefix, tls, url, wire::LoginRequest};
-use crate::{
-    backend::{Failure, common::setters::setters},
-    random::Random,
+use super::{keys::Prefix, tls, wire::LoginRequest};
+use crate::backend::{
+    Failure,
+    common::{
+        setters::{config, setters},
+        url::{Url, malformed},
+    },
 };
 
-/// Where the members of an etcd cluster are and how to talk to them.
-///
-/// Made from a URL by [`Config::from_url`]; what a URL should not carry, the password above all,
-/// is set by the `with_` functions. Never prints the password.
-#[derive(Clone)]
-pub struct Config {
-    pub(super) members: Vec<String>,
-    pub(super) tls: bool,
-    pub(super) username: Option<String>,
-    pub(super) password: Option<String>,
-    /// Certificates to trust in place of the system's.
-    pub(super) authorities: Option<PathBuf>,
-    pub(super) prefix: Prefix,
-    pub(super) connect_timeout: Duration,
-    pub(super) call_timeout: Duration,
-    pub(super) random: Random,
+config! {
+    /// Where the members of an etcd cluster are and how to talk to them.
+    ///
+    /// Made from a URL by [`Config::from_url`]; what a URL should not carry, the password above all,
+    /// is set by the `with_` functions. Never prints the password.
+    required {
+        members: Vec<String>,
+        tls: bool,
+    }
+    optional {
+        username: Option<String> = None,
+        password: Option<String> = None,
+        /// Certificates to trust in place of the system's.
+        authorities: Option<PathBuf> = None,
+        prefix: Prefix = Prefix::default(),
+    }
 }
 
 impl Config {
@@ -47,21 +50,16 @@ impl Config {
     ///
     /// [`Invalid`](crate::ErrorKind::Invalid) says which part is wrong, never what it holds.
     pub fn from_url(url: &str) -> Result<Self, Failure> {
-        url::parse(url).map_err(Failure::invalid)
-    }
-
-    pub(super) fn new(members: Vec<String>, tls: bool) -> Self {
-        Self {
-            members,
-            tls,
-            username: None,
-            password: None,
-            authorities: None,
-            prefix: Prefix::default(),
-            connect_timeout: Self::CONNECT_TIMEOUT,
-            call_timeout: Self::CALL_TIMEOUT,
-            random: Random::system(),
-        }
+        Url::read(url, "etcd etcds", |url| {
+            if !url.path().is_empty() {
+                return Err(malformed("has a path", "etcd://HOST?prefix=PREFIX"));
+            }
+            let mut config = Self::new(url.addresses(2379)?, url.parts.scheme == "etcds");
+            (config.username, config.password) = url.login()?;
+            let path = |it: &str| (!it.is_empty()).then(|| it.into());
+            config.authorities = url.parsed("ca", "the path of a PEM file", path)?;
+            config.with_common(url)
+        })
     }
 
     /// What every key begins with; by default `lock/`. May be empty.
@@ -74,21 +72,7 @@ impl Config {
         Ok(self)
     }
 
-    /// The user to log in as.
-    #[must_use]
-    pub fn with_username(mut self, username: impl Into<String>) -> Self {
-        self.username = Some(username.into());
-        self
-    }
-
-    /// The password to log in with.
-    #[must_use]
-    pub fn with_password(mut self, password: impl Into<String>) -> Self {
-        self.password = Some(password.into());
-        self
-    }
-
-    setters!(connect_timeout call_timeout random);
+    setters!(login);
 
     pub(super) fn login(&self) -> Option<LoginRequest> {
         Some(LoginRequest {
@@ -108,7 +92,7 @@ impl Config {
         let scheme = if self.tls { "https" } else { "http" };
         let endpoint = |member: &String| {
             let endpoint = Endpoint::from_shared(format!("{scheme}://{member}"))
-                .map_err(|_| Failure::invalid("the URL's list of hosts has one that is no host"))?
+                .map_err(|_| Failure::invalid("the URL has an invalid host"))?
                 .connect_timeout(self.connect_timeout)
                 .tcp_nodelay(true)
                 // Servers end connections that are asked for signs of life more often.
@@ -132,24 +116,21 @@ impl fmt::Display for Config {
     }
 }
 
-impl fmt::Debug for Config {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Config")
-            .field("members", &self.members)
-            .field("tls", &self.tls)
-            .field("username", &self.username)
-            .field("password", &self.password.as_ref().map(|_| "..."))
-            .field("prefix", &self.prefix)
-            .field("connect_timeout", &self.connect_timeout)
-            .field("call_timeout", &self.call_timeout)
-            .finish_non_exhaustive()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::error::ErrorKind;
+
+    #[test]
+    fn b19_every_part_is_read() {
+        let config =
+            Config::from_url("etcds://us%40er:p%40ss%3Aw%2Frd%2C@a:7,b,[::1]:9?prefix=x/&ca=/c")
+                .unwrap();
+        assert_eq!(config.username.as_deref(), Some("us@er"));
+        assert_eq!(config.password.as_deref(), Some("p@ss:w/rd,"));
+        assert_eq!(config.to_string(), "etcds://a:7,b:2379,[::1]:9");
+        assert_eq!(config.prefix, Prefix::new("x/").unwrap());
+    }
 
     #[test]
     fn b19_a_user_without_a_password_is_refused_before_anything_is_sent() {

@@ -33,7 +33,6 @@ mod read;
 mod steps;
 mod store;
 mod tls;
-mod url;
 mod watch;
 mod wire;
 

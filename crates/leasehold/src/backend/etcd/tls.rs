@@ -9,12 +9,12 @@ use crate::backend::Failure;
 /// `endpoint` over TLS, trusting the certificates in the file `authorities` or the system's.
 #[cfg(feature = "etcd-tls")]
 pub(super) fn secured(endpoint: Endpoint, authorities: Option<&Path>) -> Result<Endpoint, Failure> {
-    use crate::backend::common::authorities;
+    use crate::backend::common::files;
     use tonic::transport::{Certificate, ClientTlsConfig};
     let trusted = match authorities {
         None => ClientTlsConfig::new().with_native_roots(),
         Some(path) => {
-            let trusted = Certificate::from_pem(authorities::read(path)?);
+            let trusted = Certificate::from_pem(files::read(path)?);
             ClientTlsConfig::new().ca_certificate(trusted)
         }
     };

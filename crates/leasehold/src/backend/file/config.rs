@@ -11,7 +11,11 @@ use std::{
 use percent_encoding::percent_decode_str;
 
 use crate::{
-    backend::{Failure, common::setters::setters},
+    backend::{
+        Failure,
+        common::{address::trimmed, setters::setters},
+        without_password,
+    },
     clock::Clock,
     random::Random,
 };
@@ -75,14 +79,16 @@ impl Config {
     }
 
     /// The store that `url` names: `file:` alone for the user's state directory, else
-    /// `file:PATH`, `file:/PATH` or `file:///PATH`. `%20` and the like stand for single bytes.
+    /// `file:PATH`, `file:/PATH` or `file:///PATH`. `%20` and the like stand for single bytes,
+    /// and a leading `~/` for the home directory.
     ///
     /// # Errors
     ///
     /// `url` has another form, or there is no state directory.
     pub fn from_url(url: &str) -> Result<Self, Failure> {
+        let url = trimmed(url);
         let refuse = |why: &str| {
-            Failure::invalid(format!("{why}: {url:?}"))
+            Failure::invalid(format!("{why}: {:?}", without_password(url)))
                 .with_hint("write file:/absolute/path, file:relative/path or file: alone")
         };
         let rest = match url.get(..5) {
@@ -94,7 +100,7 @@ impl Config {
             Some(rest) => {
                 let path = rest.strip_prefix("localhost").unwrap_or(rest);
                 if !path.starts_with('/') {
-                    return Err(refuse("a file: URL names no host"));
+                    return Err(refuse("a file: URL cannot have a host"));
                 }
                 path
             }
@@ -114,7 +120,12 @@ impl Config {
         if path.contains(&0) {
             return Err(refuse("a path has no NUL byte"));
         }
-        Ok(Self::new(OsString::from_vec(path)))
+        let path = PathBuf::from(OsString::from_vec(path));
+        // A directory that is really called `~` may already hold a store.
+        Ok(Self::new(match (path.strip_prefix("~"), env::home_dir()) {
+            (Ok(rest), Some(home)) if rest != "" && !Path::new("~").is_dir() => home.join(rest),
+            _ => path,
+        }))
     }
 
     /// Puts `prefix` in front of every name in the file. Empty when nothing is said.

@@ -1,32 +1,38 @@
 //! Where the database is and how to talk to it.
 
-use std::{fmt, path::Path, str::FromStr, time::Duration};
+use std::{fmt, net::SocketAddr};
 
-use sqlx::{MySqlPool, mysql::MySqlConnectOptions};
+use sqlx::{ConnectOptions, MySqlConnection, MySqlPool, mysql::MySqlConnectOptions};
 
-use crate::{
-    backend::{
-        Failure,
-        common::{authorities, setters::setters, text::decoded},
-        register::Settings,
+use crate::backend::{
+    Failure,
+    common::{
+        net,
+        setters::{config, setters},
+        ssl,
+        url::{Url, invalid_host, malformed, show},
     },
-    clock::Clock,
-    random::Random,
 };
 
-/// Where a MySQL or MariaDB database is and how to talk to it.
-///
-/// Made from a URL by [`Config::from_url`], or from a pool by [`Config::from_pool`]. Never prints
-/// the password.
-#[derive(Clone)]
-pub struct Config {
-    pub(super) options: MySqlConnectOptions,
-    pub(super) prefix: String,
-    pub(super) connect_timeout: Duration,
-    pub(super) call_timeout: Duration,
-    pub(super) clock: Clock,
-    pub(super) random: Random,
-    pub(super) machine: Option<String>,
+/// Options that only tune Prisma, SQLAlchemy, Rails or Go's driver.
+const IGNORED: &str = "autocommit binary_prefix charset collation connection_limit encoding loc \
+    max_connection_lifetime max_idle_connection_lifetime parseTime pool pool_timeout read_timeout \
+    reconnect socket_timeout statement-cache-capacity statement_cache_size timezone use_unicode \
+    write_timeout";
+
+config! {
+    /// Where a MySQL or MariaDB database is and how to talk to it.
+    ///
+    /// Made from a URL by [`Config::from_url`], or from a pool by [`Config::from_pool`]. Never prints
+    /// the password.
+    required {
+        options: MySqlConnectOptions,
+    }
+    optional {
+        pool: Option<MySqlPool> = None,
+        prefix: String = String::new(),
+        machine: Option<String> = None,
+    }
 }
 
 impl Config {
@@ -39,82 +45,90 @@ impl Config {
     ///
     /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) says which part is wrong.
     pub fn from_url(url: &str) -> Result<Self, Failure> {
-        let (address, query) = url.split_once('?').unwrap_or((url, ""));
-        let (mut prefix, mut theirs) = (String::new(), Vec::new());
-        for option in query.split('&').filter(|text| !text.is_empty()) {
-            let (key, value) = option.split_once('=').unwrap_or((option, ""));
-            let value = decoded(value, "an option of the URL is not UTF-8");
-            let value = value.map_err(Failure::invalid)?;
-            match key {
-                "prefix" => prefix = value,
-                _ if CONNECTION.contains(&key) => {
-                    if key == "ssl-ca" {
-                        authorities::read(Path::new(&value))?;
-                    }
-                    theirs.push(option);
-                }
-                _ => {
-                    let complaint = "the URL has an option that is not known";
-                    let known = format!("known are prefix, {}", CONNECTION.join(", "));
-                    return Err(Failure::invalid(complaint).with_hint(known));
-                }
+        Url::read(url, "mysql mariadb", |url| {
+            let form = "mysql://USER@HOST:PORT/DATABASE";
+            let [address] = &url.addresses(3306)?[..] else {
+                return Err(malformed("has several hosts", form));
+            };
+            // The name, which may stand for `::1` too, is `sqlx`'s default.
+            let address = if url.parts.nodes[0].hosts.is_empty() {
+                "localhost"
+            } else {
+                address
+            };
+            url.ignore(IGNORED);
+            let modes = [
+                "disabled",
+                "preferred",
+                "preferred",
+                "required",
+                "verify_ca",
+                "verify_identity",
+            ];
+            let query = ssl::query(url, modes)?;
+            let options = format!("mysql://{address}/{}?{query}", url.path()).parse();
+            let mut options: MySqlConnectOptions = options.map_err(|_| invalid_host())?;
+            if options.get_database().is_none() {
+                return Err(malformed("has no database", form));
             }
-        }
-        let options = MySqlConnectOptions::from_str(&format!("{address}?{}", theirs.join("&")));
-        let options = options.ok().filter(|it| it.get_database().is_some());
-        let complaint = "the URL is not of the form mysql://USER@HOST:PORT/DATABASE";
-        let refused = || Failure::invalid(complaint).with_hint("the table of the locks is there");
-        Self::new(options.ok_or_else(refused)?).with_prefix(&prefix)
+            let (user, password) = url.login()?;
+            if let Some(user) = user {
+                options = options.username(&user);
+            }
+            if let Some(password) = password.filter(|it| !it.is_empty()) {
+                options = options.password(&password);
+            }
+            if let Some(socket) = url.take("socket unix_socket")? {
+                options = options.socket(socket);
+            }
+            Self::new(options).with_common(url)
+        })
     }
 
     /// The database of `pool`. The store has a few connections of its own with the pool's settings,
     /// so that locks are renewed also while the pool is exhausted.
+    ///
+    /// It keeps a handle to the pool and reads the settings for each new connection, so it follows
+    /// `set_connect_options`. The pool's `after_connect` hook does not run.
     #[must_use]
     pub fn from_pool(pool: &MySqlPool) -> Self {
-        Self::new((*pool.connect_options()).clone())
+        let mut config = Self::new((*pool.connect_options()).clone());
+        config.pool = Some(pool.clone());
+        config
     }
 
-    fn new(options: MySqlConnectOptions) -> Self {
-        Self {
-            options,
-            prefix: String::new(),
-            connect_timeout: Duration::from_secs(5),
-            call_timeout: Duration::from_secs(5),
-            clock: Clock::system(),
-            random: Random::system(),
-            machine: None,
+    setters!(prefix machine);
+
+    /// Connects to the first address that answers. Whole handshakes are raced, because a bare probe
+    /// would count towards the server's `max_connect_errors`.
+    pub(super) async fn connect(&self) -> Result<MySqlConnection, sqlx::Error> {
+        let current = self.pool.as_ref().map(MySqlPool::connect_options);
+        let options = current.as_deref().unwrap_or(&self.options);
+        if options.get_socket().is_some() {
+            return options.connect().await;
         }
-    }
-
-    setters!(prefix connect_timeout call_timeout random machine);
-
-    pub(super) fn settings(&self) -> Settings {
-        Settings::new()
-            .with_prefix(&self.prefix)
-            .with_clock(self.clock.clone())
-            .with_random(self.random.clone())
-            .on_machine(self.machine.clone())
+        let host = options.get_host().trim_matches(['[', ']']);
+        let attempt = |address: SocketAddr| async move {
+            let mut options = options.clone().host(&address.ip().to_string());
+            // A pool may have a server name of its own, which has no getter.
+            if !format!("{options:?}").contains("tls_sni_servername: Some") {
+                options = options.tls_sni_servername(host);
+            }
+            match options.connect().await {
+                Err(sqlx::Error::Io(error)) => Err(error),
+                answer => Ok(answer),
+            }
+        };
+        net::race(host, options.get_port(), attempt).await?
     }
 }
-
-/// The options of a URL that are the connection's.
-const CONNECTION: [&str; 5] = ["socket", "ssl-ca", "ssl-cert", "ssl-key", "ssl-mode"];
 
 /// The address, without user and password.
 impl fmt::Display for Config {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (host, port) = (self.options.get_host(), self.options.get_port());
         let database = self.options.get_database().unwrap_or("");
-        write!(f, "mysql://{host}:{port}/{database}")
-    }
-}
-
-impl fmt::Debug for Config {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Config")
-            .field("address", &self.to_string())
-            .field("prefix", &self.prefix)
-            .finish_non_exhaustive()
+        show(f, "mysql", &format!("{host}:{port}/{database}"))
     }
 }
 
@@ -129,21 +143,5 @@ mod tests {
         assert_eq!(config.to_string(), "mysql://h:3307/shop");
         assert_eq!(config.prefix, "a/");
         assert!(!format!("{config:?} {config}").contains("p@"), "{config:?}");
-    }
-
-    #[test]
-    fn b19_what_is_wrong_is_said_and_no_secret_with_it() {
-        for url in [
-            "mysql:",
-            "mysql://u:hidden@h",
-            "mysql://u:hidden@h:x/d",
-            "mysql://h/d?prefix=%0a",
-            "mysql://h/d?ttl=5s",
-            "mysql://u:hidden@h/d?ssl-mode=hidden",
-            "mysql://h/d?ssl-ca=/does/not/exist",
-        ] {
-            let failure = Config::from_url(url).expect_err(url);
-            assert!(!format!("{failure}").contains("hidden"), "{failure}");
-        }
     }
 }

@@ -1,34 +1,45 @@
 //! Where the database is and how to talk to it.
 
-use std::{fmt, path::Path, str::FromStr, time::Duration};
+use std::fmt;
 
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use sqlx::{PgPool, postgres::PgConnectOptions};
 
-use crate::{
-    backend::{
-        Failure,
-        common::{authorities, setters::setters, text::decoded},
-        register::Settings,
+use crate::backend::{
+    Failure,
+    common::{
+        address::{entries, host_and_port},
+        files,
+        setters::{config, setters},
+        ssl,
+        url::{Url, decoded, invalid_host, show},
     },
-    clock::Clock,
-    random::Random,
 };
 
-/// Where a PostgreSQL database is and how to talk to it.
-///
-/// Made from a URL by [`Config::from_url`], or from a pool by [`Config::from_pool`]. Never prints
-/// the password.
-#[derive(Clone)]
-pub struct Config {
-    /// Of several, one takes locks: the others are standbys, or away.
-    pub(super) servers: Vec<PgConnectOptions>,
-    pub(super) schema: String,
-    pub(super) prefix: String,
-    pub(super) connect_timeout: Duration,
-    pub(super) call_timeout: Duration,
-    pub(super) clock: Clock,
-    pub(super) random: Random,
-    pub(super) machine: Option<String>,
+/// Options of libpq, Prisma and SQLAlchemy that change nothing here. Locks are always taken on the
+/// primary, and `channel_binding=require` gets a warning.
+const IGNORED: &str = "channel_binding client_encoding connection_limit fallback_application_name \
+    gssencmode=disable gssencmode=prefer keepalives keepalives_count keepalives_idle \
+    keepalives_interval load_balance_hosts max_connection_lifetime max_idle_connection_lifetime \
+    pgbouncer pool_timeout prepared_statement_cache_size socket_timeout sslcompression \
+    ssl_min_protocol_version=tlsv1.2 sslnegotiation=postgres sslsni=1 statement-cache-capacity \
+    statement_cache_size supa target_session_attrs tcp_user_timeout";
+
+config! {
+    /// Where a PostgreSQL database is and how to talk to it.
+    ///
+    /// Made from a URL by [`Config::from_url`], or from a pool by [`Config::from_pool`]. Never prints
+    /// the password.
+    required {
+        /// Of several, one takes locks: the others are standbys, or away.
+        servers: Vec<PgConnectOptions>,
+    }
+    optional {
+        pool: Option<PgPool> = None,
+        schema: String = Self::SCHEMA.into(),
+        prefix: String = String::new(),
+        machine: Option<String> = None,
+    }
 }
 
 impl Config {
@@ -49,67 +60,35 @@ impl Config {
     ///
     /// [`Invalid`](crate::ErrorKind::Invalid) says which part is wrong.
     pub fn from_url(url: &str) -> Result<Self, Failure> {
-        let complaint = "the URL is not of the form postgres://USER@HOST:PORT/DATABASE";
-        let (address, query) = url.split_once('?').unwrap_or((url, ""));
-        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
-        let text = |value: &str| {
-            decoded(value, "an option of the URL is not UTF-8").map_err(Failure::invalid)
-        };
-        for option in query.split('&').filter(|text| !text.is_empty()) {
-            match option.split_once('=').unwrap_or((option, "")) {
-                (key @ ("schema" | "prefix"), value) => ours.push((key, value)),
-                (key, value) if CONNECTION.contains(&key) => {
-                    if key == "sslrootcert" {
-                        authorities::read(Path::new(&text(value)?))?;
-                    }
-                    theirs.push(option);
-                }
-                _ => {
-                    return Err(Failure::invalid("the URL has an option that is not known")
-                        .with_hint(format!(
-                            "known are schema, prefix, {}",
-                            CONNECTION.join(", ")
-                        )));
-                }
-            }
-        }
-        let theirs = theirs.join("&");
-        let options = |server| PgConnectOptions::from_str(&format!("{server}?{theirs}")).ok();
-        let servers = each_server(address).map(|all| all.into_iter().map(options).collect());
-        let servers = servers
-            .flatten()
-            .ok_or_else(|| Failure::invalid(complaint))?;
-        let mut config = Self::new(servers);
-        for (key, value) in ours {
-            let value = text(value)?;
-            config = match key {
-                "schema" => config.with_schema(&value)?,
-                _ => config.with_prefix(&value)?,
-            };
-        }
-        Ok(config)
+        Url::read(url, "postgres postgresql", |url| {
+            files::check_variables("PGPASSFILE PGSSLCERT PGSSLKEY PGSSLROOTCERT")?;
+            url.ignore(IGNORED);
+            let schema = url.take("schema")?;
+            let config = Self::new(servers(url)?).with_common(url)?;
+            config.with_schema(schema.as_deref().unwrap_or(Self::SCHEMA))
+        })
     }
 
     /// The database of `pool`. The store opens one connection of its own with the pool's settings,
     /// so that locks are renewed also while the pool is exhausted.
+    ///
+    /// It keeps a handle to the pool and reads the settings for each new connection, so it follows
+    /// `set_connect_options`. The pool's `after_connect` hook does not run.
     #[must_use]
     pub fn from_pool(pool: &PgPool) -> Self {
-        Self::new(vec![(*pool.connect_options()).clone()])
+        let mut config = Self::new(vec![
+            (*pool.connect_options()).clone().extra_float_digits(None),
+        ]);
+        config.pool = Some(pool.clone());
+        config
     }
 
-    fn new(servers: Vec<PgConnectOptions>) -> Self {
+    /// The current settings for one of the servers.
+    pub(super) fn server(&self, index: usize) -> PgConnectOptions {
+        let current = self.pool.as_ref().map(PgPool::connect_options);
+        let options = current.as_deref().unwrap_or(&self.servers[index]);
         // Connection pools refuse settings that they do not know.
-        let plain = |options: PgConnectOptions| options.extra_float_digits(None);
-        Self {
-            servers: servers.into_iter().map(plain).collect(),
-            schema: Self::SCHEMA.into(),
-            prefix: String::new(),
-            connect_timeout: Duration::from_secs(5),
-            call_timeout: Duration::from_secs(5),
-            clock: Clock::system(),
-            random: Random::system(),
-            machine: None,
-        }
+        options.clone().extra_float_digits(None)
     }
 
     /// The schema that has the table; by default `leasehold`. It is made if it is missing.
@@ -143,41 +122,79 @@ impl Config {
         Ok(self)
     }
 
-    setters!(connect_timeout call_timeout random machine);
-
-    pub(super) fn settings(&self) -> Settings {
-        Settings::new()
-            .with_prefix(&self.prefix)
-            .with_clock(self.clock.clone())
-            .with_random(self.random.clone())
-            .on_machine(self.machine.clone())
-    }
+    setters!(machine);
 }
 
-/// The options of a URL that are the connection's.
-const CONNECTION: [&str; 8] = [
-    "application_name",
-    "host",
-    "hostaddr",
-    "options",
-    "sslcert",
-    "sslkey",
-    "sslmode",
-    "sslrootcert",
-];
-
-/// `address` for each of its hosts alone: they share user, password and database.
-fn each_server(address: &str) -> Option<Vec<String>> {
-    let start = address.find("://")? + 3;
-    let end = address[start..]
-        .find('/')
-        .map_or(address.len(), |at| start + at);
-    let start = address[start..end]
-        .rfind('@')
-        .map_or(start, |at| start + at + 1);
-    let (before, hosts, after) = (&address[..start], &address[start..end], &address[end..]);
-    let one = |host| format!("{before}{host}{after}");
-    Some(hosts.split(',').map(one).collect())
+/// The settings for each host. They go through `sqlx`'s URL parser, which alone reads `.pgpass`.
+fn servers(url: &mut Url<'_>) -> Result<Vec<PgConnectOptions>, Failure> {
+    let pair = |name: &str, value: Option<&str>| match value {
+        None | Some("") => String::new(),
+        Some(value) => format!("&{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC)),
+    };
+    let modes = [
+        "disable",
+        "allow",
+        "prefer",
+        "require",
+        "verify-ca",
+        "verify-full",
+    ];
+    let mut shared = ssl::query(url, modes)?;
+    let (user, password) = url.login()?;
+    shared += &(pair("user", user.as_deref()) + &pair("password", password.as_deref()));
+    shared += &pair("dbname", url.take("dbname")?.as_deref());
+    for name in ["application_name", "options"] {
+        shared.extend(url.take_all(name).iter().map(|it| format!("&{name}={it}")));
+    }
+    let mut named = url.take_all("host");
+    // SQLAlchemy repeats `host=HOST:PORT`; otherwise the last one counts.
+    if !named.iter().all(|it| it.contains(':')) {
+        named.drain(..named.len() - 1);
+    }
+    let named = decoded(&named.join(","))?;
+    let addresses = url.take("hostaddr")?.unwrap_or_default();
+    let ports = url.take("port")?.unwrap_or_default();
+    let lists = [url.parts.nodes[0].hosts, &named, &addresses, &ports];
+    let lists = lists.map(|list| entries(list).collect::<Vec<_>>());
+    let server = |index: usize| {
+        // A list has one entry for all servers, or one for each.
+        let entry = |list: usize| {
+            lists[list]
+                .get(if lists[list].len() == 1 { 0 } else { index })
+                .copied()
+        };
+        let ((host, port), named, address) = (host_and_port(entry(0)?)?, entry(1)?, entry(2)?);
+        let (named, own) = host_and_port(named)
+            .filter(|_| !named.starts_with('/'))
+            .unwrap_or((named, None));
+        let host = decoded(host).ok()?;
+        let is_odd = |c: char| c.is_whitespace() || "${}<>".contains(c);
+        if !host.starts_with('/') && host.contains(is_odd) {
+            return None;
+        }
+        // Without a host `sqlx` would prefer a local socket to `hostaddr`.
+        let host = match host.is_empty() && std::env::var_os("PGHOST").is_none() {
+            true => address,
+            false => &host,
+        };
+        let port = own.or(port).map(|port| port.to_string());
+        let query = [
+            ("host", Some(host)),
+            ("host", Some(named)),
+            ("hostaddr", Some(address)),
+            ("port", port.as_deref()),
+            ("port", Some(entry(3)?)),
+        ];
+        let query = query.map(|(name, value)| pair(name, value)).concat();
+        let options: PgConnectOptions = format!("postgres:///{}?{shared}{query}", url.path())
+            .parse()
+            .ok()?;
+        Some(options.extra_float_digits(None))
+    };
+    let count = lists.iter().map(Vec::len).max().unwrap_or(1);
+    (0..count)
+        .map(|index| server(index).ok_or_else(invalid_host))
+        .collect()
 }
 
 /// The address, without user and password.
@@ -188,26 +205,8 @@ impl fmt::Display for Config {
             None => format!("{}:{}", options.get_host(), options.get_port()),
         };
         let hosts: Vec<String> = self.servers.iter().map(host).collect();
-        let database = self
-            .servers
-            .first()
-            .and_then(PgConnectOptions::get_database);
-        write!(
-            f,
-            "postgres://{}/{}",
-            hosts.join(","),
-            database.unwrap_or("")
-        )
-    }
-}
-
-impl fmt::Debug for Config {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Config")
-            .field("address", &self.to_string())
-            .field("schema", &self.schema)
-            .field("prefix", &self.prefix)
-            .finish_non_exhaustive()
+        let database = self.servers[0].get_database().unwrap_or("");
+        show(f, "postgres", &format!("{}/{database}", hosts.join(",")))
     }
 }
 
@@ -230,24 +229,5 @@ mod tests {
         let config = Config::from_url("postgres://al:p%40,@a,b:6432/shop?schema=x").unwrap();
         assert_eq!(config.to_string(), "postgres://a:5432,b:6432/shop");
         assert!(config.servers.iter().all(|it| it.get_username() == "al"));
-    }
-
-    #[test]
-    fn b19_what_is_wrong_is_said_and_no_secret_with_it() {
-        for url in [
-            "postgres:",
-            "postgres://u:hidden@h:x/d",
-            "postgres://u:hidden@a,h:x/d",
-            "postgres://u:hidden@h:99999/d",
-            "postgres://h/d?schema=",
-            "postgres://h/d?schema=Locks",
-            "postgres://h/d?schema=a;b",
-            "postgres://h/d?prefix=%0a",
-            "postgres://h/d?ttl=5s",
-            "postgres://u:hidden@h/d?sslmode=hidden",
-        ] {
-            let failure = Config::from_url(url).expect_err(url);
-            assert!(!format!("{failure}").contains("hidden"), "{failure}");
-        }
     }
 }

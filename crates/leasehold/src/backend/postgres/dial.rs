@@ -1,6 +1,6 @@
 //! Finding the server that takes locks, and whether a connection pool stands before it.
 
-use std::{io, net::SocketAddr, time::Duration};
+use std::{net::SocketAddr, time::Duration};
 
 use sqlx::{
     ConnectOptions,
@@ -10,7 +10,10 @@ use tokio::net::TcpStream;
 
 use super::{config::Config, failure, schema};
 use crate::{
-    backend::{Failure, Sent, common::sql::TIMED_OUT},
+    backend::{
+        Failure, Sent,
+        common::{net, sql::TIMED_OUT},
+    },
     error::ErrorKind,
 };
 
@@ -32,14 +35,8 @@ pub(super) async fn dial(config: &Config, first: usize) -> Result<Dialed, Failur
     let count = config.servers.len();
     let mut reason = None;
     for server in (first..count).chain(0..first) {
-        match dial_one(config, &config.servers[server]).await {
-            Ok((connection, is_direct)) => {
-                return Ok(Dialed {
-                    connection,
-                    server,
-                    is_direct,
-                });
-            }
+        match dial_one(config, server).await {
+            Ok(dialed) => return Ok(dialed),
             // That one is away says less than that another refuses.
             Err(failure) if failure.kind() == ErrorKind::Unavailable && reason.is_some() => {}
             Err(failure) => reason = Some(failure),
@@ -48,12 +45,14 @@ pub(super) async fn dial(config: &Config, first: usize) -> Result<Dialed, Failur
     Err(reason.unwrap_or_else(|| Failure::invalid("the URL names no server")))
 }
 
-async fn dial_one(
-    config: &Config,
-    options: &PgConnectOptions,
-) -> Result<(PgListener, bool), Failure> {
+async fn dial_one(config: &Config, server: usize) -> Result<Dialed, Failure> {
     let failed = |error| failure::from(error, Sent::No).0;
-    let peer = reach(config, options).await.map_err(failed)?;
+    let mut options = config.server(server);
+    let peer = config.clock.within(config.connect_timeout, reach(&options));
+    let peer = peer.await.unwrap_or(Err(TIMED_OUT)).map_err(failed)?;
+    if let Some(peer) = peer {
+        options = options.hostaddr(peer.ip());
+    }
     let pool = PgPoolOptions::new()
         .max_connections(1)
         .max_lifetime(None)
@@ -69,7 +68,7 @@ async fn dial_one(
     let mut connection = connected.map_err(failed)?;
     // Nothing but the session connects again, and then tells everybody.
     connection.eager_reconnect(false);
-    let prepared = schema::prepare(&mut connection, config, options);
+    let prepared = schema::prepare(&mut connection, config, &options);
     let prepared = config.clock.within(config.call_timeout, prepared).await;
     let address = prepared.unwrap_or_else(|| Err(failed(TIMED_OUT)))?;
     // Over a socket in the file system only the port tells them apart.
@@ -77,26 +76,23 @@ async fn dial_one(
         Some(peer) => address.ip() == peer.ip() && address.port() == peer.port(),
         None => address.port() == options.get_port(),
     };
-    Ok((connection, is_direct))
+    Ok(Dialed {
+        connection,
+        server,
+        is_direct,
+    })
 }
 
-/// Looks whether anybody listens there: the connection pool would go on trying, and not say so.
-/// Answers who does, for an address in a network.
-async fn reach(
-    config: &Config,
-    options: &PgConnectOptions,
-) -> Result<Option<SocketAddr>, sqlx::Error> {
-    if options.get_socket().is_some() {
+/// The first of the server's addresses that accepts a connection; `None` for a Unix socket. `sqlx`
+/// would try them one by one, and retry a refused connection without saying so.
+async fn reach(options: &PgConnectOptions) -> Result<Option<SocketAddr>, sqlx::Error> {
+    if options.get_socket().is_some() || options.get_host().starts_with('/') {
         return Ok(None);
     }
-    let address = (options.get_host(), options.get_port());
-    let reached = config
-        .clock
-        .within(config.connect_timeout, TcpStream::connect(address));
-    match reached.await {
-        Some(Ok(stream)) => Ok(stream.peer_addr().ok()),
-        Some(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => Err(error.into()),
-        // The connection itself finds out why.
-        _ => Ok(None),
-    }
+    // `hostaddr` has no getter, and `to_url_lossy` panics on unusual hosts and users.
+    let url = options.clone().host("h").username("u").to_url_lossy();
+    let address = url.query_pairs().find(|(key, _)| key == "hostaddr");
+    let host = address.as_ref().map_or(options.get_host(), |it| &it.1);
+    let stream = net::race(host, options.get_port(), TcpStream::connect).await?;
+    Ok(Some(stream.peer_addr()?))
 }

@@ -12,37 +12,46 @@ use super::{
     failure,
     keys::Prefix,
     replicas::Replicas,
-    topology::{self, Address, Topology},
-    url,
+    topology::{self, Address, Sentinels, Topology},
 };
-use crate::{
-    backend::{Failure, Sent},
-    clock::Clock,
-    random::Random,
+use crate::backend::{
+    Failure, Sent,
+    common::{
+        setters::{config, setters},
+        url::{Url, decoded, malformed, show},
+    },
 };
 
-/// Where a Redis or Valkey server is and how to talk to it.
-///
-/// Made from a URL by [`Config::from_url`]; what a URL should not carry, the password above all,
-/// is set by the `with_` functions. Never prints the password.
-#[derive(Clone)]
-pub struct Config {
-    /// Of the server, or of the first that knows where it is.
-    pub(super) address: Address,
-    pub(super) topology: Topology,
-    pub(super) username: Option<String>,
-    pub(super) password: Option<String>,
-    pub(super) database: u32,
-    pub(super) protocol: Protocol,
-    /// Certificates to trust in place of the system's.
-    pub(super) authorities: Option<PathBuf>,
-    pub(super) prefix: Prefix,
-    pub(super) replicas: Replicas,
-    pub(super) connect_timeout: Duration,
-    pub(super) call_timeout: Duration,
-    pub(super) random: Random,
-    pub(super) clock: Clock,
-    pub(super) dialer: Option<Dialer>,
+const SCHEMES: &str = "redis rediss redis-sentinel rediss-sentinel redis-cluster rediss-cluster \
+    valkey valkeys valkey-sentinel valkeys-sentinel valkey-cluster valkeys-cluster \
+    redis+unix valkey+unix redis+socket unix";
+
+/// Options that only tune redis-py, Celery, go-redis or ioredis.
+const IGNORED: &str = "client_name decode_responses dial_timeout encoding family \
+    health_check_interval max_connections max_retries pool_size read_timeout retry_on_timeout \
+    socket_keepalive socket_timeout timeout write_timeout ssl=false";
+
+config! {
+    /// Where a Redis or Valkey server is and how to talk to it.
+    ///
+    /// Made from a URL by [`Config::from_url`]; what a URL should not carry, the password above all,
+    /// is set by the `with_` functions. Never prints the password.
+    required {
+        /// Of the server, or of the first that knows where it is.
+        address: Address,
+    }
+    optional {
+        topology: Topology = Topology::Alone,
+        username: Option<String> = None,
+        password: Option<String> = None,
+        /// Certificates to trust in place of the system's.
+        authorities: Option<PathBuf> = None,
+        prefix: Prefix = Prefix::default(),
+        database: u32 = 0,
+        protocol: Protocol = Protocol::Best,
+        replicas: Replicas = Replicas::Off,
+        dialer: Option<Dialer> = None,
+    }
 }
 
 /// Which version of the protocol to speak.
@@ -83,26 +92,85 @@ impl Config {
     ///
     /// [`Invalid`](crate::ErrorKind::Invalid) says which part is wrong, never what it holds.
     pub fn from_url(url: &str) -> Result<Self, Failure> {
-        url::parse(url).map_err(Failure::invalid)
+        Url::read(url, SCHEMES, |url| {
+            let tls = ["rediss", "valkeys"]
+                .iter()
+                .any(|it| url.parts.scheme.starts_with(it));
+            let mut config = Self::locate(url, tls)?;
+            (config.username, config.password) = url.login()?;
+            config.database = url
+                .parsed("db virtual_host", "a number", database)?
+                .unwrap_or(config.database);
+            if config.database != 0 && matches!(config.topology, Topology::Cluster(_)) {
+                return Err(malformed(
+                    "names a database in a cluster",
+                    "redis-cluster://HOST,HOST",
+                ));
+            }
+            let path = |it: &str| (!it.is_empty()).then(|| it.into());
+            config.authorities = url.parsed("ca ssl_ca_certs", "the path of a PEM file", path)?;
+            let replicas = url.parsed("replicas", "off, prefer:N or require:N", replicas)?;
+            config.replicas = replicas.unwrap_or(Replicas::Off);
+            let versions = [("2", Protocol::Resp2), ("3", Protocol::Resp3)];
+            config.protocol = url
+                .choice("resp protocol", &versions)?
+                .unwrap_or(Protocol::Best);
+            url.ignore(IGNORED);
+            if tls {
+                // The certificate is always verified.
+                url.ignore("ssl ssl_cert_reqs ssl_check_hostname");
+            } else if config.authorities.is_some()
+                || url.options.iter().any(|it| it.0.starts_with("ssl"))
+            {
+                return Err(malformed("has a TLS option but no TLS scheme", "rediss://"));
+            }
+            config.with_common(url)
+        })
     }
 
-    pub(super) fn new(address: Address) -> Self {
-        Self {
-            address,
-            topology: Topology::Alone,
-            username: None,
-            password: None,
-            database: 0,
-            protocol: Protocol::Best,
-            authorities: None,
-            prefix: Prefix::default(),
-            replicas: Replicas::Off,
-            connect_timeout: Self::CONNECT_TIMEOUT,
-            call_timeout: Self::CALL_TIMEOUT,
-            random: Random::system(),
-            clock: Clock::system(),
-            dialer: None,
+    /// Reads the hosts and the path.
+    fn locate(url: &mut Url<'_>, tls: bool) -> Result<Self, Failure> {
+        let (scheme, mut path) = (url.parts.scheme.clone(), url.path());
+        if scheme == "unix" || scheme.contains('+') {
+            if !url.parts.nodes[0].hosts.is_empty() || path.is_empty() {
+                return Err(malformed("has no socket path", "redis+unix:///PATH"));
+            }
+            let path = format!("/{}", decoded(path)?);
+            return Ok(Self::new(Address::Unix(path.into())));
         }
+        let has_sentinels = scheme.ends_with("-sentinel");
+        let mut addresses = Vec::new();
+        for (host, port) in url.hosts(if has_sentinels { 26379 } else { 6379 })? {
+            let host = host.trim_matches(['[', ']']).into();
+            addresses.push(Address::Tcp { host, port, tls });
+        }
+        let mut config = Self::new(addresses[0].clone());
+        if has_sentinels {
+            let service;
+            (service, path) = path.split_once('/').unwrap_or((path, ""));
+            if service.is_empty() {
+                return Err(malformed(
+                    "has no master name",
+                    "redis-sentinel://HOST,HOST/NAME",
+                ));
+            }
+            config.topology = Topology::Sentinel(Sentinels {
+                addresses,
+                service: decoded(service)?,
+                username: url.take("sentinel_user")?,
+                password: url.take("sentinel_password")?,
+            });
+        } else if scheme.ends_with("-cluster") {
+            config.topology = Topology::Cluster(addresses);
+        } else if addresses.len() > 1 {
+            let form = "redis-sentinel://, redis-cluster:// or redlock://";
+            return Err(malformed("has several hosts", form));
+        }
+        if !path.is_empty() {
+            let invalid = || malformed("has an invalid database number", "redis://HOST:PORT/0");
+            config.database = database(path).ok_or_else(invalid)?;
+        }
+        Ok(config)
     }
 
     /// What every key and channel begins with; by default `lock:`. May be empty.
@@ -115,53 +183,12 @@ impl Config {
         Ok(self)
     }
 
-    /// The user to log in as, instead of the server's default user.
-    #[must_use]
-    pub fn with_username(mut self, username: impl Into<String>) -> Self {
-        self.username = Some(username.into());
-        self
-    }
-
-    /// The password to log in with.
-    #[must_use]
-    pub fn with_password(mut self, password: impl Into<String>) -> Self {
-        self.password = Some(password.into());
-        self
-    }
+    setters!(login clock);
 
     /// How many replicas are to have a lock before it counts as had; by default none.
     #[must_use]
     pub const fn with_replicas(mut self, replicas: Replicas) -> Self {
         self.replicas = replicas;
-        self
-    }
-
-    /// How long connecting may take, all steps together; by default 5 s.
-    #[must_use]
-    pub const fn with_connect_timeout(mut self, limit: Duration) -> Self {
-        self.connect_timeout = limit;
-        self
-    }
-
-    /// How long the server may take to answer a call; by default 5 s. A connection whose server
-    /// takes longer is given up for a new one.
-    #[must_use]
-    pub const fn with_call_timeout(mut self, limit: Duration) -> Self {
-        self.call_timeout = limit;
-        self
-    }
-
-    /// Where random bits come from: for tests that replay.
-    #[must_use]
-    pub fn with_random(mut self, random: Random) -> Self {
-        self.random = random;
-        self
-    }
-
-    /// The clock that limits and deadlines go by: for tests in virtual time.
-    #[must_use]
-    pub fn with_clock(mut self, clock: Clock) -> Self {
-        self.clock = clock;
         self
     }
 
@@ -218,6 +245,12 @@ impl Config {
             )
             .with_hint("build the crate leasehold with the feature \"redis-tls\""));
         }
+        #[cfg(feature = "redis-tls")]
+        if matches!(address, ConnectionAddr::TcpTls { .. }) {
+            // The client library uses the process's default provider, and panics if there is none
+            // and two are compiled in. One that the application has installed stays.
+            let _ = rustls::crypto::ring::default_provider().install_default();
+        }
         if self.username.is_some() && self.password.is_none() {
             // Else the client library would log in as the default user, without a word.
             return Err(Failure::invalid("a user is given without a password"));
@@ -259,38 +292,39 @@ impl Config {
     }
 }
 
+fn replicas(text: &str) -> Option<Replicas> {
+    let count = |text: &str| text.parse().ok().filter(|&count| count > 0);
+    match text.split_once(':') {
+        Some(("prefer", text)) => count(text).map(Replicas::Prefer),
+        Some(("require", text)) => count(text).map(Replicas::Require),
+        _ => (text == "off").then_some(Replicas::Off),
+    }
+}
+
+fn database(text: &str) -> Option<u32> {
+    text.parse().ok().filter(|&number| number <= 1_000_000)
+}
+
 /// Where it leads, without user and password.
 impl fmt::Display for Config {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (address, database) = (&self.address, self.database);
         match &self.topology {
-            Topology::Alone | Topology::Member => address.write_url(f, database),
+            Topology::Alone | Topology::Member => match address {
+                Address::Unix(path) if path.to_string_lossy().contains('@') => {
+                    show(f, address.scheme(), &address.to_string())
+                }
+                _ => address.write_url(f, database),
+            },
             Topology::Cluster(members) => {
                 let scheme = address.scheme();
                 write!(f, "{scheme}-cluster://{}", topology::listed(members))
             }
             Topology::Sentinel(sentinels) => {
-                let scheme = address.scheme();
-                write!(f, "{scheme}-sentinel://{sentinels}/{database}")
+                let scheme = format!("{}-sentinel", address.scheme());
+                show(f, &scheme, &format!("{sentinels}/{database}"))
             }
         }
-    }
-}
-
-impl fmt::Debug for Config {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Config")
-            .field("address", &self.address)
-            .field("topology", &self.topology)
-            .field("username", &self.username)
-            .field("password", &self.password.as_ref().map(|_| "..."))
-            .field("database", &self.database)
-            .field("protocol", &self.protocol)
-            .field("prefix", &self.prefix)
-            .field("replicas", &self.replicas)
-            .field("connect_timeout", &self.connect_timeout)
-            .field("call_timeout", &self.call_timeout)
-            .finish_non_exhaustive()
     }
 }
 
@@ -298,6 +332,21 @@ impl fmt::Debug for Config {
 mod tests {
     use super::*;
     use crate::error::ErrorKind;
+
+    #[test]
+    fn b19_every_part_is_read() {
+        let config =
+            Config::from_url("redis://us%40er:p%40ss%3Aw%2Frd%23%25%26%3D%2B%20%C3%A9@h:7/3")
+                .unwrap();
+        assert_eq!(config.username.as_deref(), Some("us@er"));
+        assert_eq!(config.password.as_deref(), Some("p@ss:w/rd#%&=+ é"));
+        assert_eq!(config.to_string(), "redis://h:7/3");
+        let config =
+            Config::from_url("redis://h?prefix=app%3A&resp=3&replicas=prefer%3A2").unwrap();
+        assert_eq!(config.replicas, Replicas::Prefer(2));
+        assert_eq!(config.prefix.as_str(), "app:");
+        assert_eq!(config.protocol, Protocol::Resp3);
+    }
 
     #[test]
     fn b19_a_user_without_a_password_is_not_the_default_user() {

@@ -1,13 +1,26 @@
 //! Connections that are made in another way than by the client library.
 
-use std::{fmt, future::Future, io, pin::Pin, sync::Arc};
+use std::{
+    fmt,
+    future::Future,
+    io,
+    net::{IpAddr, SocketAddr},
+    pin::Pin,
+    sync::Arc,
+};
 
 use redis::{
-    AsyncConnectionConfig, Client, RedisConnectionInfo, RedisResult,
+    AsyncConnectionConfig, Client, ConnectionAddr, RedisConnectionInfo, RedisFuture, RedisResult,
     aio::{MultiplexedConnection, PubSub},
+    io::AsyncDNSResolver,
 };
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+};
 use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::backend::common::net;
 
 /// What a socket is, and whatever can stand in for one.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -46,10 +59,6 @@ impl Dialer {
         });
         Ok((connection, stop.drop_guard()))
     }
-
-    async fn listen(&self, login: &RedisConnectionInfo) -> RedisResult<PubSub> {
-        PubSub::new(login, (self.0)().await?).await
-    }
 }
 
 impl fmt::Debug for Dialer {
@@ -67,6 +76,7 @@ pub(super) async fn open(
 ) -> RedisResult<(MultiplexedConnection, Option<DropGuard>)> {
     match dialer {
         None => {
+            let settings = settings.set_dns_resolver(Resolver);
             let opened = client.get_multiplexed_async_connection_with_config(&settings);
             Ok((opened.await?, None))
         }
@@ -80,11 +90,32 @@ pub(super) async fn open(
 
 /// A connection for pushes, in RESP2.
 pub(super) async fn listen(client: &Client, dialer: Option<&Dialer>) -> RedisResult<PubSub> {
-    match dialer {
-        None => client.get_async_pubsub().await,
-        Some(dialer) => {
-            let login = client.get_connection_info().redis_settings();
-            dialer.listen(login).await
+    let info = client.get_connection_info();
+    match (dialer, info.addr()) {
+        (Some(dialer), _) => PubSub::new(info.redis_settings(), (dialer.0)().await?).await,
+        // The client library takes no resolver here, so it is given addresses.
+        (None, ConnectionAddr::Tcp(host, port)) if host.parse::<IpAddr>().is_err() => {
+            let peer = net::race(host, *port, TcpStream::connect)
+                .await?
+                .peer_addr()?;
+            let address = ConnectionAddr::Tcp(peer.ip().to_string(), *port);
+            Client::open(info.clone().set_addr(address))?
+                .get_async_pubsub()
+                .await
         }
+        (None, _) => client.get_async_pubsub().await,
+    }
+}
+
+/// The client library races the addresses itself.
+struct Resolver;
+
+impl AsyncDNSResolver for Resolver {
+    fn resolve<'a, 'b: 'a>(
+        &'a self,
+        host: &'b str,
+        port: u16,
+    ) -> RedisFuture<'a, Box<dyn Iterator<Item = SocketAddr> + Send + 'a>> {
+        Box::pin(async move { Ok(Box::new(net::resolve(host, port).await?.into_iter()) as _) })
     }
 }

@@ -54,7 +54,6 @@ mod state;
 mod tls;
 mod together;
 mod topology;
-mod url;
 mod wire;
 
 /// Locks on Redis or Valkey: on one server, on the primary that Sentinels name, or on a cluster.

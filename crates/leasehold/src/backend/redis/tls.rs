@@ -16,7 +16,7 @@ pub(super) fn client(
 ) -> Result<RedisResult<Client>, Failure> {
     let trusted = redis::TlsCertificates {
         client_tls: None,
-        root_cert: Some(common::authorities::read(authorities)?),
+        root_cert: Some(common::files::read(authorities)?),
     };
     Ok(Client::build_with_tls(info, trusted))
 }

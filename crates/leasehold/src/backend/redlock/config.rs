@@ -2,9 +2,17 @@
 
 use std::{fmt, time::Duration};
 
-use percent_encoding::percent_decode_str;
-
-use crate::{backend::Failure, clock::Clock, random::Random};
+use crate::{
+    backend::{
+        Failure,
+        common::{
+            setters::{TIMEOUT, setters},
+            url::{Url, malformed, unencoded},
+        },
+    },
+    clock::Clock,
+    random::Random,
+};
 
 /// What holds for all nodes together.
 #[derive(Clone, Debug)]
@@ -24,7 +32,7 @@ impl Settings {
     pub const fn new() -> Self {
         Self {
             max_ttl: Self::MAX_TTL,
-            connect_timeout: Duration::from_secs(5),
+            connect_timeout: TIMEOUT,
             random: Random::system(),
             clock: Clock::system(),
         }
@@ -39,19 +47,7 @@ impl Settings {
         self
     }
 
-    /// How long connecting to a majority may take; by default 5 s.
-    #[must_use]
-    pub const fn with_connect_timeout(mut self, limit: Duration) -> Self {
-        self.connect_timeout = limit;
-        self
-    }
-
-    /// Where random bits come from.
-    #[must_use]
-    pub fn with_random(mut self, random: Random) -> Self {
-        self.random = random;
-        self
-    }
+    setters!(connect_timeout random);
 }
 
 impl Default for Settings {
@@ -91,65 +87,37 @@ impl Config {
     ///
     /// [`Invalid`](crate::ErrorKind::Invalid) says which part is wrong, never what it holds.
     pub fn from_url(url: &str) -> Result<Self, Failure> {
-        let (scheme, rest) = url.split_once("://").unwrap_or_default();
-        let scheme = match scheme {
-            "redlock" => "redis",
-            "redlocks" => "rediss",
-            _ => return Err(Failure::invalid("the URL does not begin with redlock://")),
-        };
-        let (nodes, options) = rest.split_once('?').unwrap_or((rest, ""));
-        let mut settings = Settings::new();
-        let mut passed_on = Vec::new();
-        for option in options.split('&').filter(|option| !option.is_empty()) {
-            match option.split_once('=').unwrap_or((option, "")) {
-                ("max_ttl", value) => settings.max_ttl = duration(value)?,
-                _ => passed_on.push(option),
+        Url::read(url, "redlock redlocks", |url| {
+            // Skipping the entry would give this client a smaller quorum than the others have.
+            if url.parts.nodes.iter().any(|node| node.hosts.is_empty()) {
+                let form = "every node: redlock://HOST:PORT,HOST:PORT,HOST:PORT";
+                return Err(malformed("has an empty entry in its list of nodes", form));
             }
-        }
-        let mut options = passed_on.join("&");
-        if !options.is_empty() {
-            options.insert(0, '?');
-        }
-        let nodes: Vec<&str> = nodes.split(',').collect();
-        if nodes.iter().any(|node| node.is_empty()) {
-            return Err(
-                Failure::invalid("the URL's list of nodes has an empty entry")
-                    .with_hint("redlock://HOST:PORT,HOST:PORT,HOST:PORT"),
-            );
-        }
-        let full = |node: &&str| format!("{scheme}://{node}{options}");
-        Ok(Self {
-            settings,
-            nodes: nodes.iter().map(full).collect(),
+            if url.parts.is_ambiguous() {
+                return Err(unencoded());
+            }
+            let mut settings = Settings::new();
+            settings.max_ttl = url.span("max_ttl", 100)?.unwrap_or(Settings::MAX_TTL);
+            let options = url
+                .options
+                .iter()
+                .map(|(key, value)| format!("&{key}={value}"));
+            let options = options.collect::<String>().replacen('&', "?", 1);
+            settings.connect_timeout = url.connect_timeout()?.unwrap_or(TIMEOUT);
+            url.options.clear();
+            let scheme = url.parts.scheme.replace("redlock", "redis");
+            let nodes = url.parts.nodes.iter();
+            let nodes = nodes
+                .map(|it| format!("{scheme}://{}{options}", it.text))
+                .collect();
+            Ok(Self { settings, nodes })
         })
     }
-}
-
-/// A whole number with `ms`, `s` or `m`.
-fn duration(text: &str) -> Result<Duration, Failure> {
-    let complaint =
-        || Failure::invalid("the URL's option max_ttl is not of the form 60s, 500ms or 2m");
-    let text = percent_decode_str(text)
-        .decode_utf8()
-        .map_err(|_| complaint())?;
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let unit = match &text[digits.len()..] {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        _ => return Err(complaint()),
-    };
-    let count: u64 = digits.parse().map_err(|_| complaint())?;
-    let millis = count
-        .checked_mul(unit)
-        .filter(|millis| (100..=86_400_000).contains(millis));
-    Ok(Duration::from_millis(millis.ok_or_else(complaint)?))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::ErrorKind;
 
     #[test]
     fn nodes_and_options_are_told_apart() {
@@ -168,22 +136,5 @@ mod tests {
         let plain = Config::from_url("redlocks://a").unwrap();
         assert_eq!(plain.nodes, ["rediss://a"]);
         assert_eq!(plain.settings.max_ttl, Settings::MAX_TTL);
-    }
-
-    #[test]
-    fn what_is_wrong_is_said() {
-        for url in [
-            "redis://a",
-            "redlock://a,,b",
-            "redlock://",
-            "redlock://a?max_ttl=1",
-            "redlock://a?max_ttl=1ms",
-        ] {
-            assert_eq!(
-                Config::from_url(url).unwrap_err().kind(),
-                ErrorKind::Invalid,
-                "{url}"
-            );
-        }
     }
 }

@@ -2,33 +2,34 @@
 
 use std::{fmt, time::Duration};
 
-use super::{keys::Layout, keys::Tree, url};
-use crate::{
-    backend::{Failure, common::setters::setters},
-    clock::Clock,
-    random::Random,
+use super::keys::{Layout, Tree};
+use crate::backend::{
+    Failure,
+    common::{
+        setters::config,
+        url::{Url, decoded, malformed, show},
+    },
 };
 
-/// Where the servers of a ZooKeeper are and how to talk to them.
-///
-/// Made from a URL by [`Config::from_url`]. Never prints the password.
-#[derive(Clone)]
-pub struct Config {
-    /// `host:port,host:port`, as the client library reads it.
-    pub(super) servers: String,
-    pub(super) chroot: String,
-    pub(super) prefix: String,
-    /// `user:password` of the digest scheme.
-    pub(super) login: Option<String>,
-    pub(super) creator_only: bool,
-    pub(super) layout: Layout,
-    pub(super) session_timeout: Duration,
-    /// None: as the servers say.
-    pub(super) sync_window: Option<Duration>,
-    pub(super) connect_timeout: Duration,
-    pub(super) call_timeout: Duration,
-    pub(super) clock: Clock,
-    pub(super) random: Random,
+config! {
+    /// Where the servers of a ZooKeeper are and how to talk to them.
+    ///
+    /// Made from a URL by [`Config::from_url`]. Never prints the password.
+    required {
+        /// `host:port,host:port`, as the client library reads it.
+        servers: String,
+    }
+    optional {
+        chroot: String = String::new(),
+        prefix: String = Self::PREFIX.into(),
+        /// `user:password` of the digest scheme.
+        login: Option<String> = None,
+        creator_only: bool = false,
+        layout: Layout = Layout::Mutex,
+        session_timeout: Duration = Self::SESSION_TIMEOUT,
+        /// None: as the servers say.
+        sync_window: Option<Duration> = None,
+    }
 }
 
 impl Config {
@@ -53,24 +54,30 @@ impl Config {
     /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) says which part is wrong, never what it
     /// holds.
     pub fn from_url(url: &str) -> Result<Self, Failure> {
-        url::parse(url).map_err(Failure::invalid)
-    }
-
-    pub(super) fn new(servers: String) -> Self {
-        Self {
-            servers,
-            chroot: String::new(),
-            prefix: Self::PREFIX.into(),
-            login: None,
-            creator_only: false,
-            layout: Layout::Mutex,
-            session_timeout: Self::SESSION_TIMEOUT,
-            sync_window: None,
-            connect_timeout: Duration::from_secs(5),
-            call_timeout: Duration::from_secs(5),
-            clock: Clock::system(),
-            random: Random::system(),
-        }
+        Url::read(url, "zookeeper", |url| {
+            if url.parts.nodes[0].hosts.trim_matches([',', ' ']).is_empty() {
+                return Err(malformed("has no host", "zookeeper://HOST:PORT,HOST:PORT"));
+            }
+            let mut config = Self::new(url.addresses(2181)?.join(","));
+            config.login = match url.login()? {
+                (None, None) => None,
+                (Some(user), Some(secret)) if !user.contains(':') => {
+                    Some(format!("{user}:{secret}"))
+                }
+                _ => return Err(malformed("has an invalid login", "USER:PASSWORD@HOST")),
+            };
+            let chroot = decoded(url.parts.nodes[0].path)?;
+            config.chroot = chroot.trim_end_matches('/').into();
+            config.tree()?;
+            let timeout = url.span("session_timeout", 100)?;
+            config.session_timeout = timeout.unwrap_or(Self::SESSION_TIMEOUT);
+            config.sync_window = url.span("sync_window", 0)?;
+            let acl = url.choice("acl", &[("open", false), ("creator", true)])?;
+            config.creator_only = acl.unwrap_or(false);
+            let layouts = [("mutex", Layout::Mutex), ("read-write", Layout::ReadWrite)];
+            config.layout = url.choice("layout", &layouts)?.unwrap_or(Layout::Mutex);
+            config.with_common(url)
+        })
     }
 
     /// The node under which the names are, within the URL's chroot; by default `/locks`. May be
@@ -116,8 +123,6 @@ impl Config {
         self
     }
 
-    setters!(connect_timeout call_timeout random);
-
     /// The nodes of the names.
     pub(super) fn tree(&self) -> Result<Tree, Failure> {
         Tree::new(&format!("{}/{}", self.chroot, self.prefix)).map_err(Failure::invalid)
@@ -137,22 +142,7 @@ impl Config {
 /// The servers' addresses without user and password.
 impl fmt::Display for Config {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "zookeeper://{}{}", self.servers, self.chroot)
-    }
-}
-
-impl fmt::Debug for Config {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Config")
-            .field("servers", &self.servers)
-            .field("chroot", &self.chroot)
-            .field("prefix", &self.prefix)
-            .field("login", &self.login.as_ref().map(|_| "..."))
-            .field("creator_only", &self.creator_only)
-            .field("layout", &self.layout)
-            .field("session_timeout", &self.session_timeout)
-            .field("sync_window", &self.sync_window)
-            .finish_non_exhaustive()
+        show(f, "zookeeper", &format!("{}{}", self.servers, self.chroot))
     }
 }
 
@@ -161,7 +151,28 @@ mod tests {
     use super::*;
 
     #[test]
+    fn every_part_is_read() {
+        let config = Config::from_url(
+            "zookeeper://al:p%40%3Ass@a,b:2182,[::1]:3/x/y?prefix=l&session_timeout=30s\
+             &sync_window=500ms&acl=creator&layout=read-write",
+        )
+        .unwrap();
+        assert_eq!(config.servers, "a:2181,b:2182,[::1]:3");
+        assert_eq!(config.tree().unwrap().node("n"), "/x/y/l/n");
+        assert_eq!(config.login.as_deref(), Some("al:p@:ss"));
+        assert!(config.creator_only && config.layout == Layout::ReadWrite);
+        assert_eq!(config.session_timeout, Duration::from_secs(30));
+        assert_eq!(config.sync_window, Some(Duration::from_millis(500)));
+        assert!(!format!("{config:?} {config}").contains("p@"), "{config:?}");
+        let plain = Config::from_url("zookeeper://h").unwrap();
+        assert_eq!(plain.tree().unwrap().node("n"), "/locks/n");
+        assert_eq!(plain.to_string(), "zookeeper://h:2181");
+    }
+
+    #[test]
     fn what_is_set_is_checked_and_kept() {
+        let config = Config::from_url("zookeeper://a?acl=creator").unwrap();
+        assert!(config.check().is_err());
         let config = Config::new("host".into()).with_login("me", "secret");
         assert_eq!(config.login.as_deref(), Some("me:secret"));
         assert!(config.clone().with_prefix("a/../b").is_err());

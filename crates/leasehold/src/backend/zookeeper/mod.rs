@@ -29,7 +29,6 @@ mod keys;
 mod read;
 mod session;
 mod steps;
-mod url;
 
 /// Locks as ephemeral nodes of a ZooKeeper.
 pub struct ZooKeeper {

@@ -1,0 +1,47 @@
+//! Bounded reads of certificate, key and credential files.
+
+use std::{env, fs::File, io, io::Read, path::Path};
+
+use crate::backend::Failure;
+
+/// About twenty times the size of a system's CA bundle.
+const LIMIT: u64 = 4 << 20;
+
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
+    bounded(path).map_err(|error| refused(path, &error))
+}
+
+/// Refuses an oversized file that a client library would read without a limit. Other errors are
+/// left to that library, which may not need the file.
+pub(crate) fn check_size(path: &Path) -> Result<(), Failure> {
+    #[cfg(unix)]
+    if let Ok(metadata) = path.metadata()
+        && std::os::unix::fs::FileTypeExt::is_fifo(&metadata.file_type())
+    {
+        // A pipe can be read only once.
+        return Ok(());
+    }
+    match bounded(path) {
+        Err(error) if error.kind() == io::ErrorKind::FileTooLarge => Err(refused(path, &error)),
+        _ => Ok(()),
+    }
+}
+
+/// [`check_size`] for the files that these environment variables name.
+pub(crate) fn check_variables(variables: &str) -> Result<(), Failure> {
+    let mut paths = variables.split(' ').filter_map(env::var_os);
+    paths.try_for_each(|path| check_size(path.as_ref()))
+}
+
+fn bounded(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if File::open(path)?.take(LIMIT + 1).read_to_end(&mut bytes)? as u64 > LIMIT {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    Ok(bytes)
+}
+
+fn refused(path: &Path, error: &io::Error) -> Failure {
+    Failure::invalid(format!("cannot read {path:?}: {error}"))
+        .with_hint("certificate and credential files must be readable, and at most 4 MiB")
+}

@@ -1,0 +1,66 @@
+//! What is risky about a valid URL: logged on connect, and reported by `doctor`.
+
+use std::{collections::BTreeSet, env, sync::Mutex};
+
+use super::address::{Parts, entries, is_in, options};
+use crate::backend::{Finding, health::Check};
+
+const HOST: Check = Check::new(
+    "host",
+    "each machine locks in a store of its own",
+    "name the host in the URL; is a variable unset?",
+);
+const TLS: Check = Check::new(
+    "tls",
+    "a security option of the URL is not enforced",
+    "authenticate the server with sslmode=verify-full (MySQL: ssl-mode=VERIFY_IDENTITY) instead",
+);
+
+pub(crate) fn of(url: &str) -> Vec<Finding> {
+    let parts = Parts::of(url);
+    let option = |names| {
+        let last = options(parts.query).filter(|it| is_in(names, it.0)).last();
+        last.map(|it| it.1.to_ascii_lowercase())
+            .filter(|it| !it.is_empty())
+    };
+    let libpq = |name| {
+        env::var(name)
+            .ok()
+            .filter(|_| parts.scheme.starts_with("postgres"))
+    };
+    let is_path = ["file", "unix", "socket"]
+        .iter()
+        .any(|it| parts.scheme.ends_with(it));
+    let elsewhere = option("host hostaddr socket unix_socket");
+    let elsewhere = elsewhere.or(libpq("PGHOST")).or(libpq("PGHOSTADDR"));
+    let mut hosts = parts.nodes.iter().flat_map(|node| entries(node.hosts));
+    let mut findings = Vec::new();
+    if !is_path && elsewhere.is_none() && hosts.any(|it| it.is_empty() || it.starts_with(':')) {
+        findings.push(HOST.risk("an empty host in the URL means this machine, 127.0.0.1"));
+    }
+    if option("channel_binding").is_some_and(|it| it == "require") {
+        findings.push(TLS.risk("channel_binding=require is not supported"));
+    }
+    let mode = option("sslmode ssl-mode ssl_mode ssl").or(libpq("PGSSLMODE"));
+    let verifies = mode.is_some_and(|it| it.starts_with("verify") || it == "true")
+        || option("sslaccept ssl_verify_cert ssl_verify_identity")
+            .is_some_and(|it| is_in("true strict", &it));
+    let ca = option("sslrootcert ssl-ca ssl_ca sslca").filter(|it| it != "system");
+    let prisma_ca = option("sslcert").filter(|_| option("sslkey").is_none());
+    if ca.or(prisma_ca).is_some() && !verifies {
+        findings.push(TLS.risk("the CA file is not used in this SSL mode"));
+    }
+    findings
+}
+
+/// Logs `warning` once in this process, however often connecting is retried.
+pub(crate) fn log_once(warning: String) {
+    static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    // Never waits: in a forked child the mutex may stay locked.
+    if LOGGED
+        .try_lock()
+        .map_or(true, |mut it| it.insert(warning.clone()))
+    {
+        tracing::warn!("{warning}");
+    }
+}
