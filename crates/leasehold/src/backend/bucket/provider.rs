@@ -9,7 +9,7 @@ use object_store::{
     gcp::GoogleCloudStorageBuilder,
 };
 
-use super::connector::Connector;
+use super::{connector::Connector, credentials::with_fallback};
 use crate::backend::{
     Failure,
     common::{
@@ -17,6 +17,7 @@ use crate::backend::{
         url::{Url, decoded},
     },
 };
+use crate::clock::Clock;
 
 /// Sets the options of `$url` that `$builder` knows. It has read the environment.
 macro_rules! open {
@@ -38,10 +39,11 @@ macro_rules! open {
             max_retries: 0,
             ..RetryConfig::default()
         };
-        let opened = builder
-            .with_retry(retry)
-            .with_http_connector(Connector)
-            .build();
+        let builder = builder.with_retry(retry).with_http_connector(Connector);
+        // Only a built store reveals the credential provider that the environment selects.
+        let plain = builder.clone().build().map_err(refused)?;
+        let credentials = with_fallback(plain.credentials(), Clock::system());
+        let opened = builder.with_credentials(credentials).build();
         Ok(Arc::new(opened.map_err(refused)?))
     }};
 }
