@@ -176,15 +176,40 @@ impl Client {
     ///
     /// Safe: it changes nothing.
     pub async fn list(&self, prefix: &str) -> Result<Vec<Status>> {
-        let mut entries = Vec::new();
+        let (entries, missing) = self.list_partial(prefix).await?;
+        missing.map_or(Ok(entries), Err)
+    }
+
+    /// Like [`Client::list`], but if only some shards of a Redis Cluster are unavailable, returns
+    /// the locks of the others together with an error that names the missing slots.
+    ///
+    /// # Errors
+    ///
+    /// `Unavailable`, `Denied`: nothing could be listed.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: it changes nothing.
+    pub async fn list_partial(&self, prefix: &str) -> Result<(Vec<Status>, Option<Error>)> {
+        let shared = &self.driver.shared;
+        let (mut entries, mut missing) = (Vec::new(), None);
         let mut after: Option<String> = None;
         loop {
-            let call = self.driver.shared.backend.list(prefix, after.as_deref());
-            let page = self.bounded(call, "list").await?;
+            let call = shared.backend.list(prefix, after.as_deref());
+            let page = match self.bounded(async { Ok(call.await) }, "list").await? {
+                Ok(page) => page,
+                Err(mut failure) => {
+                    let Some(page) = failure.take_partial() else {
+                        return Err(shared.error(failure));
+                    };
+                    missing = Some(shared.error(failure));
+                    page
+                }
+            };
             entries.extend(page.entries);
             match page.next {
                 Some(next) => after = Some(next),
-                None => return Ok(entries),
+                None => return Ok((entries, missing)),
             }
         }
     }

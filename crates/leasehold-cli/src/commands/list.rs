@@ -21,15 +21,17 @@ pub(crate) async fn run(args: &List, global: &Global, talk: &Talk) -> Result<Exi
     let store = Store::find(global, talk)?;
     let client = store.connect().await?;
     let prefix = &args.prefix_of_names;
-    let locks = client.list(prefix).await;
-    let mut locks = locks?;
+    let (mut locks, missing) = client.list_partial(prefix).await?;
     locks.sort_by(|a, b| a.name.cmp(&b.name));
     if global.json {
         let locks: Vec<Value> = locks.iter().map(show::object).map(Value::Object).collect();
         let mut object = store.object();
         object.insert("locks".into(), locks.into());
+        if let Some(error) = &missing {
+            object.insert("incomplete".into(), error.to_string().into());
+        }
         output::json(object)?;
-    } else if locks.is_empty() {
+    } else if locks.is_empty() && missing.is_none() {
         let which = match prefix.as_str() {
             "" => String::new(),
             prefix => format!(" that begins with {}", word(prefix)),
@@ -37,11 +39,13 @@ pub(crate) async fn run(args: &List, global: &Global, talk: &Talk) -> Result<Exi
         output::data(&format!(
             "no lock{which} is held or waited for in {store}\n"
         ))?;
-    } else {
+    } else if !locks.is_empty() {
         talk.say(Level::Info, format!("locks in {store}"));
         output::data(&text(&locks, global.verbose > 0))?;
     }
-    Ok(Exit::YES)
+    missing.map_or(Ok(Exit::YES), |error| {
+        Err(Problem::from(error).hint("the list is incomplete: locks in these slots are not shown"))
+    })
 }
 
 /// A line for each holder: name, how it is held, what is left, how many wait, who.

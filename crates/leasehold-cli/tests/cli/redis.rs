@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use leasehold_testkit::servers::{RedisServer, SentinelSet, refusing_address};
+use leasehold_testkit::servers::{RedisCluster, RedisServer, SentinelSet, refusing_address};
 use nix::sys::signal::Signal;
 
 use super::kit::{Marker, Running, Store, assert_in_time, bare, finish, wait_until};
@@ -258,4 +258,34 @@ fn a_holder_warns_when_no_sentinel_responds() {
     });
     store.let_end();
     assert_eq!(running.end().code(), 0);
+}
+
+#[test]
+fn a_silent_shard_is_named_and_the_others_are_listed() {
+    let cluster = RedisCluster::of(2, 0);
+    let store = Store::at(&cluster.url());
+    for name in ["a", "b"] {
+        assert_eq!(store.ask(["acquire", name, "--ttl", "1h"]).code(), 0);
+    }
+    let up = if cluster.primary("lock:a") == 0 {
+        "a"
+    } else {
+        "b"
+    };
+    cluster
+        .server(0)
+        .cli(&["CONFIG", "SET", "cluster-node-timeout", "600000"]);
+    cluster.server(1).pause();
+    let silent = format!("{} (slots 8192-16383)", cluster.server(1).address());
+    let (text, json) = (store.start(["list"]), store.start(["list", "--json"]));
+    let (text, json) = (text.end(), json.end());
+    assert_eq!((text.code(), json.code()), (2, 2), "{text:?} {json:?}");
+    assert!(text.stdout.contains(&format!("\n{up} ")), "{text:?}");
+    assert!(text.stderr.contains(&silent), "{text:?}");
+    let json = json.json();
+    assert_eq!(json["locks"][0]["name"], up, "{json}");
+    assert!(
+        json["incomplete"].as_str().unwrap().contains(&silent),
+        "{json}"
+    );
 }

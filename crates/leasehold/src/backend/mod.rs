@@ -313,6 +313,7 @@ struct Cause {
     sent: Sent,
     message: String,
     hint: Option<String>,
+    partial: Option<Page>,
     source: Option<Arc<dyn StdError + Send + Sync>>,
 }
 
@@ -325,6 +326,7 @@ impl Failure {
             sent,
             message: message.into(),
             hint: None,
+            partial: None,
             source: None,
         }))
     }
@@ -402,6 +404,27 @@ impl Failure {
     #[must_use]
     pub const fn is_passing(&self) -> bool {
         matches!(self.0.kind, ErrorKind::Unavailable | ErrorKind::Ambiguous)
+    }
+
+    /// A background task is gone. Not transient, so that callers fail instead of retrying forever.
+    #[cfg(any(feature = "file", feature = "redis"))]
+    pub(crate) fn panicked() -> Self {
+        Self::new(
+            ErrorKind::Protocol,
+            Sent::No,
+            "a background task of the store panicked",
+        )
+        .with_hint("reconnect, and report the panic as a bug")
+    }
+
+    /// The same failure of a listing, with what the available part of the store has.
+    pub(crate) fn with_partial(mut self, page: Page) -> Self {
+        self.0.partial = Some(page);
+        self
+    }
+
+    pub(crate) fn take_partial(&mut self) -> Option<Page> {
+        self.0.partial.take()
     }
 
     pub(crate) fn source(&self) -> Option<Arc<dyn StdError + Send + Sync>> {

@@ -148,13 +148,3 @@ pub enum News {
     /// The owner was put out by force here.
     Revoked(Owner),
 }
-
-#[cfg(any(feature = "file", feature = "redis"))]
-impl Failure {
-    /// A background task is gone. Not transient, so that callers fail instead of retrying forever.
-    pub(crate) fn panicked() -> Self {
-        let message = "a background task of the store panicked";
-        Self::new(crate::error::ErrorKind::Protocol, super::Sent::No, message)
-            .with_hint("reconnect, and report the panic as a bug")
-    }
-}

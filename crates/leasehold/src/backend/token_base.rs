@@ -140,9 +140,17 @@ impl Backend for TokenBase {
     }
 
     async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
-        let Page { entries, next } = self.below.list(prefix, after).await?;
-        let entries = entries.into_iter().map(|status| self.status(status));
-        Ok(Page::new(entries.collect(), next))
+        let shift = |Page { entries, next }| {
+            Page::new(
+                entries.into_iter().map(|it| self.status(it)).collect(),
+                next,
+            )
+        };
+        let page = self.below.list(prefix, after).await.map(shift);
+        page.map_err(|mut failure| match failure.take_partial() {
+            Some(page) => failure.with_partial(shift(page)),
+            None => failure,
+        })
     }
 
     async fn ask(&self, name: &Name, observed: &str) -> Result<bool, Failure> {

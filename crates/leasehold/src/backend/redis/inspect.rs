@@ -31,10 +31,17 @@ impl Redis {
 
     /// The page behind `after`, by name.
     pub(super) async fn page(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
-        let links = self.servers.links().await?;
+        let (links, missing) = self.servers.probe().await;
         let limit = self.config.call_timeout;
         let ask = |calls| -> Reply<'_, _> { Box::pin(self.servers.run_all(calls, limit)) };
-        page(&links, &ask, self.prefix(), prefix, after).await
+        match (
+            page(&links, &ask, self.prefix(), prefix, after).await,
+            missing,
+        ) {
+            (page, None) => page,
+            (Ok(page), Some(missing)) if !links.is_empty() => Err(missing.with_partial(page)),
+            (_, Some(missing)) => Err(missing),
+        }
     }
 }
 
