@@ -28,7 +28,7 @@ pub enum Fault {
     ReplyLost,
     /// The request is lost until [`Proxy::deliver_late`](super::Proxy::deliver_late).
     RequestLate,
-    /// This request and all later ones are refused, on every connection, until recovery.
+    /// The same, and all later requests and connections are refused until recovery.
     Refused,
 }
 
@@ -56,9 +56,14 @@ impl Trap {
     pub(super) fn count(&self) -> Option<Fault> {
         let mut hit = None;
         self.stage.send_modify(|stage| match *stage {
-            Stage::Armed(fault, 0) | Stage::Hit(fault @ Fault::Refused) => {
-                (*stage, hit) = (Stage::Hit(fault), Some(fault));
+            Stage::Armed(fault, 0) => {
+                *stage = Stage::Hit(fault);
+                hit = Some(match fault {
+                    Fault::Refused => Fault::RequestLate,
+                    fault => fault,
+                });
             }
+            Stage::Hit(Fault::Refused) => hit = Some(Fault::Refused),
             Stage::Armed(fault, left) => *stage = Stage::Armed(fault, left - 1),
             Stage::Idle | Stage::Hit(_) => {}
         });

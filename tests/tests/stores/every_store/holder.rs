@@ -11,7 +11,7 @@ use tokio::{
 
 use super::{
     matrix,
-    store::{SOON, Site, connect, retry, unique},
+    store::{SOON, Site, TTL, connect, retry, unique},
 };
 
 type Action = fn(&Proxy);
@@ -38,6 +38,7 @@ pub(super) fn outages(site: &Site, cases: &mut JoinSet<()>) {
     if site.witness.capabilities().notes {
         cases.spawn(partitioned_leader(site.clone()));
     }
+    cases.spawn(outage_past_the_retries(site.clone()));
     // The old connections stay open and silent; a new one works.
     cases.spawn(short_outage(
         site.clone(),
@@ -82,6 +83,26 @@ async fn long_outage(site: Site, name: &str, begin: Action, end: Action) {
         until_renewed(&site, lock.acquire().await?).await
     })
     .await;
+}
+
+/// The client retries a release for one TTL. A session that lives longer must not keep the entry.
+async fn outage_past_the_retries(site: Site) {
+    let ttl = Duration::from_secs(2);
+    let (proxies, url) = site.proxies(TTL).await;
+    let client = connect(&url, ttl / 2).await;
+    let [released, lost] = ["released", "lost"].map(|it| client.lock(unique(it)).with_ttl(ttl));
+    let guards = (
+        retry("free", || released.acquire()).await,
+        retry("free", || lost.acquire()).await,
+    );
+    proxies.iter().for_each(Proxy::refuse);
+    drop(guards.0);
+    guards.1.lost().await;
+    // Returns when the retries have ended.
+    let _ = client.shutdown(SOON).await;
+    proxies.iter().for_each(Proxy::recover);
+    site.until_empty(released.name()).await;
+    site.until_empty(lost.name()).await;
 }
 
 /// A leader steps down before the next is elected, and can be elected again after the partition.

@@ -4,7 +4,12 @@ use std::{sync::Arc, time::Duration};
 
 use leasehold::{
     Client, ErrorKind, Guard, Mode, Result,
-    backend::{Backend, Renewal, Renewed, Ttl},
+    backend::{
+        Backend, Renewal, Renewed, Ttl,
+        mysql::{self, Mysql},
+        postgres::{self, Postgres},
+        register::{Change, Register, Written},
+    },
 };
 use leasehold_testkit::{
     checker::{self, Expect},
@@ -34,6 +39,7 @@ enum Round {
 pub(super) fn run(site: &Site, cases: &mut JoinSet<()>) {
     let seed = std::env::var("LEASEHOLD_SEED").map_or(1, |seed| seed.parse().unwrap());
     cases.spawn(rounds(site.clone(), Dice::new(seed)));
+    cases.spawn(conflicting_batch(site.url.clone()));
     cases.spawn(renewal_batch(site.clone(), Dice::new(seed)));
     cases.spawn(super::bounds::owner_near_misses(site.clone()));
 }
@@ -221,6 +227,37 @@ async fn renewal_batch(site: Site, dice: Dice) {
             "{renewal:?}: {:?}, stored for {stored:?}",
             answers[at]
         );
+    }
+}
+
+/// A database writes no row of a batch if one has changed. A retry would hide that from clients.
+async fn conflicting_batch(url: String) {
+    async fn check(table: &impl Register<Version = i64>) {
+        for stale in 0..2 {
+            let (keys, mut seen) = (["a", "b"].map(unique), Vec::new());
+            for key in &keys {
+                seen.push(retry(key, || table.open(key)).await.unwrap().version);
+            }
+            seen[stale] ^= 1;
+            let changes = [0, 1].map(|at| Change {
+                key: &keys[at],
+                seen: Some(&seen[at]),
+                text: "partial",
+                is_free: false,
+                last_token: 1,
+                news: &[],
+            });
+            assert_eq!(table.write(&changes).await.unwrap(), Written::Changed);
+            let other = table.read(&keys[1 - stale]).await.unwrap();
+            assert_eq!(other.unwrap().text, "");
+        }
+    }
+    if url.starts_with("mysql") {
+        let connect = || Mysql::connect(mysql::Config::from_url(&url).unwrap());
+        check(retry(&url, connect).await.register()).await;
+    } else if url.starts_with("postgres") {
+        let connect = || Postgres::connect(postgres::Config::from_url(&url).unwrap());
+        check(retry(&url, connect).await.register()).await;
     }
 }
 
