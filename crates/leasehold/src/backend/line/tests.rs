@@ -53,6 +53,8 @@ struct World {
     ends: bool,
     /// The first leaves just before the next is written.
     leaves: bool,
+    /// How many steps succeed before one fails.
+    fails_after: Option<usize>,
     /// The step that panics.
     panics: &'static str,
 }
@@ -84,6 +86,15 @@ impl<const MOVES: bool> Fake<MOVES> {
         assert_ne!(step, panics, "on purpose");
     }
 
+    fn answer(&self) -> Result<(), Failure> {
+        let mut world = self.world();
+        match world.fails_after.take() {
+            Some(0) => return Err(Failure::no_answer("on purpose")),
+            left => world.fails_after = left.map(|left| left - 1),
+        }
+        Ok(())
+    }
+
     fn world(&self) -> MutexGuard<'_, World> {
         self.0.lock().unwrap()
     }
@@ -112,6 +123,7 @@ impl<const MOVES: bool> Steps for Fake<MOVES> {
     const MOVES: bool = MOVES;
 
     async fn bond(&self, _: Ttl, _: Option<Ttl>) -> Result<Arc<Thing>, Failure> {
+        self.answer()?;
         let mut world = self.world();
         let thing = Arc::new(Thing {
             id: i64::try_from(world.bonds.len()).unwrap(),
@@ -122,6 +134,7 @@ impl<const MOVES: bool> Steps for Fake<MOVES> {
     }
 
     async fn keep(&self, bonds: &[Arc<Thing>], _: Instant) -> Result<Vec<bool>, Failure> {
+        self.answer()?;
         let mut world = self.world();
         let ends = std::mem::take(&mut world.ends);
         let keep = |bond: &Arc<Thing>| !bond.is_over.fetch_or(ends, Ordering::Relaxed) && !ends;
@@ -133,10 +146,12 @@ impl<const MOVES: bool> Steps for Fake<MOVES> {
     }
 
     async fn read(&self, names: &[Name], _: bool) -> Result<Vec<Queue>, Failure> {
+        self.answer()?;
         Ok(names.iter().map(|_| self.world().queue()).collect())
     }
 
     async fn enter(&self, new: &[New<Arc<Thing>>], on: On<'_>) -> Result<Entered, Failure> {
+        self.answer()?;
         self.reach("enter");
         let mut world = self.world();
         if matches!(on, On::Free) && !world.entries.is_empty() {
@@ -158,6 +173,7 @@ impl<const MOVES: bool> Steps for Fake<MOVES> {
         bond: &Arc<Thing>,
         source: Option<&Entry>,
     ) -> Result<Option<Entry>, Failure> {
+        self.answer()?;
         let mut world = self.world();
         if std::mem::take(&mut world.leaves) {
             world.entries.remove(0);
@@ -175,6 +191,7 @@ impl<const MOVES: bool> Steps for Fake<MOVES> {
     }
 
     async fn remove(&self, entry: &Entry) -> Result<Removed, Failure> {
+        self.answer()?;
         let mut world = self.world();
         let before = world.entries.len();
         world.entries.retain(|it| it.key != entry.key);
@@ -185,6 +202,7 @@ impl<const MOVES: bool> Steps for Fake<MOVES> {
     }
 
     async fn check(&self, entries: &[Entry]) -> Result<Vec<bool>, Failure> {
+        self.answer()?;
         let mut world = self.world();
         Ok(entries
             .iter()
@@ -193,6 +211,7 @@ impl<const MOVES: bool> Steps for Fake<MOVES> {
     }
 
     async fn find(&self, _: &Name, _: &Entry) -> Result<Queue, Failure> {
+        self.answer()?;
         Ok(self.world().queue())
     }
 
@@ -360,4 +379,30 @@ async fn a_waiter_whose_watch_panicked_gets_the_lock_at_its_next_attempt() {
         .await
         .unwrap();
     assert!(take(&line, &request).await.token > first.token);
+}
+
+/// On a real server, steps that share a connection usually fail together.
+#[tokio::test(start_paused = true)]
+async fn a_call_fails_if_any_one_of_its_steps_does() {
+    for step in 0.. {
+        let (line, request) = (line::<true>(), request(1, Mode::Exclusive));
+        line.steps.world().fails_after = Some(step);
+        let calls = async {
+            acquire(&line, &request).await?;
+            let Attempt::Granted(grant) = acquire(&line, &request).await? else {
+                panic!("not granted again")
+            };
+            let (name, owner) = (request.name.clone(), request.owner.clone());
+            let lease = Renewal::new(name, owner, request.mode, grant.token, grant.ttl);
+            renew(&line, std::slice::from_ref(&lease)).await.remove(0)?;
+            super::downgrade(&line, &lease).await?;
+            release(&line, &lease.name, &lease.owner, None).await
+        };
+        let outcome = Box::pin(calls).await;
+        let was_hit = line.steps.world().fails_after.is_none();
+        assert_eq!(outcome.is_err(), was_hit, "step {step}: {outcome:?}");
+        if !was_hit {
+            break;
+        }
+    }
 }
