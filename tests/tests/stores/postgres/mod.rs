@@ -15,6 +15,7 @@ use tokio::{
 
 mod access;
 mod advisory;
+mod batches;
 mod failover;
 mod faults;
 mod pools;

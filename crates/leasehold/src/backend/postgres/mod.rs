@@ -5,6 +5,7 @@ use tokio::sync::mpsc;
 pub use self::{config::Config, table::Table};
 use crate::backend::{Failure, register::RegisterStore};
 
+mod batch;
 mod config;
 mod dial;
 mod failure;

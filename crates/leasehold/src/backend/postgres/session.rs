@@ -1,9 +1,8 @@
 //! The one connection: it carries all statements and hears all notifications.
 //!
 //! Statements that come while others are under way are sent together, as one transaction: so a
-//! thousand renewals cost one commit. No connection state is used but `LISTEN`, so a pool in front
-//! of the server may give each transaction another connection; only the notifications are lost
-//! then.
+//! thousand renewals cost one commit. Nothing depends on session state, so a pooler may give each
+//! transaction another connection; only notifications and prepared statements are lost then.
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -22,6 +21,7 @@ use sqlx::{
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
+    batch::{Composer, Operation},
     config::Config,
     dial::{Dialed, dial},
     failure::{self, Remedy},
@@ -42,10 +42,11 @@ const MOST: usize = 1000;
 const BEGIN_READING: &str = "SET LOCAL transaction_isolation = 'read committed'; \
     SET LOCAL lock_timeout = '1s'; SET LOCAL synchronous_commit = off; ";
 
+const BEGIN_WRITING: &str = "SET LOCAL transaction_isolation = 'read committed'; ";
+
 /// A grant waits for the disk and for synchronous standbys, whatever the session's default is.
-const BEGIN_WRITING: &str = "SET LOCAL transaction_isolation = 'read committed'; \
-    SELECT -1::int8, set_config('synchronous_commit', 'on', true) \
-    WHERE current_setting('synchronous_commit') IN ('off', 'local'); ";
+const DURABLE: &str = "SELECT -1::int8, set_config('synchronous_commit', 'on', true) \
+    WHERE current_setting('synchronous_commit') IN ('off', 'local')";
 
 /// How often an idle connection is used, so that no load balancer or NAT drops it.
 const HEARTBEAT: Duration = Duration::from_secs(30);
@@ -58,7 +59,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct Statement {
     pub(super) tag: i64,
-    pub(super) sql: String,
+    pub(super) operation: Operation,
     /// Whether it can change what others wait for; such a one never waits for a lock itself.
     pub(super) writes: bool,
     pub(super) reply: oneshot::Sender<Result<Vec<PgRow>, Failure>>,
@@ -79,6 +80,7 @@ pub(super) struct Session {
     /// Which of the servers it goes to.
     server: usize,
     hearing: Hearing,
+    composer: Composer,
     /// The [server](sequence::SERVER) whose sequence was last advanced.
     caught_up: i64,
     /// A number that was drawn right after that.
@@ -111,6 +113,7 @@ impl Session {
             connection: None,
             server: 0,
             hearing: Hearing::Sure,
+            composer: Composer::NEW,
             caught_up: 0,
             floor: Arc::default(),
         };
@@ -211,6 +214,7 @@ impl Session {
             listens.await.unwrap_or(Err(TIMED_OUT)).map_err(failed)?;
         }
         self.server = server;
+        self.composer = Composer::NEW;
         self.hearing = Hearing::new(is_direct, self.config.clock.now());
         for listener in self.listeners.values() {
             if !is_direct {
@@ -264,12 +268,11 @@ impl Session {
     ) -> Result<(), Lost> {
         let mut rest = VecDeque::from([statements]);
         while let Some(statements) = rest.pop_front().filter(|it| !it.is_empty()) {
-            let sql = statements
-                .iter()
-                .map(|it| &*it.sql)
-                .collect::<Vec<_>>()
-                .join("; ");
-            let answers = match catch_panic(self.transact(&sql, sent, connection)).await {
+            let answers = match catch_panic(self.transact(&statements, sent, connection)).await {
+                Ok(Err(error)) if self.composer.falls_back(&error) => {
+                    rest.push_front(statements);
+                    continue;
+                }
                 Ok(answers) => answers.map_err(|error| failure::from(error, sent)),
                 Err(panicked) => Err((panicked, Remedy::Reconnect)),
             };
@@ -300,18 +303,19 @@ impl Session {
     /// Runs one transaction. Reads count only from a server whose sequence has been advanced.
     async fn transact(
         &mut self,
-        sql: &str,
+        statements: &[Statement],
         sent: Sent,
         connection: &mut PgListener,
     ) -> sqlx::Result<Answers> {
         if sent == Sent::Maybe {
-            return by_tag(
-                self.fetch(format!("{BEGIN_WRITING}{sql}"), connection)
-                    .await?,
-            );
+            let durable = self.composer.call("durable", &[], |_| DURABLE.into());
+            let writes = format!("{BEGIN_WRITING}{durable}; {}", self.compose(statements));
+            return by_tag(self.fetch(writes, connection).await?);
         }
         for _ in 0..2 {
-            let reads = format!("{BEGIN_READING}{sql}; SELECT {}", sequence::SERVER);
+            let server = |_: &_| format!("SELECT {}", sequence::SERVER);
+            let server = self.composer.call("server", &[], server);
+            let reads = format!("{BEGIN_READING}{}; {server}", self.compose(statements));
             let mut rows = self.fetch(reads, connection).await?;
             let server: i64 = rows.pop().ok_or(sqlx::Error::RowNotFound)?.try_get(0)?;
             if server == self.caught_up {
@@ -321,6 +325,14 @@ impl Session {
         }
         let reason = "different servers answer on one connection; send all queries to the primary";
         Err(std::io::Error::other(reason).into())
+    }
+
+    fn compose(&mut self, statements: &[Statement]) -> String {
+        // Notifications arrive only where the session is this client's own.
+        let keeps_session = self.hearing == Hearing::Sure;
+        let operations = statements.iter().map(|it| (it.tag, &it.operation));
+        self.composer
+            .compose(&self.config.schema, keeps_session, operations)
     }
 
     async fn catch_up(&mut self, connection: &mut PgListener) -> sqlx::Result<()> {

@@ -12,6 +12,7 @@ use sqlx::{FromRow, Row, postgres::PgRow};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
+    batch::{Operation, literal},
     failure::classify,
     health, schema,
     session::{Order, Statement, channel},
@@ -49,17 +50,17 @@ impl Table {
         }
     }
 
-    /// Executes what `sql` makes of the value that begins every row of the answer.
+    /// Executes what `operation` makes of the value that begins every row of the answer.
     async fn execute(
         &self,
         writes: bool,
-        sql: impl FnOnce(i64) -> String,
+        operation: impl FnOnce(i64) -> Operation,
     ) -> Result<Vec<PgRow>, Failure> {
         let tag = self.tags.fetch_add(1, Ordering::Relaxed);
         let (reply, answer) = oneshot::channel();
         let statement = Statement {
             tag,
-            sql: sql(tag),
+            operation: operation(tag),
             writes,
             reply,
         };
@@ -71,11 +72,19 @@ impl Table {
 
     /// The same for an idempotent statement, which is retried after conflicts.
     async fn fetch(&self, text: impl Fn(i64) -> String) -> Result<Vec<PgRow>, Failure> {
-        sql::retrying(classify, || self.execute(false, &text)).await
+        sql::retrying(classify, || {
+            self.execute(false, |tag| Operation::Sql(text(tag)))
+        })
+        .await
     }
 
-    /// Decodes the answer to [`Self::select`].
-    fn found(&self, rows: &[PgRow]) -> Result<Option<Found<i64>>, Failure> {
+    /// Reads the row of `key`; with `create`, after inserting an empty one if there is none.
+    async fn select(&self, key: &str, create: bool) -> Result<Option<Found<i64>>, Failure> {
+        let read = |_| Operation::Read {
+            key: key.into(),
+            create,
+        };
+        let rows = sql::retrying(classify, || self.execute(false, read)).await?;
         let Some(row) = rows.first() else {
             return Ok(None);
         };
@@ -91,21 +100,8 @@ impl Table {
         }))
     }
 
-    /// Reads the row of `key`. An empty one was made by [`Register::open`]: the number comes after
-    /// it, so it is above all that the name had before.
-    fn select(&self, tag: i64, key: &str) -> String {
-        let Self { schema, .. } = self;
-        format!(
-            "SELECT {tag}::int8, version, entry, \
-             (extract(epoch FROM clock_timestamp() - written) * 1000000)::int8, \
-             CASE WHEN entry = '' THEN nextval('{schema}.numbers') ELSE 0 END \
-             FROM {schema}.locks WHERE name = {}",
-            literal(key)
-        )
-    }
-
-    /// Replaces or removes one row. A row that is locked has changed as good as certainly: this
-    /// waits for nobody.
+    /// Replaces or removes one row, and notifies other processes. A locked row has almost certainly
+    /// changed, so this waits for nobody.
     fn replace(&self, tag: i64, change: &Change<'_, i64>, seen: i64) -> String {
         let Self { schema, .. } = self;
         let news = news(change);
@@ -152,11 +148,6 @@ impl Table {
     }
 }
 
-/// `text` in SQL, whatever the server's settings say of backslashes.
-fn literal(text: &str) -> String {
-    format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
-}
-
 /// Further columns of an answer, which tell clients of it: nobody is told if there is no row.
 fn news(change: &Change<'_, i64>) -> String {
     let tell = |(client, message): &(ClientId, String)| {
@@ -173,24 +164,11 @@ impl Register for Table {
     }
 
     async fn read(&self, key: &str) -> Result<Option<Found<i64>>, Failure> {
-        let rows = self.fetch(|tag| self.select(tag, key)).await?;
-        self.found(&rows)
+        self.select(key, false).await
     }
 
     async fn open(&self, key: &str) -> Result<Option<Found<i64>>, Failure> {
-        let Self { schema, .. } = self;
-        let name = literal(key);
-        // Polling draws no numbers, so that the sequence stays behind the clock.
-        let rows = self.fetch(|tag| {
-            format!(
-                "INSERT INTO {schema}.locks (name, version, written, entry) \
-                 SELECT {name}, nextval('{schema}.numbers'), clock_timestamp(), '' \
-                 WHERE NOT EXISTS (SELECT FROM {schema}.locks WHERE name = {name}) \
-                 ON CONFLICT DO NOTHING; {}",
-                self.select(tag, key)
-            )
-        });
-        self.found(&rows.await?)
+        self.select(key, true).await
     }
 
     async fn write(&self, changes: &[Change<'_, i64>]) -> Result<Written<i64>, Failure> {
@@ -200,8 +178,13 @@ impl Register for Table {
             return Ok(Written::Changed);
         };
         let rows = self.execute(true, |tag| match pairs[..] {
-            [(change, seen)] => self.replace(tag, change, seen),
-            _ => self.replace_all(tag, &pairs),
+            [(change, seen)] if change.news.is_empty() => Operation::Swap {
+                key: change.key.into(),
+                seen,
+                text: (!change.is_free).then(|| change.text.into()),
+            },
+            [(change, seen)] => Operation::Sql(self.replace(tag, change, seen)),
+            _ => Operation::Sql(self.replace_all(tag, &pairs)),
         });
         let rows = match rows.await {
             Err(failure) if sql::is_conflict(&failure, classify) => return Ok(Written::Changed),

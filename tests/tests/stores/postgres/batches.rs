@@ -1,0 +1,99 @@
+//! Set-based and prepared statements.
+
+use leasehold::{Client, Guard};
+use leasehold_testkit::servers::PostgresServer;
+use sqlx::PgPool;
+use tokio::task::JoinSet;
+
+use super::{LONG, on, pool, rows};
+
+/// Logs each update of the table, and can make the session forget its prepared statements.
+const SPY: &str = "
+CREATE TABLE updates (query text);
+CREATE TABLE forget ();
+CREATE FUNCTION spy() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+    INSERT INTO updates VALUES (current_query());
+    IF EXISTS (SELECT FROM forget) THEN EXECUTE 'DEALLOCATE ALL'; END IF;
+    RETURN NULL;
+END $$;
+CREATE TRIGGER spy AFTER UPDATE ON leasehold.locks EXECUTE FUNCTION spy()";
+
+/// Names that mean something in an array literal or in SQL.
+const NAMES: [&str; 10] = [
+    "NULL", "a,b", "{c}", "d\"e", "f\\", "g'h", "$1", "i j", "ü", "\\\",",
+];
+
+async fn take_all(client: &Client) -> Vec<Guard> {
+    let locks = NAMES.into_iter().map(|name| client.lock(name));
+    let tasks = locks.map(|lock| async move { lock.try_acquire().await.unwrap().unwrap() });
+    tasks.collect::<JoinSet<_>>().join_all().await
+}
+
+/// Acquires and releases all names; whether the grants were written by a prepared statement.
+async fn cycle(client: &Client, pool: &PgPool) -> bool {
+    let number = async || {
+        let last = sqlx::query_scalar::<_, i64>("SELECT last_value FROM leasehold.numbers");
+        last.fetch_one(pool).await.unwrap()
+    };
+    let before = number().await;
+    let guards = take_all(client).await;
+    assert_eq!(
+        number().await - before,
+        3 * 64,
+        "one number for each statement"
+    );
+    let updates = sqlx::query_scalar("DELETE FROM updates RETURNING query");
+    let updates: Vec<String> = updates.fetch_all(pool).await.unwrap();
+    assert_eq!(updates.len(), 1, "{updates:?}");
+    for guard in &guards {
+        let entry = sqlx::query_scalar("SELECT entry FROM leasehold.locks WHERE name = $1");
+        let entry: String = entry
+            .bind(guard.name().as_str())
+            .fetch_one(pool)
+            .await
+            .unwrap();
+        assert!(entry.contains(guard.owner().as_str()), "{entry}");
+    }
+    let releases: JoinSet<_> = guards.into_iter().map(Guard::release).collect();
+    releases
+        .join_all()
+        .await
+        .into_iter()
+        .for_each(Result::unwrap);
+    assert_eq!(rows(pool).await, 0);
+    updates[0].contains("EXECUTE")
+}
+
+#[tokio::test]
+async fn a_batch_is_one_statement_which_is_prepared_while_the_session_keeps_it() {
+    let server = PostgresServer::start();
+    let (client, pool) = (on(&server, "a", LONG).await, pool(&server, 1).await);
+    sqlx::raw_sql(SPY).execute(&pool).await.unwrap();
+    assert!(!cycle(&client, &pool).await);
+    for _ in 0..6 {
+        cycle(&client, &pool).await;
+    }
+    assert!(cycle(&client, &pool).await);
+    let forget = sqlx::raw_sql("INSERT INTO forget DEFAULT VALUES");
+    forget.execute(&pool).await.unwrap();
+    cycle(&client, &pool).await;
+    assert!(!cycle(&client, &pool).await);
+}
+
+#[tokio::test]
+async fn each_row_of_a_batch_is_compared_by_itself() {
+    let server = PostgresServer::start();
+    let (client, pool) = (on(&server, "a", LONG).await, pool(&server, 1).await);
+    let guards = take_all(&client).await;
+    let lose = sqlx::raw_sql("DELETE FROM leasehold.locks WHERE name = 'a,b'");
+    lose.execute(&pool).await.unwrap();
+    let other = on(&server, "b", LONG).await;
+    let successor = other.lock("a,b").acquire().await.unwrap();
+    let release = |guard: Guard| async { (guard.name().to_string(), guard.release().await) };
+    let releases: JoinSet<_> = guards.into_iter().map(release).collect();
+    for (name, released) in releases.join_all().await {
+        assert_eq!(released.is_err(), name == "a,b", "{name}: {released:?}");
+    }
+    assert_eq!(rows(&pool).await, 1);
+    successor.release().await.unwrap();
+}
