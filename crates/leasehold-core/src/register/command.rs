@@ -105,9 +105,17 @@ impl Command {
 }
 
 fn acquire(request: &Request, entry: &mut Entry, turn: &mut Turn<'_>) -> Attempt {
-    let answer = entry.acquire(request, None, turn);
+    let mut request = request.clone();
+    // An old ticket gets its place in a full queue too, but the value must stay bounded.
+    if let Some(wait) = &mut request.wait
+        && entry.queue.len() >= 2 * QUEUE_LIMIT
+    {
+        wait.ticket = None;
+    }
+    let had_place = entry.queue.iter().any(|it| it.owner == request.owner);
+    let answer = entry.acquire(&request, None, turn);
     match answer {
-        Attempt::Queued(queued) if entry.queue.len() > QUEUE_LIMIT => {
+        Attempt::Queued(queued) if !had_place && entry.queue.len() > QUEUE_LIMIT => {
             let is_last = entry.queue.pop_if(|last| last.owner == request.owner);
             match is_last {
                 Some(_) => Attempt::Busy(Busy::new(queued.change_in, queued.holder)),

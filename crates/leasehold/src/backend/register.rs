@@ -11,6 +11,7 @@ use super::{Capabilities, ClientId, Failure, Finding};
 
 mod draft;
 mod listener;
+mod overflow;
 mod store;
 #[cfg(test)]
 mod tests;

@@ -5,9 +5,10 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
+use super::overflow::Overflow;
 use crate::backend::{
     Event,
-    common::{listeners::Listeners, wire},
+    common::wire,
     health::{Check, Finding},
 };
 
@@ -20,19 +21,19 @@ const MESSAGES: Check = Check::new(
 /// Where a [`Register`](super::Register) passes on what other processes wrote for its clients.
 #[derive(Clone, Debug)]
 pub struct Listener {
-    listeners: Arc<Listeners>,
+    overflow: Arc<Overflow>,
     prefix: Arc<str>,
     silence: Arc<Silence>,
 }
 
 impl Listener {
     pub(super) const fn new(
-        listeners: Arc<Listeners>,
+        overflow: Arc<Overflow>,
         prefix: Arc<str>,
         silence: Arc<Silence>,
     ) -> Self {
         Self {
-            listeners,
+            overflow,
             prefix,
             silence,
         }
@@ -42,13 +43,13 @@ impl Listener {
     pub fn hear(&self, message: &str) {
         self.silence.end();
         if let Some(event) = wire::read(message.as_bytes(), &self.prefix) {
-            self.listeners.tell(event);
+            self.overflow.tell(event);
         }
     }
 
     /// Says that messages may have been lost: everything held and waited for is checked.
     pub fn reconnected(&self) {
-        self.listeners.tell(Event::Reconnected);
+        self.overflow.tell(Event::Reconnected);
     }
 
     /// Says that messages may fail to arrive: until one does, waiters ask ten times a second.

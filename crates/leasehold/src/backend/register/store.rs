@@ -8,7 +8,7 @@ use leasehold_core::{
 };
 use tokio::{runtime::Handle, sync::oneshot};
 
-use super::{Listener, Register, catch_panic, listener::Silence, work::Names};
+use super::{Listener, Register, catch_panic, listener::Silence, overflow::Overflow, work::Names};
 use crate::{
     backend::{
         Attempt, Backend, Capabilities, ClientId, Events, Failure, Finding, Grant, Name, Owner,
@@ -50,6 +50,7 @@ pub(super) struct Shared<R: Register> {
     pub(super) runtime: Handle,
     pub(super) names: Names<R::Version>,
     pub(super) listeners: Arc<Listeners>,
+    pub(super) overflow: Arc<Overflow>,
     pub(super) silence: Arc<Silence>,
 }
 
@@ -115,6 +116,7 @@ impl<R: Register> RegisterStore<R> {
         let machine = machine.or_else(boot).map(|it| it.trim().replace(' ', "-"));
         let unknown = || format!("{:016x}", random.bits());
         let wall = Instant::from_nanos(clock.wall_micros().saturating_mul(1000));
+        let listeners = Arc::default();
         let shared = Arc::new(Shared {
             silence: Arc::new(Silence::new(register.name())),
             register,
@@ -125,7 +127,8 @@ impl<R: Register> RegisterStore<R> {
             random,
             runtime: Handle::current(),
             names: Names::default(),
-            listeners: Arc::default(),
+            overflow: Arc::new(Overflow::new(Arc::clone(&listeners))),
+            listeners,
         });
         let (open, closed) = oneshot::channel();
         shared.runtime.spawn(sweep(Arc::clone(&shared), closed));
@@ -196,8 +199,8 @@ impl<R: Register> Shared<R> {
         if !self.register.tells() {
             return self.silence.begin();
         }
-        let (listeners, silence) = (Arc::clone(&self.listeners), Arc::clone(&self.silence));
-        let listener = Listener::new(listeners, Arc::clone(&self.prefix), silence);
+        let (overflow, silence) = (Arc::clone(&self.overflow), Arc::clone(&self.silence));
+        let listener = Listener::new(overflow, Arc::clone(&self.prefix), silence);
         self.register.listen(client, listener);
     }
 
@@ -250,15 +253,21 @@ impl<R: Register> Backend for RegisterStore<R> {
         if let Some(wait) = &mut request.wait {
             wait.patience = wait.patience.max(pace.patience);
         }
-        let name = request.name.clone();
-        match self.run(&name, Command::Acquire(request)).await? {
-            Answer::Attempt(Attempt::Queued(mut queued)) if self.shared.silence.is_there() => {
-                queued.change_in = queued.change_in.min(pace.look_every);
-                Ok(Attempt::Queued(queued))
-            }
-            Answer::Attempt(it) => Ok(it),
-            _ => Err(closed()),
+        let shared = &self.shared;
+        if let Some(parked) = shared.overflow.intercept(&mut request, shared.now()) {
+            return Ok(parked);
         }
+        let command = Command::Acquire(request.clone());
+        let Answer::Attempt(mut attempt) = self.run(&request.name, command).await? else {
+            return Err(closed());
+        };
+        shared.overflow.answered(&request, &attempt, shared.now());
+        if let Attempt::Queued(queued) = &mut attempt
+            && shared.silence.is_there()
+        {
+            queued.change_in = queued.change_in.min(pace.look_every);
+        }
+        Ok(attempt)
     }
 
     async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
@@ -287,10 +296,11 @@ impl<R: Register> Backend for RegisterStore<R> {
         owner: &Owner,
         min_hold: Option<Duration>,
     ) -> Result<Released, Failure> {
-        match self
-            .run(name, Command::Release(owner.clone(), min_hold))
-            .await?
-        {
+        let release = Command::Release(owner.clone(), min_hold);
+        let answer = self.shared.submit(name, release);
+        // In this order, those who are woken find the room that the release makes.
+        self.shared.overflow.leave(name, owner);
+        match answer.await.unwrap_or_else(|_| Err(closed()))? {
             Answer::Released(it) => Ok(it),
             _ => Err(closed()),
         }

@@ -15,6 +15,8 @@ use crate::{
     random::Random,
 };
 
+mod overflow;
+
 /// Values by key, each with the number of its write.
 #[derive(Clone, Debug, Default)]
 struct Cells(Arc<Mutex<State>>);

@@ -226,7 +226,10 @@ impl<R: Register> Shared<R> {
                     return Ok(draft.next.answers);
                 }
                 maybe_made = true;
-                patience.pause().await.map_err(Failure::maybe_sent)?;
+                // A remembered value that is outdated is no sign of a race.
+                if is_fresh {
+                    patience.pause().await.map_err(Failure::maybe_sent)?;
+                }
             } else if is_fresh {
                 return Ok(draft.next.answers);
             }
@@ -305,7 +308,7 @@ impl<R: Register> Shared<R> {
         }
         for draft in drafts {
             for notice in &draft.next.notices {
-                self.listeners
+                self.overflow
                     .tell(event(draft.name.clone(), notice.clone()));
             }
         }

@@ -1,0 +1,153 @@
+//! Waiters of this process for which a name's value has no room wait here, in FIFO order.
+//!
+//! Each gets a ticket on arrival. Only the first few ask the store, and their tickets put them
+//! ahead of those who came later in other processes. So nobody starves, and the value, which every
+//! hand-off rewrites, shrinks again. Nothing here grants a lock: it only delays attempts.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use leasehold_core::{Attempt, Holder, Instant, Name, Owner, Queued, Request};
+
+use crate::backend::{Event, common::listeners::Listeners};
+
+/// How many of a queue ask the store.
+const FRONT: usize = 8;
+
+#[derive(Debug)]
+pub(super) struct Overflow {
+    queues: Mutex<HashMap<Name, Queue>>,
+    listeners: Arc<Listeners>,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    waiters: BTreeMap<u64, Waiter>,
+    tickets: HashMap<Owner, u64>,
+    /// As the store last reported it.
+    holder: Option<Holder>,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    owner: Owner,
+    alive_until: Instant,
+    /// It is neither in the stored queue nor on its way there.
+    is_parked: bool,
+}
+
+impl Overflow {
+    pub(super) fn new(listeners: Arc<Listeners>) -> Self {
+        let queues = Mutex::default();
+        Self { queues, listeners }
+    }
+
+    /// The answer to an attempt that has to wait here. One that may go on gets its ticket.
+    pub(super) fn intercept(&self, request: &mut Request, now: Instant) -> Option<Attempt> {
+        let wait = request.wait.as_mut()?;
+        let mut queues = self.lock();
+        let queue = queues.get_mut(&request.name)?;
+        let is_new = wait.seq == 0 && wait.ticket.is_none();
+        if !is_new && !queue.tickets.contains_key(&request.owner) {
+            // It may have a place in the stored queue.
+            return None;
+        }
+        let ticket = queue.park(&request.owner, now, now.after(wait.patience));
+        queue.drop_silent(now);
+        if let Some(waiter) = queue.front().find(|it| it.owner == request.owner) {
+            waiter.is_parked = false;
+            wait.ticket = Some(ticket);
+            return None;
+        }
+        // Its exact place is unknown.
+        let place = u32::try_from(queue.waiters.len()).unwrap_or(u32::MAX);
+        let queued = Queued::new(place, ticket, wait.patience, queue.holder.clone());
+        Some(Attempt::Queued(queued))
+    }
+
+    /// Takes in what the store answered.
+    pub(super) fn answered(&self, request: &Request, answer: &Attempt, now: Instant) {
+        let Some(wait) = request.wait else { return };
+        match answer {
+            // To a waiter this means that the stored queue is full.
+            Attempt::Busy(busy) => {
+                let mut queues = self.lock();
+                let queue = queues.entry(request.name.clone()).or_default();
+                queue.park(&request.owner, now, now.after(wait.patience));
+                queue.holder.clone_from(&busy.holder);
+            }
+            Attempt::Queued(queued) => {
+                if let Some(queue) = self.lock().get_mut(&request.name) {
+                    queue.holder.clone_from(&queued.holder);
+                }
+            }
+            _ => self.leave(&request.name, &request.owner),
+        }
+    }
+
+    /// Passes on an event of the store. A grant makes room.
+    pub(super) fn tell(&self, event: Event) {
+        self.listeners.tell(event.clone());
+        if let Event::Granted { name, owner, .. } = &event {
+            self.leave(name, owner);
+        }
+    }
+
+    /// `owner` no longer waits, here or in the store: those in front try to take its place.
+    pub(super) fn leave(&self, name: &Name, owner: &Owner) {
+        let mut queues = self.lock();
+        let Some(queue) = queues.get_mut(name) else {
+            return;
+        };
+        queue.remove(owner);
+        for waiter in queue.front().filter(|it| it.is_parked) {
+            waiter.is_parked = false;
+            let owner = waiter.owner.clone();
+            self.listeners.tell(Event::Again { owner });
+        }
+        if queue.waiters.is_empty() {
+            queues.remove(name);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<Name, Queue>> {
+        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Queue {
+    /// Adds a waiter or notes its heartbeat, and returns its ticket: a time, as in the store.
+    fn park(&mut self, owner: &Owner, now: Instant, alive_until: Instant) -> u64 {
+        let next = self.waiters.last_key_value().map_or(0, |(it, _)| it + 1);
+        let fresh = next.max(now.as_nanos() / 1000);
+        let ticket = *self.tickets.entry(owner.clone()).or_insert(fresh);
+        let waiter = Waiter {
+            owner: owner.clone(),
+            alive_until,
+            is_parked: true,
+        };
+        self.waiters.insert(ticket, waiter);
+        ticket
+    }
+
+    fn front(&mut self) -> impl Iterator<Item = &mut Waiter> {
+        self.waiters.values_mut().take(FRONT)
+    }
+
+    /// A future that is no longer polled must not block those behind it.
+    fn drop_silent(&mut self, now: Instant) {
+        while let Some(first) = self.waiters.first_entry()
+            && first.get().alive_until < now
+        {
+            self.tickets.remove(&first.remove().owner);
+        }
+    }
+
+    fn remove(&mut self, owner: &Owner) {
+        if let Some(ticket) = self.tickets.remove(owner) {
+            self.waiters.remove(&ticket);
+        }
+    }
+}
