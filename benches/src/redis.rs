@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
-use leasehold::Client;
+use anyhow::{Context, Result, ensure};
+use leasehold::{Client, backend::redis::scripts};
 use leasehold_testkit::servers::RedisServer;
 use redis::aio::MultiplexedConnection;
 use rslock::{LockError, LockManager};
@@ -32,10 +32,15 @@ pub(crate) async fn cycles(tasks: usize, report: &mut Report) -> Result<()> {
     let rslock = LockManager::new(vec![server.url()]);
     let client = Client::connect(&server.url()).await?;
     let plain = Plain::connect(&server.url()).await?;
+    let bare = Scripts(plain.0.clone());
     let mut table = cycles::table("Redis", tasks);
     for _ in 0..report.rounds {
         table.add(RSLOCK, uncontended(&rslock, tasks).await?);
         table.add(LEASEHOLD, uncontended(&client, tasks).await?);
+        table.add(
+            "its scripts alone, with redis-rs",
+            uncontended(&bare, tasks).await?,
+        );
         table.add("`SET NX` with redis-rs", uncontended(&plain, tasks).await?);
     }
     report.headline(table);
@@ -106,5 +111,35 @@ impl Subject for Plain {
         let deleted: i64 = delete.query_async(&mut self.0.clone()).await?;
         ensure!(deleted == 1, "{name} was not held");
         Ok(())
+    }
+}
+
+/// Leasehold's scripts without its client, which has loaded them: the cost of the protocol.
+#[derive(Clone)]
+struct Scripts(MultiplexedConnection);
+
+impl Scripts {
+    async fn call(&self, script: &str, keys: [&str; 3], arguments: &[&str]) -> Result<()> {
+        let found = scripts().into_iter().find(|it| it.name() == script);
+        let mut call = redis::cmd("EVALSHA");
+        call.arg(found.context("no such script")?.sha());
+        call.arg(keys.len()).arg(&keys).arg(arguments);
+        let done: u64 = call.query_async(&mut self.0.clone()).await?;
+        ensure!(done > 0, "{script} did nothing");
+        Ok(())
+    }
+}
+
+impl Subject for Scripts {
+    type Held = ();
+
+    async fn acquire(&self, name: &str) -> Result<()> {
+        self.call("take_free", [name, "queue", "fence"], &[OWNER, "30000"])
+            .await
+    }
+
+    async fn release(&self, name: &str, (): ()) -> Result<()> {
+        self.call("drop_free", [name, "notes", "queue"], &[OWNER])
+            .await
     }
 }
