@@ -12,6 +12,7 @@ use leasehold_testkit::servers::{EtcdCluster, EtcdOptions};
 use leasehold_tests::cluster::{self, Cluster, LONG, Site};
 
 mod access;
+mod batches;
 mod compaction;
 mod cost;
 

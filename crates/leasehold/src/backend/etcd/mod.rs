@@ -21,6 +21,7 @@ use crate::{
     clock::Clock,
 };
 
+mod batch;
 mod config;
 mod failure;
 mod health;
@@ -68,6 +69,7 @@ impl Etcd {
         let (listeners, clock) = (Arc::new(Listeners::default()), Clock::system());
         tokio::spawn(hearing.run(Arc::clone(&store), Arc::clone(&listeners)));
         let keys = Keys {
+            batcher: batch::Batcher::new(Arc::clone(&store)),
             store,
             leases: Leases::default(),
             watcher,

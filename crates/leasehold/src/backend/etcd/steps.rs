@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use leasehold_core::{Instant, Mode, Name, Ttl};
 
 use super::{
+    batch::Batcher,
     inspect,
     leases::{Hook, Lease, Leases},
     members::{Reply, Trouble},
@@ -40,6 +41,7 @@ const FIRST: i64 = 4;
 #[derive(Debug)]
 pub(super) struct Keys {
     pub(super) store: Arc<Store>,
+    pub(super) batcher: Arc<Batcher>,
     pub(super) leases: Leases,
     pub(super) watcher: Watcher,
     pub(super) clock: Clock,
@@ -92,7 +94,10 @@ impl Steps for Keys {
             ));
         }
         let txn = self.entry_into(new, on);
-        let answer = self.store.txn(&txn).await;
+        let answer = match new {
+            [one] => self.batcher.txn(one.name.as_str(), &txn).await,
+            _ => self.store.txn(&txn).await,
+        };
         let is_unclear = match &answer {
             Ok(answer) => answer.repeated,
             Err(Trouble::Failed(failure)) => failure.sent() == Sent::Maybe,
@@ -187,14 +192,17 @@ impl Steps for Keys {
     async fn remove(&self, entry: &Entry) -> Result<Removed, Failure> {
         let (key, prefix) = (entry.key.as_bytes(), &self.store.prefix);
         let name = prefix.split(key).map_or("", |(name, _)| name);
+        // Reading who is next pays only under contention: if this entry had to wait itself.
+        let waited = entry.form().is_some_and(|form| form.since.is_none());
+        let next = waited.then(|| get(first(prefix.queue(name), 1)));
         let txn = TxnRequest {
             compare: vec![created_at(key, entry.created)],
-            success: vec![delete(key), get(first(prefix.queue(name), 1))],
+            success: [delete(key)].into_iter().chain(next).collect(),
             failure: Vec::new(),
         };
-        let Reply { value, repeated } = self.store.txn(&txn).await?;
+        let Reply { value, repeated } = self.batcher.txn(name, &txn).await?;
         let mut then = None;
-        if value.succeeded {
+        if value.succeeded && waited {
             let now = revision(value.header.as_ref())?;
             let kvs = range_of(&value.responses, 1)?.kvs.clone();
             then = Some(read::queue(prefix, name, now, kvs));
