@@ -110,7 +110,6 @@ impl Clock {
     }
 
     /// What `future` answers within `limit`.
-    #[cfg(any(feature = "bucket", feature = "mysql", feature = "postgres"))]
     pub(crate) async fn within<T>(
         &self,
         limit: Duration,

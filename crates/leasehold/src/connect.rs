@@ -175,7 +175,7 @@ fn unknown(url: &str, scheme: &str) -> Error {
         _ => format!("unknown URL scheme {scheme:.20}:"),
     };
     Error::new(ErrorKind::Invalid, message).with_hint(
-        "known are file:PATH, redis://HOST, redis-sentinel://HOST,HOST/NAME, redis-cluster://, \
+        "use file:PATH, redis://HOST, redis-sentinel://HOST,HOST/NAME, redis-cluster://, \
          redlock://, postgres://, mysql://, etcd://, zookeeper://, s3://, gs://, az:// or memory:",
     )
 }

@@ -6,7 +6,10 @@ use leasehold_core::{HolderKind, Released, Renewal, Renewed, Status};
 
 use crate::{
     Guard, Lock,
-    backend::health::{Check, Finding},
+    backend::{
+        common::warnings,
+        health::{Check, Finding},
+    },
     client::Client,
     error::{Error, ErrorKind, Result},
 };
@@ -93,6 +96,8 @@ impl Client {
             Ok(findings) => findings,
             Err(error) => vec![STORE.unknown(error.to_string())],
         };
+        let url = self.driver().shared.settings.store.as_deref();
+        findings.extend(url.into_iter().flat_map(warnings::of));
         findings.push(leftovers(self).await);
         findings.append(&mut tried);
         findings

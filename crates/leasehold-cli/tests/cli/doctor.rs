@@ -156,7 +156,7 @@ fn a_store_that_is_away_is_a_finding() {
         "{wrong:?}"
     );
     assert!(
-        wrong.stdout.contains("\n  mend  known are file:PATH"),
+        wrong.stdout.contains("\n  mend  use file:PATH"),
         "{wrong:?}"
     );
 }

@@ -36,4 +36,5 @@ mod serve;
 mod show;
 mod signals;
 mod terminal;
+mod urls;
 mod watch;

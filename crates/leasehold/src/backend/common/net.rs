@@ -3,13 +3,13 @@
 use std::{
     future::poll_fn,
     io,
-    net::{SocketAddr, ToSocketAddrs},
+    net::{SocketAddr, TcpStream, ToSocketAddrs},
     task::Poll,
     thread,
     time::Duration,
 };
 
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, task::JoinSet};
 
 use crate::clock::Clock;
 
@@ -23,11 +23,7 @@ pub(crate) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>
     if let Ok(address) = host.parse() {
         return Ok(vec![SocketAddr::new(address, port)]);
     }
-    let (sender, answer) = oneshot::channel();
-    thread::Builder::new()
-        .name("leasehold-dns".into())
-        .spawn(move || sender.send((host, port).to_socket_addrs()))?;
-    Ok(answer.await.map_err(io::Error::other)??.collect())
+    on_thread(move || Ok((host, port).to_socket_addrs()?.collect())).await
 }
 
 /// The first successful `attempt` at an address of `host`. The next one starts when one fails, or
@@ -62,4 +58,42 @@ pub(crate) async fn race<T, F: Future<Output = io::Result<T>> + Send>(
             () = clock.sleep_until(clock.now().after(STAGGER)), if waiting.len() > 0 => {}
         }
     }
+}
+
+/// A list of `host:port` with the reachable addresses of each name that has several, for a client
+/// library that dials by itself and never gets past a name's silent address.
+pub(crate) async fn reachable(list: &str) -> String {
+    let expand = |server: String| async { probe(&server).await.unwrap_or(server) };
+    let all: JoinSet<_> = list.split(',').map(|it| expand(it.into())).collect();
+    all.join_all().await.join(",")
+}
+
+async fn probe(server: &str) -> Option<String> {
+    const LIMIT: Duration = Duration::from_millis(750);
+    let (host, port) = server.rsplit_once(':')?;
+    let lookup = resolve(host, port.parse().ok()?);
+    let addresses = Clock::system().within(LIMIT, lookup).await?.ok();
+    let addresses = addresses.filter(|all| all.len() > 1)?;
+    // Not with tokio's sockets: the runtime may have no I/O driver.
+    let connect = |at| on_thread(move || Ok((at, TcpStream::connect_timeout(&at, LIMIT).err())));
+    let probes: JoinSet<_> = addresses.iter().copied().map(connect).collect();
+    let mut list = Vec::new();
+    for (address, error) in probes.join_all().await.into_iter().flatten() {
+        match error.map(|it| it.kind()) {
+            Some(io::ErrorKind::TimedOut) => {}
+            // The name stays if it is usable: it follows servers that move.
+            _ if address == addresses[0] => list.push(server.into()),
+            Some(_) => {}
+            None => list.push(address.to_string()),
+        }
+    }
+    (!list.is_empty()).then(|| list.join(","))
+}
+
+async fn on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let (sender, answer) = oneshot::channel();
+    thread::Builder::new().spawn(move || sender.send(work()))?;
+    answer.await.map_err(io::Error::other)?
 }

@@ -2,12 +2,15 @@
 
 use std::{fmt, path::PathBuf, time::Duration};
 
-use tonic::transport::Endpoint;
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpStream;
+use tonic::transport::{Channel, Endpoint};
 
 use super::{keys::Prefix, tls, wire::LoginRequest};
 use crate::backend::{
     Failure,
     common::{
+        net,
         setters::{config, setters},
         url::{Url, malformed},
     },
@@ -94,7 +97,6 @@ impl Config {
             let endpoint = Endpoint::from_shared(format!("{scheme}://{member}"))
                 .map_err(|_| Failure::invalid("the URL has an invalid host"))?
                 .connect_timeout(self.connect_timeout)
-                .tcp_nodelay(true)
                 // Servers end connections that are asked for signs of life more often.
                 .http2_keep_alive_interval(Duration::from_secs(10))
                 .keep_alive_timeout(self.call_timeout.max(Duration::from_secs(1)));
@@ -106,6 +108,15 @@ impl Config {
         };
         self.members.iter().map(endpoint).collect()
     }
+}
+
+/// A channel that connects on first use.
+pub(super) fn channel(endpoint: &Endpoint) -> Channel {
+    endpoint.connect_with_connector_lazy(tower::service_fn(|uri: http::Uri| async move {
+        let (host, port) = (uri.host().unwrap_or(""), uri.port_u16().unwrap_or(2379));
+        let stream = net::race(host, port, TcpStream::connect).await?;
+        stream.set_nodelay(true).map(|()| TokioIo::new(stream))
+    }))
 }
 
 /// The members' addresses without user and password.

@@ -21,7 +21,7 @@ use tonic::{
 use tonic_prost::ProstCodec;
 
 use super::{
-    config::Config,
+    config::{self, Config},
     failure::{self, Remedy},
     wire::{LoginRequest, LoginResponse, StatusRequest, StatusResponse},
 };
@@ -96,7 +96,7 @@ impl Members {
         let endpoints = config.endpoints()?;
         let count = u64::try_from(endpoints.len()).unwrap_or(1).max(1);
         let at = usize::try_from(first % count).unwrap_or(0);
-        let channel = endpoints[at].connect_lazy();
+        let channel = config::channel(&endpoints[at]);
         let members = Arc::new(Self {
             in_use: Mutex::new(InUse {
                 at,
@@ -181,7 +181,7 @@ impl Members {
         let mut answers = Vec::new();
         for endpoint in &self.endpoints {
             let call = async {
-                let mut grpc = Grpc::new(endpoint.connect_lazy());
+                let mut grpc = Grpc::new(config::channel(endpoint));
                 let asked = self.request(request.clone()).await?;
                 let answer = async {
                     grpc.ready().await.map_err(unready)?;
@@ -318,7 +318,7 @@ impl Members {
         if in_use.moves == moves {
             in_use.at = (in_use.at + 1) % self.endpoints.len();
             in_use.moves += 1;
-            in_use.channel = self.endpoints[in_use.at].connect_lazy();
+            in_use.channel = config::channel(&self.endpoints[in_use.at]);
             self.moved.send_replace(in_use.moves);
         }
     }

@@ -1,6 +1,6 @@
 //! Where the database is and how to talk to it.
 
-use std::{fmt, net::SocketAddr};
+use std::{fmt, net::SocketAddr, panic::AssertUnwindSafe, sync::Arc};
 
 use sqlx::{ConnectOptions, MySqlConnection, MySqlPool, mysql::MySqlConnectOptions};
 
@@ -29,7 +29,7 @@ config! {
         options: MySqlConnectOptions,
     }
     optional {
-        pool: Option<MySqlPool> = None,
+        pool: Option<Arc<AssertUnwindSafe<MySqlPool>>> = None,
         prefix: String = String::new(),
         machine: Option<String> = None,
     }
@@ -93,7 +93,7 @@ impl Config {
     #[must_use]
     pub fn from_pool(pool: &MySqlPool) -> Self {
         let mut config = Self::new((*pool.connect_options()).clone());
-        config.pool = Some(pool.clone());
+        config.pool = Some(Arc::new(AssertUnwindSafe(pool.clone())));
         config
     }
 
@@ -102,7 +102,7 @@ impl Config {
     /// Connects to the first address that answers. Whole handshakes are raced, because a bare probe
     /// would count towards the server's `max_connect_errors`.
     pub(super) async fn connect(&self) -> Result<MySqlConnection, sqlx::Error> {
-        let current = self.pool.as_ref().map(MySqlPool::connect_options);
+        let current = self.pool.as_ref().map(|pool| pool.connect_options());
         let options = current.as_deref().unwrap_or(&self.options);
         if options.get_socket().is_some() {
             return options.connect().await;

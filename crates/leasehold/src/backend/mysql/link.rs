@@ -10,7 +10,7 @@ use std::{
 
 use leasehold_core::Instant;
 use sqlx::{
-    ConnectOptions, Connection, FromRow, MySql, MySqlConnection,
+    Connection, FromRow, MySql, MySqlConnection,
     mysql::{MySqlArguments, MySqlRow},
 };
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -180,7 +180,7 @@ impl Link {
     }
 
     async fn connect(&self) -> Result<MySqlConnection, sqlx::Error> {
-        let mut connection = self.config.options.connect().await?;
+        let mut connection = self.config.connect().await?;
         match sqlx::raw_sql(SESSION).execute(&mut connection).await {
             Err(sqlx::Error::Database(it))
                 if failure::number(&*it) == UNKNOWN_VARIABLE && it.message().contains("wsrep") =>

@@ -1,6 +1,6 @@
 //! Where the database is and how to talk to it.
 
-use std::fmt;
+use std::{fmt, panic::AssertUnwindSafe, sync::Arc};
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use sqlx::{PgPool, postgres::PgConnectOptions};
@@ -35,7 +35,7 @@ config! {
         servers: Vec<PgConnectOptions>,
     }
     optional {
-        pool: Option<PgPool> = None,
+        pool: Option<Arc<AssertUnwindSafe<PgPool>>> = None,
         schema: String = Self::SCHEMA.into(),
         prefix: String = String::new(),
         machine: Option<String> = None,
@@ -79,13 +79,13 @@ impl Config {
         let mut config = Self::new(vec![
             (*pool.connect_options()).clone().extra_float_digits(None),
         ]);
-        config.pool = Some(pool.clone());
+        config.pool = Some(Arc::new(AssertUnwindSafe(pool.clone())));
         config
     }
 
     /// The current settings for one of the servers.
     pub(super) fn server(&self, index: usize) -> PgConnectOptions {
-        let current = self.pool.as_ref().map(PgPool::connect_options);
+        let current = self.pool.as_ref().map(|pool| pool.connect_options());
         let options = current.as_deref().unwrap_or(&self.servers[index]);
         // Connection pools refuse settings that they do not know.
         options.clone().extra_float_digits(None)

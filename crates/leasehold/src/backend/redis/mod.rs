@@ -51,7 +51,6 @@ mod silence;
 mod slot;
 mod slots;
 mod state;
-mod tls;
 mod together;
 mod topology;
 mod wire;

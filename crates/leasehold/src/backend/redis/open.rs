@@ -7,7 +7,7 @@ use redis::{
 };
 use tokio_util::sync::DropGuard;
 
-use super::{config::Config, dial, failure, tls};
+use super::{config::Config, dial, failure};
 use crate::{
     backend::{Failure, Sent},
     clock::Clock,
@@ -33,8 +33,15 @@ pub(super) fn unlimited() -> AsyncConnectionConfig {
 pub(super) fn client(config: &Config, protocol: ProtocolVersion) -> Result<Client, Failure> {
     let info = config.connection(protocol)?;
     let client = match &config.authorities {
-        None => Client::open(info),
-        Some(path) => tls::client(info, path)?,
+        #[cfg(feature = "redis-tls")]
+        Some(path) => {
+            let trusted = redis::TlsCertificates {
+                client_tls: None,
+                root_cert: Some(crate::backend::common::files::read(path)?),
+            };
+            Client::build_with_tls(info, trusted)
+        }
+        _ => Client::open(info),
     };
     client.map_err(|error| failure::from_error(&error, Sent::No))
 }

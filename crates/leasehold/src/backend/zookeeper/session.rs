@@ -11,7 +11,7 @@ use zookeeper_client::{
 
 use super::{config::Config, failure::from_error};
 use crate::{
-    backend::{Failure, Sent, line::Form},
+    backend::{Failure, Sent, common::net, line::Form},
     clock::Clock,
     error::ErrorKind,
 };
@@ -141,7 +141,7 @@ impl Session {
         if let Some(login) = &config.login {
             connector = connector.with_auth("digest", login.as_bytes());
         }
-        let servers = patiently(&config.servers);
+        let servers = patiently(&net::reachable(&config.servers).await);
         let client = connector.connect(&servers).await.map_err(refused)?;
         let timeout = client.session_timeout();
         let session = Self {

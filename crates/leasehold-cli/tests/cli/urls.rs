@@ -1,0 +1,120 @@
+//! URLs, prefixes and passwords as env files and consoles deliver them.
+
+use std::{fs, net::TcpListener};
+
+use leasehold_testkit::servers::{redis::RedisServer, refusing_address};
+
+use super::kit::{Store, finish};
+
+#[test]
+fn a_line_ending_selects_no_other_file_and_an_odd_prefix_gets_a_warning() {
+    let store = Store::new();
+    assert_eq!(store.ask(["acquire", "j", "--ttl", "5 min"]).code(), 0);
+    assert!(Store::at(&format!("{}\r", store.url())).is_held("j"));
+    for (prefix, is_odd) in [("", true), ("\"a\"", true), ("a ", true), ("a", false)] {
+        let said = finish(store.command(["list"]).env("LEASEHOLD_PREFIX", prefix));
+        assert_eq!(said.stderr.contains("pass --prefix"), is_odd, "{said:?}");
+    }
+    assert_eq!(Store::at("MEMORY:\r").ask(["list"]).code(), 2);
+}
+
+#[test]
+fn an_empty_host_is_reported() {
+    let server = RedisServer::start();
+    for (host, count) in [("", 1), ("127.0.0.1", 0)] {
+        let store = Store::at(&format!("redis://{host}:{}", server.address().port()));
+        let (ran, examined) = (store.ask(["run", "j", "--", "true"]), store.ask(["doctor"]));
+        assert_eq!(ran.code(), 0, "{ran:?}");
+        for text in [ran.stderr, examined.stdout] {
+            assert_eq!(
+                text.matches("this machine, 127.0.0.1").count(),
+                count,
+                "{text}"
+            );
+        }
+    }
+}
+
+#[cfg(feature = "postgres")]
+#[test]
+fn security_that_is_not_enforced_gets_one_warning() {
+    for (options, count) in [
+        ("channel_binding=require", 1),
+        ("channel_binding=prefer", 0),
+        ("sslrootcert=/dev/null&sslmode=require", 1),
+        ("sslrootcert=/dev/null&ssl_verify_cert=false", 1),
+        ("sslrootcert=/dev/null&sslmode=verify-ca", 0),
+    ] {
+        let store = Store::at(&format!("postgres://{}/d?{options}", refusing_address()));
+        let said = store.ask(["run", "j", "--wait", "200ms", "--", "true"]);
+        assert_eq!(
+            said.stderr.matches("not enforced").count(),
+            count,
+            "{said:?}"
+        );
+    }
+}
+
+#[test]
+fn an_unencoded_password_is_in_no_output() {
+    // The user and the start of the password read as an address.
+    let login = format!("{}/S3cr3t", refusing_address());
+    for scheme in [
+        "redis",
+        "redis-sentinel",
+        "redlock",
+        "postgres",
+        "mysql",
+        "etcd",
+        "zookeeper",
+    ] {
+        for rest in ["db", "db/shop"] {
+            let store = Store::at(&format!("{scheme}://{login}@{rest}"));
+            let said = store.ask(["-vv", "doctor", "--json", "--connect-timeout", "100ms"]);
+            let said = format!("{said:?}");
+            assert!(!said.contains("S3cr3t"), "{said}");
+            assert!(
+                said.contains("%2F") || said.contains("built without"),
+                "{said}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_password_file_may_come_from_any_editor() {
+    let server = RedisServer::start();
+    server.cli(&["CONFIG", "SET", "requirepass", "pw"]);
+    let store = Store::at(&format!("{}?password=old", server.url()));
+    let file = store.path().join("password");
+    for (text, code, words) in [
+        ("\u{feff}pw\r\n", 0, ""),
+        ("pw\r", 0, ""),
+        ("pw \n", 2, "white space"),
+        (&"x".repeat(70_000), 2, "64 KiB"),
+    ] {
+        fs::write(&file, text).unwrap();
+        let said = finish(store.command(["list", "--password-file"]).arg(&file));
+        assert!(
+            said.code() == code && said.stderr.contains(words),
+            "{said:?}"
+        );
+    }
+}
+
+#[test]
+fn the_wait_bounds_the_first_connection() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let store = Store::at(&format!("redis://{}", silent.local_addr().unwrap()));
+    let said = store.ask([
+        "run",
+        "j",
+        "--wait",
+        "1s",
+        "--connect-timeout",
+        "1h",
+        "--",
+        "true",
+    ]);
+    assert_eq!(said.code(), 122, "{said:?}");
+}
