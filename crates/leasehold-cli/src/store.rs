@@ -1,14 +1,10 @@
 //! Which store it is, and the way to it.
 
-use std::{
-    fmt,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{fmt, time::Duration};
 
 use leasehold::{
     Client, ClientBuilder, Error, ErrorKind,
-    backend::{Failure, file, without_password},
+    backend::{file, without_password},
 };
 use serde_json::{Map, Value, json};
 
@@ -19,7 +15,7 @@ use crate::{
     features,
     output::{Level, Talk, escape},
     password,
-    time::{CLOCK, Instant},
+    time::CLOCK,
 };
 
 /// How long a store that is down is waited for where nobody says for how long to wait.
@@ -27,12 +23,6 @@ const LONGEST_OUTAGE: Duration = Duration::from_secs(600);
 
 /// After how long it is said what cannot be reached.
 const SILENCE: Duration = Duration::from_secs(10);
-
-/// Connecting gets this long even under a shorter `--wait`, which must still get a free lock.
-const SHORTEST_CONNECT: Duration = Duration::from_secs(1);
-
-/// How long an attempt to connect may outlast `--wait`.
-const LAST_ATTEMPT: Duration = Duration::from_millis(100);
 
 /// A store that is not connected yet.
 pub(crate) struct Store {
@@ -131,7 +121,8 @@ impl Store {
     ///
     /// Safe.
     pub(crate) async fn connect(&self) -> Result<Client, Problem> {
-        self.try_once().await.map_err(|error| self.problem(error))
+        let client = self.builder.clone().connect(&self.url).await;
+        client.map_err(|error| self.problem(error))
     }
 
     /// Connects, and tries again while the store is away: as long as `waiting` has it, or else for
@@ -150,25 +141,13 @@ impl Store {
         } else {
             waiting.wait.unwrap_or(LONGEST_OUTAGE)
         };
-        let is_bounded = waiting.wait.is_some_and(|wait| !wait.is_zero());
-        let cutoff = limit.max(SHORTEST_CONNECT);
-        let begun = CLOCK.now();
-        let end = begun.after(cutoff).after(LAST_ATTEMPT);
-        let reason = Mutex::new(String::from("no answer yet"));
+        let lazy = self.builder.clone().connect_lazy(&self.url)?;
         tokio::select! {
             biased;
-            client = self.try_until(begun.after(limit), &reason) => {
-                client.map_err(|error| self.problem(error))
-            }
-            // Later than the last retry starts, so that one which fails at once gives its reason.
-            () = async { CLOCK.sleep_until(end).await }, if is_bounded => {
-                let message = format!("{self}: no answer within {}", duration::show(cutoff));
-                let hint = "check the server and the network, or raise --wait";
-                Err(Error::from(Failure::unavailable(message).with_hint(hint)).into())
-            }
+            client = lazy.get_within(limit) => client.cloned().map_err(|it| self.problem(it)),
             never = async {
-                CLOCK.sleep_until(begun.after(SILENCE)).await;
-                let reason = reason.lock().unwrap_or_else(PoisonError::into_inner).clone();
+                CLOCK.sleep_until(CLOCK.now().after(SILENCE)).await;
+                let reason = lazy.last_error().map_or("no answer yet".into(), |it| it.to_string());
                 let goes_on = match limit.saturating_sub(SILENCE) {
                     Duration::ZERO => String::new(),
                     left => format!("; trying for another {}", duration::show(left)),
@@ -179,35 +158,12 @@ impl Store {
         }
     }
 
-    async fn try_until(&self, end: Instant, reason: &Mutex<String>) -> Result<Client, Error> {
-        const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-        let mut pause = Duration::from_millis(50);
-        loop {
-            let error = match self.try_once().await {
-                Err(error) if error.is_retryable() => error,
-                result => return result,
-            };
-            let now = CLOCK.now();
-            if now >= end {
-                return Err(error);
-            }
-            *reason.lock().unwrap_or_else(PoisonError::into_inner) = error.to_string();
-            CLOCK.sleep_until(now.after(pause).min(end)).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
-        }
-    }
-
     fn problem(&self, error: Error) -> Problem {
         if self.has_padded_password && error.kind() == ErrorKind::Denied {
             let hint = "the password in --password-file starts or ends with white space";
             return Problem::from(error).hint(hint);
         }
         error.into()
-    }
-
-    async fn try_once(&self) -> Result<Client, Error> {
-        // On the heap: it holds the connecting of every kind of store.
-        Box::pin(self.builder.clone().connect(&self.url)).await
     }
 
     /// Declares that the store's nodes have just been started for the first time.

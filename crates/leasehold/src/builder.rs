@@ -231,7 +231,7 @@ impl ClientBuilder {
     /// Validates the settings and `url` without connecting.
     pub(crate) fn check(&self, url: &str) -> Result<()> {
         self.defaults(Ttl::DEFAULT)?;
-        self.with_own_password(url).map(drop)
+        connect::check(&self.with_own_password(url)?, &self.options())
     }
 
     /// Uses a store that is already open.

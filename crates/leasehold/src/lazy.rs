@@ -23,6 +23,9 @@ use crate::{
 
 static CLOCK: Clock = Clock::system();
 
+/// Lets an attempt that ends at the deadline report its own error, which names the cause.
+const GRACE: Duration = Duration::from_millis(250);
+
 /// A [`Client`] that connects on first use, for a service that may start before its store.
 /// Concurrent callers share one connection attempt, which goes on if they give up.
 ///
@@ -82,8 +85,7 @@ impl LazyClient {
             return Ok(client);
         }
         let limit = match wait {
-            // The store's own timeout comes first, because its error names the cause.
-            Duration::ZERO => self.builder.connect_timeout.saturating_add(SECOND),
+            Duration::ZERO => self.builder.connect_timeout,
             wait => wait.max(SECOND),
         };
         let (last_try, deadline) = (CLOCK.now().after(wait), CLOCK.now().after(limit));
@@ -91,7 +93,7 @@ impl LazyClient {
         loop {
             let outcome = tokio::select! { biased;
                 outcome = self.attempt() => outcome,
-                () = CLOCK.sleep_until(deadline) => {
+                () = CLOCK.sleep_until(deadline.after(GRACE)) => {
                     let reason = format!("connection timed out after {limit:.1?}");
                     Err(self.last_error().unwrap_or_else(|| self.unavailable(reason)))
                 }
@@ -159,7 +161,9 @@ impl LazyClient {
 
     fn unavailable(&self, reason: String) -> Error {
         let store = without_password(&self.url).into();
-        Error::new(ErrorKind::Unavailable, reason).with_store(Some(&store))
+        Error::new(ErrorKind::Unavailable, reason)
+            .with_store(Some(&store))
+            .with_hint("check the server and the network, or wait longer")
     }
 }
 

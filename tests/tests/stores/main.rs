@@ -8,6 +8,7 @@
 mod bucket;
 mod etcd;
 mod every_store;
+mod executors;
 mod faults;
 mod fence;
 mod file;

@@ -1,0 +1,78 @@
+//! Clients that connect late, or that are polled by something other than tokio.
+
+use std::{
+    pin::pin,
+    task::{Context, Poll, Waker},
+    time::Duration,
+};
+
+use leasehold::{Client, ErrorKind, LockRequest};
+use leasehold_testkit::{proxy::Proxy, servers::RedisServer};
+
+/// An executor that knows nothing of tokio.
+fn poll<F: Future>(future: F) -> F::Output {
+    let mut future = pin!(future);
+    loop {
+        match future
+            .as_mut()
+            .poll(&mut Context::from_waker(Waker::noop()))
+        {
+            Poll::Ready(output) => return output,
+            Poll::Pending => std::thread::sleep(Duration::from_millis(1)),
+        }
+    }
+}
+
+#[test]
+fn locks_work_outside_tokio() {
+    let (server, folder) = (RedisServer::start(), tempfile::tempdir().unwrap());
+    let file = format!("file:{}/locks", folder.path().display());
+    for url in [server.url(), file, "memory:".into()] {
+        for builder in [Client::builder(), Client::builder().own_thread()] {
+            let client = poll(builder.connect(&url)).unwrap();
+            let lock = client.lock("job");
+            let guard = poll(lock.acquire()).unwrap();
+            let busy = poll(lock.clone().with_wait(Duration::from_millis(20)).acquire());
+            assert_eq!(busy.unwrap_err().kind(), ErrorKind::Busy);
+            poll(guard.release()).unwrap();
+            assert!(poll(lock.inspect()).unwrap().is_free());
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_lazy_client_waits_for_a_store_that_starts_later() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.address()).await;
+    proxy.refuse();
+    let url = format!("redis://{}", proxy.address());
+    let lazy = Client::builder().connect_lazy(&url).unwrap();
+    let request = LockRequest::new(["job"]);
+    let (guard, ()) = tokio::join!(lazy.acquire(&request), async {
+        while lazy.last_error().is_none() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        proxy.recover();
+    });
+    guard.unwrap().release().await.unwrap();
+    assert!(lazy.last_error().is_none());
+}
+
+#[tokio::test]
+async fn the_wait_bounds_the_first_connection() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("redis://{}", silent.local_addr().unwrap());
+    let hour = Duration::from_secs(3600);
+    let builder = Client::builder().connect_timeout(hour).call_timeout(hour);
+    let builder = builder.wait(Duration::from_millis(10)).password("secret");
+    assert!(!format!("{builder:?}").contains("secret"));
+    let lazy = builder.connect_lazy(&url).unwrap();
+    let error = lazy.acquire(&LockRequest::new(["job"])).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unavailable);
+}
+
+#[test]
+fn a_lazy_client_refuses_a_bad_url_at_once() {
+    let error = Client::builder().connect_lazy("reddis:").unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Invalid);
+}
