@@ -11,6 +11,7 @@ use tokio::{
 
 use super::{
     matrix,
+    operation::Operation,
     store::{SOON, Site, TTL, connect, retry, unique},
 };
 
@@ -37,6 +38,9 @@ pub(super) fn outages(site: &Site, cases: &mut JoinSet<()>) {
     }
     if site.witness.capabilities().notes {
         cases.spawn(partitioned_leader(site.clone()));
+    }
+    for operation in [Operation::Acquire, Operation::MultiLock] {
+        cases.spawn(matrix::unanswered_write(site.clone(), operation));
     }
     cases.spawn(outage_past_the_retries(site.clone()));
     // The old connections stay open and silent; a new one works.

@@ -14,6 +14,8 @@ use super::{
 /// Bounds the connections and file descriptors in use.
 const CLIENTS: usize = 16;
 const CALL_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Part of every owner, and so of every request that writes one.
+const LABEL: &str = "unanswered";
 
 /// Fails the first request of each operation, then the second, and so on, until none is hit.
 /// To the client a late request is a lost one.
@@ -72,10 +74,7 @@ async fn fail_step(site: &Site, operation: Operation, fault: Fault, step: usize)
 /// Runs all operations at once during an outage that outlasts every timeout: none may succeed.
 pub(super) async fn all_at_once(site: Site, name: &str, begin: fn(&Proxy), end: fn(&Proxy)) {
     let (proxies, url) = site.proxies(TTL).await;
-    // The store's own timeout, 5 s, comes first, so that the client sees what it makes of that.
-    let store = backend(&url).await;
-    let builder = Client::builder().call_timeout(Duration::from_secs(6));
-    let client = builder.ttl(TTL).wait(SOON).build(store).unwrap();
+    let client = patient_client(&url).await;
     let cases = prepare(&site, &client, name).await;
     proxies.iter().for_each(begin);
     // One Redlock node can still tell that a lock is held.
@@ -84,6 +83,25 @@ pub(super) async fn all_at_once(site: Site, name: &str, begin: fn(&Proxy), end: 
     for case in cases {
         case.assert_clean().await;
     }
+}
+
+/// The reads of an operation are answered, and its write times out.
+pub(super) async fn unanswered_write(site: Site, operation: Operation) {
+    let (proxies, url) = site.proxies(TTL).await;
+    let client = patient_client(&url).await;
+    let mut case = Case::new(&site, &client, operation, "Unanswered").await;
+    proxies.iter().for_each(|it| it.swallow_replies_to(LABEL));
+    case.run().await;
+    proxies.iter().for_each(Proxy::recover);
+    case.let_go();
+    case.assert_clean().await;
+}
+
+/// The store's own timeout, 5 s, comes first, so that the client sees what the store makes of it.
+async fn patient_client(url: &str) -> Client {
+    let builder = Client::builder().call_timeout(Duration::from_secs(6));
+    let builder = builder.ttl(TTL).wait(SOON).label(LABEL);
+    builder.build(backend(url).await).unwrap()
 }
 
 pub(super) fn locked_file(site: &Site, cases: &mut JoinSet<()>) {

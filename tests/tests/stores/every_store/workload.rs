@@ -191,22 +191,22 @@ async fn renewal_batch(site: Site, dice: Dice) {
     let store = backend(&site.url).await;
     let client = Client::new(store.clone()).unwrap();
     let (mut guards, mut batch) = (Vec::new(), Vec::new());
-    for _ in 0..24 {
+    // Among them the last, whose client has had no time to notice.
+    let is_gone = |at| at % 4 == 3;
+    for at in 0..24 {
         let (name, mode) = (unique("batch"), any_mode(&client, &dice));
         let guard = take(&client, &name, mode, any_ttl(&dice), SOON)
             .await
             .unwrap();
         let (name, owner) = (guard.name().clone(), guard.owner().clone());
-        let ttl = Ttl::clamped(any_ttl(&dice));
+        let mut ttl = Ttl::clamped(any_ttl(&dice));
+        if is_gone(at) {
+            let force = || site.witness.force_release(name.as_str(), owner.as_str());
+            retry(name.as_str(), force).await;
+            ttl = guard.ttl();
+        }
         batch.push(Renewal::new(name, owner, mode, guard.fencing_token(), ttl));
         guards.push(guard);
-    }
-    for gone in batch.iter().skip(1).step_by(4) {
-        let name = gone.name.as_str();
-        retry(name, || {
-            site.witness.force_release(name, gone.owner.as_str())
-        })
-        .await;
     }
     let sent = Instant::now();
     let renew = || async { Result::<Vec<_>, _>::from_iter(store.renew(&batch).await) };
@@ -220,7 +220,7 @@ async fn renewal_batch(site: Site, dice: Dice) {
             .map(|it| it + sent.elapsed());
         let is_right = match answers[at] {
             Renewed::Renewed(ttl) => stored > Some(ttl.get() * 99 / 100),
-            _ => at % 4 == 1,
+            _ => is_gone(at),
         };
         assert!(
             is_right,
