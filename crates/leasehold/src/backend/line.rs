@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use self::claims::Claims;
 pub(crate) use self::{
     acquire::{acquire, acquire_all},
+    delegate::delegate,
     inspect::{force, inspect, list},
     queue::{Blocker, Entry, Queue, Who, unique},
     release::release,
@@ -29,6 +30,7 @@ use crate::{clock::Clock, error::ErrorKind};
 mod acquire;
 mod attend;
 mod claims;
+mod delegate;
 mod inspect;
 mod queue;
 mod release;
@@ -227,6 +229,16 @@ async fn to_the_end<T: Send + 'static>(
             Failure::no_answer("the client's runtime has ended")
         }
     })?
+}
+
+/// Refuses a feature that needs an entry to outlive its session, where none can.
+fn outliving<S: Steps>(feature: &str) -> Result<(), Failure> {
+    if S::MOVES {
+        return Ok(());
+    }
+    Err(Failure::unsupported(format!(
+        "this store has no {feature}, because its locks end with their session; redis has"
+    )))
 }
 
 fn changes_too_fast() -> Failure {

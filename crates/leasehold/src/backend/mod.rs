@@ -229,12 +229,16 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
 
     /// The clock the driver is to use with this store; `None` for the system's. A store with a
     /// virtual clock gives it here, so that holder and store agree on what time it is.
-    fn clock(&self) -> Option<Clock>;
+    fn clock(&self) -> Option<Clock> {
+        None
+    }
 
     /// A descriptor that keeps this client's leases alive while any process has it open, where the
     /// store binds leases to processes. For supervisors that outlive the holder.
     #[cfg(unix)]
-    fn session(&self) -> Option<std::os::fd::OwnedFd>;
+    fn session(&self) -> Option<std::os::fd::OwnedFd> {
+        None
+    }
 }
 
 /// Where a backend's events for one client arrive.

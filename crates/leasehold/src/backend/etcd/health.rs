@@ -31,16 +31,22 @@ const STALE_READS: &str = "can serve stale reads after a process pause or a lead
 /// Sees that a majority answers and this user may read, and says what the version is known to
 /// break.
 pub(super) async fn check(store: &Store) -> Result<(), Failure> {
+    ping(store).await?;
+    // Not every user may ask.
+    if let Ok(status) = store.status().await {
+        version(&status.version).log(&"etcd");
+    }
+    Ok(())
+}
+
+/// A linearizable read, which needs a quorum.
+pub(super) async fn ping(store: &Store) -> Result<(), Failure> {
     let nothing = RangeRequest {
         key: store.prefix.names("~").from,
         count_only: true,
         ..RangeRequest::default()
     };
     store.range(&nothing).await?;
-    // Not every user may ask.
-    if let Ok(status) = store.status().await {
-        version(&status.version).log(&"etcd");
-    }
     Ok(())
 }
 

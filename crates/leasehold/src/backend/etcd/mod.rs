@@ -1,20 +1,15 @@
 #![doc = include_str!("README.md")]
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc};
 
-use leasehold_core::{
-    Attempt, ClientId, Grant, Name, Owner, Released, Renewal, Renewed, Request, Status,
-};
 use tokio_util::sync::DropGuard;
 
 pub use self::config::Config;
 pub(crate) use self::keyspace::Keyspace;
-use self::{
-    leases::Leases, members::Members, steps::Keys, store::Store, watch::Watcher, wire::RangeRequest,
-};
+use self::{leases::Leases, members::Members, steps::Keys, store::Store, watch::Watcher};
 use crate::{
     backend::{
-        Backend, Capabilities, Events, Failure, Finding, Page,
+        self, Backend, Capabilities, Failure, Finding,
         common::listeners::Listeners,
         line::{self, Line},
     },
@@ -64,7 +59,7 @@ impl Etcd {
         let store = Arc::new(Store { members, prefix });
         let limit = config.connect_timeout;
         let answer = tokio::time::timeout(limit, health::check(&store)).await;
-        answer.map_err(|_| Failure::unavailable("no member answers in time"))??;
+        answer.map_err(|_| Failure::unavailable("connecting timed out"))??;
         let (watcher, hearing) = Watcher::new();
         let (listeners, clock) = (Arc::new(Listeners::default()), Clock::system());
         tokio::spawn(hearing.run(Arc::clone(&store), Arc::clone(&listeners)));
@@ -101,79 +96,14 @@ impl Backend for Etcd {
         }
     }
 
-    fn attach(&self, client: &ClientId) -> Events {
-        self.line.listeners.attach(client)
-    }
+    line::delegate!();
 
-    async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
-        line::acquire(&self.line, request).await
-    }
-
-    async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
-        line::renew(&self.line, renewals).await
-    }
-
-    async fn release(
-        &self,
-        name: &Name,
-        owner: &Owner,
-        min_hold: Option<Duration>,
-    ) -> Result<Released, Failure> {
-        line::release(&self.line, name, owner, min_hold).await
-    }
-
-    async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        line::detach(&self.line, renewal).await
-    }
-
-    async fn acquire_all(&self, requests: &[Request]) -> Result<Option<Vec<Grant>>, Failure> {
-        line::acquire_all(&self.line, requests).await
-    }
-
-    async fn downgrade(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        line::downgrade(&self.line, renewal).await
-    }
-
-    async fn annotate(&self, renewal: &Renewal, note: Option<&str>) -> Result<Renewed, Failure> {
-        line::annotate(&self.line, renewal, note).await
-    }
-
-    async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
-        line::inspect(&self.line, name).await
-    }
-
-    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
-        line::list(&self.line, prefix, after).await
-    }
-
-    async fn force(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        line::force(&self.line, name, observed).await
-    }
-
-    /// Reads, which takes a majority.
     async fn ping(&self) -> Result<(), Failure> {
-        let store = &self.line.steps.store;
-        let key = store.prefix.names("~").from;
-        let nothing = RangeRequest {
-            key,
-            count_only: true,
-            ..RangeRequest::default()
-        };
-        store.range(&nothing).await?;
-        Ok(())
+        health::ping(&self.line.steps.store).await
     }
 
     async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
         Ok(health::examine(&self.line.steps.store).await)
-    }
-
-    fn clock(&self) -> Option<Clock> {
-        None
-    }
-
-    #[cfg(unix)]
-    fn session(&self) -> Option<std::os::fd::OwnedFd> {
-        None
     }
 }
 

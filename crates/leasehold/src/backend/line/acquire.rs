@@ -26,6 +26,7 @@ pub(crate) async fn acquire<S: Steps>(
     line: &Arc<Line<S>>,
     request: &Request,
 ) -> Result<Attempt, Failure> {
+    check::<S>(request)?;
     let sent = line.clock.now();
     let asking = Asking {
         access: line.claims.access(&request.name, &request.owner).await,
@@ -41,6 +42,7 @@ pub(crate) async fn acquire_all<S: Steps>(
     line: &Arc<Line<S>>,
     requests: &[Request],
 ) -> Result<Option<Vec<Grant>>, Failure> {
+    requests.iter().try_for_each(check::<S>)?;
     let sent = line.clock.now();
     let mut all = Vec::with_capacity(requests.len());
     for request in requests {
@@ -60,6 +62,12 @@ pub(crate) async fn acquire_all<S: Steps>(
         Ok(answer?.ok())
     })
     .await
+}
+
+fn check<S: Steps>(request: &Request) -> Result<(), Failure> {
+    request
+        .min_hold
+        .map_or(Ok(()), |_| super::outliving::<S>("minimum hold"))
 }
 
 /// One attempt, once nothing else of its owner is under way.
@@ -196,10 +204,10 @@ impl<S: Steps> Asking<S> {
             let answer = self.stand(&new[0].bond, queue).await;
             match answer.map_err(Failure::maybe_sent)? {
                 Some(answer) => return Ok(answer),
-                None => return Err(Failure::no_answer("the entry was removed at once")),
+                None => return Err(Failure::no_answer("the new entry was deleted")),
             }
         }
-        Err(Failure::unavailable("what locks hang on ends at once"))
+        Err(Failure::unavailable("the lease or session keeps expiring"))
     }
 
     /// The answer to one that stands in this queue.
@@ -322,7 +330,7 @@ async fn take<S: Steps>(
                     give_back(line, all).await?;
                     return Ok(Err(behind));
                 }
-                Look::Gone => return Err(Failure::no_answer("the entry was removed at once")),
+                Look::Gone => return Err(Failure::no_answer("the new entry was deleted")),
             }
         }
         let held = all.iter().zip(&new).zip(tokens);

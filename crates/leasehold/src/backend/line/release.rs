@@ -22,6 +22,7 @@ pub(crate) async fn release<S: Steps>(
     owner: &Owner,
     min_hold: Option<Duration>,
 ) -> Result<Released, Failure> {
+    let min_hold = min_hold.filter(|_| S::MOVES);
     let access = line.claims.access(name, owner).await;
     let line = Arc::clone(line);
     to_the_end(async move {
@@ -173,7 +174,7 @@ async fn keep<S: Steps>(
     let bond = line.steps.bond(Ttl::MIN.covering(Some(left)), None).await?;
     if !line.keeps(&bond, now).await? {
         return Err(Failure::unavailable(
-            "what the name is to be kept by is over",
+            "the lease for the minimum hold has expired",
         ));
     }
     (form.kept, form.note, form.ttl) = (true, None, Ttl::clamped(left));

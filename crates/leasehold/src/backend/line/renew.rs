@@ -135,6 +135,7 @@ pub(crate) async fn detach<S: Steps>(
     line: &Arc<Line<S>>,
     renewal: &Renewal,
 ) -> Result<Renewed, Failure> {
+    super::outliving::<S>("detached leases")?;
     Change::new(line, renewal, true).await_with(|_| ()).await
 }
 

@@ -1,10 +1,7 @@
 #![doc = include_str!("README.md")]
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc};
 
-use leasehold_core::{
-    Attempt, ClientId, Grant, Name, Owner, Released, Renewal, Renewed, Request, Status,
-};
 use tokio_util::sync::DropGuard;
 
 pub use self::config::Config;
@@ -15,11 +12,11 @@ use self::{
     steps::Nodes,
 };
 use super::{
-    Backend, Capabilities, Event, Events, Failure, Finding, Page,
+    Backend, Capabilities, Event, Failure, Finding,
     common::listeners::Listeners,
     line::{self, Line},
 };
-use crate::clock::Clock;
+use crate::backend;
 
 mod config;
 mod failure;
@@ -79,17 +76,6 @@ impl ZooKeeper {
     }
 }
 
-/// Whether this can be asked for here at all.
-fn check(request: &Request) -> Result<(), Failure> {
-    if request.min_hold.is_some() {
-        return Err(Failure::unsupported(
-            "a node ends with its session, so that zookeeper keeps no minimum hold; file and \
-             redis do",
-        ));
-    }
-    Ok(())
-}
-
 impl fmt::Debug for ZooKeeper {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ZooKeeper")
@@ -112,59 +98,7 @@ impl Backend for ZooKeeper {
         capabilities
     }
 
-    fn attach(&self, client: &ClientId) -> Events {
-        self.line.listeners.attach(client)
-    }
-
-    async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
-        check(request)?;
-        line::acquire(&self.line, request).await
-    }
-
-    async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
-        line::renew(&self.line, renewals).await
-    }
-
-    async fn release(
-        &self,
-        name: &Name,
-        owner: &Owner,
-        _min_hold: Option<Duration>,
-    ) -> Result<Released, Failure> {
-        line::release(&self.line, name, owner, None).await
-    }
-
-    async fn detach(&self, _renewal: &Renewal) -> Result<Renewed, Failure> {
-        Err(Failure::unsupported(
-            "a node ends with its session, so that zookeeper cannot detach a lease; redis, \
-             redlock and file can",
-        ))
-    }
-
-    async fn acquire_all(&self, requests: &[Request]) -> Result<Option<Vec<Grant>>, Failure> {
-        requests.iter().try_for_each(check)?;
-        line::acquire_all(&self.line, requests).await
-    }
-
-    async fn downgrade(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        line::downgrade(&self.line, renewal).await
-    }
-
-    async fn annotate(&self, renewal: &Renewal, note: Option<&str>) -> Result<Renewed, Failure> {
-        line::annotate(&self.line, renewal, note).await
-    }
-
-    async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
-        line::inspect(&self.line, name).await
-    }
-
-    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
-        line::list(&self.line, prefix, after).await
-    }
-
-    async fn force(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        line::force(&self.line, name, observed).await
-    }
+    line::delegate!();
 
     async fn ping(&self) -> Result<(), Failure> {
         let nodes = &self.line.steps;
@@ -175,14 +109,5 @@ impl Backend for ZooKeeper {
 
     async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
         health::examine(&self.line.steps.sessions).await
-    }
-
-    fn clock(&self) -> Option<Clock> {
-        None
-    }
-
-    #[cfg(unix)]
-    fn session(&self) -> Option<std::os::fd::OwnedFd> {
-        None
     }
 }

@@ -1,0 +1,67 @@
+//! The methods of `Backend` that are the same for every store with ordered queues.
+//!
+//! A macro, because the stores are public types, while `Line` and `Steps` are private.
+
+/// Expands inside `impl Backend` for a type with a field `line`, where `backend`, `line` and
+/// `Failure` are in scope.
+macro_rules! delegate {
+    () => {
+        fn attach(&self, client: &backend::ClientId) -> backend::Events {
+            self.line.listeners.attach(client)
+        }
+
+        async fn acquire(&self, request: &backend::Request) -> Result<backend::Attempt, Failure> {
+            line::acquire(&self.line, request).await
+        }
+
+        async fn acquire_all(
+            &self,
+            requests: &[backend::Request],
+        ) -> Result<Option<Vec<backend::Grant>>, Failure> {
+            line::acquire_all(&self.line, requests).await
+        }
+
+        async fn renew(&self, all: &[backend::Renewal]) -> Vec<Result<backend::Renewed, Failure>> {
+            line::renew(&self.line, all).await
+        }
+
+        async fn release(
+            &self,
+            name: &backend::Name,
+            owner: &backend::Owner,
+            min_hold: Option<std::time::Duration>,
+        ) -> Result<backend::Released, Failure> {
+            line::release(&self.line, name, owner, min_hold).await
+        }
+
+        async fn detach(&self, renewal: &backend::Renewal) -> Result<backend::Renewed, Failure> {
+            line::detach(&self.line, renewal).await
+        }
+
+        async fn downgrade(&self, renewal: &backend::Renewal) -> Result<backend::Renewed, Failure> {
+            line::downgrade(&self.line, renewal).await
+        }
+
+        async fn annotate(
+            &self,
+            renewal: &backend::Renewal,
+            note: Option<&str>,
+        ) -> Result<backend::Renewed, Failure> {
+            line::annotate(&self.line, renewal, note).await
+        }
+
+        async fn inspect(&self, name: &backend::Name) -> Result<backend::Status, Failure> {
+            line::inspect(&self.line, name).await
+        }
+
+        async fn list(&self, prefix: &str, after: Option<&str>) -> Result<backend::Page, Failure> {
+            line::list(&self.line, prefix, after).await
+        }
+
+        async fn force(&self, name: &backend::Name, observed: &str) -> Result<bool, Failure> {
+            line::force(&self.line, name, observed).await
+        }
+    };
+}
+
+pub(crate) use delegate;
