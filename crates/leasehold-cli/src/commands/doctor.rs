@@ -65,14 +65,14 @@ fn text(findings: &[Finding], whole: bool) -> String {
         text.push_str(&format!("  why   {}\n", finding.why));
         if finding.verdict > Verdict::Good {
             let mend = finding.mend.replace('\n', "\n        ");
-            text.push_str(&format!("  mend  {mend}\n"));
+            text.push_str(&format!("  fix   {mend}\n"));
         }
         text.push('\n');
     }
     if !good.is_empty() {
         let row = |it: &&Finding| [topic(it), escape(&it.seen)];
         let rows: Vec<[String; 2]> = good.iter().map(row).collect();
-        text.push_str(&table("", ["IN ORDER", "SEEN"], &rows));
+        text.push_str(&table("", ["PASSED", "DETAILS"], &rows));
     }
     text
 }

@@ -60,7 +60,7 @@ fn good_stores_have_no_complaint() {
             (i32::from(risks > 0), "")
         );
         let table = text.stdout.split("\n\n").nth(risks).unwrap();
-        assert!(table.starts_with("IN ORDER"), "{text:?}");
+        assert!(table.starts_with("PASSED"), "{text:?}");
         // Nothing of the lock that was tried out is left.
         assert_eq!(store.ask(["status", "leasehold-doctor"]).code(), 1);
     }
@@ -156,7 +156,7 @@ fn a_store_that_is_away_is_a_finding() {
         "{wrong:?}"
     );
     assert!(
-        wrong.stdout.contains("\n  mend  use file:PATH"),
+        wrong.stdout.contains("\n  fix   use file:PATH"),
         "{wrong:?}"
     );
 }
