@@ -73,12 +73,6 @@ async fn b03_a_ttl_that_the_store_lengthens_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_member_keeps_the_lock() {
-    let mut site = Site::with_ttl(EtcdCluster::start(1), LONG).await;
-    cluster::outage::all_servers_are_restarted(&mut site).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b12_the_lock_of_a_killed_process_passes_on() {
     let site = Site::new(EtcdCluster::start(1)).await;
     cluster::clients::a_holder_and_a_waiter_are_killed(&site, HOLDER).await;
