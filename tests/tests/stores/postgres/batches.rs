@@ -29,19 +29,16 @@ async fn take_all(client: &Client) -> Vec<Guard> {
     tasks.collect::<JoinSet<_>>().join_all().await
 }
 
-/// Acquires and releases all names; whether the grants were written by a prepared statement.
-async fn cycle(client: &Client, pool: &PgPool) -> bool {
+/// Acquires and releases all names; whether the grants were written by a prepared statement, and
+/// how many numbers they drew.
+async fn cycle(client: &Client, pool: &PgPool) -> (bool, i64) {
     let number = async || {
         let last = sqlx::query_scalar::<_, i64>("SELECT last_value FROM leasehold.numbers");
         last.fetch_one(pool).await.unwrap()
     };
     let before = number().await;
     let guards = take_all(client).await;
-    assert_eq!(
-        number().await - before,
-        3 * 64,
-        "one number for each statement"
-    );
+    let drawn = (number().await - before) / 64;
     let updates = sqlx::query_scalar("DELETE FROM updates RETURNING query");
     let updates: Vec<String> = updates.fetch_all(pool).await.unwrap();
     assert_eq!(updates.len(), 1, "{updates:?}");
@@ -61,7 +58,7 @@ async fn cycle(client: &Client, pool: &PgPool) -> bool {
         .into_iter()
         .for_each(Result::unwrap);
     assert_eq!(rows(pool).await, 0);
-    updates[0].contains("EXECUTE")
+    (updates[0].contains("EXECUTE"), drawn)
 }
 
 #[tokio::test]
@@ -69,15 +66,16 @@ async fn a_batch_is_one_statement_which_is_prepared_while_the_session_keeps_it()
     let server = PostgresServer::start();
     let (client, pool) = (on(&server, "a", LONG).await, pool(&server, 1).await);
     sqlx::raw_sql(SPY).execute(&pool).await.unwrap();
-    assert!(!cycle(&client, &pool).await);
+    assert_eq!(cycle(&client, &pool).await, (false, 3));
     for _ in 0..6 {
         cycle(&client, &pool).await;
     }
-    assert!(cycle(&client, &pool).await);
+    assert_eq!(cycle(&client, &pool).await, (true, 3));
     let forget = sqlx::raw_sql("INSERT INTO forget DEFAULT VALUES");
     forget.execute(&pool).await.unwrap();
+    // This one is rolled back and repeated.
     cycle(&client, &pool).await;
-    assert!(!cycle(&client, &pool).await);
+    assert_eq!(cycle(&client, &pool).await, (false, 3));
 }
 
 #[tokio::test]
