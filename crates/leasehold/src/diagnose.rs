@@ -20,6 +20,9 @@ const NAME: &str = "leasehold-doctor";
 /// How long each step may take, and how long the lock stays taken if this process dies.
 const LIMIT: Duration = Duration::from_secs(5);
 
+/// The same for the hand-off, which takes several writes and polls on a throttled bucket.
+const HAND_OVER_LIMIT: Duration = Duration::from_secs(15);
+
 const STORE: Check = Check::new(
     "store",
     "settings that cannot be read may be unsafe",
@@ -141,7 +144,7 @@ async fn try_out(client: &Client, found: &mut Vec<Finding>) -> Result<(), Findin
     let acquired = clock.now();
     found.push(ACQUIRE.good(took(acquired - begun)));
 
-    let renewed = first.extend(LIMIT).await;
+    let renewed = first.extend(HAND_OVER_LIMIT).await;
     renewed.map_err(|error| broken(RENEW, &error))?;
     let slowest = (acquired - begun).max(clock.now() - acquired);
     found.push(RENEW.good(took(clock.now() - acquired)));
@@ -214,6 +217,10 @@ async fn hand_over(
     first: Guard,
 ) -> Result<(Guard, Duration), Finding> {
     let clock = client.clock();
+    let lock = lock
+        .clone()
+        .with_ttl(HAND_OVER_LIMIT)
+        .with_wait(HAND_OVER_LIMIT);
     let release = async {
         wait_for_waiter(client).await;
         let begun = clock.now();
