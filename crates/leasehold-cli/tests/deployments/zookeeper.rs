@@ -1,6 +1,10 @@
 //! ZooKeeper.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{
+    net::SocketAddr,
+    thread::sleep,
+    time::{Duration, Instant},
+};
 
 use leasehold::{
     Client, ErrorKind,
@@ -89,6 +93,16 @@ fn an_ensemble_that_grew_from_one_server_has_a_sync_window_behind_one_name() {
     )];
 
     ensemble.grow();
+    let begun = Instant::now();
+    // A session from before gets the window too.
+    loop {
+        let renewed = block_on(store.renew(&renewal));
+        if matches!(renewed[..], [Ok(Renewed::Renewed(ttl))] if ttl.get().as_secs() == 18) {
+            break;
+        }
+        assert!(begun.elapsed() < MINUTE / 2, "{renewed:?}");
+        sleep(Duration::from_millis(50));
+    }
     assert_eq!(granted_ttl(&first).unwrap(), 18);
     let report = doctor(&first);
     assert!(report.seen("session").contains("18s"), "{report:?}");
@@ -101,13 +115,7 @@ fn an_ensemble_that_grew_from_one_server_has_a_sync_window_behind_one_name() {
     Deployment::at(behind_one_name(&ensemble))
         .ttl(Duration::from_secs(6))
         .allow_errors()
-        .run(|workload| {
-            workload.wait_until("a session from before has the window too", || {
-                let renewed = block_on(store.renew(&renewal));
-                matches!(renewed[..], [Ok(Renewed::Renewed(ttl))] if ttl.get().as_secs() == 18)
-            });
-            ensemble.kill(2);
-        });
+        .run(|_| ensemble.kill(2));
 }
 
 /// 3 s is the tick of a server whose configuration has no `tickTime`.
