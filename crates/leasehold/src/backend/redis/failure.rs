@@ -33,7 +33,7 @@ pub(super) fn from_error(error: &RedisError, sent: Sent) -> Failure {
         return from_server(code, error.detail());
     }
     if error.kind() == redis::ErrorKind::AuthenticationFailed {
-        return denied("authentication failed: wrong user or password");
+        return denied("authentication failed: invalid user or password");
     }
     if error.kind() == redis::ErrorKind::Parse {
         return Failure::new(ErrorKind::Protocol, sent, no_redis(&error.to_string()));
@@ -92,7 +92,7 @@ fn from_server(code: &str, detail: Option<&str>) -> Failure {
             .with_hint("put the credentials in the URL, or use --password-file");
     }
     if says("WRONGPASS") || detail.contains("AUTH") || detail.contains("invalid password") {
-        return denied("authentication failed: wrong user or password");
+        return denied("authentication failed: invalid user or password");
     }
     if code == "DENIED" {
         return denied(&format!("the server refuses connections from here: {text}"));
