@@ -18,7 +18,12 @@ pub mod waits;
 #[doc = include_str!("../../docs/fencing.md")]
 struct Fencing;
 
-/// The example at the front is compiled with them.
+/// The examples of the page on lock types.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/lock-types.md")]
+struct LockTypes;
+
+/// The README's example.
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
 struct Readme;

@@ -92,3 +92,28 @@ fn the_lines_for_crontabs_run_quietly_and_bound_their_jobs() {
     }
     assert!(lines >= 2, "{lines} lines");
 }
+
+#[test]
+fn the_shell_examples_of_the_readme_run() {
+    let readme = include_str!("../../../../README.md");
+    let between = |start: &str, end: &str| {
+        readme
+            .split_once(start)
+            .unwrap()
+            .1
+            .split_once(end)
+            .unwrap()
+            .0
+    };
+    let store = Store::new();
+    let demo = between("$ cargo run --release -- ", "\n");
+    let said = shell(&store, &format!("leasehold {demo}")).end();
+    let token = said.stdout.trim().strip_prefix("demo ");
+    assert!(
+        token.is_some_and(|it| it.parse::<u64>().is_ok()),
+        "{said:?}"
+    );
+    let jobs = between("```sh\n", "```").replace("./", "echo ");
+    let said = shell(&store, &jobs.repeat(2)).end();
+    assert_eq!(said.stdout, "deploy.sh\nreport.sh\ndeploy.sh\n", "{said:?}");
+}

@@ -1,4 +1,4 @@
-//! What PostgreSQL's own advisory locks do, as `docs/moving.md` tells.
+//! What PostgreSQL's own advisory locks do, as `docs/migrating.md` tells.
 
 use std::time::Duration;
 
