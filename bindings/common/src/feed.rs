@@ -1,0 +1,62 @@
+//! Streams that the host reads one item at a time.
+
+use std::{future::poll_fn, pin::Pin, sync::Arc};
+
+use futures_core::Stream;
+use tokio::sync::Mutex;
+
+use crate::{
+    call::{Call, Output},
+    client::Client,
+    fork::ProcessLocal,
+    logs, report,
+};
+
+/// An endless stream of JSON values.
+pub struct Feed(ProcessLocal<Box<dyn Fn() -> Call + Send + Sync>>);
+
+impl Feed {
+    /// The library's warnings and errors in this process, from now on.
+    pub fn logs() -> Self {
+        let records = Arc::new(Mutex::new(logs::subscribe()));
+        Self(ProcessLocal::new(Box::new(move || {
+            let records = Arc::clone(&records);
+            Call::spawn(
+                async move { Ok(Output::Json(logs::next(&mut *records.lock().await).await)) },
+            )
+        })))
+    }
+
+    /// The current leader of the election `name`, and then each change.
+    pub fn leaders(client: Arc<Client>, name: String) -> Self {
+        let stream = Arc::new(Mutex::new(None));
+        Self(ProcessLocal::new(Box::new(move || {
+            let (stream, name) = (Arc::clone(&stream), name.clone());
+            client.call(|it| async move {
+                let election = it.lazy.get().await?.election(name);
+                let mut stream = stream.lock().await;
+                if stream.is_none() {
+                    // The stream itself would retry a bad name or a permission error forever.
+                    election.leader().await?;
+                }
+                let stream = stream.get_or_insert_with(|| election.observe());
+                let leader = poll_fn(|context| Pin::new(&mut *stream).poll_next(context)).await;
+                Ok(Output::Json(report::leader(leader.flatten())))
+            })
+        })))
+    }
+
+    /// Waits for the next item.
+    pub fn read(&self) -> Call {
+        let closed = || crate::failure::Failure::new("closed", "belongs to the parent process");
+        self.0
+            .get()
+            .map_or_else(|| Call::spawn(async move { Err(closed()) }), |read| read())
+    }
+}
+
+impl std::fmt::Debug for Feed {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Feed")
+    }
+}

@@ -1,0 +1,26 @@
+//! Adapts the library to a garbage-collected host language.
+//!
+//! Every operation is a [`Call`]: a task on the library's background thread, which the host polls.
+//! That thread never runs host code, so a blocked interpreter cannot delay a renewal. Options,
+//! errors and reports cross the boundary as JSON, so both packages validate and report alike.
+
+#![allow(clippy::missing_errors_doc)] // the packages document the errors
+
+mod call;
+mod client;
+mod failure;
+mod feed;
+mod fork;
+mod guard;
+mod lock;
+mod logs;
+mod options;
+mod report;
+
+pub use call::{Call, Output};
+pub use client::{Client, Host};
+pub use failure::{Failure, Result};
+pub use feed::Feed;
+pub use guard::Guard;
+pub use lock::Lock;
+pub use options::Language;

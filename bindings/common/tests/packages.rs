@@ -1,0 +1,142 @@
+//! Runs the test suites of the Python and Node.js packages against real servers.
+//! `cargo xtask bindings` builds the packages; `cargo xtask test` does so by itself.
+
+#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    thread,
+    time::{Duration, Instant},
+};
+
+use leasehold::blocking::Client;
+use leasehold_testkit::servers::{
+    EtcdCluster, MariadbServer, PostgresServer, RedisServer, S3Server, ZooKeeperEnsemble, require,
+};
+
+#[test]
+fn python_suite() {
+    on_redis(python().args(["-m", "unittest", "discover", "tests"]));
+}
+
+#[test]
+fn python_stubs_match_the_native_module() {
+    run(python().args(["-m", "mypy.stubtest", "leasehold._native"]));
+}
+
+#[test]
+#[ignore = "deep: needs FastAPI, Celery and gevent"]
+fn python_frameworks() {
+    on_redis(python().args(["-m", "unittest", "frameworks"]));
+}
+
+#[test]
+fn node_suite() {
+    on_redis(node().args(["--test", "test/locks.test.mjs", "test/process.test.mjs"]));
+}
+
+#[test]
+#[ignore = "deep: runs a compiler and a bundler several times"]
+fn node_consumers() {
+    on_redis(node().args(["--test", "test/consumers.test.mjs"]));
+}
+
+#[test]
+fn four_languages_share_a_counter_on_redis_and_in_a_file() {
+    count(&RedisServer::start().url());
+    let folder = tempfile::tempdir().unwrap();
+    count(&format!("file:{}/locks", folder.path().display()));
+}
+
+#[test]
+#[ignore = "deep: starts every kind of server"]
+fn four_languages_share_a_counter_on_the_other_stores() {
+    count(&PostgresServer::start().url());
+    count(&MariadbServer::start().url());
+    count(&EtcdCluster::start(1).url());
+    count(&ZooKeeperEnsemble::start(1).url());
+    count(&S3Server::start().url("packages"));
+    let nodes = [(); 3].map(|()| RedisServer::start());
+    let hosts = nodes.each_ref().map(|it| it.address().to_string());
+    let url = format!("redlock://{}", hosts.join(","));
+    leasehold::blocking::block_on(leasehold::Client::builder().first_start(&url)).unwrap();
+    count(&url);
+}
+
+/// Python, Node.js, Rust and the CLI append their fencing tokens to a file by read-modify-write.
+fn count(url: &str) {
+    const ROUNDS: usize = 5;
+    const SHELL: &str = r#"before=$(cat "$0"); echo $before $LEASEHOLD_FENCING_TOKEN > "$0""#;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let arguments = [url, file.path().to_str().unwrap(), &ROUNDS.to_string()];
+    let (mut python, mut node) = (python(), node());
+    let mut cli = Command::new(prepared("target/debug/leasehold"));
+    cli.args(["--url", url, "run", "counter", "--", "sh", "-c", SHELL])
+        .arg(file.path());
+    let client = Client::connect(url).unwrap();
+    thread::scope(|scope| {
+        let gate = client.lock("counter").acquire().unwrap();
+        scope.spawn(|| run(python.arg("tests/counter.py").args(arguments)));
+        scope.spawn(|| run(node.arg("test/counter.mjs").args(arguments)));
+        scope.spawn(|| (0..ROUNDS).for_each(|_| run(&mut cli)));
+        let begun = Instant::now();
+        while client.capabilities().fair && client.inspect("counter").unwrap().waiting() < 3 {
+            assert!(begun.elapsed().as_secs() < 60, "not all wait on {url}");
+            thread::sleep(Duration::from_millis(20));
+        }
+        gate.release().unwrap();
+        for _ in 0..ROUNDS {
+            let guard = client.lock("counter").acquire().unwrap();
+            let before = fs::read_to_string(&file).unwrap();
+            fs::write(&file, format!("{before}{}\n", guard.fencing_token())).unwrap();
+            guard.release().unwrap();
+        }
+    });
+    let text = fs::read_to_string(&file).unwrap();
+    let tokens: Vec<u64> = text
+        .split_whitespace()
+        .map(|it| it.parse().unwrap())
+        .collect();
+    assert_eq!(tokens.len(), 4 * ROUNDS, "lost updates on {url}");
+    assert!(tokens.is_sorted_by(|a, b| a < b), "{url}: {tokens:?}");
+}
+
+fn python() -> Command {
+    let mut command = Command::new(prepared("target/python/bin/python"));
+    command.current_dir(prepared("bindings/python"));
+    command.env("PYTHONPATH", "python:tests");
+    command
+}
+
+fn node() -> Command {
+    let mut command = Command::new(require("node"));
+    command.current_dir(prepared("bindings/node/dist/.."));
+    command
+}
+
+fn prepared(path: &str) -> PathBuf {
+    let _ = ["python3", "pip3", "node", "npm"].map(require);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../..")
+        .join(path);
+    assert!(path.exists(), "no {path:?}: run `cargo xtask bindings`");
+    path
+}
+
+fn on_redis(command: &mut Command) {
+    let server = RedisServer::start();
+    run(command.env("LEASEHOLD_TEST_URL", server.url()));
+}
+
+fn run(command: &mut Command) {
+    let output = command.output().unwrap();
+    let text = [output.stdout, output.stderr].concat();
+    let text = String::from_utf8_lossy(&text);
+    assert!(
+        output.status.success(),
+        "{command:?}: {}\n{text}",
+        output.status
+    );
+}

@@ -1,0 +1,51 @@
+// Checks arguments at run time, so that plain JavaScript never has one ignored.
+
+import type { Abortable } from './types'
+
+export function text(value: unknown, what: string): string {
+  if (typeof value === 'string') return value
+  throw new TypeError(`${what} must be a string, not ${typeof value}`)
+}
+
+/** Serializes options for the addon, which validates them. `extra` are the arguments after them. */
+export function encode(options: object | undefined, extra: readonly never[] = []): string {
+  const given = entries(options, extra)
+  if (given.length === 0) return '{}'
+  return JSON.stringify(Object.fromEntries(given.map(([key, value]) => [key, plain(value)])))
+}
+
+/** The signal among the options of one call. Throws its reason if it is already aborted. */
+export function signalOf(
+  options: Abortable | undefined,
+  extra: readonly never[],
+): AbortSignal | undefined {
+  for (const [key] of entries(options, extra)) {
+    if (key !== 'signal')
+      throw new TypeError(`unknown option "${key}"; the only option here is signal`)
+  }
+  const signal = options?.signal ?? undefined
+  if (signal !== undefined && !(signal instanceof AbortSignal)) {
+    throw new TypeError('signal must be an AbortSignal')
+  }
+  signal?.throwIfAborted()
+  return signal
+}
+
+export function tag(value: unknown): string {
+  return Object.prototype.toString.call(value).slice('[object '.length, -1)
+}
+
+function entries(options: object | undefined, extra: readonly never[]): [string, unknown][] {
+  if (extra.length > 0) throw new TypeError('too many arguments: the options come last')
+  if (options === undefined) return []
+  if (tag(options) !== 'Object')
+    throw new TypeError(`expected an options object, not ${tag(options)}`)
+  return Object.entries(options)
+}
+
+/** Replaces what JSON would drop or turn into `null` with a value that the addon refuses. */
+function plain(value: unknown): unknown {
+  if (typeof value === 'number') return Number.isFinite(value) ? value : -1
+  if (typeof value === 'string' || typeof value === 'boolean') return value
+  return value === undefined || value === null ? null : {}
+}

@@ -1,0 +1,74 @@
+/** The base class of Leasehold's errors. */
+export class LeaseholdError extends Error {
+  override name = 'LeaseholdError'
+  declare readonly code:
+    | 'ambiguous'
+    | 'busy'
+    | 'closed'
+    | 'conflict'
+    | 'denied'
+    | 'internal'
+    | 'invalid'
+    | 'lost'
+    | 'protocol'
+    | 'unavailable'
+    | 'unsupported'
+  /** What to do about it. */
+  declare readonly hint?: string
+  /** The name of the lock concerned. */
+  declare readonly lock?: string
+  /** Whether the same call may succeed later. */
+  readonly retryable: boolean = false
+}
+
+/** The lock was still held when the wait timed out. */
+export class Busy extends LeaseholdError {
+  override name = 'Busy'
+  declare readonly holder?: string
+}
+
+/** The lock is no longer held, so the work may have overlapped with another holder's. */
+export class Lost extends LeaseholdError {
+  override name = 'Lost'
+  declare readonly reason:
+    | 'expired'
+    | 'missing'
+    | 'revoked'
+    | 'session_ended'
+    | 'taken'
+    | 'released'
+  /** What the work passed to `run` returned. If it threw, the error is the `cause`. */
+  declare result?: unknown
+}
+
+/** The store cannot be reached or did not respond in time. */
+export class Unavailable extends LeaseholdError {
+  override name = 'Unavailable'
+}
+
+/** A name, URL or option has a value that is not allowed. */
+export class Invalid extends LeaseholdError {
+  override name = 'Invalid'
+  override readonly code = 'invalid'
+}
+
+const classes: Record<string, typeof LeaseholdError | undefined> = {
+  ambiguous: Unavailable,
+  busy: Busy,
+  invalid: Invalid,
+  lost: Lost,
+  unavailable: Unavailable,
+}
+
+/** Calls into the addon, and turns what it throws into the classes above. */
+export function translated<T>(call: () => T): T {
+  try {
+    return call()
+  } catch (error) {
+    const text = (error as Error).message
+    if (!text.startsWith('{')) throw error
+    const { message, ...fields } = JSON.parse(text, (_, value) => value ?? undefined)
+    if (fields.code === 'type') throw new TypeError(message)
+    throw Object.assign(new (classes[fields.code] ?? LeaseholdError)(message), fields)
+  }
+}

@@ -1,0 +1,77 @@
+/** Milliseconds, or a string with a unit such as `'500ms'`, `'5s'` or `'1h'`. */
+export type Duration = number | string
+
+export interface ClientOptions extends Pick<LockOptions, 'wait' | 'ttl' | 'label'> {
+  /** Prepended to every name. Default: `lock:` on Redis. */
+  prefix?: string
+  /** Replaces the password in the URL. */
+  password?: string
+  /** Default: 5 s. */
+  connectTimeout?: Duration
+  /** The timeout of one request. Default: 5 s. */
+  callTimeout?: Duration
+  /** Added to fencing tokens, after a migration from another store. */
+  tokenBase?: number
+}
+
+export interface LeaseOptions {
+  /** How long the lock outlives a holder that crashed. Default: 30 s. */
+  ttl?: Duration
+  /** Shown by `inspect` and `leasehold status`. */
+  label?: string
+  /** Lose the lock after this long. */
+  atMost?: Duration
+  /** Renew only while `guard.progress()` is called this often. */
+  progressWithin?: Duration
+}
+
+export interface JobOptions extends LeaseOptions {
+  /** Let a later call in the same period run the job if this run fails. */
+  retryFailed?: boolean
+}
+
+export interface CandidateOptions extends LeaseOptions {
+  /** How long to wait for the lock or for an unavailable store. Default: a year. */
+  wait?: Duration
+}
+
+export interface LockOptions extends CandidateOptions {
+  /** Acquire a read lock. The plain lock of the same name is the write lock. */
+  shared?: boolean
+  /** Acquire one permit of a semaphore of this size. */
+  permits?: number
+  /** Keep the name taken for this long, even after the release. */
+  atLeast?: Duration
+  /** If `false`, the lock expires after `ttl` unless it is extended. */
+  renew?: boolean
+}
+
+export interface Abortable {
+  /** Stops waiting: the call rejects with the signal's reason. */
+  signal?: AbortSignal
+}
+
+/** A holder of a lock. Times are in milliseconds; a field is `null` if the store cannot tell. */
+export interface Holder {
+  description: string
+  owner: string
+  /** `kept`: released but within its minimum hold. `foreign`: written by another library. */
+  kind: 'held' | 'kept' | 'foreign'
+  mode: 'exclusive' | 'shared' | 'permit'
+  fencingToken: number | null
+  remaining: number | null
+  heldFor: number | null
+}
+
+/** A snapshot of a lock: its holders and the number of waiters. */
+export interface Status {
+  name: string
+  holders: Holder[]
+  waiting: number
+}
+
+/** The leader of an election. `value` is empty until the leader has published it. */
+export interface Leader {
+  term: number
+  value: string
+}

@@ -1,0 +1,212 @@
+//! The Node.js addon: exposes `leasehold-bindings` to JavaScript. `lib/native.ts` has the types
+//! and their documentation.
+
+#![allow(
+    missing_docs,
+    missing_debug_implementations,
+    clippy::missing_errors_doc
+)]
+#![allow(unsafe_code, unused_qualifications, clippy::use_self)] // in what `#[napi]` generates
+
+use std::{
+    sync::Arc,
+    task::{Poll, Wake, Waker},
+};
+
+use leasehold_bindings::{self as common, Failure, Language, Output};
+use napi::{
+    Env, Error, Result, Status,
+    bindgen_prelude::{Either4, Null},
+    threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode::NonBlocking},
+};
+use napi_derive::napi;
+
+/// Receives the key of a finished call. It is weak: it does not keep the event loop alive.
+type Callback = ThreadsafeFunction<u32, (), u32, Status, false, true>;
+
+fn throw(failure: Failure) -> Error {
+    Error::from_reason(failure.to_string())
+}
+
+#[napi]
+pub struct Host(Arc<common::Host>, Arc<Callback>);
+
+#[napi]
+impl Host {
+    #[napi(constructor, catch_unwind)]
+    pub fn new(env: &Env, callback: Callback) -> Result<Self> {
+        let host = Arc::new(common::Host::new(Language::JavaScript));
+        // A worker that is terminated runs no more JavaScript.
+        env.add_env_cleanup_hook(Arc::clone(&host), |host| host.close())?;
+        Ok(Self(host, Arc::new(callback)))
+    }
+
+    #[napi(catch_unwind)]
+    pub fn connect(&self, url: String, options: String) -> Result<Client> {
+        self.0.connect(&url, &options).map(Client).map_err(throw)
+    }
+
+    #[napi(catch_unwind)]
+    pub fn logs(&self) -> Feed {
+        Feed(common::Feed::logs())
+    }
+
+    #[napi(catch_unwind)]
+    pub fn close(&self) {
+        self.0.close();
+    }
+}
+
+struct Post(Arc<Callback>, u32);
+
+impl Wake for Post {
+    fn wake(self: Arc<Self>) {
+        self.0.call(self.1, NonBlocking);
+    }
+}
+
+#[napi]
+pub struct Call(common::Call);
+
+#[napi]
+impl Call {
+    #[napi(catch_unwind)]
+    pub fn poll(&self, host: &Host, key: u32) -> Result<Either4<(), Null, String, Guard>> {
+        let waker = Waker::from(Arc::new(Post(Arc::clone(&host.1), key)));
+        Ok(match self.0.poll(&waker).map_err(throw)? {
+            Poll::Pending => Either4::A(()),
+            Poll::Ready(Output::Nothing) => Either4::B(Null),
+            Poll::Ready(Output::Json(json)) => Either4::C(json),
+            Poll::Ready(Output::Guard(guard)) => Either4::D(Guard(guard)),
+        })
+    }
+
+    #[napi(catch_unwind)]
+    pub fn cancel(&self) {
+        self.0.cancel();
+    }
+}
+
+#[napi]
+pub struct Client(Arc<common::Client>);
+
+#[napi]
+impl Client {
+    #[napi(catch_unwind)]
+    pub fn lock(&self, names: Vec<String>, options: String) -> Result<Lock> {
+        self.0.lock(names, &options).map(Lock).map_err(throw)
+    }
+
+    #[napi(catch_unwind)]
+    pub fn candidate(&self, name: String, value: String, options: String) -> Result<Lock> {
+        self.0
+            .candidate(name, value, &options)
+            .map(Lock)
+            .map_err(throw)
+    }
+
+    #[napi(catch_unwind)]
+    pub fn job(&self, name: String, period: String, options: String) -> Result<Lock> {
+        self.0.job(name, &period, &options).map(Lock).map_err(throw)
+    }
+
+    #[napi(catch_unwind)]
+    pub fn ping(&self) -> Call {
+        Call(self.0.ping())
+    }
+
+    #[napi(catch_unwind)]
+    pub fn inspect(&self, name: String) -> Call {
+        Call(self.0.inspect(name))
+    }
+
+    #[napi(catch_unwind)]
+    pub fn leader(&self, name: String) -> Call {
+        Call(self.0.leader(name))
+    }
+
+    #[napi(catch_unwind)]
+    pub fn leaders(&self, name: String) -> Feed {
+        Feed(common::Feed::leaders(Arc::clone(&self.0), name))
+    }
+
+    #[napi(catch_unwind)]
+    pub fn simulate_loss(&self, name: String) -> Call {
+        Call(self.0.simulate_loss(name))
+    }
+
+    #[napi(catch_unwind)]
+    pub fn close(&self) -> Call {
+        Call(self.0.close())
+    }
+}
+
+#[napi]
+pub struct Lock(common::Lock);
+
+#[napi]
+impl Lock {
+    #[napi(catch_unwind)]
+    pub fn acquire(&self, blocking: bool) -> Call {
+        Call(self.0.acquire(blocking))
+    }
+}
+
+#[napi]
+pub struct Guard(common::Guard);
+
+#[napi]
+impl Guard {
+    #[napi(catch_unwind)]
+    pub fn tokens(&self) -> Vec<(String, f64)> {
+        // Exact: fencing tokens are below 2^53.
+        let number = |(name, token): &(String, u64)| (name.clone(), *token as f64);
+        self.0.tokens().iter().map(number).collect()
+    }
+
+    #[napi(catch_unwind)]
+    pub fn remaining(&self) -> f64 {
+        self.0.remaining()
+    }
+
+    #[napi(catch_unwind)]
+    pub fn check(&self) -> Result<()> {
+        self.0.check().map_err(throw)
+    }
+
+    #[napi(catch_unwind)]
+    pub fn progress(&self) -> Result<()> {
+        self.0.progress().map_err(throw)
+    }
+
+    #[napi(catch_unwind)]
+    pub fn watch(&self) -> Call {
+        Call(self.0.watch())
+    }
+
+    #[napi(catch_unwind)]
+    pub fn extend(&self, options: String) -> Call {
+        Call(self.0.extend(&options))
+    }
+
+    #[napi(catch_unwind)]
+    pub fn proclaim(&self, value: String) -> Call {
+        Call(self.0.proclaim(value))
+    }
+
+    #[napi(catch_unwind)]
+    pub fn release(&self, succeeded: bool) -> Call {
+        Call(self.0.release(succeeded))
+    }
+}
+
+#[napi]
+pub struct Feed(common::Feed);
+
+#[napi]
+impl Feed {
+    #[napi(catch_unwind)]
+    pub fn read(&self) -> Call {
+        Call(self.0.read())
+    }
+}

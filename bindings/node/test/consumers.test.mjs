@@ -1,0 +1,92 @@
+// The package as compilers, bundlers and the example use it.
+
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { resolve } from 'node:path'
+import { after, test } from 'node:test'
+import { build, transform } from 'esbuild'
+import Redis from 'ioredis'
+import { connect } from 'leasehold'
+import Redlock from 'redlock'
+import { exec, redis } from './support.mjs'
+
+const cwd = mkdtempSync(`${tmpdir()}/leasehold-`)
+after(() => rmSync(cwd, { recursive: true }))
+mkdirSync(`${cwd}/node_modules`)
+symlinkSync(resolve('.'), `${cwd}/node_modules/leasehold`)
+const program = `
+  import { connect } from 'leasehold'
+  const lock = connect('memory:').lock('job')
+  async function use() {
+    await using guard = await lock.acquire()
+    return guard
+  }
+  use().then((guard) => console.log('held: ' + guard.held))`
+for (const file of ['app.mts', 'app.cts']) writeFileSync(`${cwd}/${file}`, program)
+const node = async (...args) => (await exec(process.execPath, args, { cwd })).stdout
+
+test('`await using` compiles and runs as ESM and CommonJS', async () => {
+  for (const module of ['preserve', 'node16', 'nodenext']) {
+    const flags = ['--strict', '--skipDefaultLibCheck', '--target', 'es2022', '--module', module]
+    await exec(resolve('node_modules/.bin/tsc'), [...flags, 'app.mts', 'app.cts'], { cwd })
+  }
+  for (const file of ['app.mjs', 'app.cjs']) assert.equal(await node(file), 'held: false\n')
+})
+
+test('a bundle says to mark the package as external, and then works', async () => {
+  for (const [format, outfile] of Object.entries({ esm: 'out.mjs', cjs: 'out.cjs' })) {
+    const options = {
+      absWorkingDir: cwd,
+      entryPoints: ['app.mts'],
+      bundle: true,
+      platform: 'node',
+      target: 'es2022',
+      format,
+      outfile,
+    }
+    await build(options)
+    await assert.rejects(node(outfile), /Error: leasehold cannot load.* as external/)
+    await build({ ...options, external: ['leasehold'] })
+    assert.equal(await node(outfile), 'held: false\n')
+  }
+})
+
+test('an unsupported platform is named', async () => {
+  const code = `Object.defineProperty(process, 'arch', { value: 'mips' }); require('leasehold')`
+  await assert.rejects(node('-e', code), /addon for \w+-mips/)
+})
+
+test('one of three replicas runs the scheduled job', async () => {
+  const env = { ...process.env, LEASEHOLD_URL: redis, SCHEDULE: '* * * * * *' }
+  const replica = async () => {
+    const done = exec(process.execPath, ['examples/scheduled-job.mjs'], { env })
+    const [line] = await Promise.race([once(done.child.stdout, 'data'), done])
+    done.child.kill()
+    await assert.rejects(done, { code: 1 })
+    return line.split(/\s/)[0]
+  }
+  assert.deepEqual((await Promise.all([1, 2, 3].map(replica))).sort(), [
+    'sent',
+    'skipped',
+    'skipped',
+  ])
+})
+
+test('the examples in the docs run', async () => {
+  const examples = readFileSync('../../docs/node.md', 'utf8').match(/(?<=```js\n).*?(?=```)/gs)
+  const source = `const charge = () => {}, db = { query: () => ({ rowCount: 1 }) }
+    ${examples.join('').replace(/redis:\/\/[^']*/g, 'memory:')} console.log(result)`
+  const { code } = await transform(source, { target: 'es2022' })
+  assert.equal(await node('--input-type=module', '-e', code), 'sent\n')
+})
+
+test('redlock and Leasehold exclude each other under one prefix', async (t) => {
+  const redlock = new Redlock([new Redis(redis, { keyPrefix: 'app:' })], { retryCount: 0 })
+  t.after(() => redlock.quit())
+  const lock = connect(redis, { prefix: 'app:' }).lock('job')
+  await lock.run(() => assert.rejects(redlock.acquire(['job'], 60_000)))
+  await redlock.acquire(['job'], 60_000)
+  assert.equal(await lock.tryAcquire(), null)
+})

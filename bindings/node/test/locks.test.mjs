@@ -1,0 +1,155 @@
+import assert from 'node:assert/strict'
+import { getEventListeners, once } from 'node:events'
+import { readFileSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { Busy, connect, Invalid, Lost } from 'leasehold'
+import { isFree, logs, testOn, until } from './support.mjs'
+
+const test = testOn('memory:')
+const require = createRequire(import.meta.url)
+const fail = () => Promise.reject(new RangeError('the work failed'))
+
+test('a mutex excludes, and its tokens rise', async (locks) => {
+  const lock = locks.lock('job', { ttl: 120_000, wait: 0, label: 'me' })
+  const first = await lock.acquire()
+  const { signal } = first
+  assert(first.remaining > 60_000 && first.remaining <= 120_000)
+  await first.extend('1h')
+  assert(first.remaining > 3_000_000)
+  assert.equal(await lock.tryAcquire(), null)
+  await assert.rejects(lock.acquire(), {
+    name: 'Busy',
+    holder: /\(me\)/,
+    hint: /wait/,
+    retryable: true,
+  })
+  assert.equal((await locks.inspect('job')).holders[0].fencingToken, first.fencingToken)
+  await first[Symbol.asyncDispose]()
+  await first.release()
+  assert.throws(() => first.check(), Lost)
+  assert((await lock.run((guard) => guard.fencingToken)) > first.fencingToken)
+  assert(!signal.aborted)
+})
+
+test('readers, permits and multi-locks', async (locks) => {
+  const reader = locks.lock('job', { shared: true })
+  assert.equal(await reader.run(() => reader.run(() => locks.lock('job').tryAcquire())), null)
+  const pool = locks.lock('job', { permits: 2 })
+  assert.equal(await pool.run(() => pool.run(() => pool.tryAcquire())), null)
+  await locks.lock(['b', 'a']).run((guard) => {
+    assert.deepEqual(Object.keys(guard.fencingTokens), ['a', 'b'])
+    assert.throws(() => guard.fencingToken, Invalid)
+  })
+})
+
+test('an election', async (locks) => {
+  const election = locks.election('job')
+  const changes = election.observe()
+  assert.equal((await changes.next()).value, null)
+  await election.candidate('a').run(async (lead) => {
+    assert.deepEqual(await election.leader(), { term: lead.fencingToken, value: 'a' })
+    await lead.proclaim('b')
+    assert.equal((await changes.next()).value.value, 'b')
+  })
+})
+
+test('once per period', async (locks) => {
+  for (const retryFailed of [false, true]) {
+    const job = locks.oncePer(`job/${retryFailed}`, '1h', { retryFailed })
+    await assert.rejects(job.run(fail), RangeError)
+    assert.equal(await job.run(() => 7), retryFailed ? 7 : null)
+    assert.equal(await job.run(() => 7), null)
+  }
+})
+
+test('a loss aborts the signal, is logged, and carries the outcome of the work', async (locks) => {
+  const lose = (end) => async (_, signal) => {
+    await Promise.all([once(signal, 'abort'), locks.simulateLoss('job')])
+    assert(signal.reason instanceof Lost)
+    return end()
+  }
+  await assert.rejects(locks.lock('job').run(lose(() => 7)), { reason: 'revoked', result: 7 })
+  const { signal } = new AbortController()
+  await assert.rejects(
+    locks.lock('job').run(lose(fail), { signal }),
+    (it) => it.cause instanceof RangeError,
+  )
+  assert.deepEqual(getEventListeners(signal, 'abort'), [])
+  await until(() => logs.some((it) => it.level === 'error' && it.message.includes('"job": lost')))
+})
+
+test('aborting leaves the queue and reaches running work', async (locks) => {
+  const [lock, controller] = [locks.lock('job'), new AbortController()]
+  const options = { signal: controller.signal }
+  await lock.run(async (_, signal) => {
+    const waiter = lock.acquire(options)
+    await until(async () => (await locks.inspect('job')).waiting === 1)
+    controller.abort(new RangeError('enough'))
+    await assert.rejects(waiter, RangeError)
+    assert(signal.reason instanceof RangeError)
+    await until(async () => (await locks.inspect('job')).waiting === 0)
+  }, options)
+  await assert.rejects(lock.run(assert.fail, options), RangeError)
+  assert(await isFree(locks))
+})
+
+test('closing fails holders and waiters', async (locks) => {
+  const { signal } = await locks.lock('job').acquire()
+  await Promise.all([
+    assert.rejects(locks.lock('job').acquire(), { code: 'closed' }),
+    locks.close(),
+  ])
+  await until(() => signal.aborted)
+})
+
+test('bad arguments fail at the call', async (locks) => {
+  for (const options of [
+    5000,
+    null,
+    { timeout: 5 },
+    { at_most: 500 },
+    { permits: 1.5 },
+    { wait: 5n },
+    { wait: fail },
+  ]) {
+    assert.throws(() => locks.lock('job', options), TypeError)
+  }
+  for (const options of [
+    ...[-1, NaN, Infinity, 'soon', '5000'].map((wait) => ({ wait })),
+    { ttl: 30 },
+    { shared: true, permits: 2 },
+    { atMost: 500, progressWithin: 500 },
+  ]) {
+    assert.throws(() => locks.lock('job', options), Invalid)
+  }
+  assert.throws(() => locks.lock('job', {}, fail), TypeError)
+  assert.throws(() => locks.lock(['a', 42]), TypeError)
+  assert.throws(() => locks.lock([]), Invalid)
+  assert.throws(() => connect(undefined), TypeError)
+  assert.throws(() => connect('reddis:'), Invalid)
+  const lock = locks.lock('job')
+  await assert.rejects(lock.acquire({ wait: 5 }), TypeError)
+  await assert.rejects(lock.acquire(new AbortController().signal), TypeError)
+  await assert.rejects(lock.run(Promise.resolve()), TypeError)
+  await assert.rejects(
+    lock.run(async function* () {}),
+    TypeError,
+  )
+  assert(await isFree(locks))
+})
+
+test('import and require give the same classes', () => {
+  assert.equal(require('leasehold').Busy, Busy)
+})
+
+test('native.ts declares exactly the methods of the addon', () => {
+  const declared = [
+    ...readFileSync('lib/native.ts', 'utf8').matchAll(/interface (\w+)(.*?)^}/gms),
+  ].flatMap(([, name, body]) => body.match(/(?<=^ {2})\w+/gm).map((it) => `${name}.${it}`))
+  const actual = Object.entries(require('../dist/native').load()).flatMap(([name, { prototype }]) =>
+    Object.getOwnPropertyNames(prototype ?? {})
+      .filter((it) => it !== 'constructor')
+      .map((it) => `${name}.${it}`),
+  )
+  assert.deepEqual(declared.sort(), actual.sort())
+})

@@ -1,0 +1,84 @@
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { Worker } from 'node:worker_threads'
+import Redis from 'ioredis'
+import { exec, isFree, redis, testOn, until } from './support.mjs'
+
+const test = testOn(redis)
+const node = (code) =>
+  exec(process.execPath, ['--expose-gc', '--unhandled-rejections=strict', '-e', code])
+const hold = `globalThis.guard = await locks.lock('job').acquire(); console.log();`
+
+test('a lock survives an event loop that is blocked for four TTLs', async (locks) => {
+  await locks.lock('job', { ttl: '1s' }).run(async (guard) => {
+    const capped = await locks.lock('capped', { atMost: '2s' }).acquire()
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 4000)
+    assert.deepEqual([guard.held, capped.held], [true, false])
+  })
+})
+
+test('a held lock keeps no process alive, and is released at exit', async (locks, script) => {
+  await node(script(`${hold} guard.signal`))
+  assert(await isFree(locks))
+})
+
+test('a waiting call keeps the process alive, and leaves the queue at exit', async (locks, script) => {
+  await locks.lock('job').run(async () => {
+    const done = node(script(`process.once('SIGTERM', () => process.exit(7)); ${hold}`))
+    await until(async () => (await locks.inspect('job')).waiting)
+    done.child.kill()
+    await assert.rejects(done, { code: 7 })
+    assert.equal((await locks.inspect('job')).waiting, 0)
+  })
+})
+
+test('exit does not wait for a store that hangs', async (_, script) => {
+  const done = node(script(`${hold} process.stdin.resume()`))
+  await once(done.child.stdout, 'data')
+  const server = new Redis(redis)
+  await server.client('PAUSE', 600_000, 'WRITE')
+  done.child.stdin.end()
+  await done.finally(() => server.client('UNPAUSE').then(() => server.quit()))
+})
+
+test('SIGTERM releases only with a handler', async (locks, script) => {
+  for (const handler of [`process.once('SIGTERM', () => process.exit(1));`, '']) {
+    const done = node(script(`${handler} ${hold} process.stdin.resume()`))
+    await once(done.child.stdout, 'data')
+    done.child.kill()
+    await assert.rejects(done)
+    assert.equal(await isFree(locks), handler !== '')
+  }
+})
+
+test('work may wait for its signal alone, and no loss is an unhandled rejection', async (_, script) => {
+  const code = `
+    const lock = (name) => locks.lock(name, { atMost: '1s' })
+    globalThis.unheard = [await lock('a').acquire(), await lock('b').acquire()]
+    unheard[0].signal
+    await lock('job').run((_, signal) => events.once(signal, 'abort')).catch((it) => console.log(it.name))`
+  assert.deepEqual(await node(script(code)), { stdout: 'Lost\n', stderr: '' })
+})
+
+test('a forgotten guard warns and stays held', async (_, script) => {
+  const code = `
+    void locks.lock('job').acquire()
+    const collector = setInterval(gc, 20)
+    await events.once(process, 'warning')
+    await locks.lock('job', { wait: 200 }).acquire().catch((it) => console.log(it.name))
+    clearInterval(collector)`
+  const { stdout, stderr } = await node(script(code))
+  assert.equal(stdout, 'Busy\n')
+  assert.match(stderr, /"job" was garbage-collected/)
+})
+
+test('a terminated worker releases its own locks only', async (locks, script) => {
+  await locks.lock('main').run(async () => {
+    const code = script(`${hold} await locks.lock('main').acquire()`)
+    const worker = new Worker(code, { eval: true, stdout: true })
+    await until(async () => (await locks.inspect('main')).waiting)
+    await worker.terminate()
+    assert(await isFree(locks))
+    assert.equal((await locks.inspect('main')).waiting, 0)
+  })
+})

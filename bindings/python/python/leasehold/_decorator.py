@@ -1,0 +1,136 @@
+"""Runs functions under a lock."""
+
+import functools
+import re
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Generator, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from string import Formatter
+from typing import Any, ParamSpec, TypeVar, cast, overload
+
+from ._errors import Invalid
+from ._guard import Guard
+from ._lock import Lock
+
+P = ParamSpec("P")
+T = TypeVar("T")
+F = TypeVar("F", bound=Callable[..., Any])
+
+_current: ContextVar[Guard] = ContextVar("leasehold.guard")
+
+
+def current_guard() -> Guard:
+    """The guard of the innermost running `locked` or `once_per` function."""
+    if guard := _current.get(None):
+        return guard
+    raise RuntimeError("current_guard() was called outside a `locked` or `once_per` function")
+
+
+class Job:
+    """Runs a function once per period across all hosts. It is also a decorator."""
+
+    def __init__(self, lock: Lock) -> None:
+        self._lock = lock
+
+    def run(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T | None:
+        """Call `work`, or return None if it has run or is running elsewhere in this period.
+
+        Raises `Busy` if the run of an earlier period still holds the lock.
+        """
+        if _is_async(work):
+            raise TypeError("use run_async() for an async function")
+        guard = self._lock.try_acquire()
+        return _run(guard, functools.partial(work, *args, **kwargs)) if guard else None
+
+    async def run_async(
+        self, work: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> T | None:
+        """See `run`."""
+        bound = functools.partial(work, *args, **kwargs)
+        guard = await self._lock.try_acquire_async()
+        return await _run_async(guard, bound) if guard else None
+
+    @overload
+    def __call__(
+        self, work: Callable[P, Coroutine[Any, Any, T]]
+    ) -> Callable[P, Coroutine[Any, Any, T | None]]: ...
+    @overload
+    def __call__(self, work: Callable[P, T]) -> Callable[P, T | None]: ...
+    def __call__(self, work: Callable[..., Any]) -> Callable[..., Any]:
+        def run(*args: Any, **kwargs: Any) -> Any:
+            return self.run(work, *args, **kwargs)
+
+        async def run_async(*args: Any, **kwargs: Any) -> Any:
+            return await self.run_async(work, *args, **kwargs)
+
+        return functools.wraps(work)(run_async if _is_async(work) else run)
+
+
+def locked(work: F, templates: tuple[str, ...], make_lock: Callable[..., Lock]) -> F:
+    import inspect
+
+    is_async, signature = _is_async(work), inspect.signature(work)
+    for template in templates:
+        for _, field, _, _ in Formatter().parse(template):
+            if field is not None and re.split(r"[.\[]", field)[0] not in signature.parameters:
+                raise Invalid(f"{{{field}}} in {template!r} is not a parameter of the function")
+
+    def lock(*args: Any, **kwargs: Any) -> Lock:
+        bound = signature.bind(*args, **kwargs)
+        bound.apply_defaults()
+        names = [template.format_map(bound.arguments) for template in templates]
+        for name in names:
+            if re.search(r" at 0x[0-9a-f]+>", name):
+                raise Invalid(
+                    f"the lock name {name!r} contains a memory address, so it would exclude "
+                    "no other process: use an attribute, such as {user.id}"
+                )
+        return make_lock(*names)
+
+    def run(*args: Any, **kwargs: Any) -> Any:
+        return _run(lock(*args, **kwargs).acquire(), functools.partial(work, *args, **kwargs))
+
+    async def run_async(*args: Any, **kwargs: Any) -> Any:
+        guard = await lock(*args, **kwargs).acquire_async()
+        return await _run_async(guard, functools.partial(work, *args, **kwargs))
+
+    return cast(F, functools.wraps(work)(run_async if is_async else run))
+
+
+def _is_async(work: object) -> bool:
+    """Also refuses callables whose body would run after the release."""
+    import inspect
+
+    is_generator = inspect.isgeneratorfunction(work) or inspect.isasyncgenfunction(work)
+    if is_generator or isinstance(work, type) or not callable(work):
+        raise TypeError("expected a plain or async function; in a generator, use a `with` block")
+    return inspect.iscoroutinefunction(work)
+
+
+def _run(guard: Guard, work: Callable[[], T]) -> T:
+    with guard, _as_current(guard):
+        return _finished(work())
+
+
+async def _run_async(guard: Guard, work: Callable[[], Awaitable[T]]) -> T:
+    async with guard:
+        with _as_current(guard):
+            return _finished(await work())
+
+
+def _finished(result: T) -> T:
+    if isinstance(result, Coroutine | Generator | AsyncGenerator):
+        if isinstance(result, Coroutine):
+            result.close()
+        kind = type(result).__name__
+        raise TypeError(f"the function returned a {kind}, which would run after the release")
+    return result
+
+
+@contextmanager
+def _as_current(guard: Guard) -> Iterator[None]:
+    token = _current.set(guard)
+    try:
+        yield
+    finally:
+        _current.reset(token)

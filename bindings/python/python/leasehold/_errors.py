@@ -1,0 +1,65 @@
+"""The exceptions. Their fields are plain instance attributes, so they can be pickled."""
+
+import json
+
+
+class Error(Exception):
+    """The base class of Leasehold's errors."""
+
+    __module__ = "leasehold"
+    code: str = "internal"
+    hint: str | None = None
+    """What to do about it. Tracebacks show it as a note."""
+    lock: str | None = None
+    """The name of the lock concerned."""
+    retryable: bool = False
+    """Whether the same call may succeed later."""
+
+
+class Busy(Error):
+    """The lock was still held when the wait timed out."""
+
+    __module__ = "leasehold"
+    code = "busy"
+    holder: str | None = None
+
+
+class Lost(Error):
+    """The lock is no longer held, so the work may have overlapped with another holder's."""
+
+    __module__ = "leasehold"
+    code = "lost"
+    reason: str = "expired"
+    """One of expired, missing, revoked, session_ended, taken, released and forked."""
+
+
+class Unavailable(Error):
+    """The store cannot be reached or did not respond in time."""
+
+    __module__ = "leasehold"
+    code = "unavailable"
+
+
+class Invalid(Error, ValueError):
+    """A name, URL or option has a value that is not allowed."""
+
+    __module__ = "leasehold"
+    code = "invalid"
+
+
+_CLASSES: dict[str, type[Error]] = {
+    "ambiguous": Unavailable,
+    **{it.code: it for it in (Busy, Lost, Unavailable, Invalid)},
+}
+
+
+def from_json(text: str) -> Exception:
+    """Build the exception that the native module raises."""
+    fields = {key: value for key, value in json.loads(text).items() if value is not None}
+    if fields["code"] == "type":
+        return TypeError(fields["message"])
+    error = _CLASSES.get(fields["code"], Error)(fields.pop("message"))
+    vars(error).update(fields)
+    if error.hint:
+        error.add_note(f"hint: {error.hint}")
+    return error

@@ -1,0 +1,190 @@
+"""A held lock."""
+
+from __future__ import annotations
+
+import warnings
+from typing import TYPE_CHECKING, Self
+
+from . import _native
+from ._calls import is_exiting, wait, wait_async
+from ._errors import Invalid, Lost
+from ._types import Duration, encode
+
+if TYPE_CHECKING:
+    import asyncio
+
+_forgotten: list[_native.Guard] = []
+
+
+class Guard:
+    """A held lock, renewed in the background until it is released or lost.
+
+    `with` and `async with` release it at the end of the block.
+    """
+
+    __slots__ = ("__weakref__", "_canceller", "_native", "_released")
+
+    def __init__(self, native: _native.Guard) -> None:
+        self._native = native
+        self._canceller: _Canceller | None = None
+        self._released = False
+
+    @property
+    def fencing_token(self) -> int:
+        """A number greater than that of every earlier holder, for the resource to check."""
+        (_, token), *others = self._native.tokens()
+        if others:
+            raise Invalid("each name of a multi-lock has its own token: use fencing_tokens")
+        return token
+
+    @property
+    def fencing_tokens(self) -> dict[str, int]:
+        """The fencing token of each name."""
+        return dict(self._native.tokens())
+
+    @property
+    def remaining(self) -> float:
+        """Seconds for which the lock is valid without another renewal; 0 unless it is held."""
+        return self._native.remaining()
+
+    @property
+    def held(self) -> bool:
+        """Whether the lock is held, by the local clock."""
+        return self._native.remaining() > 0
+
+    def check(self) -> None:
+        """Raise `Lost` unless the lock is held. Sends no request."""
+        self._native.check()
+
+    def progress(self) -> None:
+        """Report progress for the option `progress_within`, and `check`."""
+        self._native.progress()
+
+    def extend(self, ttl: Duration) -> None:
+        """Make the lease last at least `ttl` from now."""
+        wait(self._native.extend(encode({"ttl": ttl})))
+
+    async def extend_async(self, ttl: Duration) -> None:
+        """See `extend`."""
+        await wait_async(self._native.extend(encode({"ttl": ttl})))
+
+    def proclaim(self, value: str) -> None:
+        """As the leader of an election, publish a new value."""
+        wait(self._native.proclaim(value))
+
+    async def proclaim_async(self, value: str) -> None:
+        """See `proclaim`."""
+        await wait_async(self._native.proclaim(value))
+
+    def wait_lost(self) -> Lost | None:
+        """Block while the lock is held. Return the loss, or None after `release`."""
+        try:
+            wait(self._native.watch())
+        except Lost as lost:
+            return self._unless_released(lost)
+        return None
+
+    async def wait_lost_async(self) -> Lost | None:
+        """See `wait_lost`."""
+        try:
+            await wait_async(self._native.watch())
+        except Lost as lost:
+            return self._unless_released(lost)
+        return None
+
+    def _unless_released(self, lost: Lost) -> Lost | None:
+        return None if self._released and lost.reason == "released" else lost
+
+    def release(self) -> None:
+        """Release the lock, and raise `Lost` if it had been lost. Further calls do nothing.
+
+        If the store does not respond within a second, the release is retried in the background.
+        """
+        wait(self._release(succeeded=True))
+
+    async def release_async(self) -> None:
+        """See `release`."""
+        await wait_async(self._release(succeeded=True))
+
+    def _release(self, *, succeeded: bool) -> _native.Call:
+        self._released = True
+        return self._native.release(succeeded)
+
+    def __enter__(self) -> Self:
+        self._native.check()
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        try:
+            wait(self._release(succeeded=error is None))
+        except Lost as lost:
+            if _yields_to_loss(error):
+                raise lost from error
+
+    async def __aenter__(self) -> Self:
+        self._native.check()
+        if self._canceller:
+            raise RuntimeError("this guard is already in use by an `async with` block")
+        self._canceller = _Canceller(self)
+        return self
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        canceller, self._canceller = self._canceller, None
+        cancelled_by = canceller.stop(error) if canceller else None
+        try:
+            await wait_async(self._release(succeeded=error is None))
+        except Lost as lost:
+            if _yields_to_loss(error):
+                raise lost from error
+        if cancelled_by:
+            raise cancelled_by from error
+
+    def __del__(self) -> None:
+        if not getattr(self, "_released", True) and self.held and not is_exiting():
+            _forgotten.append(self._native)
+            names = ", ".join(map(repr, self.fencing_tokens))
+            warnings.warn(
+                f"the guard of lock {names} was garbage-collected without release(); "
+                "the lock stays held until the client is closed or the process exits",
+                RuntimeWarning,
+                stacklevel=2,
+            )
+
+    def __repr__(self) -> str:
+        return f"<leasehold.Guard {self.fencing_tokens} held={self.held}>"
+
+
+def _yields_to_loss(error: BaseException | None) -> bool:
+    """Whether `Lost` replaces the way a block ended. Ctrl-C and cancellation pass through."""
+    return error is None or (isinstance(error, Exception) and not isinstance(error, Lost))
+
+
+class _Canceller:
+    """Cancels the current task when a lock is lost, as `asyncio.timeout` does at its deadline."""
+
+    def __init__(self, guard: Guard) -> None:
+        import asyncio
+
+        if (task := asyncio.current_task()) is None:
+            raise RuntimeError("`async with` on a lock must run inside an asyncio task")
+        self._task = task
+        self._earlier_requests = task.cancelling()
+        self._lost: Lost | None = None
+        # A body that never yields cannot be cancelled, and so never pays for the watcher.
+        self._watcher: asyncio.Handle | asyncio.Task[None]
+        self._watcher = task.get_loop().call_soon(self._start, guard)
+
+    def _start(self, guard: Guard) -> None:
+        self._watcher = self._task.get_loop().create_task(self._watch(guard))
+
+    async def _watch(self, guard: Guard) -> None:
+        if (lost := await guard.wait_lost_async()) and self._task.cancel():
+            self._lost = lost
+
+    def stop(self, error: BaseException | None) -> Lost | None:
+        """Stop watching. Return the loss if `error` is a cancellation that it alone caused."""
+        import asyncio
+
+        self._watcher.cancel()
+        is_only_request = self._lost and self._task.uncancel() <= self._earlier_requests
+        return self._lost if is_only_request and isinstance(error, asyncio.CancelledError) else None

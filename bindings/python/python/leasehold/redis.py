@@ -1,0 +1,190 @@
+"""A `lock_class` for redis-py: `client.lock(name, lock_class=leasehold.redis.Lock)`.
+
+It uses the same key as redis-py's lock, so the two exclude each other during a migration.
+"""
+
+import functools
+import logging
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from types import SimpleNamespace
+from typing import Self
+from urllib.parse import quote
+
+import redis
+from redis.exceptions import LockError, LockNotOwnedError
+
+from ._client import Client
+from ._errors import Busy, Error, Invalid, Lost, Unavailable
+from ._guard import Guard
+from ._types import LockOptions
+
+__all__ = ["Lock"]
+
+_MAX_TTL = 24 * 60 * 60
+# Leasehold always verifies the certificate and the host name.
+_SUPPORTED_TLS = {"ssl_ca_certs", "ssl_cert_reqs", "ssl_check_hostname"}
+
+
+class Lock:
+    """redis-py's `Lock` with FIFO waiting and, through `guard`, a fencing token.
+
+    Without a `timeout` the lock is renewed while its process lives. `sleep` has no effect, because
+    waiters are notified. Pass `client` (with `prefix=""`) if the connection settings cannot be
+    derived from `redis`.
+    """
+
+    def __init__(
+        self,
+        redis: redis.Redis,
+        name: str | bytes,
+        timeout: float | None = None,
+        sleep: float = 0.1,
+        blocking: bool = True,
+        blocking_timeout: float | None = None,
+        thread_local: bool = True,
+        raise_on_release_error: bool = True,
+        *,
+        client: Client | None = None,
+    ) -> None:
+        if type(redis).__module__.startswith("redis.asyncio"):
+            raise TypeError("with redis.asyncio, use `async with leasehold.connect(url).lock(...)`")
+        self.redis = redis
+        self.name = name.decode() if isinstance(name, bytes) else name
+        self.timeout = timeout
+        self.sleep = sleep
+        self.blocking = blocking
+        self.blocking_timeout = blocking_timeout
+        self.raise_on_release_error = raise_on_release_error
+        self.local = threading.local() if thread_local else SimpleNamespace()
+        self._client = client or _client(_url(redis))
+
+    @property
+    def guard(self) -> Guard | None:
+        """The guard, between `acquire` and `release`."""
+        return getattr(self.local, "guard", None)
+
+    def acquire(
+        self,
+        sleep: float | None = None,
+        blocking: bool | None = None,
+        blocking_timeout: float | None = None,
+        token: None = None,
+    ) -> bool:
+        """Return whether the lock was acquired."""
+        if token is not None:
+            raise Invalid("a custom token is not supported: each acquisition has a unique owner")
+        wait = self.blocking_timeout if blocking_timeout is None else blocking_timeout
+        blocks = self.blocking if blocking is None else blocking
+        options = LockOptions(wait=wait if blocks else 0)
+        if self.timeout and self.timeout > _MAX_TTL:
+            options["at_most"] = self.timeout
+        elif self.timeout:
+            options.update({"ttl": self.timeout, "renew": False})
+        with _redis_errors(self.name), suppress(Busy):
+            self.local.guard = self._client.lock(self.name, **options).acquire()
+            return True
+        return False
+
+    def release(self) -> None:
+        """Release the lock. Raises `LockNotOwnedError` if it had been lost."""
+        guard, self.local.guard = self._acquired("release"), None
+        with _redis_errors(self.name):
+            guard.release()
+
+    def extend(self, additional_time: float, replace_ttl: bool = False) -> bool:
+        """Add to the TTL, or replace it with a longer one."""
+        guard = self._acquired("extend")
+        if not self.timeout:
+            raise _error(LockError, "cannot extend a lock that has no timeout", self.name)
+        with _redis_errors(self.name):
+            guard.extend(additional_time + (0 if replace_ttl else guard.remaining))
+        return True
+
+    def reacquire(self) -> bool:
+        """Reset the TTL to `timeout`."""
+        return self.extend(self.timeout or 0, replace_ttl=True)
+
+    def locked(self) -> bool:
+        """Whether anyone holds the lock."""
+        with _redis_errors(self.name):
+            return bool(self._client.inspect(self.name).holders)
+
+    def owned(self) -> bool:
+        """Whether this object holds the lock, according to the server."""
+        if not (guard := self.guard):
+            return False
+        with _redis_errors(self.name):
+            holders = self._client.inspect(self.name).holders
+        return guard.held and any(it.fencing_token == guard.fencing_token for it in holders)
+
+    def __enter__(self) -> Self:
+        if not self.acquire():
+            raise _error(LockError, "timed out waiting for the lock", self.name)
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        try:
+            self.release()
+        except LockError as error:
+            if self.raise_on_release_error:
+                raise
+            logging.getLogger("leasehold").warning("%s", error)
+
+    def _acquired(self, verb: str) -> Guard:
+        if not self.guard:
+            raise _error(LockError, f"cannot {verb} a lock that is not acquired", self.name)
+        return self.guard
+
+
+def _error(kind: type[Exception], message: str, name: str) -> Exception:
+    error = kind(message)
+    vars(error)["lock_name"] = name
+    return error
+
+
+@contextmanager
+def _redis_errors(name: str) -> Iterator[None]:
+    """Raise the exceptions that code written for redis-py catches."""
+    try:
+        yield
+    except Error as error:
+        kinds = {Lost: LockNotOwnedError, Unavailable: redis.ConnectionError}
+        raise _error(kinds.get(type(error), redis.RedisError), str(error), name) from error
+
+
+@functools.cache
+def _client(url: str) -> Client:
+    return Client(url, prefix="")
+
+
+def _url(client: redis.Redis) -> str:
+    schemes: dict[object, str] = {
+        redis.Connection: "redis",
+        redis.SSLConnection: "rediss",
+        redis.UnixDomainSocketConnection: "unix",
+    }
+    pool = getattr(client, "connection_pool", None)
+    if pool is None or not (scheme := schemes.get(pool.connection_class)):
+        raise _needs_client("Sentinel, Cluster or a custom connection class")
+    settings = {key: value for key, value in pool.connection_kwargs.items() if value}
+    for key in settings.keys() - _SUPPORTED_TLS:
+        if key.startswith("ssl_") or key in ("credential_provider", "redis_connect_func"):
+            raise _needs_client(key)
+    user, password = (quote(settings.get(it, ""), safe="") for it in ("username", "password"))
+    login = f"{user}:{password}@" if user or password else ""
+    if scheme == "unix":
+        place = quote(settings["path"])
+    else:
+        host, port = settings.get("host", "localhost"), settings.get("port", 6379)
+        place = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    ca = f"&ca={quote(str(settings['ssl_ca_certs']))}" if "ssl_ca_certs" in settings else ""
+    return f"{scheme}://{login}{place}?db={settings.get('db', 0)}{ca}"
+
+
+def _needs_client(what: str) -> Invalid:
+    return Invalid(
+        f"cannot derive a URL from a Redis client that uses {what}: pass lock_class="
+        'functools.partial(leasehold.redis.Lock, client=leasehold.connect(url, prefix=""))'
+    )

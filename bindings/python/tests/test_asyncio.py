@@ -1,0 +1,98 @@
+import asyncio
+import gc
+import os
+import unittest
+
+import leasehold
+from leasehold import Lost
+from support import TIMEOUT, Case, until
+
+
+class Asyncio(Case, unittest.IsolatedAsyncioTestCase):
+    async def lose(self):
+        async with self.locks.lock("job"):
+            await self.locks.simulate_loss_async("job")
+            await asyncio.sleep(TIMEOUT)
+            self.fail("not cancelled")
+
+    async def test_a_loss_cancels_the_body_inside_a_timeout(self):
+        with self.assertRaises(Lost) as raised:
+            async with asyncio.timeout(2 * TIMEOUT):
+                await self.lose()
+        self.assertIsInstance(raised.exception.__cause__, asyncio.CancelledError)
+        self.assertEqual(asyncio.current_task().cancelling(), 0)
+
+    async def test_a_loss_fails_a_task_group(self):
+        with self.assertRaises(ExceptionGroup) as raised:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self.lose())
+        self.assertEqual([type(it) for it in raised.exception.exceptions], [Lost])
+
+    async def test_a_timeout_stays_a_timeout(self):
+        with self.assertRaises(TimeoutError):
+            async with asyncio.timeout(None) as timeout, self.locks.lock("job"):
+                self.locks.simulate_loss("job")
+                timeout.reschedule(0)
+                await asyncio.sleep(TIMEOUT)
+
+    async def test_an_early_release_does_not_cancel_the_body(self):
+        async with self.locks.lock("job") as guard:
+            watcher = asyncio.create_task(guard.wait_lost_async())
+            await self.locks.ping_async()
+            await guard.release_async()
+            self.assertIsNone(await watcher)
+            await self.locks.ping_async()
+
+    async def test_a_cancelled_waiter_leaves_nothing_even_if_it_was_just_granted_the_lock(self):
+        for is_granted in (False, True):
+            guard = await self.locks.lock("job").try_acquire_async()
+            waiter = asyncio.create_task(self.locks.lock("job").acquire_async())
+            await asyncio.sleep(0)
+            until(lambda: self.locks.inspect("job").waiting)
+            if is_granted:
+                guard.release()
+                self.assertFalse(self.is_free())
+            waiter.cancel()
+            await asyncio.wait([waiter])
+            until(lambda: not self.locks.inspect("job").waiting)
+            guard.release()
+            until(self.is_free)
+
+    async def test_decorators_hold_the_lock_across_awaits(self):
+        count = 0
+
+        async def increment():
+            nonlocal count
+            seen = count
+            await leasehold.current_guard().extend_async(60)
+            count = seen + 1
+
+        for decorator in (self.locks.locked("job"), self.locks.once_per("hourly", "1h")):
+            await asyncio.gather(*(decorator(increment)() for _ in range(10)))
+        self.assertEqual(count, 11)
+
+    async def test_a_block_may_end_in_another_task(self):
+        async def dependency():
+            async with self.locks.lock("job"):
+                yield
+
+        block = dependency()
+        for holders in (1, 0):
+            await asyncio.ensure_future(anext(block, None))
+            self.assertEqual(len((await self.locks.inspect_async("job")).holders), holders)
+
+    async def test_an_election(self):
+        election = self.locks.election("job")
+        async with election.candidate("a") as lead:
+            await lead.proclaim_async("b")
+            self.assertEqual((await anext(election.observe_async())).value, "b")
+        self.assertIsNone(await election.leader_async())
+
+
+class Loops(Case):
+    def test_closed_loops_leak_no_descriptors(self):
+        before = len(os.listdir("/dev/fd"))
+        for _ in range(30):
+            asyncio.run(self.locks.ping_async())
+        gc.collect()
+        self.assertLess(len(os.listdir("/dev/fd")), before + 20)

@@ -1,0 +1,191 @@
+import doctest
+import pickle
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from datetime import timedelta
+
+import leasehold
+from leasehold import Busy, Invalid, Lost
+from support import TIMEOUT, Case, until
+
+
+class Locks(Case):
+    def test_the_front_page_example(self):
+        self.assertEqual(tuple(doctest.testmod(leasehold)), (0, 2))
+
+    def test_a_mutex_excludes_and_its_tokens_rise(self):
+        lock = self.locks.lock("job", ttl=timedelta(minutes=2), label="me")
+        with lock as first:
+            self.assertIsNone(lock.try_acquire())
+            self.assertTrue(60 < first.remaining <= 120)
+            (holder,) = self.locks.inspect("job").holders
+            self.assertEqual(holder.fencing_token, first.fencing_token)
+            self.assertIn("(me)", holder.description)
+        self.assertRaises(Lost, first.check)
+        self.assertRaises(Lost, first.__enter__)
+        with lock.acquire() as second:
+            first.release()
+            self.assertGreater(second.fencing_token, first.fencing_token)
+
+    def test_readers_and_permits(self):
+        reader, pool = self.locks.lock("job", shared=True), self.locks.lock("pool", permits=2)
+        with reader, reader, pool, pool:
+            self.assertIsNone(self.locks.lock("job").try_acquire())
+            self.assertIsNone(pool.try_acquire())
+        self.assertTrue(self.is_free() and self.is_free("pool"))
+
+    def test_a_multi_lock_is_lost_with_any_name(self):
+        guard = self.locks.lock("b", "a").acquire()
+        self.assertEqual(list(guard.fencing_tokens), ["a", "b"])
+        self.assertRaises(Invalid, lambda: guard.fencing_token)
+        self.locks.simulate_loss("b")
+        self.assertFalse(guard.held)
+        self.assertEqual(guard.wait_lost().lock, "b")
+        self.assertRaises(Lost, guard.release)
+        self.assertTrue(self.is_free("a"))
+
+    def test_lease_options(self):
+        self.locks.lock("job", at_least="1h").acquire().release()
+        self.assertEqual(self.locks.inspect("job").holders[0].kind, "kept")
+        with self.locks.lock("manual", renew=False) as guard:
+            guard.extend(600)
+            self.assertGreater(guard.remaining, 500)
+        ends = [{"at_most": 1}, {"progress_within": 0.1}, {"renew": False}]
+        for guard in [self.locks.lock(*it, ttl=1, **it).acquire() for it in ends]:
+            until(lambda guard=guard: not guard.held)
+
+    def test_an_election(self):
+        election = self.locks.election("job")
+        changes = election.observe()
+        self.assertIsNone(next(changes))
+        with election.candidate("a") as lead:
+            self.assertEqual(election.leader(), (lead.fencing_token, "a"))
+            self.assertIsNone(election.candidate("b").try_acquire())
+            lead.proclaim("c")
+            self.assertEqual(next(changes).value, "c")
+
+    def test_once_per_period(self):
+        report = self.locks.once_per("job", "1h")(lambda number: number)
+        self.assertEqual([report(1), report(2)], [1, None])
+        for retry, expected in [(False, None), (True, 7)]:
+            job = self.locks.once_per(f"retry={retry}", 3600, retry_failed=retry)
+            self.assertRaises(ZeroDivisionError, job.run, lambda: 1 / 0)
+            self.assertEqual([job.run(abs, 7), job.run(abs, 7)], [expected, None])
+
+    def test_the_decorator_names_the_lock_after_the_arguments(self):
+        @self.locks.locked("{kind}/{invoice[id]}")
+        def charge(invoice, kind="invoices"):
+            leasehold.current_guard().check()
+            return list(leasehold.current_guard().fencing_tokens)
+
+        self.assertEqual(charge({"id": 42}), ["invoices/42"])
+        self.assertTrue(self.is_free("invoices/42"))
+        self.assertRaises(RuntimeError, leasehold.current_guard)
+
+    def test_a_loss_is_raised_with_the_error_of_the_body_and_logged(self):
+        with self.assertLogs("leasehold", "ERROR") as logs:
+            with self.assertRaises(Lost) as raised, self.locks.lock("logged"):
+                self.locks.simulate_loss("logged")
+                raise KeyError
+            until(lambda: any('lock "logged": lost' in line for line in logs.output))
+        self.assertEqual(raised.exception.reason, "revoked")
+        self.assertIsInstance(raised.exception.__cause__, KeyError)
+
+    def test_errors_survive_pickling(self):
+        with self.locks.lock("job"), self.assertRaises(Busy) as raised:
+            self.locks.lock("job", wait=0).acquire()
+        copy = pickle.loads(pickle.dumps(raised.exception))
+        self.assertEqual((type(copy), str(copy)), (Busy, str(raised.exception)))
+        self.assertTrue(copy.holder and copy.retryable and copy.hint in copy.__notes__[0])
+
+    def test_closing_fails_holders_waiters_and_later_calls(self):
+        guard = self.locks.lock("job").acquire()
+        with ThreadPoolExecutor() as pool:
+            waiter = pool.submit(self.locks.lock("job").acquire)
+            until(lambda: self.locks.inspect("job").waiting)
+            self.locks.close()
+            self.assertEqual(waiter.exception(TIMEOUT).code, "closed")
+        self.assertRaises(Lost, guard.release)
+        self.assertRaises(leasehold.Error, self.locks.ping)
+
+
+class Misuse(Case):
+    def test_bad_arguments_fail_at_the_call(self):
+        for kind, options in [
+            (TypeError, {"timeout": 5}),
+            (TypeError, {"wait": True}),
+            (TypeError, {"permits": 1.5}),
+            (TypeError, {"shared": "no"}),
+            (TypeError, {"label": b"x"}),
+            *((Invalid, {"wait": it}) for it in (-1, float("nan"), 1e300, "soon", "5000")),
+            *((Invalid, {"permits": it}) for it in (0, -1, 2**32 + 1)),
+            (Invalid, {"ttl": 0}),
+            (Invalid, {"label": "\ud800"}),
+            (Invalid, {"shared": True, "permits": 2}),
+            (Invalid, {"at_most": 1, "progress_within": 1}),
+        ]:
+            with self.subTest(ascii(options)):
+                self.assertRaises(kind, self.locks.lock, "job", **options)
+        self.assertRaises(Invalid, self.locks.lock)
+        self.assertRaises(Invalid, self.locks.lock, "")
+        self.assertRaises(Invalid, self.locks.lock, "a", "b", shared=True)
+        self.assertRaises(TypeError, self.locks.lock, "a", 5)
+        self.assertRaises(TypeError, self.locks.once_per, "a", 60, wait=5)
+        self.assertRaises(Invalid, self.locks.once_per, "a", 0)
+        self.assertRaises(TypeError, leasehold.connect, None)
+        self.assertRaises(ValueError, leasehold.connect, "reddis:")
+
+    def test_the_decorator_refuses_what_it_cannot_protect(self):
+        def generator():
+            yield
+
+        async def coroutine():
+            self.fail("ran without the lock")
+
+        locked = self.locks.locked
+        self.assertRaises(TypeError, locked, generator)
+        self.assertRaises(TypeError, locked("job"), generator)
+        self.assertRaises(TypeError, locked("job")(lambda: coroutine()))
+        self.assertRaises(TypeError, self.locks.once_per("job", 60).run, coroutine)
+        self.assertRaises(Invalid, locked("{typo}"), coroutine)
+        self.assertRaises(Invalid, locked("{user}")(lambda user: None), object())
+
+    def test_a_forgotten_guard_warns_and_stays_held(self):
+        with self.assertWarnsRegex(RuntimeWarning, "'job' was garbage-collected"):
+            self.locks.lock("job").acquire()
+        self.assertRaises(Busy, self.locks.lock("job", wait=0.1).acquire)
+
+    def test_a_block_may_end_in_another_thread(self):
+        lock = self.locks.lock("job", shared=True)
+
+        def plain():
+            with lock as guard:
+                yield guard
+
+        def stacked():
+            with ExitStack() as stack:
+                yield stack.enter_context(lock)
+
+        for dependency in (plain, stacked):
+            blocks = [dependency() for _ in range(3)]
+            guards = [next(it) for it in blocks]
+            with ThreadPoolExecutor() as pool:
+                pool.submit(list, blocks[1]).result()
+            self.assertEqual([it.held for it in guards], [True, False, True])
+
+    def test_a_holder_that_lost_the_lock_does_not_release_its_successor(self):
+        lock, entered, done = self.locks.lock("job"), threading.Event(), threading.Event()
+
+        def successor():
+            with lock as guard:
+                entered.set()
+                return done.wait(TIMEOUT) and guard.held
+
+        with ThreadPoolExecutor() as pool:
+            with self.assertRaises(Lost), lock:
+                self.locks.simulate_loss("job")
+                held = pool.submit(successor)
+                entered.wait(TIMEOUT)
+            done.set()
+            self.assertTrue(held.result())

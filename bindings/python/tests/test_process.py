@@ -1,0 +1,121 @@
+import signal
+import tempfile
+
+import redis
+
+import leasehold
+from support import REDIS, Case, until
+
+HOLD = "guard = locks.lock('job').acquire(); print(); sys.stdin.read()"
+
+FORK = """
+    def in_child(work):
+        if (pid := os.fork()) == 0:
+            signal.alarm(25)
+            work()
+            sys.exit()
+        assert os.waitpid(pid, 0)[1] == 0
+
+    def use():
+        locks.lock(f"{os.getpid()}/{threading.get_ident()}").acquire().release()
+
+    def inherit():
+        assert not guard.held and guard.wait_lost().reason == "forked"
+        try:
+            guard.release()
+            sys.exit("released the parent's lock")
+        except leasehold.Lost:
+            assert asyncio.run(locks.lock("job").try_acquire_async()) is None
+
+    def churn():
+        while guard.held:
+            use()
+
+    in_child(use)
+    guard = locks.lock("job").acquire()
+    in_child(inherit)
+    for _ in range(2):
+        threading.Thread(target=churn, daemon=True).start()
+    for _ in range(5):
+        in_child(use)
+    guard.release()
+"""
+
+
+class Process(Case):
+    url = REDIS
+
+    def test_renewal_goes_on_while_a_c_call_keeps_the_gil_for_four_ttls(self):
+        script = """
+            import ctypes
+
+            async def main():
+                async with locks.lock("job", ttl=1) as guard:
+                    # This call finishes while the interpreter cannot be told.
+                    pending = asyncio.create_task(locks.lock("job", wait=0.3).acquire_async())
+                    await asyncio.sleep(0)
+                    ctypes.PyDLL(None).sleep(4)
+                    print(guard.held)
+                    pending.cancel()
+
+            asyncio.run(main())
+        """
+        self.assertEqual(self.finish(self.start(script)), "True\n")
+
+    def test_exit_releases_and_silently_ends_waiting_daemon_threads(self):
+        script = """
+            guard = locks.lock("job").acquire()
+            threading.Thread(target=locks.lock("job").acquire, daemon=True).start()
+            sys.stdin.read()
+        """
+        child = self.start(script)
+        until(lambda: self.locks.inspect("job").waiting)
+        self.finish(child)
+        self.assertTrue(self.is_free())
+
+    def test_exit_does_not_wait_for_a_store_that_hangs(self):
+        child = self.start(HOLD)
+        child.stdout.readline()
+        server = self.enterContext(redis.from_url(REDIS))
+        server.client_pause(600_000, all=False)
+        self.addCleanup(server.client_unpause)
+        self.finish(child)
+
+    def test_sigterm_releases_only_with_a_handler(self):
+        handler = "signal.signal(signal.SIGTERM, lambda *_: sys.exit(143));"
+        for prefix, code, is_free in [(handler, 143, True), ("", -signal.SIGTERM, False)]:
+            child = self.start(prefix + HOLD)
+            child.stdout.readline()
+            child.terminate()
+            self.finish(child, code)
+            self.assertEqual(self.is_free(), is_free)
+
+    def test_ctrl_c_ends_a_wait_and_leaves_the_queue(self):
+        script = """
+            try:
+                locks.lock("job").acquire()
+            except KeyboardInterrupt:
+                sys.stdin.read()
+        """
+        with self.locks.lock("job"):
+            child = self.start(script)
+            until(lambda: self.locks.inspect("job").waiting)
+            child.send_signal(signal.SIGINT)
+            until(lambda: not self.locks.inspect("job").waiting)
+            self.finish(child)
+
+    def test_fork_before_during_and_after_use(self):
+        self.finish(self.start(FORK))
+
+    def test_fork_with_the_file_store(self):
+        self.url = f"file:{self.enterContext(tempfile.TemporaryDirectory())}/locks"
+        self.finish(self.start(FORK))
+
+    def test_an_unavailable_store_is_not_a_busy_lock(self):
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        locks = leasehold.connect(f"redis+unix://{folder}/absent")
+        self.assertRaises(leasehold.Unavailable, locks.lock("job").try_acquire)
+
+    def test_a_loss_cannot_be_simulated_on_a_real_store(self):
+        with self.locks.lock("job"):
+            self.assertRaises(leasehold.Error, self.locks.simulate_loss, "job")
