@@ -8,6 +8,9 @@ use crate::workspace::{cargo, run as run_command};
 
 /// Passes `arguments` on to the benchmark: the number of rounds, and the parts to run.
 pub(crate) fn run(arguments: &[&str]) -> Result<()> {
+    if arguments.contains(&"packages") {
+        crate::bindings::prepare(true, false)?;
+    }
     // The CLI is measured too. One build gives both the same features, so nothing compiles twice.
     run_command(
         cargo()

@@ -5,7 +5,7 @@ use std::{fs, process::Command};
 use anyhow::{Context, Result};
 
 use crate::{
-    released, test,
+    bindings, released, test,
     workspace::{cargo, root, run as run_command},
 };
 
@@ -16,7 +16,8 @@ const LIBRARIES: [&str; 3] = ["leasehold-core", "leasehold", "leasehold-testkit"
 pub(crate) fn lint() -> Result<()> {
     run_command(cargo().args(["fmt", "--all", "--check"]))?;
     let everything = ["clippy", "--workspace", "--all-targets", "--all-features"];
-    run_command(cargo().args(everything).args(["--", "-D", "warnings"]))
+    run_command(cargo().args(everything).args(["--", "-D", "warnings"]))?;
+    bindings::lint()
 }
 
 pub(crate) fn run() -> Result<()> {

@@ -1,15 +1,18 @@
-//! What people install who have no Rust: a program that needs no library, and a Debian package.
+//! What installs without Rust: a static binary, a Debian package, a wheel and an npm tarball.
 
 use std::{env::consts::ARCH, fs, os::unix::fs::PermissionsExt, path::Path, process::Command};
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::workspace::{cargo, read, root, run as run_command};
+use crate::{
+    bindings,
+    workspace::{cargo, read, root, run as run_command},
+};
 
 /// The program's largest size.
 const MOST: u64 = 20_000_000;
 
-/// Makes both in `target/packages` and tries them. The package is installed below its own folder.
+/// Makes all in `target/packages` and tries them. The package is installed below its own folder.
 pub(crate) fn run() -> Result<()> {
     let dist = root().join("target/packages");
     if dist.exists() {
@@ -22,7 +25,8 @@ pub(crate) fn run() -> Result<()> {
     let package = package(&dist, &program)?;
     check_package(&dist, &package)?;
     println!("{}\n{}", program.display(), package.display());
-    Ok(())
+    bindings::prepare(true, false)?;
+    bindings::pack(&program)
 }
 
 fn build() -> Result<std::path::PathBuf> {

@@ -3,7 +3,7 @@
 //! | command | what it does |
 //! |---|---|
 //! | `test [--deep]` | servers, build, `tidy`, every test; with `--deep` longer runs of them |
-//! | `lint` | `cargo fmt --check`, and clippy with warnings denied |
+//! | `lint` | rustfmt, clippy, and `bindings lint`: ruff, mypy, Biome and tsc |
 //! | `ci` | `lint`, each feature alone, rustdoc, packaging, `cargo semver-checks`, `test` |
 //! | `tidy [--fix]` | refuses what breaks a rule that a machine can check |
 //! | `model [--deep]` | checks the quorum exhaustively: minutes, or hours with `--deep` |
@@ -12,7 +12,9 @@
 //! | `simulate [--minutes N] [--store NAME] [--seed N]` | plays simulated schedules |
 //! | `servers [install\|list]` | fetches, or lists, the servers that tests start |
 //! | `bench [ROUNDS] [PART...]` | measures against the raw round trip and other libraries |
-//! | `dist` | makes a static program and a Debian package in `target/packages`, and tries them |
+//! | `bindings [--optimized]` | builds the Python and Node.js packages in place |
+//! | `bindings pack CLI` | packs what was built, with that CLI binary, and tests installation |
+//! | `dist` | a static binary, a Debian package, a wheel and an npm tarball in `target/packages` |
 //! | `gen [--check]` | rewrites, or checks, what documents say about the code |
 //!
 //! # Where tests find servers
@@ -28,6 +30,7 @@
 use std::process::ExitCode;
 
 mod bench;
+mod bindings;
 mod breaks;
 mod ci;
 mod dist;
@@ -63,6 +66,10 @@ fn main() -> ExitCode {
         ["servers"] | ["servers", "install"] => servers::install(false).deny(),
         ["servers", "install", "--deep"] => servers::install(true).deny(),
         ["servers", "list"] => servers::list(),
+        ["bindings"] => bindings::prepare(false, false),
+        ["bindings", "--optimized"] => bindings::prepare(true, false),
+        ["bindings", "lint"] => bindings::lint(),
+        ["bindings", "pack", cli] => bindings::pack(cli.as_ref()),
         ["dist"] => dist::run(),
         ["bench", ref rest @ ..] => bench::run(rest),
         ["gen"] => generate::run(false),
@@ -108,5 +115,6 @@ usage: cargo xtask test [--deep]
        cargo xtask simulate [--minutes N] [--store memory|register|redis] [--seed N]
        cargo xtask servers [install [--deep]|list]
        cargo xtask bench [ROUNDS] [PART...]
+       cargo xtask bindings [--optimized|lint|pack CLI]
        cargo xtask dist
        cargo xtask gen [--check]";

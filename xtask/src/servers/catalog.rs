@@ -72,6 +72,20 @@ pub(super) const SHORT: &[Server] = &[
     },
 ];
 
+/// What builds and tests the Python and Node.js packages. Debian 12's Node.js is too old.
+pub(super) const INTERPRETERS: &[Server] = &[
+    Server {
+        programs: &["python3", "pip3"],
+        debian: Some("python3-pip python3-venv"),
+        conda: Some("python=3.11"),
+    },
+    Server {
+        programs: &["node", "npm"],
+        debian: None,
+        conda: Some("nodejs=20"),
+    },
+];
+
 /// What only the deep tier needs.
 pub(super) const DEEP: &[Server] = &[
     Server {

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 
 pub(crate) use self::programs::find;
 use self::{
-    catalog::{DEEP, SHORT, Server},
+    catalog::{DEEP, INTERPRETERS, SHORT, Server},
     programs::missing_message,
 };
 use crate::workspace::{read, servers};
@@ -23,6 +23,12 @@ pub(crate) struct Missing(Vec<&'static Server>);
 impl Missing {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Whether Python or Node.js is among them.
+    pub(crate) fn has_interpreter(&self) -> bool {
+        let is_missing = |it: &Server| self.0.iter().any(|other| other.programs == it.programs);
+        INTERPRETERS.iter().any(is_missing)
     }
 
     /// An error unless every server is installed.
@@ -66,8 +72,17 @@ impl fmt::Display for Missing {
 
 /// Installs what is missing and can be installed, announcing each package first.
 pub(crate) fn install(deep: bool) -> Missing {
+    install_groups(&[SHORT, INTERPRETERS, if deep { DEEP } else { &[] }])
+}
+
+/// Installs only Python and Node.js.
+pub(crate) fn install_interpreters() -> Missing {
+    install_groups(&[INTERPRETERS])
+}
+
+fn install_groups(groups: &[&'static [Server]]) -> Missing {
     let missing = || {
-        let wanted = SHORT.iter().chain(if deep { DEEP } else { &[] });
+        let wanted = groups.iter().copied().flatten();
         wanted.filter(|server| server.programs.iter().any(|it| find(it).is_none()))
     };
     let warn = |error: anyhow::Error| eprintln!("warning: {error:#}");
@@ -88,7 +103,7 @@ pub(crate) fn install(deep: bool) -> Missing {
 
 /// Prints where each server is.
 pub(crate) fn list() -> Result<()> {
-    for server in SHORT.iter().chain(DEEP) {
+    for server in SHORT.iter().chain(INTERPRETERS).chain(DEEP) {
         let name = server.programs[0];
         match find(name) {
             Some(path) => println!("{name:<17} {}", path.canonicalize()?.display()),
@@ -153,7 +168,7 @@ mod tests {
     #[test]
     fn every_missing_server_is_an_error_that_says_how_to_install_it() {
         assert!(Missing::default().deny().is_ok());
-        for server in SHORT.iter().chain(DEEP) {
+        for server in SHORT.iter().chain(INTERPRETERS).chain(DEEP) {
             let error = Missing(vec![server]).deny().expect_err("it is missing");
             assert!(error.to_string().contains(" install"), "{error}");
         }

@@ -5,7 +5,7 @@ use std::{env, thread, time::Instant};
 use anyhow::{Result, anyhow, bail};
 
 use self::{plan::plan, side_by_side::run_all};
-use crate::{dist, generate, released, servers, tidy, workspace::run as run_command};
+use crate::{bindings, dist, generate, released, servers, tidy, workspace::run as run_command};
 
 mod build;
 mod plan;
@@ -39,6 +39,9 @@ pub(crate) fn run(deep: bool) -> Result<()> {
     if deep {
         released::build_cli()?;
         dist::run()?;
+    }
+    if !missing.has_interpreter() {
+        bindings::prepare(false, deep)?;
     }
     println!("ready after {} s", begun.elapsed().as_secs());
     let tally = run_all(plan(&built.tests, deep), &missing);

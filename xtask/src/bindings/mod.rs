@@ -1,0 +1,129 @@
+//! Builds and checks the Python and Node.js packages in place. Their tests are run by
+//! `bindings/common/tests/packages.rs`.
+
+use std::{
+    env::{
+        self,
+        consts::{DLL_PREFIX, DLL_SUFFIX},
+    },
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use anyhow::{Context, Result};
+
+pub(crate) use self::pack::pack;
+use crate::{
+    servers,
+    workspace::{cargo, read, root, run},
+};
+
+mod pack;
+
+/// Makes both packages importable from their folders, with debug or optimized native modules.
+/// `deep` also installs what the examples need.
+pub(crate) fn prepare(optimized: bool, deep: bool) -> Result<()> {
+    install_tools(deep)?;
+    let mut build = cargo();
+    if optimized {
+        build.args(["build", "--profile", "dist"]);
+        build.args(["-p", "leasehold-python", "-p", "leasehold-node"]);
+    } else {
+        // Selecting a test gives the features of `cargo test`, so nothing is compiled twice.
+        build.args(["build", "--workspace", "--all-features", "--lib"]);
+        build.args(["--bin", "leasehold", "--test", "packages"]);
+    }
+    run(&mut build)?;
+    let profile = if optimized { "dist" } else { "debug" };
+    let built = |name| root().join(format!("target/{profile}/{DLL_PREFIX}{name}{DLL_SUFFIX}"));
+    let dist = emptied(root().join("bindings/node/dist"))?;
+    run(node("npm")?.args(["exec", "--no", "tsc"]))?;
+    let addon = dist.join(format!("leasehold.{}.node", node_platform()?));
+    fs::copy(built("leasehold_node"), addon)?;
+    // A process may have the old file mapped.
+    let _ = fs::remove_file(python_module());
+    fs::copy(built("leasehold_python"), python_module())?;
+    Ok(())
+}
+
+/// Checks formatting and lints of all files, and the types of the sources.
+pub(crate) fn lint() -> Result<()> {
+    install_tools(false)?;
+    run(python().args(["-m", "ruff", "format", "--check"]))?;
+    run(python().args(["-m", "ruff", "check"]))?;
+    run(python().args(["-m", "mypy", "--strict"]))?;
+    run(node("npm")?.args(["exec", "--no", "--", "biome", "ci", "--error-on-warnings"]))?;
+    run(node("npm")?.args(["exec", "--no", "--", "tsc", "--strict", "--noEmit"]))
+}
+
+/// Installs the pinned tools into `target/python` and `bindings/node/node_modules`.
+fn install_tools(deep: bool) -> Result<()> {
+    servers::install_interpreters().deny()?;
+    let environment = root().join("target/python");
+    if !environment.join("bin/pip").exists() {
+        create_environment(&environment)?;
+    }
+    let mut pip = python();
+    pip.args(["-m", "pip", "install", "-q", "--disable-pip-version-check"]);
+    pip.args(["--no-compile", "-r", "requirements-dev.txt"]);
+    if deep {
+        pip.args(["-r", "examples/requirements.txt"]);
+    }
+    run(&mut pip)?;
+    run(node("npm")?.args([
+        "install",
+        "--no-save",
+        "--no-audit",
+        "--no-fund",
+        "--ignore-scripts",
+    ]))
+}
+
+fn create_environment(folder: &Path) -> Result<()> {
+    let python = servers::find("python3").context("python3 is not installed")?;
+    run(Command::new(python).args(["-m", "venv"]).arg(folder))
+        .context("Python 3.11 or later with venv is required (Debian: python3-venv)")
+}
+
+/// The Python that has the tools, in the package's folder.
+fn python() -> Command {
+    let mut command = Command::new(root().join("target/python/bin/python"));
+    command.current_dir(root().join("bindings/python"));
+    command
+}
+
+fn python_module() -> PathBuf {
+    root().join("bindings/python/python/leasehold/_native.abi3.so")
+}
+
+/// `node` or `npm` in the package's folder.
+fn node(program: &str) -> Result<Command> {
+    let path = servers::find(program).with_context(|| format!("{program} is not installed"))?;
+    let mut command = Command::new(&path);
+    // npm starts `node` from the PATH, which lacks the folder of one that xtask installed.
+    let mut folders: Vec<_> = env::split_paths(&env::var_os("PATH").unwrap_or_default()).collect();
+    if let Some(folder) = path
+        .parent()
+        .filter(|own| folders.iter().all(|it| it != own))
+    {
+        folders.insert(0, folder.into());
+        command.env("PATH", env::join_paths(folders)?);
+    }
+    command.current_dir(root().join("bindings/node"));
+    Ok(command)
+}
+
+/// For example `linux-x64`.
+fn node_platform() -> Result<String> {
+    let platform = read(node("node")?.args(["-p", "`${process.platform}-${process.arch}`"]))?;
+    Ok(platform.trim().into())
+}
+
+fn emptied(folder: PathBuf) -> Result<PathBuf> {
+    if folder.exists() {
+        fs::remove_dir_all(&folder)?;
+    }
+    fs::create_dir_all(&folder)?;
+    Ok(folder)
+}
