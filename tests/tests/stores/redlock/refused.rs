@@ -80,7 +80,10 @@ async fn a_member_of_a_cluster_is_refused_by_name() {
 async fn a_node_that_can_never_vote_is_named_in_the_log() {
     let mut nodes = Nodes::start(2);
     let member = RedisServer::start_with(&["--cluster-enabled", "yes"]);
-    let said = format!("can never vote node=\"redis://{}/0\"", member.address());
+    let said = format!(
+        "cannot join the quorum node=\"redis://{}/0\"",
+        member.address()
+    );
     nodes.0.0.push(member);
     let log = Arc::new(tempfile::tempfile().unwrap());
     until("the log names it", async || {
