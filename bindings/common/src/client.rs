@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use crate::{
     call::{Call, Output},
     failure::{Failure, Result},
-    fork::{ProcessLocal, lock},
+    fork::{ProcessLocal, claim_sqlite, lock},
     options::{Language, Options},
     report,
 };
@@ -125,7 +125,7 @@ impl Client {
 
     /// Revokes every hold on `name`, in the memory store only.
     pub fn simulate_loss(&self, name: String) -> Call {
-        let is_memory = self.url.trim().eq_ignore_ascii_case("memory:");
+        let is_memory = self.has_scheme("memory");
         self.call(move |it| async move {
             if !is_memory {
                 return Err(Failure::new("unsupported", "only memory: simulates a loss"));
@@ -158,7 +158,11 @@ impl Client {
     where
         F: Future<Output = Result<Output>> + Send + 'static,
     {
-        let connection = self.connection();
+        let connection = if self.has_scheme("file") {
+            claim_sqlite().and_then(|()| self.connection())
+        } else {
+            self.connection()
+        };
         Call::spawn(async {
             let connection = connection?;
             let closed = || Failure::new("closed", "this client is closed");
@@ -167,6 +171,13 @@ impl Client {
                 output = Box::pin(work(Arc::clone(&connection))) => output,
             }
         })
+    }
+
+    fn has_scheme(&self, scheme: &str) -> bool {
+        let mut words = self.url.split(|it: char| !it.is_ascii_alphanumeric());
+        words
+            .find(|it| !it.is_empty())
+            .is_some_and(|it| it.eq_ignore_ascii_case(scheme))
     }
 
     fn connection(&self) -> Result<Arc<Connection>> {

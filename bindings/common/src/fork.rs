@@ -2,8 +2,10 @@
 
 use std::{
     mem, process,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard, OnceLock, PoisonError},
 };
+
+use crate::failure::{Failure, Result};
 
 /// A value that only the process that created it may use or drop. In a forked child, its threads
 /// are gone and its mutexes may be locked forever.
@@ -42,4 +44,16 @@ impl<T> Drop for ProcessLocal<T> {
 /// thread that forks needs too: a child never inherits such a mutex locked.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Refuses the file store to the forked children of a process that has used it. SQLite's record of
+/// its mutexes and file locks is process-wide, so even a new connection could hang or corrupt it.
+pub(crate) fn claim_sqlite() -> Result<()> {
+    static USER: OnceLock<u32> = OnceLock::new();
+    if *USER.get_or_init(process::id) == process::id() {
+        return Ok(());
+    }
+    let message = "file: cannot be used after a fork if the parent process has used it";
+    let hint = "fork before the first lock, use the start method \"spawn\", or use a server";
+    Err(Failure::new("unsupported", message).with("hint", hint))
 }

@@ -107,9 +107,21 @@ class Process(Case):
     def test_fork_before_during_and_after_use(self):
         self.finish(self.start(FORK))
 
-    def test_fork_with_the_file_store(self):
+    def test_the_file_store_is_refused_to_a_child_once_its_parent_has_used_it(self):
         self.url = f"file:{self.enterContext(tempfile.TemporaryDirectory())}/locks"
-        self.finish(self.start(FORK))
+        script = """
+            for _ in range(2):
+                if os.fork() == 0:
+                    try:
+                        with locks.lock("job"):
+                            print("held")
+                    except leasehold.Error as error:
+                        print(error.code)
+                    sys.exit()
+                os.wait()
+                locks.lock("job").acquire().release()
+        """
+        self.assertEqual(self.finish(self.start(script)), "held\nunsupported\n")
 
     def test_an_unavailable_store_is_not_a_busy_lock(self):
         folder = self.enterContext(tempfile.TemporaryDirectory())
