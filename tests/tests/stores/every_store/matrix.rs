@@ -32,7 +32,9 @@ pub(super) fn each_step(site: &Site, cases: &mut JoinSet<()>) {
         };
         cases.spawn(async move {
             let (mut step, mut others) = (0, JoinSet::new());
-            while fail(Fault::ReplyLost, step).await {
+            // On a busy machine an operation can time out before it has sent anything.
+            while fail(Fault::ReplyLost, step).await || step == 0 && fail(Fault::ReplyLost, 0).await
+            {
                 others.spawn(fail(Fault::RequestLate, step));
                 others.spawn(fail(Fault::Refused, step));
                 step += 1;

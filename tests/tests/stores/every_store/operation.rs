@@ -139,7 +139,11 @@ impl Case {
             .unwrap_or_default();
         match self.operation {
             Acquire => guards.push(lock.try_acquire().await?.expect(name)),
-            AcquireRetrying => guards.push(lock.with_wait(PATIENCE * 3).acquire().await?),
+            AcquireRetrying => match lock.with_wait(PATIENCE * 3).acquire().await {
+                // With a new owner for each attempt, it waits until the last one is withdrawn.
+                Err(it) if it.kind() == ErrorKind::Busy && client.capabilities().fresh_owners => {}
+                guard => guards.push(guard?),
+            },
             AcquireHeld => assert!(lock.try_acquire().await?.is_none(), "{name}"),
             Read => guards.push(client.rw_lock(name).try_read().await?.expect(name)),
             MultiLock => {
