@@ -73,7 +73,7 @@ fn b27_with_the_store_away_the_command_ends_before_the_lease() {
     );
     assert!(lines[0].ends_with(" left"), "{said:?}");
     assert!(
-        lines[1].ends_with("ms more and is not renewed: terminating the command"),
+        lines[1].ends_with("ms and is not renewed: terminating the command"),
         "{said:?}"
     );
 }

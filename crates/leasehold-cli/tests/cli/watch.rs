@@ -64,11 +64,11 @@ fn a_person_looks_into_a_lock_and_ends_its_lease() {
     terminal.press("\r");
     terminal.wait_for("(next)");
     terminal.press("x");
-    terminal.wait_for("end the lease of");
+    terminal.wait_for("[y/N] force-release");
     terminal.press("n");
     terminal.press("x");
     terminal.press("y");
-    terminal.wait_for("backup\": ended");
+    terminal.wait_for("backup\": force-released");
     assert_eq!(waiter.end().code(), 0);
     drop(holder);
     terminal.press("/");
@@ -95,7 +95,7 @@ fn only_the_holder_that_was_asked_about_is_ended() {
     terminal.press("$LEASEHOLD watch\n");
     terminal.wait_for("1 locks held, 1 waiting");
     terminal.press("x");
-    terminal.wait_for("end the lease of");
+    terminal.wait_for("[y/N] force-release");
     drop(holder);
     terminal.wait_for("acquired by");
     terminal.press("y");

@@ -191,8 +191,7 @@ impl<'a> Table<'a> {
         if let Some((name, who)) = &self.asked {
             let lock = lock(name);
             return format!(
-                "{BOLD}force-release {who} on {lock}? It is asked to stop first.   \
-                 y yes   any other key no{PLAIN}"
+                "{BOLD}[y/N] force-release {who} on {lock}? It is asked to stop first.{PLAIN}"
             );
         }
         match self.mode {
