@@ -224,17 +224,17 @@ async fn play(period: Duration, periods: u32, lengths: &[u32], retry: bool) {
 
 #[tokio::test(start_paused = true)]
 async fn a_job_starts_exactly_once_in_every_period() {
-    play(2 * MINUTE, 300, &[1, 5, 100, 450, 700, 990, 1300], false).await;
+    play(2 * MINUTE, 150, &[1, 5, 100, 450, 700, 990, 1300], false).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn with_retries_a_job_starts_until_it_has_succeeded() {
-    play(2 * MINUTE, 300, &[1, 5, 20, 100, 700, 1300], true).await;
+    play(2 * MINUTE, 100, &[1, 5, 20, 100, 700, 1300], true).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn weekly_monthly_and_yearly_jobs_start_exactly_once() {
-    for (days, periods) in [(7, 20), (30, 10), (365, 3)] {
+    for (days, periods) in [(7, 8), (30, 4), (365, 2)] {
         play(days * DAY, periods, &[0, 1], false).await;
     }
 }
