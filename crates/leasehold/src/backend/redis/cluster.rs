@@ -13,7 +13,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::{
     config::Config,
     link::{Fault, Link},
-    open::within,
     push::Router,
     script::Call,
     slot,
@@ -81,7 +80,7 @@ impl Cluster {
     pub(super) async fn open(config: Config, router: Arc<Router>) -> Result<Self, Failure> {
         let limit = config.connect_timeout;
         let clock = config.clock.clone();
-        let opened = within(&clock, limit, async {
+        let opened = clock.within(limit, async {
             let slots = Arc::new(Slots::find(config, router).await?);
             let mut connecting = JoinSet::new();
             for node in slots.nodes() {
@@ -136,9 +135,7 @@ impl Cluster {
                     _ => Ok(link),
                 }
             };
-            pings.push(tokio::spawn(
-                async move { within(&clock, limit, ping).await },
-            ));
+            pings.push(tokio::spawn(async move { clock.within(limit, ping).await }));
         }
         let (mut links, mut causes, mut kind) = (Vec::new(), Vec::new(), None);
         for (node, ping) in nodes.iter().zip(pings) {
@@ -289,12 +286,16 @@ impl Cluster {
                 group.into_iter().zip(answers).collect::<Vec<_>>()
             });
         }
-        let _ = within(&self.slots.config().clock, limit, async {
-            while let Some(group) = asked.join_next().await {
-                answers.extend(group.unwrap_or_default());
-            }
-        })
-        .await;
+        let _ = self
+            .slots
+            .config()
+            .clock
+            .within(limit, async {
+                while let Some(group) = asked.join_next().await {
+                    answers.extend(group.unwrap_or_default());
+                }
+            })
+            .await;
         answers
     }
 

@@ -9,7 +9,6 @@ use super::{
     config::Config,
     handshake::Identity,
     link::Link,
-    open::within,
     push::Router,
     sentinel::Watch,
     state::{Board, State},
@@ -96,7 +95,7 @@ impl Connection {
 
     async fn mended(&self) -> Result<Arc<Link>, Failure> {
         let mut seen = None;
-        let found = within(&self.clock, self.patience, async {
+        let found = self.clock.within(self.patience, async {
             loop {
                 let change = self.board.change();
                 match self.board.state() {
@@ -214,7 +213,7 @@ impl Mender {
     /// Connects to the server where it is now, all within the configured limit.
     async fn connect(&self, before: Option<&Identity>) -> Result<Link, Failure> {
         let limit = self.config.connect_timeout;
-        let opened = within(&self.config.clock, limit, async {
+        let opened = self.config.clock.within(limit, async {
             let found = match &self.sentinels {
                 Some(sentinels) => Some(self.config.at(sentinels.primary().await?)),
                 None => None,
@@ -245,7 +244,7 @@ impl Mender {
         let clock = &self.config.clock;
         let pause = backoff.next(self.config.random.bits());
         match &self.sentinels {
-            Some(sentinels) => drop(within(clock, pause, sentinels.event()).await),
+            Some(sentinels) => drop(clock.within(pause, sentinels.event()).await),
             None => clock.sleep_until(clock.now().after(pause)).await,
         }
     }

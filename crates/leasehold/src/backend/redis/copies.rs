@@ -13,7 +13,7 @@ use super::{
     config::Config,
     failure,
     keys::Keys,
-    open::{Line, line, within},
+    open::{Line, line},
     reply::{array, field, number},
 };
 use crate::backend::{Failure, Sent};
@@ -53,7 +53,7 @@ impl Copies {
             return count.clone();
         }
         let (kept, begun) = (last.line.take(), clock.now());
-        let answer = within(clock, PATIENCE * 2, async {
+        let answer = clock.within(PATIENCE * 2, async {
             // The server may have closed an idle connection, and repeating is harmless.
             if let Some(line) = kept
                 && let Ok(answer) = wait(line, keys, wanted).await

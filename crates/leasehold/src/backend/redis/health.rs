@@ -14,7 +14,7 @@ use super::{
     },
     handshake,
     link::Link,
-    open::{line, within},
+    open::line,
     reply::{array, number, string},
     sentinel::Watch,
 };
@@ -116,7 +116,7 @@ async fn replica_clocks(link: &Link, config: &Config) -> Vec<Finding> {
     {
         let replica = config.at(link.address.with_host(&host, port));
         tasks.push(tokio::spawn(async move {
-            let finding = match within(&replica.clock, LIMIT, offset_of(&replica)).await {
+            let finding = match replica.clock.within(LIMIT, offset_of(&replica)).await {
                 Some(Ok((least, most))) => {
                     // Only the skew that latency cannot explain.
                     let skew = (least - primary.1).max(primary.0 - most).max(0);

@@ -1,17 +1,12 @@
 //! Opens plain connections, without the handshake that locks need.
 
-use std::time::Duration;
-
 use redis::{
     AsyncConnectionConfig, Client, ProtocolVersion, RedisError, aio::MultiplexedConnection,
 };
 use tokio_util::sync::DropGuard;
 
 use super::{config::Config, dial, failure};
-use crate::{
-    backend::{Failure, Sent},
-    clock::Clock,
-};
+use crate::backend::{Failure, Sent};
 
 /// A connection that nothing was asked of yet, and what ends with it.
 pub(super) type Line = (MultiplexedConnection, Option<DropGuard>);
@@ -55,18 +50,4 @@ pub(super) fn first_failure(config: &Config, error: &RedisError) -> Failure {
         ));
     }
     failure
-}
-
-/// The result of `future`, unless it takes longer than `limit`.
-pub(super) async fn within<T>(
-    clock: &Clock,
-    limit: Duration,
-    future: impl Future<Output = T>,
-) -> Option<T> {
-    let end = clock.now().after(limit);
-    tokio::select! {
-        biased;
-        result = future => Some(result),
-        () = clock.sleep_until(end) => None,
-    }
 }

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use leasehold_core::{Name, Renewal, Renewed};
 use tokio::task::JoinSet;
 
-use super::{Redis, copies, link::Link, open::within, replicas::Replicas};
+use super::{Redis, copies, link::Link, replicas::Replicas};
 use crate::backend::Failure;
 
 type Answers = Vec<Result<Renewed, Failure>>;
@@ -86,7 +86,7 @@ impl Redis {
             }
         }
         while let Some(Some(Ok((group, confirmed)))) =
-            within(clock, end - clock.now(), waits.join_next()).await
+            clock.within(end - clock.now(), waits.join_next()).await
         {
             for (index, renewed) in group {
                 answers[index] = confirmed.clone().map(|()| renewed);

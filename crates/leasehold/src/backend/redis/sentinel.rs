@@ -18,7 +18,7 @@ use tokio::{
 use super::{
     config::Config,
     dial, failure,
-    open::{Line, client, unlimited, within},
+    open::{Line, client, unlimited},
     topology::{Address, Topology},
 };
 use crate::{
@@ -144,7 +144,7 @@ impl Watch {
                     }
                 }
             }
-            let _ = within(&self.clock, RECHECK, event).await;
+            let _ = self.clock.within(RECHECK, event).await;
         }
     }
 
@@ -160,7 +160,7 @@ impl Watch {
         let mut asked: JoinSet<_> = self.sentinels.iter().map(ask).collect();
         let (mut found, mut refused) = (Vec::<Found>::new(), None::<Failure>);
         let mut limit = PATIENCE * 2;
-        while let Some(Some(answer)) = within(&self.clock, limit, asked.join_next()).await {
+        while let Some(Some(answer)) = self.clock.within(limit, asked.join_next()).await {
             match answer.unwrap_or_else(|_| Err(Failure::panicked())) {
                 Ok(answer) => found.push(answer),
                 // A permanent error says more than a transient one.
@@ -193,7 +193,7 @@ struct Sentinel {
 
 impl Sentinel {
     async fn ask(self: Arc<Self>) -> Result<Found, Failure> {
-        let answer = within(&self.config.clock, PATIENCE, self.find());
+        let answer = self.config.clock.within(PATIENCE, self.find());
         let answer = answer.await.unwrap_or_else(|| {
             Err(Failure::no_answer(format!(
                 "no response within {PATIENCE:?}"

@@ -16,7 +16,7 @@ use super::{
     config::Config,
     connection::Connection,
     failure,
-    open::{line, within},
+    open::line,
     push::Router,
     reply::{array, entry, number, string},
     slot::SLOTS,
@@ -85,7 +85,7 @@ impl Slots {
         const BREATH: Duration = Duration::from_millis(50);
         let clock = &self.config.clock;
         loop {
-            let _ = within(clock, RECHECK, self.doubted.notified()).await;
+            let _ = clock.within(RECHECK, self.doubted.notified()).await;
             match self.look().await {
                 Ok(view) => self.take_in(view),
                 Err(failure) => tracing::debug!(%failure, "no member says who has the slots"),
@@ -220,7 +220,7 @@ impl Slots {
             nodes.rotate_left(usize::try_from(first).unwrap_or(0));
         }
         for link in nodes.iter().filter_map(|node| node.connection.present()) {
-            let asked = within(clock, PATIENCE, link.ask_all(&questions)).await;
+            let asked = clock.within(PATIENCE, link.ask_all(&questions)).await;
             if let Some(Ok(replies)) = asked {
                 return read(&replies, &link.address);
             }
@@ -230,7 +230,9 @@ impl Slots {
         };
         let mut failure = Failure::unavailable("no cluster node responds");
         for address in seeds.iter().chain(nodes.iter().map(|node| &node.address)) {
-            let asked = within(clock, PATIENCE, self.inquire(address, &questions)).await;
+            let asked = clock
+                .within(PATIENCE, self.inquire(address, &questions))
+                .await;
             match asked.unwrap_or_else(|| Err(Failure::unavailable("timed out"))) {
                 Ok(view) => return Ok(view),
                 Err(refused) => failure = refused,
