@@ -48,11 +48,10 @@ pub(super) async fn dial(config: &Config, first: usize) -> Result<Dialed, Failur
 async fn dial_one(config: &Config, server: usize) -> Result<Dialed, Failure> {
     let failed = |error| failure::from(error, Sent::No).0;
     let mut options = config.server(server);
-    let peer = config.clock.within(config.connect_timeout, reach(&options));
+    let peer = config
+        .clock
+        .within(config.connect_timeout, reach(&mut options));
     let peer = peer.await.unwrap_or(Err(TIMED_OUT)).map_err(failed)?;
-    if let Some(peer) = peer {
-        options = options.hostaddr(peer.ip());
-    }
     let pool = PgPoolOptions::new()
         .max_connections(1)
         .max_lifetime(None)
@@ -83,9 +82,11 @@ async fn dial_one(config: &Config, server: usize) -> Result<Dialed, Failure> {
     })
 }
 
-/// The first of the server's addresses that accepts a connection; `None` for a Unix socket. `sqlx`
+/// Pins `options` to the first address that accepts a connection; `None` for a Unix socket. `sqlx`
 /// would try them one by one, and retry a refused connection without saying so.
-async fn reach(options: &PgConnectOptions) -> Result<Option<SocketAddr>, sqlx::Error> {
+pub(super) async fn reach(
+    options: &mut PgConnectOptions,
+) -> Result<Option<SocketAddr>, sqlx::Error> {
     if options.get_socket().is_some() || options.get_host().starts_with('/') {
         return Ok(None);
     }
@@ -94,5 +95,7 @@ async fn reach(options: &PgConnectOptions) -> Result<Option<SocketAddr>, sqlx::E
     let address = url.query_pairs().find(|(key, _)| key == "hostaddr");
     let host = address.as_ref().map_or(options.get_host(), |it| &it.1);
     let stream = net::race(host, options.get_port(), TcpStream::connect).await?;
-    Ok(Some(stream.peer_addr()?))
+    let peer = stream.peer_addr()?;
+    *options = options.clone().hostaddr(peer.ip());
+    Ok(Some(peer))
 }

@@ -60,7 +60,8 @@ impl Hearing {
 }
 
 /// Where this fails, all stays as if nothing had arrived.
-async fn notify(options: PgConnectOptions, channel: String) -> Result<(), sqlx::Error> {
+async fn notify(mut options: PgConnectOptions, channel: String) -> Result<(), sqlx::Error> {
+    super::dial::reach(&mut options).await?;
     let mut connection = options.connect().await?;
     for _ in 0..PROBES {
         let statement = format!("SELECT pg_sleep(random() / 10), pg_notify('{channel}', '')");
