@@ -90,7 +90,7 @@ impl Steps for Keys {
     async fn enter(&self, new: &[New<Hook>], on: On<'_>) -> Result<Entered, Failure> {
         if new.len() >= LIMIT {
             return Err(Failure::unsupported(
-                "etcd takes no more than 127 locks in one step; redis does",
+                "etcd acquires at most 127 locks atomically; redis has no such limit",
             ));
         }
         let txn = self.entry_into(new, on);
@@ -109,7 +109,7 @@ impl Steps for Keys {
         let answer = match answer {
             Err(Trouble::LeaseGone) => {
                 leases(new).for_each(Lease::end);
-                return Err(Failure::unavailable("the lease is over"));
+                return Err(Failure::unavailable("the lease has expired"));
             }
             answer => answer?.value,
         };
@@ -129,7 +129,7 @@ impl Steps for Keys {
                     left.map_err(Failure::maybe_sent)?;
                 }
                 Err(()) => {
-                    let message = "an entry of this owner is about to end with its lease";
+                    let message = "an entry of this owner is about to expire";
                     return Err(Failure::unavailable(message));
                 }
             }
