@@ -8,7 +8,11 @@ use leasehold_core::{
     register::{self, Age, Answer, Command, Here, Known, Moment},
 };
 
-use super::{Change, Found, Register, store::Shared, wire};
+use super::{
+    interface::{Change, Found, Register},
+    store::Shared,
+    wire,
+};
 use crate::{
     backend::{Attempt, Failure, Grant, Name, Request, Sent, common::wire::Letter},
     error::ErrorKind,

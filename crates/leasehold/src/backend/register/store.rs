@@ -8,7 +8,13 @@ use leasehold_core::{
 };
 use tokio::{runtime::Handle, sync::oneshot};
 
-use super::{Listener, Register, catch_panic, listener::Silence, overflow::Overflow, work::Names};
+use super::{
+    interface::Register,
+    listener::{Listener, Silence},
+    overflow::Overflow,
+    unwind::catch_panic,
+    work::Names,
+};
 use crate::{
     backend::{
         Attempt, Backend, Capabilities, ClientId, Events, Failure, Finding, Grant, Name, Owner,

@@ -10,7 +10,7 @@ use leasehold_core::{Label, Mode, Ttl, Wait};
 
 use super::*;
 use crate::{
-    backend::{Attempt, Backend, Failure, Name, Owner, Released, Request, Sent},
+    backend::{Attempt, Backend, ClientId, Failure, Name, Owner, Released, Request, Sent},
     clock::Clock,
     random::Random,
 };

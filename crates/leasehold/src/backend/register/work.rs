@@ -15,9 +15,10 @@ use leasehold_core::{
 use tokio::sync::oneshot;
 
 use super::{
-    Register, TOKENS_A_WRITE, Written, catch_panic,
     draft::Draft,
+    interface::{Register, TOKENS_A_WRITE, Written},
     store::{Shared, closed},
+    unwind::catch_panic,
 };
 use crate::backend::{Failure, Grant, Name, Request, Sent, common::listeners::event};
 

@@ -1,0 +1,173 @@
+//! What a store with compare-and-swap implements to keep locks.
+
+use std::{fmt, future::Future, time::Duration};
+
+use leasehold_core::Ttl;
+
+use super::listener::Listener;
+use crate::backend::{Capabilities, ClientId, Failure, Finding};
+
+/// A store that replaces a value on condition that it is still the one that was read.
+///
+/// # Cancellation
+///
+/// A future of these methods may be dropped at any point. A write may then have been made or not,
+/// or may be made later.
+pub trait Register: fmt::Debug + Send + Sync + 'static {
+    /// What a value is compared by: a revision, an `ETag`, a row's version.
+    type Version: Clone + fmt::Debug + PartialEq + Send + Sync + 'static;
+
+    /// The store's name in documents and errors, for example `postgres`.
+    fn name(&self) -> &'static str;
+
+    /// Reads the value of `key`; `None` when there is none.
+    ///
+    /// Behaviour:
+    /// - answers what was written last, never what a cache or a replica still has
+    fn read(
+        &self,
+        key: &str,
+    ) -> impl Future<Output = Result<Option<Found<Self::Version>>, Failure>> + Send;
+
+    /// Reads the value of `key` for a write that may grant the lock.
+    ///
+    /// Behaviour: as [`read`](Self::read). A store that removes values creates an empty one here if
+    /// there is none: [`Found::floor`] counts only if it was read after the value was there.
+    fn open(
+        &self,
+        key: &str,
+    ) -> impl Future<Output = Result<Option<Found<Self::Version>>, Failure>> + Send {
+        self.read(key)
+    }
+
+    /// Makes all of these changes or none.
+    ///
+    /// Behaviour:
+    /// - one atomic step, sent once. A client library that repeats requests by itself would report
+    ///   its own success as a change by others
+    /// - a change is made only if its key still has the version that was `seen`
+    /// - no two values of a key ever have the same version, also if it was removed in between
+    /// - afterwards each change's `news` are told to those who [`listen`](Self::listen)
+    fn write(
+        &self,
+        changes: &[Change<'_, Self::Version>],
+    ) -> impl Future<Output = Result<Written<Self::Version>, Failure>> + Send;
+
+    /// Whether [`write`](Self::write) takes more than one change.
+    fn writes_several(&self) -> bool {
+        false
+    }
+
+    /// Up to some hundred keys that begin with `prefix` and come after `after`, in an order that
+    /// stays; none when that was all.
+    fn keys(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+    ) -> impl Future<Output = Result<Vec<String>, Failure>> + Send;
+
+    /// Up to some hundred keys that nobody has written for long: what is left there of locks that
+    /// nobody asks for any more is cleared away. None where values are never removed.
+    fn silent(&self) -> impl Future<Output = Result<Vec<String>, Failure>> + Send {
+        async { Ok(Vec::new()) }
+    }
+
+    /// What can cost a lock, by what the store says of itself.
+    fn diagnose(&self) -> impl Future<Output = Result<Vec<Finding>, Failure>> + Send {
+        async { Ok(Vec::new()) }
+    }
+
+    /// How often clients ask for something, where each request has its price.
+    fn pace(&self) -> Pace {
+        Pace::default()
+    }
+
+    /// Whether the `news` of a [`write`](Self::write) reach those who [`listen`](Self::listen).
+    /// Otherwise waiters look by themselves, as often as [`pace`](Self::pace) says.
+    fn tells(&self) -> bool {
+        false
+    }
+
+    /// From now on, passes on to `listener` what writes tell `client`.
+    ///
+    /// Behaviour: several may listen for one client, and it may be asked for again.
+    fn listen(&self, client: &ClientId, listener: Listener) {
+        let _ = (client, listener);
+    }
+}
+
+/// How often clients ask for something.
+#[derive(Clone, Copy, Debug)]
+#[allow(clippy::exhaustive_structs)] // a register fills in every field
+pub struct Pace {
+    /// How long a waiter that nobody can tell anything lets pass before it looks again.
+    pub look_every: Duration,
+    /// For how long at least a waiter counts as alive that is not heard from: a sign of life is a
+    /// write. One that has died costs those behind it no more for that than nine seconds.
+    pub patience: Duration,
+    /// The TTL of locks that ask for none of their own.
+    pub ttl: Ttl,
+    /// After how many milliseconds those who watch all locks may list them again.
+    pub watch_every_ms: u32,
+}
+
+impl Default for Pace {
+    fn default() -> Self {
+        Self {
+            look_every: Duration::from_millis(100),
+            patience: Duration::ZERO,
+            ttl: Ttl::DEFAULT,
+            watch_every_ms: Capabilities::new("").watch_every_ms,
+        }
+    }
+}
+
+/// The value of a key.
+#[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_structs)] // a register fills in every field
+pub struct Found<V> {
+    /// Which value it is.
+    pub version: V,
+    /// The value as it was written; empty when [`Register::open`] made it.
+    pub text: String,
+    /// How long ago it was written by the store's own clock; `None` where the store has none.
+    pub age: Option<Duration>,
+    /// The next fencing token is above this. For an empty value, it must not be less than any that
+    /// the key had in an earlier life. A number of the store will do that rises with every write by
+    /// [`TOKENS_A_WRITE`], which is how many a write can use up. Zero where values are never
+    /// removed.
+    pub floor: u64,
+}
+
+/// How many fencing tokens one write uses up at most.
+pub const TOKENS_A_WRITE: u64 = 64;
+
+/// One value to be replaced.
+#[derive(Clone, Copy, Debug)]
+#[allow(clippy::exhaustive_structs)] // a register reads every field
+pub struct Change<'a, V> {
+    /// Of which key.
+    pub key: &'a str,
+    /// The version to replace; `None`: there must be no value.
+    pub seen: Option<&'a V>,
+    /// The new value.
+    pub text: &'a str,
+    /// Nobody holds the lock or waits for it: a store whose [`Found::floor`] survives may remove
+    /// the value instead.
+    pub is_free: bool,
+    /// The last fencing token that the name gave; zero for none.
+    pub last_token: u64,
+    /// Whom to tell what. Hints: they may be late, repeated or lost.
+    pub news: &'a [(ClientId, String)],
+}
+
+/// How a conditional write ended. That it may have been made or not is a [`Failure`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums)] // there is no third answer
+pub enum Written<V> {
+    /// All changes were made; the new version of each, `None` for a value that was removed.
+    Done(Vec<Option<V>>),
+    /// None was made: a value is no longer the one that was seen, or the store rolled the write
+    /// back in favour of another.
+    Changed,
+}
