@@ -19,4 +19,5 @@ mod redis;
 mod redlock;
 mod released;
 mod servers;
+mod sql;
 mod zookeeper;

@@ -19,8 +19,6 @@ mod batches;
 mod failover;
 mod faults;
 mod pools;
-#[path = "../sql/mod.rs"]
-mod sql;
 mod tls;
 
 /// A TTL that does not end within a test.
