@@ -191,7 +191,7 @@ impl Session {
 
     fn look_into_hearing(&mut self) {
         if let Some((channel, listener)) = self.listeners.first_key_value() {
-            let server = &self.config.servers[self.server];
+            let server = &self.config.server(self.server);
             let now = self.config.clock.now();
             self.hearing = self.hearing.go_on(server, channel, now);
             if self.hearing == Hearing::Deaf {
