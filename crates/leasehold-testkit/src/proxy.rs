@@ -215,14 +215,14 @@ async fn serve(
     state: watch::Receiver<State>,
     trap: Arc<Trap>,
 ) {
-    if state.borrow().rule == Rule::Refuse || *trap.stage.borrow() == Stage::Hit(Fault::Refused) {
+    let begun = *state.borrow();
+    if begun.rule == Rule::Refuse || *trap.stage.borrow() == Stage::Hit(Fault::Refused) {
         return;
     }
     let Ok(upstream) = TcpStream::connect(server).await else {
         return;
     };
     let _ = (client.set_nodelay(true), upstream.set_nodelay(true));
-    let begun = *state.borrow();
     let mut watched = state.clone();
     let (from_client, to_client) = client.into_split();
     let (from_server, to_server) = upstream.into_split();
