@@ -5,10 +5,10 @@ import type * as native from './native'
 import type { Duration } from './types'
 
 // Collecting a native guard would release its lock while the work may still be running.
-const forgotten: native.Guard[] = []
+let forgotten: native.Guard[] = []
 const unreleased = new FinalizationRegistry<native.Guard>((guard) => {
   if (guard.remaining() === 0) return
-  forgotten.push(guard)
+  forgotten = [...forgotten.filter((it) => it.remaining() > 0), guard]
   const names = guard.tokens().map(([name]) => JSON.stringify(name))
   warn(
     `the guard of lock ${names.join(', ')} was garbage-collected without release(); ` +

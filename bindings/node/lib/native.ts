@@ -48,7 +48,8 @@ export interface Feed {
 export function load(): { Host: new (onReady: (key: number) => void) => Host } {
   const platform = `${process.platform}-${process.arch}`
   try {
-    return module.require(`./leasehold.${platform}.node`)
+    // Indirect, so that a bundler leaves it alone and the error below is the one users see.
+    return Reflect.get(module, 'require').call(module, `./leasehold.${platform}.node`)
   } catch (cause) {
     throw new Error(
       `leasehold cannot load its native addon for ${platform}. If you use a bundler, mark ` +

@@ -28,6 +28,7 @@ class DropIn(unittest.TestCase):
         with self.lock(timeout=100) as lock:
             self.assertTrue(50 < self.redis.ttl(self.id()) <= 100)
             lock.extend(100)
+            lock.extend(0, replace_ttl=True)
             self.assertTrue(150 < self.redis.ttl(self.id()) <= 200)
 
     def test_a_loss_raises_the_error_of_redis_py(self):

@@ -13,7 +13,7 @@ from ._types import Duration, encode
 if TYPE_CHECKING:
     import asyncio
 
-_forgotten: list[_native.Guard] = []
+_forgotten: set[_native.Guard] = set()
 
 
 class Guard:
@@ -141,7 +141,8 @@ class Guard:
 
     def __del__(self) -> None:
         if not getattr(self, "_released", True) and self.held and not is_exiting():
-            _forgotten.append(self._native)
+            _forgotten.difference_update([it for it in _forgotten.copy() if not it.remaining()])
+            _forgotten.add(self._native)
             names = ", ".join(map(repr, self.fencing_tokens))
             warnings.warn(
                 f"the guard of lock {names} was garbage-collected without release(); "

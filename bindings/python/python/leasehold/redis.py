@@ -22,6 +22,7 @@ from ._types import LockOptions
 
 __all__ = ["Lock"]
 
+_MIN_TTL = 0.1
 _MAX_TTL = 24 * 60 * 60
 # Leasehold always verifies the certificate and the host name.
 _SUPPORTED_TLS = {"ssl_ca_certs", "ssl_cert_reqs", "ssl_check_hostname"}
@@ -97,13 +98,16 @@ class Lock:
         """Add to the TTL, or replace it with a longer one."""
         guard = self._acquired("extend")
         if not self.timeout:
-            raise _error(LockError, "cannot extend a lock that has no timeout", self.name)
+            kind = LockError if self.timeout is None else LockNotOwnedError
+            raise _error(kind, "cannot extend a lock that has no timeout", self.name)
         with _redis_errors(self.name):
-            guard.extend(additional_time + (0 if replace_ttl else guard.remaining))
+            guard.extend(max(additional_time + (0 if replace_ttl else guard.remaining), _MIN_TTL))
         return True
 
     def reacquire(self) -> bool:
         """Reset the TTL to `timeout`."""
+        if self.timeout == 0 and self.owned():
+            return True
         return self.extend(self.timeout or 0, replace_ttl=True)
 
     def locked(self) -> bool:
