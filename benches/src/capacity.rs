@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use leasehold::{Client, ErrorKind};
+use leasehold::Client;
 use leasehold_testkit::servers::{MariadbServer, ZooKeeperEnsemble, ZooKeeperOptions};
 use sqlx::{Connection, MySqlConnection};
 use tokio::task::JoinSet;
@@ -55,7 +55,7 @@ async fn hold(url: String) -> Result<String> {
                 guards.push(guard);
                 last = Instant::now();
             }
-            Err(error) if matches!(error.kind(), ErrorKind::Busy | ErrorKind::Unavailable) => {}
+            Err(error) if error.is_retryable() => {}
             Err(error) => return Err(error.into()),
         }
     }
