@@ -1,6 +1,6 @@
 //! etcd against `concurrency.Mutex` of its Go client, which `benches/etcd_mutex.go` drives.
 
-use std::{env, path::PathBuf, process::Command, time::Duration};
+use std::{env, path::PathBuf, process::Command};
 
 use anyhow::{Context, Result, ensure};
 use leasehold::Client;
@@ -9,7 +9,7 @@ use leasehold_testkit::servers::{EtcdCluster, EtcdOptions};
 use crate::{
     SPAN,
     cycles::{self, uncontended},
-    figures::{LEASEHOLD, Metric, Run, Table},
+    figures::{self, LEASEHOLD, Metric, Run, Table},
     hand_off::{self, GRANTS, HOLD},
     report::Report,
     root,
@@ -87,17 +87,13 @@ impl Go {
     }
 
     fn run(&self, server: &EtcdCluster, workload: &str, tasks: usize) -> Result<Run> {
-        let output = Command::new(&self.0)
+        let mut command = Command::new(&self.0);
+        command
             .arg(format!("-endpoint={}", server.address(0)))
             .args([format!("-tasks={tasks}"), format!("-span={SPAN:?}")])
             .args([format!("-grants={GRANTS}"), format!("-hold={HOLD:?}")])
-            .arg(workload)
-            .output()?;
-        let complaint = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "the Go baseline: {complaint}");
-        let text = String::from_utf8(output.stdout)?;
-        let times = text.lines().map(|it| it.parse().map(Duration::from_nanos));
-        let mut samples = times.collect::<Result<Vec<_>, _>>()?;
+            .arg(workload);
+        let mut samples = figures::printed_by(&mut command)?;
         let elapsed = samples.pop().context("the Go baseline printed nothing")?;
         Ok(match workload {
             "hand-off" => Run::of(samples),

@@ -1,6 +1,8 @@
 //! Percentiles of one round, and medians and ratios over all rounds.
 
-use std::{fmt, time::Duration};
+use std::{fmt, process::Command, time::Duration};
+
+use anyhow::{Context, Result, ensure};
 
 /// The subject that the others are there for.
 pub(crate) const LEASEHOLD: &str = "Leasehold";
@@ -32,6 +34,17 @@ impl Run {
             ..Self::of(samples)
         }
     }
+}
+
+/// The times that another program prints: one per line, in nanoseconds.
+pub(crate) fn printed_by(command: &mut Command) -> Result<Vec<Duration>> {
+    let output = command.output();
+    let output = output.with_context(|| format!("cannot start {command:?}"))?;
+    let complaint = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{command:?}: {complaint}");
+    let text = String::from_utf8(output.stdout)?;
+    let times = text.lines().map(|it| Ok(Duration::from_nanos(it.parse()?)));
+    times.collect()
 }
 
 /// A figure of a [`Run`].

@@ -2,7 +2,8 @@
 //!
 //! Usage: `leasehold-bench [ROUNDS] [PART...]`. A part is a name of [`PARTS`], or the half before
 //! or after its slash: `etcd`, `latency`, `postgres/hand-off`. A run of all parts also updates
-//! `docs/performance.md`, which describes the method.
+//! `docs/performance.md`, which describes the method. The part `packages` needs a build of its own,
+//! so it runs only alone, and updates only its section.
 
 #![allow(clippy::print_stdout, clippy::disallowed_methods)] // a report, and a stopwatch
 
@@ -17,6 +18,7 @@ mod etcd;
 mod figures;
 mod file;
 mod hand_off;
+mod packages;
 mod postgres;
 mod raw;
 mod redis;
@@ -71,6 +73,11 @@ async fn run(arguments: &[String]) -> Result<()> {
         None => (DEFAULT_ROUNDS, arguments),
     };
     ensure!(rounds > 0, "the number of rounds must be at least 1");
+    let mut report = Report::new(rounds);
+    if filters == ["packages"] {
+        packages::measure(&mut report)?;
+        return report::write_section("packages", &report.summary()?);
+    }
     let selects =
         |filter: &str, part: &str| part == filter || part.split('/').any(|it| it == filter);
     for filter in filters {
@@ -80,7 +87,6 @@ async fn run(arguments: &[String]) -> Result<()> {
             PARTS.join(", ")
         );
     }
-    let mut report = Report::new(rounds);
     for part in PARTS {
         if filters.is_empty() || filters.iter().any(|filter| selects(filter, part)) {
             Box::pin(measure(part, &mut report)).await?;

@@ -78,24 +78,22 @@ impl Report {
     }
 
     pub(crate) fn publish(&self) -> Result<()> {
-        let path = root().join("docs/performance.md");
-        let mut page = fs::read_to_string(&path)?;
-        for (name, text) in [
-            ("summary", &self.summary()?),
-            ("details", &self.details),
-            ("capacity", &self.capacity),
-        ] {
-            let (open, close) = (format!("<!-- bench: {name} -->"), "<!-- /bench -->");
-            let missing = || format!("{} lacks {open} ... {close}", path.display());
-            let from = page.find(&open).with_context(missing)? + open.len();
-            let to = from + page[from..].find(close).with_context(missing)?;
-            page.replace_range(from..to, &format!("\n\n{}\n\n", text.trim_end()));
-        }
-        fs::write(path, page)?;
-        let chart = chart::svg(&self.headlines);
-        Ok(fs::write(
-            root().join("docs/pictures/performance.svg"),
-            chart,
-        )?)
+        write_section("summary", &self.summary()?)?;
+        write_section("details", &self.details)?;
+        write_section("capacity", &self.capacity)?;
+        let picture = root().join("docs/pictures/performance.svg");
+        Ok(fs::write(picture, chart::svg(&self.headlines))?)
     }
+}
+
+/// Replaces one marked section of the docs page.
+pub(crate) fn write_section(name: &str, text: &str) -> Result<()> {
+    let path = root().join("docs/performance.md");
+    let mut page = fs::read_to_string(&path)?;
+    let (open, close) = (format!("<!-- bench: {name} -->"), "<!-- /bench -->");
+    let missing = || format!("{} lacks {open} ... {close}", path.display());
+    let from = page.find(&open).with_context(missing)? + open.len();
+    let to = from + page[from..].find(close).with_context(missing)?;
+    page.replace_range(from..to, &format!("\n\n{}\n\n", text.trim_end()));
+    Ok(fs::write(path, page)?)
 }
