@@ -75,7 +75,9 @@ fn count(url: &str) {
     let mut cli = Command::new(prepared("target/debug/leasehold"));
     cli.args(["--url", url, "run", "counter", "--", "sh", "-c", SHELL])
         .arg(file.path());
-    let client = Client::connect(url).unwrap();
+    // A new bucket can be slow to accept its first write.
+    let builder = leasehold::Client::builder().connect_timeout(Duration::from_secs(60));
+    let client = Client::connect_with(builder, url).unwrap();
     thread::scope(|scope| {
         let gate = client.lock("counter").acquire().unwrap();
         scope.spawn(|| run(python.arg("tests/counter.py").args(arguments)));
