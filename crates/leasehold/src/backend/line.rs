@@ -37,6 +37,7 @@ mod release;
 mod renew;
 #[cfg(test)]
 mod tests;
+mod turn;
 mod wire;
 
 /// How often a queue may change between a look at it and what follows from that.

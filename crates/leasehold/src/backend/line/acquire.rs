@@ -3,16 +3,16 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold_core::{
-    Attempt, Busy, FencingToken, Grant, Instant, Mode, Queued, Request, Ttl, Wait,
-    acquisition::handed_over, store::line::Turn,
+    Attempt, Busy, FencingToken, Grant, Instant, Queued, Request, Wait, acquisition::handed_over,
 };
 use tokio::join;
 
 use super::{
     Bond, Entered, Line, New, On, ROUNDS, Steps, attend,
     claims::{Access, Slot, Stage},
-    queue::{Behind, Queue, Who},
+    queue::{Behind, Queue},
     renew, to_the_end,
+    turn::{Look, first, hold, look},
     wire::Form,
 };
 use crate::backend::{Failure, Sent};
@@ -77,15 +77,6 @@ struct Asking<S: Steps> {
     request: Request,
     /// What it hangs on has to be kept from here on.
     sent: Instant,
-}
-
-/// Where an entry stands.
-pub(super) enum Look {
-    /// It holds, under this fencing token.
-    Holds(FencingToken),
-    Waits(Behind),
-    /// It is not there any more.
-    Gone,
 }
 
 impl<S: Steps> Asking<S> {
@@ -414,77 +405,4 @@ async fn give_back<S: Steps>(line: &Arc<Line<S>>, all: &[Asking<S>]) -> Result<(
         asking.slot().reset();
     }
     Ok(())
-}
-
-/// Looks where the owner's entry stands in this queue. If it comes to hold beside others, it takes
-/// over their fencing token and writes that down.
-pub(super) async fn look<S: Steps>(
-    line: &Line<S>,
-    slot: &Slot<S::Bond>,
-    mut queue: Queue,
-) -> Result<Look, Failure> {
-    for _ in 0..ROUNDS {
-        let (entry, bond) = {
-            let state = slot.state();
-            (state.entry.clone(), state.bond.clone())
-        };
-        let at = entry.as_ref().and_then(|entry| queue.place(&entry.key));
-        let (Some(entry), Some(bond), Some(at)) = (entry, bond, at) else {
-            return Ok(Look::Gone);
-        };
-        let mode = queue.entries[at].mode;
-        if queue.turn(at) != Turn::Now {
-            return Ok(Look::Waits(queue.behind(at, mode)));
-        }
-        let phase = queue.phase(at);
-        // Those behind a permit learn from this that it came in.
-        let waited = slot.state().told.is_some();
-        let own = match queue.entries[at].who {
-            Who::Unread => entry,
-            _ => queue.entries[at].clone(),
-        };
-        let Some(mut form) = own.form().cloned() else {
-            return Ok(Look::Gone);
-        };
-        let is_news = waited && matches!(mode, Mode::Permit { .. }) && form.phase.is_none();
-        if phase.source.is_none() && !is_news {
-            slot.state().entry = Some(own);
-            return Ok(Look::Holds(phase.token));
-        }
-        form.phase = Some(phase.token);
-        form.since = form.since.or(Some(line.clock.wall_micros()));
-        let source = phase.source.map(|at| &queue.entries[at]);
-        let written = line.steps.write(&own, &form, &bond, source);
-        if let Some(entry) = written.await? {
-            slot.state().entry = Some(entry);
-            return Ok(Look::Holds(phase.token));
-        }
-        // The one it had the fencing token from has left since, or says something else.
-        queue = line.queue(&slot.name).await?;
-    }
-    Err(super::changes_too_fast())
-}
-
-/// How long one that asked for `ttl` has what hangs on `bond` until it is renewed.
-pub(super) fn first(bond: &impl Bond, ttl: Ttl, min_hold: Option<Duration>) -> Ttl {
-    let whole = Some(ttl).filter(|ttl| bond.serves(*ttl));
-    let first = whole.unwrap_or_else(|| handed_over(ttl));
-    bond.in_effect(first.covering(min_hold))
-}
-
-/// Notes that the owner holds, with `ttl` from now on.
-pub(super) fn hold<S: Steps>(line: &Line<S>, slot: &Slot<S::Bond>, token: FencingToken, ttl: Ttl) {
-    let now = line.clock.now();
-    let until = now.after(ttl.get());
-    let mut state = slot.state();
-    state.until = match state.stage {
-        Stage::Held { .. } => state.until.max(until),
-        _ => until,
-    };
-    let since = match state.stage {
-        Stage::Held { since, .. } => since,
-        _ => now,
-    };
-    state.stage = Stage::Held { since, token };
-    state.told = None;
 }

@@ -8,10 +8,10 @@ use tokio::join;
 
 use super::{
     Bond as _, Line, Steps,
-    acquire::{Look, first, hold, look},
     claims::{Slot, Stage},
     queue::{Blocker, Queue},
     release,
+    turn::{Look, first, hold, look},
 };
 use crate::backend::Event;
 

@@ -6,12 +6,11 @@ use leasehold_core::{FencingToken, Instant, Mode, Renewal, Renewed, Request};
 use tokio::{join, task::JoinSet};
 
 use super::{
-    Bond as _, Line, ROUNDS, Steps,
-    acquire::hold,
-    attend,
+    Bond as _, Line, ROUNDS, Steps, attend,
     claims::{Slot, Stage},
     queue::{Entry, Queue},
     to_the_end,
+    turn::hold,
     wire::Form,
 };
 use crate::backend::Failure;
