@@ -89,19 +89,19 @@ impl S3Server {
     }
 }
 
-/// Makes the bucket, and writes into it: only then every part is there. The first writes take
-/// seconds on a machine that has much else to do, and later ones do not.
+/// Makes the bucket, and writes into it: only then every part is there. Writes need a body to
+/// reach a volume, and the second one stalls for about 20 s after the start.
 fn is_ready(port: u16) -> bool {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let put = |path: &str, headers: &str| {
-        let answer = http(address, &format!("PUT {path}"), headers, "").unwrap_or_default();
+    let put = |path: &str, body: &str| {
+        let answer = http(address, &format!("PUT {path}"), "", body).unwrap_or_default();
         answer.split(' ').nth(1).unwrap_or_default().to_owned()
     };
     let is_made = ["200", "409"].contains(&&*put("/locks", ""));
     is_made
         && (0..5).all(|_| {
             let begun = Instant::now();
-            put("/locks/ready", "") == "200" && begun.elapsed() < Duration::from_millis(200)
+            put("/locks/ready", "x") == "200" && begun.elapsed() < Duration::from_millis(200)
         })
 }
 
