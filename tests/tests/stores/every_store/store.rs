@@ -100,6 +100,18 @@ impl Store {
 
     /// Runs the cases that `spawn` starts, each to its end, so that all failures are reported.
     pub(super) fn run(self, spawn: fn(&Site, &mut JoinSet<()>)) {
+        // Timed from another thread: a runtime that is stuck fires no timer.
+        let (done, result) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            self.run_here(spawn);
+            done.send(())
+        });
+        result
+            .recv_timeout(SOON * 10)
+            .expect("cases failed or hung");
+    }
+
+    fn run_here(self, spawn: fn(&Site, &mut JoinSet<()>)) {
         let mut runtime = runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(2).enable_all().build().unwrap();
         runtime.block_on(async {
