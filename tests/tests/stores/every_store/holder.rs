@@ -141,9 +141,10 @@ async fn short_outage(site: Site, name: &str, begin: Action, end: Action) {
     let (proxies, url) = site.proxies(ttl).await;
     let lock = connect(&url, CALL_TIMEOUT).await.lock(name).with_ttl(ttl);
     let guard = lock.acquire().await.unwrap();
-    guard.remaining_below(ttl * 3 / 4).await;
+    let (clock, deadline) = (site.witness.clock(), guard.deadline());
+    clock.sleep_until(deadline.before(ttl * 3 / 4)).await;
     proxies.iter().for_each(begin);
-    guard.remaining_below(ttl * 5 / 8).await;
+    clock.sleep_until(deadline.before(ttl * 5 / 8)).await;
     proxies.iter().for_each(end);
     until_renewed(&site, guard).await.unwrap();
 }
