@@ -156,6 +156,18 @@ async fn fencing_tokens_rise_after_lost_commits() {
     assert!(lock_and_release(&db.client().await, "x").await.get() > ahead);
 }
 
+/// As on a promoted standby whose clock is behind the former primary's.
+#[tokio::test]
+async fn a_reserve_is_skipped_when_the_clock_is_seconds_behind_the_sequence() {
+    let mut db = Database::new("skewed").await;
+    db.store().await;
+    let ahead = "SELECT setval('leasehold.numbers', \
+        (extract(epoch FROM clock_timestamp()) * 1e6)::int8 + 4900000)";
+    let lost = db.number(ahead).await + 1000 * 64;
+    let token = lock_and_release(&db.client().await, "x").await;
+    assert!(token.get() > lost, "{token} after {lost}");
+}
+
 #[tokio::test]
 async fn the_table_is_created_in_an_existing_schema() {
     let mut db = Database::new("schemas").await;

@@ -53,6 +53,8 @@ enum Fault {
     Throttles,
     /// Has no such bucket.
     Missing,
+    /// Answers writes with these HTTP statuses, and repeats the last one.
+    Answers(&'static [u16]),
 }
 
 impl fmt::Display for Provider {
@@ -100,6 +102,18 @@ impl ObjectStore for Provider {
             Fault::Missing => {
                 let (path, source) = (at.to_string(), "NoSuchBucket".into());
                 return Err(object_store::Error::NotFound { path, source });
+            }
+            Fault::Answers(statuses) => {
+                let count = self.writes.load(Ordering::Relaxed) as usize;
+                let status = statuses[count.min(statuses.len()) - 1];
+                let (path, source) = (at.to_string(), format!("status code: {status}").into());
+                return Err(match status {
+                    412 => object_store::Error::Precondition { path, source },
+                    _ => object_store::Error::Generic {
+                        store: "S3",
+                        source,
+                    },
+                });
             }
             Fault::Races => {
                 let now = self.objects.get_opts(at, GetOptions::default()).await;
@@ -318,6 +332,35 @@ async fn concurrent_first_clients_connect_at_one_write_per_second() {
             let guard = later.lock("a").try_acquire().await.unwrap().unwrap();
             guard.release().await.unwrap();
         }
+    }
+}
+
+/// A write that was answered with 503 may still be applied.
+#[tokio::test(start_paused = true)]
+async fn an_unknown_outcome_stays_unknown_through_retries() {
+    use crate::backend::{
+        Sent,
+        register::{Change, Register},
+    };
+    for (statuses, sent) in [
+        (&[503, 412][..], Sent::Maybe),
+        (&[503, 412, 400], Sent::Maybe),
+        (&[503, 400], Sent::Maybe),
+        (&[412], Sent::No),
+        (&[412, 400], Sent::No),
+    ] {
+        let config = Config::from_store(Provider::with(Fault::Answers(statuses)), "locks").unwrap();
+        let objects = super::objects::Objects::new(config.with_clock(Clock::virtual_time()));
+        let change = Change {
+            key: "a",
+            seen: None,
+            text: "held",
+            is_free: false,
+            last_token: 1,
+            news: &[],
+        };
+        let failure = objects.write(&[change]).await.unwrap_err();
+        assert_eq!(failure.sent(), sent, "{statuses:?}");
     }
 }
 
