@@ -110,18 +110,27 @@ impl Objects {
         seen: Option<&Version>,
         text: &str,
     ) -> Result<Conditional, Failure> {
+        self.put_tracked(path, seen, text, &mut false).await
+    }
+
+    /// The same, and sets `in_doubt` once a request may have been applied.
+    async fn put_tracked(
+        &self,
+        path: &Path,
+        seen: Option<&Version>,
+        text: &str,
+        in_doubt: &mut bool,
+    ) -> Result<Conditional, Failure> {
         let mut outcome = self.put_once(path, seen, text).await;
         for millis in THROTTLED {
             if !outcome.as_ref().is_err_and(failure::is_throttled) {
                 break;
             }
             self.pause(Duration::from_millis(millis)).await;
-            outcome = self
-                .put_once(path, seen, text)
-                .await
-                .map_err(Failure::maybe_sent);
+            *in_doubt = true;
+            outcome = self.put_once(path, seen, text).await;
         }
-        outcome
+        outcome.map_err(|it| if *in_doubt { it.maybe_sent() } else { it })
     }
 
     pub(super) async fn put_once(
@@ -167,8 +176,10 @@ impl Register for Objects {
         };
         let path = keys::object(&self.config.folder, change.key)?;
         let mut pauses = UNCHANGED.into_iter().map(Duration::from_millis);
+        let mut in_doubt = false;
         loop {
-            let conflict = match self.put(&path, change.seen, change.text).await? {
+            let put = self.put_tracked(&path, change.seen, change.text, &mut in_doubt);
+            let conflict = match put.await? {
                 Ok(version) => return Ok(Written::Done(vec![Some(version)])),
                 Err(conflict) => conflict,
             };
@@ -180,7 +191,10 @@ impl Register for Objects {
                 now if now.as_ref().map(|it| &it.version) == change.seen => {}
                 _ => return Ok(Written::Changed),
             }
-            let pause = pauses.next().ok_or_else(|| failure::unwritable(conflict))?;
+            let Some(pause) = pauses.next() else {
+                let it = failure::unwritable(conflict);
+                return Err(if in_doubt { it.maybe_sent() } else { it });
+            };
             self.pause(jittered(pause, self.config.random.bits())).await;
         }
     }

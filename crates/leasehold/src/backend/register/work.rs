@@ -223,7 +223,8 @@ impl<R: Register> Shared<R> {
                 continue;
             }
             if draft.next.matters {
-                if self.write(std::slice::from_ref(&draft)).await? {
+                let written = self.write(std::slice::from_ref(&draft)).await;
+                if written.map_err(|it| if maybe_made { it.maybe_sent() } else { it })? {
                     return Ok(draft.next.answers);
                 }
                 maybe_made = true;
