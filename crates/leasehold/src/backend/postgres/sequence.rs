@@ -17,16 +17,20 @@ const LOCK_CLASS: i32 = 0x6c65_6173;
 /// Statements that advance the sequence. Their last row has [`SERVER`] and a fresh number.
 ///
 /// `setval` could undo concurrent draws, so clients take turns, and use it only for a gap of more
-/// than a second. A smaller gap is closed by drawing. Where the clock does not help (it is far
-/// behind, or `setval` is not permitted), 1000 numbers are skipped.
-pub(super) fn catch_up(schema: &str) -> String {
+/// than a second. A smaller gap is closed by drawing.
+///
+/// At least 1000 numbers are skipped if the clock is over 250 ms behind, `setval` is not permitted,
+/// or the server is not the `previous` one (zero for none). Doing so on every connection would push
+/// the sequence ahead of the clock.
+pub(super) fn catch_up(schema: &str, previous: i64) -> String {
     let numbers = format!("'{schema}.numbers'");
     format!(
         "SELECT pg_advisory_xact_lock({LOCK_CLASS}, {numbers}::regclass::oid::int4); \
          SELECT setval({numbers}, {NOW}) WHERE has_sequence_privilege({numbers}, 'UPDATE') \
          AND {NOW} - nextval({numbers}) > 1000000; \
          SELECT count(nextval({numbers})) FROM (SELECT {NOW} - nextval({numbers}) AS gap) AS it, \
-         generate_series(1, CASE WHEN abs(gap) < 5000000 THEN gap / 64 ELSE 1000 END); \
+         generate_series(1, CASE WHEN gap NOT BETWEEN -250000 AND 5000000 THEN 1000 \
+         WHEN {previous} IN (0, {SERVER}) THEN gap / 64 ELSE greatest(gap / 64, 1000) END); \
          SELECT {SERVER}, nextval({numbers})"
     )
 }

@@ -337,7 +337,7 @@ impl Session {
 
     async fn catch_up(&mut self, connection: &mut PgListener) -> sqlx::Result<()> {
         // When many clients start at once, their turns can take longer than a read may wait.
-        let sql = sequence::catch_up(&self.config.schema);
+        let sql = sequence::catch_up(&self.config.schema, self.caught_up);
         let sql = format!("{BEGIN_READING}SET LOCAL lock_timeout = '30s'; {sql}");
         let rows = self.fetch(sql, connection).await?;
         let (server, floor) = FromRow::from_row(rows.last().ok_or(sqlx::Error::RowNotFound)?)?;
