@@ -71,7 +71,7 @@ impl Link {
     /// The rows of an idempotent statement, which is retried after conflicts.
     pub(super) async fn fetch<'q, T>(
         &self,
-        query: impl Fn() -> Query<'q>,
+        query: impl Fn() -> Query<'q> + Send + Sync,
     ) -> Result<Vec<T>, Failure>
     where
         T: for<'r> FromRow<'r, MySqlRow>,
@@ -91,7 +91,10 @@ impl Link {
     }
 
     /// The same for a statement without rows.
-    pub(super) async fn execute<'q>(&self, query: impl Fn() -> Query<'q>) -> Result<(), Failure> {
+    pub(super) async fn execute<'q>(
+        &self,
+        query: impl Fn() -> Query<'q> + Send + Sync,
+    ) -> Result<(), Failure> {
         self.fetch::<()>(query).await.map(drop)
     }
 

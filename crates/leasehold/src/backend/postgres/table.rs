@@ -71,7 +71,10 @@ impl Table {
     }
 
     /// The same for an idempotent statement, which is retried after conflicts.
-    async fn fetch(&self, text: impl Fn(i64) -> String) -> Result<Vec<PgRow>, Failure> {
+    async fn fetch(
+        &self,
+        text: impl Fn(i64) -> String + Send + Sync,
+    ) -> Result<Vec<PgRow>, Failure> {
         sql::retrying(classify, || {
             self.execute(false, |tag| Operation::Sql(text(tag)))
         })
