@@ -1,5 +1,10 @@
 //! Periodic jobs in virtual time, with skewed clocks, crashes and a new machine for every run.
 
+#![allow(
+    clippy::disallowed_methods,
+    reason = "tokio's clock is the simulation's true time"
+)]
+
 use std::{
     sync::{Arc, Mutex},
     time::Duration,
@@ -270,4 +275,18 @@ async fn a_hold_left_by_a_longer_period_is_reported() {
         matches!(&daily, Err(RunError::NotAcquired(it)) if it.kind() == ErrorKind::Busy),
         "{daily:?}"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_caller_does_not_repeat_a_successful_period() {
+    let lock = Store::Memory(Memory::new()).client(0, DAY).lock("job");
+    let job = lock.once_per(10 * MINUTE).with_retry_failed(true);
+    let guard = job.acquire().await.unwrap().unwrap();
+    let mut paused = Box::pin(job.acquire());
+    let undecided = tokio::time::timeout(Duration::from_millis(100), &mut paused);
+    assert!(undecided.await.is_err());
+    job.complete(&guard);
+    guard.release().await.unwrap();
+    sleep(6 * MINUTE).await;
+    assert_eq!(paused.await.unwrap_err().kind(), ErrorKind::Busy);
 }

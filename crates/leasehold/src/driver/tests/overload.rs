@@ -120,3 +120,47 @@ async fn high_latency_alone_costs_no_lock() {
     sleep(4 * TTL).await;
     assert_eq!((guards.len(), lost(&guards)), (1000, 0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_window_full_of_hung_attempts_admits_others() {
+    let store = Shaky::new(&Memory::new());
+    for _ in 0..64 {
+        store.plan(Call::Acquire, Fate::Swallowed);
+    }
+    let client = Client::new(store).unwrap();
+    let (guards, _) = ask_for(&client, 100, Duration::from_secs(1)).await;
+    assert_eq!(guards.len(), 36);
+}
+
+#[tokio::test(start_paused = true)]
+async fn renewals_that_time_out_on_one_shard_do_not_pause_acquisitions() {
+    let store = Shaky::new(&Memory::new());
+    for _ in 0..10_000 {
+        store.plan(Call::Renew, Fate::Partial(Duration::from_secs(1)));
+    }
+    let client = Client::builder().ttl(TTL).random(Random::seeded(1));
+    let client = client.build(store).unwrap();
+    let _held = ask_for(&client, 900, TTL).await;
+    let (lock, step) = (client.lock("healthy"), Duration::from_millis(100));
+    for _ in 0..200 {
+        let guard = tokio::time::timeout(step, lock.acquire()).await;
+        guard.expect("admitted").unwrap().release().await.unwrap();
+        sleep(step).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn network_distance_is_not_overload() {
+    let store = Shaky::new(&Memory::new());
+    for call in [Call::Acquire, Call::Renew] {
+        for _ in 0..2000 {
+            store.plan(call, Fate::Late(Duration::from_millis(70)));
+        }
+    }
+    let ttl = Duration::from_secs(1);
+    let client = Client::builder().ttl(ttl).random(Random::seeded(1));
+    let client = client.build(store).unwrap();
+    let (guards, _) = ask_for(&client, 2000, 2 * ttl).await;
+    sleep(2 * ttl).await;
+    assert_eq!((guards.len(), lost(&guards)), (2000, 0));
+}

@@ -50,6 +50,8 @@ pub(super) enum Fate {
     Late(Duration),
     /// A renewal that is answered so after this long, whatever the store has.
     NotOurs(Duration),
+    /// As `Late`, but the first renewal of the batch times out.
+    Partial(Duration),
 }
 
 /// Clones are the same store on the same line.
@@ -181,7 +183,7 @@ impl Shaky {
                 Err(Failure::no_answer("cut"))
             }
             Fate::Swallowed => std::future::pending().await,
-            Fate::Late(span) | Fate::NotOurs(span) => {
+            Fate::Late(span) | Fate::NotOurs(span) | Fate::Partial(span) => {
                 let answer = execute.await;
                 tokio::time::sleep(span).await;
                 Ok(answer)
@@ -266,6 +268,10 @@ impl Backend for Shaky {
         match answers.await {
             Ok(answers) if matches!(fate, Fate::NotOurs(_)) => {
                 answers.iter().map(|_| Ok(Renewed::NotOurs)).collect()
+            }
+            Ok(mut answers) if matches!(fate, Fate::Partial(_)) => {
+                answers[0] = Err(Failure::no_answer("timeout"));
+                answers
             }
             Ok(answers) => answers,
             Err(failure) => renewals.iter().map(|_| Err(failure.clone())).collect(),
