@@ -12,8 +12,8 @@ use tracing::Instrument;
 
 use super::{
     Driver,
-    admission::Latency,
     held::{Held, Identity},
+    latency::Latency,
     progress::Unfinished,
     registry::{Mailbox, Push},
     release::Undo,
@@ -222,7 +222,7 @@ impl<'a> Pursuit<'a> {
         next
     }
 
-    async fn call(&mut self, permit: Option<SemaphorePermit<'_>>, is_granted: bool) -> Next {
+    async fn call(&mut self, mut permit: Option<SemaphorePermit<'_>>, is_granted: bool) -> Next {
         let shared = &self.driver.shared;
         // Read before anything is sent: the validity of what is granted counts from here.
         let sent = shared.clock.now();
@@ -240,6 +240,8 @@ impl<'a> Pursuit<'a> {
         let limit = limit.min(sent.after(shared.settings.call_limit));
         let mailbox = self.mailbox.clone().filter(|_| !is_granted);
         self.has_news = false;
+        let is_admitted = permit.is_some();
+        let mut wake = limit.min(sent.after(shared.latencies.threshold(self.ask.ttl)));
         let answer = {
             let call = shared.backend.acquire(&request);
             tokio::pin!(call);
@@ -253,7 +255,15 @@ impl<'a> Pursuit<'a> {
                         }
                         Push::Again => self.has_news = true,
                     },
-                    () = shared.clock.sleep_until(limit) => {
+                    () = shared.clock.sleep_until(wake) => {
+                        if wake < limit {
+                            // A hung attempt must not starve those for other shards.
+                            if let Some(hung) = permit.take_if(|_| !shared.latencies.is_loaded()) {
+                                shared.admission.answered(hung, Latency::High);
+                            }
+                            wake = limit;
+                            continue;
+                        }
                         if limit == self.machine.give_up() {
                             return self.cut_off();
                         }
@@ -262,9 +272,13 @@ impl<'a> Pursuit<'a> {
                 }
             }
         };
-        if let (Some(permit), Ok(answer)) = (permit, &answer) {
-            let latency = Latency::of(shared.clock.now() - sent, self.ask.ttl);
-            shared.admission.answered(permit, latency);
+        if let (true, Ok(answer)) = (is_admitted, &answer) {
+            let latency = shared
+                .latencies
+                .answered(sent, shared.clock.now(), self.ask.ttl);
+            if let Some(permit) = permit {
+                shared.admission.answered(permit, latency);
+            }
             self.is_queued = matches!(answer, Attempt::Queued(_));
         }
         match (self.take_in(answer), self.has_news) {

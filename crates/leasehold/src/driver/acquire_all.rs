@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use leasehold_core::{Grant, Instant, Owner, Request, validity};
 
-use super::{Driver, acquire::Ask, admission::Latency, held::Held, release::Undo, story::Story};
+use super::{Driver, acquire::Ask, held::Held, release::Undo, story::Story};
 use crate::{
     backend::Sent,
     error::{Error, ErrorKind, Result},
@@ -44,7 +44,7 @@ pub(crate) async fn try_all(driver: &Arc<Driver>, asks: &[Ask]) -> Result<Option
         }
     };
     if let (Ok(_), Some(ask)) = (&answer, asks.first()) {
-        let latency = Latency::of(shared.clock.now() - sent, ask.ttl);
+        let latency = shared.latencies.answered(sent, shared.clock.now(), ask.ttl);
         shared.admission.answered(permit, latency);
     }
     let nothing_left = match &answer {

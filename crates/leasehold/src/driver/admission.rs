@@ -3,43 +3,20 @@
 //! An attempt is sent when no renewal waits in the [backlog](super::backlog), and when a window of
 //! attempts in flight has room. The window follows the store's latency.
 
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use leasehold_core::{Instant, Ttl};
+use leasehold_core::Instant;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::progress::{Progress, Unfinished};
+use super::{
+    latency::Latency,
+    progress::{Progress, Unfinished},
+};
 use crate::{backend::Failure, clock::Clock};
 
 /// The bounds of a window, in requests. A client with fewer than the minimum is never held back.
 pub(super) const MIN_WINDOW: usize = 64;
 pub(super) const MAX_WINDOW: usize = 4096;
-
-/// How the latency of a request compares with the timeout of a renewal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Latency {
-    /// Twice the load would do no harm.
-    Low,
-    Fair,
-    High,
-}
-
-impl Latency {
-    pub(super) fn of(took: Duration, ttl: Ttl) -> Self {
-        // A quarter of that timeout.
-        let target = (ttl.get() / 16).min(Duration::from_millis(500));
-        if took > target {
-            Self::High
-        } else if took > target / 2 {
-            Self::Fair
-        } else {
-            Self::Low
-        }
-    }
-}
 
 #[derive(Debug)]
 pub(super) struct Admission {
@@ -81,8 +58,8 @@ impl Admission {
         window.wanted = (window.wanted / 2).max(MIN_WINDOW);
     }
 
-    /// Returns the permit of an attempt that was answered. That of one that failed is just dropped,
-    /// so that an unavailable shard does not shrink the window for the others.
+    /// Returns the permit of an attempt that was answered or hangs. That of one that failed is just
+    /// dropped, so that an unavailable shard does not shrink the window for the others.
     pub(super) fn answered(&self, permit: SemaphorePermit<'_>, latency: Latency) {
         let unused = self.permits.available_permits();
         let mut window = self.window();

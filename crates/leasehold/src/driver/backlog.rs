@@ -13,8 +13,9 @@ use std::{
 use leasehold_core::{Instant, Renewal};
 
 use super::{
-    admission::{Admission, Latency, MAX_WINDOW, MIN_WINDOW},
+    admission::{Admission, MAX_WINDOW, MIN_WINDOW},
     held::Held,
+    latency::Latency,
     progress::Unfinished,
 };
 

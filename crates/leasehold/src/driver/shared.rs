@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use super::{
     admission::Admission,
     held::{Held, Identity},
+    latency::Latencies,
     meter::Meter,
     progress::{Job, Progress, Unfinished},
     registry::Registry,
@@ -52,6 +53,7 @@ pub(crate) struct Shared {
     pub(super) registry: Registry,
     pub(super) schedule: Schedule,
     pub(super) admission: Admission,
+    pub(super) latencies: Latencies,
     pub(super) reaping: Arc<Progress>,
     /// Renewals that were decided on and that the store has not been given yet.
     pub(super) renewing: Arc<Progress>,
@@ -77,6 +79,7 @@ impl Shared {
             registry: Registry::default(),
             schedule: Schedule::default(),
             admission: Admission::default(),
+            latencies: Latencies::default(),
             reaping: Arc::default(),
             renewing: Arc::default(),
             host: host_name(),

@@ -17,9 +17,9 @@ use leasehold_core::{
 use tokio::{sync::mpsc::WeakUnboundedSender, task::JoinSet};
 
 use super::{
-    admission::Latency,
     backlog::{Backlog, Due, InFlight},
     held::Held,
+    latency::Latency,
     progress::{Job, Unfinished},
     shared::Shared,
 };
@@ -162,7 +162,13 @@ async fn renew(
         () = shared.clock.sleep_until(sent.after(batch.limit)) => None,
     };
     let now = shared.clock.now();
-    let latency = Latency::of(now - sent, batch.held[0].ttl());
+    let ttl = batch.held[0].ttl();
+    let answered = answers.iter().flatten().flatten().count();
+    let latency = if answered == batch.held.len() {
+        shared.latencies.answered(sent, now, ttl)
+    } else {
+        shared.latencies.failed(sent, now, ttl, answered > 0)
+    };
     in_flight.finish(latency);
     // There is room now, and this task may go on for long with the notes.
     shared.schedule.sooner.notify_one();

@@ -1,0 +1,91 @@
+//! Distinguishes an overloaded store from one that is distant or has an unavailable shard.
+
+use std::{
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use leasehold_core::{Instant, Ttl};
+
+/// How the queueing delay of a request compares with the timeout of a renewal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Latency {
+    /// Twice the load would do no harm.
+    Low,
+    Fair,
+    High,
+}
+
+/// A quarter of the timeout of a renewal.
+fn target(ttl: Ttl) -> Duration {
+    (ttl.get() / 16).min(Duration::from_millis(500))
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Latencies(Mutex<Observed>);
+
+#[derive(Debug, Default)]
+struct Observed {
+    lowest: Option<Duration>,
+    /// The latency of the last response was not low.
+    is_loaded: bool,
+    /// Timeouts of requests sent before this are attributed to a shard, not to load.
+    excused_until: Option<Instant>,
+}
+
+impl Observed {
+    /// The round-trip time, capped so that latency is high before renewals time out.
+    fn baseline(&self, ttl: Ttl) -> Duration {
+        self.lowest.unwrap_or_default().min(target(ttl) * 2)
+    }
+
+    fn classify(&self, took: Duration, ttl: Ttl) -> Latency {
+        match took.saturating_sub(self.baseline(ttl)) {
+            delay if delay > target(ttl) => Latency::High,
+            delay if delay > target(ttl) / 2 => Latency::Fair,
+            _ => Latency::Low,
+        }
+    }
+}
+
+impl Latencies {
+    /// Records and classifies a response.
+    pub(super) fn answered(&self, sent: Instant, now: Instant, ttl: Ttl) -> Latency {
+        let (mut seen, took) = (self.observed(), now - sent);
+        seen.lowest = Some(seen.lowest.unwrap_or(took).min(took));
+        let latency = seen.classify(took, ttl);
+        seen.is_loaded = latency != Latency::Low;
+        if !seen.is_loaded {
+            // It overtook the earlier requests that are still in flight.
+            seen.excused_until = seen.excused_until.max(Some(sent));
+        }
+        latency
+    }
+
+    /// Records and classifies a batch of renewals that failed, entirely or `partly`.
+    pub(super) fn failed(&self, sent: Instant, now: Instant, ttl: Ttl, partly: bool) -> Latency {
+        let mut seen = self.observed();
+        if partly {
+            // The failed renewals are retried, in batches of their own, until they expire.
+            seen.excused_until = seen.excused_until.max(Some(now.after(ttl.get())));
+        }
+        match seen.classify(now - sent, ttl) {
+            Latency::High if Some(sent) < seen.excused_until => Latency::Fair,
+            latency => latency,
+        }
+    }
+
+    /// The latency above which a request is slow.
+    pub(super) fn threshold(&self, ttl: Ttl) -> Duration {
+        self.observed().baseline(ttl) + target(ttl)
+    }
+
+    /// Whether load explains a slow request. Otherwise it probably hangs.
+    pub(super) fn is_loaded(&self) -> bool {
+        self.observed().is_loaded
+    }
+
+    fn observed(&self) -> MutexGuard<'_, Observed> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
