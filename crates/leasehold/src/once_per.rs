@@ -108,7 +108,8 @@ impl OncePer {
     /// # Errors
     ///
     /// `Busy` if this period is missed, because an earlier run or a foreign value still blocks the
-    /// name. `Unsupported` on stores without a minimum hold. Otherwise as
+    /// name, or the caller was paused too long to learn the outcome of this period's run.
+    /// `Unsupported` on stores without a minimum hold. Otherwise as
     /// [`Lock::try_acquire`](crate::Lock::try_acquire).
     ///
     /// # Cancel safety
@@ -128,6 +129,7 @@ impl OncePer {
             let hold = (self.period / 2).saturating_sub(waited);
             let hold = hold.max(self.period / 10).min(Ttl::MAX_HOLD);
             ask.min_hold = Some(hold).filter(|hold| !defers && !hold.is_zero());
+            let looked = clock.now();
             let busy = match terms::take(client, &ask, Duration::ZERO).await {
                 Ok(guard) => {
                     guard.held().hold_on_completion(hold);
@@ -155,6 +157,13 @@ impl OncePer {
             }
             clock.sleep_until(clock.now().after(self.poll())).await;
             waited = clock.now() - began;
+            let since = clock.now() - looked;
+            if previous
+                .as_ref()
+                .is_some_and(|it| self.lost_track_of(it, since))
+            {
+                return Err(missed(busy, previous));
+            }
         }
     }
 
@@ -184,6 +193,17 @@ impl OncePer {
             HolderKind::Foreign if holder.remaining.is_some() => Verdict::Skip,
             _ => Verdict::Blocked,
         }
+    }
+
+    /// Whether a run of this period, last seen `since` ago, may have succeeded and its hold expired
+    /// while the caller was paused.
+    fn lost_track_of(&self, holder: &Holder, since: Duration) -> bool {
+        let half = self.period / 2;
+        matches!(holder.kind, HolderKind::Held)
+            && since > self.poll() * 2
+            && holder
+                .held_for
+                .is_some_and(|age| age <= half && age + since >= half)
     }
 
     fn poll(&self) -> Duration {
