@@ -97,7 +97,8 @@ fn an_ensemble_that_grew_from_one_server_has_a_sync_window_behind_one_name() {
     // A session from before gets the window too.
     loop {
         let renewed = block_on(store.renew(&renewal));
-        if matches!(renewed[..], [Ok(Renewed::Renewed(ttl))] if ttl.get().as_secs() == 18) {
+        if let [Ok(Renewed::Renewed(ttl))] = renewed[..] {
+            assert_eq!(ttl.get().as_secs(), 18);
             break;
         }
         assert!(begun.elapsed() < MINUTE / 2, "{renewed:?}");

@@ -307,3 +307,48 @@ impl Sentinel {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        io::{BufRead, BufReader, Write},
+        net::TcpListener,
+    };
+
+    use super::*;
+
+    /// Answers as a Sentinel at epoch 1.
+    fn serve(listener: &TcpListener) {
+        for stream in listener.incoming().flatten() {
+            for line in BufReader::new(&stream).lines().map_while(Result::ok) {
+                let reply = match line.as_str() {
+                    "HELLO" => "%1 +proto :3 ",
+                    "CLIENT" => "+OK ",
+                    "SUBSCRIBE" => "-NOPERM ",
+                    "MASTER" => {
+                        "%4 +ip +127.0.0.1 +port +7 +config-epoch +1 +num-other-sentinels +2 "
+                    }
+                    _ => continue,
+                };
+                let _ = (&stream).write_all(reply.replace(' ', "\r\n").as_bytes());
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_majority_leads_back_to_an_older_epoch() {
+        for responding in [1, 2] {
+            let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+            for listener in &listeners[..responding] {
+                let listener = listener.try_clone().unwrap();
+                std::thread::spawn(move || serve(&listener));
+            }
+            let [a, b, c] = listeners.each_ref().map(|it| it.local_addr().unwrap());
+            let config = Config::from_url(&format!("redis+sentinel://{a},{b},{c}/main")).unwrap();
+            let watch = Watch::new(&config).unwrap();
+            *watch.last.lock().await = Some((2, Stage::Current));
+            let primary = watch.primary().await;
+            assert_eq!(primary.is_ok(), responding == 2, "{primary:?}");
+        }
+    }
+}

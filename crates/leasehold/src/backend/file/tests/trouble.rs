@@ -103,12 +103,12 @@ async fn a_removed_session_file_ends_the_session_and_says_so() {
 #[tokio::test]
 async fn a_removed_database_stops_those_who_had_it_open() {
     let home = Home::new();
-    let a = home.open().await;
+    let mut a = home.open().await;
     let (request, _) = a.take("x").await;
     for ending in ["", "-wal", "-shm"] {
         fs::remove_file(home.0.path().join(format!("locks.db{ending}"))).unwrap();
     }
-    let b = home.open().await;
+    let b = open_after_loss(&home, &mut a).await;
     let _ = b.take("x").await;
     let failure = a.file.acquire(&request).await.unwrap_err();
     assert!(
@@ -128,8 +128,12 @@ async fn a_holder_is_told_before_a_replaced_database_can_be_opened() {
     for name in ["locks.db", "locks.db-wal", "locks.db-shm"] {
         fs::rename(backup.0.path().join(name), home.0.path().join(name)).unwrap();
     }
-    let _b = home.open().await;
-    assert_eq!(a.events.try_recv(), Ok(Event::SessionLost));
+    let config = home.config().with_connect_limit(Duration::from_secs(1));
+    assert!(
+        File::open(config).await.is_err(),
+        "the event is still unread"
+    );
+    let _b = open_after_loss(&home, &mut a).await;
     let renewed = a.file.renew(&[renewal(&request, grant)]).await;
     assert!(matches!(renewed[..], [Ok(Renewed::Missing)]), "{renewed:?}");
 }
@@ -240,4 +244,40 @@ async fn a_call_that_nothing_stands_in_the_way_of_needs_no_other_thread() {
         }
     };
     timeout(LONG, at_once).await.unwrap();
+}
+
+/// Opens the store while `old` reads that its session is lost.
+async fn open_after_loss(home: &Home, old: &mut Peer) -> Peer {
+    assert_eq!(old.event().await, Event::SessionLost);
+    let mut opening = pin!(home.open());
+    loop {
+        tokio::select! { biased;
+            new = &mut opening => return new,
+            event = old.event() => assert_eq!(event, Event::SessionLost),
+        }
+    }
+}
+
+#[test]
+fn an_empty_session_record_does_not_hide_a_replaced_database() {
+    use super::super::{integrity::admit, place::Place};
+
+    let home = Home::new();
+    let place = Place::find(&home.config()).unwrap();
+    fs::create_dir_all(&place.sessions).unwrap();
+    for ending in ["", "-wal", "-shm"] {
+        fs::write(place.beside(ending), "").unwrap();
+    }
+    let paths = ["a.lock", "b.lock"].map(|name| place.sessions.join(name));
+    let files = paths.each_ref().map(|it| fs::File::create(it).unwrap());
+    for file in &files {
+        file.lock().unwrap();
+    }
+    // Either may be listed first.
+    for path in paths {
+        fs::write(&path, "7 0 0 0").unwrap();
+        assert!(admit(&place).is_err());
+        fs::write(&path, "").unwrap();
+    }
+    admit(&place).unwrap();
 }

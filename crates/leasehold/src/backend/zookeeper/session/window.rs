@@ -42,6 +42,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    async fn a_failed_probe_gives_no_estimate() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let servers = silent.local_addr().unwrap().to_string();
+        let window = Box::pin(estimate(&servers)).await;
+        assert_ne!(format!("{window:?}"), "33s");
+    }
+
+    #[tokio::test]
     async fn the_session_limits_reveal_the_tick() {
         let secs = Duration::from_secs;
         for (min, max, expected) in [
