@@ -177,7 +177,17 @@ impl Watch {
         }
         // Slow ones finish connecting, for the next poll.
         asked.detach_all();
+        let is_majority = found.len() > self.sentinels.len() / 2;
         let best = found.into_iter().max_by_key(Found::rank);
+        // Epochs start over when the Sentinels are redeployed, but a minority may just be stale.
+        if let (Some(best), Some((epoch, _))) = (&best, *last)
+            && best.epoch < epoch
+            && !is_majority
+        {
+            return Err(Failure::unavailable(
+                "only Sentinels with an outdated epoch respond",
+            ));
+        }
         best.inspect(|best| *last = Some(best.rank()))
             .ok_or_else(|| refused.unwrap_or_else(|| Failure::unavailable("no Sentinel responds")))
     }
