@@ -1,15 +1,21 @@
 //! The session that this client's nodes hang on: one at a time, replaced when it is over.
 
-use std::{sync::Arc, time::Duration};
-
-use leasehold_core::{Instant, Ttl, backoff::Backoff};
-use tokio::sync::{OnceCell, watch};
-use tokio_util::sync::CancellationToken;
-use zookeeper_client::{
-    Acl, Acls, Client, CreateMode, Error, MultiWriteResult, Permission, SessionState,
+use std::{
+    pin::pin,
+    sync::Arc,
+    task::{Context, Waker},
+    time::Duration,
 };
 
-use super::{config::Config, failure::from_error};
+use leasehold_core::{Instant, Ttl, backoff::Backoff};
+use tokio::sync::{Mutex, OnceCell, watch};
+use tokio_util::sync::CancellationToken;
+use zookeeper_client::{
+    Acl, Acls, Client, CreateMode, Error, MultiWriteError, MultiWriteResult, Permission,
+    SessionState, StateWatcher,
+};
+
+use super::{config::Config, failure::from_error, keys::Tree};
 use crate::{
     backend::{Failure, Sent, common::net, line::Form},
     clock::Clock,
@@ -27,6 +33,8 @@ pub(super) struct Session {
     pub(super) timeout: Ttl,
     /// For how long a partitioned server may keep answering. Unset while it seems standalone.
     pub(super) window: OnceCell<Duration>,
+    /// Sees every disconnect since the server was last found to be standalone.
+    standalone: Mutex<Option<StateWatcher>>,
     servers: String,
     creator_only: bool,
 }
@@ -63,35 +71,56 @@ impl Session {
 
     /// Learns from a new transaction id whether the server is part of an ensemble, whatever its
     /// member list says: the upper half is the leader's epoch, and zero on a standalone server.
-    pub(super) async fn observe(&self, zxid: i64) {
+    pub(super) async fn observe(&self, zxid: i64) -> Result<(), Failure> {
         if zxid >> 32 != 0 {
-            self.assume_ensemble().await;
+            self.assume_ensemble().await?;
         }
+        Ok(())
     }
 
-    async fn assume_ensemble(&self) {
-        self.window
-            .get_or_init(|| Box::pin(window::estimate(&self.servers)))
-            .await;
+    async fn assume_ensemble(&self) -> Result<(), Failure> {
+        let estimate = || Box::pin(window::estimate(&self.servers));
+        self.window.get_or_try_init(estimate).await.map(drop)
     }
 
-    /// A session survives the restart with which its server joins an ensemble. This gets a new
-    /// transaction id from a transaction that leaves nothing behind.
-    async fn recheck_standalone(&self, config: &Config) -> Option<()> {
-        let path = config
-            .tree()
-            .ok()?
-            .node(&format!("leasehold-{:x}", self.id));
+    /// Makes the window valid for the responses so far. A session survives the restart with which
+    /// its server joins an ensemble, so after a disconnect this gets a new transaction id from a
+    /// transaction that leaves nothing behind.
+    pub(super) async fn recheck_standalone(&self, tree: &Tree) -> Result<(), Failure> {
+        let mut standalone = self.standalone.lock().await;
+        standalone.take_if(has_changed);
+        if self.window.initialized() || standalone.is_some() {
+            return Ok(());
+        }
+        let states = self.client.state_watcher();
+        let path = tree.node(&format!("leasehold-{:x}", self.id));
         let mut writer = self.client.new_multi_writer();
+        let options = CreateMode::Ephemeral.with_acls(self.acls());
         writer
-            .add_create(&path, &[], &CreateMode::Ephemeral.with_acls(self.acls()))
-            .ok()?;
-        writer.add_set_data(&path, &[], None).ok()?;
-        writer.add_delete(&path, None).ok()?;
-        if let MultiWriteResult::SetData { stat } = writer.commit().await.ok()?.get(1)? {
-            self.observe(stat.mzxid).await;
+            .add_create(&path, &[], &options)
+            .map_err(from_error)?;
+        writer.add_set_data(&path, &[], None).map_err(from_error)?;
+        writer.add_delete(&path, None).map_err(from_error)?;
+        let results = match writer.commit().await {
+            Ok(results) => results,
+            // Without the root there is no lease, and a new one brings its own transaction id.
+            Err(MultiWriteError::OperationFailed {
+                source: Error::NoNode,
+                ..
+            }) => return Ok(()),
+            Err(MultiWriteError::OperationFailed {
+                source: Error::NoAuth | Error::QuotaExceeded,
+                ..
+            }) => Vec::new(),
+            Err(error) => return Err(from_error(error.into())),
+        };
+        match results.get(1) {
+            Some(MultiWriteResult::SetData { stat }) => self.observe(stat.mzxid).await?,
+            _ => self.assume_ensemble().await?,
         }
-        Some(())
+        *standalone = Some(states);
+        drop(standalone);
+        Ok(())
     }
 
     /// What an entry says that hangs on this session: those who look on are told how long it stays
@@ -146,6 +175,7 @@ impl Session {
         let timeout = client.session_timeout();
         let session = Self {
             id: client.session_id().0,
+            standalone: Mutex::new(Some(client.state_watcher())),
             client,
             timeout: Ttl::clamped(timeout),
             window: OnceCell::new_with(config.sync_window),
@@ -156,13 +186,21 @@ impl Session {
             && (config.servers.contains(',')
                 || members(&session.client).await?.is_none_or(|it| it > 1))
         {
-            session.assume_ensemble().await;
+            session.assume_ensemble().await?;
         }
         session.check_usable()?;
         let (id, usable) = (session.client.session_id(), session.usable());
         tracing::debug!(target: "leasehold", %id, ?timeout, ?usable, "session");
         Ok(session)
     }
+}
+
+fn has_changed(states: &mut StateWatcher) -> bool {
+    // A task that has used up its budget would otherwise see no change.
+    let changed = pin!(tokio::task::unconstrained(states.changed()));
+    changed
+        .poll(&mut Context::from_waker(Waker::noop()))
+        .is_ready()
 }
 
 /// The same servers, named several times over. The library pauses twice as long after each round
@@ -296,7 +334,7 @@ impl Sessions {
         loop {
             let session = self.current.borrow().clone();
             if let Some(session) = session {
-                follow(&session, &self.config, &tell).await;
+                follow(&session, &tell).await;
                 self.current.send_replace(None);
                 tell(Change::Over);
             }
@@ -328,7 +366,7 @@ impl Sessions {
 
 /// Follows a session to its end. The library notices the end late, long after every lease on it
 /// has ended by its holder's clock: for them it is only the confirmation.
-async fn follow(session: &Session, config: &Config, tell: &(impl Fn(Change) + Sync)) {
+async fn follow(session: &Session, tell: &(impl Fn(Change) + Sync)) {
     let mut states = session.client.state_watcher();
     let mut state = states.state();
     loop {
@@ -338,12 +376,7 @@ async fn follow(session: &Session, config: &Config, tell: &(impl Fn(Change) + Sy
         }
         state = states.changed().await;
         match state {
-            SessionState::SyncConnected => {
-                if !session.window.initialized() {
-                    session.recheck_standalone(config).await;
-                }
-                tell(Change::Reconnected);
-            }
+            SessionState::SyncConnected => tell(Change::Reconnected),
             _ => tracing::debug!(target: "leasehold", id = session.id, %state, "session"),
         }
     }

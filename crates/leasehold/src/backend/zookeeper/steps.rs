@@ -66,7 +66,11 @@ impl Steps for Nodes {
                 Some(_) => kept[at - 1],
                 None if bond.is_over() => false,
                 None => match bond.client.check_stat("/").await {
-                    Ok(_) => true,
+                    Ok(_) => {
+                        bond.recheck_standalone(&self.tree).await?;
+                        bond.check_usable()?;
+                        true
+                    }
                     Err(Error::SessionExpired) => false,
                     Err(error) => return Err(from_error(error)),
                 },
@@ -103,7 +107,10 @@ impl Steps for Nodes {
             && new.again
             && let Some(found) = self.left_by_the_last(new).await?
         {
-            session.observe(found.0.created).await;
+            session
+                .observe(found.0.created)
+                .await
+                .map_err(Failure::maybe_sent)?;
             session.check_usable().map_err(Failure::maybe_sent)?;
             return Ok(Entered::In(vec![found]));
         }
@@ -121,7 +128,7 @@ impl Steps for Nodes {
             let mut entered = Vec::with_capacity(new.len());
             for (name, (entry, children)) in names.iter().zip(created.clone()) {
                 let parent = self.tree.node(name.as_str());
-                session.observe(entry.created).await;
+                session.observe(entry.created).await?;
                 session.check_usable()?;
                 session.is_guarded(&parent, &entry.key).await?;
                 let client = &session.client;

@@ -7,34 +7,45 @@ use std::time::Duration;
 
 use zookeeper_client::Client;
 
+use crate::backend::Failure;
+
 /// The tick of `zoo_sample.cfg`, and the shortest that is ever assumed.
 const SAMPLE_TICK: Duration = Duration::from_secs(2);
 /// The tick of a server without `tickTime`.
 const DEFAULT_TICK: Duration = Duration::from_secs(3);
 
 /// The sync window of `servers`. Opens one or two sessions, and closes them at once.
-pub(super) async fn estimate(servers: &str) -> Duration {
+pub(super) async fn estimate(servers: &str) -> Result<Duration, Failure> {
     let negotiate = |timeout| async move {
-        let connector = Client::connector().with_session_timeout(timeout);
-        Some(connector.connect(servers).await.ok()?.session_timeout())
+        let connect = || async move {
+            let connector = Client::connector().with_session_timeout(timeout);
+            connector
+                .connect(servers)
+                .await
+                .map(|client| client.session_timeout())
+        };
+        match connect().await {
+            Ok(granted) => Ok(granted),
+            Err(_) => connect().await.map_err(super::refused),
+        }
     };
-    tick(negotiate).await.unwrap_or(DEFAULT_TICK) * 11
+    Ok(tick(negotiate).await?.unwrap_or(DEFAULT_TICK) * 11)
 }
 
 /// `None` if the timeouts that the servers grant do not reveal it.
-async fn tick<F: Future<Output = Option<Duration>> + Send>(
+async fn tick<F: Future<Output = Result<Duration, Failure>> + Send>(
     negotiate: impl Fn(Duration) -> F + Send,
-) -> Option<Duration> {
+) -> Result<Option<Duration>, Failure> {
     // No shorter: it is also the time that the client library allows for connecting.
     let min = negotiate(Duration::from_secs(3)).await?;
     if let Some(tick) = [SAMPLE_TICK, DEFAULT_TICK]
         .into_iter()
         .find(|it| *it * 2 == min)
     {
-        return Some(tick);
+        return Ok(Some(tick));
     }
     let max = negotiate(min * 20).await?;
-    (max == min * 10 || max <= SAMPLE_TICK * 20).then(|| SAMPLE_TICK.max(max / 20))
+    Ok((max == min * 10 || max <= SAMPLE_TICK * 20).then(|| SAMPLE_TICK.max(max / 20)))
 }
 
 #[cfg(test)]
@@ -46,7 +57,7 @@ mod tests {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let servers = silent.local_addr().unwrap().to_string();
         let window = Box::pin(estimate(&servers)).await;
-        assert_ne!(format!("{window:?}"), "33s");
+        assert!(window.unwrap_err().is_passing());
     }
 
     #[tokio::test]
@@ -63,9 +74,12 @@ mod tests {
             (1, 60, None),
             (10, 600, None),
         ] {
-            let negotiate =
-                |asked: Duration| async move { Some(asked.clamp(secs(min), secs(max))) };
-            assert_eq!(tick(negotiate).await, expected.map(secs), "{min} to {max}");
+            let negotiate = |asked: Duration| async move { Ok(asked.clamp(secs(min), secs(max))) };
+            assert_eq!(
+                tick(negotiate).await.unwrap(),
+                expected.map(secs),
+                "{min} to {max}"
+            );
         }
     }
 }
