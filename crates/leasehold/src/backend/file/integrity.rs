@@ -128,7 +128,8 @@ pub(super) fn admit(place: &Place) -> Result<(), Failure> {
         })
     };
     // One stands for all, since each has passed this check. Those of version 0.1.0 are empty.
-    let Some(record) = records().next() else {
+    let described = records().find(|it| !it.is_empty());
+    let Some(record) = described.or_else(|| records().next()) else {
         return Ok(());
     };
     let differs = |(at, path): &(usize, PathBuf)| match fs::metadata(path).map(identity) {

@@ -1,26 +1,26 @@
 //! How news reach the clients: in this process by channel, in others by datagram.
 
 use std::{
+    collections::BTreeMap,
     fs::File,
     io,
     net::Shutdown,
     os::unix::net::UnixDatagram,
     path::PathBuf,
     sync::{
-        Arc,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     thread,
     time::Duration,
 };
 
+use tokio::sync::mpsc::{self, Sender};
+
 use super::{
     super::{
-        ClientId, Event, Events, Failure, Owner,
-        common::{
-            listeners::Listeners,
-            wire::{self, Letter},
-        },
+        ClientId, EVENT_BUFFER, Event, Events, Failure, Owner,
+        common::wire::{self, Letter},
     },
     config::Config,
     failure,
@@ -47,7 +47,7 @@ pub(super) struct Post {
     closed: AtomicBool,
     watch: Watch,
     clock: Clock,
-    listeners: Listeners,
+    clients: Mutex<BTreeMap<ClientId, Sender<Event>>>,
 }
 
 impl Post {
@@ -77,7 +77,7 @@ impl Post {
             closed: AtomicBool::new(false),
             watch: Watch::new(reader),
             clock: config.clock.clone(),
-            listeners: Listeners::default(),
+            clients: Mutex::default(),
         });
         let listener = Arc::clone(&post);
         thread::Builder::new()
@@ -89,7 +89,15 @@ impl Post {
 
     /// Where the events for `client` arrive from now on.
     pub(super) fn attach(&self, client: &ClientId) -> Events {
-        self.listeners.attach(client)
+        let (sender, events) = mpsc::channel(EVENT_BUFFER);
+        let mut clients = self.clients();
+        clients.retain(|_, it| !it.is_closed());
+        clients.insert(client.clone(), sender);
+        events
+    }
+
+    fn clients(&self) -> MutexGuard<'_, BTreeMap<ClientId, Sender<Event>>> {
+        self.clients.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends what is to be told. Never blocks: what does not get through is found by a re-check.
@@ -122,7 +130,7 @@ impl Post {
     }
 
     fn listen(&self, integrity: &Integrity) {
-        let mut was_lost = false;
+        let mut reports = 0;
         let mut buffer = [0; wire::BUFFER];
         let (mut looked, mut rest) = (self.clock.now(), watch::PERIOD);
         while !self.closed.load(Ordering::SeqCst) {
@@ -141,7 +149,7 @@ impl Post {
             }
             let now = self.clock.now();
             if is_late || now - looked >= rest {
-                was_lost = self.report_loss(integrity, was_lost);
+                reports = self.report_loss(integrity, reports);
                 for owner in self.watch.look(now) {
                     self.deliver(Some(Event::Again { owner }));
                 }
@@ -151,31 +159,41 @@ impl Post {
         }
     }
 
-    /// Ends the leases of all clients if files of the store have changed, and returns whether so.
+    /// Ends the leases of all clients if files of the store have changed, and counts the reports.
     /// It repeats the event, for a grant that was still on its way to the caller.
-    fn report_loss(&self, integrity: &Integrity, was_lost: bool) -> bool {
+    fn report_loss(&self, integrity: &Integrity, reports: u8) -> u8 {
         let changed = integrity.check().err().filter(|_| integrity.has_changed());
         let is_lost = changed.is_some() || integrity.is_session_gone();
         // A store that is being closed removes its own session file.
         if !is_lost || self.closed.load(Ordering::SeqCst) {
-            return false;
+            return 0;
         }
-        if was_lost {
-            // The clients have had one period to notice.
+        // Guards stay valid until their client handles the event, which a blocked runtime delays.
+        // A client that has read the second report has handled the first.
+        let has_read = |it: &Sender<Event>| it.is_closed() || it.capacity() == EVENT_BUFFER;
+        if reports >= 2 && self.clients().values().all(has_read) {
             integrity.step_aside();
-        } else if let Some(failure) = changed {
+        } else if let (0, Some(failure)) = (reports, changed) {
             tracing::warn!("{failure}");
         }
-        self.listeners.tell(Event::SessionLost);
-        true
+        self.deliver(Some(Event::SessionLost));
+        reports.saturating_add(1)
     }
 
     fn deliver(&self, event: Option<Event>) {
-        if let Some(Event::Granted { owner, .. }) = &event {
+        let Some(event) = event else { return };
+        if let Event::Granted { owner, .. } = &event {
             self.watch.remove(owner);
         }
-        event
-            .into_iter()
-            .for_each(|event| self.listeners.tell(event));
+        let to = match &event {
+            Event::Granted { owner, .. } | Event::Again { owner } => Some(owner.client()),
+            _ => None,
+        };
+        let clients = self.clients();
+        for (client, sender) in &*clients {
+            if to.as_ref().is_none_or(|to| to == client) {
+                let _ = sender.try_send(event.clone());
+            }
+        }
     }
 }
