@@ -15,6 +15,7 @@ mod access;
 mod batches;
 mod compaction;
 mod cost;
+mod orphan;
 
 const HOLDER: &str = env!("CARGO_BIN_EXE_holder");
 const ACTOR: &str = env!("CARGO_BIN_EXE_actor");

@@ -63,6 +63,7 @@ struct World {
 #[derive(Debug, Default)]
 struct Thing {
     id: i64,
+    ttl: Ttl,
     is_over: AtomicBool,
 }
 
@@ -71,8 +72,8 @@ impl Bond for Arc<Thing> {
         ttl
     }
 
-    fn serves(&self, _: Ttl) -> bool {
-        true
+    fn serves(&self, ttl: Ttl) -> bool {
+        self.ttl >= ttl
     }
 
     fn is_over(&self) -> bool {
@@ -122,11 +123,12 @@ impl<const MOVES: bool> Steps for Fake<MOVES> {
 
     const MOVES: bool = MOVES;
 
-    async fn bond(&self, _: Ttl, _: Option<Ttl>) -> Result<Arc<Thing>, Failure> {
+    async fn bond(&self, ttl: Ttl, _: Option<Ttl>) -> Result<Arc<Thing>, Failure> {
         self.answer()?;
         let mut world = self.world();
         let thing = Arc::new(Thing {
             id: i64::try_from(world.bonds.len()).unwrap(),
+            ttl,
             ..Thing::default()
         });
         world.bonds.push(Arc::clone(&thing));
@@ -352,6 +354,35 @@ async fn a_silent_holder_s_entry_is_removed_and_the_next_is_told() {
     };
     assert_eq!((owner, seq), (next, 5));
     assert!(token > silent.token);
+}
+
+/// Repeats `request` with a minimum hold, which the entry's lease must cover once it is granted.
+async fn assert_min_hold_is_covered(line: &Arc<Line<Fake<true>>>, mut request: Request) {
+    let hold = Ttl::DEFAULT.get() * 100;
+    (request.wait, request.min_hold) = (None, Some(hold));
+    take(line, &request).await;
+    let at = usize::try_from(bond(line)).unwrap();
+    assert_eq!(line.steps.world().bonds[at].ttl.get(), hold);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_min_hold_is_not_granted_on_a_waiter_s_lease() {
+    let line = line::<true>();
+    take(&line, &request(1, Mode::Exclusive)).await;
+    let mut request = request(2, Mode::Exclusive);
+    request.wait = Some(Wait::new(0, None, Ttl::DEFAULT.get()));
+    acquire(&line, &request).await.unwrap();
+    line.steps.world().entries.remove(0);
+    assert_min_hold_is_covered(&line, request).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_min_hold_is_not_granted_on_the_lease_of_an_unanswered_attempt() {
+    let (line, request) = (line::<true>(), request(1, Mode::Exclusive));
+    // `bond` and `keep` succeed, `enter` fails.
+    line.steps.world().fails_after = Some(2);
+    acquire(&line, &request).await.unwrap_err();
+    assert_min_hold_is_covered(&line, request).await;
 }
 
 /// A transient failure would be retried for as long as the caller waits.
