@@ -128,10 +128,7 @@ impl Steps for Keys {
                     let left = self.leases.let_go(&self.store, other).await;
                     left.map_err(Failure::maybe_sent)?;
                 }
-                Err(()) => {
-                    let message = "an entry of this owner is about to expire";
-                    return Err(Failure::unavailable(message));
-                }
+                Err(()) => return Ok(Entered::Orphaned),
             }
         }
         Ok(match own {

@@ -134,13 +134,9 @@ impl<S: Steps> Asking<S> {
             Stage::Held { token, .. } => Some(token),
             _ => None,
         };
-        let whole = self.request.ttl.covering(self.request.min_hold);
-        if let Some(token) = token.filter(|_| self.request.min_hold.is_some())
-            && !bond.serves(whole)
-        {
+        if let Some(token) = token.filter(|_| self.needs_cover(&bond)) {
             // A waiter asks for its minimum hold only now.
-            let bond = renew::cover(line, slot, &self.request, token, self.sent).await?;
-            return Ok(bond.map(|bond| self.granted(&bond, token)));
+            return self.granted(&bond, token).await;
         }
         // Also that its lease ended, which the store may have noticed and not told yet.
         let told = state.told.filter(|(at, _)| self.sent - *at < FRESH);
@@ -157,7 +153,7 @@ impl<S: Steps> Asking<S> {
                 return Ok(None);
             }
             match (token, told) {
-                (Some(token), _) => return Ok(Some(self.granted(&bond, token))),
+                (Some(token), _) => return self.granted(&bond, token).await,
                 (None, Some((at, behind))) if there[1] => {
                     return Ok(Some(self.queued(behind.aged(self.sent - at))));
                 }
@@ -179,11 +175,10 @@ impl<S: Steps> Asking<S> {
         for _ in 0..ROUNDS {
             let new = [self.to_create().await?];
             let all = std::slice::from_ref(self);
-            let Some(entered) = enter(&self.line, all, &new, On::Any).await? else {
-                continue;
-            };
-            let Entered::In(mut entered) = entered else {
-                continue;
+            let mut entered = match enter(&self.line, all, &new, On::Any).await? {
+                Some(Entered::In(entered)) => entered,
+                Some(Entered::Orphaned) => return Ok(Attempt::Ended),
+                Some(Entered::Out(_)) | None => continue,
             };
             let Some((_, queue)) = entered.pop() else {
                 continue;
@@ -205,7 +200,7 @@ impl<S: Steps> Asking<S> {
     async fn stand(&self, bond: &S::Bond, queue: Queue) -> Result<Option<Attempt>, Failure> {
         let slot = self.slot();
         Ok(match look(&self.line, slot, queue).await? {
-            Look::Holds(token) => Some(self.granted(bond, token)),
+            Look::Holds(token) => self.granted(bond, token).await?,
             Look::Waits(behind) => {
                 slot.state().told = Some((self.sent, behind.clone()));
                 attend::attend(&self.line, slot);
@@ -228,8 +223,30 @@ impl<S: Steps> Asking<S> {
         }
     }
 
-    fn granted(&self, bond: &S::Bond, token: FencingToken) -> Attempt {
-        Attempt::Granted(self.hold(bond, token))
+    /// Whether `bond` is too short for a request with a minimum hold.
+    fn needs_cover(&self, bond: &S::Bond) -> bool {
+        let Request { ttl, min_hold, .. } = self.request;
+        min_hold.is_some() && !bond.serves(ttl.covering(min_hold))
+    }
+
+    async fn granted(
+        &self,
+        bond: &S::Bond,
+        token: FencingToken,
+    ) -> Result<Option<Attempt>, Failure> {
+        Ok(self.grant(bond, token).await?.map(Attempt::Granted))
+    }
+
+    /// Grants the lock on a bond that covers the minimum hold; `None` if the entry is gone.
+    async fn grant(&self, bond: &S::Bond, token: FencingToken) -> Result<Option<Grant>, Failure> {
+        if !self.needs_cover(bond) {
+            return Ok(Some(self.hold(bond, token)));
+        }
+        let bond = renew::cover(&self.line, self.slot(), &self.request, token, self.sent).await?;
+        if bond.is_none() {
+            self.slot().reset();
+        }
+        Ok(bond.map(|bond| self.hold(&bond, token)))
     }
 
     fn hold(&self, bond: &S::Bond, token: FencingToken) -> Grant {
@@ -300,6 +317,12 @@ async fn take<S: Steps>(
         let on = seen.as_deref().map_or(On::Free, On::Since);
         let entered = match enter(line, all, &new, on).await? {
             None => continue,
+            Some(Entered::Orphaned) => {
+                // A waiter retries in `stand_in_line`, and starts over from there.
+                return Err(Failure::unavailable(
+                    "this owner has an entry on another lease",
+                ));
+            }
             Some(Entered::Out(queues)) => {
                 let modes = all.iter().map(|asking| asking.request.mode);
                 let mut hindered = queues.iter().zip(modes);
@@ -324,9 +347,13 @@ async fn take<S: Steps>(
                 Look::Gone => return Err(Failure::no_answer("the new entry was deleted")),
             }
         }
-        let held = all.iter().zip(&new).zip(tokens);
-        let grants = held.map(|((asking, new), token)| asking.hold(&new.bond, token));
-        return Ok(Ok(grants.collect()));
+        let mut grants = Vec::with_capacity(all.len());
+        for ((asking, new), token) in all.iter().zip(&new).zip(tokens) {
+            let grant = asking.grant(&new.bond, token).await;
+            let grant = grant.map_err(Failure::maybe_sent)?;
+            grants.push(grant.ok_or_else(|| Failure::no_answer("the new entry was deleted"))?);
+        }
+        return Ok(Ok(grants));
     }
     Err(Failure::unavailable(
         "the queue changes faster than it is read",
@@ -363,12 +390,12 @@ async fn enter<S: Steps>(
             }
             Err(failure)
         }
-        Ok(Entered::Out(queues)) => {
+        Ok(out @ (Entered::Out(_) | Entered::Orphaned)) => {
             for (asking, bond) in all.iter().zip(bonds) {
                 asking.slot().reset();
                 line.steps.let_go(bond).await?;
             }
-            Ok(Some(Entered::Out(queues)))
+            Ok(Some(out))
         }
         Ok(Entered::In(entered)) => {
             for (asking, (entry, _)) in all.iter().zip(&entered) {

@@ -73,7 +73,8 @@ pub(super) async fn look<S: Steps>(
 pub(super) fn first(bond: &impl Bond, ttl: Ttl, min_hold: Option<Duration>) -> Ttl {
     let whole = Some(ttl).filter(|ttl| bond.serves(*ttl));
     let first = whole.unwrap_or_else(|| handed_over(ttl));
-    bond.in_effect(first.covering(min_hold))
+    let covering = Some(first.covering(min_hold)).filter(|ttl| bond.serves(*ttl));
+    bond.in_effect(covering.unwrap_or(first))
 }
 
 /// Notes that the owner holds, with `ttl` from now on.
