@@ -354,7 +354,7 @@ mod tests {
                 std::thread::spawn(move || serve(&listener));
             }
             let [a, b, c] = listeners.each_ref().map(|it| it.local_addr().unwrap());
-            let config = Config::from_url(&format!("redis+sentinel://{a},{b},{c}/main")).unwrap();
+            let config = Config::from_url(&format!("redis-sentinel://{a},{b},{c}/main")).unwrap();
             let watch = Watch::new(&config).unwrap();
             *watch.last.lock().await = Some((2, Stage::Current));
             let primary = watch.primary().await;
