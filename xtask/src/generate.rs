@@ -106,7 +106,7 @@ mod tests {
             backend[*field] = Value::Bool(*field == "fair");
         }
         let shown = table(&Value::Array(vec![backend.clone()])).expect("every field is explained");
-        assert!(shown.starts_with("| | file |\n|---|---|\n| works across machines | no |\n"));
+        assert!(shown.starts_with("| | file |\n|---|---|\n| multiple machines | no |\n"));
         backend["flies"] = Value::Bool(true);
         assert!(table(&Value::Array(vec![backend])).is_err());
     }
