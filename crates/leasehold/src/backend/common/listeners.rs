@@ -63,6 +63,13 @@ impl Listeners {
         sender.is_some_and(|it| !it.is_closed() && it.capacity() > 0)
     }
 
+    /// Whether every client has read all of its events.
+    #[cfg(feature = "file")]
+    pub(crate) fn is_drained(&self) -> bool {
+        let has_read = |it: &mpsc::Sender<Event>| it.is_closed() || it.capacity() == EVENT_BUFFER;
+        self.lock().values().all(has_read)
+    }
+
     fn lock(&self) -> MutexGuard<'_, BTreeMap<ClientId, mpsc::Sender<Event>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

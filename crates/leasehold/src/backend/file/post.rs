@@ -1,26 +1,26 @@
 //! How news reach the clients: in this process by channel, in others by datagram.
 
 use std::{
-    collections::BTreeMap,
     fs::File,
     io,
     net::Shutdown,
     os::unix::net::UnixDatagram,
     path::PathBuf,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     thread,
     time::Duration,
 };
 
-use tokio::sync::mpsc::{self, Sender};
-
 use super::{
     super::{
-        ClientId, EVENT_BUFFER, Event, Events, Failure, Owner,
-        common::wire::{self, Letter},
+        ClientId, Event, Events, Failure, Owner,
+        common::{
+            listeners::Listeners,
+            wire::{self, Letter},
+        },
     },
     config::Config,
     failure,
@@ -47,7 +47,7 @@ pub(super) struct Post {
     closed: AtomicBool,
     watch: Watch,
     clock: Clock,
-    clients: Mutex<BTreeMap<ClientId, Sender<Event>>>,
+    listeners: Listeners,
 }
 
 impl Post {
@@ -77,7 +77,7 @@ impl Post {
             closed: AtomicBool::new(false),
             watch: Watch::new(reader),
             clock: config.clock.clone(),
-            clients: Mutex::default(),
+            listeners: Listeners::default(),
         });
         let listener = Arc::clone(&post);
         thread::Builder::new()
@@ -89,15 +89,7 @@ impl Post {
 
     /// Where the events for `client` arrive from now on.
     pub(super) fn attach(&self, client: &ClientId) -> Events {
-        let (sender, events) = mpsc::channel(EVENT_BUFFER);
-        let mut clients = self.clients();
-        clients.retain(|_, it| !it.is_closed());
-        clients.insert(client.clone(), sender);
-        events
-    }
-
-    fn clients(&self) -> MutexGuard<'_, BTreeMap<ClientId, Sender<Event>>> {
-        self.clients.lock().unwrap_or_else(PoisonError::into_inner)
+        self.listeners.attach(client)
     }
 
     /// Sends what is to be told. Never blocks: what does not get through is found by a re-check.
@@ -170,8 +162,7 @@ impl Post {
         }
         // Guards stay valid until their client handles the event, which a blocked runtime delays.
         // A client that has read the second report has handled the first.
-        let has_read = |it: &Sender<Event>| it.is_closed() || it.capacity() == EVENT_BUFFER;
-        if reports >= 2 && self.clients().values().all(has_read) {
+        if reports >= 2 && self.listeners.is_drained() {
             integrity.step_aside();
         } else if let (0, Some(failure)) = (reports, changed) {
             tracing::warn!("{failure}");
@@ -181,19 +172,11 @@ impl Post {
     }
 
     fn deliver(&self, event: Option<Event>) {
-        let Some(event) = event else { return };
-        if let Event::Granted { owner, .. } = &event {
+        if let Some(Event::Granted { owner, .. }) = &event {
             self.watch.remove(owner);
         }
-        let to = match &event {
-            Event::Granted { owner, .. } | Event::Again { owner } => Some(owner.client()),
-            _ => None,
-        };
-        let clients = self.clients();
-        for (client, sender) in &*clients {
-            if to.as_ref().is_none_or(|to| to == client) {
-                let _ = sender.try_send(event.clone());
-            }
-        }
+        event
+            .into_iter()
+            .for_each(|event| self.listeners.tell(event));
     }
 }
