@@ -13,7 +13,7 @@ from support import REDIS
 
 class Docs(unittest.IsolatedAsyncioTestCase):
     async def test_the_examples_run(self):
-        page = Path("../../docs/python.md").read_text()
+        page = Path("../../README.md").read_text() + Path("../../docs/python.md").read_text()
         code = "".join(re.findall(r"```python\n(.*?)```", page, re.DOTALL))
         code = re.sub(r'"redis://.*?"', repr(REDIS), code)
         db = self.enterContext(closing(sqlite3.connect(":memory:")))

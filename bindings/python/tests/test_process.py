@@ -104,6 +104,18 @@ class Process(Case):
             until(lambda: not self.locks.inspect("job").waiting)
             self.finish(child)
 
+    def test_a_daemon_thread_that_finds_its_lock_closed_at_exit_is_silent(self):
+        script = """
+            import atexit
+
+            guard = locks.lock("job").acquire()
+            atexit._run_exitfuncs()
+            thread = threading.Thread(target=guard.check, daemon=True)
+            thread.start()
+            thread.join()
+        """
+        self.finish(self.start(script))
+
     def test_fork_before_during_and_after_use(self):
         self.finish(self.start(FORK))
 

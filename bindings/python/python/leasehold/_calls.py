@@ -103,6 +103,14 @@ def is_exiting() -> bool:
 def _close_all() -> None:
     global _exiting
     _exiting = True
+    report = threading.excepthook
+
+    def report_unless_closed(failure: threading.ExceptHookArgs) -> None:
+        # Only daemon threads still run, and closing makes their next call fail.
+        if not isinstance(failure.exc_value, Error):
+            report(failure)
+
+    threading.excepthook = report_unless_closed
     _native.close_all()
 
 
