@@ -21,4 +21,4 @@ class Docs(unittest.IsolatedAsyncioTestCase):
         names = {"db": db, "charge": Mock(), "charge_async": AsyncMock()}
         names["redis_client"] = self.enterContext(redis.from_url(REDIS))
         await eval(compile(code, "python.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names)
-        self.assertEqual(names["charge"].call_count, 3)
+        self.assertEqual(names["charge"].call_count, 4)
