@@ -2,8 +2,11 @@
 
 use std::{
     mem, process,
-    sync::{Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Mutex, MutexGuard, OnceLock, PoisonError, mpsc},
+    time::Duration,
 };
+
+use leasehold::blocking::block_on;
 
 use crate::failure::{Failure, Result};
 
@@ -44,6 +47,29 @@ impl<T> Drop for ProcessLocal<T> {
 /// thread that forks needs too: a child never inherits such a mutex locked.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Dropping the sender resumes the background thread.
+static PAUSE: Mutex<ProcessLocal<mpsc::Sender<()>>> = Mutex::new(ProcessLocal::EMPTY);
+
+/// Parks the background thread between two tasks, for a second at most. It then holds no
+/// process-wide mutex or half-initialised static that a child would wait for forever.
+pub fn before_fork() {
+    const LIMIT: Duration = Duration::from_secs(1);
+    let (parked, is_parked) = mpsc::channel::<()>();
+    let (resume, is_resumed) = mpsc::channel();
+    *lock(&PAUSE) = ProcessLocal::new(resume);
+    let park = async move {
+        drop(parked);
+        let _ = is_resumed.recv_timeout(LIMIT);
+    };
+    block_on(async { drop(tokio::spawn(park)) });
+    let _ = is_parked.recv_timeout(5 * LIMIT);
+}
+
+/// Resumes the parent's background thread.
+pub fn after_fork() {
+    *lock(&PAUSE) = ProcessLocal::EMPTY;
 }
 
 /// Refuses the file store to the forked children of a process that has used it. SQLite's record of

@@ -21,6 +21,7 @@ pub use call::{Call, Output};
 pub use client::{Client, Host};
 pub use failure::{Failure, Result};
 pub use feed::Feed;
+pub use fork::{after_fork, before_fork};
 pub use guard::Guard;
 pub use lock::Lock;
 pub use options::Language;

@@ -23,7 +23,7 @@ static HOST: Host = Host::new(Language::Python);
 #[pymodule(gil_used = true)]
 mod _native {
     #[pymodule_export]
-    use super::{Call, Client, Feed, Guard, Lock, Port, close_all, logs};
+    use super::{Call, Client, Feed, Guard, Lock, Port, after_fork, before_fork, close_all, logs};
 
     #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -35,6 +35,16 @@ fn raise(failure: Failure) -> PyErr {
         let error = errors.and_then(|it| it.call_method1("from_json", (failure.to_string(),)));
         error.map_or_else(|error| error, PyErr::from_value)
     })
+}
+
+#[pyfunction]
+fn before_fork() {
+    leasehold_bindings::before_fork();
+}
+
+#[pyfunction]
+fn after_fork() {
+    leasehold_bindings::after_fork();
 }
 
 #[pyfunction]

@@ -17,7 +17,7 @@ FORK = """
         assert os.waitpid(pid, 0)[1] == 0
 
     def use():
-        locks.lock(f"{os.getpid()}/{threading.get_ident()}").acquire().release()
+        locks.lock(f"{os.getpid()}/{time.monotonic_ns()}").acquire().release()
 
     def inherit():
         assert not guard.held and guard.wait_lost().reason == "forked"

@@ -114,5 +114,11 @@ def _close_all() -> None:
     _native.close_all()
 
 
+def _before_fork() -> None:
+    if _logging_started:  # otherwise this process has no background thread
+        _native.before_fork()
+
+
+os.register_at_fork(before=_before_fork, after_in_parent=_native.after_fork)
 os.register_at_fork(after_in_child=_logging_started.clear)
 os.register_at_fork(after_in_child=_ports.clear)

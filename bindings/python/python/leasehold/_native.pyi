@@ -1,9 +1,23 @@
 from typing import Any, Self, final
 
-__all__ = ["VERSION", "Call", "Client", "Feed", "Guard", "Lock", "Port", "close_all", "logs"]
+__all__ = [
+    "VERSION",
+    "Call",
+    "Client",
+    "Feed",
+    "Guard",
+    "Lock",
+    "Port",
+    "after_fork",
+    "before_fork",
+    "close_all",
+    "logs",
+]
 
 VERSION: str
 
+def before_fork() -> None: ...
+def after_fork() -> None: ...
 def close_all() -> None: ...
 def logs() -> Feed: ...
 
