@@ -34,7 +34,8 @@ fn credential_outage(write_interval: Duration, ttl: Duration) {
 
 #[test]
 fn a_throttled_bucket_keeps_locks_while_credentials_cannot_be_refreshed() {
-    credential_outage(Duration::from_millis(100), Duration::from_secs(4));
+    // Polling (3 s) and the backoff of a throttled write (3 s) both count against a new lease.
+    credential_outage(Duration::from_millis(100), Duration::from_secs(12));
 }
 
 #[test]
