@@ -1,6 +1,7 @@
 //! Where servers keep their files: one directory for each program, which does not outlive it.
 
 use std::{
+    ffi::OsStr,
     fs::{Permissions, set_permissions},
     os::unix::{fs::PermissionsExt, process::CommandExt},
     path::PathBuf,
@@ -29,16 +30,7 @@ impl Home {
         let path = folder.keep();
         // Some servers run as users of their own, and find their files by the whole path.
         set_permissions(&path, Permissions::from_mode(0o711)).expect("a folder of ours");
-        let remover = Command::new("sh")
-            .args(["-c", REMOVER])
-            .arg(&path)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            // Ctrl-C in a terminal is for this process alone.
-            .process_group(0)
-            .spawn()
-            .expect("a shell can be started");
+        let remover = remover(&[&path]);
         Self {
             path,
             _remover: remover,
@@ -46,7 +38,21 @@ impl Home {
     }
 }
 
-/// Waits for the end of its input, then removes the directory. A server that is being killed may
+/// A process that removes these paths when its handle is dropped or this process ends.
+pub(super) fn remover(paths: &[impl AsRef<OsStr>]) -> Child {
+    Command::new("sh")
+        .args(["-c", REMOVER])
+        .args(paths)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        // Ctrl-C in a terminal is for this process alone.
+        .process_group(0)
+        .spawn()
+        .expect("a shell can be started")
+}
+
+/// Waits for the end of its input, then removes its arguments. A server that is being killed may
 /// still write there, so it tries for a while.
 const REMOVER: &str = r#"read _
-for _ in $(seq 100); do rm -rf "$0" && exit; sleep 0.1; done"#;
+for _ in $(seq 100); do rm -rf "$0" "$@" && exit; sleep 0.1; done"#;

@@ -2,6 +2,7 @@
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
+    process::Child,
     time::{Duration, Instant},
 };
 
@@ -22,6 +23,7 @@ pub struct S3Server {
     // In this order: the process ends before its data goes.
     _process: Leash,
     _folder: TempDir,
+    _sockets: Child,
 }
 
 /// It is several servers in one process, and each listens for HTTP and for gRPC.
@@ -36,6 +38,7 @@ impl S3Server {
         for _ in 0..10 {
             // Another process can take a port between this and the start: then try the next.
             let mut arguments: Vec<String> = [
+                "-logtostderr",
                 "server",
                 "-dir=.",
                 "-ip=127.0.0.1",
@@ -45,6 +48,9 @@ impl S3Server {
                 "-iam=false",
                 "-s3.iam=false",
                 "-s3.port.iceberg=0",
+                "-s3.localSocket=s3.sock",
+                "-filer.localSocket=filer.sock",
+                "-master.peers=none",
                 "-master.telemetry=false",
                 "-master.volumeSizeLimitMB=16",
                 "-volume.max=10",
@@ -52,11 +58,14 @@ impl S3Server {
             ]
             .map(Into::into)
             .into();
-            let mut port = 0;
+            let (mut port, mut sockets) = (0, Vec::new());
             for part in PARTS {
                 port = free_port();
                 arguments.push(format!("-{part}.port={port}"));
-                arguments.push(format!("-{part}.port.grpc={}", free_port()));
+                let grpc = free_port();
+                arguments.push(format!("-{part}.port.grpc={grpc}"));
+                // No option moves these.
+                sockets.push(format!("/tmp/seaweedfs-{part}-grpc-{grpc}.sock"));
             }
             let process = Leash::start(&program, &arguments, folder.path());
             if wait_until(|| !process.is_alive() || is_ready(port)) && process.is_alive() {
@@ -64,6 +73,7 @@ impl S3Server {
                     port,
                     _process: process,
                     _folder: folder,
+                    _sockets: home::remover(&sockets),
                 };
             }
         }
@@ -90,7 +100,7 @@ impl S3Server {
 }
 
 /// Makes the bucket, and writes into it: only then every part is there. Writes need a body to
-/// reach a volume, and the second one stalls for about 20 s after the start.
+/// reach a volume, and the second one stalls for about 15 s after the start.
 fn is_ready(port: u16) -> bool {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let put = |path: &str, body: &str| {
