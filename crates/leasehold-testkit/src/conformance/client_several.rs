@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use leasehold::ErrorKind;
+use leasehold::{Client, ErrorKind};
 use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
 };
 
 use super::{
-    SOON, Store,
+    LONG, SOON, Store,
     client::{client, nothing_left, take, waiters},
 };
 use crate::sim::cancel::drop_after;
@@ -53,7 +53,9 @@ pub async fn b33_opposite_orders_do_not_block_each_other(store: &Store) {
 
 /// A name given twice counts once; none, and too many, are refused.
 pub async fn b33_a_duplicate_counts_once(store: &Store) {
-    let client = client(store).await;
+    // One call may take hundreds of round trips. If it timed out, so would every retry.
+    let builder = Client::builder().call_timeout(LONG / 2).ttl(LONG);
+    let client = builder.build(store.connect().await).unwrap();
     let all = client.lock_all(["twice", "twice"]);
     let guard = all.try_acquire().await.unwrap().expect("it is free");
     assert_eq!(guard.guards().len(), 1);
@@ -66,7 +68,7 @@ pub async fn b33_a_duplicate_counts_once(store: &Store) {
     }
     let most = (0..256).map(|number| format!("n{number}"));
     let most: Vec<String> = most.collect();
-    let guard = timeout(SOON, client.lock_all(&most[..]).acquire()).await;
+    let guard = timeout(LONG, client.lock_all(&most[..]).acquire()).await;
     let guard = guard.expect("in time").unwrap();
     assert_eq!(guard.guards().len(), 256);
     guard.release().await.unwrap();

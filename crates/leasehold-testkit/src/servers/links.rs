@@ -11,7 +11,8 @@ use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
     runtime::{Builder, Runtime},
-    sync::watch,
+    sync::{OnceCell, watch},
+    task::spawn_blocking,
     time::sleep,
 };
 
@@ -61,11 +62,12 @@ impl Links {
         let state = self.state.subscribe();
         runtime.spawn(async move {
             let listener = TcpListener::from_std(listener).expect("a listening socket");
-            while let Ok((stream, peer)) = listener.accept().await {
-                let processes = state.borrow().processes.clone();
-                // None for one that has said what it had to say and is gone, as ZooKeeper's do.
-                let ends = (owner(peer, &processes), Some(to));
-                tokio::spawn(serve(stream, target, ends, state.clone()));
+            loop {
+                match listener.accept().await {
+                    Ok((stream, _)) => drop(tokio::spawn(serve(stream, target, to, state.clone()))),
+                    // Out of descriptors, most likely: others will be closed.
+                    Err(_) => sleep(Duration::from_millis(10)).await,
+                }
             }
         });
         address
@@ -103,16 +105,34 @@ impl Drop for Links {
 async fn serve(
     mut stream: TcpStream,
     target: SocketAddr,
-    (from, to): (Option<usize>, Option<usize>),
+    to: usize,
     state: watch::Receiver<State>,
 ) -> io::Result<()> {
+    let (peer, known) = (stream.peer_addr()?, OnceCell::new());
+    // Reading the socket table is slow on a busy machine. If that delayed other traffic, members
+    // would time out and reconnect without end. So it is read only while a link is closed.
+    let find = || async {
+        let processes = state.borrow().processes.clone();
+        spawn_blocking(move || owner(peer, &processes)).await.ok()?
+    };
+    let until_open = |is_reply| {
+        let (known, mut state) = (&known, state.clone());
+        async move {
+            if !state.borrow().closed.is_empty() {
+                // None for a sender that has already closed its socket, as ZooKeeper's do.
+                let (from, to) = (*known.get_or_init(find).await, Some(to));
+                let way = if is_reply { (to, from) } else { (from, to) };
+                let _ = state.wait_for(|state| state.is_open(way)).await;
+            }
+        }
+    };
     let mut upstream = connect(target).await?;
     stream.set_nodelay(true)?;
     upstream.set_nodelay(true)?;
     let (mut from_client, mut to_client) = stream.split();
     let (mut from_server, mut to_server) = upstream.split();
-    let requests = pass(&mut from_client, &mut to_server, (from, to), state.clone());
-    let replies = pass(&mut from_server, &mut to_client, (to, from), state);
+    let requests = pass(&mut from_client, &mut to_server, || until_open(false));
+    let replies = pass(&mut from_server, &mut to_client, || until_open(true));
     tokio::select! {
         biased;
         ended = requests => ended,
@@ -133,11 +153,10 @@ async fn connect(target: SocketAddr) -> io::Result<TcpStream> {
 }
 
 /// Passes bytes on while the way is open.
-async fn pass(
+async fn pass<F: Future<Output = ()>>(
     from: &mut (impl AsyncReadExt + Unpin),
     to: &mut (impl AsyncWriteExt + Unpin),
-    way: (Option<usize>, Option<usize>),
-    mut state: watch::Receiver<State>,
+    until_open: impl Fn() -> F,
 ) -> io::Result<()> {
     let mut buffer = vec![0; 64 * 1024];
     loop {
@@ -145,8 +164,7 @@ async fn pass(
         if read == 0 {
             return Ok(());
         }
-        let open = state.wait_for(|state| state.is_open(way)).await;
-        drop(open.map_err(io::Error::other)?);
+        until_open().await;
         to.write_all(&buffer[..read]).await?;
     }
 }
@@ -163,7 +181,9 @@ fn owner(end: SocketAddr, processes: &BTreeMap<usize, i32>) -> Option<usize> {
     let sockets: String = tables.into_iter().flatten().collect();
     let inode = sockets.lines().find_map(|line| {
         let mut words = line.split_whitespace();
-        words.nth(1)?.ends_with(&local).then(|| words.nth(7))?
+        let inode = words.nth(1)?.ends_with(&local).then(|| words.nth(7))?;
+        // An earlier connection from the same port, in TIME_WAIT, has none.
+        inode.filter(|inode| *inode != "0")
     })?;
     let link = format!("socket:[{inode}]");
     let has = |pid: i32| {
