@@ -42,6 +42,30 @@ test('readers, permits and multi-locks', async (locks) => {
   })
 })
 
+test('a limit is accepted, and one past it is refused', async (locks) => {
+  const election = locks.election('job')
+  const leader = await election.candidate('').acquire()
+  for (const [limit, past, call] of [
+    ['é'.repeat(256), 'x', (name) => locks.lock(name)],
+    ['é'.repeat(256), 'x', (name) => locks.inspect(name)],
+    ['é'.repeat(100), 'x', (label) => locks.lock('a', { label })],
+    ['é'.repeat(2048), 'x', (value) => election.candidate(value)],
+    ['é'.repeat(2048), 'x', (value) => leader.proclaim(value)],
+    [100, -1, (ttl) => locks.lock('a', { ttl })],
+    [100, -1, (atMost) => locks.lock('a', { atMost })],
+    [86_400_000, 1, (ttl) => locks.lock('a', { ttl })],
+    [86_400_000, 1, (atLeast) => locks.lock('a', { atLeast })],
+    [86_400_000, 1, (ttl) => leader.extend(ttl)],
+    [1_000_000, 1, (permits) => locks.lock('a', { permits })],
+    [256, 1, (length) => locks.lock(Array.from({ length }, (_, at) => `${at}`))],
+    [2 ** 52, 1, (tokenBase) => connect('memory:', { tokenBase }).close()],
+  ]) {
+    await call(limit)
+    await assert.rejects(async () => call(limit + past), Invalid, `${call}`)
+  }
+  await leader.release()
+})
+
 test('an election', async (locks) => {
   const election = locks.election('job')
   const changes = election.observe()

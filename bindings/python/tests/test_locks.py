@@ -136,6 +136,28 @@ class Misuse(Case):
         self.assertRaises(TypeError, leasehold.connect, None)
         self.assertRaises(ValueError, leasehold.connect, "reddis:")
 
+    def test_a_limit_is_accepted_and_one_past_it_is_refused(self):
+        lock, candidate = self.locks.lock, self.locks.election("job").candidate
+        with candidate("") as leader:
+            for limit, past, call in [
+                ("é" * 256, "x", lock),
+                ("é" * 256, "x", self.locks.inspect),
+                ("é" * 100, "x", lambda it: lock("a", label=it)),
+                ("é" * 2048, "x", candidate),
+                ("é" * 2048, "x", leader.proclaim),
+                (0.1, -0.001, lambda it: lock("a", ttl=it)),
+                (0.1, -0.001, lambda it: lock("a", at_most=it)),
+                (86_400, 0.001, lambda it: lock("a", ttl=it)),
+                (86_400, 0.001, lambda it: lock("a", at_least=it)),
+                (86_400, 0.001, leader.extend),
+                (1_000_000, 1, lambda it: lock("a", permits=it)),
+                (256, 1, lambda it: lock(*map(str, range(it)))),
+                (2**52, 1, lambda it: leasehold.connect("memory:", token_base=it).close()),
+            ]:
+                with self.subTest(call=call, limit=str(limit)[:20]):
+                    call(limit)
+                    self.assertRaises(Invalid, call, limit + past)
+
     def test_the_decorator_refuses_what_it_cannot_protect(self):
         def generator():
             yield

@@ -86,6 +86,46 @@ fn b03_durations() {
 }
 
 #[test]
+fn every_command_accepts_a_limit_and_refuses_one_past_it() {
+    for past in [0, 1] {
+        let text = |limit: usize| "é".repeat(limit / 2) + &"x".repeat(past);
+        let day = format!("{}ms", 86_400_000 + past);
+        let also = Vec::from_iter((0..255 + past).map(|it| format!("--also={it}"))).join(" ");
+        for (commands, arguments) in [
+            ("run elect acquire", format!("{} --ttl=1m", text(512))),
+            ("run elect acquire", format!("j --ttl={day}")),
+            (
+                "run elect acquire",
+                format!("j --ttl=1m --label={}", text(200)),
+            ),
+            ("run acquire", format!("j --ttl=1m --at-least={day}")),
+            (
+                "run elect",
+                format!("j --ttl=1m --grace={}ms", 20_000 + past),
+            ),
+            ("run", format!("j --permits={}", 1 - past)),
+            ("run", format!("j --permits={}", 1_000_000 + past)),
+            ("run", format!("j {also}")),
+            ("elect", format!("j --value={}", text(4096))),
+            ("renew", format!("--ttl={day}")),
+            ("renew", format!("--ttl={}ms", 100 - past)),
+        ] {
+            for command in commands.split(' ') {
+                let store = Store::new();
+                let (rest, code) = match command {
+                    "acquire" => (String::new(), 2),
+                    "renew" => (store.ask(["acquire", "j", "--ttl=1m"]).stdout, 2),
+                    _ => ("-- true".into(), 125),
+                };
+                let line = format!("{command} {arguments} {rest}");
+                let said = store.ask(line.split_whitespace());
+                assert_eq!(said.code(), [0, code][past], "{line}: {said:?}");
+            }
+        }
+    }
+}
+
+#[test]
 fn leases() {
     let store = Store::new();
     for command in ["renew", "release"] {

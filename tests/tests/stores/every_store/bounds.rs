@@ -129,6 +129,39 @@ async fn every_entry_point_accepts_a_limit_and_refuses_one_past_it() {
 }
 
 #[test]
+fn the_blocking_api_has_the_same_limits() {
+    let client = || leasehold::blocking::Client::new(Memory::new()).unwrap();
+    for past in [0, 1] {
+        let text = |limit: usize| "é".repeat(limit / 2) + &"x".repeat(past as usize);
+        let (lock, election) = (|| client().lock("x"), || client().election("x"));
+        let (short, long) = (MILLI * (100 - past), DAY + MILLI * past);
+        let names = (0..256 + past).map(|it| it.to_string());
+        let owner = client();
+        let lease = owner.lock("x").acquire().unwrap().into_lease().unwrap();
+        let errors = [
+            client().lock(text(512)).acquire().err(),
+            client().inspect(&text(512)).err(),
+            client().force_release(&text(512), "x").err(),
+            lock().with_ttl(short).try_acquire().err(),
+            client().rw_lock("x").with_ttl(long).read().err(),
+            lock().acquire().unwrap().extend(long).err(),
+            owner.renew(&lease, long).err(),
+            lock().with_label(text(200)).acquire().err(),
+            lock().with_min_hold(long).acquire().err(),
+            lock().with_renew(Renew::AtMost(short)).try_acquire().err(),
+            client().semaphore("x", 1_000_000 + past).acquire().err(),
+            client().semaphore("x", 2).acquire_many(2 + past).err(),
+            client().lock_all(names).acquire().err(),
+            election().campaign(text(4096)).err(),
+            election().campaign("").unwrap().proclaim(text(4096)).err(),
+        ];
+        // A busy machine may miss the shortest TTL, which is another error.
+        let refused = errors.map(|it| it.is_some_and(|it| it.kind() == ErrorKind::Invalid));
+        assert_eq!(refused, [past == 1; 15]);
+    }
+}
+
+#[test]
 fn no_entry_point_exceeds_the_max_ttl_of_redlock() {
     Store::redlock().run(|site, cases| {
         let client = site.witness.clone();
