@@ -16,10 +16,7 @@ use leasehold_testkit::{
     history::{self, Record, What},
     sim::dice::Dice,
 };
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
+use nix::sys::signal::Signal;
 use tokio::runtime::Runtime;
 
 use crate::holder::Holder;
@@ -115,11 +112,10 @@ impl Crew {
     /// If there is no such process.
     pub fn stop_one(&mut self, span: Duration) {
         let (name, actor) = &self.actors[self.any()];
-        let pid = Pid::from_raw(i32::try_from(actor.id()).expect("a process id"));
         let from = now();
-        kill(pid, Signal::SIGSTOP).expect("it runs");
+        actor.signal(Signal::SIGSTOP);
         thread::sleep(span);
-        kill(pid, Signal::SIGCONT).expect("it is stopped");
+        actor.signal(Signal::SIGCONT);
         let (at, name) = (now(), name.clone());
         self.note(&name, at, What::Slept { by: at - from });
     }

@@ -10,6 +10,11 @@ use std::{
     time::Duration,
 };
 
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+
 /// Far more than anything takes that ends at all.
 const LONG: Duration = Duration::from_secs(60);
 
@@ -111,6 +116,21 @@ impl Holder {
         if let Err(error) = writeln!(stdin, "{line}") {
             panic!("it does not listen: {error}; {:?}", self.child.wait());
         }
+    }
+
+    /// Sends it a line, and returns its answer.
+    pub fn ask(&mut self, line: &str) -> String {
+        self.tell(line);
+        self.line()
+    }
+
+    /// Sends it a signal.
+    ///
+    /// # Panics
+    ///
+    /// If it has ended.
+    pub fn signal(&self, signal: Signal) {
+        kill(Pid::from_raw(self.id().cast_signed()), signal).expect("it runs");
     }
 
     /// Its process id.

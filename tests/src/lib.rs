@@ -13,6 +13,12 @@ pub mod simulated;
 pub mod topology;
 pub mod waits;
 
+/// Whether this run is of the deep tier.
+#[must_use]
+pub fn is_deep() -> bool {
+    std::env::var_os("LEASEHOLD_DEEP").is_some()
+}
+
 /// The programs of the page on fencing are run with the documentation tests.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/fencing.md")]

@@ -170,7 +170,7 @@ impl Proxy {
         matches!(*self.trap.stage.borrow(), Stage::Hit(_))
     }
 
-    /// Sends the request that [`Fault::RequestLate`] held back, and waits for the server's reply.
+    /// Sends the first request that [`Fault::RequestLate`] held back, and waits for the reply.
     pub async fn deliver_late(&self) {
         self.trap.deliver_late().await;
     }

@@ -13,12 +13,14 @@ use super::Cluster;
 use crate::chaos::{Crew, now};
 
 /// How long the faults go on: a few seconds, and a minute with `LEASEHOLD_DEEP`.
-fn span() -> Duration {
-    let deep = std::env::var_os("LEASEHOLD_DEEP").is_some();
-    Duration::from_secs(if deep { 60 } else { 6 })
+#[must_use]
+pub fn span() -> Duration {
+    Duration::from_secs(if crate::is_deep() { 60 } else { 6 })
 }
 
-fn dice() -> Dice {
+/// Seeded by `LEASEHOLD_SEED`, or by the time.
+#[must_use]
+pub fn dice() -> Dice {
     let seed = std::env::var("LEASEHOLD_SEED");
     let seed = seed.map_or_else(|_| now(), |seed| seed.parse().expect("a number"));
     eprintln!("LEASEHOLD_SEED={seed}");

@@ -17,7 +17,6 @@ use leasehold_testkit::{
 use tokio::time::{Instant, sleep};
 
 pub mod chaos;
-pub mod clients;
 pub mod outage;
 pub mod waiting;
 
@@ -191,14 +190,6 @@ impl<C: Cluster> Site<C> {
     /// Does something to every way to a server.
     pub fn ways(&self, act: impl FnMut(&Proxy)) {
         self.proxies.iter().for_each(act);
-    }
-
-    /// The spared client's URL.
-    #[must_use]
-    pub fn url(&self) -> String {
-        let servers = 0..self.cluster.size();
-        let straight: Vec<_> = servers.map(|at| self.cluster.address(at)).collect();
-        self.cluster.url_of(&straight, self.ttl)
     }
 
     /// The lock `name` of the client behind the proxies, with the store's TTL for tests.

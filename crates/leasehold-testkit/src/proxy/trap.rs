@@ -1,7 +1,7 @@
 //! A fault that hits one chosen request, so that a test can fail each step of an operation in turn.
 
 use std::{
-    sync::{Mutex, PoisonError},
+    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -76,40 +76,41 @@ impl Trap {
             return;
         }
         let mut bytes: Vec<u8> = requests.held.into_iter().flat_map(|it| it.1).collect();
-        bytes.extend(read_burst(&mut requests.from, QUIET).await);
+        bytes.extend(read_burst(&mut requests.from, QUIET, QUIET).await);
         let request = Request(bytes, requests.to, replies.from);
         if fault == Fault::ReplyLost {
-            request.deliver().await;
+            request.deliver(QUIET).await;
         } else if *self.stage.borrow() != Stage::Idle {
-            self.replace_late(Some(request));
+            self.late().get_or_insert(request);
         }
     }
 
     pub(super) async fn deliver_late(&self) {
-        if let Some(request) = self.replace_late(None) {
-            request.deliver().await;
+        let late = self.late().take();
+        if let Some(request) = late {
+            // The first bytes may answer an earlier request, and closing would cancel this one.
+            request.deliver(REPLY_TIMEOUT / 2).await;
         }
     }
 
-    fn replace_late(&self, request: Option<Request>) -> Option<Request> {
-        let mut late = self.late.lock().unwrap_or_else(PoisonError::into_inner);
-        std::mem::replace(&mut late, request)
+    fn late(&self) -> MutexGuard<'_, Option<Request>> {
+        self.late.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Request {
-    async fn deliver(mut self) {
+    async fn deliver(mut self, quiet: Duration) {
         if self.1.write_all(&self.0).await.is_ok() {
-            read_burst(&mut self.2, REPLY_TIMEOUT).await;
+            read_burst(&mut self.2, REPLY_TIMEOUT, quiet).await;
         }
     }
 }
 
-/// Reads until the sender pauses. Waits `limit` for the first byte.
-async fn read_burst(from: &mut OwnedReadHalf, mut limit: Duration) -> Vec<u8> {
+/// Reads until the sender pauses for `quiet`. Waits `limit` for the first byte.
+async fn read_burst(from: &mut OwnedReadHalf, mut limit: Duration, quiet: Duration) -> Vec<u8> {
     let mut bytes = Vec::new();
     while let Ok(Ok(1..)) = timeout(limit, from.read_buf(&mut bytes)).await {
-        limit = QUIET;
+        limit = quiet;
     }
     bytes
 }

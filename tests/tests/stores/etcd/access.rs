@@ -1,10 +1,10 @@
 //! Users, passwords and certificates.
 
-use std::{path::Path, process::Command, time::Duration};
+use std::time::Duration;
 
 use leasehold::{Client, ErrorKind};
 use leasehold_testkit::servers::{EtcdCluster, EtcdOptions, refusing_address};
-use leasehold_tests::cluster::LONG;
+use leasehold_tests::{certificate::Certificate, cluster::LONG};
 
 /// `alice`, who may do what locks need below `lock/` and no more.
 fn with_users() -> EtcdCluster {
@@ -87,29 +87,10 @@ async fn b19_a_wrong_password_or_none_is_said_so() {
     }
 }
 
-/// Makes an authority, and a certificate of it for 127.0.0.1.
-fn certify(home: &Path) {
-    std::fs::write(home.join("names"), "subjectAltName=IP:127.0.0.1").unwrap();
-    for step in [
-        "req -x509 -newkey rsa:2048 -nodes -keyout ca.key -out ca.pem -days 2 -subj /CN=authority",
-        "req -newkey rsa:2048 -nodes -keyout server.key -out server.csr -subj /CN=server",
-        "x509 -req -in server.csr -CA ca.pem -CAkey ca.key -CAcreateserial -out server.pem \
-         -days 2 -extfile names",
-    ] {
-        let made = Command::new("openssl")
-            .args(step.split_whitespace())
-            .current_dir(home)
-            .output()
-            .unwrap();
-        assert!(made.status.success(), "{made:?}");
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b19_tls_is_verified_and_never_left_out() {
-    let home = tempfile::tempdir().unwrap();
-    certify(home.path());
-    let file = |name| home.path().join(name);
+    let certificate = Certificate::of("localhost,IP:127.0.0.1");
+    let file = |name| certificate.file(name);
     let options = EtcdOptions {
         tls: Some([file("server.pem"), file("server.key"), file("ca.pem")]),
         ..EtcdOptions::default()

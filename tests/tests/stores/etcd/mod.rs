@@ -17,7 +17,6 @@ mod compaction;
 mod cost;
 mod orphan;
 
-const HOLDER: &str = env!("CARGO_BIN_EXE_holder");
 const ACTOR: &str = env!("CARGO_BIN_EXE_actor");
 const HISTORIES: &str = env!("CARGO_TARGET_TMPDIR");
 
@@ -27,10 +26,6 @@ fn three() -> EtcdCluster {
         ..EtcdOptions::default()
     };
     EtcdCluster::start_with(3, &options)
-}
-
-fn deep() -> bool {
-    std::env::var_os("LEASEHOLD_DEEP").is_some()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -74,18 +69,6 @@ async fn b03_a_ttl_that_the_store_lengthens_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b12_the_lock_of_a_killed_process_passes_on() {
-    let site = Site::new(EtcdCluster::start(1)).await;
-    cluster::clients::a_holder_and_a_waiter_are_killed(&site, HOLDER).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b01_b22_stopped_processes_are_told_and_harm_nobody() {
-    let site = Site::new(EtcdCluster::start(1)).await;
-    cluster::clients::a_holder_and_a_waiter_are_stopped(&site, HOLDER).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b20_any_one_of_three_members_may_be_gone() {
     // Members that miss a leader for a moment, on a machine that stands still, must not elect anew.
     let options = EtcdOptions {
@@ -96,7 +79,7 @@ async fn b20_any_one_of_three_members_may_be_gone() {
     };
     let mut site = Site::with_ttl(EtcdCluster::start_with(3, &options), LONG).await;
     cluster::outage::one_server_at_a_time_is_gone(&mut site).await;
-    if deep() {
+    if leasehold_tests::is_deep() {
         cluster::outage::all_servers_are_restarted(&mut site).await;
     }
 }

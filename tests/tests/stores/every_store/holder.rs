@@ -42,6 +42,7 @@ pub(super) fn outages(site: &Site, cases: &mut JoinSet<()>) {
     for operation in [Operation::Acquire, Operation::MultiLock] {
         cases.spawn(matrix::unanswered_write(site.clone(), operation));
     }
+    cases.spawn(late_grant(site.clone()));
     cases.spawn(outage_past_the_retries(site.clone()));
     // The old connections stay open and silent; a new one works.
     cases.spawn(short_outage(
@@ -87,6 +88,20 @@ async fn long_outage(site: Site, name: &str, begin: Action, end: Action) {
         until_renewed(&site, lock.acquire().await?).await
     })
     .await;
+}
+
+/// A grant that arrives after its TTL is no guard, and is given back.
+async fn late_grant(site: Site) {
+    let (proxies, url) = site.proxies(TTL).await;
+    let lock = connect(&url, SOON).await.lock(unique("late"));
+    // etcd raises the TTL to 2 s.
+    let delay = Duration::from_millis(if url.starts_with("etcd") { 1100 } else { 200 });
+    proxies.iter().for_each(|it| it.delay(delay));
+    let lock = lock.with_ttl(Duration::from_millis(300));
+    let error = lock.try_acquire().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+    proxies.iter().for_each(Proxy::recover);
+    site.until_empty(lock.name()).await;
 }
 
 /// The client retries a release for one TTL. A session that lives longer must not keep the entry.

@@ -20,6 +20,7 @@ const LABEL: &str = "unanswered";
 /// Fails the first request of each operation, then the second, and so on, until none is hit.
 /// To the client a late request is a lost one.
 pub(super) fn each_step(site: &Site, cases: &mut JoinSet<()>) {
+    super::batch::faults(site, cases);
     let clients = Arc::new(Semaphore::new(CLIENTS));
     for operation in supported(site) {
         let (site, clients) = (site.clone(), Arc::clone(&clients));

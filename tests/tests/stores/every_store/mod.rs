@@ -8,10 +8,13 @@
 
 use self::store::Store;
 
+mod batch;
 mod bounds;
+mod call;
 mod holder;
 mod matrix;
 mod operation;
+mod process;
 mod store;
 mod workload;
 
@@ -39,6 +42,21 @@ macro_rules! suite {
 }
 
 suite!(bucket etcd mysql postgres redis redlock zookeeper);
+
+#[test]
+fn locks_of_killed_and_stopped_processes_pass_on() {
+    std::thread::scope(|scope| {
+        for store in [
+            Store::etcd,
+            Store::file,
+            Store::postgres,
+            Store::redis,
+            Store::zookeeper,
+        ] {
+            scope.spawn(move || store().run(process::run));
+        }
+    });
+}
 
 /// There is no connection for a proxy to break: the outage is another program's write lock.
 mod file {

@@ -12,19 +12,21 @@ use std::{
 
 use leasehold::{
     Client, Guard, Status,
-    backend::{AnyBackend, Holder},
+    backend::{AnyBackend, Backend, ClientId, Holder},
 };
 use leasehold_testkit::{
     proxy::Proxy,
     servers::{MariadbServer, RedisServer},
 };
 use leasehold_tests::topology::{Redlock, shared};
+use sqlx::{AssertSqlSafe, MySqlPool};
 use tokio::{
     runtime,
     sync::{Mutex, MutexGuard},
     task::JoinSet,
     time::{Instant, sleep},
 };
+use zookeeper_client::{Acl, AuthId, Permission};
 
 /// A generous timeout for what should happen at once.
 pub(super) const SOON: Duration = Duration::from_secs(30);
@@ -118,9 +120,11 @@ impl Store {
             let url = (self.1)(&self.0, TTL);
             let site = Site {
                 witness: connect(&url, SOON).await,
+                rival: backend(&url).await,
                 store: Arc::new(self),
                 url,
             };
+            let _events = site.rival.attach(&ClientId::new(1));
             let (mut cases, mut failed) = (JoinSet::new(), 0);
             spawn(&site, &mut cases);
             while let Some(case) = cases.join_next().await {
@@ -137,6 +141,7 @@ pub(super) struct Site {
     /// Without a proxy.
     pub(super) url: String,
     pub(super) witness: Client,
+    pub(super) rival: AnyBackend,
 }
 
 impl Site {
@@ -148,6 +153,49 @@ impl Site {
         }
         let addresses: Vec<_> = proxies.iter().map(Proxy::address).collect();
         (proxies, (self.store.1)(&addresses, session))
+    }
+
+    pub(super) fn url_with_session(&self, session: Duration) -> String {
+        (self.store.1)(&self.store.0, session)
+    }
+
+    /// Makes the server reject calls on these names, or accept them again.
+    pub(super) async fn deny(&self, names: &[String], is_denied: bool) {
+        let test = format!(
+            "IF {is_denied} AND OLD.name IN ('{}') THEN",
+            names.join("', '")
+        );
+        if let Some((_, schema)) = self.url.split_once("schema=") {
+            let _ = shared::postgres().0.sql(&format!(
+                "CREATE OR REPLACE FUNCTION {schema}.deny() RETURNS trigger LANGUAGE plpgsql AS \
+                 $$ BEGIN {test} RAISE insufficient_privilege; END IF; RETURN NULL; END $$; \
+                 CREATE OR REPLACE TRIGGER deny AFTER UPDATE OR DELETE ON {schema}.locks \
+                 FOR EACH ROW EXECUTE FUNCTION {schema}.deny()"
+            ));
+        } else if self.url.starts_with("mysql") {
+            let trigger = AssertSqlSafe(format!(
+                "SET lock_wait_timeout = 30; \
+                 CREATE OR REPLACE TRIGGER deny BEFORE UPDATE ON leasehold_locks FOR EACH ROW \
+                 {test} SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1142; END IF"
+            ));
+            let admin = MySqlPool::connect(&self.url).await.unwrap();
+            sqlx::raw_sql(trigger).execute(&admin).await.unwrap();
+        } else {
+            let address = self.store.0[0].to_string();
+            let admin = retry("admin", || zookeeper_client::Client::connect(&address)).await;
+            let permission = [Permission::ALL, Permission::ADMIN][usize::from(is_denied)];
+            let acl = [Acl::new(permission, AuthId::anyone())];
+            // The lock's node or its holder's, in turn. A free name may have neither.
+            for (at, name) in names.iter().enumerate() {
+                let path = format!("/locks/{name}");
+                if at % 2 == 1 {
+                    let _ = admin.set_acl(&path, &acl, None).await;
+                }
+                for child in admin.list_children(&path).await.unwrap_or_default() {
+                    let _ = admin.set_acl(&format!("{path}/{child}"), &acl, None).await;
+                }
+            }
+        }
     }
 
     pub(super) async fn status(&self, name: &str) -> Status {
@@ -178,7 +226,11 @@ impl Site {
         stored
     }
 
-    pub(super) async fn until(&self, name: &str, is_wanted: fn(&Status) -> bool) {
+    pub(super) async fn until(
+        &self,
+        name: &str,
+        is_wanted: impl Fn(&Status) -> bool + Send + Sync,
+    ) {
         let check = || async {
             let status = self.status(name).await;
             if is_wanted(&status) {

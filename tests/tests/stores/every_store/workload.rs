@@ -5,7 +5,6 @@ use std::{sync::Arc, time::Duration};
 use leasehold::{
     Client, ErrorKind, Guard, Mode, Result,
     backend::{
-        Backend, Renewal, Renewed, Ttl,
         mysql::{self, Mysql},
         postgres::{self, Postgres},
         register::{Change, Register, Written},
@@ -18,7 +17,7 @@ use leasehold_testkit::{
 };
 use tokio::{sync::Barrier, task::JoinSet, time::Instant};
 
-use super::store::{SOON, Site, backend, connect, retry, unique};
+use super::store::{SOON, Site, connect, retry, unique};
 
 const CLIENTS: usize = 3;
 /// For each client: enough for its requests to be batched.
@@ -38,9 +37,18 @@ enum Round {
 
 pub(super) fn run(site: &Site, cases: &mut JoinSet<()>) {
     let seed = std::env::var("LEASEHOLD_SEED").map_or(1, |seed| seed.parse().unwrap());
-    cases.spawn(rounds(site.clone(), Dice::new(seed)));
+    let own = site.clone();
+    cases.spawn(async move {
+        rounds(own.clone(), Dice::new(seed)).await;
+        if matches!(
+            own.witness.capabilities().name,
+            "mysql" | "postgres" | "zookeeper"
+        ) {
+            super::batch::partly_denied(own.clone()).await;
+        }
+        super::batch::large(own).await;
+    });
     cases.spawn(conflicting_batch(site.url.clone()));
-    cases.spawn(renewal_batch(site.clone(), Dice::new(seed)));
     cases.spawn(super::bounds::owner_near_misses(site.clone()));
 }
 
@@ -186,50 +194,6 @@ impl Task {
     }
 }
 
-/// Each lease in one batch gets its own TTL and its own answer, also next to leases that are gone.
-async fn renewal_batch(site: Site, dice: Dice) {
-    let store = backend(&site.url).await;
-    let client = Client::new(store.clone()).unwrap();
-    let (mut guards, mut batch) = (Vec::new(), Vec::new());
-    // Among them the last, whose client has had no time to notice.
-    let is_gone = |at| at % 4 == 3;
-    for at in 0..24 {
-        let (name, mode) = (unique("batch"), any_mode(&client, &dice));
-        let guard = take(&client, &name, mode, any_ttl(&dice), SOON)
-            .await
-            .unwrap();
-        let (name, owner) = (guard.name().clone(), guard.owner().clone());
-        let mut ttl = Ttl::clamped(any_ttl(&dice));
-        if is_gone(at) {
-            let force = || site.witness.force_release(name.as_str(), owner.as_str());
-            retry(name.as_str(), force).await;
-            ttl = guard.ttl();
-        }
-        batch.push(Renewal::new(name, owner, mode, guard.fencing_token(), ttl));
-        guards.push(guard);
-    }
-    let sent = Instant::now();
-    let renew = || async { Result::<Vec<_>, _>::from_iter(store.renew(&batch).await) };
-    let answers = retry("the batch", renew).await;
-    for (at, renewal) in batch.iter().enumerate() {
-        let record = site
-            .record(renewal.name.as_str(), renewal.owner.as_str())
-            .await;
-        let stored = record
-            .and_then(|it| it.remaining)
-            .map(|it| it + sent.elapsed());
-        let is_right = match answers[at] {
-            Renewed::Renewed(ttl) => stored > Some(ttl.get() * 99 / 100),
-            _ => is_gone(at),
-        };
-        assert!(
-            is_right,
-            "{renewal:?}: {:?}, stored for {stored:?}",
-            answers[at]
-        );
-    }
-}
-
 /// A database writes no row of a batch if one has changed. A retry would hide that from clients.
 async fn conflicting_batch(url: String) {
     async fn check(table: &impl Register<Version = i64>) {
@@ -265,7 +229,7 @@ fn any_ttl(dice: &Dice) -> Duration {
     Duration::from_secs(dice.pick(&[20, 35, 45, 60]))
 }
 
-fn any_mode(client: &Client, dice: &Dice) -> Mode {
+pub(super) fn any_mode(client: &Client, dice: &Dice) -> Mode {
     match dice.below(5) {
         0 if client.capabilities().shared => Mode::Read,
         1 if client.capabilities().permits => Mode::permits(3, dice.pick(&[1, 2])).unwrap(),

@@ -14,6 +14,7 @@ use leasehold_testkit::{
 };
 use leasehold_tests::{
     chaos::{Crew, check_server, now},
+    cluster::chaos::{dice, span},
     holder::file_url,
     monitor::Monitor,
 };
@@ -24,16 +25,12 @@ pub(crate) const ACTOR: &str = env!("CARGO_BIN_EXE_actor");
 /// Where the history of a run that failed is left.
 pub(crate) const HISTORIES: &str = env!("CARGO_TARGET_TMPDIR");
 
-/// How long the faults go on: a few seconds, and a minute with `LEASEHOLD_DEEP`.
-fn span() -> Duration {
-    let deep = std::env::var_os("LEASEHOLD_DEEP").is_some();
-    Duration::from_secs(if deep { 60 } else { 6 })
-}
-
-pub(crate) fn dice() -> Dice {
-    let seed = std::env::var("LEASEHOLD_SEED").map_or_else(|_| now(), |seed| seed.parse().unwrap());
-    eprintln!("LEASEHOLD_SEED={seed}");
-    Dice::new(seed)
+pub(crate) fn kill_or_stop(crew: &mut Crew, dice: &Dice) {
+    match dice.below(3) {
+        0 => crew.kill_one(),
+        1 => crew.stop_one(dice.millis(200)),
+        _ => crew.stop_one(Duration::from_millis(800) + dice.millis(800)),
+    }
 }
 
 pub(crate) fn runtime() -> tokio::runtime::Runtime {
@@ -47,11 +44,7 @@ fn processes_at_a_file_exclude_each_other_whatever_befalls_them() {
     let begun = Instant::now();
     while begun.elapsed() < span() {
         sleep(dice.millis(300));
-        match dice.below(3) {
-            0 => crew.kill_one(),
-            1 => crew.stop_one(dice.millis(200)),
-            _ => crew.stop_one(Duration::from_millis(800) + dice.millis(800)),
-        }
+        kill_or_stop(&mut crew, &dice);
     }
     crew.check(&runtime, now(), Path::new(HISTORIES));
 }

@@ -9,7 +9,7 @@
 
 mod chaos;
 mod histories;
-mod modes;
+pub(crate) mod modes;
 mod network;
 mod shared;
 mod stall;

@@ -7,16 +7,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-use leasehold_testkit::{history::Record, proxy::Proxy, servers::RedisServer, sim::dice::Dice};
+use leasehold_testkit::{history::Record, proxy::Proxy, servers::RedisServer};
 use leasehold_tests::{
     chaos::{Crew, check_server, now},
+    cluster::chaos::dice,
     holder::file_url,
     monitor::Monitor,
     waits::{self, Terms},
 };
 use tempfile::tempdir;
 
-use super::chaos::{ACTOR, HISTORIES, dice, runtime};
+use super::chaos::{ACTOR, HISTORIES, kill_or_stop, runtime};
 
 const NAMES: &[&str] = &["rw", "pool", "x"];
 const TERMS: Terms = Terms {
@@ -40,14 +41,6 @@ fn judge(records: &[Record], network: &[(u64, u64)]) {
     let (longest, found) = waits::check(records, network, Terms { grace, ..TERMS });
     eprintln!("{} records, the longest wait {longest:?}", records.len());
     assert!(found.is_empty(), "{found:#?}");
-}
-
-fn kill_or_stop(crew: &mut Crew, dice: &Dice) {
-    match dice.below(3) {
-        0 => crew.kill_one(),
-        1 => crew.stop_one(dice.millis(200)),
-        _ => crew.stop_one(Duration::from_millis(800) + dice.millis(800)),
-    }
 }
 
 #[test]
@@ -99,7 +92,7 @@ fn readers_writers_and_permits_at_a_server_keep_apart_and_nobody_waits_too_long(
 }
 
 /// Once every lease and every patience is over, only the fencing counters are left.
-fn nothing_left(server: &RedisServer) {
+pub(crate) fn nothing_left(server: &RedisServer) {
     let begun = Instant::now();
     loop {
         let keys = server.cli(&["KEYS", "*"]);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::{Client, ErrorKind, Lock, Loss};
+use leasehold::{Client, Lock, Loss};
 use leasehold_testkit::{
     proxy::Proxy,
     servers::{Data, RedisServer},
@@ -64,27 +64,6 @@ impl Site {
             sleep(Duration::from_millis(5)).await;
         }
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b07_a_lock_that_comes_too_late_is_given_back() {
-    let site = Site::new().await;
-    site.lock(LONG)
-        .acquire()
-        .await
-        .unwrap()
-        .release()
-        .await
-        .unwrap();
-    site.proxy.delay(Duration::from_millis(200));
-    let error = site
-        .lock(Duration::from_millis(300))
-        .try_acquire()
-        .await
-        .unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Unavailable, "{error:?}");
-    site.proxy.recover();
-    site.comes_free(SOON).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -8,6 +8,8 @@ use leasehold_tests::holder::{Holder, file_url};
 use tempfile::tempdir;
 use tokio::{task::JoinSet, time::sleep};
 
+use crate::redis::cost::calls;
+
 const HOLDER: &str = env!("CARGO_BIN_EXE_holder");
 const TTL: Duration = Duration::from_secs(6);
 /// Far more than anything takes that ends at all.
@@ -138,21 +140,6 @@ async fn b32_readers_pass_a_writer_that_was_killed_in_the_queue_at_a_server() {
     readers_pass_a_dead_writer(&server.url()).await;
 }
 
-/// How many scripts the server has run.
-fn scripts_run(server: &RedisServer) -> u64 {
-    let stats = server.cli(&["INFO", "commandstats"]);
-    let calls = stats.lines().filter_map(|line| {
-        let (_, rest) = line.split_once("cmdstat_eval")?;
-        rest.split_once("calls=")?
-            .1
-            .split(',')
-            .next()?
-            .parse::<u64>()
-            .ok()
-    });
-    calls.sum()
-}
-
 #[tokio::test]
 async fn b16_waiting_readers_ask_seldom() {
     const READERS: u64 = 20;
@@ -175,9 +162,9 @@ async fn b16_waiting_readers_ask_seldom() {
     while lock.inspect().await.expect("answered").waiters.len() < 20 {
         sleep(Duration::from_millis(5)).await;
     }
-    let (before, begun) = (scripts_run(&server), Instant::now());
+    let (before, begun) = (calls(&server), Instant::now());
     sleep(Duration::from_secs(4)).await;
-    let (asked, seconds) = (scripts_run(&server) - before, begun.elapsed().as_secs_f64());
+    let (asked, seconds) = (calls(&server) - before, begun.elapsed().as_secs_f64());
     let each = f64::from(u32::try_from(asked).expect("few")) / seconds / 20.0;
     assert!(each < 5.0, "{each} commands a second for each waiter");
     writes.release().await.expect("held");

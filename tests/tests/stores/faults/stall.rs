@@ -4,15 +4,10 @@ use std::{thread, time::Duration};
 
 use leasehold::{Client, ErrorKind, Guard, Loss};
 use leasehold_testkit::servers::RedisServer;
-use leasehold_tests::holder::{Holder, file_url};
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
+use leasehold_tests::holder::file_url;
 use tempfile::tempdir;
 use tokio::runtime::{Builder, Runtime};
 
-const HOLDER: &str = env!("CARGO_BIN_EXE_holder");
 const LONG: Duration = Duration::from_secs(60);
 const TTL: Duration = Duration::from_secs(1);
 
@@ -86,45 +81,6 @@ fn b10_renewal_on_its_own_thread_outlasts_a_stall() {
             guard.check().unwrap();
             guard.release().await.unwrap();
         });
-    }
-}
-
-/// The waiter of a holder that was killed holds after the rest of the TTL, or at once where the
-/// store notices.
-#[test]
-fn b12_a_killed_holder_s_lock_passes_on() {
-    for (url, _store) in stores() {
-        let mut holder = Holder::start(HOLDER, &[&url, "hold", "killed", "2000"]);
-        let first: u64 = holder.expect("held").parse().unwrap();
-        let waiter = Holder::start(HOLDER, &[&url, "hold", "killed", "60000"]);
-        thread::sleep(Duration::from_millis(300));
-        holder.kill();
-        let second: u64 = waiter.expect("held").parse().unwrap();
-        assert!(second > first);
-    }
-}
-
-/// A holder that was stopped past its TTL says lost when it goes on, and its late release does not
-/// touch the next owner.
-#[test]
-fn b01_a_stopped_holder_is_told_and_harms_nobody() {
-    for (url, _store) in stores() {
-        let mut holder = Holder::start(HOLDER, &[&url, "hold", "stopped", "1000"]);
-        let first: u64 = holder.expect("held").parse().unwrap();
-        let pid = Pid::from_raw(i32::try_from(holder.id()).unwrap());
-        kill(pid, Signal::SIGSTOP).unwrap();
-        let mut next = Holder::start(HOLDER, &[&url, "hold", "stopped", "60000"]);
-        let second: u64 = next.expect("held").parse().unwrap();
-        assert!(second > first);
-        kill(pid, Signal::SIGCONT).unwrap();
-        holder.tell("check");
-        assert_eq!(holder.line(), "Lost");
-        holder.tell("release");
-        assert_eq!(holder.line(), "Lost");
-        let third = Holder::start(HOLDER, &[&url, "try", "stopped"]);
-        assert_eq!(third.line(), "busy");
-        next.tell("check");
-        assert_eq!(next.line(), "ok");
     }
 }
 

@@ -15,10 +15,7 @@ use leasehold_tests::{
     holder::{Holder, file_url},
     with_fence,
 };
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
+use nix::sys::signal::Signal;
 use tempfile::tempdir;
 
 use super::ground::{self, Ground, run};
@@ -31,11 +28,6 @@ const DISTURBED: u32 = 4;
 
 /// One crowd after another: two at once would only wait for each other.
 static ALONE: Mutex<()> = Mutex::new(());
-
-pub(crate) fn signal(holder: &Holder, signal: Signal) {
-    let id = i32::try_from(holder.id()).unwrap();
-    kill(Pid::from_raw(id), signal).unwrap();
-}
 
 pub(crate) fn loses_nothing(ground: &Ground) {
     let enough = |tally: &Tally| tally.counted.len() >= 20 && tally.refused > 0;
@@ -127,7 +119,7 @@ fn crowd(ground: &Ground, work: &str, enough: impl Fn(&Tally) -> bool) -> Tally 
     while begun.elapsed() < span || !enough(&tally) && begun.elapsed() < span * 15 {
         for member in &mut members {
             if member.resume.is_some_and(|at| Instant::now() >= at) {
-                signal(&member.process, Signal::SIGCONT);
+                member.process.signal(Signal::SIGCONT);
                 member.resume = None;
             }
             let Some(line) = member.process.try_line() else {
@@ -144,7 +136,7 @@ fn crowd(ground: &Ground, work: &str, enough: impl Fn(&Tally) -> bool) -> Tally 
             if disturbances % 3 == 0 {
                 end(std::mem::replace(member, start()), &mut tally);
             } else {
-                signal(&member.process, Signal::SIGSTOP);
+                member.process.signal(Signal::SIGSTOP);
                 member.resume = Some(Instant::now() + 2 * TTL);
                 tally.stopped += 1;
             }
@@ -152,7 +144,7 @@ fn crowd(ground: &Ground, work: &str, enough: impl Fn(&Tally) -> bool) -> Tally 
         thread::sleep(Duration::from_millis(1));
     }
     for member in members {
-        signal(&member.process, Signal::SIGCONT);
+        member.process.signal(Signal::SIGCONT);
         end(member, &mut tally);
     }
     tally.value = value(ground);

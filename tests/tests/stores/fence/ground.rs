@@ -1,14 +1,12 @@
 //! A resource of each kind, alive for as long as the test that uses it.
 
-use std::{
-    any::Any,
-    sync::{Arc, Mutex, PoisonError, Weak},
-};
+use std::{any::Any, sync::Once};
 
-use leasehold_testkit::servers::{
-    EtcdCluster, MariadbServer, PostgresServer, RedisServer, S3Server, ZooKeeperEnsemble,
+use leasehold_testkit::servers::RedisServer;
+use leasehold_tests::{
+    fence::{self, Place, mysql::Mysql, postgres::Postgres, sqlite::Sqlite},
+    topology::shared,
 };
-use leasehold_tests::fence::{self, Place, mysql::Mysql, postgres::Postgres, sqlite::Sqlite};
 use tempfile::{TempDir, tempdir};
 use tokio::runtime::Runtime;
 
@@ -41,9 +39,7 @@ pub(crate) fn folder() -> Ground {
 }
 
 pub(crate) fn objects() -> Ground {
-    static SERVER: Shared<S3Server> = Shared::new();
-    let server = SERVER.get(S3Server::start);
-    Ground::new(server.url(""), server)
+    Ground::new(shared::s3().0.url(""), ())
 }
 
 pub(crate) fn sqlite() -> Ground {
@@ -65,61 +61,25 @@ pub(crate) fn redis() -> Ground {
 }
 
 pub(crate) fn postgres() -> Ground {
-    static SERVER: Shared<PostgresServer> = Shared::new();
-    let server = SERVER.get(|| {
-        let server = PostgresServer::start();
-        run(async { Postgres::open(&server.url()).await.prepare().await });
-        server
-    });
-    Ground::new(server.url(), server)
+    static TABLES: Once = Once::new();
+    let url = shared::postgres().0.url();
+    TABLES.call_once(|| run(async { Postgres::open(&url).await.prepare().await }));
+    Ground::new(url, ())
 }
 
 pub(crate) fn mariadb() -> Ground {
-    static SERVER: Shared<MariadbServer> = Shared::new();
-    let server = SERVER.get(|| {
-        let server = MariadbServer::start();
-        run(async { Mysql::open(&server.url()).await.prepare().await });
-        server
-    });
-    Ground::new(server.url(), server)
+    static TABLES: Once = Once::new();
+    let url = shared::mariadb().0.url();
+    TABLES.call_once(|| run(async { Mysql::open(&url).await.prepare().await }));
+    Ground::new(url, ())
 }
 
 pub(crate) fn etcd() -> Ground {
-    let server = etcd_server();
-    Ground::new(server.url(), server)
-}
-
-pub(crate) fn etcd_server() -> Arc<EtcdCluster> {
-    static SERVER: Shared<EtcdCluster> = Shared::new();
-    SERVER.get(|| EtcdCluster::start(1))
+    Ground::new(shared::etcd().0.url(), ())
 }
 
 pub(crate) fn zookeeper() -> Ground {
-    let server = zookeeper_server();
-    Ground::new(server.url(), server)
-}
-
-pub(crate) fn zookeeper_server() -> Arc<ZooKeeperEnsemble> {
-    static SERVER: Shared<ZooKeeperEnsemble> = Shared::new();
-    SERVER.get(|| ZooKeeperEnsemble::start(1))
-}
-
-/// A server for the tests that run at the same time, stopped after the last of them.
-struct Shared<T>(Mutex<Weak<T>>);
-
-impl<T> Shared<T> {
-    const fn new() -> Self {
-        Self(Mutex::new(Weak::new()))
-    }
-
-    fn get(&self, start: impl FnOnce() -> T) -> Arc<T> {
-        let mut server = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        server.upgrade().unwrap_or_else(|| {
-            let started = Arc::new(start());
-            *server = Arc::downgrade(&started);
-            started
-        })
-    }
+    Ground::new(shared::zookeeper().0.url(), ())
 }
 
 pub(crate) fn run<T>(work: impl Future<Output = T>) -> T {

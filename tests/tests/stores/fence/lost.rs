@@ -7,10 +7,10 @@ use leasehold::{
     fence::{Claim, Fence, versioned::Versioned},
 };
 use leasehold_testkit::proxy::Proxy;
-use leasehold_tests::fence;
+use leasehold_tests::{fence, topology::shared};
 use tokio::time::{sleep, timeout};
 
-use super::ground::{etcd_server, run, zookeeper_server};
+use super::ground::run;
 
 /// A write arrives and its answer does not. Before anybody looks, the next holder has claimed and
 /// written.
@@ -35,7 +35,7 @@ async fn is_recognised(behind_proxy: impl Versioned, store: impl Versioned, prox
 
 #[test]
 fn a_write_to_etcd_whose_answer_is_lost_is_recognised() {
-    let server = etcd_server();
+    let server = shared::etcd().0;
     run(async {
         let proxy = Proxy::start(server.address(0)).await;
         let behind = fence::keys(&format!("etcd://{}", proxy.address())).await;
@@ -45,7 +45,7 @@ fn a_write_to_etcd_whose_answer_is_lost_is_recognised() {
 
 #[test]
 fn a_write_to_zookeeper_whose_answer_is_lost_is_recognised() {
-    let server = zookeeper_server();
+    let server = shared::zookeeper().0;
     run(async {
         let proxy = Proxy::start(server.address(0)).await;
         let behind = fence::nodes(&proxy.address().to_string()).await;

@@ -16,7 +16,7 @@ use tempfile::tempdir;
 use tokio::sync::Barrier;
 
 use super::{
-    crowd::{PROGRAM, signal},
+    crowd::PROGRAM,
     ground::{Ground, run},
 };
 
@@ -33,13 +33,13 @@ pub(crate) fn stopped_past_its_ttl(ground: &Ground) {
     old.tell("write");
     assert_eq!(old.line(), "written");
 
-    signal(&old, Signal::SIGSTOP);
+    old.signal(Signal::SIGSTOP);
     let mut new = hold();
     let said = new.expect("read");
     let (second, count) = said.split_once(' ').unwrap();
     assert_eq!(count, "1", "what was acknowledged is there");
 
-    signal(&old, Signal::SIGCONT);
+    old.signal(Signal::SIGCONT);
     old.tell("write");
     assert_eq!(old.line(), format!("stale {first} {second}"));
     new.tell("write");

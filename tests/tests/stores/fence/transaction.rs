@@ -14,11 +14,11 @@ use leasehold::{
     },
 };
 use leasehold_testkit::servers::{EtcdCluster, PostgresServer};
-use leasehold_tests::fence;
+use leasehold_tests::{fence, topology::shared};
 use object_store::{ObjectStoreExt, memory::InMemory};
 use sqlx::PgPool;
 
-use super::ground::{etcd_server, run, zookeeper_server};
+use super::ground::run;
 
 fn token(number: u64) -> FencingToken {
     FencingToken::new(number).unwrap()
@@ -44,7 +44,7 @@ fn etcdctl_txn(server: &EtcdCluster, compare: &str, then: &str) -> bool {
 
 #[test]
 fn a_transaction_in_etcd_takes_place_under_the_last_claim_alone() {
-    let server = etcd_server();
+    let server = shared::etcd().0;
     run(async {
         let keys = fence::keys(&server.url()).await;
         let old = keys.claim("transaction", token(33)).await.unwrap();
@@ -53,14 +53,14 @@ fn a_transaction_in_etcd_takes_place_under_the_last_claim_alone() {
             let key = String::from_utf8(condition.key).unwrap();
             format!("mod(\"{key}\") = \"{}\"", condition.revision)
         };
-        assert!(etcdctl_txn(&server, &compare(&old), "put transaction/a 33"));
+        assert!(etcdctl_txn(server, &compare(&old), "put transaction/a 33"));
         let mut new = keys.claim("transaction", token(34)).await.unwrap();
         assert!(!etcdctl_txn(
-            &server,
+            server,
             &compare(&old),
             "put transaction/a 33 again"
         ));
-        assert!(etcdctl_txn(&server, &compare(&new), "put transaction/b 34"));
+        assert!(etcdctl_txn(server, &compare(&new), "put transaction/b 34"));
         assert_eq!(
             server.ctl(&["get", "--print-value-only", "transaction/a"]),
             "33"
@@ -75,22 +75,22 @@ fn a_transaction_in_etcd_takes_place_under_the_last_claim_alone() {
 
 #[test]
 fn a_transaction_in_etcd_can_compare_the_lock_s_own_entry() {
-    let server = etcd_server();
+    let server = shared::etcd().0;
     run(async {
         let keys = fence::keys(&server.url()).await;
         let client = Client::connect(&server.url()).await.unwrap();
         let guard = client.lock("entry").acquire().await.unwrap();
         let entry = String::from_utf8(keys.entry(&guard)).unwrap();
         let compare = format!("create(\"{entry}\") > \"0\"");
-        assert!(etcdctl_txn(&server, &compare, "put entry/a 1"));
+        assert!(etcdctl_txn(server, &compare, "put entry/a 1"));
         guard.release().await.unwrap();
-        assert!(!etcdctl_txn(&server, &compare, "put entry/a 2"));
+        assert!(!etcdctl_txn(server, &compare, "put entry/a 2"));
     });
 }
 
 #[test]
 fn a_multi_in_zookeeper_takes_place_under_the_last_claim_alone() {
-    let server = zookeeper_server();
+    let server = shared::zookeeper().0;
     run(async {
         let servers = server.connect_string();
         let client = zookeeper_client::Client::connect(&servers).await.unwrap();
@@ -119,7 +119,7 @@ fn a_multi_in_zookeeper_takes_place_under_the_last_claim_alone() {
 
 #[test]
 fn what_is_no_mark_is_told_and_left_alone() {
-    let (etcd, zookeeper) = (etcd_server(), zookeeper_server());
+    let (etcd, zookeeper) = (shared::etcd().0, shared::zookeeper().0);
     run(async {
         etcd.ctl(&["put", "lock/~fence/odd", "034x"]);
         let keys = fence::keys(&etcd.url()).await;
@@ -159,7 +159,7 @@ async fn outlives<F: Fence>(fence: F, remove: impl AsyncFnOnce()) {
 
 #[test]
 fn a_mark_outlives_what_it_guards() {
-    let (etcd, zookeeper) = (etcd_server(), zookeeper_server());
+    let (etcd, zookeeper) = (shared::etcd().0, shared::zookeeper().0);
     let home = tempfile::tempdir().unwrap();
     run(async {
         let keys = fence::keys(&etcd.url()).await;

@@ -14,19 +14,11 @@ use std::{
 
 use leasehold::{Client, ErrorKind, FencingToken, clock::Clock};
 use leasehold_tests::holder::{Holder, file_url};
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
+use nix::sys::signal::Signal;
 use tempfile::tempdir;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_holder");
 const LONG: Duration = Duration::from_secs(60);
-
-fn signal(holder: &Holder, signal: Signal) {
-    let id = i32::try_from(holder.id()).unwrap();
-    kill(Pid::from_raw(id), signal).unwrap();
-}
 
 #[test]
 fn a_killed_holder_s_lock_passes_on_at_once() {
@@ -49,30 +41,6 @@ fn a_killed_holder_s_lock_passes_on_at_once() {
     }
     // The TTL is 60 s; 250 ms is the aim on a machine with nothing else to do.
     assert!(best < Duration::from_millis(2500), "{best:?}");
-}
-
-#[test]
-fn a_stopped_holder_is_told_its_loss_when_it_goes_on() {
-    let home = tempdir().unwrap();
-    let url = file_url(home.path());
-    let mut holder = Holder::start(PROGRAM, &[&url, "hold", "x", "1000"]);
-    let first: u64 = holder.expect("held").parse().unwrap();
-    holder.tell("check");
-    assert_eq!(holder.line(), "ok");
-    let mut waiter = Holder::start(PROGRAM, &[&url, "hold", "x", "1000"]);
-    wait_for_waiters(&url, "x", 1);
-    signal(&holder, Signal::SIGSTOP);
-    let second: u64 = waiter.expect("held").parse().unwrap();
-    assert!(second > first);
-    signal(&holder, Signal::SIGCONT);
-    holder.tell("check");
-    assert_eq!(holder.line(), "Lost");
-    holder.tell("release");
-    assert_eq!(holder.line(), "Lost");
-    waiter.tell("check");
-    assert_eq!(waiter.line(), "ok");
-    waiter.tell("release");
-    assert_eq!(waiter.line(), "ok");
 }
 
 #[test]
@@ -229,7 +197,7 @@ fn a_process_stopped_at_any_moment_makes_nobody_hang() {
         let (mut passed, mut named) = (0, 0);
         for round in 0..20_u64 {
             tokio::time::sleep(Duration::from_micros(round * 7919 % 20_000)).await;
-            signal(&busy, Signal::SIGSTOP);
+            busy.signal(Signal::SIGSTOP);
             let answer = tokio::time::timeout(LONG, lock.try_acquire())
                 .await
                 .unwrap();
@@ -250,7 +218,7 @@ fn a_process_stopped_at_any_moment_makes_nobody_hang() {
                     None
                 }
             };
-            signal(&busy, Signal::SIGCONT);
+            busy.signal(Signal::SIGCONT);
             if let Some(guard) = guard {
                 guard.release().await.unwrap();
             }

@@ -11,10 +11,7 @@ use leasehold_testkit::{
     history::{Record, What},
 };
 use leasehold_tests::holder::{Holder, file_url};
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
+use nix::sys::signal::Signal;
 use tempfile::tempdir;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_holder");
@@ -49,10 +46,9 @@ impl Place {
     }
 
     fn stop_for(&self, span: Duration) {
-        let id = Pid::from_raw(i32::try_from(self.holder.id()).unwrap());
-        kill(id, Signal::SIGSTOP).unwrap();
+        self.holder.signal(Signal::SIGSTOP);
         thread::sleep(span);
-        kill(id, Signal::SIGCONT).unwrap();
+        self.holder.signal(Signal::SIGCONT);
     }
 
     /// What the process said until it ended; if it was killed, that what it had is over.

@@ -77,21 +77,3 @@ async fn a_batch_is_one_statement_which_is_prepared_while_the_session_keeps_it()
     cycle(&client, &pool).await;
     assert_eq!(cycle(&client, &pool).await, (false, 3));
 }
-
-#[tokio::test]
-async fn each_row_of_a_batch_is_compared_by_itself() {
-    let server = PostgresServer::start();
-    let (client, pool) = (on(&server, "a", LONG).await, pool(&server, 1).await);
-    let guards = take_all(&client).await;
-    let lose = sqlx::raw_sql("DELETE FROM leasehold.locks WHERE name = 'a,b'");
-    lose.execute(&pool).await.unwrap();
-    let other = on(&server, "b", LONG).await;
-    let successor = other.lock("a,b").acquire().await.unwrap();
-    let release = |guard: Guard| async { (guard.name().to_string(), guard.release().await) };
-    let releases: JoinSet<_> = guards.into_iter().map(release).collect();
-    for (name, released) in releases.join_all().await {
-        assert_eq!(released.is_err(), name == "a,b", "{name}: {released:?}");
-    }
-    assert_eq!(rows(&pool).await, 1);
-    successor.release().await.unwrap();
-}

@@ -8,12 +8,12 @@ use leasehold_testkit::servers::RedisServer;
 use super::peer::Peer;
 
 /// How often scripts were called by clients.
-pub(super) fn calls(server: &RedisServer) -> u64 {
+pub(crate) fn calls(server: &RedisServer) -> u64 {
     calls_of(server, &["evalsha", "eval"])
 }
 
 /// How often any of `commands` was called, by clients or by scripts.
-fn calls_of(server: &RedisServer, commands: &[&str]) -> u64 {
+pub(super) fn calls_of(server: &RedisServer, commands: &[&str]) -> u64 {
     let info = server.cli(&["INFO", "commandstats"]);
     let count = |line: &str| {
         let (command, numbers) = line.strip_prefix("cmdstat_")?.split_once(":calls=")?;

@@ -13,6 +13,8 @@ use leasehold_testkit::{
 use leasehold_tests::holder::Holder;
 use tokio::runtime::Runtime;
 
+use crate::faults::modes::nothing_left;
+
 const PROGRAM: &str = env!("CARGO_BIN_EXE_crowd");
 const PROCESSES: usize = 8;
 const TASKS: usize = 8;
@@ -90,26 +92,7 @@ fn client_calls(server: &RedisServer) -> u64 {
         "client|id",
         "hello",
     ];
-    let info = server.cli(&["INFO", "commandstats"]);
-    let calls = info.lines().filter_map(|line| {
-        let (command, numbers) = line.strip_prefix("cmdstat_")?.split_once(":calls=")?;
-        sent.contains(&command)
-            .then_some(numbers.split_once(',')?.0)
-    });
-    calls.map(|count| count.parse::<u64>().unwrap()).sum()
-}
-
-/// Nothing is left once every lease is over.
-fn assert_clean(server: &RedisServer) {
-    let begun = Instant::now();
-    loop {
-        let keys = server.cli(&["KEYS", "*"]);
-        if keys.lines().all(|key| key.ends_with("~fence")) {
-            return;
-        }
-        assert!(begun.elapsed() < LONG, "left: {keys}");
-        thread::sleep(Duration::from_millis(50));
-    }
+    super::cost::calls_of(server, &sent)
 }
 
 #[test]
@@ -124,7 +107,7 @@ fn everybody_gets_its_turn_and_a_hand_off_costs_two_calls() {
     assert!(errors.is_empty(), "{errors:?}");
     assert_eq!(holds.len(), PROCESSES * TASKS * 32);
     let waited = begun.elapsed().as_secs();
-    assert_clean(&server);
+    nothing_left(&server);
     let calls = client_calls(&server);
     let grants = holds.len() as u64;
     eprintln!("{calls} calls for {grants} grants");
@@ -160,7 +143,7 @@ fn b11_everybody_gets_its_turn_though_pushes_are_lost() {
             let passed = before.count();
             assert!(passed <= 2 * PROCESSES * TASKS, "{passed} before {hold:?}");
         }
-        assert_clean(&server);
+        nothing_left(&server);
     }
 }
 
@@ -188,7 +171,7 @@ fn b12_nobody_is_left_behind_by_kills_restarts_and_cut_connections() {
     let (holds, errors) = collect(&crowd, &[0, 1]);
     assert!(holds.len() >= (PROCESSES - 2) * TASKS * 12);
     eprintln!("{} grants, errors told: {errors:?}", holds.len());
-    assert_clean(&server);
+    nothing_left(&server);
 }
 
 /// The next in line holds soon after the lease of a killed holder ends. A busy machine only makes

@@ -4,7 +4,7 @@
 
 mod access;
 mod cluster;
-mod cost;
+pub(crate) mod cost;
 mod crowd;
 mod differential;
 mod failover;

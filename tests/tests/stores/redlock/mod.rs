@@ -16,7 +16,7 @@ use leasehold::{
     },
 };
 use leasehold_testkit::servers::RedisServer;
-use leasehold_tests::topology;
+use leasehold_tests::{is_deep, topology};
 
 mod chaos;
 mod contention;
@@ -55,18 +55,7 @@ impl Nodes {
 
     /// How many scripts the nodes have run.
     fn calls(&self) -> u64 {
-        let of = |server: &RedisServer| {
-            let stats = server.cli(&["INFO", "commandstats"]);
-            let calls = |line: &str| {
-                line.strip_prefix("cmdstat_evalsha:calls=")?
-                    .split(',')
-                    .next()?
-                    .parse()
-                    .ok()
-            };
-            stats.lines().find_map(calls).unwrap_or(0_u64)
-        };
-        self.0.0.iter().map(of).sum()
+        self.0.0.iter().map(crate::redis::cost::calls).sum()
     }
 
     /// Waits until the node at `at` has given a lock, if it has forgotten that it ever did.
@@ -118,11 +107,6 @@ async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
         assert!(begun.elapsed() < Duration::from_secs(60), "not: {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-}
-
-/// Whether longer runs are wanted.
-fn is_deep() -> bool {
-    std::env::var_os("LEASEHOLD_DEEP").is_some()
 }
 
 /// How much of something is done, normally and in the deep tier.

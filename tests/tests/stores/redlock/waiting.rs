@@ -2,20 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use leasehold::{Client, ErrorKind, Renew};
-use leasehold_testkit::{proxy::Proxy, servers::RedisServer};
+use leasehold::{ErrorKind, Renew};
 
-use super::{Nodes, until};
-
-/// How many commands the server has carried out, without those that a test gives.
-fn calls(server: &RedisServer) -> u64 {
-    let stats = server.cli(&["INFO", "commandstats"]);
-    let line = stats
-        .lines()
-        .find_map(|line| line.strip_prefix("cmdstat_evalsha:calls="));
-    let digits = line.and_then(|rest| rest.split(',').next());
-    digits.map_or(0, |digits| digits.parse().unwrap())
-}
+use super::Nodes;
+use crate::redis::cost::calls;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b07_validity_counts_from_the_attempt_that_won() {
@@ -34,28 +24,6 @@ async fn b07_validity_counts_from_the_attempt_that_won() {
     let (guard, left) = waiter.await.unwrap();
     assert!(left > ttl / 20 && left <= ttl * 99 / 100, "{left:?}");
     drop(guard);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b07_a_lock_that_comes_too_late_is_given_back() {
-    let nodes = Nodes::start(3);
-    let mut proxies = Vec::new();
-    for server in &nodes.0.0 {
-        proxies.push(Proxy::start(server.address()).await);
-    }
-    let addresses: Vec<String> = proxies.iter().map(|it| it.address().to_string()).collect();
-    let url = format!("redlock://{}", addresses.join(","));
-    let client = Client::connect(&url).await.unwrap();
-    proxies
-        .iter()
-        .for_each(|proxy| proxy.delay(Duration::from_millis(200)));
-    let lock = client.lock("late").with_ttl(Duration::from_millis(300));
-    let error = lock.try_acquire().await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-    until("nothing is left", async || {
-        nodes.values("late").iter().all(|value| value == "(nil)")
-    })
-    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,12 +1,11 @@
 //! MariaDB.
 
-use std::sync::OnceLock;
-
 use leasehold::backend::{
     mysql::{Config, Mysql},
     register::Register,
 };
 use leasehold_testkit::{proxy::Proxy, servers::MariadbServer};
+use leasehold_tests::topology::shared::mariadb;
 use sqlx::{AssertSqlSafe, Connection, MySqlConnection, Row};
 use tokio::task::JoinSet;
 
@@ -18,14 +17,9 @@ struct Database {
     admin: MySqlConnection,
 }
 
-fn shared_server() -> &'static MariadbServer {
-    static SERVER: OnceLock<MariadbServer> = OnceLock::new();
-    SERVER.get_or_init(MariadbServer::start)
-}
-
 impl Database {
     async fn new(name: &str) -> Self {
-        Self::on(shared_server(), name).await
+        Self::on(mariadb().0, name).await
     }
 
     async fn on(server: &MariadbServer, name: &str) -> Self {
@@ -173,8 +167,8 @@ async fn an_altered_table_is_reported_with_the_statement_that_fixes_it() {
 #[tokio::test]
 async fn a_client_cut_off_in_a_transaction_does_not_block_the_name() {
     let mut db = Database::new("cut").await;
-    let proxy = Proxy::start(shared_server().address()).await;
-    let url = format!("{}_cut", shared_server().url_at(proxy.address()));
+    let proxy = Proxy::start(mariadb().0.address()).await;
+    let url = format!("{}_cut", mariadb().0.url_at(proxy.address()));
     let cut_off = Client::connect(&url).await.unwrap();
     db.run(
         "DO GET_LOCK('cut', 0); CREATE TRIGGER pause BEFORE UPDATE ON leasehold_locks FOR EACH ROW \

@@ -15,7 +15,6 @@ mod access;
 mod counter;
 mod session;
 
-const HOLDER: &str = env!("CARGO_BIN_EXE_holder");
 const ACTOR: &str = env!("CARGO_BIN_EXE_actor");
 const HISTORIES: &str = env!("CARGO_TARGET_TMPDIR");
 
@@ -29,10 +28,6 @@ fn three(sync_limit: u32) -> ZooKeeperEnsemble {
         ..ZooKeeperOptions::default()
     };
     ZooKeeperEnsemble::start_with(3, &options)
-}
-
-fn deep() -> bool {
-    std::env::var_os("LEASEHOLD_DEEP").is_some()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -68,22 +63,10 @@ async fn a_restarted_server_keeps_the_lock() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b12_the_lock_of_a_killed_process_passes_on() {
-    let site = Site::new(ZooKeeperEnsemble::start(1)).await;
-    cluster::clients::a_holder_and_a_waiter_are_killed(&site, HOLDER).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn b01_b22_stopped_processes_are_told_and_harm_nobody() {
-    let site = Site::new(ZooKeeperEnsemble::start(1)).await;
-    cluster::clients::a_holder_and_a_waiter_are_stopped(&site, HOLDER).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b20_any_one_of_three_servers_may_be_gone() {
     let mut site = Site::with_ttl(three(10), LONG).await;
     cluster::outage::one_server_at_a_time_is_gone(&mut site).await;
-    if deep() {
+    if leasehold_tests::is_deep() {
         cluster::outage::all_servers_are_restarted(&mut site).await;
     }
 }
