@@ -7,6 +7,12 @@ use std::{
 
 use leasehold_core::{Instant, Ttl};
 
+use super::admission::MIN_WINDOW;
+
+/// After so many slow requests without any response, the store counts as overloaded. Replacing
+/// more of them could keep it so busy that every request times out, indefinitely.
+const MAX_HUNG: usize = 4 * MIN_WINDOW;
+
 /// How the queueing delay of a request compares with the timeout of a renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Latency {
@@ -29,6 +35,8 @@ struct Observed {
     lowest: Option<Duration>,
     /// The latency of the last response was not low.
     is_loaded: bool,
+    /// Slow requests since the last response.
+    hung: usize,
     /// Timeouts of requests sent before this are attributed to a shard, not to load.
     excused_until: Option<Instant>,
 }
@@ -54,6 +62,7 @@ impl Latencies {
         let (mut seen, took) = (self.observed(), now - sent);
         seen.lowest = Some(seen.lowest.unwrap_or(took).min(took));
         let latency = seen.classify(took, ttl);
+        seen.hung = 0;
         seen.is_loaded = latency != Latency::Low;
         if !seen.is_loaded {
             // It overtook the earlier requests that are still in flight.
@@ -80,9 +89,11 @@ impl Latencies {
         self.observed().baseline(ttl) + target(ttl)
     }
 
-    /// Whether load explains a slow request. Otherwise it probably hangs.
+    /// Records a slow request, and says whether load explains it. Otherwise it probably hangs.
     pub(super) fn is_loaded(&self) -> bool {
-        self.observed().is_loaded
+        let mut seen = self.observed();
+        seen.hung = seen.hung.saturating_add(1);
+        seen.is_loaded || seen.hung > MAX_HUNG
     }
 
     fn observed(&self) -> MutexGuard<'_, Observed> {
