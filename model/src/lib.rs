@@ -12,6 +12,8 @@
 //!   both believe.
 //! - [`register`] has a store that only replaces values, and clients that do the rest, each by a
 //!   clock of its own. Two holders never both believe, and what a dead one held comes free.
+//! - [`sequence`] restates PostgreSQL's statements step by step, with a failover that loses
+//!   commits. Fencing tokens rise.
 //!
 //! Each model can be broken on purpose, one rule or assumption at a time. [`checks`] lists what
 //! must hold and what must be found: a model that finds nothing when it should proves nothing.
@@ -23,5 +25,6 @@ pub mod checks;
 
 pub mod losses;
 pub mod register;
+pub mod sequence;
 pub mod timed;
 pub mod tokens;

@@ -1,6 +1,6 @@
 //! The quick form of what `cargo xtask model` does at length.
 
-use leasehold_model::checks::{Effort, Report, losses, register, timed, tokens};
+use leasehold_model::checks::{Effort, Report, losses, register, sequence, timed, tokens};
 
 fn none_complains(reports: Vec<Report>) {
     assert!(!reports.is_empty());
@@ -47,4 +47,14 @@ fn validity_never_overlaps_where_clients_do_the_store_s_part() {
 #[test]
 fn each_broken_rule_of_the_register_is_found_out() {
     none_complains(register::found_broken(Effort::Quick));
+}
+
+#[test]
+fn fencing_tokens_rise_across_batches_and_lost_commits() {
+    none_complains(sequence::hold(Effort::Quick));
+}
+
+#[test]
+fn each_broken_rule_of_the_sequence_is_caught() {
+    none_complains(sequence::found_broken(Effort::Quick));
 }

@@ -11,6 +11,7 @@ use stateright::{Checker, Expectation, HasDiscoveries, Model};
 
 pub mod losses;
 pub mod register;
+pub mod sequence;
 pub mod timed;
 pub mod tokens;
 
