@@ -12,7 +12,7 @@ use std::{
 
 use leasehold::{
     backend::{
-        Backend as _, ClientId, Failure,
+        Attempt, Backend as _, ClientId, Failure,
         register::{
             Change, Found, Listener, Register, RegisterStore, Settings, TOKENS_A_WRITE, Written,
         },
@@ -20,10 +20,18 @@ use leasehold::{
     clock::Clock,
     random::Random,
 };
-use leasehold_testkit::sim::{
-    self, Event, Lives, Mutant, Outcome, Plan, Setting, Stage, Weather, dice::Dice,
+use leasehold_core::{Label, Mode, Name, Owner, Request, Ttl, Wait};
+use leasehold_testkit::{
+    checker::Expect,
+    sim::{self, Event, Faults, Lives, Mutant, Outcome, Plan, Setting, Stage, Weather, dice::Dice},
 };
-use tokio::{sync::oneshot, time::sleep};
+use tokio::{sync::oneshot, task::JoinSet, time::sleep};
+
+pub use self::scenario::Scenario;
+use self::session::Session;
+
+mod scenario;
+mod session;
 
 /// How long a waiter counts as alive that is not heard from.
 const LONGEST_PATIENCE: Duration = Duration::from_secs(9);
@@ -31,6 +39,14 @@ const LONGEST_PATIENCE: Duration = Duration::from_secs(9);
 /// Plays `plan` on a driver as it is or one that is broken on purpose.
 #[must_use]
 pub fn play(mut plan: Plan, mutant: Option<Mutant>) -> Outcome {
+    let expect = adapt(&mut plan);
+    sim::run_on(plan, &expect, mutant, |it| {
+        Archive::new(it, Server::default())
+    })
+}
+
+/// Fits `plan` to a register, and returns what the checker may expect.
+fn adapt(plan: &mut Plan) -> Expect {
     // Whoever measures how long others have held needs a clock that runs evenly: one that leaps
     // alone is broken, while all leap when the machine sleeps that they run on.
     plan.events
@@ -43,7 +59,17 @@ pub fn play(mut plan: Plan, mutant: Option<Mutant>) -> Outcome {
     let mut expect = plan.expect();
     let more = plan.call_timeout * 4 + Duration::from_secs(1);
     expect.idle = expect.idle.map(|idle| idle + more);
-    sim::run_on(plan, &expect, mutant, Archive::new)
+    expect
+}
+
+/// How the server differs from a plain register.
+#[derive(Clone, Copy, Debug, Default)]
+struct Server {
+    /// Requests are batched, and each row takes this long.
+    batches: Option<Duration>,
+    loses_commits: bool,
+    /// The waiters of a crashed process fill the first name's queue.
+    starts_full: bool,
 }
 
 /// The values, and the ways of the clients to them.
@@ -56,6 +82,7 @@ pub struct Archive {
 
 #[derive(Debug)]
 struct Shelf {
+    server: Server,
     clock: Clock,
     /// Whether a read says how old a value is.
     has_clock: bool,
@@ -69,6 +96,10 @@ struct Values {
     /// Each with the number of its write, and when that was.
     values: BTreeMap<String, (u64, String, leasehold_core::Instant)>,
     number: u64,
+    /// The current number serves all rows.
+    in_batch: bool,
+    /// Drawn after the last failover.
+    floor: u64,
 }
 
 /// One client's way to the values.
@@ -80,10 +111,11 @@ pub struct Way {
     lives: Arc<Lives>,
     dice: Dice,
     patience: Duration,
+    session: Arc<Session>,
 }
 
 impl Archive {
-    fn new(setting: &Setting) -> Self {
+    fn new(setting: &Setting, server: Server) -> Self {
         let dice = Dice::new(setting.plan.seed ^ 0xa6c4);
         for clock in &setting.clocks[1..] {
             // All rates are within the allowance for two clocks.
@@ -91,6 +123,7 @@ impl Archive {
         }
         Self {
             shelf: Arc::new(Shelf {
+                server,
                 clock: setting.clocks[0].clone(),
                 has_clock: dice.chance(500),
                 values: Mutex::default(),
@@ -109,7 +142,28 @@ impl Archive {
             lives: Arc::clone(&self.setting.lives),
             dice: Dice::new(self.setting.plan.seed.rotate_left(17) ^ client as u64),
             patience: self.setting.plan.call_timeout,
+            session: Arc::default(),
         }
+    }
+
+    /// Queues waiters until one is turned away. They expire after a second, before their holder.
+    async fn fill(&self) {
+        let mut way = self.way(0);
+        way.weather = Arc::new(Weather::new(Faults::default()));
+        let settings = Settings::new().with_clock(self.shelf.clock.clone());
+        let settings = settings.with_random(Random::seeded(u64::MAX));
+        let store = Arc::new(RegisterStore::new(way, settings.with_machine("crashed")));
+        let attempts = (0..258).map(|number| {
+            let name = Name::new(self.setting.plan.names[0]).unwrap();
+            let owner = Owner::new(number, &ClientId::new(0), "", 1, &Label::default());
+            let ttl = Ttl::from_millis(1200).unwrap();
+            let mut request = Request::new(name, owner, Mode::Exclusive, ttl);
+            request.wait = Some(Wait::new(0, None, Duration::from_secs(1)));
+            let store = Arc::clone(&store);
+            async move { store.acquire(&request).await.unwrap() }
+        });
+        let answers = attempts.collect::<JoinSet<_>>().join_all().await;
+        assert!(answers.iter().any(|it| matches!(it, Attempt::Busy(_))));
     }
 }
 
@@ -117,6 +171,9 @@ impl Stage for Archive {
     type Way = RegisterStore<Way>;
 
     async fn enter(&self, client: usize) -> Self::Way {
+        if self.shelf.server.starts_full && client == 1 {
+            self.fill().await;
+        }
         let seed = self.setting.plan.seed.rotate_left(7) ^ client as u64;
         let settings = Settings::new()
             .with_clock(self.setting.clocks[client].clone())
@@ -135,7 +192,14 @@ impl Stage for Archive {
         }
     }
 
-    async fn trouble(&self) {}
+    async fn trouble(&self) {
+        let dice = Dice::new(self.setting.plan.seed ^ 0xfa11);
+        let end = self.shelf.clock.now().after(self.setting.plan.faults_end);
+        while self.shelf.server.loses_commits && self.shelf.clock.now() < end {
+            sleep(dice.millis(500)).await;
+            self.shelf.fail_over(dice.millis(1000)).await;
+        }
+    }
 
     fn clear(&self) {
         self.weather.clear();
@@ -145,6 +209,10 @@ impl Stage for Archive {
     async fn left(&self) -> Vec<(String, String)> {
         let settings = Settings::new().with_clock(self.setting.clocks[0].clone());
         let judge = RegisterStore::new(self.way(0), settings);
+        // Its first request may find that the server has changed.
+        if self.shelf.server.loses_commits {
+            let _ = judge.ping().await;
+        }
         let look = async || judge.list("", None).await.unwrap().entries;
         look().await;
         sleep(self.setting.plan.longest() + LONGEST_PATIENCE).await;
@@ -240,7 +308,7 @@ impl Register for Way {
 
     async fn read(&self, key: &str) -> Result<Option<Found<u64>>, Failure> {
         let key = key.to_owned();
-        self.carry(move |shelf| shelf.read(&key)).await
+        self.send(move |shelf| shelf.read(&key)).await
     }
 
     async fn open(&self, key: &str) -> Result<Option<Found<u64>>, Failure> {
@@ -251,7 +319,7 @@ impl Register for Way {
             }
             shelf.read(&key)
         };
-        self.carry(open).await
+        self.send(open).await
     }
 
     async fn write(&self, changes: &[Change<'_, u64>]) -> Result<Written<u64>, Failure> {
@@ -280,7 +348,7 @@ impl Register for Way {
             }
             Written::Done(versions)
         };
-        self.carry(write).await
+        self.send(write).await
     }
 
     fn writes_several(&self) -> bool {
@@ -310,7 +378,11 @@ impl Shelf {
     fn read(&self, key: &str) -> Option<Found<u64>> {
         let mut values = self.values.lock().unwrap();
         let (version, text, written) = values.values.get(key)?.clone();
-        let floor = if text.is_empty() { values.next() } else { 0 };
+        let floor = if text.is_empty() {
+            values.next()
+        } else {
+            values.floor
+        };
         Some(Found {
             version,
             text,
@@ -337,7 +409,9 @@ impl Shelf {
 
 impl Values {
     const fn next(&mut self) -> u64 {
-        self.number += TOKENS_A_WRITE;
+        if !self.in_batch {
+            self.number += TOKENS_A_WRITE;
+        }
         self.number
     }
 }

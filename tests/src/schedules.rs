@@ -6,7 +6,10 @@ use std::{fmt, ops::Range};
 
 use leasehold_testkit::sim::{self, Outcome, Plan};
 
-use crate::{registered, simulated::Setup};
+use crate::{
+    registered::{self, Scenario},
+    simulated::Setup,
+};
 
 /// A store that can be simulated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,19 +21,41 @@ pub enum Simulated {
     Register,
     /// The Redis backend, over connections to a server that runs the shipped scripts.
     Redis,
+    /// The register store, over a connection that batches like PostgreSQL's.
+    Batched(Scenario),
 }
 
 impl Simulated {
     /// All of them.
-    pub const ALL: [Self; 3] = [Self::Memory, Self::Register, Self::Redis];
+    pub const ALL: [Self; 7] = [
+        Self::Memory,
+        Self::Register,
+        Self::Redis,
+        Self::Batched(Scenario::Batches),
+        Self::Batched(Scenario::Failover),
+        Self::Batched(Scenario::Overflow),
+        Self::Batched(Scenario::Overload),
+    ];
 
-    /// How many schedules the tests play; about as long for each store.
+    /// How many schedules the tests play.
     #[must_use]
     pub const fn few(self) -> u64 {
         match self {
             Self::Memory => 2_000,
             Self::Register => 1_000,
             Self::Redis => 200,
+            Self::Batched(Scenario::Batches | Scenario::Failover) => 30,
+            Self::Batched(Scenario::Overflow) => 6,
+            Self::Batched(Scenario::Overload) => 2,
+        }
+    }
+
+    /// The schedule of `seed`.
+    #[must_use]
+    pub fn plan(self, seed: u64) -> Plan {
+        match self {
+            Self::Batched(scenario) => scenario.plan(seed),
+            _ => Plan::new(seed),
         }
     }
 
@@ -41,6 +66,7 @@ impl Simulated {
             Self::Memory => sim::run(plan, None),
             Self::Register => registered::play(plan, None),
             Self::Redis => Setup::default().play(plan),
+            Self::Batched(scenario) => scenario.play(plan),
         }
     }
 
@@ -49,13 +75,16 @@ impl Simulated {
     #[must_use]
     pub fn failure(self, seeds: Range<u64>) -> Option<String> {
         let fails = |outcome: &Outcome| !outcome.violations.is_empty();
-        let failed = sim::find(seeds, |seed| self.play(Plan::new(seed)), fails)?;
+        let failed = sim::find(seeds, |seed| self.play(self.plan(seed)), fails)?;
         let seed = failed.plan.seed;
-        let smallest = sim::smallest(failed, |plan| self.play(plan));
+        let report = match self {
+            // Too large to shrink or to print.
+            Self::Batched(Scenario::Overload) => failed.violations[0].to_string(),
+            _ => sim::smallest(failed, |plan| self.play(plan)).report(),
+        };
         Some(format!(
-            "{}\nThis is what is left of schedule {seed}. All of it: \
-             cargo xtask simulate --store {self} --seed {seed}",
-            smallest.report()
+            "{report}\nThis is what is left of schedule {seed}. All of it: \
+             cargo xtask simulate --store {self} --seed {seed}"
         ))
     }
 
@@ -69,7 +98,7 @@ impl Simulated {
     /// The same seed is the same schedule, to the last message.
     pub fn replays(self) {
         for seed in 0..20 {
-            let records = || self.play(Plan::new(seed)).records;
+            let records = || self.play(self.plan(seed)).records;
             assert_eq!(records(), records(), "{seed}");
         }
     }
@@ -81,6 +110,10 @@ impl fmt::Display for Simulated {
             Self::Memory => "memory",
             Self::Register => "register",
             Self::Redis => "redis",
+            Self::Batched(Scenario::Batches) => "batches",
+            Self::Batched(Scenario::Failover) => "failover",
+            Self::Batched(Scenario::Overflow) => "overflow",
+            Self::Batched(Scenario::Overload) => "overload",
         })
     }
 }

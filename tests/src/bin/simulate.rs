@@ -8,13 +8,13 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use leasehold_testkit::sim::Plan;
 use leasehold_tests::schedules::Simulated;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let Some(Wanted { stores, seed, span }) = wanted(&arguments) else {
-        eprintln!("usage: simulate [--store memory|register|redis] [--minutes N | --seed N]");
+        let stores = Simulated::ALL.map(|it| it.to_string()).join("|");
+        eprintln!("usage: simulate [--store {stores}] [--minutes N | --seed N]");
         return ExitCode::from(2);
     };
     let failed = match seed {
@@ -56,7 +56,7 @@ fn wanted(arguments: &[String]) -> Option<Wanted> {
 fn show(stores: &[Simulated], seed: u64) -> bool {
     let mut failed = false;
     for store in stores {
-        let outcome = store.play(Plan::new(seed));
+        let outcome = store.play(store.plan(seed));
         println!("{store}: {}", outcome.report());
         failed |= !outcome.violations.is_empty();
     }

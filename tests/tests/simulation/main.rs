@@ -11,6 +11,7 @@ mod memory;
 mod once_per;
 mod redis;
 mod register;
+mod scenarios;
 
 /// As many schedules as a normal run has time for; `LEASEHOLD_DEEP` is how many times as many more.
 fn seeds(store: Simulated) -> Range<u64> {

@@ -23,6 +23,8 @@ pub struct Plan {
     pub ttls: Vec<u64>,
     /// Holders do not renew, and hold on until they are told that they lost.
     pub overrun: bool,
+    /// The minimum duration of each piece of work under a lock.
+    pub work: Duration,
     /// How long one request may take.
     pub call_timeout: Duration,
     /// What goes wrong on the way to the store and back.
@@ -107,6 +109,7 @@ impl Plan {
                 vec![30_000],
             ]),
             overrun: dice.chance(100),
+            work: Duration::ZERO,
             call_timeout: dice.pick(&[200, 1000, 5000].map(Duration::from_millis)),
             faults: Faults {
                 latency: dice.pick(&[0, 1, 5, 20]),

@@ -19,6 +19,7 @@ pub(super) struct Worker {
     pub(super) ttls: Vec<u64>,
     rounds: u32,
     overrun: bool,
+    work: Duration,
     pub(super) calm: bool,
     /// The number of its current acquisition.
     pub(super) op: u64,
@@ -41,10 +42,11 @@ impl Worker {
             client: client.clone(),
             other: other.clone(),
             history: history.clone(),
-            names: plan.names.clone(),
+            names: share(&plan.names, number),
             ttls: plan.ttls.clone(),
             rounds: plan.rounds,
             overrun: plan.overrun,
+            work: plan.work,
             calm: plan.is_calm(),
             op: 0,
             process: format!("c{}", number % plan.clients + 1),
@@ -116,7 +118,7 @@ impl Worker {
                 150
             };
             let least = if self.overrun { ttl * 2 } else { 0 };
-            let span = Duration::from_millis(least) + dice.millis(most);
+            let span = self.work + Duration::from_millis(least) + dice.millis(most);
             if self.is_lost(&guard, &self.client, span).await {
                 break;
             }
@@ -241,4 +243,14 @@ impl Worker {
     fn note(&self, what: What) {
         self.history.record(&self.process, self.op, what);
     }
+}
+
+/// The names that a task uses: all of them, or two if there are too many to lock at once.
+fn share(names: &[&'static str], number: usize) -> Vec<&'static str> {
+    if names.len() <= 128 {
+        return names.to_vec();
+    }
+    [number, number + 1]
+        .map(|at| names[at % names.len()])
+        .into()
 }
