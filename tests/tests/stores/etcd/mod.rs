@@ -16,6 +16,7 @@ mod batches;
 mod compaction;
 mod cost;
 mod orphan;
+mod serial;
 
 const ACTOR: &str = env!("CARGO_BIN_EXE_actor");
 const HISTORIES: &str = env!("CARGO_TARGET_TMPDIR");
