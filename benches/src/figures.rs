@@ -38,13 +38,18 @@ impl Run {
 
 /// The times that another program prints: one per line, in nanoseconds.
 pub(crate) fn printed_by(command: &mut Command) -> Result<Vec<Duration>> {
+    let nanos = numbers_from(command)?;
+    Ok(nanos.into_iter().map(Duration::from_nanos).collect())
+}
+
+/// The numbers that a program prints, one per line.
+pub(crate) fn numbers_from(command: &mut Command) -> Result<Vec<u64>> {
     let output = command.output();
     let output = output.with_context(|| format!("cannot start {command:?}"))?;
     let complaint = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{command:?}: {complaint}");
     let text = String::from_utf8(output.stdout)?;
-    let times = text.lines().map(|it| Ok(Duration::from_nanos(it.parse()?)));
-    times.collect()
+    text.lines().map(|it| Ok(it.parse()?)).collect()
 }
 
 /// A figure of a [`Run`].

@@ -76,7 +76,8 @@ async fn run(arguments: &[String]) -> Result<()> {
     let mut report = Report::new(rounds);
     if filters == ["packages"] {
         packages::measure(&mut report)?;
-        return report::write_section("packages", &report.summary()?);
+        let text = format!("{}\n\n{}", report.summary()?, packages::memory()?);
+        return report::write_section("packages", &text);
     }
     let selects =
         |filter: &str, part: &str| part == filter || part.split('/').any(|it| it == filter);

@@ -60,7 +60,10 @@ await {
   },
   async memory() {
     for (let tenth = 0; tenth < 10; tenth++) {
-      for (let number = 0; number < span / 10; number++) await hold(now, `bench/${tenth}/${number}`)
+      for (let first = 0; first < span / 10; first += 50) {
+        const names = Array.from({ length: 50 }, (_, it) => `bench/${tenth}/${first + it}`)
+        await Promise.all(names.map((name) => hold(now, name)))
+      }
       samples.push(process.resourceUsage().maxRSS)
     }
   },

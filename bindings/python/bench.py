@@ -72,8 +72,8 @@ async def waiter():
 
 async def memory():
     for tenth in range(10):
-        for number in range(int(span) // 10):
-            await hold(name=f"bench/{tenth}/{number}")
+        for first in range(0, int(span) // 10, 50):
+            await asyncio.gather(*(hold(name=f"bench/{tenth}/{first + it}") for it in range(50)))
         print(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss)
 
 
