@@ -34,7 +34,12 @@ fn python_frameworks() {
 
 #[test]
 fn node_suite() {
-    on_redis(node().args(["--test", "test/locks.test.mjs", "test/process.test.mjs"]));
+    on_redis(node().args([
+        "--test",
+        "test/arguments.test.mjs",
+        "test/locks.test.mjs",
+        "test/process.test.mjs",
+    ]));
 }
 
 #[test]

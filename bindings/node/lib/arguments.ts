@@ -40,7 +40,15 @@ function entries(options: object | undefined, extra: readonly never[]): [string,
   if (options === undefined) return []
   if (tag(options) !== 'Object')
     throw new TypeError(`expected an options object, not ${tag(options)}`)
-  return Object.entries(options)
+  const keys = new Set(Object.keys(options))
+  // Inherited defaults and a class's getters count, but not its methods or those of `Object`.
+  const parent = Object.getPrototypeOf
+  for (let it = parent(options); it && parent(it); it = parent(it)) {
+    for (const key of Object.getOwnPropertyNames(it)) {
+      if (typeof Reflect.get(options, key) !== 'function') keys.add(key)
+    }
+  }
+  return Array.from(keys, (key) => [key, Reflect.get(options, key)])
 }
 
 /** Replaces what JSON would drop or turn into `null` with a value that the addon refuses. */

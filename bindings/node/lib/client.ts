@@ -52,13 +52,15 @@ export class Client implements AsyncDisposable {
   }
 
   /** Reports who holds a lock and how many wait for it. */
-  async inspect(name: string): Promise<Status> {
-    return JSON.parse(await settle(this.#native.inspect(lockName(name))))
+  async inspect(name: string, options?: Abortable, ...extra: never[]): Promise<Status> {
+    const signal = signalOf(options, extra)
+    return JSON.parse(await settle(this.#native.inspect(lockName(name)), signal))
   }
 
   /** Connects if necessary, and rejects unless the store responds. */
-  async ping(): Promise<void> {
-    await settle(this.#native.ping())
+  async ping(options?: Abortable, ...extra: never[]): Promise<void> {
+    const signal = signalOf(options, extra)
+    await settle(this.#native.ping(), signal)
   }
 
   /** Makes the holders of a lock lose it. For tests on `memory:`. */
@@ -95,8 +97,9 @@ export class Election {
   }
 
   /** The current leader, if there is one. */
-  async leader(): Promise<Leader | null> {
-    return JSON.parse(await settle(this.#client.leader(this.#name)))
+  async leader(options?: Abortable, ...extra: never[]): Promise<Leader | null> {
+    const signal = signalOf(options, extra)
+    return JSON.parse(await settle(this.#client.leader(this.#name), signal))
   }
 
   /** Yields the current leader and then each change. Polls twice a second. */

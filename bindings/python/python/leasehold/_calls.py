@@ -99,7 +99,6 @@ def is_exiting() -> bool:
     return _exiting
 
 
-@atexit.register
 def _close_all() -> None:
     global _exiting
     _exiting = True
@@ -114,11 +113,25 @@ def _close_all() -> None:
     _native.close_all()
 
 
+class _LastExitHandler:
+    """Closes when `atexit` drops its handlers: after all have run, since they may need locks."""
+
+    has_run = False  # `multiprocessing` also drops them, unrun, in a new child
+
+    def __call__(self) -> None:
+        self.has_run = True
+
+    def __del__(self) -> None:
+        if self.has_run:
+            _close_all()
+
+
 def _before_fork() -> None:
     if _logging_started:  # otherwise this process has no background thread
         _native.before_fork()
 
 
+atexit.register(_LastExitHandler())
 os.register_at_fork(before=_before_fork, after_in_parent=_native.after_fork)
 os.register_at_fork(after_in_child=_logging_started.clear)
 os.register_at_fork(after_in_child=_ports.clear)

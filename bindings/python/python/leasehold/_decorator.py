@@ -2,8 +2,9 @@
 
 import functools
 import re
+import sys
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Generator, Iterator
-from contextlib import contextmanager
+from contextlib import AsyncContextDecorator, ContextDecorator, contextmanager
 from contextvars import ContextVar
 from string import Formatter
 from typing import Any, ParamSpec, TypeVar, cast, overload
@@ -15,6 +16,8 @@ from ._lock import Lock
 P = ParamSpec("P")
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
+
+_DEFERRED = (Generator, AsyncGenerator, ContextDecorator, AsyncContextDecorator)
 
 _current: ContextVar[Guard] = ContextVar("leasehold.guard")
 
@@ -119,12 +122,16 @@ async def _run_async(guard: Guard, work: Callable[[], Awaitable[T]]) -> T:
 
 
 def _finished(result: T) -> T:
-    if isinstance(result, Coroutine | Generator | AsyncGenerator):
-        if isinstance(result, Coroutine):
-            result.close()
-        kind = type(result).__name__
-        raise TypeError(f"the function returned a {kind}, which would run after the release")
-    return result
+    """Refuses work that is still to come. Other awaitables, such as ORM rows, are data."""
+    asyncio, value = sys.modules.get("asyncio"), cast(Any, result)
+    if isinstance(value, Coroutine):
+        value.close()
+    elif asyncio and isinstance(value, asyncio.Future) and not value.done():
+        value.cancel()
+    elif not isinstance(value, _DEFERRED):
+        return result
+    kind = type(result).__name__
+    raise TypeError(f"the function returned a {kind}, which would run after the release")
 
 
 @contextmanager

@@ -53,7 +53,14 @@ class Lock:
         return guard
 
     def __exit__(self, *exception: Any) -> None:
-        self._leave(sys._getframe(1)).__exit__(*exception)
+        guard = None
+        try:
+            guard = self._leave(sys._getframe(1))
+            guard.__exit__(*exception)
+        except BaseException:
+            # A signal handler can raise between any two steps.
+            (guard or self._leave(sys._getframe(1)))._release(succeeded=False)
+            raise
 
     async def __aenter__(self) -> Guard:
         block = (sys._getframe(1), _task_or_thread())
@@ -78,6 +85,8 @@ class Lock:
             wrapped = [it for it in blocks if blocks[it][0].f_locals.get("self") is wrapper]
             candidates = wrapped or list(blocks)
             found = [it for it in candidates if blocks[it][1] == context or len(candidates) == 1]
+            if len(found) > 1 and not wrapped:
+                found.clear()  # a guess could release a block that is still running
         if not found:
             raise RuntimeError("cannot tell which block ends here: use `with lock.acquire():`")
         del self._blocks[found[-1]]

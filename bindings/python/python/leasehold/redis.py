@@ -78,6 +78,7 @@ class Lock:
             raise Invalid("a custom token is not supported: each acquisition has a unique owner")
         wait = self.blocking_timeout if blocking_timeout is None else blocking_timeout
         blocks = self.blocking if blocking is None else blocking
+        wait = None if wait is None or wait == float("inf") else max(wait, 0)
         options = LockOptions(wait=wait if blocks else 0)
         if self.timeout and self.timeout > _MAX_TTL:
             options["at_most"] = self.timeout
@@ -100,6 +101,8 @@ class Lock:
         if not self.timeout:
             kind = LockError if self.timeout is None else LockNotOwnedError
             raise _error(kind, "cannot extend a lock that has no timeout", self.name)
+        if self.timeout > _MAX_TTL:
+            raise _error(LockError, "cannot extend a timeout of more than 24 h", self.name)
         with _redis_errors(self.name):
             guard.extend(max(additional_time + (0 if replace_ttl else guard.remaining), _MIN_TTL))
         return True
