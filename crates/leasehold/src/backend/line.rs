@@ -109,12 +109,8 @@ pub(crate) trait Steps: fmt::Debug + Send + Sync + Sized + 'static {
     /// Which of these are there as they were.
     fn check(&self, entries: &[Entry]) -> impl Future<Output = Result<Vec<bool>, Failure>> + Send;
 
-    /// The queue of a name at least up to this entry, or without it if it is gone.
-    fn find(
-        &self,
-        name: &Name,
-        entry: &Entry,
-    ) -> impl Future<Output = Result<Queue, Failure>> + Send;
+    /// The queue of a name, at least as recent as what this client has written or been told.
+    fn find(&self, name: &Name) -> impl Future<Output = Result<Queue, Failure>> + Send;
 
     /// Returns when what is waited for may have changed; a hint, which may come too often.
     fn watch(&self, name: &Name, blocker: &Blocker) -> impl Future<Output = ()> + Send;

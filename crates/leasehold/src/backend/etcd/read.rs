@@ -4,7 +4,7 @@ use leasehold_core::Mode;
 
 use super::{
     keys::{Prefix, Suffix},
-    wire::{KeyValue, RangeResponse},
+    wire::KeyValue,
 };
 use crate::backend::{
     common::text::printable,
@@ -25,28 +25,7 @@ pub(super) fn queue(prefix: &Prefix, name: &str, revision: i64, kvs: Vec<KeyValu
         name: name.into(),
         revision,
         entries,
-        skipped: 0,
     }
-}
-
-/// The queue as one sees it that came last and wants to hold alone: those in front, and the one
-/// before it. None if that cannot be told from these: keys of names below this one are in between,
-/// or all that were read hold together.
-pub(super) fn from_behind(
-    prefix: &Prefix,
-    name: &str,
-    revision: i64,
-    first: &RangeResponse,
-    last: &RangeResponse,
-) -> Option<Queue> {
-    let mut kvs = first.kvs.clone();
-    let is_new = |kv: &&KeyValue| first.kvs.iter().all(|it| it.key != kv.key);
-    kvs.extend(last.kvs.iter().filter(is_new).cloned());
-    let (read, count) = (kvs.len(), usize::try_from(first.count).ok()?);
-    let mut queue = queue(prefix, name, revision, kvs);
-    queue.skipped = count.checked_sub(read)?;
-    let is_clear = queue.skipped == 0 || queue.holders() < first.kvs.len();
-    (queue.entries.len() == read && is_clear).then_some(queue)
 }
 
 fn entry(suffix: Suffix, kv: KeyValue) -> Option<Entry> {
@@ -83,29 +62,6 @@ fn entry(suffix: Suffix, kv: KeyValue) -> Option<Entry> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn who_comes_last_sees_the_first_and_the_one_in_front() {
-        let kv = |created: i64, name: &str| KeyValue {
-            key: format!("lock/{name}/{created:x}").into_bytes(),
-            created,
-            modified: created,
-            value: Vec::new(),
-            lease: created,
-        };
-        let range = |kvs: Vec<KeyValue>| RangeResponse {
-            kvs,
-            count: 9,
-            ..RangeResponse::default()
-        };
-        let see =
-            |first, last| from_behind(&Prefix::default(), "n", 9, &range(first), &range(last));
-        let queue = see(vec![kv(1, "n"), kv(2, "n")], vec![kv(9, "n"), kv(8, "n")]).unwrap();
-        let created: Vec<i64> = queue.entries.iter().map(|entry| entry.created).collect();
-        assert_eq!((&created[..], queue.skipped), (&[1, 2, 8, 9][..], 5));
-        let below = see(vec![kv(1, "n"), kv(2, "n")], vec![kv(9, "n"), kv(8, "n/b")]);
-        assert_eq!(below, None);
-    }
 
     #[test]
     fn a_foreign_entry_holds_alone_and_data_is_none() {

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use leasehold_core::{Instant, Mode, Name, Ttl};
+use leasehold_core::{Instant, Name, Ttl};
 
 use super::{
     batch::Batcher,
@@ -11,8 +11,8 @@ use super::{
     members::{Reply, Trouble},
     read,
     store::{
-        Store, created_at, delete, first, get, last, nested, nothing_after, put, range_of,
-        revision, single, txn_of, unchanged, whole,
+        Store, created_at, delete, first, get, nested, nothing_after, put, range_of, revision,
+        single, txn_of, unchanged, whole,
     },
     watch::{News, Watcher},
     wire::{RangeResponse, TxnRequest, TxnResponse},
@@ -33,9 +33,6 @@ const AGAIN: Duration = Duration::from_secs(1);
 
 /// How many entries are compared in one transaction.
 const BATCH: usize = 100;
-
-/// How much of a queue is read by one that wants to hold alone: it holds only when it is first.
-const FIRST: i64 = 4;
 
 /// The keys of an etcd.
 #[derive(Debug)]
@@ -115,7 +112,7 @@ impl Steps for Keys {
         };
         let now = revision(answer.header.as_ref())?;
         let names: Vec<Name> = new.iter().map(|new| new.name.clone()).collect();
-        let queues = self.queues_after(new, &names, on, &answer, now).await?;
+        let queues = self.queues_after(new, &names, on, &answer, now)?;
         let own = |(queue, new): (&Queue, &New<Hook>)| {
             let mut entries = queue.entries.iter();
             entries.find(|entry| entry.is_of(&new.form.owner)).cloned()
@@ -235,23 +232,7 @@ impl Steps for Keys {
         Ok(there)
     }
 
-    async fn find(&self, name: &Name, entry: &Entry) -> Result<Queue, Failure> {
-        if entry.mode == Mode::Exclusive {
-            let span = self.store.prefix.queue(name.as_str());
-            let txn = TxnRequest {
-                success: vec![get(single(entry.key.as_bytes())), get(first(span, FIRST))],
-                ..TxnRequest::default()
-            };
-            let answer = self.store.txn(&txn).await?.value;
-            let now = revision(answer.header.as_ref())?;
-            let is_there = !range_of(&answer.responses, 0)?.kvs.is_empty();
-            let range = range_of(&answer.responses, 1)?;
-            let queue = self.queue(name, now, range);
-            let is_far = is_there && range.more && queue.place(&entry.key).is_none();
-            if !is_far {
-                return Ok(queue);
-            }
-        }
+    async fn find(&self, name: &Name) -> Result<Queue, Failure> {
         let queues = self.read(std::slice::from_ref(name), false).await?;
         Ok(queues.into_iter().next().unwrap_or_default())
     }
@@ -316,29 +297,22 @@ impl Keys {
                 new.bond.whole.id(),
             ));
             txn.failure.push(match on {
-                On::Any => {
-                    let mut success = vec![put(&key, new.form.write(), new.bond.waiting().id())];
-                    if new.form.mode == Mode::Exclusive {
-                        let ends = [first(span.clone(), FIRST), last(span.clone(), 2)];
-                        success.extend(ends.map(get));
-                    } else {
-                        success.push(get(whole(span.clone())));
-                    }
-                    nested(TxnRequest {
-                        compare: vec![created_at(&key, 0)],
-                        success,
-                        failure: vec![get(whole(span))],
-                    })
-                }
-                On::Free if new.form.mode == Mode::Exclusive => get(first(span, FIRST)),
-                _ => get(whole(span)),
+                On::Any => nested(TxnRequest {
+                    compare: vec![created_at(&key, 0)],
+                    success: vec![
+                        put(&key, new.form.write(), new.bond.waiting().id()),
+                        get(whole(span.clone())),
+                    ],
+                    failure: vec![get(whole(span))],
+                }),
+                On::Free | On::Since(_) => get(whole(span)),
             });
         }
         txn
     }
 
     /// The queues as they are after a transaction of [`entry_into`](Self::entry_into).
-    async fn queues_after(
+    fn queues_after(
         &self,
         new: &[New<Hook>],
         names: &[Name],
@@ -358,28 +332,11 @@ impl Keys {
             return Ok(queues);
         }
         if !matches!(on, On::Any) {
-            let queues = self.queues(names, answer)?;
-            let is_partial = names.len() == 1 && range_of(&answer.responses, 0)?.more;
-            if is_partial && queues[0].entries.is_empty() {
-                // All that was read is of names that lie below this one.
-                return self.read(names, false).await;
-            }
-            return Ok(queues);
+            return self.queues(names, answer);
         }
         let inner = txn_of(&answer.responses, 0)?;
-        let at = usize::from(inner.succeeded);
-        let first = range_of(&inner.responses, at)?;
-        let seen = if inner.responses.len() > at + 1 {
-            let last = range_of(&inner.responses, at + 1)?;
-            read::from_behind(&self.store.prefix, names[0].as_str(), now, first, last)
-        } else {
-            Some(self.queue(&names[0], now, first))
-        };
-        match seen {
-            Some(queue) => Ok(vec![queue]),
-            // The entry is there, whatever comes of this.
-            None => self.read(names, false).await.map_err(Failure::maybe_sent),
-        }
+        let range = range_of(&inner.responses, usize::from(inner.succeeded))?;
+        Ok(vec![self.queue(&names[0], now, range)])
     }
 
     /// What one says that holds from the moment it is there.

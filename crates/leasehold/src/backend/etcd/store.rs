@@ -107,15 +107,6 @@ pub(super) fn first(span: Span, limit: i64) -> RangeRequest {
     }
 }
 
-/// The newest keys of a span, the last first.
-pub(super) fn last(span: Span, limit: i64) -> RangeRequest {
-    RangeRequest {
-        limit,
-        sort_order: SortOrder::Descending.into(),
-        ..whole(span)
-    }
-}
-
 /// One key.
 pub(super) fn single(key: &[u8]) -> RangeRequest {
     RangeRequest {

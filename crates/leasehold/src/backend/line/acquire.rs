@@ -18,7 +18,7 @@ use super::{
 use crate::backend::{Failure, Sent};
 
 /// For how long a waiter that asks again is not told anew how the queue stands, as long as what it
-/// waits for is still there.
+/// waits for is still there. Otherwise the heartbeats of N waiters would read N² entries.
 const FRESH: Duration = Duration::from_secs(20);
 
 /// Takes the lock for `request.owner`, or says who has it.
@@ -160,7 +160,7 @@ impl<S: Steps> Asking<S> {
                 _ => {}
             }
         }
-        let queue = line.steps.find(&self.request.name, &entry);
+        let queue = line.steps.find(&self.request.name);
         let (kept, queue) = join!(line.keeps(&bond, self.sent), queue);
         if !kept? {
             slot.reset();

@@ -162,12 +162,10 @@ impl<S: Steps> Attendant<S> {
             return Next::Done;
         };
         // In this order: the waiter counts from when the attempt of that number was sent.
-        let (seq, entry, bond) = {
+        let (seq, bond) = {
             let state = slot.state();
-            match (state.stage, state.entry.clone(), state.bond.clone()) {
-                (Stage::Waiting, Some(entry), Some(bond)) if !state.is_ending => {
-                    (state.seq, entry, bond)
-                }
+            match (state.stage, &state.entry, state.bond.clone()) {
+                (Stage::Waiting, Some(_), Some(bond)) if !state.is_ending => (state.seq, bond),
                 _ => return Next::GoOn,
             }
         };
@@ -175,7 +173,7 @@ impl<S: Steps> Attendant<S> {
         let queue = async {
             match seen {
                 Some(queue) => Ok(queue),
-                None => line.steps.find(&slot.name, &entry).await,
+                None => line.steps.find(&slot.name).await,
             }
         };
         let (kept, queue) = join!(line.keeps(&bond, sent), queue);

@@ -16,9 +16,6 @@ pub(crate) struct Queue {
     /// The store's own count at that moment, if it has one for all names.
     pub(crate) revision: i64,
     pub(crate) entries: Vec<Entry>,
-    /// How many are left out before the last two: one that came last and wants to hold alone only
-    /// needs to know those that hold and the one in front.
-    pub(crate) skipped: usize,
 }
 
 /// One that holds or waits.
@@ -149,9 +146,8 @@ impl Queue {
             Turn::Room | Turn::Now => &self.entries[..holders.min(at)],
         };
         let first = modes.first().copied().filter(|first| first.is_shared());
-        let skipped = if at > 0 { self.skipped } else { 0 };
         Behind {
-            place: u32::try_from((at + skipped).saturating_sub(holders)).unwrap_or(u32::MAX),
+            place: u32::try_from(at.saturating_sub(holders)).unwrap_or(u32::MAX),
             change_in: self.change_in(),
             holder: (!self.entries.is_empty()).then(|| self.holder(0, None)),
             conflict: first

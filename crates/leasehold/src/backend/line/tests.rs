@@ -107,7 +107,6 @@ impl World {
             name: "n".into(),
             revision: self.count,
             entries: self.entries.clone(),
-            skipped: 0,
         }
     }
 
@@ -212,7 +211,7 @@ impl<const MOVES: bool> Steps for Fake<MOVES> {
             .collect())
     }
 
-    async fn find(&self, _: &Name, _: &Entry) -> Result<Queue, Failure> {
+    async fn find(&self, _: &Name) -> Result<Queue, Failure> {
         self.answer()?;
         Ok(self.world().queue())
     }

@@ -205,7 +205,7 @@ impl Steps for Nodes {
 
     /// Whatever is in front was there before the entry, so a server that has the entry has that
     /// too.
-    async fn find(&self, name: &Name, _: &Entry) -> Result<Queue, Failure> {
+    async fn find(&self, name: &Name) -> Result<Queue, Failure> {
         let session = self.sessions.current().await?;
         let parent = self.tree.node(name.as_str());
         let children = read::children_of(&session.client, &parent).await?;
