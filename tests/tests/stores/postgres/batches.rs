@@ -77,3 +77,14 @@ async fn a_batch_is_one_statement_which_is_prepared_while_the_session_keeps_it()
     cycle(&client, &pool).await;
     assert_eq!(cycle(&client, &pool).await, (false, 3));
 }
+
+#[tokio::test]
+async fn a_single_row_takes_the_same_names_as_a_batch() {
+    let server = PostgresServer::start();
+    let client = on(&server, "a", LONG).await;
+    for _prepared in [false, true] {
+        for guard in take_all(&client).await {
+            guard.release().await.unwrap();
+        }
+    }
+}

@@ -39,8 +39,11 @@ enum Kind {
 const KINDS: [Kind; 4] = [Kind::Insert, Kind::Select, Kind::Update, Kind::Delete];
 
 impl Kind {
-    const fn verb(self) -> &'static str {
-        ["INSERT", "SELECT", "UPDATE", "DELETE"][self as usize]
+    const fn label(self, is_single: bool) -> &'static str {
+        match is_single {
+            true => ["INSERT1", "SELECT1", "UPDATE1", "DELETE1"][self as usize],
+            false => ["INSERT", "SELECT", "UPDATE", "DELETE"][self as usize],
+        }
     }
 
     /// How many of the arrays of names, tags, versions and entries it takes.
@@ -53,14 +56,18 @@ impl Kind {
         }
     }
 
-    fn sql(self, schema: &str, arrays: &[String]) -> String {
-        // Subqueries hide the lengths from the planner, which would otherwise plan each execution.
-        let arrays = arrays.iter().zip(["text", "int8", "int8", "text"]);
-        let arrays: Vec<_> = arrays
-            .map(|(it, of)| format!("(SELECT {it}::{of}[])"))
-            .collect();
+    /// The statement for arrays, or with `is_single` for the values of one row, which is faster.
+    fn sql(self, schema: &str, is_single: bool, arguments: &[String]) -> String {
+        let typed = |(it, of)| match is_single {
+            true => format!("{it}::{of}"),
+            // A subquery hides the length from the planner, which would plan each execution.
+            false => format!("(SELECT {it}::{of}[])"),
+        };
+        let arguments = arguments.iter().zip(["text", "int8", "int8", "text"]);
+        let arguments = arguments.map(typed).collect::<Vec<_>>().join(", ");
         let columns = ["name", "tag", "version", "entry"][..self.arity()].join(", ");
-        let asked = format!("unnest({}) AS asked ({columns})", arrays.join(", "));
+        let source = if is_single { "(SELECT " } else { "unnest(" };
+        let asked = format!("{source}{arguments}) AS asked ({columns})");
         // Versions and fencing tokens count for each name, so one number serves all rows. That
         // keeps the sequence behind the clock, which bounds the tokens of lost commits.
         let number = format!("(SELECT nextval('{schema}.numbers'))");
@@ -150,8 +157,10 @@ impl Composer {
         // The table is often empty when it is analysed, and large a moment later.
         statements.push("SET LOCAL enable_seqscan = off".into());
         for (kind, rows) in KINDS.into_iter().zip(sets).filter(|it| !it.1.is_empty()) {
-            let arrays: Vec<_> = (0..kind.arity()).map(|at| array(&rows, at)).collect();
-            statements.push(self.call(kind.verb(), &arrays, |it| kind.sql(schema, it)));
+            let is_single = rows.len() == 1;
+            let arguments: Vec<_> = (0..kind.arity()).map(|at| argument(&rows, at)).collect();
+            let sql = |it: &_| kind.sql(schema, is_single, it);
+            statements.push(self.call(kind.label(is_single), &arguments, sql));
         }
         statements.join("; ")
     }
@@ -199,8 +208,11 @@ impl Composer {
 /// Name, tag, version and entry.
 type Row<'a> = (&'a String, i64, i64, &'a str);
 
-/// One column of `rows` as an array literal.
-fn array(rows: &[Row<'_>], column: usize) -> String {
+/// One column of `rows` as a literal: an array, unless there is only one row.
+fn argument(rows: &[Row<'_>], column: usize) -> String {
+    if let [(name, tag, version, entry)] = rows {
+        return literal([name.as_str(), &tag.to_string(), &version.to_string(), entry][column]);
+    }
     let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
     let element = |(name, tag, version, entry): &Row<'_>| match column {
         0 => quoted(name),
