@@ -19,6 +19,7 @@ mod linux {
     use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap_anonymous};
 
     /// The id of this process, mostly without a system call: each lock asks for it three times.
+    /// On a virtual machine those calls cost a tenth of the throughput on Redis.
     pub(crate) fn id() -> u32 {
         static KNOWN: LazyLock<Option<&AtomicU32>> = LazyLock::new(forgotten_in_a_child);
         let Some(known) = *KNOWN else {

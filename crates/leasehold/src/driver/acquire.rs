@@ -12,6 +12,7 @@ use tracing::Instrument;
 
 use super::{
     Driver,
+    admission::MIN_WINDOW,
     held::{Held, Identity},
     latency::Latency,
     progress::Unfinished,
@@ -241,7 +242,11 @@ impl<'a> Pursuit<'a> {
         let mailbox = self.mailbox.clone().filter(|_| !is_granted);
         self.has_news = false;
         let is_admitted = permit.is_some();
-        let mut wake = limit.min(sent.after(shared.latencies.threshold(self.ask.ttl)));
+        // A few attempts cannot fill the window, and an early timer costs tokio a system call.
+        let mut wake = limit;
+        if shared.reaping.left() > MIN_WINDOW / 8 {
+            wake = limit.min(sent.after(shared.latencies.threshold(self.ask.ttl)));
+        }
         let answer = {
             let call = shared.backend.acquire(&request);
             tokio::pin!(call);

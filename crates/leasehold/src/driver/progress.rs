@@ -58,7 +58,11 @@ impl Progress {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.left.load(Ordering::Acquire) == 0
+        self.left() == 0
+    }
+
+    pub(super) fn left(&self) -> usize {
+        self.left.load(Ordering::Acquire)
     }
 
     pub(super) fn unconfirmed(&self) -> usize {
