@@ -176,6 +176,8 @@ impl Spread {
 
 impl fmt::Display for Spread {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:.2} ({:.2}–{:.2})", self.median, self.min, self.max)
+        let Self { median, min, max } = self;
+        let digits = if *median < 0.1 { 3 } else { 2 };
+        write!(f, "{median:.digits$} ({min:.digits$}–{max:.digits$})")
     }
 }
