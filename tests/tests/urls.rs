@@ -161,6 +161,21 @@ fn options_and_hosts_follow_the_same_rules_on_every_scheme() {
     }
 }
 
+#[test]
+fn a_lazy_client_checks_the_login_and_takes_the_timeout_of_its_url() {
+    let lazy = |url| leasehold::Client::builder().connect_lazy(url);
+    for url in [
+        "redis://u@h",
+        "redlock://u@h",
+        "etcd://u@h",
+        "zookeeper://h?acl=creator",
+    ] {
+        assert_eq!(lazy(url).expect_err(url).kind(), ErrorKind::Invalid);
+    }
+    let slow = lazy("redis://h?connect_timeout=8").unwrap();
+    assert_eq!(slow.connect_timeout().as_secs(), 8);
+}
+
 /// The two columns of a table.
 fn rows(table: &str) -> impl Iterator<Item = (&str, &str)> {
     table.lines().filter_map(|row| row.split_once(" -> "))

@@ -31,7 +31,6 @@ pub(crate) struct Store {
     by_default: bool,
     /// `None` for what the store has by default.
     prefix: Option<String>,
-    connect_timeout: Duration,
     has_padded_password: bool,
     builder: ClientBuilder,
 }
@@ -80,7 +79,6 @@ impl Store {
             url,
             by_default,
             prefix,
-            connect_timeout: global.connect_timeout,
             has_padded_password,
             builder,
         })
@@ -136,12 +134,12 @@ impl Store {
     ///
     /// Safe.
     pub(crate) async fn wait_for(&self, waiting: Waiting, talk: &Talk) -> Result<Client, Problem> {
+        let lazy = self.builder.clone().connect_lazy(&self.url)?;
         let limit = if waiting.no_wait {
-            self.connect_timeout
+            lazy.connect_timeout()
         } else {
             waiting.wait.unwrap_or(LONGEST_OUTAGE)
         };
-        let lazy = self.builder.clone().connect_lazy(&self.url)?;
         tokio::select! {
             biased;
             client = lazy.get_within(limit) => client.cloned().map_err(|it| self.problem(it)),
@@ -211,7 +209,8 @@ fn warn_if_odd(prefix: &str, talk: &Talk) {
 }
 
 fn has_password(url: &str) -> bool {
-    without_password(url).contains("***")
+    let shown = without_password(url);
+    shown.contains(":***") || shown.contains("=***")
 }
 
 /// For people: where it is, and under which prefix names are looked for.

@@ -10,8 +10,9 @@ use crate::{
         self, ErasedBackend, Failure,
         common::{
             address::{Parts, trimmed},
+            files,
             setters::TIMEOUT,
-            url::unencoded,
+            url::{Url, unencoded},
             warnings,
         },
         memory::Memory,
@@ -38,6 +39,12 @@ pub(crate) fn check(url: &str, options: &Options) -> Result<()> {
     prepare(url, options).map(drop)
 }
 
+/// The connect timeout in effect for a valid `url`, if the client's is `own`.
+pub(crate) fn timeout(url: &str, own: Duration) -> Duration {
+    let given = Url::new(Parts::of(url)).connect_timeout().ok().flatten();
+    given.filter(|_| own == TIMEOUT).unwrap_or(own)
+}
+
 /// Opens the store that `url` names.
 pub(crate) async fn open(url: &str, options: Options) -> Result<Arc<dyn ErasedBackend>> {
     let connecting = prepare(url, &options)?;
@@ -49,8 +56,9 @@ pub(crate) async fn open(url: &str, options: Options) -> Result<Arc<dyn ErasedBa
 
 /// The `Config` of a store for a URL, with the options applied.
 macro_rules! config {
-    ($store:ident, $url:expr, $options:expr) => {{
+    ($store:ident, $url:expr, $options:expr $(, $check:ident)?) => {{
         let mut config = backend::$store::Config::from_url($url)?;
+        $(config.$check()?;)?
         if $options.connect_timeout != TIMEOUT {
             config = config.with_connect_timeout($options.connect_timeout);
         }
@@ -65,11 +73,14 @@ macro_rules! config {
 
 fn prepare(url: &str, options: &Options) -> Result<Connecting> {
     let scheme = Parts::of(url).scheme;
+    if !matches!(&*scheme, "file" | "memory" | "redis") {
+        files::check_variables("SSL_CERT_FILE")?;
+    }
     macro_rules! store {
-        ($feature:literal, $store:ident::$type:ident) => {
+        ($feature:literal, $store:ident::$type:ident $(, $check:ident)?) => {
             store!(
                 $feature,
-                backend::$store::$type::connect(config!($store, url, options))
+                backend::$store::$type::connect(config!($store, url, options $(, $check)?))
             )
         };
         ($feature:literal, $connect:expr) => {{
@@ -88,10 +99,12 @@ fn prepare(url: &str, options: &Options) -> Result<Connecting> {
         "s3" | "gs" | "az" => store!("bucket", bucket::Bucket),
         "mysql" | "mariadb" => store!("mysql", mysql::Mysql),
         "postgres" | "postgresql" => store!("postgres", postgres::Postgres),
-        "redis" | "rediss" | "valkey" | "valkeys" | "unix" => store!("redis", redis::Redis),
-        "zookeeper" => store!("zookeeper", zookeeper::ZooKeeper),
+        "redis" | "rediss" | "valkey" | "valkeys" | "unix" => store!("redis", redis::Redis, check),
+        "zookeeper" => store!("zookeeper", zookeeper::ZooKeeper, check),
         "etcd" | "etcds" => store!("etcd", {
-            backend::etcd::Etcd::connect(config!(etcd, url, options).with_call_timeout(early))
+            backend::etcd::Etcd::connect(
+                config!(etcd, url, options, check).with_call_timeout(early),
+            )
         }),
         "file" => store!("file", {
             let config = backend::file::Config::from_url(url)?
@@ -133,7 +146,7 @@ fn on_nodes<F: Future + Send>(
     work: fn(Vec<Arc<dyn backend::node::Node>>, backend::redlock::Settings) -> F,
 ) -> Result<impl Future<Output = F::Output> + use<F>> {
     let all = backend::redlock::Config::from_url(url)?;
-    let node = |url: &String| Ok(config!(redis, url, options));
+    let node = |url: &String| Ok(config!(redis, url, options, check));
     let nodes = all.nodes.iter().map(node).collect::<Result<Vec<_>>>()?;
     let mut settings = all.settings.with_random(options.random.clone());
     if options.connect_timeout != TIMEOUT {
@@ -172,6 +185,7 @@ fn unknown(url: &str, scheme: &str) -> Error {
     let message = match (url, scheme) {
         ("", _) => "the URL of the store is empty".into(),
         (_, "") => "the URL of the store has no scheme".into(),
+        (_, "sentinel") => "Celery's sentinel:// is redis-sentinel:// here".into(),
         _ => format!("unknown URL scheme {scheme:.20}:"),
     };
     Error::new(ErrorKind::Invalid, message).with_hint(

@@ -85,7 +85,7 @@ impl LazyClient {
             return Ok(client);
         }
         let limit = match wait {
-            Duration::ZERO => self.builder.connect_timeout,
+            Duration::ZERO => self.connect_timeout(),
             wait => wait.max(SECOND),
         };
         let (last_try, deadline) = (CLOCK.now().after(wait), CLOCK.now().after(limit));
@@ -122,6 +122,11 @@ impl LazyClient {
         let mut request = request.clone();
         request.wait = Some(deadline - CLOCK.now());
         client.acquire(&request).await
+    }
+
+    /// The timeout of one connection attempt: the builder's, or else the URL's.
+    pub fn connect_timeout(&self) -> Duration {
+        crate::connect::timeout(&self.url, self.builder.connect_timeout)
     }
 
     /// The client, if it has connected.

@@ -55,6 +55,26 @@ fn security_that_is_not_enforced_gets_one_warning() {
     }
 }
 
+#[cfg(feature = "postgres")]
+#[test]
+fn no_setting_that_asks_for_tls_connects_without() {
+    let server = leasehold_testkit::servers::PostgresServer::start();
+    let url = server.url().split('?').next().unwrap().to_owned();
+    for (options, variable, value, cause) in [
+        ("", "PGSSLMODE", "prefer", ""),
+        ("", "PGSSLMODE", "verify-full\r", "TLS"),
+        ("", "PGSSLMODE", "verify", "PGSSLMODE"),
+        ("", "PGCHANNELBINDING", "require", "TLS"),
+        ("channel_binding=require", "PGSSLMODE", "", "TLS"),
+        ("sslmode=require&ssl_mode=disable", "PGSSLMODE", "", "TLS"),
+    ] {
+        let store = Store::at(&format!("{url}?{options}"));
+        let said = finish(store.command(["list"]).env(variable, value));
+        assert_eq!(said.code() == 0, cause.is_empty(), "{options} {value}");
+        assert!(said.stderr.contains(cause), "{said:?}");
+    }
+}
+
 #[test]
 fn an_unencoded_password_is_in_no_output() {
     // The user and the start of the password read as an address.

@@ -19,20 +19,32 @@ use crate::backend::{
 };
 use crate::clock::Clock;
 
+/// Settings that become part of a request's URL or headers. `object_store` panics on invalid ones.
+const IN_REQUESTS: &str = "access_key_id account_name aws_endpoint_url_s3 bucket container_name \
+    endpoint region session_token";
+
 /// Sets the options of `$url` that `$builder` knows. It has read the environment.
 macro_rules! open {
     ($builder:expr, $url:expr) => {{
         let mut builder = $builder;
+        let implies_http = !$url.options.iter().any(|it| it.0.ends_with("allow_http"));
         for (key, value) in std::mem::take(&mut $url.options) {
             let Some(known) = key.parse().ok().filter(|_| key != "connect_timeout") else {
                 $url.options.push((key, value));
                 continue;
             };
             let value = decoded(value)?;
-            if value.starts_with("http://") && !key.contains("proxy") {
+            if implies_http && value.starts_with("http://") && !key.contains("proxy") {
                 builder = builder.with_config("allow_http".parse().map_err(refused)?, "true");
             }
             builder = builder.with_config(known, value);
+        }
+        for name in IN_REQUESTS.split(' ') {
+            let value = name
+                .parse()
+                .ok()
+                .and_then(|it| builder.get_config_value(&it));
+            value.iter().try_for_each(|it| check(name, it))?;
         }
         // A lock must know what was sent, so nothing is sent twice.
         let retry = RetryConfig {
@@ -77,6 +89,19 @@ pub(super) fn open(url: &mut Url<'_>, bucket: &str) -> Result<Arc<dyn ObjectStor
             url
         ),
     }
+}
+
+fn check(name: &str, value: &str) -> Result<(), Failure> {
+    let is_odd = |c: char| !c.is_ascii_graphic() || "\"<>{}\\^`|".contains(c);
+    let is_http = reqwest::Url::parse(value).is_ok_and(|it| it.scheme().starts_with("http"));
+    let hint = if value.contains(is_odd) {
+        "look for a placeholder, quotes or a line ending in the URL and the environment"
+    } else if name.contains("endpoint") && !is_http {
+        "write https://HOST:PORT or http://HOST:PORT"
+    } else {
+        return Ok(());
+    };
+    Err(Failure::invalid(format!("invalid {name}")).with_hint(hint))
 }
 
 fn refused(error: object_store::Error) -> Failure {

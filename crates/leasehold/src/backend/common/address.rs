@@ -15,6 +15,7 @@ pub fn without_password(url: &str) -> String {
     if parts.scheme == "file" {
         return trimmed(url).into();
     }
+    let is_redis = parts.scheme.starts_with("redis") || parts.scheme.starts_with("valkey");
     let rest = match (parts.rest.split_once(':'), parts.rest.rsplit_once('@')) {
         (Some((user, _)), Some((hidden, after))) if parts.is_ambiguous() => {
             // The last `@` may itself be in the value of a password option.
@@ -30,6 +31,10 @@ pub fn without_password(url: &str) -> String {
                 ((user, Some(password)), _) if !password.is_empty() => node.with(user, "***"),
                 // Cut off before the `@`, as by a `#` in an env file.
                 (_, Some((user, _))) if !node.has_valid_hosts() => format!("{user}:***"),
+                // For `redis-cli` a login without a colon is the password.
+                ((user, None), _) if is_redis && !user.is_empty() => {
+                    format!("***@{}{}", node.hosts, node.path)
+                }
                 _ => node.text.into(),
             },
         ),
@@ -39,6 +44,9 @@ pub fn without_password(url: &str) -> String {
     // A connection string of libpq or .NET in place of a URL.
     if let Some(at) = shown.to_ascii_lowercase().find("password=") {
         return format!("{}password=***", &shown[..at]);
+    }
+    if let (Some((key, _)), "") = (shown.split_once('='), parts.head) {
+        return format!("{key}=***");
     }
     let (mut separator, mut follows_secret) = ('?', false);
     for (key, value) in options(query) {
@@ -65,6 +73,12 @@ pub(crate) fn trimmed(url: &str) -> &str {
     let url = url.trim_start_matches('\u{feff}').trim();
     let inside = |quote| url.strip_prefix(quote)?.strip_suffix(quote);
     inside('"').or(inside('\'')).map_or(url, str::trim)
+}
+
+/// The keyword in an environment variable, trimmed and in lower case.
+pub(crate) fn variable(name: &str) -> Option<String> {
+    let value = trimmed(&std::env::var(name).ok()?).to_ascii_lowercase();
+    Some(value).filter(|it| !it.is_empty())
 }
 
 /// The parts of a URL, still percent-encoded. Any string can be split.
@@ -200,6 +214,7 @@ pub(crate) fn is_secret(key: &str, value: &str) -> bool {
     let key = key.to_ascii_lowercase();
     words.iter().any(|word| key.contains(word)) && !is_in("sslkey ssl-key ssl_key", &key)
         || key == "sig"
+        || value.contains("password=")
         || (value.contains('@') || value.contains("%40")) && !is_in(PLAIN, &key)
 }
 
@@ -216,7 +231,10 @@ mod tests {
     fn urls_are_shown_without_their_passwords() {
         for (url, shown) in [
             ("redis://h:1", "redis://h:1"),
-            ("redis://u@h", "redis://u@h"),
+            ("postgres://u@h", "postgres://u@h"),
+            ("redis://p@h", "redis://***@h"),
+            ("Server=h;Pwd=p", "Server=***"),
+            ("mysql://h?prefix=x?password=p", "mysql://h?prefix=***"),
             ("redis://u:p@h:1/2", "redis://u:***@h:1/2"),
             ("redis://:p@h:1/2", "redis://:***@h:1/2"),
             ("redis://u:p@q@h/x@y", "redis://u:***@y"),

@@ -1,6 +1,7 @@
 //! The TLS options of PostgreSQL and MySQL URLs, as libpq, Prisma and SQLAlchemy spell them.
 
 use super::{
+    address::{is_in, variable},
     files,
     url::{Url, decoded},
 };
@@ -9,19 +10,35 @@ use crate::backend::Failure;
 /// Takes the TLS options, and returns them as a query for `sqlx`. `modes` are the store's names
 /// for disable, allow, prefer, require, verify-ca and verify-full.
 pub(crate) fn query(url: &mut Url<'_>, modes: [&str; 6]) -> Result<String, Failure> {
+    const REQUIRE: usize = 3;
     const VERIFY_CA: usize = 4;
     const VERIFY_FULL: usize = 5;
     let levels = [
         ("disable disabled false", 0),
         ("allow", 1),
         ("prefer preferred", 2),
-        ("require required no-verify", 3),
+        ("require required no-verify", REQUIRE),
         ("verify-ca verify_ca", VERIFY_CA),
         ("verify-full verify_identity true", VERIFY_FULL),
     ];
     // Of several options the strictest counts.
-    let mut level = url.choice("sslmode ssl-mode ssl_mode", &levels)?;
-    level = level.max(url.choice("ssl", &levels)?);
+    let mut level = None;
+    for name in ["sslmode", "ssl-mode", "ssl_mode", "ssl"] {
+        level = level.max(url.choice(name, &levels)?);
+    }
+    if url.parts.scheme.starts_with("postgres") {
+        // `sqlx` would take a value that it cannot parse for `prefer`.
+        if let (None, Some(mode)) = (level, variable("PGSSLMODE")) {
+            let known = levels.iter().find(|it| is_in(it.0, &mode));
+            let invalid = Failure::invalid("invalid value of PGSSLMODE");
+            let invalid = invalid.with_hint(format!("expected {}", modes.join(" or ")));
+            level = Some(known.ok_or(invalid)?.1);
+        }
+        let choices = [("disable", false), ("prefer", false), ("require", true)];
+        let by_default = variable("PGCHANNELBINDING").is_some_and(|it| it == "require");
+        let binds = url.choice("channel_binding", &choices)?;
+        level = level.max(binds.unwrap_or(by_default).then_some(REQUIRE));
+    }
     for (name, asked) in [
         ("sslaccept", VERIFY_FULL),
         ("ssl_verify_cert", VERIFY_CA),

@@ -22,6 +22,14 @@ pub(crate) struct Url<'a> {
 }
 
 impl<'a> Url<'a> {
+    pub(crate) fn new(parts: Parts<'a>) -> Self {
+        Self {
+            options: address::options(parts.query).collect(),
+            known: Vec::new(),
+            parts,
+        }
+    }
+
     /// What `build` makes of `text`, which must have one of `schemes`.
     pub(crate) fn read<T>(
         text: &'a str,
@@ -40,12 +48,7 @@ impl<'a> Url<'a> {
         if text.contains('#') || is_ambiguous && (is_address || parts.nodes.len() > 1) {
             return Err(unencoded());
         }
-        let (options, known) = (address::options(parts.query).collect(), Vec::new());
-        let mut url = Self {
-            parts,
-            options,
-            known,
-        };
+        let mut url = Self::new(parts);
         let built = build(&mut url).and_then(|built| match url.options.first() {
             Some((key, _)) => Err(url.unsupported(key)),
             None => Ok(built),
@@ -189,6 +192,15 @@ pub(crate) fn show(f: &mut fmt::Formatter<'_>, scheme: &str, address: &str) -> f
 /// The URL does not have the `form` of its store.
 pub(crate) fn malformed(what: &str, form: &str) -> Failure {
     Failure::invalid(format!("the URL {what}")).with_hint(format!("write {form}"))
+}
+
+/// Refuses a user without a password: a client library would log in as the default user.
+pub(crate) fn check_login(user: Option<&String>, password: Option<&String>) -> Result<(), Failure> {
+    match (user, password) {
+        (Some(_), None) => Err(Failure::invalid("a user is given without a password")
+            .with_hint("write USER:PASSWORD@HOST, or :PASSWORD@HOST for the default user")),
+        _ => Ok(()),
+    }
 }
 
 pub(crate) fn invalid_host() -> Failure {

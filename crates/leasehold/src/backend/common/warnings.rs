@@ -1,8 +1,8 @@
 //! What is risky about a valid URL: logged on connect, and reported by `doctor`.
 
-use std::{collections::BTreeSet, env, sync::Mutex};
+use std::{collections::BTreeSet, sync::Mutex};
 
-use super::address::{Parts, entries, is_in, options};
+use super::address::{Parts, entries, is_in, options, variable};
 use crate::backend::{Finding, health::Check};
 
 const HOST: Check = Check::new(
@@ -23,11 +23,7 @@ pub(crate) fn of(url: &str) -> Vec<Finding> {
         last.map(|it| it.1.to_ascii_lowercase())
             .filter(|it| !it.is_empty())
     };
-    let libpq = |name| {
-        env::var(name)
-            .ok()
-            .filter(|_| parts.scheme.starts_with("postgres"))
-    };
+    let libpq = |name| variable(name).filter(|_| parts.scheme.starts_with("postgres"));
     let is_path = ["file", "unix", "socket"]
         .iter()
         .any(|it| parts.scheme.ends_with(it));
@@ -38,8 +34,13 @@ pub(crate) fn of(url: &str) -> Vec<Finding> {
     if !is_path && elsewhere.is_none() && hosts.any(|it| it.is_empty() || it.starts_with(':')) {
         findings.push(HOST.risk("an empty host in the URL means this machine, 127.0.0.1"));
     }
-    if option("channel_binding").is_some_and(|it| it == "require") {
-        findings.push(TLS.risk("channel_binding=require is not supported"));
+    for (name, default) in [
+        ("channel_binding", "PGCHANNELBINDING"),
+        ("gssencmode", "PGGSSENCMODE"),
+    ] {
+        if option(name).or(libpq(default)).as_deref() == Some("require") {
+            findings.push(TLS.risk(format!("{name}=require is not supported")));
+        }
     }
     let mode = option("sslmode ssl-mode ssl_mode ssl").or(libpq("PGSSLMODE"));
     let verifies = mode.is_some_and(|it| it.starts_with("verify") || it == "true")

@@ -12,7 +12,7 @@ use crate::backend::{
     common::{
         net,
         setters::{config, setters},
-        url::{Url, malformed},
+        url::{Url, check_login, malformed},
     },
 };
 
@@ -84,14 +84,16 @@ impl Config {
         })
     }
 
-    /// The same in the terms of the client library.
-    pub(super) fn endpoints(&self) -> Result<Vec<Endpoint>, Failure> {
-        if self.username.is_some() && self.password.is_none() {
-            return Err(Failure::invalid("a user is given without a password"));
-        }
+    pub(crate) fn check(&self) -> Result<(), Failure> {
         if !self.tls && self.authorities.is_some() {
             return Err(Failure::invalid("the option ca is for TLS: etcds://"));
         }
+        check_login(self.username.as_ref(), self.password.as_ref())
+    }
+
+    /// The same in the terms of the client library.
+    pub(super) fn endpoints(&self) -> Result<Vec<Endpoint>, Failure> {
+        self.check()?;
         let scheme = if self.tls { "https" } else { "http" };
         let endpoint = |member: &String| {
             let endpoint = Endpoint::from_shared(format!("{scheme}://{member}"))

@@ -17,8 +17,8 @@ use crate::backend::{
 };
 
 /// Options of libpq, Prisma and SQLAlchemy that change nothing here. Locks are always taken on the
-/// primary, and `channel_binding=require` gets a warning.
-const IGNORED: &str = "channel_binding client_encoding connection_limit fallback_application_name \
+/// primary.
+const IGNORED: &str = "client_encoding connection_limit fallback_application_name \
     gssencmode=disable gssencmode=prefer keepalives keepalives_count keepalives_idle \
     keepalives_interval load_balance_hosts max_connection_lifetime max_idle_connection_lifetime \
     pgbouncer pool_timeout prepared_statement_cache_size socket_timeout sslcompression \
@@ -148,14 +148,21 @@ fn servers(url: &mut Url<'_>) -> Result<Vec<PgConnectOptions>, Failure> {
     }
     let mut named = url.take_all("host");
     // SQLAlchemy repeats `host=HOST:PORT`; otherwise the last one counts.
-    if !named.iter().all(|it| it.contains(':')) {
-        named.drain(..named.len() - 1);
+    if !decoded(&named.concat())?.contains(':') {
+        named.drain(..named.len().saturating_sub(1));
     }
     let named = decoded(&named.join(","))?;
     let addresses = url.take("hostaddr")?.unwrap_or_default();
     let ports = url.take("port")?.unwrap_or_default();
     let lists = [url.parts.nodes[0].hosts, &named, &addresses, &ports];
-    let lists = lists.map(|list| entries(list).collect::<Vec<_>>());
+    let mut lists = lists.map(|list| entries(list).collect::<Vec<_>>());
+    // As in libpq, an empty entry leaves that server at its default.
+    let hosts = lists[0].len().max(lists[1].len());
+    for (list, text) in [(2, &addresses), (3, &ports)] {
+        if text.split(',').count() == hosts {
+            lists[list] = text.split(',').map(str::trim).collect();
+        }
+    }
     let server = |index: usize| {
         // A list has one entry for all servers, or one for each.
         let entry = |list: usize| {

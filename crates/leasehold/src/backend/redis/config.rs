@@ -18,7 +18,7 @@ use crate::backend::{
     Failure, Sent,
     common::{
         setters::{config, setters},
-        url::{Url, decoded, malformed, show},
+        url::{Url, check_login, decoded, malformed, show},
     },
 };
 
@@ -185,6 +185,10 @@ impl Config {
 
     setters!(login clock);
 
+    pub(crate) fn check(&self) -> Result<(), Failure> {
+        check_login(self.username.as_ref(), self.password.as_ref())
+    }
+
     /// How many replicas are to have a lock before it counts as had; by default none.
     #[must_use]
     pub const fn with_replicas(mut self, replicas: Replicas) -> Self {
@@ -251,10 +255,7 @@ impl Config {
             // and two are compiled in. One that the application has installed stays.
             let _ = rustls::crypto::ring::default_provider().install_default();
         }
-        if self.username.is_some() && self.password.is_none() {
-            // Else the client library would log in as the default user, without a word.
-            return Err(Failure::invalid("a user is given without a password"));
-        }
+        self.check()?;
         let mut login = RedisConnectionInfo::default()
             .set_db(self.database.into())
             .set_protocol(protocol)

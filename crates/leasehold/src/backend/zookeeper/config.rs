@@ -128,7 +128,7 @@ impl Config {
         Tree::new(&format!("{}/{}", self.chroot, self.prefix)).map_err(Failure::invalid)
     }
 
-    pub(super) fn check(&self) -> Result<(), Failure> {
+    pub(crate) fn check(&self) -> Result<(), Failure> {
         if self.creator_only && self.login.is_none() {
             return Err(Failure::invalid(
                 "acl=creator needs a login: without one, nodes have no creator",
