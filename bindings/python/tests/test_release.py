@@ -38,11 +38,11 @@ class Release(Case):
             with ExitStack() as stack:
                 return stack.enter_context(lock), stack.pop_all()
 
-        (_, first), (second, _) = enter(), enter()
-        with self.assertRaisesRegex(RuntimeError, "which block"):
-            first.close()
-        self.assertTrue(second.held)
-        self.locks.close()
+        (_, first), (guard, second) = enter(), enter()
+        first.close()
+        self.assertTrue(guard.held)
+        second.close()
+        self.assertTrue(self.is_free())
 
     def test_an_interrupt_while_a_block_is_left_still_releases(self):
         lock, leave = self.locks.lock("job"), leasehold.Lock._leave

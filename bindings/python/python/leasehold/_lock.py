@@ -18,11 +18,12 @@ class Lock:
     its body as soon as that happens.
     """
 
-    __slots__ = ("_blocks", "_native")
+    __slots__ = ("_blocks", "_native", "_unmatched")
 
     def __init__(self, native: _native.Lock) -> None:
         self._native = native
         self._blocks: dict[Guard, tuple[FrameType, object]] = {}
+        self._unmatched: dict[object, int] = {}
 
     def acquire(self) -> Guard:
         """Wait for the lock. Raise `Busy` or `Unavailable` when the option `wait` runs out."""
@@ -53,13 +54,14 @@ class Lock:
         return guard
 
     def __exit__(self, *exception: Any) -> None:
-        guard = None
+        ended = None
         try:
-            guard = self._leave(sys._getframe(1))
-            guard.__exit__(*exception)
+            for guard in (ended := self._leave(sys._getframe(1))):
+                guard.__exit__(*exception)
         except BaseException:
             # A signal handler can raise between any two steps.
-            (guard or self._leave(sys._getframe(1)))._release(succeeded=False)
+            for guard in self._leave(sys._getframe(1)) if ended is None else ended:
+                guard._release(succeeded=False)
             raise
 
     async def __aenter__(self) -> Guard:
@@ -69,9 +71,15 @@ class Lock:
         return guard
 
     async def __aexit__(self, *exception: Any) -> None:
-        await self._leave(sys._getframe(1)).__aexit__(*exception)
+        ended = self._leave(sys._getframe(1))
+        try:
+            for guard in ended:
+                await guard.__aexit__(*exception)
+        finally:
+            for guard in ended[1:]:
+                guard._release(succeeded=False)
 
-    def _leave(self, frame: FrameType) -> Guard:
+    def _leave(self, frame: FrameType) -> list[Guard]:
         """Take the guard of the block that `frame` is leaving.
 
         Several blocks can be open: readers, or a holder that lost the lock and its successor. A
@@ -86,11 +94,24 @@ class Lock:
             candidates = wrapped or list(blocks)
             found = [it for it in candidates if blocks[it][1] == context or len(candidates) == 1]
             if len(found) > 1 and not wrapped:
-                found.clear()  # a guess could release a block that is still running
+                self._unmatched[context] = self._unmatched.get(context, 0) + 1
+                return self._leave_unmatched(context)
         if not found:
             raise RuntimeError("cannot tell which block ends here: use `with lock.acquire():`")
-        del self._blocks[found[-1]]
-        return found[-1]
+        _, context = self._blocks.pop(found[-1])
+        return [found[-1], *self._leave_unmatched(context)]
+
+    def _leave_unmatched(self, context: object) -> list[Guard]:
+        """Blocks that cannot be told apart end together, with the last of them."""
+        if context not in self._unmatched:
+            return []
+        guards = [it for it, block in self._blocks.copy().items() if block[1] == context]
+        if len(guards) > self._unmatched[context]:
+            return []
+        del self._unmatched[context]
+        for guard in guards:
+            del self._blocks[guard]
+        return guards
 
 
 def _guard(native: _native.Guard) -> Guard:
