@@ -94,7 +94,8 @@ pub(super) fn open(url: &mut Url<'_>, bucket: &str) -> Result<Arc<dyn ObjectStor
 fn check(name: &str, value: &str) -> Result<(), Failure> {
     let is_odd = |c: char| !c.is_ascii_graphic() || "\"<>{}\\^`|".contains(c);
     let is_http = reqwest::Url::parse(value).is_ok_and(|it| it.scheme().starts_with("http"));
-    let hint = if value.contains(is_odd) {
+    let is_header = matches!(name, "access_key_id" | "session_token");
+    let hint = if value.contains(char::is_control) || !is_header && value.contains(is_odd) {
         "look for a placeholder, quotes or a line ending in the URL and the environment"
     } else if name.contains("endpoint") && !is_http {
         "write https://HOST:PORT or http://HOST:PORT"

@@ -1,7 +1,7 @@
 //! The TLS options of PostgreSQL and MySQL URLs, as libpq, Prisma and SQLAlchemy spell them.
 
 use super::{
-    address::{is_in, variable},
+    address::variable,
     files,
     url::{Url, decoded},
 };
@@ -29,10 +29,10 @@ pub(crate) fn query(url: &mut Url<'_>, modes: [&str; 6]) -> Result<String, Failu
     if url.parts.scheme.starts_with("postgres") {
         // `sqlx` would take a value that it cannot parse for `prefer`.
         if let (None, Some(mode)) = (level, variable("PGSSLMODE")) {
-            let known = levels.iter().find(|it| is_in(it.0, &mode));
+            let known = modes.iter().position(|it| *it == mode);
             let invalid = Failure::invalid("invalid value of PGSSLMODE");
             let invalid = invalid.with_hint(format!("expected {}", modes.join(" or ")));
-            level = Some(known.ok_or(invalid)?.1);
+            level = Some(known.ok_or(invalid)?);
         }
         let choices = [("disable", false), ("prefer", false), ("require", true)];
         let by_default = variable("PGCHANNELBINDING").is_some_and(|it| it == "require");

@@ -18,7 +18,7 @@ use crate::backend::{
 
 /// Options of libpq, Prisma and SQLAlchemy that change nothing here. Locks are always taken on the
 /// primary.
-const IGNORED: &str = "client_encoding connection_limit fallback_application_name \
+const IGNORED: &str = "channel_binding= client_encoding connection_limit fallback_application_name \
     gssencmode=disable gssencmode=prefer keepalives keepalives_count keepalives_idle \
     keepalives_interval load_balance_hosts max_connection_lifetime max_idle_connection_lifetime \
     pgbouncer pool_timeout prepared_statement_cache_size socket_timeout sslcompression \
@@ -148,7 +148,9 @@ fn servers(url: &mut Url<'_>) -> Result<Vec<PgConnectOptions>, Failure> {
     }
     let mut named = url.take_all("host");
     // SQLAlchemy repeats `host=HOST:PORT`; otherwise the last one counts.
-    if !decoded(&named.concat())?.contains(':') {
+    let has_port =
+        |it: String| !it.starts_with('/') && host_and_port(&it).is_some_and(|it| it.1.is_some());
+    if !named.iter().any(|it| decoded(it).is_ok_and(has_port)) {
         named.drain(..named.len().saturating_sub(1));
     }
     let named = decoded(&named.join(","))?;
