@@ -1,12 +1,12 @@
 //! Keeps a forked child away from its parent's state.
 
 use std::{
-    mem, process,
+    mem,
     sync::{Mutex, MutexGuard, OnceLock, PoisonError, mpsc},
     time::Duration,
 };
 
-use leasehold::blocking::block_on;
+use leasehold::blocking::{block_on, process_id};
 
 use crate::failure::{Failure, Result};
 
@@ -19,17 +19,17 @@ impl<T> ProcessLocal<T> {
     pub(crate) const EMPTY: Self = Self(0, None);
 
     pub(crate) fn new(value: T) -> Self {
-        Self(process::id(), Some(value))
+        Self(process_id(), Some(value))
     }
 
     pub(crate) fn get(&self) -> Option<&T> {
-        self.1.as_ref().filter(|_| self.0 == process::id())
+        self.1.as_ref().filter(|_| self.0 == process_id())
     }
 
     /// This process's value, created if necessary.
     pub(crate) fn get_or_insert_with(&mut self, make: impl FnOnce() -> T) -> &T {
-        if self.0 != process::id() {
-            *self = Self(process::id(), None);
+        if self.0 != process_id() {
+            *self = Self(process_id(), None);
         }
         self.1.get_or_insert_with(make)
     }
@@ -76,7 +76,7 @@ pub fn after_fork() {
 /// its mutexes and file locks is process-wide, so even a new connection could hang or corrupt it.
 pub(crate) fn claim_sqlite() -> Result<()> {
     static USER: OnceLock<u32> = OnceLock::new();
-    if *USER.get_or_init(process::id) == process::id() {
+    if *USER.get_or_init(process_id) == process_id() {
         return Ok(());
     }
     let message = "file: cannot be used after a fork if the parent process has used it";

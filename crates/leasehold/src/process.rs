@@ -1,10 +1,12 @@
 //! Which process this is: a forked child has its parent's memory and connections, and must not use
 //! them.
 
+#![cfg_attr(not(feature = "blocking"), allow(unreachable_pub))]
+
 #[cfg(target_os = "linux")]
-pub(crate) use linux::id;
+pub use linux::id;
 #[cfg(not(target_os = "linux"))]
-pub(crate) use std::process::id;
+pub use std::process::id;
 
 #[cfg(target_os = "linux")]
 mod linux {
@@ -20,7 +22,7 @@ mod linux {
 
     /// The id of this process, mostly without a system call: each lock asks for it three times.
     /// On a virtual machine those calls cost a tenth of the throughput on Redis.
-    pub(crate) fn id() -> u32 {
+    pub fn id() -> u32 {
         static KNOWN: LazyLock<Option<&AtomicU32>> = LazyLock::new(forgotten_in_a_child);
         let Some(known) = *KNOWN else {
             return std::process::id();

@@ -44,6 +44,9 @@ pub use self::{
     locks::{Election, Lock, MultiLock, RwLock, Semaphore},
     wrap::block_on,
 };
+// For the Python and Node.js packages, which check for a fork on every call.
+#[doc(hidden)]
+pub use crate::process::id as process_id;
 
 wrapper! { #[derive(Clone)] Client }
 
