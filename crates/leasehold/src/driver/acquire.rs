@@ -263,7 +263,7 @@ impl<'a> Pursuit<'a> {
                     () = shared.clock.sleep_until(wake) => {
                         if wake < limit {
                             // A hung attempt must not starve those for other shards.
-                            if let Some(hung) = permit.take_if(|_| !shared.latencies.is_loaded()) {
+                            if let Some(hung) = permit.take_if(|_| !shared.latencies.blames_load()) {
                                 shared.admission.answered(hung, Latency::High);
                             }
                             wake = limit;

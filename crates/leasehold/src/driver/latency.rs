@@ -90,7 +90,7 @@ impl Latencies {
     }
 
     /// Records a slow request, and says whether load explains it. Otherwise it probably hangs.
-    pub(super) fn is_loaded(&self) -> bool {
+    pub(super) fn blames_load(&self) -> bool {
         let mut seen = self.observed();
         seen.hung = seen.hung.saturating_add(1);
         seen.is_loaded || seen.hung > MAX_HUNG
