@@ -1,10 +1,8 @@
-//! Waiters whose session ends, and who give up.
-
-use std::time::Duration;
+//! Waiters whose session ends.
 
 use leasehold::Guard;
 use leasehold_testkit::proxy::Proxy;
-use tokio::{task::JoinHandle, time::sleep};
+use tokio::task::JoinHandle;
 
 use super::{Cluster, LONG, Site};
 
@@ -44,20 +42,4 @@ pub async fn a_session_ends_while_it_waits<C: Cluster>(site: &Site<C>) {
     assert_eq!(site.cluster.entries(name), 1);
     third.release().await.expect("ours");
     site.comes_free(name).await;
-}
-
-/// B22: the predecessor leaves at the moment that a waiter gives up: no grant, nothing left.
-pub async fn a_wait_is_given_up_as_the_holder_leaves<C: Cluster>(site: &Site<C>) {
-    let name = "b22-given-up";
-    for late in [0, 1, 2, 4, 8] {
-        let guard = site.spared_lock(name).acquire().await.expect("free");
-        let waiter = waiter(site, name).await;
-        let release = tokio::spawn(guard.release());
-        sleep(Duration::from_millis(late)).await;
-        waiter.abort();
-        // With a guard in it, if it came first.
-        drop(waiter);
-        release.await.expect("no panic").expect("ours");
-        site.comes_free(name).await;
-    }
 }

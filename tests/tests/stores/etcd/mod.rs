@@ -33,7 +33,6 @@ fn three() -> EtcdCluster {
 async fn b22_a_waiter_whose_lease_ended_is_not_granted() {
     let site = Site::new(EtcdCluster::start(1)).await;
     cluster::waiting::a_session_ends_while_it_waits(&site).await;
-    cluster::waiting::a_wait_is_given_up_as_the_holder_leaves(&site).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

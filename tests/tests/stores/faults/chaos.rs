@@ -7,7 +7,7 @@ use std::{
 };
 
 use leasehold_testkit::{
-    checker::Check,
+    checker::{self, Check, Expect},
     proxy::Proxy,
     servers::{Data, RedisServer},
     sim::dice::Dice,
@@ -46,7 +46,17 @@ fn processes_at_a_file_exclude_each_other_whatever_befalls_them() {
         sleep(dice.millis(300));
         kill_or_stop(&mut crew, &dice);
     }
-    crew.check(&runtime, now(), Path::new(HISTORIES));
+    // Without a network, a free lock is taken sooner than the crew demands.
+    let expect = Expect {
+        exclusion: true,
+        calm: false,
+        idle: Some(Duration::from_secs(30)),
+        faults_end: now(),
+        loss_slack: Duration::from_secs(20),
+    };
+    let records = crew.check(&runtime, expect.faults_end, Path::new(HISTORIES));
+    let violations = checker::check(&records, &expect);
+    assert!(violations.is_empty(), "{violations:#?}");
 }
 
 #[test]

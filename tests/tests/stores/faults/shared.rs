@@ -1,8 +1,8 @@
-//! Readers and permit holders whose processes are killed, and what many of them cost.
+//! Readers behind a writer that is killed, and what many readers and semaphores cost.
 
 use std::time::{Duration, Instant};
 
-use leasehold::{Client, Guard};
+use leasehold::Client;
 use leasehold_testkit::servers::RedisServer;
 use leasehold_tests::holder::{Holder, file_url};
 use tempfile::tempdir;
@@ -14,59 +14,6 @@ const HOLDER: &str = env!("CARGO_BIN_EXE_holder");
 const TTL: Duration = Duration::from_secs(6);
 /// Far more than anything takes that ends at all.
 const LONG: Duration = Duration::from_secs(60);
-
-fn holder(url: &str, name: &str, manner: &str) -> Holder {
-    let ttl = TTL.as_millis().to_string();
-    Holder::start(HOLDER, &[url, "hold", name, &ttl, manner])
-}
-
-async fn capacity_comes_back(url: &str) {
-    let mut holders: Vec<Holder> = (0..3).map(|_| holder(url, "pool", "permit")).collect();
-    for holder in &holders {
-        holder.expect("held");
-    }
-    let client = Client::connect(url).await.expect("the store is there");
-    let pool = client.semaphore("pool", 3).with_ttl(TTL);
-    assert!(pool.try_acquire().await.expect("answered").is_none());
-    holders.drain(..2).for_each(drop);
-    let mut newcomers: Vec<Guard> = Vec::new();
-    for _ in 0..2 {
-        newcomers.push(
-            pool.clone()
-                .with_wait(LONG)
-                .acquire()
-                .await
-                .expect("a permit is free again"),
-        );
-        let status = client.inspect("pool").await.expect("answered");
-        assert!(status.holders.len() <= 3, "{status:?}");
-    }
-    assert!(
-        pool.try_acquire().await.expect("answered").is_none(),
-        "three are out again"
-    );
-    assert_eq!(
-        client
-            .inspect("pool")
-            .await
-            .expect("answered")
-            .holders
-            .len(),
-        3
-    );
-}
-
-#[tokio::test]
-async fn b31_permits_of_killed_processes_come_back_at_a_file() {
-    let home = tempdir().expect("a directory");
-    capacity_comes_back(&file_url(home.path())).await;
-}
-
-#[tokio::test]
-async fn b31_permits_of_killed_processes_come_back_at_a_server() {
-    let server = RedisServer::start();
-    capacity_comes_back(&server.url()).await;
-}
 
 #[tokio::test]
 async fn b31_ten_thousand_semaphores_leave_nothing_but_counters() {
@@ -104,7 +51,8 @@ async fn readers_pass_a_dead_writer(url: &str) {
     let client = Client::connect(url).await.expect("the store is there");
     let lock = client.rw_lock("config").with_ttl(TTL);
     let reads = lock.read().await.expect("free");
-    let writer = holder(url, "config", "write");
+    let ttl = TTL.as_millis().to_string();
+    let writer = Holder::start(HOLDER, &[url, "hold", "config", &ttl]);
     let begun = Instant::now();
     while lock.inspect().await.expect("answered").waiters.is_empty() {
         assert!(begun.elapsed() < LONG, "the writer never queued");

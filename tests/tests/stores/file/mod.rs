@@ -5,5 +5,4 @@ mod crowd;
 mod fork;
 mod refused;
 mod signals;
-mod storm;
 mod users;

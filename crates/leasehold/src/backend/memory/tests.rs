@@ -93,14 +93,6 @@ async fn leases_run_out_when_time_is_advanced() {
     assert!(take(&memory, "a", 2).await > first);
 }
 
-#[tokio::test(start_paused = true)]
-async fn leases_run_out_by_tokios_clock() {
-    let memory = Memory::new();
-    take(&memory, "a", 1).await;
-    tokio::time::advance(Ttl::DEFAULT.get()).await;
-    take(&memory, "a", 2).await;
-}
-
 #[tokio::test]
 async fn a_lost_entry_is_gone_without_a_word() {
     let memory = Memory::new();

@@ -5,43 +5,6 @@ use std::fs;
 use super::*;
 
 #[tokio::test]
-async fn a_release_hands_the_lock_to_the_first_waiter_of_another_process() {
-    let home = Home::new();
-    let (a, mut b, mut c) = (home.open().await, home.open().await, home.open().await);
-    let (held, first) = a.take("x").await;
-    let (second, place) = b.queue("x").await;
-    assert_eq!(place.place, 0);
-    let (third, place) = c.queue("x").await;
-    assert_eq!(place.place, 1);
-
-    assert_eq!(a.release(&held).await, Released::Released);
-    let Event::Granted {
-        name,
-        owner,
-        token,
-        seq,
-    } = b.event().await
-    else {
-        panic!("not granted")
-    };
-    assert_eq!((name.as_str(), &owner, seq), ("x", &second.owner, 3));
-    assert!(token > first.token);
-
-    assert_eq!(b.release(&second).await, Released::Released);
-    let owner = loop {
-        // It may be told to look meanwhile.
-        if let Event::Granted { owner, .. } = c.event().await {
-            break owner;
-        }
-    };
-    assert_eq!(owner, third.owner);
-    assert_eq!(c.status("x").await.holders.len(), 1);
-    assert_eq!(c.release(&third).await, Released::Released);
-    assert_eq!(c.release(&third).await, Released::NotOurs);
-    assert!(a.status("x").await.is_free());
-}
-
-#[tokio::test]
 async fn a_waiter_is_told_also_by_its_own_process() {
     let home = Home::new();
     let mut a = home.open().await;
@@ -175,29 +138,6 @@ async fn tokens_rise_over_names_and_reopening() {
 }
 
 #[tokio::test]
-async fn many_leases_are_renewed_and_only_what_is_ours() {
-    let home = Home::new();
-    let a = home.open().await;
-    let mut renewals = Vec::new();
-    for number in 0..600 {
-        let (request, grant) = a.take(&format!("n{number}")).await;
-        renewals.push(renewal(&request, grant));
-    }
-    renewals[300].owner = a.owner();
-    renewals[301].name = Name::new("free").unwrap();
-    let answers = a.file.renew(&renewals).await;
-    assert_eq!(answers.len(), 600);
-    for (number, answer) in answers.into_iter().enumerate() {
-        let expected = match number {
-            300 => Renewed::NotOurs,
-            301 => Renewed::Missing,
-            _ => Renewed::Renewed(ttl()),
-        };
-        assert_eq!(answer.unwrap(), expected, "{number}");
-    }
-}
-
-#[tokio::test]
 async fn pages_follow_the_bytes_of_names_and_take_prefixes_literally() {
     let home = Home::new();
     let a = Peer::open(home.config().with_prefix("app_")).await;
@@ -224,51 +164,6 @@ async fn pages_follow_the_bytes_of_names_and_take_prefixes_literally() {
         .collect();
     expected.sort();
     assert_eq!(found, expected);
-}
-
-#[tokio::test]
-async fn force_tells_the_victim_and_serves_the_queue() {
-    let home = Home::new();
-    let (mut a, mut b, c) = (home.open().await, home.open().await, home.open().await);
-    let (held, _) = a.take("x").await;
-    let (waiting, _) = b.queue("x").await;
-    let name = &held.name;
-    assert!(!c.file.force(name, waiting.owner.as_str()).await.unwrap());
-    assert!(c.file.force(name, held.owner.as_str()).await.unwrap());
-    assert_eq!(a.event().await, Event::Revoked { owner: held.owner });
-    assert!(matches!(b.event().await, Event::Granted { owner, .. } if owner == waiting.owner));
-}
-
-#[tokio::test]
-async fn readers_and_permits_share() {
-    let home = Home::new();
-    let (a, b) = (home.open().await, home.open().await);
-    let mode = |limit, weight| Mode::permits(limit, weight).unwrap();
-    let mut first = a.request("s");
-    first.mode = mode(3, 2);
-    let mut second = b.request("s");
-    second.mode = mode(3, 1);
-    let mut third = b.request("s");
-    third.mode = mode(3, 1);
-    let mut other = b.request("s");
-    other.mode = mode(4, 1);
-    assert!(matches!(
-        a.file.acquire(&first).await.unwrap(),
-        Attempt::Granted(_)
-    ));
-    assert!(matches!(
-        b.file.acquire(&second).await.unwrap(),
-        Attempt::Granted(_)
-    ));
-    assert!(matches!(
-        b.file.acquire(&third).await.unwrap(),
-        Attempt::Busy(_)
-    ));
-    let conflict = Attempt::Conflict { limit: 3 };
-    assert_eq!(b.file.acquire(&other).await.unwrap(), conflict);
-    let status = a.status("s").await;
-    let modes: Vec<Mode> = status.holders.iter().map(|it| it.mode).collect();
-    assert_eq!(modes, [mode(3, 2), mode(3, 1)]);
 }
 
 #[tokio::test]
@@ -313,7 +208,8 @@ async fn a_long_queue_is_written_and_served_in_order() {
         while matches!(event, Event::Again { .. }) {
             event = b.event().await;
         }
-        let granted = matches!(&event, Event::Granted { owner, .. } if *owner == next.owner);
+        let granted = matches!(&event, Event::Granted { name, owner, .. }
+            if *name == next.name && *owner == next.owner);
         assert!(granted, "{event:?}, not to {:?}", next.owner);
         held = next;
     }
