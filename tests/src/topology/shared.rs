@@ -3,12 +3,9 @@
 //!
 //! `LEASEHOLD_MEMBERS=3` makes them clusters of three.
 
-use std::{
-    ops::Deref,
-    sync::{
-        OnceLock,
-        atomic::{AtomicU32, Ordering},
-    },
+use std::sync::{
+    OnceLock,
+    atomic::{AtomicU32, Ordering},
 };
 
 use leasehold_testkit::servers::{
@@ -16,89 +13,72 @@ use leasehold_testkit::servers::{
     ZooKeeperEnsemble, ZooKeeperOptions,
 };
 
-/// Like `LazyLock` without poisoning: every test reports why the server did not start.
-struct Shared<T>(OnceLock<T>, fn() -> T);
-
-impl<T> Shared<T> {
-    const fn new(start: fn() -> T) -> Self {
-        Self(OnceLock::new(), start)
-    }
-}
-
-impl<T> Deref for Shared<T> {
-    type Target = T;
-
-    fn deref(&self) -> &T {
-        self.0.get_or_init(self.1)
-    }
-}
-
-static ETCD: Shared<EtcdCluster> = Shared::new(|| {
-    let options = EtcdOptions {
-        until_exit: true,
-        ..EtcdOptions::default()
-    };
-    EtcdCluster::start_with(members(), &options)
-});
-
-static ZOOKEEPER: Shared<ZooKeeperEnsemble> = Shared::new(|| {
-    let options = ZooKeeperOptions {
-        until_exit: true,
-        ..ZooKeeperOptions::default()
-    };
-    ZooKeeperEnsemble::start_with(members(), &options)
-});
-
-static MARIADB: Shared<MariadbServer> = Shared::new(MariadbServer::start);
-
-static POSTGRES: Shared<PostgresServer> = Shared::new(PostgresServer::start);
-
-static S3: Shared<S3Server> = Shared::new(S3Server::start);
-
-static CLUSTER: Shared<RedisCluster> = Shared::new(RedisCluster::start);
-
-static SENTINEL: Shared<SentinelSet> = Shared::new(SentinelSet::start);
+// Not `LazyLock`, which is poisoned: every test reports why the server did not start.
+static ETCD: OnceLock<EtcdCluster> = OnceLock::new();
+static ZOOKEEPER: OnceLock<ZooKeeperEnsemble> = OnceLock::new();
+static MARIADB: OnceLock<MariadbServer> = OnceLock::new();
+static POSTGRES: OnceLock<PostgresServer> = OnceLock::new();
+static S3: OnceLock<S3Server> = OnceLock::new();
+static CLUSTER: OnceLock<RedisCluster> = OnceLock::new();
+static SENTINEL: OnceLock<SentinelSet> = OnceLock::new();
 
 /// The MariaDB, and a prefix that nobody else has.
 #[must_use]
 pub fn mariadb() -> (&'static MariadbServer, String) {
-    (&MARIADB, prefix())
+    (MARIADB.get_or_init(MariadbServer::start), prefix())
 }
 
 /// The server with the API of S3, and a prefix that nobody else has.
 #[must_use]
 pub fn s3() -> (&'static S3Server, String) {
-    (&S3, prefix())
+    (S3.get_or_init(S3Server::start), prefix())
 }
 
 /// The PostgreSQL, and a schema that nobody else has.
 #[must_use]
 pub fn postgres() -> (&'static PostgresServer, String) {
-    (&POSTGRES, format!("case_{}", next()))
+    (
+        POSTGRES.get_or_init(PostgresServer::start),
+        format!("case_{}", next()),
+    )
 }
 
 /// The Redis cluster, and a prefix that nobody else has.
 #[must_use]
 pub fn cluster() -> (&'static RedisCluster, String) {
-    (&CLUSTER, prefix())
+    (CLUSTER.get_or_init(RedisCluster::start), prefix())
 }
 
 /// The servers that Sentinels watch, and a prefix that nobody else has.
 #[must_use]
 pub fn sentinel() -> (&'static SentinelSet, String) {
-    (&SENTINEL, prefix())
+    (SENTINEL.get_or_init(SentinelSet::start), prefix())
 }
 
 /// The etcd, and a prefix that nobody else has.
 #[must_use]
 pub fn etcd() -> (&'static EtcdCluster, String) {
-    (&ETCD, prefix())
+    let servers = ETCD.get_or_init(|| {
+        let options = EtcdOptions {
+            until_exit: true,
+            ..EtcdOptions::default()
+        };
+        EtcdCluster::start_with(members(), &options)
+    });
+    (servers, prefix())
 }
 
 /// The ZooKeeper, and a prefix that nobody else has.
 #[must_use]
 pub fn zookeeper() -> (&'static ZooKeeperEnsemble, String) {
-    (&ZOOKEEPER, prefix())
+    let servers = ZOOKEEPER.get_or_init(|| {
+        let options = ZooKeeperOptions {
+            until_exit: true,
+            ..ZooKeeperOptions::default()
+        };
+        ZooKeeperEnsemble::start_with(members(), &options)
+    });
+    (servers, prefix())
 }
 
 fn members() -> usize {

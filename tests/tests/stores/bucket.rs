@@ -1,14 +1,11 @@
 //! Locks in a bucket of a server with the API of S3.
 
-use std::time::Duration;
-
 use leasehold::{Client, ErrorKind};
 use leasehold_testkit::servers::refusing_address;
 use leasehold_tests::topology::shared::s3;
 use tokio::time::Instant;
 
-/// A generous bound on anything that should happen at once.
-const SOON: Duration = Duration::from_secs(30);
+use crate::common::{SOON, cycle};
 
 /// The bucket, in a folder of this test's own, by this way. Waiters look often.
 fn url(address: std::net::SocketAddr, folder: &str) -> String {
@@ -27,12 +24,7 @@ async fn connect(url: &str) -> Client {
 async fn fencing_tokens_follow_the_provider_s_clock() {
     let (server, folder) = s3();
     let client = connect(&url(server.address(), &folder)).await;
-    let token = async || {
-        let guard = client.lock("rises").acquire().await.unwrap();
-        let token = guard.fencing_token().get();
-        guard.release().await.unwrap();
-        token
-    };
+    let token = async || cycle(&client.lock("rises")).await.get();
     let (first, begun) = (token().await, Instant::now());
     // A second has a million microseconds, and there are no hundred thousand grants in it.
     while token().await < first + 100_000 {

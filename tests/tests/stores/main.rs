@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod bucket;
+mod common;
 mod etcd;
 mod every_store;
 mod executors;

@@ -11,10 +11,8 @@ use leasehold::{
 };
 use leasehold_testkit::servers::MariadbServer;
 use sqlx::{MySqlPool, mysql::MySqlPoolOptions};
-use tokio::time::{Instant, sleep};
 
-/// A generous bound on anything that should happen at once.
-const SOON: Duration = Duration::from_secs(30);
+use crate::common::{assert_error, cycle, hand_off};
 
 async fn pool(server: &MariadbServer) -> MySqlPool {
     let options = MySqlPoolOptions::new().max_connections(1);
@@ -28,23 +26,8 @@ async fn a_waiter_in_another_process_has_the_lock_soon_after_the_release() {
     let holder = Client::connect(&server.url()).await.unwrap();
     let other = Client::connect(&server.url()).await.unwrap();
     for _ in 0..3 {
-        let guard = holder.lock("x").acquire().await.unwrap();
-        let waits = other.lock("x").with_wait(SOON);
-        let waits = tokio::spawn(async move { waits.acquire().await });
-        while holder.inspect("x").await.unwrap().waiters.is_empty() {
-            sleep(Duration::from_millis(5)).await;
-        }
-        let token = guard.fencing_token();
-        let begun = Instant::now();
-        guard.release().await.unwrap();
-        let next = waits.await.unwrap().unwrap();
-        assert!(
-            begun.elapsed() < Duration::from_secs(2),
-            "{:?}",
-            begun.elapsed()
-        );
-        assert!(next.fencing_token() > token);
-        next.release().await.unwrap();
+        let latency = hand_off(&holder, &other).await;
+        assert!(latency < Duration::from_secs(2), "{latency:?}");
     }
 }
 
@@ -57,8 +40,7 @@ async fn names_leave_nothing_behind_and_tokens_rise_in_their_next_life() {
     let lives = Client::connect(&server.url()).await.unwrap();
     let held = lives.lock("held").acquire().await.unwrap();
     for name in 0..100 {
-        let guard = lives.lock(name.to_string()).acquire().await.unwrap();
-        guard.release().await.unwrap();
+        cycle(&lives.lock(name.to_string())).await;
     }
     // As if one had been given by a clock that was far ahead, and all of it were long ago.
     let ahead = 4_000_000_000_000_000_i64;
@@ -85,18 +67,10 @@ async fn a_server_that_takes_no_writes_takes_no_locks() {
         .await
         .unwrap();
     let error = Client::connect(&server.url()).await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-    assert!(error.to_string().contains("read-only"), "{error}");
+    assert_error(&error, ErrorKind::Unavailable, "read-only");
     sqlx::query("SET GLOBAL read_only = 0")
         .execute(&pool)
         .await
         .unwrap();
-    client
-        .lock("x")
-        .acquire()
-        .await
-        .unwrap()
-        .release()
-        .await
-        .unwrap();
+    cycle(&client.lock("x")).await;
 }

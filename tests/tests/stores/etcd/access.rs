@@ -6,6 +6,8 @@ use leasehold::{Client, ErrorKind};
 use leasehold_testkit::servers::{EtcdCluster, EtcdOptions, refusing_address};
 use leasehold_tests::{certificate::Certificate, cluster::LONG};
 
+use crate::common::{cycle, enqueue};
+
 /// `alice`, who may do what locks need below `lock/` and no more.
 fn with_users() -> EtcdCluster {
     let cluster = EtcdCluster::start_with(
@@ -45,19 +47,14 @@ async fn b17_a_user_with_the_least_rights_can_do_all_of_it() {
     // What the server gave for the password ends after a second.
     tokio::time::sleep(Duration::from_secs(3)).await;
     let lock = client.lock("a").with_ttl(LONG);
-    let waiter = tokio::spawn(async move { lock.with_wait(LONG).acquire().await.unwrap() });
-    while client.inspect("a").await.unwrap().waiters.is_empty() {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let waiter = enqueue(&client, lock.with_wait(LONG)).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
     guard.release().await.unwrap();
     let guard = waiter.await.unwrap();
     let token = guard.fencing_token();
     assert!(guard.remaining() > Duration::ZERO);
     guard.release().await.unwrap();
-    let guard = client.lock("a").acquire().await.unwrap();
-    assert!(guard.fencing_token() > token);
-    guard.release().await.unwrap();
+    assert!(cycle(&client.lock("a")).await > token);
     assert!(client.list("").await.unwrap().is_empty());
 }
 
@@ -68,8 +65,7 @@ async fn a_member_that_is_gone_keeps_nobody_from_logging_in() {
     // Each client begins at a member of its own choice.
     for _ in 0..8 {
         let client = Client::connect(&url).await.unwrap();
-        let guard = client.lock("a").acquire().await.unwrap();
-        guard.release().await.unwrap();
+        cycle(&client.lock("a")).await;
     }
 }
 
@@ -98,8 +94,7 @@ async fn b19_tls_is_verified_and_never_left_out() {
     let cluster = EtcdCluster::start_with(1, &options);
     let trusting = format!("{}?ca={}", cluster.url(), file("ca.pem").display());
     let client = Client::connect(&trusting).await.unwrap();
-    let guard = client.lock("a").acquire().await.unwrap();
-    guard.release().await.unwrap();
+    cycle(&client.lock("a")).await;
     let builder = || Client::builder().connect_timeout(Duration::from_secs(2));
     // Not trusted, and not over TLS.
     for url in [cluster.url(), cluster.url().replace("etcds", "etcd")] {

@@ -11,15 +11,14 @@ use std::{path::Path, time::Duration};
 use leasehold_testkit::servers::{EtcdCluster, EtcdOptions};
 use leasehold_tests::cluster::{self, Cluster, LONG, Site};
 
+use crate::common::{ACTOR, HISTORIES, cycle};
+
 mod access;
 mod batches;
 mod compaction;
 mod cost;
 mod orphan;
 mod serial;
-
-const ACTOR: &str = env!("CARGO_BIN_EXE_actor");
-const HISTORIES: &str = env!("CARGO_TARGET_TMPDIR");
 
 fn three() -> EtcdCluster {
     let options = EtcdOptions {
@@ -45,14 +44,12 @@ async fn b07_a_lock_on_an_old_lease_is_kept_to_its_deadline() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b14_a_lease_that_was_revoked_is_replaced() {
     let site = Site::with_ttl(EtcdCluster::start(1), LONG).await;
-    let guard = site.lock("a").acquire().await.unwrap();
-    guard.release().await.unwrap();
+    cycle(&site.lock("a")).await;
     let leases = site.cluster.ctl(&["lease", "list"]);
     let leases = leases.lines().filter(|line| !line.contains(' '));
     let revoked = leases.map(|lease| site.cluster.ctl(&["lease", "revoke", lease]));
     assert!(revoked.count() > 0);
-    let guard = site.lock("a").acquire().await.unwrap();
-    guard.release().await.unwrap();
+    cycle(&site.lock("a")).await;
     site.comes_free("a").await;
 }
 

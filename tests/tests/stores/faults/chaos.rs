@@ -20,10 +20,7 @@ use leasehold_tests::{
 };
 use tempfile::tempdir;
 
-pub(crate) const ACTOR: &str = env!("CARGO_BIN_EXE_actor");
-
-/// Where the history of a run that failed is left.
-pub(crate) const HISTORIES: &str = env!("CARGO_TARGET_TMPDIR");
+use crate::common::{ACTOR, HISTORIES};
 
 pub(crate) fn kill_or_stop(crew: &mut Crew, dice: &Dice) {
     match dice.below(3) {

@@ -17,7 +17,8 @@ use leasehold_tests::{
 };
 use tempfile::tempdir;
 
-use super::chaos::{ACTOR, HISTORIES, kill_or_stop, runtime};
+use super::chaos::{kill_or_stop, runtime};
+use crate::common::{ACTOR, HISTORIES};
 
 const NAMES: &[&str] = &["rw", "pool", "x"];
 const TERMS: Terms = Terms {

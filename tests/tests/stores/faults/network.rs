@@ -6,9 +6,9 @@ use leasehold::{Client, Loss};
 use leasehold_testkit::servers::{Data, RedisServer};
 use tokio::time::{sleep, timeout};
 
+use crate::common::{SOON, enqueue};
+
 const LONG: Duration = Duration::from_secs(60);
-/// A generous bound on anything that should happen at once.
-const SOON: Duration = Duration::from_secs(30);
 /// How long a call may take.
 const CALL: Duration = Duration::from_secs(2);
 
@@ -53,13 +53,7 @@ async fn b02_a_key_that_somebody_deleted_is_lost_and_passes_on() {
         .with_ttl(Duration::from_secs(3));
     let guard = lock.acquire().await.unwrap();
     let spared = Client::connect(&server.url()).await.unwrap();
-    let waiter = tokio::spawn({
-        let lock = spared.lock("x");
-        async move { lock.with_wait(SOON).acquire().await.unwrap() }
-    });
-    while spared.inspect("x").await.unwrap().waiters.is_empty() {
-        sleep(Duration::from_millis(5)).await;
-    }
+    let waiter = enqueue(&spared, spared.lock("x").with_wait(SOON)).await;
     server.cli(&["DEL", "lock:x"]);
     // Nobody told the waiter: the holder's next renewal, or the waiter's own question, wakes it.
     let next = waiter.await.unwrap();

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use leasehold::Client;
-use leasehold_testkit::servers::RedisServer;
+use leasehold_testkit::{conformance::client::waiters, servers::RedisServer};
 use leasehold_tests::holder::{Holder, file_url};
 use tempfile::tempdir;
 use tokio::{task::JoinSet, time::sleep};
@@ -27,18 +27,11 @@ async fn b31_ten_thousand_semaphores_leave_nothing_but_counters() {
         tasks.spawn(async move {
             for number in 0..200 {
                 let pool = client.semaphore(format!("pool/{task}/{number}"), 2);
-                pool.acquire()
-                    .await
-                    .expect("free")
-                    .release()
-                    .await
-                    .expect("held");
+                pool.acquire().await.unwrap().release().await.unwrap();
             }
         });
     }
-    while let Some(ended) = tasks.join_next().await {
-        ended.expect("no panic");
-    }
+    tasks.join_all().await;
     let keys = server.cli(&["KEYS", "*"]);
     let left: Vec<&str> = keys
         .lines()
@@ -53,11 +46,7 @@ async fn readers_pass_a_dead_writer(url: &str) {
     let reads = lock.read().await.expect("free");
     let ttl = TTL.as_millis().to_string();
     let writer = Holder::start(HOLDER, &[url, "hold", "config", &ttl]);
-    let begun = Instant::now();
-    while lock.inspect().await.expect("answered").waiters.is_empty() {
-        assert!(begun.elapsed() < LONG, "the writer never queued");
-        sleep(Duration::from_millis(5)).await;
-    }
+    waiters(&client, "config", 1).await;
     assert!(
         lock.try_read().await.expect("answered").is_none(),
         "a queued writer stops readers"
@@ -107,9 +96,7 @@ async fn b16_waiting_readers_ask_seldom() {
                 .map(|guard| guard.is_held())
         });
     }
-    while lock.inspect().await.expect("answered").waiters.len() < 20 {
-        sleep(Duration::from_millis(5)).await;
-    }
+    waiters(&client, "config", 20).await;
     let (before, begun) = (calls(&server), Instant::now());
     sleep(Duration::from_secs(4)).await;
     let (asked, seconds) = (calls(&server) - before, begun.elapsed().as_secs_f64());

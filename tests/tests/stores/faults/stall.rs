@@ -3,7 +3,7 @@
 use std::{thread, time::Duration};
 
 use leasehold::{Client, ErrorKind, Guard, Loss};
-use leasehold_testkit::servers::RedisServer;
+use leasehold_testkit::{conformance::client::nothing_left, servers::RedisServer};
 use leasehold_tests::holder::file_url;
 use tempfile::tempdir;
 use tokio::runtime::{Builder, Runtime};
@@ -31,18 +31,10 @@ async fn hold(url: &str, name: &str, ttl: Duration) -> Guard {
     client.lock(name).with_ttl(ttl).acquire().await.unwrap()
 }
 
-async fn is_free(client: &Client, name: &str) -> bool {
-    client.inspect(name).await.unwrap().is_free()
-}
-
 /// Waits until the name is free.
 async fn freed(url: &str, name: &str) {
     let client = Client::connect(url).await.unwrap();
-    let begun = std::time::Instant::now();
-    while !is_free(&client, name).await {
-        assert!(begun.elapsed() < LONG, "{name} is still held");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    nothing_left(&client, name).await;
 }
 
 /// The holder's thread computes for three TTLs; the first thing it asks afterwards says lost.
@@ -84,17 +76,6 @@ fn b10_renewal_on_its_own_thread_outlasts_a_stall() {
     }
 }
 
-/// A guard that is dropped on a plain thread releases; the runtime is elsewhere.
-#[test]
-fn b26_a_guard_dropped_on_a_plain_thread_releases() {
-    for (url, _store) in stores() {
-        let runtime = runtime();
-        let guard = runtime.block_on(hold(&url, "plain thread", LONG));
-        thread::spawn(move || drop(guard)).join().unwrap();
-        runtime.block_on(freed(&url, "plain thread"));
-    }
-}
-
 /// A guard that outlives its runtime does not panic or hang, says that it is lost by its deadline,
 /// and its lock ends with its TTL.
 #[test]
@@ -121,11 +102,14 @@ fn b26_a_guard_outlives_its_runtime() {
 }
 
 /// A guard in a static is never dropped: the lock ends with the process or the TTL, and nothing
-/// panics. One that a panic unwinds is released.
+/// panics. One that a plain thread drops or unwinds is released; the runtime is elsewhere.
 #[test]
-fn b26_a_panic_on_a_plain_thread_releases() {
+fn b26_a_drop_or_a_panic_on_a_plain_thread_releases() {
     for (url, _store) in stores() {
         let runtime = runtime();
+        let guard = runtime.block_on(hold(&url, "dropped", LONG));
+        thread::spawn(move || drop(guard)).join().unwrap();
+        runtime.block_on(freed(&url, "dropped"));
         let guard = runtime.block_on(hold(&url, "unwound", LONG));
         let ended = thread::spawn(move || {
             let _guard = guard;

@@ -13,9 +13,12 @@ use std::{
 };
 
 use leasehold::{Client, ErrorKind, FencingToken, clock::Clock};
+use leasehold_testkit::conformance::client::waiters;
 use leasehold_tests::holder::{Holder, file_url};
 use nix::sys::signal::Signal;
 use tempfile::tempdir;
+
+use crate::common::cycle;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_holder");
 const LONG: Duration = Duration::from_secs(60);
@@ -118,14 +121,7 @@ fn a_file_that_cannot_grow_loses_nothing_that_was_answered() {
         let client = Client::connect(&url).await.unwrap();
         let found = client.list("").await.unwrap();
         assert!((held..=held + 1).contains(&found.len()), "{held} {found:?}");
-        client
-            .lock("more")
-            .acquire()
-            .await
-            .unwrap()
-            .release()
-            .await
-            .unwrap();
+        cycle(&client.lock("more")).await;
     });
 }
 
@@ -235,11 +231,7 @@ fn wait_for_waiters(url: &str, name: &str, count: usize) {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let client = Client::connect(url).await.unwrap();
-        let until = client.clock().now().after(LONG);
-        while client.inspect(name).await.unwrap().waiters.len() < count {
-            assert!(client.clock().now() < until, "nobody waits");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        waiters(&client, name, count).await;
     });
 }
 

@@ -3,7 +3,10 @@
 use std::process::Command;
 
 use leasehold::{Client, Election};
-use leasehold_testkit::servers::{EtcdCluster, require};
+use leasehold_testkit::{
+    conformance::client::waiters,
+    servers::{EtcdCluster, require},
+};
 use leasehold_tests::holder::Holder;
 use tokio::time::{Duration, Instant, sleep};
 
@@ -12,6 +15,7 @@ use super::{
     ground::{LONG, say},
     queue::{self, Queue},
 };
+use crate::common::cycle;
 
 fn ctl(endpoints: &str, words: &[String]) -> Command {
     let mut command = Command::new(require("etcdctl"));
@@ -88,13 +92,9 @@ async fn elections(cluster: &EtcdCluster, mut theirs: [Box<dyn Foreign>; 2], val
     until_leads(&election, value).await;
     let ours = election.clone();
     let ours = tokio::spawn(async move { ours.with_wait(LONG).campaign("we").await.unwrap() });
-    while client.inspect("leader").await.unwrap().waiters.is_empty() {
-        sleep(Duration::from_millis(20)).await;
-    }
+    waiters(&client, "leader", 1).await;
     theirs[1].acquire("lock/leader");
-    while client.inspect("leader").await.unwrap().waiters.len() < 2 {
-        sleep(Duration::from_millis(20)).await;
-    }
+    waiters(&client, "leader", 2).await;
     theirs[0].release();
     let ours = ours.await.unwrap();
     until_leads(&election, "we").await;
@@ -148,14 +148,7 @@ pub(crate) async fn check_pace(driver: &Command) {
 /// How often tasks hold one lock in turn within `span`.
 async fn contend(cluster: &EtcdCluster, name: &str, contenders: u32, span: Duration) -> u32 {
     let client = Client::connect(&cluster.url()).await.unwrap();
-    client
-        .lock("first")
-        .acquire()
-        .await
-        .unwrap()
-        .release()
-        .await
-        .unwrap();
+    cycle(&client.lock("first")).await;
     let end = Instant::now() + span;
     let mut tasks = tokio::task::JoinSet::new();
     for _ in 0..contenders {

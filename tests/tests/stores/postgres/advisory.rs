@@ -7,12 +7,26 @@ use sqlx::{Connection, PgConnection, PgPool};
 use tokio::time::{sleep, timeout};
 
 use super::pool;
+use crate::common::until;
 
 const LOCK: &str = "SELECT pg_try_advisory_lock(42)";
 const UNLOCK: &str = "SELECT pg_advisory_unlock(42)";
 
 async fn ask(pool: &PgPool, question: &'static str) -> bool {
     sqlx::query_scalar(question).fetch_one(pool).await.unwrap()
+}
+
+/// A connection that holds the lock through a proxy.
+async fn hold(server: &PostgresServer) -> (Proxy, PgConnection) {
+    let proxy = Proxy::start(server.address()).await;
+    let url = server.url_at(proxy.address());
+    let mut holder = PgConnection::connect(&url).await.unwrap();
+    let locked: bool = sqlx::query_scalar(LOCK)
+        .fetch_one(&mut holder)
+        .await
+        .unwrap();
+    assert!(locked);
+    (proxy, holder)
 }
 
 /// Whoever has the connection has the lock. Two tasks that share a pool may both have it, and an
@@ -36,14 +50,7 @@ async fn an_advisory_lock_belongs_to_a_pool_s_connection() {
 #[tokio::test]
 async fn an_advisory_lock_outlives_a_holder_that_is_gone() {
     let server = PostgresServer::start();
-    let proxy = Proxy::start(server.address()).await;
-    let url = server.url_at(proxy.address());
-    let mut holder = PgConnection::connect(&url).await.unwrap();
-    let locked: bool = sqlx::query_scalar(LOCK)
-        .fetch_one(&mut holder)
-        .await
-        .unwrap();
-    assert!(locked);
+    let (proxy, holder) = hold(&server).await;
     proxy.lose_client();
     drop(holder);
     let others = pool(&server, 1).await;
@@ -57,22 +64,10 @@ async fn an_advisory_lock_outlives_a_holder_that_is_gone() {
 #[tokio::test]
 async fn nobody_tells_the_holder_of_an_advisory_lock_that_it_is_lost() {
     let server = PostgresServer::start();
-    let proxy = Proxy::start(server.address()).await;
-    let url = server.url_at(proxy.address());
-    let mut holder = PgConnection::connect(&url).await.unwrap();
-    let locked: bool = sqlx::query_scalar(LOCK)
-        .fetch_one(&mut holder)
-        .await
-        .unwrap();
-    assert!(locked);
+    let (proxy, mut holder) = hold(&server).await;
     proxy.lose_server();
     let others = pool(&server, 1).await;
-    let taken = async {
-        while !ask(&others, LOCK).await {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(super::SOON, taken).await.expect("another has it");
+    until("another has it", async || ask(&others, LOCK).await).await;
     // It may ask, and gets no answer either.
     let asked = timeout(Duration::from_secs(1), holder.ping()).await;
     assert!(asked.is_err(), "{asked:?}");

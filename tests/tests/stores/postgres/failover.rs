@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use leasehold::{Client, Loss};
 use leasehold_testkit::servers::{PgBouncer, PostgresServer};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::{LONG, SOON, pool};
+use crate::common::{cycle, until};
 
 const TTL: Duration = Duration::from_secs(8);
 
@@ -46,12 +47,15 @@ impl Pair {
         }
     }
 
-    /// How many rows there are; none where a standby does not know the table yet.
-    async fn count(server: &PostgresServer, of: &str) -> i64 {
-        let statement = sqlx::AssertSqlSafe(format!("SELECT count(*) FROM {of}"));
+    /// Waits for so many rows; there are none where a standby does not know the table yet.
+    async fn until_rows(server: &PostgresServer, of: &str, rows: i64) {
         let pool = pool(server, 1).await;
-        let counted = sqlx::query_scalar(statement).fetch_one(&pool);
-        counted.await.unwrap_or(0)
+        until(of, async || {
+            let statement = sqlx::AssertSqlSafe(format!("SELECT count(*) FROM {of}"));
+            let counted = sqlx::query_scalar(statement).fetch_one(&pool);
+            counted.await.unwrap_or(0_i64) == rows
+        })
+        .await;
     }
 
     /// The server is gone for a moment before the other takes over.
@@ -59,14 +63,6 @@ impl Pair {
         self.primary.kill();
         sleep(Duration::from_secs(1)).await;
         self.standby.promote();
-    }
-}
-
-async fn until(mut done: impl AsyncFnMut() -> bool) {
-    let begun = Instant::now();
-    while !done().await {
-        assert!(begun.elapsed() < SOON);
-        sleep(Duration::from_millis(20)).await;
     }
 }
 
@@ -99,28 +95,20 @@ async fn b20_a_lock_that_a_failover_forgets_is_lost_and_its_fencing_token_passed
     let kept = client.lock("kept").with_ttl(LONG);
     let kept = kept.acquire().await.unwrap();
     let known = "leasehold.locks WHERE name = 'kept' AND entry <> ''";
-    until(async || Pair::count(&pair.standby, known).await == 1).await;
+    Pair::until_rows(&pair.standby, known, 1).await;
     Pair::set(&pair.standby, "primary_conninfo = ''").await;
-    until(async || Pair::count(&pair.primary, "pg_stat_replication").await == 0).await;
+    Pair::until_rows(&pair.primary, "pg_stat_replication", 0).await;
     let mut last = None;
     for _ in 0..100 {
-        let guard = client.lock("forgotten").acquire().await.unwrap();
-        last = Some(guard.fencing_token());
-        guard.release().await.unwrap();
+        last = Some(cycle(&client.lock("forgotten")).await);
     }
     let forgotten = client.lock("forgotten").acquire().await.unwrap();
     assert!(Some(forgotten.fencing_token()) > last);
     pair.fail_over().await;
     let loss = timeout(SOON, forgotten.lost()).await.expect("told");
     assert!(matches!(loss, Loss::Missing | Loss::Expired), "{loss:?}");
-    let next = client
-        .lock("forgotten")
-        .with_wait(SOON)
-        .acquire()
-        .await
-        .unwrap();
-    assert!(next.fencing_token() > forgotten.fencing_token());
-    next.release().await.unwrap();
+    let next = cycle(&client.lock("forgotten").with_wait(SOON)).await;
+    assert!(next > forgotten.fencing_token());
     kept.check().unwrap();
     kept.release().await.unwrap();
 }

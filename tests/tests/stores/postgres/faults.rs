@@ -3,34 +3,27 @@
 use std::time::Duration;
 
 use leasehold_testkit::servers::PostgresServer;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::{LONG, SOON, on, pool, rows};
+use crate::common::{enqueue, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b20_a_killed_server_comes_back_with_its_locks_and_their_order() {
     let mut server = PostgresServer::start();
     let (client, other) = (on(&server, "a", SOON).await, on(&server, "a", SOON).await);
     let guard = client.lock("x").acquire().await.unwrap();
-    let waits = other.lock("x").with_wait(LONG);
-    let waits = tokio::spawn(async move { waits.acquire().await });
-    while client.inspect("x").await.unwrap().waiters.is_empty() {
-        sleep(Duration::from_millis(5)).await;
-    }
+    let waits = enqueue(&client, other.lock("x").with_wait(LONG)).await;
     server.kill();
     sleep(Duration::from_secs(1)).await;
     server.restart();
     let again = client.lock("x").with_wait(SOON);
-    let begun = Instant::now();
-    while client.inspect("x").await.is_err() {
-        assert!(begun.elapsed() < SOON, "no connection");
-        sleep(Duration::from_millis(50)).await;
-    }
+    until("connected", async || client.inspect("x").await.is_ok()).await;
     assert!(again.try_acquire().await.unwrap().is_none(), "it is held");
     guard.check().unwrap();
     let token = guard.fencing_token();
     guard.release().await.unwrap();
-    let next = waits.await.unwrap().unwrap();
+    let next = waits.await.unwrap();
     assert!(next.fencing_token() > token);
     next.release().await.unwrap();
     again.acquire().await.unwrap().release().await.unwrap();

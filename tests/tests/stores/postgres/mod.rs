@@ -13,6 +13,8 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+use crate::common::{SOON, cycle, until};
+
 mod access;
 mod advisory;
 mod batches;
@@ -23,8 +25,6 @@ mod tls;
 
 /// A TTL that does not end within a test.
 const LONG: Duration = Duration::from_secs(120);
-/// A generous bound on anything that should happen at once.
-const SOON: Duration = Duration::from_secs(30);
 
 /// A client whose process is on the machine `machine`.
 async fn on(server: &PostgresServer, machine: &str, ttl: Duration) -> Client {
@@ -102,30 +102,21 @@ async fn ten_thousand_names_leave_nothing_behind_and_tokens_rise_all_the_same() 
     let server = PostgresServer::start();
     let pool = pool(&server, 1).await;
     let client = on(&server, "a", LONG).await;
-    let once = async |client: &Client, name: &str| {
-        let guard = client.lock(name).acquire().await.unwrap();
-        let token = guard.fencing_token();
-        guard.release().await.unwrap();
-        token
-    };
-    let first = once(&client, "0").await;
+    let first = cycle(&client.lock("0")).await;
     let begun = Instant::now();
     let mut workers = JoinSet::new();
     for worker in 0..100 {
         let client = client.clone();
         workers.spawn(async move {
             for name in (worker..10_000).step_by(100) {
-                let guard = client.lock(name.to_string()).acquire().await.unwrap();
-                guard.release().await.unwrap();
+                cycle(&client.lock(name.to_string())).await;
             }
         });
     }
-    while let Some(ended) = workers.join_next().await {
-        ended.unwrap();
-    }
+    workers.join_all().await;
     eprintln!("10 000 locks taken and released in {:?}", begun.elapsed());
     assert_eq!(rows(&pool).await, 0);
-    assert!(once(&client, "0").await > first, "in its next life");
+    assert!(cycle(&client.lock("0")).await > first, "in its next life");
 }
 
 /// `SELECT * FROM leasehold.who` is for people.
@@ -141,11 +132,7 @@ async fn a_person_sees_who_holds_and_who_waits() {
         let who = sqlx::query_as("SELECT name, state, label, mode FROM leasehold.who");
         who.fetch_all(&pool).await.unwrap()
     };
-    let begun = Instant::now();
-    while states().await.len() < 2 {
-        assert!(begun.elapsed() < SOON);
-        sleep(Duration::from_millis(10)).await;
-    }
+    until("both are shown", async || states().await.len() >= 2).await;
     let found: Vec<(String, String, String, String)> = states().await;
     let line = |state: &str| {
         let text = |it: &str| it.to_owned();

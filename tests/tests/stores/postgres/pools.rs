@@ -13,6 +13,7 @@ use leasehold_testkit::{
 use tokio::time::{Instant, sleep};
 
 use super::{SOON, pool};
+use crate::common::hand_off;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_exhausted_pool_loses_no_lock() {
@@ -39,29 +40,10 @@ async fn behind_a_transaction_pool_waiters_ask_by_themselves() {
         Client::connect(&url).await.unwrap(),
         Client::connect(&url).await.unwrap(),
     );
-    let mut waited = Vec::new();
-    for round in 0..4 {
-        let (holder, waiter) = if round % 2 == 0 {
-            (&one, &other)
-        } else {
-            (&other, &one)
-        };
-        let guard = holder.lock("x").acquire().await.unwrap();
-        let lock = waiter.lock("x").with_wait(SOON);
-        let waits = tokio::spawn(async move { lock.acquire().await });
-        while holder.inspect("x").await.unwrap().waiters.is_empty() {
-            sleep(Duration::from_millis(5)).await;
-        }
-        let begun = Instant::now();
-        guard.release().await.unwrap();
-        waits.await.unwrap().unwrap().release().await.unwrap();
-        waited.push(begun.elapsed());
+    for (holder, waiter) in [(&one, &other), (&other, &one)].repeat(2) {
+        let latency = hand_off(holder, waiter).await;
+        assert!(latency < Duration::from_secs(1), "{latency:?}");
     }
-    eprintln!("handed over after {waited:?}");
-    assert!(
-        waited.iter().all(|it| *it < Duration::from_secs(1)),
-        "{waited:?}"
-    );
 }
 
 /// What only passes on connections looks like a pool at first. A waiter that knows better sends

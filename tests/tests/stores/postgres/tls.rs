@@ -4,6 +4,8 @@ use leasehold::{Client, Error, ErrorKind};
 use leasehold_testkit::servers::PostgresServer;
 use leasehold_tests::certificate::Certificate;
 
+use crate::common::{SOON, assert_error, enqueue};
+
 /// A URL by which the server has to prove that it is `localhost`.
 fn url(server: &PostgresServer, authority: &str) -> String {
     let port = server.address().port();
@@ -21,13 +23,10 @@ async fn tls_carries_locks_and_notifications() {
     let certificate = Certificate::of("localhost");
     let server = PostgresServer::with_tls(certificate.folder());
     let url = url(&server, &certificate.authority());
-    let lock = Client::connect(&url).await.unwrap().lock("job");
-    let guard = lock.acquire().await.unwrap();
+    let client = Client::connect(&url).await.unwrap();
+    let guard = client.lock("job").acquire().await.unwrap();
     let waits = Client::connect(&url).await.unwrap().lock("job");
-    let waiter = tokio::spawn(async move { waits.with_wait(super::SOON).acquire().await });
-    while lock.inspect().await.unwrap().waiters.is_empty() {
-        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-    }
+    let waiter = enqueue(&client, waits.with_wait(SOON)).await;
     let encrypted = "SELECT count(*) FROM pg_stat_ssl WHERE ssl";
     let pool = super::pool(&server, 1).await;
     let encrypted: i64 = sqlx::query_scalar(encrypted)
@@ -36,7 +35,7 @@ async fn tls_carries_locks_and_notifications() {
         .unwrap();
     assert!(encrypted >= 2, "{encrypted}");
     guard.release().await.unwrap();
-    waiter.await.unwrap().unwrap().release().await.unwrap();
+    waiter.await.unwrap().release().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -54,6 +53,5 @@ async fn b19_a_server_that_cannot_prove_who_it_is_is_refused() {
     }
     let plain = PostgresServer::start();
     let error = refused(&url(&plain, &other.authority())).await;
-    assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-    assert!(error.to_string().contains("TLS"), "{error}");
+    assert_error(&error, ErrorKind::Unavailable, "TLS");
 }

@@ -2,7 +2,7 @@
 
 use leasehold::{
     Client, ErrorKind,
-    backend::{Attempt, Backend, Event, Mode, Released, Renewed, Wait},
+    backend::{Attempt, Backend, Mode, Released, Wait},
 };
 use leasehold_testkit::servers::RedisServer;
 
@@ -31,14 +31,9 @@ async fn b17_the_documented_rights_are_enough() {
         let (holder, mut waiter) = (Peer::join(&url).await, Peer::join(&url).await);
         let lease = holder.take("a").await;
         let (waiting, _) = waiter.queue("a").await;
-        assert!(matches!(
-            holder.renew(&lease).await,
-            Ok(Renewed::Renewed(_))
-        ));
+        holder.assert_renews(&lease).await;
         assert_eq!(holder.release(&lease.0).await.unwrap(), Released::Released);
-        waiter
-            .event_like(|event| matches!(event, Event::Granted { .. }))
-            .await;
+        waiter.next_grant().await;
         let status = holder.redis.inspect(&name("a")).await.unwrap();
         assert_eq!(status.holders[0].value, waiting.owner.as_str());
         assert_eq!(holder.redis.list("", None).await.unwrap().entries.len(), 1);
@@ -137,12 +132,7 @@ async fn b17_a_right_lost_on_the_way_ends_no_lease() {
     let url = user(&server, &documented());
     let (peer, other) = (Peer::join(&url).await, Peer::join(&server.url()).await);
     let lease = peer.take("a").await;
-    let mut request = peer.request("r");
-    request.mode = Mode::Read;
-    let Attempt::Granted(grant) = peer.ask(&request).await else {
-        panic!("not granted")
-    };
-    let shared = (request, grant);
+    let shared = peer.take_as("r", Mode::Read).await;
     other.take("b").await;
     server.cli(&["ACL", "SETUSER", "locks", "-get"]);
     let denied = [
@@ -156,7 +146,7 @@ async fn b17_a_right_lost_on_the_way_ends_no_lease() {
     }
     server.cli(&["ACL", "SETUSER", "locks", "+get"]);
     for lease in [&lease, &shared] {
-        assert!(matches!(peer.renew(lease).await, Ok(Renewed::Renewed(_))));
+        peer.assert_renews(lease).await;
     }
 }
 

@@ -4,7 +4,7 @@ use std::{path::Path, time::Duration};
 
 use leasehold::{
     Client, ErrorKind,
-    backend::{Backend, Event, Released, Renewed},
+    backend::{Backend, Released},
 };
 use leasehold_testkit::{
     servers::{RedisCluster, RedisServer},
@@ -15,9 +15,10 @@ use tokio::runtime::Runtime;
 
 use super::{
     access::documented,
-    failover::{self, ACTOR, Replaceable},
+    failover::{self, Replaceable},
     peer::{Peer, SOON, until},
 };
+use crate::common::ACTOR;
 
 impl Replaceable for RedisCluster {
     fn url(&self) -> String {
@@ -41,10 +42,6 @@ impl Replaceable for RedisCluster {
     }
 }
 
-fn is_grant(event: &Event) -> bool {
-    matches!(event, Event::Granted { .. })
-}
-
 /// Two names that are at different servers from the beginning, and a lock of each.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b15_locks_of_different_servers_are_had_and_follow_their_slots() {
@@ -63,10 +60,7 @@ async fn b15_locks_of_different_servers_are_had_and_follow_their_slots() {
         let slot = cluster.slot(&format!("lock:{name}"));
         cluster.begin_to_move(slot, 1 - server);
         // Between two servers: its keys are here, and the call would name some that are nowhere.
-        assert!(matches!(
-            holder.renew(&lease).await,
-            Ok(Renewed::Renewed(_))
-        ));
+        holder.assert_renews(&lease).await;
         assert_eq!(holder.release(&lease.0).await.unwrap(), Released::Released);
         // Once is enough, for it is tried again for a while.
         if server == 0 {
@@ -74,7 +68,7 @@ async fn b15_locks_of_different_servers_are_had_and_follow_their_slots() {
             assert_eq!(failure.kind(), ErrorKind::Unavailable, "{failure}");
         }
         cluster.move_slots([(slot, 1 - server)]);
-        waiter.event_like(is_grant).await;
+        waiter.next_grant().await;
         assert_eq!(waiter.release(&waiting).await.unwrap(), Released::Released);
         holder.release(&holder.take(name).await.0).await.unwrap();
     }

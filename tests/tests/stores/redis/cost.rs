@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use leasehold::backend::{Attempt, Backend, Event, Mode, Released, Renewal, Renewed, Request};
+use leasehold::backend::{Backend, Mode, Released, Renewed, Request};
 use leasehold_testkit::servers::RedisServer;
 
-use super::peer::Peer;
+use super::peer::{Peer, renewal};
 
 /// How often scripts were called by clients.
 pub(crate) fn calls(server: &RedisServer) -> u64 {
@@ -26,8 +26,7 @@ pub(super) fn calls_of(server: &RedisServer, commands: &[&str]) -> u64 {
 #[tokio::test]
 async fn a_free_lock_costs_two_commands() {
     const TURNS: u64 = 100;
-    let server = RedisServer::start();
-    let peer = Peer::join(&server.url()).await;
+    let (server, peer) = Peer::start().await;
     let before = calls(&server);
     for _ in 0..TURNS {
         let lease = peer.take("a").await;
@@ -40,11 +39,8 @@ async fn a_free_lock_costs_two_commands() {
 #[tokio::test]
 async fn a_hand_off_costs_two_commands() {
     const TURNS: u64 = 20;
-    let server = RedisServer::start();
-    let (mut next, mut holder) = (
-        Peer::join(&server.url()).await,
-        Peer::join(&server.url()).await,
-    );
+    let (server, mut next) = Peer::start().await;
+    let mut holder = Peer::join(&server.url()).await;
     let (mut held, _) = holder.take("a").await;
     let mut before = 0;
     for turn in 0..2 + TURNS {
@@ -54,8 +50,7 @@ async fn a_hand_off_costs_two_commands() {
         }
         let (waiting, _) = next.queue("a").await;
         assert_eq!(holder.release(&held).await.unwrap(), Released::Released);
-        next.event_like(|event| matches!(event, Event::Granted { .. }))
-            .await;
+        next.next_grant().await;
         (held, next, holder) = (waiting, holder, next);
     }
     assert_eq!(calls(&server) - before, 2 * TURNS);
@@ -64,8 +59,7 @@ async fn a_hand_off_costs_two_commands() {
 /// Many look while they wait.
 #[tokio::test]
 async fn of_a_long_queue_the_first_hundred_are_listed_and_the_others_counted() {
-    let server = RedisServer::start();
-    let peer = Peer::join(&server.url()).await;
+    let (_server, peer) = Peer::start().await;
     peer.take("a").await;
     let (first, _) = peer.queue("a").await;
     for _ in 0..149 {
@@ -79,8 +73,7 @@ async fn of_a_long_queue_the_first_hundred_are_listed_and_the_others_counted() {
 #[tokio::test]
 async fn ten_thousand_leases_are_renewed_in_a_few_commands() {
     const LEASES: usize = 10_000;
-    let server = RedisServer::start();
-    let peer = Peer::join(&server.url()).await;
+    let (server, peer) = Peer::start().await;
     let request = |number: usize| {
         let mut request = peer.request(&number.to_string());
         if number % 2 == 1 {
@@ -92,10 +85,7 @@ async fn ten_thousand_leases_are_renewed_in_a_few_commands() {
     let mut renewals = Vec::new();
     for some in requests.chunks(250) {
         let grants = peer.redis.acquire_all(some).await.unwrap().unwrap();
-        renewals.extend(some.iter().zip(grants).map(|(request, grant)| {
-            let (name, owner) = (request.name.clone(), request.owner.clone());
-            Renewal::new(name, owner, request.mode, grant.token, request.ttl)
-        }));
+        renewals.extend(some.iter().cloned().zip(grants).map(|it| renewal(&it)));
     }
     let before = calls(&server);
     let answers = peer.redis.renew(&renewals).await;
@@ -110,24 +100,13 @@ async fn ten_thousand_leases_are_renewed_in_a_few_commands() {
 #[tokio::test]
 async fn a_crowd_under_a_minimum_hold_is_renewed_in_one_search_per_command() {
     const HOLDERS: u32 = 600;
-    let server = RedisServer::start();
-    let peer = Peer::join(&server.url()).await;
+    let (server, peer) = Peer::start().await;
     let mut renewals = Vec::new();
     for _ in 0..HOLDERS {
         let mut request = peer.request("a");
         request.mode = Mode::permits(HOLDERS, 1).unwrap();
         request.min_hold = Some(Duration::from_secs(60));
-        let Attempt::Granted(grant) = peer.ask(&request).await else {
-            panic!("not granted");
-        };
-        let (name, owner) = (request.name, request.owner);
-        renewals.push(Renewal::new(
-            name,
-            owner,
-            request.mode,
-            grant.token,
-            request.ttl,
-        ));
+        renewals.push(renewal(&peer.granted(request).await));
     }
     let before = calls_of(&server, &["zrange"]);
     for answer in peer.redis.renew(&renewals).await {

@@ -27,8 +27,8 @@ use tokio::{
 };
 
 use super::peer::{LONG, SOON, dial, until};
+use crate::common::ACTOR;
 
-pub(super) const ACTOR: &str = env!("CARGO_BIN_EXE_actor");
 const HOLDER: &str = env!("CARGO_BIN_EXE_holder");
 
 /// Servers of which one takes another's place.

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use leasehold::{
     ErrorKind, Mode,
     backend::{
-        Attempt, Backend, Event, Released, Renewed, Sent, Wait,
+        Attempt, Backend, Released, Renewed, Sent, Wait,
         redis::{Config, scripts},
     },
 };
@@ -16,7 +16,7 @@ use leasehold_testkit::{
 
 use tokio::task::JoinSet;
 
-use super::peer::{LONG, Peer, SOON, name, until};
+use super::peer::{LONG, Peer, SOON, assert_unavailable, name, until};
 
 /// How long a call may take: soon over, and enough for a server that is there.
 const CALL: Duration = Duration::from_secs(2);
@@ -27,19 +27,14 @@ pub(super) async fn behind(proxy: &Proxy) -> Peer {
     Peer::connect(config.with_call_timeout(CALL)).await.unwrap()
 }
 
-fn is_grant(event: &Event) -> bool {
-    matches!(event, Event::Granted { .. })
-}
-
 #[tokio::test]
 async fn b14_a_forgotten_script_is_sent_again() {
-    let server = RedisServer::start();
-    let peer = Peer::join(&server.url()).await;
+    let (server, peer) = Peer::start().await;
     let flush = || assert_eq!(server.cli(&["SCRIPT", "FLUSH"]), "OK");
     flush();
     let lease = peer.take("a").await;
     flush();
-    assert!(matches!(peer.renew(&lease).await, Ok(Renewed::Renewed(_))));
+    peer.assert_renews(&lease).await;
     flush();
     peer.queue("a").await;
     flush();
@@ -67,10 +62,10 @@ async fn b20_a_restarted_server_is_found_again_and_holders_are_told_to_check() {
     let mut peer = Peer::join(&server.url()).await;
     let lease = peer.take("a").await;
     server.restart(Data::Kept);
-    peer.event_like(|event| *event == Event::Reconnected).await;
-    assert!(matches!(peer.renew(&lease).await, Ok(Renewed::Renewed(_))));
+    peer.reconnected().await;
+    peer.assert_renews(&lease).await;
     server.restart(Data::Lost);
-    peer.event_like(|event| *event == Event::Reconnected).await;
+    peer.reconnected().await;
     // B34: what the server forgot is missing, and is not put back.
     assert_eq!(peer.renew(&lease).await.unwrap(), Renewed::Missing);
     assert_eq!(server.cli(&["DBSIZE"]), "0");
@@ -87,11 +82,9 @@ async fn b11_pushes_arrive_again_before_anybody_is_told_to_check() {
         let lease = holder.take("a").await;
         waiter.queue("a").await;
         server.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]);
-        waiter
-            .event_like(|event| *event == Event::Reconnected)
-            .await;
+        waiter.reconnected().await;
         holder.release(&lease.0).await.unwrap();
-        waiter.event_like(is_grant).await;
+        waiter.next_grant().await;
     }
 }
 
@@ -119,7 +112,7 @@ async fn b16_an_absent_server_is_not_stormed() {
     // Each answer waits for another attempt to connect, and those get rarer.
     assert!(asked < 40, "{asked} calls failed in 2 s");
     proxy.recover();
-    peer.event_like(|event| *event == Event::Reconnected).await;
+    peer.reconnected().await;
     peer.take("a").await;
     // This test's own questions are connections too.
     assert!(count() - before < 60);
@@ -135,7 +128,7 @@ async fn b16_a_server_that_drops_each_connection_is_not_stormed() {
     let dropping = async {
         loop {
             proxy.cut();
-            peer.event_like(|event| *event == Event::Reconnected).await;
+            peer.reconnected().await;
             connected += 1;
         }
     };
@@ -162,8 +155,8 @@ async fn a_hung_server_costs_one_limit_and_nothing_is_lost() {
         (ErrorKind::Unavailable, Sent::Maybe)
     );
     server.resume();
-    peer.event_like(|event| *event == Event::Reconnected).await;
-    assert!(matches!(peer.renew(&lease).await, Ok(Renewed::Renewed(_))));
+    peer.reconnected().await;
+    peer.assert_renews(&lease).await;
 }
 
 /// Of thousands that ask together some are asked for, and all get their answer, though the first
@@ -202,8 +195,7 @@ async fn a_crowd_takes_turns_and_nobody_is_left_out() {
 #[tokio::test]
 async fn b20_a_demoted_server_proves_nothing() {
     let primary = RedisServer::start();
-    let server = RedisServer::start();
-    let peer = Peer::join(&server.url()).await;
+    let (server, peer) = Peer::start().await;
     let lease = peer.take("a").await;
     let gone = peer.take("gone").await;
     peer.release(&gone.0).await.unwrap();
@@ -212,20 +204,11 @@ async fn b20_a_demoted_server_proves_nothing() {
     drop(primary);
     server.cli(&["REPLICAOF", "127.0.0.1", &port]);
     for answer in [peer.renew(&lease).await, peer.renew(&gone).await] {
-        assert_eq!(answer.unwrap_err().kind(), ErrorKind::Unavailable);
+        assert_unavailable(answer);
     }
-    assert_eq!(
-        peer.release(&gone.0).await.unwrap_err().kind(),
-        ErrorKind::Unavailable
-    );
-    assert_eq!(
-        peer.release(&lease.0).await.unwrap_err().kind(),
-        ErrorKind::Unavailable
-    );
-    assert_eq!(
-        peer.try_ask(&peer.request("a")).await.unwrap_err().kind(),
-        ErrorKind::Unavailable
-    );
+    assert_unavailable(peer.release(&gone.0).await);
+    assert_unavailable(peer.release(&lease.0).await);
+    assert_unavailable(peer.try_ask(&peer.request("a")).await);
     server.cli(&["REPLICAOF", "NO", "ONE"]);
     let renewed = until(async || peer.renew(&lease).await, Result::is_ok).await;
     assert!(matches!(renewed, Ok(Renewed::Renewed(_))));
@@ -255,9 +238,9 @@ async fn b13_a_waiter_that_missed_its_turn_keeps_its_place() {
     )
     .await;
     holder.release(&lease.0).await.unwrap();
-    second.event_like(is_grant).await;
+    second.next_grant().await;
     proxy.recover();
-    away.event_like(|event| *event == Event::Reconnected).await;
+    away.reconnected().await;
     let (_, last) = holder.queue("a").await;
     waiting.wait = Some(Wait::new(1, Some(queued.ticket), LONG));
     let Attempt::Queued(again) = away.ask(&waiting).await else {
@@ -266,7 +249,7 @@ async fn b13_a_waiter_that_missed_its_turn_keeps_its_place() {
     assert_eq!((again.place, again.ticket), (0, queued.ticket));
     assert!(again.ticket < last.ticket);
     second.release(&third).await.unwrap();
-    away.event_like(is_grant).await;
+    away.next_grant().await;
 }
 
 /// On a slow line, calls are dropped at any moment and others go on.

@@ -2,13 +2,11 @@
 
 use leasehold::{
     ErrorKind,
-    backend::{
-        Attempt, Backend, Event, Grant, Mode, Released, Renewal, Renewed, Request, Sent, Wait,
-    },
+    backend::{Attempt, Backend, Event, Mode, Released, Renewed, Sent, Wait},
 };
 use leasehold_testkit::servers::RedisServer;
 
-use super::peer::{LONG, Peer};
+use super::peer::{LONG, Peer, assert_unavailable, renewal};
 
 /// Leaves the server no byte to give.
 fn fill(server: &RedisServer) {
@@ -18,27 +16,19 @@ fn fill(server: &RedisServer) {
 
 #[tokio::test]
 async fn a_full_server_renews_releases_and_hands_over() {
-    let server = RedisServer::start();
-    let (holder, mut waiter) = (
-        Peer::join(&server.url()).await,
-        Peer::join(&server.url()).await,
-    );
+    let (server, holder) = Peer::start().await;
+    let mut waiter = Peer::join(&server.url()).await;
     let lease = holder.take("a").await;
     let (mut waiting, queued) = waiter.queue("a").await;
     fill(&server);
-    assert!(matches!(
-        holder.renew(&lease).await,
-        Ok(Renewed::Renewed(_))
-    ));
+    holder.assert_renews(&lease).await;
     waiting.wait = Some(Wait::new(1, Some(queued.ticket), LONG));
     assert!(
         matches!(waiter.ask(&waiting).await, Attempt::Queued(_)),
         "keeps its place"
     );
     assert_eq!(holder.release(&lease.0).await.unwrap(), Released::Released);
-    let event = waiter
-        .event_like(|event| matches!(event, Event::Granted { .. }))
-        .await;
+    let event = waiter.next_grant().await;
     let Event::Granted { token, seq, .. } = event else {
         unreachable!()
     };
@@ -49,28 +39,21 @@ async fn a_full_server_renews_releases_and_hands_over() {
 
 #[tokio::test]
 async fn a_full_server_renews_and_releases_shared_leases() {
-    let server = RedisServer::start();
-    let peer = Peer::join(&server.url()).await;
+    let (server, peer) = Peer::start().await;
     let mut leases = Vec::new();
     for (text, mode) in [("r", Mode::Read), ("p", Mode::permits(3, 2).unwrap())] {
-        let mut request = peer.request(text);
-        request.mode = mode;
-        let Attempt::Granted(grant) = peer.ask(&request).await else {
-            panic!("not granted")
-        };
-        leases.push((request, grant));
+        leases.push(peer.take_as(text, mode).await);
     }
     fill(&server);
     for lease in &leases {
-        assert!(matches!(peer.renew(lease).await, Ok(Renewed::Renewed(_))));
+        peer.assert_renews(lease).await;
         assert_eq!(peer.release(&lease.0).await.unwrap(), Released::Released);
     }
 }
 
 #[tokio::test]
 async fn a_full_server_refuses_new_locks_with_the_reason_and_queues_nobody() {
-    let server = RedisServer::start();
-    let peer = Peer::join(&server.url()).await;
+    let (server, peer) = Peer::start().await;
     peer.take("a").await;
     fill(&server);
     for request in [peer.request("b"), peer.waiting("b")] {
@@ -91,45 +74,30 @@ async fn a_full_server_refuses_new_locks_with_the_reason_and_queues_nobody() {
 
 #[tokio::test]
 async fn a_server_that_takes_no_writes_never_says_that_a_lease_is_lost() {
-    let server = RedisServer::start();
-    let peer = Peer::join(&server.url()).await;
+    let (server, peer) = Peer::start().await;
     let lease = peer.take("a").await;
     let gone = peer.take("gone").await;
     peer.release(&gone.0).await.unwrap();
-    let mut reader = peer.request("read");
-    reader.mode = Mode::Read;
-    let Attempt::Granted(grant) = peer.ask(&reader).await else {
-        panic!("not granted")
-    };
-    peer.release(&reader).await.unwrap();
-    let read = (reader, grant);
+    let read = peer.take_as("read", Mode::Read).await;
+    peer.release(&read.0).await.unwrap();
     server.cli(&["CONFIG", "SET", "min-replicas-to-write", "3"]);
     let busy = peer.try_ask(&peer.request("a")).await;
-    assert_eq!(busy.unwrap_err().kind(), ErrorKind::Unavailable);
+    assert_unavailable(busy);
     for lease in [&lease, &gone, &read] {
         let failure = peer.renew(lease).await.unwrap_err();
         assert_eq!(failure.kind(), ErrorKind::Unavailable);
         assert!(failure.message().contains("replicas"), "{failure}");
     }
-    assert_eq!(
-        peer.release(&lease.0).await.unwrap_err().kind(),
-        ErrorKind::Unavailable
-    );
-    assert_eq!(
-        peer.release(&gone.0).await.unwrap_err().kind(),
-        ErrorKind::Unavailable
-    );
+    assert_unavailable(peer.release(&lease.0).await);
+    assert_unavailable(peer.release(&gone.0).await);
     server.cli(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
-    assert!(matches!(peer.renew(&lease).await, Ok(Renewed::Renewed(_))));
+    peer.assert_renews(&lease).await;
 }
 
 #[tokio::test]
 async fn a_full_server_lets_a_holder_do_all_that_ends_or_keeps_its_lease() {
-    let server = RedisServer::start();
-    let (peer, mut reader) = (
-        Peer::join(&server.url()).await,
-        Peer::join(&server.url()).await,
-    );
+    let (server, peer) = Peer::start().await;
+    let mut reader = Peer::join(&server.url()).await;
     let [down, kept, seen] = [
         peer.take("d").await,
         peer.take("k").await,
@@ -139,18 +107,12 @@ async fn a_full_server_lets_a_holder_do_all_that_ends_or_keeps_its_lease() {
     waiting.mode = Mode::Read;
     assert!(matches!(reader.ask(&waiting).await, Attempt::Queued(_)));
     fill(&server);
-    let renewal = |(request, grant): &(Request, Grant)| {
-        let (name, owner) = (request.name.clone(), request.owner.clone());
-        Renewal::new(name, owner, request.mode, grant.token, request.ttl)
-    };
     let renewed = |answer| matches!(answer, Ok(Renewed::Renewed(_)));
     assert!(renewed(
         peer.redis.annotate(&renewal(&down), Some("note")).await
     ));
     assert!(renewed(peer.redis.downgrade(&renewal(&down)).await));
-    reader
-        .event_like(|event| matches!(event, Event::Granted { .. }))
-        .await;
+    reader.next_grant().await;
     assert_eq!(peer.release(&down.0).await.unwrap(), Released::Released);
     let (name, owner) = (&kept.0.name, &kept.0.owner);
     let release = peer.redis.release(name, owner, Some(LONG)).await;
@@ -163,8 +125,7 @@ async fn a_full_server_lets_a_holder_do_all_that_ends_or_keeps_its_lease() {
 
 #[tokio::test]
 async fn a_full_server_refuses_several_locks_with_the_reason_and_takes_none() {
-    let server = RedisServer::start();
-    let peer = Peer::join(&server.url()).await;
+    let (server, peer) = Peer::start().await;
     fill(&server);
     let both = [peer.request("b"), peer.request("c")];
     let failure = peer.redis.acquire_all(&both).await.unwrap_err();

@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::{
-    Client, ErrorKind,
-    backend::{Event, Renewed, redis::Config},
-};
+use leasehold::{Client, ErrorKind, backend::redis::Config};
 use leasehold_testkit::servers::RedisServer;
 
 use super::peer::{LONG, Peer, SOON, until};
@@ -74,8 +71,8 @@ async fn b30_a_loading_server_says_so_and_has_lost_nothing() {
     );
 
     server.cli(&["CONFIG", "SET", "key-load-delay", "0"]);
-    peer.event_like(|event| *event == Event::Reconnected).await;
-    assert!(matches!(peer.renew(&lease).await, Ok(Renewed::Renewed(_))));
+    peer.reconnected().await;
+    peer.assert_renews(&lease).await;
     let waited = tokio::time::timeout(SOON, waits).await.expect("in time");
     waited.unwrap().unwrap().release().await.unwrap();
     assert!(client.lock("held").try_acquire().await.unwrap().is_none());

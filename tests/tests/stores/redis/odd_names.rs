@@ -39,9 +39,7 @@ async fn pass(holder: &Peer, waiter: &mut Peer, text: &str, mode: Mode) {
     let status = holder.redis.inspect(&name(text)).await.unwrap();
     assert_eq!(status.waiters.len(), 1, "{text}");
     assert_eq!(holder.release(&lease.0).await.unwrap(), Released::Released);
-    let event = waiter
-        .event_like(|event| matches!(event, Event::Granted { .. }))
-        .await;
+    let event = waiter.next_grant().await;
     let Event::Granted {
         name: of, owner, ..
     } = event

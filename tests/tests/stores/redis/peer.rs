@@ -1,8 +1,9 @@
 //! One client of a server, as the driver would use it.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{fmt::Debug, net::SocketAddr, time::Duration};
 
 use leasehold::{
+    ErrorKind,
     backend::{
         Attempt, Backend, ClientId, Event, Events, Failure, Grant, Mode, Name, Owner, Queued,
         Released, Renewal, Renewed, Request, Ttl, Wait,
@@ -11,6 +12,7 @@ use leasehold::{
     random::Random,
 };
 use leasehold_core::Label;
+use leasehold_testkit::servers::RedisServer;
 
 /// Does not end within a test.
 pub(crate) const LONG: Duration = Duration::from_secs(600);
@@ -24,6 +26,13 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
+    /// A new server, and its first client.
+    pub(crate) async fn start() -> (RedisServer, Self) {
+        let server = RedisServer::start();
+        let peer = Self::join(&server.url()).await;
+        (server, peer)
+    }
+
     pub(crate) async fn join(url: &str) -> Self {
         Self::try_join(url).await.unwrap()
     }
@@ -70,10 +79,19 @@ impl Peer {
     }
 
     pub(crate) async fn take(&self, text: &str) -> (Request, Grant) {
-        let request = self.request(text);
+        self.granted(self.request(text)).await
+    }
+
+    pub(crate) async fn take_as(&self, text: &str, mode: Mode) -> (Request, Grant) {
+        let mut request = self.request(text);
+        request.mode = mode;
+        self.granted(request).await
+    }
+
+    pub(crate) async fn granted(&self, request: Request) -> (Request, Grant) {
         match self.ask(&request).await {
             Attempt::Granted(grant) => (request, grant),
-            other => panic!("{text} is not granted: {other:?}"),
+            other => panic!("{request:?} is not granted: {other:?}"),
         }
     }
 
@@ -86,15 +104,12 @@ impl Peer {
     }
 
     pub(crate) async fn renew(&self, lease: &(Request, Grant)) -> Result<Renewed, Failure> {
-        let (request, grant) = lease;
-        let renewal = Renewal::new(
-            request.name.clone(),
-            request.owner.clone(),
-            request.mode,
-            grant.token,
-            request.ttl,
-        );
-        self.redis.renew(&[renewal]).await.pop().unwrap()
+        self.redis.renew(&[renewal(lease)]).await.pop().unwrap()
+    }
+
+    pub(crate) async fn assert_renews(&self, lease: &(Request, Grant)) {
+        let answer = self.renew(lease).await;
+        assert!(matches!(answer, Ok(Renewed::Renewed(_))), "{answer:?}");
     }
 
     pub(crate) async fn release(&self, request: &Request) -> Result<Released, Failure> {
@@ -109,6 +124,15 @@ impl Peer {
         event.expect("an event").expect("the store is there")
     }
 
+    pub(crate) async fn next_grant(&mut self) -> Event {
+        self.event_like(|it| matches!(it, Event::Granted { .. }))
+            .await
+    }
+
+    pub(crate) async fn reconnected(&mut self) {
+        self.event_like(|it| *it == Event::Reconnected).await;
+    }
+
     /// Passes over events until one is as wanted.
     pub(crate) async fn event_like(&mut self, wanted: impl Fn(&Event) -> bool) -> Event {
         loop {
@@ -118,6 +142,16 @@ impl Peer {
             }
         }
     }
+}
+
+pub(crate) fn renewal((request, grant): &(Request, Grant)) -> Renewal {
+    let (name, owner) = (request.name.clone(), request.owner.clone());
+    Renewal::new(name, owner, request.mode, grant.token, request.ttl)
+}
+
+#[track_caller]
+pub(crate) fn assert_unavailable(answer: Result<impl Debug, Failure>) {
+    assert_eq!(answer.unwrap_err().kind(), ErrorKind::Unavailable);
 }
 
 /// A plain connection, for a custom dialer.

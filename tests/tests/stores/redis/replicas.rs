@@ -4,13 +4,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use leasehold::{
     ErrorKind,
-    backend::{Attempt, Backend, Event, Released, Renewal, Renewed, Sent, Wait, redis::Config},
+    backend::{Attempt, Backend, Event, Released, Renewed, Sent, Wait, redis::Config},
 };
 use leasehold_testkit::servers::{RedisCluster, RedisServer};
 
 use super::{
     failover::until_copied,
-    peer::{LONG, Peer, dial, until},
+    peer::{LONG, Peer, dial, renewal, until},
 };
 
 #[tokio::test]
@@ -73,24 +73,11 @@ async fn with_require_a_renewal_counts_only_if_a_replica_has_it() {
     let strict = Peer::join(&format!("{}?replicas=require:1", primary.url())).await;
     let lenient = Peer::join(&format!("{}?replicas=prefer:1", primary.url())).await;
     let (lease, deleted) = (strict.take("a").await, strict.take("b").await);
-    let (request, grant) = lease.clone();
-    let renewal = Renewal::new(
-        request.name,
-        request.owner,
-        request.mode,
-        grant.token,
-        request.ttl,
-    );
-    assert!(matches!(
-        strict.renew(&lease).await,
-        Ok(Renewed::Renewed(_))
-    ));
+    let renewal = renewal(&lease);
+    strict.assert_renews(&lease).await;
 
     replica.pause();
-    assert!(matches!(
-        lenient.renew(&lease).await,
-        Ok(Renewed::Renewed(_))
-    ));
+    lenient.assert_renews(&lease).await;
     // A loss needs no confirmation.
     primary.cli(&["DEL", "lock:b"]);
     assert_eq!(strict.renew(&deleted).await.unwrap(), Renewed::Missing);
@@ -115,14 +102,7 @@ async fn a_shard_without_its_replica_fails_only_its_own_renewals() {
     let cluster = RedisCluster::of(2, 2);
     let (plain, mut renewals) = (Peer::join(&cluster.url()).await, Vec::new());
     for name in ["a", "b"] {
-        let (it, grant) = plain.take(name).await;
-        renewals.push(Renewal::new(
-            it.name,
-            it.owner,
-            it.mode,
-            grant.token,
-            it.ttl,
-        ));
+        renewals.push(renewal(&plain.take(name).await));
         until_copied(cluster.server(cluster.primary(&format!("lock:{name}")))).await;
     }
     cluster.server(2 + cluster.primary("lock:a")).pause();

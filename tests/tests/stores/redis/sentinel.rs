@@ -10,6 +10,7 @@ use super::{
     failover::{self, Replaceable},
     peer::{Peer, until},
 };
+use crate::common::cycle;
 
 impl Replaceable for SentinelSet {
     fn url(&self) -> String {
@@ -149,14 +150,7 @@ async fn b20_what_a_promoted_replica_lacks_is_lost_at_once() {
 async fn b20_a_silent_sentinel_and_a_silent_primary_are_done_without() {
     let set = SentinelSet::start();
     let client = Client::connect(&set.url()).await.unwrap();
-    client
-        .lock("a")
-        .acquire()
-        .await
-        .unwrap()
-        .release()
-        .await
-        .unwrap();
+    cycle(&client.lock("a")).await;
     set.pause_sentinel(0);
     set.server(set.primary()).pause();
     let again = until(

@@ -1,12 +1,12 @@
 //! What others put where a lock should be.
 
 use leasehold::backend::{
-    Attempt, Backend, Grant, Holder, HolderKind, Mode, Released, Renewal, Renewed, Request,
+    Attempt, Backend, Holder, HolderKind, Mode, Released, Renewed,
     redis::{Keys, Prefix},
 };
 use leasehold_testkit::servers::RedisServer;
 
-use super::peer::{Peer, name};
+use super::peer::{Peer, name, renewal};
 
 /// Whom a try and inspection name as the holder of `text`.
 async fn holder(peer: &Peer, text: &str) -> Holder {
@@ -23,8 +23,7 @@ async fn holder(peer: &Peer, text: &str) -> Holder {
 
 #[tokio::test]
 async fn b18_a_key_of_another_type_is_named_and_never_touched() {
-    let server = RedisServer::start();
-    let peer = Peer::join(&server.url()).await;
+    let (server, peer) = Peer::start().await;
     server.cli(&["HSET", "lock:x", "redisson", "1"]);
     assert_eq!(holder(&peer, "x").await.kind, HolderKind::WrongType);
     let waiting = peer.waiting("x");
@@ -41,8 +40,7 @@ async fn b18_a_key_of_another_type_is_named_and_never_touched() {
 
 #[tokio::test]
 async fn b04_a_value_without_expiry_is_reported_and_left_alone() {
-    let server = RedisServer::start();
-    let peer = Peer::join(&server.url()).await;
+    let (server, peer) = Peer::start().await;
     server.cli(&["SET", "lock:x", "uuid"]);
     let found = holder(&peer, "x").await;
     assert_eq!((found.kind, found.remaining), (HolderKind::Foreign, None));
@@ -57,8 +55,7 @@ async fn b04_a_value_without_expiry_is_reported_and_left_alone() {
 
 #[tokio::test]
 async fn b18_the_lock_of_another_library_excludes_and_is_excluded() {
-    let server = RedisServer::start();
-    let peer = Peer::join(&server.url()).await;
+    let (server, peer) = Peer::start().await;
     server.cli(&["SET", "lock:x", "uuid", "NX", "PX", "60000"]);
     let found = holder(&peer, "x").await;
     assert_eq!(
@@ -76,8 +73,7 @@ async fn b18_the_lock_of_another_library_excludes_and_is_excluded() {
 
 #[tokio::test]
 async fn a_value_that_is_no_text_is_shown_so_that_it_can_be_named() {
-    let server = RedisServer::start();
-    let peer = Peer::join(&server.url()).await;
+    let (server, peer) = Peer::start().await;
     let script = r"return redis.call('SET', KEYS[1], '\255\0a\\b', 'PX', 60000)";
     server.cli(&["EVAL", script, "1", "lock:x"]);
     let shown = holder(&peer, "x").await.value;
@@ -106,8 +102,7 @@ async fn an_empty_prefix_lists_locks_only() {
 /// Someone's data at the key of a lock that many wait for is not sent to each of them each time.
 #[tokio::test]
 async fn b18_a_foreign_value_of_any_size_is_named_by_its_beginning() {
-    let server = RedisServer::start();
-    let peer = Peer::join(&server.url()).await;
+    let (server, peer) = Peer::start().await;
     let blob = "b".repeat(1 << 20);
     server.cli(&["SET", "lock:x", &blob]);
     let Attempt::Queued(queued) = peer.ask(&peer.waiting("x")).await else {
@@ -122,8 +117,7 @@ async fn b18_a_foreign_value_of_any_size_is_named_by_its_beginning() {
 
 #[tokio::test]
 async fn b18_another_type_behind_one_lock_ends_no_other_lease() {
-    let server = RedisServer::start();
-    let peer = Peer::join(&server.url()).await;
+    let (server, peer) = Peer::start().await;
     for mode in [Mode::Exclusive, Mode::Read] {
         let lease = |text: &str| {
             let mut request = peer.request(text);
@@ -137,11 +131,7 @@ async fn b18_another_type_behind_one_lock_ends_no_other_lease() {
         let keys = Keys::new(&Prefix::default(), &gone.name);
         let waiters = keys.waiters();
         server.cli(&["SET", waiters, "no hash"]);
-        let renewal = |(request, grant): (&Request, &Grant)| {
-            let (name, owner) = (request.name.clone(), request.owner.clone());
-            Renewal::new(name, owner, mode, grant.token, request.ttl)
-        };
-        let renewals: Vec<Renewal> = requests.iter().zip(&grants).map(renewal).collect();
+        let renewals = Vec::from_iter(requests.into_iter().zip(grants).map(|it| renewal(&it)));
         let answers = peer.redis.renew(&renewals).await;
         assert!(matches!(answers[0], Ok(Renewed::Missing)), "{answers:?}");
         assert!(matches!(answers[1], Ok(Renewed::Renewed(_))), "{answers:?}");

@@ -6,6 +6,8 @@ use leasehold::{Client, Error, ErrorKind};
 use leasehold_testkit::servers::{SentinelSet, redis::RedisServer};
 use leasehold_tests::certificate::Certificate;
 
+use crate::common::{assert_error, cycle, hand_off};
+
 /// A server that speaks TLS on a port of its own, with a certificate for `host`.
 struct Tls {
     server: RedisServer,
@@ -84,12 +86,7 @@ async fn tls_reaches_a_sentinel_and_the_primary_that_it_names() {
     let _set = SentinelSet::over(tls.server, "localhost", port, &lines.join("\n"));
     let url = format!("rediss-sentinel://localhost:{sentinel}/main?ca={ca}");
     let lock = Client::connect(&url).await.expect("trusted").lock("job");
-    lock.acquire()
-        .await
-        .expect("free")
-        .release()
-        .await
-        .expect("held");
+    cycle(&lock).await;
 }
 
 /// A member that does not know its own address is reached where it was asked.
@@ -105,12 +102,7 @@ async fn tls_reaches_the_members_of_a_cluster() {
     let client = Client::connect(&url).await.expect("trusted");
     // It serves two seconds after its start at the earliest.
     let lock = client.lock("job").with_wait(Duration::from_secs(60));
-    lock.acquire()
-        .await
-        .expect("free")
-        .release()
-        .await
-        .expect("held");
+    cycle(&lock).await;
 }
 
 #[tokio::test]
@@ -121,24 +113,10 @@ async fn tls_carries_locks_and_pushes() {
     for protocol in [2, 3] {
         let (port, ca) = (tls.port, tls.authorities());
         let url = format!("rediss://localhost:{port}?resp={protocol}&ca={ca}");
-        let lock = Client::connect(&url).await.expect("trusted").lock("job");
-        let guard = lock.acquire().await.expect("free");
-        let waits = Client::connect(&url).await.expect("trusted").lock("job");
-        let waiter =
-            tokio::spawn(async move { waits.with_wait(Duration::from_secs(60)).acquire().await });
-        while lock.inspect().await.expect("answered").waiters.is_empty() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        guard.release().await.expect("held");
-        waiter
-            .await
-            .expect("no panic")
-            .expect("handed over")
-            .release()
-            .await
-            .expect("held");
+        let connect = async || Client::connect(&url).await.expect("trusted");
+        hand_off(&connect().await, &connect().await).await;
     }
-    assert_eq!(tls.server.cli(&["EXISTS", "lock:job"]), "0");
+    assert_eq!(tls.server.cli(&["EXISTS", "lock:x"]), "0");
 }
 
 #[tokio::test]
@@ -150,8 +128,7 @@ async fn b19_a_certificate_that_is_not_trusted_or_of_another_host_is_refused() {
     let unknown = refused(&format!("rediss://localhost:{port}")).await;
     assert_eq!(unknown.kind(), ErrorKind::Unavailable, "{unknown}");
     let other = refused(&format!("rediss://localhost:{port}?ca={ca}")).await;
-    assert_eq!(other.kind(), ErrorKind::Unavailable, "{other}");
-    assert!(other.to_string().contains("certificate"), "{other}");
+    assert_error(&other, ErrorKind::Unavailable, "certificate");
     let missing = refused(&format!("rediss://localhost:{port}?ca=/does/not/exist")).await;
     assert_eq!(missing.kind(), ErrorKind::Invalid, "{missing}");
 }

@@ -61,8 +61,7 @@ fn locks(server: &RedisServer) -> usize {
 
 #[tokio::test]
 async fn many_are_taken_and_given_up_with_few_commands() {
-    let server = RedisServer::start();
-    let peer = Peer::join(&server.url()).await;
+    let (server, peer) = Peer::start().await;
     let requests = requests(&peer);
     let before = calls(&server);
     for answer in ask(&peer, &requests).await {
@@ -79,8 +78,7 @@ async fn many_are_taken_and_given_up_with_few_commands() {
 
 #[tokio::test]
 async fn of_many_who_ask_for_one_lock_one_gets_it() {
-    let server = RedisServer::start();
-    let peer = Peer::join(&server.url()).await;
+    let (_server, peer) = Peer::start().await;
     let requests: Vec<_> = (0..MANY).map(|_| peer.request("lock-1")).collect();
     let answers = ask(&peer, &requests).await;
     let granted = |answer: &&Result<_, _>| matches!(answer, Ok(Attempt::Granted(_)));
@@ -90,8 +88,7 @@ async fn of_many_who_ask_for_one_lock_one_gets_it() {
 
 #[tokio::test]
 async fn what_is_wrong_with_one_lock_is_no_trouble_for_the_others() {
-    let server = RedisServer::start();
-    let peer = Peer::join(&server.url()).await;
+    let (server, peer) = Peer::start().await;
     let requests = requests(&peer);
     let odd = Keys::new(&Prefix::default(), &name("lock-20"));
     server.cli(&["HSET", odd.fence(), "no", "number"]);
@@ -104,8 +101,7 @@ async fn what_is_wrong_with_one_lock_is_no_trouble_for_the_others() {
 
 #[tokio::test]
 async fn who_may_not_have_one_lock_gets_the_others() {
-    let server = RedisServer::start();
-    let peer = Peer::join(&server.url()).await;
+    let (server, peer) = Peer::start().await;
     let requests = requests(&peer);
     let rights = ["resetkeys", "~lock:{*", "~lock:lock-1*"];
     server.cli(&[&["ACL", "SETUSER", "default"], &rights[..]].concat());
@@ -121,8 +117,7 @@ async fn who_may_not_have_one_lock_gets_the_others() {
 async fn who_leaves_before_the_answer_can_give_back_what_it_may_have() {
     /// With it a release asks for all at once, and nothing it waits for comes before.
     const MIN_HOLD: Option<Duration> = Some(Duration::from_millis(1));
-    let server = RedisServer::start();
-    let peer = Peer::join(&server.url()).await;
+    let (server, peer) = Peer::start().await;
     let requests = requests(&peer);
     let begun: Vec<_> = requests.iter().map(|it| begin(peer.try_ask(it))).collect();
     drop(begun);

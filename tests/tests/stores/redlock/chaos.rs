@@ -63,7 +63,7 @@ struct Ground {
 }
 
 impl Ground {
-    async fn start(count: usize) -> Self {
+    async fn start(count: usize, names: &'static [&str]) -> Self {
         let nodes = Nodes::start(count);
         let mut proxies = Vec::new();
         for server in &nodes.0.0 {
@@ -78,13 +78,13 @@ impl Ground {
             tasks: Vec::new(),
         };
         for _ in 0..CONTENDERS {
-            let task = ground.contender(ground.dice.split()).await;
+            let task = ground.contender(names, ground.dice.split()).await;
             ground.tasks.push(task);
         }
         ground
     }
 
-    async fn contender(&self, dice: Dice) -> JoinHandle<()> {
+    async fn contender(&self, names: &'static [&str], dice: Dice) -> JoinHandle<()> {
         let address = |proxy: &Proxy| node(&proxy.address().to_string());
         let nodes: Vec<Arc<dyn Node>> = self.proxies.iter().map(address).collect();
         let settings = Settings::new().with_max_ttl(TTL);
@@ -94,7 +94,7 @@ impl Ground {
         tokio::spawn(async move {
             while !over.load(Ordering::SeqCst) {
                 let asked = Instant::now();
-                let lock = client.lock(dice.pick(&NAMES)).with_ttl(TTL);
+                let lock = client.lock(dice.pick(names)).with_ttl(TTL);
                 if let Ok(guard) = lock.with_wait(Duration::from_secs(5)).acquire().await {
                     log.hold(asked, guard, dice.millis(5)).await;
                 }
@@ -145,15 +145,15 @@ impl Ground {
         }
     }
 
-    /// Takes locks away on nodes other than `spared`, for `span`.
-    async fn vanish(&self, spared: &[usize], span: Duration) {
+    /// Takes locks away on nodes other than `spared`, for `span`, with `pause` in between.
+    async fn vanish(&self, spared: &[usize], span: Duration, pause: Duration) {
         let begun = Instant::now();
         let keys = NAMES.map(|name| format!("lock:{name}"));
         while begun.elapsed() < span {
             let others = self.some(self.proxies.len());
             let at = others.into_iter().find(|at| !spared.contains(at)).unwrap();
             self.nodes.0.0[at].cli(&["DEL", &keys[0], &keys[1], &keys[2]]);
-            sleep(Duration::from_millis(10)).await;
+            sleep(pause).await;
         }
     }
 
@@ -169,7 +169,7 @@ impl Ground {
 /// Faults on any `broken` of `count` nodes until each has come once and there are so many
 /// acquisitions; if `vanishing`, locks are taken away from the other nodes meanwhile.
 async fn run(count: usize, broken: usize, faults: &[Fault], enough: usize, vanishing: bool) {
-    let mut ground = Ground::start(count).await;
+    let mut ground = Ground::start(count, &NAMES).await;
     let begun = Instant::now();
     let mut rounds = 0;
     while rounds < faults.len() || ground.log.len() < enough {
@@ -177,10 +177,11 @@ async fn run(count: usize, broken: usize, faults: &[Fault], enough: usize, vanis
         let fault = faults[rounds % faults.len()];
         let at = ground.some(broken);
         ground.befall(fault, &at).await;
+        let (span, pause) = (Duration::from_millis(800), Duration::from_millis(10));
         if vanishing {
-            ground.vanish(&at, Duration::from_millis(800)).await;
+            ground.vanish(&at, span, pause).await;
         } else {
-            sleep(Duration::from_millis(800)).await;
+            sleep(span).await;
         }
         ground.mend(fault, &at).await;
         rounds += 1;
@@ -223,4 +224,14 @@ async fn b16_b20_whatever_befalls_two_of_five_one_holds_and_tokens_rise() {
     let quick = [Fault::Stop, Fault::BlackHole];
     let faults: &[Fault] = if super::is_deep() { &FAULTS } else { &quick };
     run(5, 2, faults, size(40, 4_000), false).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fencing_tokens_are_unique_and_in_order_even_while_locks_vanish() {
+    let (ground, begun) = (Ground::start(3, &NAMES[..1]).await, Instant::now());
+    while begun.elapsed() < TTL * 6 || ground.log.len() < 100 {
+        assert!(begun.elapsed() < Duration::from_secs(120), "too slow");
+        ground.vanish(&[], TTL, Duration::from_millis(3)).await;
+    }
+    ground.end().await.check_order();
 }

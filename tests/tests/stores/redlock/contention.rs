@@ -13,6 +13,7 @@ use leasehold_testkit::proxy::Proxy;
 use tokio::{sync::Barrier, task::JoinHandle};
 
 use super::{Nodes, is_deep, size};
+use crate::common::cycle;
 
 const CONTENDERS: usize = 8;
 
@@ -135,12 +136,7 @@ async fn a_rest_on_one_node_keeps_nobody_out() {
     let all = contend(&nodes, |client| async move {
         for _ in 0..3 {
             let lock = client.lock("rest");
-            let guard = lock
-                .with_wait(Duration::from_secs(60))
-                .acquire()
-                .await
-                .unwrap();
-            guard.release().await.unwrap();
+            cycle(&lock.with_wait(Duration::from_secs(60))).await;
         }
     });
     all.await;

@@ -85,20 +85,11 @@ async fn what_a_hung_node_was_given_late_is_taken_back() {
     let guard = client.lock("late").with_ttl(TTL).acquire().await.unwrap();
     nodes.server(2).resume();
     let owner = guard.owner().as_str().to_owned();
-    until("the late node has it too", async || {
-        nodes
-            .values("late")
-            .iter()
-            .all(|value| value.starts_with(&owner))
-    })
-    .await;
+    nodes.all_have("late", &owner).await;
     nodes.server(2).pause();
     guard.release().await.unwrap();
     nodes.server(2).resume();
-    until("nothing is left", async || {
-        nodes.values("late").iter().all(|value| value == "(nil)")
-    })
-    .await;
+    nodes.none_has("late").await;
 }
 
 /// A node that votes when the lock is had gives a later fencing token of its own, and one that
@@ -130,10 +121,7 @@ async fn what_one_late_node_has_is_not_what_is_seen() {
     guard.release().await.unwrap();
 
     // Of the lease that is over one node has a rest, which the operator still names.
-    until("given up everywhere", async || {
-        nodes.values("late").iter().all(|value| value == "(nil)")
-    })
-    .await;
+    nodes.none_has("late").await;
     nodes
         .server(2)
         .cli(&["SET", "lock:late", &rest, "PX", "60000"]);
@@ -152,10 +140,7 @@ async fn b21_without_a_majority_each_node_s_cause_is_named_and_the_lock_is_lost(
     let refused = asked.try_acquire().await.unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Unavailable);
     let message = refused.to_string();
-    for server in &nodes.0.0 {
-        let address = server.address().to_string();
-        assert!(message.contains(&address), "{address} in {message}");
-    }
+    nodes.assert_all_named(&message);
     until("the guard knows", async || guard.check().is_err()).await;
     assert!(client.ping().await.is_err());
 }

@@ -2,10 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stderr, clippy::disallowed_methods)]
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Duration};
 
 use leasehold::{
     Client,
@@ -18,6 +15,8 @@ use leasehold::{
 use leasehold_testkit::servers::RedisServer;
 use leasehold_tests::{is_deep, topology};
 
+use crate::common::until;
+
 mod chaos;
 mod contention;
 mod forgetting;
@@ -27,8 +26,10 @@ mod odd;
 mod refused;
 mod renewing;
 mod rules;
-mod tokens;
 mod waiting;
+
+/// What an error says of a node that has no vote yet.
+const EXCLUDED: &str = "excluded from the quorum for another";
 
 /// Some servers, and how to reach them together.
 struct Nodes(topology::Redlock);
@@ -86,6 +87,20 @@ impl Nodes {
         .await;
     }
 
+    /// Waits until no node has the lock.
+    async fn none_has(&self, name: &str) {
+        let is_gone = async || self.values(name).iter().all(|value| value == "(nil)");
+        until("none has it", is_gone).await;
+    }
+
+    #[track_caller]
+    fn assert_all_named(&self, message: &str) {
+        for server in &self.0.0 {
+            let address = server.address().to_string();
+            assert!(message.contains(&address), "{address} in {message}");
+        }
+    }
+
     /// What each node has under the name's key.
     fn values(&self, name: &str) -> Vec<String> {
         let key = format!("lock:{name}");
@@ -98,15 +113,6 @@ impl Nodes {
 fn node(address: &str) -> Arc<dyn Node> {
     let config = Config::from_url(&format!("redis://{address}")).unwrap();
     Arc::new(RedisNode::start(config))
-}
-
-/// Waits until it is so, for a minute at most.
-async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let begun = Instant::now();
-    while !is_so().await {
-        assert!(begun.elapsed() < Duration::from_secs(60), "not: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
 }
 
 /// How much of something is done, normally and in the deep tier.

@@ -13,6 +13,7 @@ use leasehold::{
 use tokio::sync::mpsc;
 
 use super::Nodes;
+use crate::common::{assert_error, cycle};
 
 #[derive(Clone, Copy, Debug)]
 enum Oddity {
@@ -147,11 +148,7 @@ async fn a_node_whose_clock_is_off_has_no_vote() {
     guard.release().await.unwrap();
     nodes.server(1).kill();
     let error = client.lock("clocks").try_acquire().await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Unavailable);
-    assert!(
-        error.to_string().contains("its clock is more than"),
-        "{error}"
-    );
+    assert_error(&error, ErrorKind::Unavailable, "its clock is more than");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -161,8 +158,7 @@ async fn a_raise_without_an_answer_does_not_count() {
     // The first node has given far more than the second, and the third is away: both are needed.
     let mut slot = None;
     super::until("the first node has given the lock", async || {
-        let guard = usual.lock("raised").acquire().await.unwrap();
-        guard.release().await.unwrap();
+        cycle(&usual.lock("raised")).await;
         let fields = nodes.0.0[0].cli(&["HKEYS", "lock:~votes"]);
         let mut fields = fields.lines().map(str::to_owned);
         slot = fields.find(|field| field.parse::<u16>().is_ok());
@@ -178,8 +174,7 @@ async fn a_raise_without_an_answer_does_not_count() {
         asked.try_acquire().await.unwrap().is_none(),
         "granted without the counter raised"
     );
-    let guard = usual.lock("raised").acquire().await.unwrap();
-    guard.release().await.unwrap();
+    cycle(&usual.lock("raised")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -194,9 +189,7 @@ async fn nothing_is_given_again_after_its_release() {
     guard.release().await.unwrap();
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     // Sooner than the lease would end.
-    let nothing_left = super::until("nothing is left", async || {
-        nodes.values("again").iter().all(|value| value == "(nil)")
-    });
+    let nothing_left = nodes.none_has("again");
     let in_time = tokio::time::timeout(Duration::from_secs(30), nothing_left).await;
     in_time.expect("a lease was given again after its release");
 }

@@ -18,7 +18,8 @@ use leasehold_testkit::servers::{Data, RedisServer};
 use leasehold_tests::topology;
 use tokio::sync::mpsc;
 
-use super::{Nodes, node, until};
+use super::{EXCLUDED, Nodes, node, until};
+use crate::common::{assert_error, cycle};
 
 /// Of two nodes both have to be there, so no list without the wrong one is enough.
 async fn refusal(good: &str, wrong: &str) -> Failure {
@@ -92,8 +93,7 @@ async fn a_node_that_can_never_vote_is_named_in_the_log() {
             .with_writer(Arc::clone(&log));
         let _listening = tracing::subscriber::set_default(subscriber.finish());
         if let Ok(client) = Client::connect(&nodes.0.url()).await {
-            let guard = client.lock("x").acquire().await.unwrap();
-            guard.release().await.unwrap();
+            cycle(&client.lock("x")).await;
         }
         let mut text = String::new();
         (&*log).rewind().unwrap();
@@ -141,13 +141,7 @@ async fn a_node_that_just_started_has_no_vote_and_says_for_how_long() {
     let nodes = Nodes(topology::Redlock::unknown(3));
     let client = nodes.client().await;
     let error = client.lock("new").try_acquire().await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Unavailable);
-    assert!(
-        error
-            .to_string()
-            .contains("excluded from the quorum for another"),
-        "{error}"
-    );
+    assert_error(&error, ErrorKind::Unavailable, EXCLUDED);
 }
 
 #[tokio::test]
@@ -159,11 +153,7 @@ async fn a_first_start_is_declared_once_and_only_where_no_lock_was_given() {
     let guard = nodes.client().await.lock("first").acquire().await.unwrap();
     guard.release().await.unwrap();
     let refused = declare().await.unwrap_err();
-    assert_eq!(refused.kind(), ErrorKind::Invalid, "{refused}");
-    assert!(
-        refused.to_string().contains("has granted locks before"),
-        "{refused}"
-    );
+    assert_error(&refused, ErrorKind::Invalid, "has granted locks before");
     // One that is empty is not enough, nor are two of which the third may know better.
     nodes.server(0).restart(Data::Lost);
     nodes.server(1).restart(Data::Lost);
@@ -179,12 +169,7 @@ async fn a_first_start_is_declared_once_and_only_where_no_lock_was_given() {
         .try_acquire()
         .await
         .unwrap_err();
-    assert!(
-        error
-            .to_string()
-            .contains("excluded from the quorum for another"),
-        "{error}"
-    );
+    assert!(error.to_string().contains(EXCLUDED), "{error}");
 }
 
 /// Neither another `max_ttl` nor another list of nodes keeps anybody from voting, whoever came
@@ -202,8 +187,7 @@ async fn one_odd_client_shuts_nobody_out() {
     let other = join(&list[1..], 60).await;
     let usual = join(&list[..3], 60).await;
     for client in [odd, other, usual] {
-        let guard = client.lock("open").acquire().await.unwrap();
-        guard.release().await.unwrap();
+        cycle(&client.lock("open")).await;
     }
 }
 

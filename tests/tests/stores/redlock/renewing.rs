@@ -42,10 +42,7 @@ async fn b21_a_node_that_lost_the_lease_is_given_it_again() {
     nodes.all_have("again", &owner).await;
     guard.check().unwrap();
     guard.release().await.unwrap();
-    until("none has it", async || {
-        nodes.values("again").iter().all(|value| value == "(nil)")
-    })
-    .await;
+    nodes.none_has("again").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -62,8 +59,5 @@ async fn b21_a_minority_is_a_loss_and_is_not_filled_up() {
     .await;
     guard.lost().await;
     assert_eq!(nodes.values("gone")[1], "(nil)");
-    until("the rest is cleaned up", async || {
-        nodes.values("gone").iter().all(|value| value == "(nil)")
-    })
-    .await;
+    nodes.none_has("gone").await;
 }

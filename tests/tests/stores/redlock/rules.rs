@@ -5,7 +5,8 @@ use std::time::Duration;
 use leasehold::{Client, ErrorKind, Renew};
 use leasehold_testkit::{proxy::Proxy, servers::RedisServer};
 
-use super::{Nodes, until};
+use super::{EXCLUDED, Nodes, until};
+use crate::common::assert_error;
 
 /// An address of the list comes to lead to a server that is in the list already.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -63,15 +64,9 @@ async fn a_node_without_a_vote_counts_in_no_renewal_and_no_release() {
     until("the guard is lost", async || !guard.is_held()).await;
     let error = lock.try_acquire().await.unwrap_err();
     let message = error.to_string();
-    assert!(
-        message.contains("excluded from the quorum for another"),
-        "{message}"
-    );
+    assert!(message.contains(EXCLUDED), "{message}");
     drop(guard);
-    until("all are told to give it up", async || {
-        nodes.values("kept").iter().all(|value| value == "(nil)")
-    })
-    .await;
+    nodes.none_has("kept").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -97,13 +92,7 @@ async fn a_release_needs_a_majority_of_those_that_vote() {
     })
     .await;
     let error = guard.release().await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Ambiguous, "{error}");
-    assert!(
-        error
-            .to_string()
-            .contains("excluded from the quorum for another"),
-        "{error}"
-    );
+    assert_error(&error, ErrorKind::Ambiguous, EXCLUDED);
     assert_eq!(nodes.values("released"), ["(nil)"; 3]);
 }
 
@@ -118,10 +107,7 @@ async fn a_release_that_all_nodes_refuse_says_why_at_once() {
     }
     let error = guard.release().await.unwrap_err();
     let message = error.to_string();
-    for server in &nodes.0.0 {
-        let address = server.address().to_string();
-        assert!(message.contains(&address), "{address} in {message}");
-    }
+    nodes.assert_all_named(&message);
     assert!(message.contains("missing permission"), "{message}");
 }
 
@@ -135,8 +121,5 @@ async fn a_release_that_nobody_answers_names_the_silent_nodes() {
     let error = guard.release().await.unwrap_err();
     nodes.0.0.iter().for_each(RedisServer::resume);
     let message = error.to_string();
-    for server in &nodes.0.0 {
-        let address = server.address().to_string();
-        assert!(message.contains(&address), "{address} in {message}");
-    }
+    nodes.assert_all_named(&message);
 }

@@ -1,19 +1,15 @@
 //! The SQL stores under server errors, unusual session defaults and altered tables.
 
-use std::time::Duration;
-
 use leasehold::{
     Client, ErrorKind, FencingToken,
     backend::{Attempt, Backend, ClientId, Name, Owner, Request, Sent, health::Verdict},
 };
 use leasehold_core::{Label, Mode, Ttl};
-use tokio::time::{Instant, sleep};
+
+use crate::common::{SOON, enqueue, until};
 
 mod mysql;
 mod postgres;
-
-/// A generous bound on anything that should happen at once.
-const SOON: Duration = Duration::from_secs(30);
 
 /// How an attempt ends after the server has failed one of its statements.
 type Outcome = Result<(), (ErrorKind, Sent)>;
@@ -44,14 +40,6 @@ async fn lock_and_release(client: &Client, name: &str) -> FencingToken {
     let token = guard.fencing_token();
     guard.release().await.unwrap();
     token
-}
-
-async fn until(mut done: impl AsyncFnMut() -> bool) {
-    let begun = Instant::now();
-    while !done().await {
-        assert!(begun.elapsed() < SOON * 2, "the condition never held");
-        sleep(Duration::from_millis(20)).await;
-    }
 }
 
 /// How a client reacts to a defect of the lock table.

@@ -107,7 +107,7 @@ async fn the_sweep_holds_no_lock_that_an_acquire_needs() {
     .await;
     let sweep = tokio::spawn(async move { store.register().silent().await });
     let paused = "information_schema.processlist WHERE db = DATABASE() AND state = 'User lock'";
-    until(async || db.count(paused).await == 1).await;
+    until("paused", async || db.count(paused).await == 1).await;
     let guard = client.lock("hourly").try_acquire().await.unwrap().unwrap();
     db.run("DO RELEASE_LOCK('sweep')").await;
     sweep.await.unwrap().unwrap();
@@ -177,7 +177,7 @@ async fn a_client_cut_off_in_a_transaction_does_not_block_the_name() {
     .await;
     tokio::spawn(async move { cut_off.lock_all(["a", "b"]).try_acquire().await });
     let paused = "information_schema.processlist WHERE db = DATABASE() AND state = 'User lock'";
-    until(async || db.count(paused).await == 1).await;
+    until("paused", async || db.count(paused).await == 1).await;
     proxy.lose_client();
     db.run("DO RELEASE_LOCK('cut')").await;
     let other = db.client().await;
@@ -216,7 +216,7 @@ async fn session_defaults_of_the_server_do_not_matter() {
          IF @@wsrep_sync_wait & 1 = 0 THEN SIGNAL SQLSTATE '45000'; END IF",
     )
     .await;
-    until(async || db.connections().await == 0).await;
+    until("closed", async || db.connections().await == 0).await;
     assert_eq!(attempt(&store, "after the idle timeout").await, Ok(()));
 
     let (holder, waiter) = (db.client().await, db.client().await);
@@ -226,10 +226,9 @@ async fn session_defaults_of_the_server_do_not_matter() {
 
     db.run("INSERT INTO leasehold_news VALUES (NULL, 'gone', '2020-01-01', 'old')")
         .await;
-    let lock = waiter.lock("x").with_wait(SOON);
-    let waits = tokio::spawn(async move { lock.acquire().await });
-    until(async || !holder.inspect("x").await.unwrap().waiters.is_empty()).await;
+    let waits = enqueue(&holder, waiter.lock("x").with_wait(SOON)).await;
     guard.release().await.unwrap();
-    let _next = waits.await.unwrap().unwrap();
-    until(async || db.count("leasehold_news WHERE client = 'gone'").await == 0).await;
+    let _next = waits.await.unwrap();
+    let stale = "leasehold_news WHERE client = 'gone'";
+    until("swept", async || db.count(stale).await == 0).await;
 }

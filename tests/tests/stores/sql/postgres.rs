@@ -235,5 +235,5 @@ async fn an_idle_connection_sends_a_heartbeat() {
     let last = "SELECT (extract(epoch FROM max(query_start)) * 1e6)::int8 FROM pg_stat_activity \
         WHERE datname = 'idle' AND backend_type = 'client backend' AND pid <> pg_backend_pid()";
     let before = db.number(last).await;
-    until(async || db.number(last).await > before).await;
+    until("a heartbeat", async || db.number(last).await > before).await;
 }

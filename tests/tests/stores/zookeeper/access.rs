@@ -4,6 +4,8 @@ use leasehold::{Client, ErrorKind};
 use leasehold_testkit::servers::ZooKeeperEnsemble;
 use leasehold_tests::cluster::LONG;
 
+use crate::common::{assert_error, cycle};
+
 /// With `acl=creator` nobody else can take a node away, and so let two in.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b17_strangers_cannot_touch_what_only_its_creator_may() {
@@ -24,8 +26,7 @@ async fn b17_strangers_cannot_touch_what_only_its_creator_may() {
     }
     guard.check().unwrap();
     guard.release().await.unwrap();
-    let guard = same.lock("a").acquire().await.unwrap();
-    guard.release().await.unwrap();
+    cycle(&same.lock("a")).await;
 }
 
 /// Whether a node may be removed is decided by the list of the one above it. Where that is open, a
@@ -35,25 +36,15 @@ async fn b17_a_name_whose_node_is_open_to_strangers_is_refused() {
     let ensemble = ZooKeeperEnsemble::start(1);
     let address = ensemble.address(0);
     let stranger = Client::connect(&ensemble.url()).await.unwrap();
-    let guard = stranger.lock("a").acquire().await.unwrap();
-    guard.release().await.unwrap();
+    cycle(&stranger.lock("a")).await;
     let url = format!("zookeeper://alice:wonder@{address}?acl=creator");
     let client = Client::connect(&url).await.unwrap();
     let error = client.lock("a").acquire().await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Denied, "{error:?}");
-    assert!(error.to_string().contains("/locks/a"), "{error}");
+    assert_error(&error, ErrorKind::Denied, "/locks/a");
     let all = client.lock_all(["b", "a"]);
     let error = all.acquire().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Denied, "{error:?}");
     // Nothing of it stays in a stranger's way.
-    let guard = stranger.lock("a").with_wait(LONG).acquire().await.unwrap();
-    guard.release().await.unwrap();
-    client
-        .lock("b")
-        .acquire()
-        .await
-        .unwrap()
-        .release()
-        .await
-        .unwrap();
+    cycle(&stranger.lock("a").with_wait(LONG)).await;
+    cycle(&client.lock("b")).await;
 }

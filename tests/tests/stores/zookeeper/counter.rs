@@ -4,14 +4,15 @@ use leasehold::Client;
 use leasehold_testkit::servers::ZooKeeperEnsemble;
 use leasehold_tests::cluster::{LONG, Site};
 
+use crate::common::cycle;
+
 /// After 2 147 483 647 claims on a name, all further ones get that number. They are served in the
 /// order in which they came, one at a time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b12_order_is_kept_when_all_nodes_get_the_same_number() {
     let mut ensemble = ZooKeeperEnsemble::start(1);
     let client = Client::connect(&ensemble.url()).await.unwrap();
-    let guard = client.lock("a").acquire().await.unwrap();
-    guard.release().await.unwrap();
+    cycle(&client.lock("a")).await;
     client.shutdown(LONG).await.unwrap();
     ensemble.set_counter("/locks/a", i32::MAX - 1);
     let site = Site::with_ttl(ensemble, LONG).await;

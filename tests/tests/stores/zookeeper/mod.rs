@@ -11,12 +11,11 @@ use std::{path::Path, time::Duration};
 use leasehold_testkit::servers::{ZooKeeperEnsemble, ZooKeeperOptions};
 use leasehold_tests::cluster::{self, Cluster, LONG, Site};
 
+use crate::common::{ACTOR, HISTORIES};
+
 mod access;
 mod counter;
 mod session;
-
-const ACTOR: &str = env!("CARGO_BIN_EXE_actor");
-const HISTORIES: &str = env!("CARGO_TARGET_TMPDIR");
 
 /// Three whose servers may be silent to each other for this many half seconds: too few, and on a
 /// machine that stands still now and then they are busy with electing.

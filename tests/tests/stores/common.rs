@@ -1,0 +1,57 @@
+//! Steps that the tests of several stores share.
+
+use std::time::{Duration, Instant};
+
+use leasehold::{Client, Error, ErrorKind, FencingToken, Guard, Lock};
+use leasehold_testkit::conformance::client::waiters;
+use tokio::{task::JoinHandle, time::sleep};
+
+pub(crate) const ACTOR: &str = env!("CARGO_BIN_EXE_actor");
+/// Where the history of a run that failed is left.
+pub(crate) const HISTORIES: &str = env!("CARGO_TARGET_TMPDIR");
+/// A generous bound on anything that should happen at once.
+pub(crate) const SOON: Duration = Duration::from_secs(30);
+
+/// Waits until it is so, for a minute at most.
+pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
+    let begun = Instant::now();
+    while !is_so().await {
+        assert!(begun.elapsed() < SOON * 2, "not: {what}");
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Acquires the lock and releases it.
+pub(crate) async fn cycle(lock: &Lock) -> FencingToken {
+    let guard = lock.acquire().await.unwrap();
+    let token = guard.fencing_token();
+    guard.release().await.unwrap();
+    token
+}
+
+/// Waits for the lock in a task. Returns once `observer` sees it as the only waiter.
+pub(crate) async fn enqueue(observer: &Client, lock: Lock) -> JoinHandle<Guard> {
+    let name = lock.name().to_owned();
+    let waiter = tokio::spawn(async move { lock.acquire().await.unwrap() });
+    waiters(observer, &name, 1).await;
+    waiter
+}
+
+/// Passes the lock `x` from one client to the other. Returns the latency.
+pub(crate) async fn hand_off(holder: &Client, waiter: &Client) -> Duration {
+    let guard = holder.lock("x").acquire().await.unwrap();
+    let waiter = enqueue(holder, waiter.lock("x").with_wait(SOON)).await;
+    let (token, begun) = (guard.fencing_token(), Instant::now());
+    guard.release().await.unwrap();
+    let next = waiter.await.unwrap();
+    let latency = begun.elapsed();
+    assert!(next.fencing_token() > token);
+    next.release().await.unwrap();
+    latency
+}
+
+#[track_caller]
+pub(crate) fn assert_error(error: &Error, kind: ErrorKind, words: &str) {
+    assert_eq!(error.kind(), kind, "{error:?}");
+    assert!(error.to_string().contains(words), "{words} in {error}");
+}
