@@ -9,14 +9,12 @@ use std::{
 use leasehold::{
     Client, FencingToken,
     fence::{
-        Claim, Error, Fence, etcd as fence_etcd, object_store::Objects, sqlx as fence_sqlx,
-        zookeeper as fence_zookeeper,
+        Claim, Fence, etcd as fence_etcd, object_store::Objects, zookeeper as fence_zookeeper,
     },
 };
-use leasehold_testkit::servers::{EtcdCluster, PostgresServer};
+use leasehold_testkit::servers::EtcdCluster;
 use leasehold_tests::{fence, topology::shared};
 use object_store::{ObjectStoreExt, memory::InMemory};
-use sqlx::PgPool;
 
 use super::ground::run;
 
@@ -176,36 +174,5 @@ fn a_mark_outlives_what_it_guards() {
 
         let delete = async || std::fs::remove_file(home.path().join("removed")).unwrap();
         outlives(fence::folder(home.path()), delete).await;
-    });
-}
-
-/// `tokio-postgres` has the scenarios; the statements are the same, the way to send them is not.
-#[test]
-fn a_transaction_in_postgres_through_sqlx_takes_place_under_the_last_claim_alone() {
-    let server = PostgresServer::start();
-    run(async {
-        let pool = PgPool::connect(&server.url()).await.unwrap();
-        let mut connection = pool.acquire().await.unwrap();
-        fence_sqlx::prepare(&mut *connection).await.unwrap();
-        let table = "CREATE TABLE audit (said text)";
-        sqlx::query(table).execute(&mut *connection).await.unwrap();
-        let write = async |number| {
-            let mut connection = pool.acquire().await.unwrap();
-            let mut tx = fence_sqlx::claim(&mut *connection, "a", token(number)).await?;
-            let insert = sqlx::query("INSERT INTO audit VALUES ($1)").bind(number.to_string());
-            insert.execute(&mut **tx).await.unwrap();
-            tx.commit().await.map_err(Error::store)
-        };
-        write(34).await.unwrap();
-        let late = write(33).await.unwrap_err();
-        assert_eq!(late.seen(), Some(token(34)));
-        write(34).await.unwrap();
-        write(35).await.unwrap();
-        let all = "SELECT string_agg(said, ' ' ORDER BY said) FROM audit";
-        let said: (String,) = sqlx::query_as(all)
-            .fetch_one(&mut *connection)
-            .await
-            .unwrap();
-        assert_eq!(said.0, "34 34 35");
     });
 }

@@ -4,6 +4,8 @@
 //! `NOTES` for the keys of one lock, `OTHER` for the first key of another, `VOTES` for what a node
 //! that votes knows besides, and `~` for how fencing tokens begin: the fence is set far ahead of
 //! the clock, so they are known. Times are checked for their range only.
+//!
+//! What a client can observe is left to the conformance suite.
 
 use leasehold::backend::redis::{Keys, Prefix, scripts};
 use leasehold_testkit::servers::RedisServer;
@@ -88,17 +90,6 @@ const CASES: &[Case] = &[
         ],
     ),
     (
-        "a waiter takes up its old place",
-        &[
-            "SET LOCK A~0 PX 60000",
-            "ZADD QUEUE 8100000000000000 C",
-            "HSET WAITERS C x|0|1|60000|0|9000000000000|4|9000000000000|-",
-        ],
-        "acquire B x 0 1 60000 0 1 chan 30000 99 8",
-        "held 50000..60000 0 99 * A~0 50000..60000  exclusive",
-        &[("ZSCORE QUEUE B", "99")],
-    ),
-    (
         "nobody barges past a live waiter that cannot be told",
         &[
             "ZADD QUEUE 5 C",
@@ -152,83 +143,11 @@ const CASES: &[Case] = &[
         &[("GET FENCE", "~0"), ("ZCARD HELD", "2")],
     ),
     (
-        "permits are counted by their weight",
-        &[
-            "SET LOCK ~shared:3;~0 PX 60000",
-            "ZADD HELD 9000000000000 A2",
-        ],
-        "acquire B s 3 2 60000 0 0 - 0 0 0",
-        "held 1.. -1 0 * ~shared:3;~0 1.. A2 shared",
-        &[("ZCARD HELD", "1")],
-    ),
-    (
-        "one with room enough gets its permit",
-        &[
-            "SET LOCK ~shared:3;~0 PX 60000",
-            "ZADD HELD 9000000000000 A2",
-        ],
-        "acquire B s 3 1 60000 0 0 - 0 0 0",
-        "~0",
-        &[("ZRANGE HELD 0 -1 REV", "A2 B1")],
-    ),
-    (
-        "a try under another limit conflicts",
-        &[
-            "SET LOCK ~shared:3;~0 PX 60000",
-            "ZADD HELD 9000000000000 A2",
-        ],
-        "acquire B s 4 1 60000 0 0 - 0 0 0",
-        "conflict 3",
-        &[("ZCARD HELD", "1")],
-    ),
-    (
         "permits whose time is over are free",
         &["SET LOCK ~shared:1;~0 PX 60000", "ZADD HELD 5 A1"],
         "acquire B s 1 1 60000 0 0 - 0 0 0",
         "~1",
         &[("GET LOCK", "~shared:1;~1"), ("ZRANGE HELD 0 -1", "B1")],
-    ),
-    (
-        "a foreign holder is asked about often",
-        &["SET LOCK uuid PX 60000"],
-        "acquire A x 0 1 60000 0 0 - 0 0 0",
-        "held 1..100 -1 0 * uuid 50000..60000  foreign",
-        &[("GET LOCK", "uuid")],
-    ),
-    (
-        "a key of another type is left alone",
-        &["HSET LOCK a b"],
-        "acquire A x 0 1 60000 0 0 - 0 0 0",
-        "held 1..100 -1 0 *  -1  wrong",
-        &[("HGETALL LOCK", "a b")],
-    ),
-    (
-        "one whose minimum hold runs does not get it back",
-        &["SET LOCK ~kept;A~0 PX 60000"],
-        "acquire A x 0 1 60000 0 0 - 0 0 0",
-        "ended",
-        &[("GET LOCK", "~kept;A~0")],
-    ),
-    (
-        "a release deletes",
-        &["SET LOCK A~0 PX 60000"],
-        "release A 0",
-        "1",
-        &[("EXISTS LOCK", "0")],
-    ),
-    (
-        "a release compares",
-        &["SET LOCK B~0 PX 60000"],
-        "release A 0",
-        "0",
-        &[("GET LOCK", "B~0"), ("PTTL LOCK", "50000..60000")],
-    ),
-    (
-        "a minimum hold is kept, at most all of it",
-        &["SET LOCK A~0 PX 60000"],
-        "release A 3000",
-        "2",
-        &[("GET LOCK", "~kept;A~0"), ("PTTL LOCK", "2000..3000")],
     ),
     (
         "a second release of it changes nothing",
@@ -287,34 +206,6 @@ const CASES: &[Case] = &[
         ],
     ),
     (
-        "a renewal lengthens, and compares owner and fencing token",
-        &["SET LOCK A~0 PX 5000"],
-        "renew A~0 60000",
-        "r",
-        &[("PTTL LOCK", "50000..60000")],
-    ),
-    (
-        "another fencing token is another lease",
-        &["SET LOCK A~1 PX 5000"],
-        "renew A~0 60000",
-        "n",
-        &[("PTTL LOCK", "1..5000")],
-    ),
-    (
-        "a renewal creates nothing",
-        &[],
-        "renew A~0 60000",
-        "m",
-        &[("EXISTS LOCK", "0")],
-    ),
-    (
-        "a minimum hold is not renewed",
-        &["SET LOCK ~kept;A~0 PX 5000"],
-        "renew A~0 60000",
-        "n",
-        &[("PTTL LOCK", "1..5000")],
-    ),
-    (
         "a reader renews itself, and the lock with it",
         &[
             "SET LOCK ~shared:0;~0 PX 5000",
@@ -336,34 +227,6 @@ const CASES: &[Case] = &[
         "renew_shared ~shared:0;~0 A 1 60000",
         "n",
         &[("PTTL LOCK", "1..5000")],
-    ),
-    (
-        "force ends what was seen",
-        &["SET LOCK A~0 PX 60000"],
-        "force A -",
-        "1",
-        &[("EXISTS LOCK", "0")],
-    ),
-    (
-        "force leaves what was not",
-        &["SET LOCK B~0 PX 60000"],
-        "force A -",
-        "0",
-        &[("GET LOCK", "B~0")],
-    ),
-    (
-        "force names a value that is not ours as a whole",
-        &["SET LOCK uuid"],
-        "force uuid ",
-        "1",
-        &[("EXISTS LOCK", "0")],
-    ),
-    (
-        "force ends nothing else",
-        &["HSET LOCK a b"],
-        "force  ",
-        "0",
-        &[("HGETALL LOCK", "a b")],
     ),
     (
         "inspection tells everything, and writes nothing",

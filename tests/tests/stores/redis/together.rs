@@ -77,16 +77,6 @@ async fn many_are_taken_and_given_up_with_few_commands() {
 }
 
 #[tokio::test]
-async fn of_many_who_ask_for_one_lock_one_gets_it() {
-    let (_server, peer) = Peer::start().await;
-    let requests: Vec<_> = (0..MANY).map(|_| peer.request("lock-1")).collect();
-    let answers = ask(&peer, &requests).await;
-    let granted = |answer: &&Result<_, _>| matches!(answer, Ok(Attempt::Granted(_)));
-    assert_eq!(answers.iter().filter(granted).count(), 1);
-    assert!(answers.iter().all(Result::is_ok));
-}
-
-#[tokio::test]
 async fn what_is_wrong_with_one_lock_is_no_trouble_for_the_others() {
     let (server, peer) = Peer::start().await;
     let requests = requests(&peer);

@@ -28,24 +28,6 @@ pub(super) const CASES: &[Case] = &[
         &[("EXISTS QUEUE WAITERS", "0"), ("ZCARD HELD", "2")],
     ),
     (
-        "several free locks are taken at once",
-        &[],
-        "acquire_all A x 0 1 60000 0 B s 3 2 5000 0",
-        "~1 *",
-        &[
-            ("GET LOCK", "A~1"),
-            ("PTTL LOCK", "50000..60000"),
-            ("PTTL OTHER", "1..5000"),
-        ],
-    ),
-    (
-        "none of several is taken when the last is held",
-        &["SET OTHER C~0 PX 60000"],
-        "acquire_all A x 0 1 60000 0 B x 0 1 60000 0",
-        "0",
-        &[("EXISTS LOCK", "0"), ("GET OTHER", "C~0")],
-    ),
-    (
         "none of several is taken when somebody waits for one",
         &[
             "SET LOCK ~shared:0;~0 PX 60000",
@@ -143,13 +125,6 @@ pub(super) const CASES: &[Case] = &[
             ("PTTL NOTES", "50000..60000"),
             ("PTTL LOCK", "50000..60000"),
         ],
-    ),
-    (
-        "a note is taken back",
-        &["SET LOCK A~0 PX 5000", "HSET NOTES A old"],
-        "annotate A ~0 1 60000",
-        "r",
-        &[("EXISTS NOTES", "0")],
     ),
     (
         "readers have a note each",

@@ -179,13 +179,6 @@ pub(super) const CASES: &[Case] = &[
         &[("PTTL LOCK", "1..5000"), ("EXISTS OTHER", "0")],
     ),
     (
-        "a release takes the lock from its owner",
-        &["HSET VOTES mark r1@5", "SET LOCK A~1 PX 5000"],
-        "leave r1@5 A chan news",
-        "1",
-        &[("EXISTS LOCK", "0")],
-    ),
-    (
         "a release leaves the next owner alone",
         &["HSET VOTES mark r1@5", "SET LOCK B~1 PX 5000"],
         "leave r1@5 A chan news",
