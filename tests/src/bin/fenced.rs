@@ -10,7 +10,7 @@ use std::{env, time::Duration};
 
 use leasehold::Client;
 use leasehold_tests::{
-    fence::{Place, Unfenced, actor},
+    fence::{Unfenced, actor},
     with_fence,
 };
 
@@ -25,7 +25,6 @@ async fn main() {
         .await
         .expect("the lock store answers");
     let ttl = Duration::from_millis(ttl.parse().expect("a number"));
-    let place = Place::parse(place);
     match work {
         "hold" => with_fence!(place, fence => actor::hold(&client, fence, name, ttl).await),
         "count" => with_fence!(place, fence => actor::count(&client, fence, name, ttl).await),

@@ -1,14 +1,9 @@
 //! Real resources behind one interface, for the tests of the checking side.
 
-use std::path::{Path, PathBuf};
-
 use leasehold::{
     FencingToken,
     backend::bucket,
-    fence::{
-        Fence, Pass, Result, etcd, file::Folder, object_store::Objects, redis::Redis,
-        zookeeper::Nodes,
-    },
+    fence::{Fence, Pass, Result, etcd, object_store::Objects, redis::Redis, zookeeper::Nodes},
 };
 
 pub mod actor;
@@ -17,97 +12,52 @@ pub mod mysql;
 pub mod postgres;
 pub mod sqlite;
 
-/// A resource, as text on an actor's command line.
-#[derive(Clone, Debug)]
-#[allow(clippy::exhaustive_enums)]
-pub enum Place {
-    /// An etcd.
-    Etcd(String),
-    /// A folder of files.
-    Folder(PathBuf),
-    /// A service.
-    Http(String),
-    /// A MariaDB server.
-    Mysql(String),
-    /// A bucket.
-    Objects(String),
-    /// A PostgreSQL server.
-    Postgres(String),
-    /// A Redis server.
-    Redis(String),
-    /// A file of SQLite.
-    Sqlite(PathBuf),
-    /// A ZooKeeper, as its own clients write it.
-    ZooKeeper(String),
-}
-
-impl Place {
-    /// Reads `folder:PATH`, `sqlite:PATH`, `etcd://…`, `http://…`, `mysql://…`, `postgres://…`,
-    /// `redis://…`, `s3://…` or `zookeeper://…`.
-    ///
-    /// # Panics
-    ///
-    /// If it is none of these.
-    #[must_use]
-    pub fn parse(text: &str) -> Self {
-        let (kind, rest) = text.split_once(':').expect("a kind");
-        match kind {
-            "etcd" => Self::Etcd(text.into()),
-            "folder" => Self::Folder(rest.into()),
-            "http" => Self::Http(rest.trim_start_matches('/').into()),
-            "mysql" => Self::Mysql(text.into()),
-            "postgres" => Self::Postgres(text.into()),
-            "redis" => Self::Redis(text.into()),
-            "s3" => Self::Objects(text.into()),
-            "sqlite" => Self::Sqlite(rest.into()),
-            "zookeeper" => Self::ZooKeeper(rest.trim_start_matches('/').into()),
-            other => panic!("no resource is called {other}"),
-        }
-    }
-}
-
-/// Calls an async function, generic over [`Fence`], with the resource at a [`Place`].
+/// Calls an async function, generic over [`Fence`], with the resource at `folder:PATH`,
+/// `sqlite:PATH`, `etcd://…`, `http://…`, `mysql://…`, `postgres://…`, `redis://…`, `s3://…` or
+/// `zookeeper://…`.
 #[macro_export]
 macro_rules! with_fence {
     ($place:expr, $fence:ident => $then:expr) => {{
-        use $crate::fence::{self, Place};
-        match $place {
-            Place::Etcd(url) => {
-                let $fence = fence::keys(&url).await;
+        use $crate::fence;
+        let url: &str = $place;
+        match url.split_once(':').expect("a kind") {
+            ("etcd", _) => {
+                let $fence = fence::keys(url).await;
                 $then
             }
-            Place::Folder(path) => {
-                let $fence = fence::folder(&path);
+            ("folder", path) => {
+                let $fence = leasehold::fence::file::Folder::new(path);
                 $then
             }
-            Place::Http(address) => {
-                let $fence = fence::http::Remote::new(address);
+            ("http", address) => {
+                let $fence = fence::http::Remote::new(address.trim_start_matches('/').into());
                 $then
             }
-            Place::Mysql(url) => {
-                let $fence = fence::mysql::Mysql::open(&url).await;
+            ("mysql", _) => {
+                let $fence = fence::mysql::Mysql::open(url).await;
                 $then
             }
-            Place::Objects(url) => {
-                let $fence = fence::objects(&url);
+            ("s3", _) => {
+                let $fence = fence::objects(url);
                 $then
             }
-            Place::Postgres(url) => {
-                let $fence = fence::postgres::Postgres::open(&url).await;
+            ("postgres", _) => {
+                let $fence = fence::postgres::Postgres::open(url).await;
                 $then
             }
-            Place::Redis(url) => {
-                let $fence = fence::redis(&url).await;
+            ("redis", _) => {
+                let $fence = fence::redis(url).await;
                 $then
             }
-            Place::Sqlite(path) => {
-                let $fence = fence::sqlite::Sqlite::open(&path);
+            ("sqlite", path) => {
+                let $fence = fence::sqlite::Sqlite::open(path.as_ref());
                 $then
             }
-            Place::ZooKeeper(servers) => {
-                let $fence = fence::nodes(&servers).await;
+            ("zookeeper", servers) => {
+                let $fence = fence::nodes(servers.trim_start_matches('/')).await;
                 $then
             }
+            (other, _) => panic!("no resource is called {other}"),
         }
     }};
 }
@@ -132,12 +82,6 @@ pub async fn keys(url: &str) -> etcd::Keys {
 pub async fn nodes(servers: &str) -> Nodes {
     let client = zookeeper_client::Client::connect(servers).await;
     Nodes::new(client.expect("the server answers"), "/fenced").expect("a path")
-}
-
-/// The files in `path`.
-#[must_use]
-pub fn folder(path: &Path) -> Folder {
-    Folder::new(path)
 }
 
 /// The objects of the bucket at `url`.

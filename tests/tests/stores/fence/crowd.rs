@@ -7,14 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use leasehold::{
-    FencingToken,
-    fence::{Claim, Fence},
-};
-use leasehold_tests::{
-    holder::{Holder, file_url},
-    with_fence,
-};
+use leasehold_tests::holder::{Holder, file_url};
 use nix::sys::signal::Signal;
 use tempfile::tempdir;
 
@@ -147,7 +140,7 @@ fn crowd(ground: &Ground, work: &str, enough: impl Fn(&Tally) -> bool) -> Tally 
         member.process.signal(Signal::SIGCONT);
         end(member, &mut tally);
     }
-    tally.value = value(ground);
+    tally.value = run(ground.content("counter")).parse().unwrap();
     tally
 }
 
@@ -157,15 +150,4 @@ fn end(mut member: Member, tally: &mut Tally) {
     for line in member.process.remaining_lines() {
         tally.hear(&line);
     }
-}
-
-fn value(ground: &Ground) -> u64 {
-    let place = ground.place();
-    let content = run(async {
-        with_fence!(place, fence => {
-            let mut claim = fence.claim("counter", FencingToken::MAX).await.unwrap();
-            claim.read().await.unwrap()
-        })
-    });
-    String::from_utf8(content).unwrap().parse().unwrap()
 }

@@ -2,10 +2,15 @@
 
 use std::{any::Any, sync::Once};
 
+use leasehold::{
+    FencingToken,
+    fence::{Claim, Fence},
+};
 use leasehold_testkit::servers::RedisServer;
 use leasehold_tests::{
-    fence::{self, Place, mysql::Mysql, postgres::Postgres, sqlite::Sqlite},
+    fence::{self, mysql::Mysql, postgres::Postgres, sqlite::Sqlite},
     topology::shared,
+    with_fence,
 };
 use tempfile::{TempDir, tempdir};
 use tokio::runtime::Runtime;
@@ -29,8 +34,13 @@ impl Ground {
         Self::new(format!("{kind}:{path}"), folder)
     }
 
-    pub(crate) fn place(&self) -> Place {
-        Place::parse(&self.place)
+    /// What a resource contains in the end.
+    pub(crate) async fn content(&self, resource: &str) -> String {
+        let content = with_fence!(&self.place, fence => {
+            let mut last = fence.claim(resource, FencingToken::MAX).await.unwrap();
+            last.read().await.unwrap()
+        });
+        String::from_utf8(content).unwrap()
     }
 }
 
@@ -84,4 +94,8 @@ pub(crate) fn zookeeper() -> Ground {
 
 pub(crate) fn run<T>(work: impl Future<Output = T>) -> T {
     Runtime::new().unwrap().block_on(work)
+}
+
+pub(crate) fn token(number: u64) -> FencingToken {
+    FencingToken::new(number).unwrap()
 }

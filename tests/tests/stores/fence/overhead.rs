@@ -7,7 +7,7 @@ use leasehold::{
     FencingToken, Ttl,
     fence::{self, Claim, Fence, Pass, sqlite},
 };
-use leasehold_tests::fence::{Place, redis as fenced_redis};
+use leasehold_tests::fence::redis as fenced_redis;
 use sqlx::Connection as _;
 use tokio_postgres::NoTls;
 
@@ -45,11 +45,7 @@ macro_rules! compare {
 
 /// Enough to measure in the deep tier, enough to see that it works in the other.
 fn writes() -> u32 {
-    if std::env::var_os("LEASEHOLD_DEEP").is_some() {
-        1000
-    } else {
-        5
-    }
+    if leasehold_tests::is_deep() { 1000 } else { 5 }
 }
 
 #[test]
@@ -128,11 +124,9 @@ async fn redis(ground: &Ground) {
 
 fn sqlite(ground: &Ground) {
     const WRITE: &str = "REPLACE INTO cells VALUES ('a', 'x')";
-    let Place::Sqlite(path) = ground.place() else {
-        unreachable!("it is one");
-    };
-    let mut bare = rusqlite::Connection::open(&path).unwrap();
-    let mut db = rusqlite::Connection::open(&path).unwrap();
+    let path = ground.place.strip_prefix("sqlite:").unwrap();
+    let mut bare = rusqlite::Connection::open(path).unwrap();
+    let mut db = rusqlite::Connection::open(path).unwrap();
     compare!(
         "sqlite",
         {

@@ -7,7 +7,6 @@ use leasehold::{
     fence::{Claim, Error, Fence, Pass, kit},
 };
 use leasehold_tests::{
-    fence::Place,
     holder::{Holder, file_url},
     with_fence,
 };
@@ -49,15 +48,13 @@ pub(crate) fn stopped_past_its_ttl(ground: &Ground) {
 }
 
 pub(crate) fn kit(ground: &Ground) {
-    let place = ground.place();
-    run(async { with_fence!(place, fence => kit::check(&fence, "kit").await) });
+    run(async { with_fence!(&ground.place, fence => kit::check(&fence, "kit").await) });
 }
 
 pub(crate) fn other_lock(ground: &Ground) {
-    let place = ground.place();
     let error = run(async {
         let pass = Pass::of_lock(Name::new("invoices/41").unwrap(), FencingToken::MAX);
-        with_fence!(place, fence => fence.claim("invoices/42", pass).await.map(drop))
+        with_fence!(&ground.place, fence => fence.claim("invoices/42", pass).await.map(drop))
     });
     let error = error.unwrap_err();
     assert!(matches!(error, Error::OtherLock { .. }), "{error:?}");
@@ -77,7 +74,7 @@ pub(crate) fn contenders(ground: &Ground) {
             .map(|number| {
                 // Neither rising nor falling: 7 and 17 have no common factor.
                 let token = FencingToken::new(100 + number * 7 % 17).unwrap();
-                let contender = contend(ground.place(), token, Arc::clone(&start));
+                let contender = contend(ground.place.clone(), token, Arc::clone(&start));
                 tokio::spawn(contender)
             })
             .collect();
@@ -85,12 +82,7 @@ pub(crate) fn contenders(ground: &Ground) {
         for contender in contenders {
             done.push(contender.await.unwrap());
         }
-        let place = ground.place();
-        let content = with_fence!(place, fence => {
-            let mut last = fence.claim("race", FencingToken::MAX).await.unwrap();
-            last.read().await.unwrap()
-        });
-        (done, String::from_utf8(content).unwrap())
+        (done, ground.content("race").await)
     });
     let order: Vec<u64> = content
         .split_whitespace()
@@ -119,8 +111,8 @@ struct Done {
     unknown: usize,
 }
 
-async fn contend(place: Place, token: FencingToken, start: Arc<Barrier>) -> Done {
-    with_fence!(place, fence => {
+async fn contend(place: String, token: FencingToken, start: Arc<Barrier>) -> Done {
+    with_fence!(&place, fence => {
         start.wait().await;
         append(fence, token).await
     })

@@ -10,14 +10,10 @@ use sqlx::{Connection, Executor, MySqlConnection, PgConnection};
 use tokio::time::{sleep, timeout};
 use tokio_postgres::NoTls;
 
-use super::ground::{Ground, mariadb, postgres, run};
+use super::ground::{Ground, mariadb, postgres, run, token};
 
 /// Far more than any of this takes.
 const PATIENCE: Duration = Duration::from_secs(60);
-
-fn token(number: u64) -> FencingToken {
-    FencingToken::new(number).unwrap()
-}
 
 /// A holder of the lock `a`, whose TTL is one second.
 async fn holder() -> Guard {

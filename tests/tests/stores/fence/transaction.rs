@@ -9,18 +9,15 @@ use std::{
 use leasehold::{
     Client, FencingToken,
     fence::{
-        Claim, Fence, etcd as fence_etcd, object_store::Objects, zookeeper as fence_zookeeper,
+        Claim, Fence, etcd as fence_etcd, file::Folder, object_store::Objects,
+        zookeeper as fence_zookeeper,
     },
 };
 use leasehold_testkit::servers::EtcdCluster;
 use leasehold_tests::{fence, topology::shared};
 use object_store::{ObjectStoreExt, memory::InMemory};
 
-use super::ground::run;
-
-fn token(number: u64) -> FencingToken {
-    FencingToken::new(number).unwrap()
-}
+use super::ground::{run, token};
 
 /// What `etcdctl txn` answers: it takes comparisons, what is done if they hold, and what if not.
 fn etcdctl_txn(server: &EtcdCluster, compare: &str, then: &str) -> bool {
@@ -173,6 +170,6 @@ fn a_mark_outlives_what_it_guards() {
         outlives(Objects::new(Arc::clone(&store) as _), delete).await;
 
         let delete = async || std::fs::remove_file(home.path().join("removed")).unwrap();
-        outlives(fence::folder(home.path()), delete).await;
+        outlives(Folder::new(home.path()), delete).await;
     });
 }

@@ -63,14 +63,6 @@ pub(crate) async fn check_go(driver: &Command) {
 }
 
 async fn queue_of(cluster: &EtcdCluster, theirs: [Box<dyn Foreign>; 2]) {
-    let endpoint = cluster.address(0);
-    let entries = move |path: &str| {
-        let words = ["get", "--prefix", "--keys-only", &format!("{path}/")];
-        let words = words.map(str::to_owned);
-        let said = ctl(&endpoint.to_string(), &words).output().unwrap().stdout;
-        let said = String::from_utf8(said).unwrap();
-        said.lines().filter(|line| !line.is_empty()).count()
-    };
     let queue = Queue {
         ours: [
             Client::connect(&cluster.url()).await.unwrap(),
@@ -78,7 +70,7 @@ async fn queue_of(cluster: &EtcdCluster, theirs: [Box<dyn Foreign>; 2]) {
         ],
         theirs,
         path: |name| format!("lock/{name}"),
-        entries: Box::new(entries),
+        cluster,
     };
     queue::check(queue).await;
 }

@@ -3,10 +3,7 @@
 use std::{process::Command, time::Duration};
 
 use leasehold_tests::holder::Holder;
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
+use nix::sys::signal::Signal;
 
 /// Their sessions' time to live: what dies with them is gone after it.
 pub(crate) const TTL: Duration = Duration::from_secs(5);
@@ -134,8 +131,7 @@ impl Foreign for Ctl {
 
     fn release(&mut self) {
         let process = self.process.take().expect("it was told to acquire");
-        let pid = i32::try_from(process.id()).unwrap();
-        kill(Pid::from_raw(pid), Signal::SIGINT).unwrap();
+        process.signal(Signal::SIGINT);
         // Its output ends when it has put its house in order.
         let _ = process.remaining_lines();
     }

@@ -13,6 +13,8 @@ use leasehold::{
 use leasehold_testkit::servers::{RedisServer, find};
 use leasehold_tests::holder::Holder;
 
+use crate::common::enqueue;
+
 /// Far more than anything takes that ends at all.
 pub(crate) const LONG: Duration = Duration::from_secs(60);
 
@@ -170,13 +172,9 @@ impl Ground {
     /// nobody queues, once it has had the time to ask.
     pub(crate) async fn we_wait(&self, name: &'static str) -> tokio::task::JoinHandle<Guard> {
         let lock = self.client.lock(name);
-        let waiter = tokio::spawn(async move { lock.with_wait(LONG).acquire().await.unwrap() });
+        let waiter = enqueue(&self.client, lock.with_wait(LONG)).await;
         if self.is_quorum() {
             tokio::time::sleep(Duration::from_millis(300)).await;
-            return waiter;
-        }
-        while self.client.inspect(name).await.unwrap().waiters.is_empty() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
         }
         waiter
     }

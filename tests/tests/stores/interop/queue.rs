@@ -3,31 +3,29 @@
 use std::time::Duration;
 
 use leasehold::{Client, ErrorKind, Guard, backend::HolderKind};
-use tokio::{
-    task::JoinHandle,
-    time::{Instant, sleep},
-};
+use leasehold_tests::cluster::Cluster;
+use tokio::task::JoinHandle;
 
 use super::{foreign::Foreign, ground::LONG};
+use crate::common::until;
 
 /// Two clients of theirs and two of ours at one store.
-pub(crate) struct Queue {
+pub(crate) struct Queue<'a, C> {
     pub(crate) ours: [Client; 2],
     pub(crate) theirs: [Box<dyn Foreign>; 2],
     /// What they call what we call `name`.
     pub(crate) path: fn(&str) -> String,
-    /// How many entries the store has of what they call `path`.
-    pub(crate) entries: Box<dyn Fn(&str) -> usize>,
+    pub(crate) cluster: &'a C,
 }
 
-pub(crate) async fn check(mut queue: Queue) {
+pub(crate) async fn check(mut queue: Queue<'_, impl Cluster>) {
     queue.we_keep_them_out().await;
     queue.they_keep_us_out().await;
     queue.all_stand_in_one_queue().await;
     queue.what_their_death_leaves_is_noticed().await;
 }
 
-impl Queue {
+impl<C: Cluster> Queue<'_, C> {
     async fn we_keep_them_out(&mut self) {
         let guard = self.ours[0].lock("ours").acquire().await.unwrap();
         let path = (self.path)("ours");
@@ -119,14 +117,7 @@ impl Queue {
     }
 
     async fn until_entries(&self, name: &str, count: usize) {
-        let (path, begun) = ((self.path)(name), Instant::now());
-        loop {
-            let entries = (self.entries)(&path);
-            if entries == count {
-                return;
-            }
-            assert!(begun.elapsed() < LONG, "{entries} of {name}, not {count}");
-            sleep(Duration::from_millis(20)).await;
-        }
+        let what = format!("{count} entries of {name}");
+        until(&what, async || self.cluster.entries(name) == count).await;
     }
 }

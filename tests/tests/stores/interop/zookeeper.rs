@@ -23,11 +23,7 @@ pub(crate) async fn check(driver: &Command, library: &'static str, options: &str
         ],
         theirs,
         path: |name| format!("/locks/{name}"),
-        entries: Box::new(move |path| {
-            let dump = ensemble.ask(0, "dump").unwrap();
-            let path = format!("{path}/");
-            dump.lines().filter(|line| line.contains(&path)).count()
-        }),
+        cluster: &ensemble,
     };
     queue::check(queue).await;
     say(&format!("{library}: passed"));

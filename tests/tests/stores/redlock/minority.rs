@@ -57,10 +57,7 @@ async fn b16_b20_dead_and_hung_minorities_cost_nothing() {
 async fn a_node_that_is_cut_off_or_slow_costs_nothing() {
     let nodes = Nodes::start(3);
     let proxy = Proxy::start(nodes.0.0[0].address()).await;
-    let others: Vec<String> = nodes.0.0[1..]
-        .iter()
-        .map(|it| it.address().to_string())
-        .collect();
+    let others = &nodes.addresses()[1..];
     let url = format!("redlock://{},{}", proxy.address(), others.join(","));
     let clients = [
         Client::connect(&url).await.unwrap(),

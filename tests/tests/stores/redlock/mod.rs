@@ -43,6 +43,10 @@ impl Nodes {
         &mut self.0.0[at]
     }
 
+    fn addresses(&self) -> Vec<String> {
+        self.0.0.iter().map(|it| it.address().to_string()).collect()
+    }
+
     /// A client of all nodes.
     async fn client(&self) -> Client {
         Client::connect(&self.0.url()).await.unwrap()
@@ -95,8 +99,7 @@ impl Nodes {
 
     #[track_caller]
     fn assert_all_named(&self, message: &str) {
-        for server in &self.0.0 {
-            let address = server.address().to_string();
+        for address in self.addresses() {
             assert!(message.contains(&address), "{address} in {message}");
         }
     }

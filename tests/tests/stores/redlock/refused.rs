@@ -27,11 +27,6 @@ async fn refusal(good: &str, wrong: &str) -> Failure {
     Redlock::connect(nodes, Settings::new()).await.unwrap_err()
 }
 
-fn addresses(nodes: &Nodes) -> Vec<String> {
-    let address = |server: &RedisServer| server.address().to_string();
-    nodes.0.0.iter().map(address).collect()
-}
-
 #[tokio::test]
 async fn one_server_under_two_names_is_refused_with_the_pair() {
     let server = RedisServer::start();
@@ -48,7 +43,7 @@ async fn one_server_under_two_names_is_refused_with_the_pair() {
 #[tokio::test]
 async fn replicas_and_those_that_have_them_are_refused_by_name() {
     let nodes = Nodes::start(3);
-    let [good, primary, replica] = &addresses(&nodes)[..] else {
+    let [good, primary, replica] = &nodes.addresses()[..] else {
         unreachable!()
     };
     let port = nodes.0.0[1].address().port().to_string();
@@ -123,7 +118,7 @@ async fn no_majority_names_each_node_s_cause() {
     let mut nodes = Nodes::start(3);
     nodes.server(1).kill();
     nodes.server(2).kill();
-    let list = addresses(&nodes);
+    let list = nodes.addresses();
     let settings = Settings::new().with_connect_timeout(Duration::from_secs(2));
     let connected = list.iter().map(|address| node(address)).collect();
     let failure = Redlock::connect(connected, settings).await.unwrap_err();
@@ -177,7 +172,7 @@ async fn a_first_start_is_declared_once_and_only_where_no_lock_was_given() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_odd_client_shuts_nobody_out() {
     let nodes = Nodes::start(4);
-    let list = addresses(&nodes);
+    let list = nodes.addresses();
     let join = async |list: &[String], max_ttl| {
         let settings = Settings::new().with_max_ttl(Duration::from_secs(max_ttl));
         let nodes = list.iter().map(|address| node(address)).collect();

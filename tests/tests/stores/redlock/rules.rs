@@ -15,12 +15,8 @@ async fn a_server_that_is_reached_under_two_addresses_counts_once() {
     let nodes = Nodes::start(2);
     let third = Proxy::start(nodes.0.0[1].address()).await;
     third.refuse(); // away while the clients connect
-    let url = format!(
-        "redlock://{},{},{}",
-        nodes.0.0[0].address(),
-        nodes.0.0[1].address(),
-        third.address()
-    );
+    let hosts = nodes.addresses().join(",");
+    let url = format!("redlock://{hosts},{}", third.address());
     let connect = async || Client::connect(&url).await.unwrap();
     let (holder, rival) = (connect().await, connect().await);
     let guard = holder.lock("stock").with_ttl(ttl).acquire().await.unwrap();

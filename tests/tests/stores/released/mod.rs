@@ -143,7 +143,7 @@ fn summary(status: &Status) -> Value {
 /// The resource `ledger` was written with fencing token 34.
 async fn check_mark(place: &str) {
     let token = |number| FencingToken::new(number).unwrap();
-    with_fence!(Place::parse(place), fence => {
+    with_fence!(place, fence => {
         let stale = fence.claim("ledger", token(33)).await;
         assert!(stale.is_err_and(|error| error.is_stale()));
         let mut claim = fence.claim("ledger", token(34)).await.unwrap();
