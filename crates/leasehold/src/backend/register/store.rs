@@ -367,8 +367,8 @@ impl<R: Register> Backend for RegisterStore<R> {
                 match read.await.unwrap_or_else(|_| Err(closed())) {
                     Ok(status) if status.is_free() && status.waiters.is_empty() => {}
                     Ok(status) => entries.push(status),
-                    // What others keep there is no lock.
-                    Err(failure) if failure.kind() == ErrorKind::Invalid => {}
+                    // What others keep there is no lock. A rejected read has a source.
+                    Err(it) if it.kind() == ErrorKind::Invalid && it.source().is_none() => {}
                     Err(failure) => return Err(failure),
                 }
             }
