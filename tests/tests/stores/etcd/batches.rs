@@ -1,7 +1,5 @@
 //! Concurrent transactions share a request, and each keeps its own outcome.
 
-use std::collections::BTreeSet;
-
 use leasehold::{Client, ErrorKind, Guard, Result};
 use leasehold_testkit::servers::EtcdCluster;
 use leasehold_tests::cluster::LONG;
@@ -27,34 +25,6 @@ async fn warm(url: &str) -> Client {
         taken.unwrap().unwrap().release().await.unwrap();
     }
     client
-}
-
-#[tokio::test]
-async fn a_batch_grants_each_free_name_once_and_no_held_name() {
-    let cluster = EtcdCluster::start(1);
-    let client = warm(&cluster.url()).await;
-    let _held = client.lock("n-7").try_acquire().await.unwrap().unwrap();
-    let results = try_all(&client, (0..38).map(|it| format!("n-{}", it / 2))).await;
-    let guards: Vec<_> = results.into_iter().filter_map(Result::unwrap).collect();
-    let names: Vec<_> = guards.iter().map(|it| it.name().to_string()).collect();
-    let free = (0..19).filter(|it| *it != 7).map(|it| format!("n-{it}"));
-    assert_eq!(names, free.collect::<Vec<_>>());
-
-    let client = warm(&cluster.url()).await;
-    let results = try_all(&client, (0..40).map(|it| format!("m-{it}"))).await;
-    let (mut revisions, mut releases) = (BTreeSet::new(), Vec::new());
-    for taken in results {
-        let guard = taken.unwrap().unwrap();
-        let status = client.inspect(guard.name().as_str()).await.unwrap();
-        assert_eq!(status.holders[0].token, Some(guard.fencing_token()));
-        revisions.insert(guard.fencing_token());
-        releases.push(guard.release());
-    }
-    assert!(revisions.len() < 20, "{revisions:?}");
-    for release in releases.into_iter().map(tokio::spawn).collect::<Vec<_>>() {
-        release.await.unwrap().unwrap();
-    }
-    assert_eq!(cluster.keys("lock/m-"), [""; 0]);
 }
 
 #[tokio::test]

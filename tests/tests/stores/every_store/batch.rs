@@ -3,7 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold::{
-    backend::{AnyBackend, Backend, ClientId, Events, Failure, Mode, Sent, Ttl},
+    backend::{
+        AnyBackend, Backend, ClientId, Events, Failure, Mode, Released, Renewed, Request, Sent, Ttl,
+    },
     random::Random,
 };
 use leasehold_testkit::{
@@ -96,6 +98,57 @@ pub(super) async fn partly_denied(site: Site) {
     site.deny(&batch.denied, false).await;
     assert!(batch.answers.iter().any(Result::is_err), "none was denied");
     batch.check(false).await;
+}
+
+/// Sends the calls and a list between `outage(0)` and `outage(1)`. Returns whether any failed.
+pub(super) async fn during(site: &Site, plan: &[(Call, Before)], outage: impl Fn(usize)) -> bool {
+    let mut batch = Batch::new(site.clone(), plan, "partial").await;
+    batch.denied = Vec::from_iter(batch.items.iter().map(|it| it.lease.name.to_string()));
+    let held = unique("listed");
+    for name in [format!("{held}{{a}}"), format!("{held}{{b}}")] {
+        take(&site.rival, &ClientId::new(1), &name, Mode::Exclusive).await;
+    }
+    outage(0);
+    let (page, ()) = tokio::join!(site.rival.list(&held, None), batch.send(SOON));
+    outage(1);
+    assert!(page.iter().all(|it| it.entries.len() == 2), "{page:?}");
+    batch.check(site.witness.capabilities().fresh_owners).await;
+    page.is_err() || batch.answers.iter().any(Result::is_err)
+}
+
+/// A list continues after a page of expired names, in the stores that keep such names.
+pub(super) async fn sparse_list(site: &Site) {
+    let (prefix, id) = (unique("sparse"), ClientId::new(1));
+    for at in 0..260 {
+        let it = lease(&id, &format!("{prefix}-{at}"), Mode::Exclusive);
+        let request = Request::new(it.name, it.owner, it.mode, Ttl::MIN);
+        let _ = site.rival.acquire(&request).await;
+    }
+    let last = take(&site.rival, &id, &format!("{prefix}-z"), Mode::Exclusive).await;
+    site.until_empty(&format!("{prefix}-259")).await;
+    let listed = retry("list", || site.witness.list(&prefix)).await;
+    assert!(listed.iter().any(|it| it.name == last.name.as_str()));
+}
+
+/// Concurrent calls on one name: only the holder's count, wherever they are in the batch.
+pub(super) async fn one_name(site: &Site) {
+    let (name, id, store) = (unique("one"), ClientId::new(1), &site.rival);
+    for holder in 0..4 {
+        let mut all = [(); 4].map(|()| lease(&id, &name, Mode::Exclusive));
+        all[holder] = take(store, &id, &name, Mode::Exclusive).await;
+        for (at, answer) in store.renew(&all).await.into_iter().enumerate() {
+            let is_wrong = |it| matches!(it, Renewed::Renewed(_)) != (at == holder);
+            assert!(!answer.is_ok_and(is_wrong), "{name}: renewal {at}");
+        }
+        let release = async |at: usize| {
+            let send = || store.release(&all[at].name, &all[at].owner, None);
+            match send().await {
+                Ok(it) => assert_eq!(it == Released::Released, at == holder, "{name}: {at}"),
+                Err(_) => _ = retry(&name, send).await,
+            }
+        };
+        tokio::join!(release(0), release(1), release(2), release(3));
+    }
 }
 
 struct Batch {
@@ -200,13 +253,14 @@ impl Batch {
                 Err(_) if item.call == Renew && !self.denied.is_empty() => true,
                 Err(failure) => failure.is_passing() || self.denied.contains(&name),
             };
+            let is_unsent = !in_doubt && answer.as_ref().is_err_and(|it| it.sent() == Sent::No);
             let is_intact = match &item.rival {
                 Some(rival) => after
                     .holders
                     .iter()
                     .map(|it| &it.value)
                     .eq([rival.as_str()]),
-                None if item.before == Gone => after.is_free(),
+                None if item.before == Gone || item.before == Free && is_unsent => after.is_free(),
                 None => {
                     item.before == Free || matches!(item.call, Release | Force) || !after.is_free()
                 }

@@ -14,6 +14,7 @@ mod call;
 mod holder;
 mod matrix;
 mod operation;
+mod partial;
 mod process;
 mod store;
 mod workload;

@@ -43,6 +43,11 @@ impl Store {
         Self(vec![at], Box::new(move |at, _| url(at[0])))
     }
 
+    /// A server that the test owns, without proxies.
+    pub(super) fn at(url: String) -> Self {
+        Self(Vec::new(), Box::new(move |_, _| url.clone()))
+    }
+
     pub(super) fn bucket() -> Self {
         let (server, folder) = shared::s3();
         Self::single(server.address(), move |at| {
@@ -101,7 +106,7 @@ impl Store {
     }
 
     /// Runs the cases that `spawn` starts, each to its end, so that all failures are reported.
-    pub(super) fn run(self, spawn: fn(&Site, &mut JoinSet<()>)) {
+    pub(super) fn run(self, spawn: impl FnOnce(&Site, &mut JoinSet<()>) + Send + 'static) {
         // Timed from another thread: a runtime that is stuck fires no timer.
         let (done, result) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
@@ -113,7 +118,7 @@ impl Store {
             .expect("cases failed or hung");
     }
 
-    fn run_here(self, spawn: fn(&Site, &mut JoinSet<()>)) {
+    fn run_here(self, spawn: impl FnOnce(&Site, &mut JoinSet<()>)) {
         let mut runtime = runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(2).enable_all().build().unwrap();
         runtime.block_on(async {

@@ -40,11 +40,15 @@ pub(super) fn run(site: &Site, cases: &mut JoinSet<()>) {
     let own = site.clone();
     cases.spawn(async move {
         rounds(own.clone(), Dice::new(seed)).await;
-        if matches!(
-            own.witness.capabilities().name,
-            "mysql" | "postgres" | "zookeeper"
-        ) {
+        let store = own.witness.capabilities().name;
+        if matches!(store, "mysql" | "postgres" | "zookeeper") {
             super::batch::partly_denied(own.clone()).await;
+        }
+        if matches!(store, "file" | "postgres" | "zookeeper") {
+            super::batch::sparse_list(&own).await;
+        }
+        if !own.witness.capabilities().fresh_owners {
+            super::batch::one_name(&own).await;
         }
         super::batch::large(own).await;
     });

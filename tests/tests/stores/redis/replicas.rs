@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use leasehold::{
     ErrorKind,
-    backend::{Attempt, Backend, Event, Released, Renewed, Sent, Wait, redis::Config},
+    backend::{Attempt, Backend, Event, Released, Renewed, Sent, Ttl, Wait, redis::Config},
 };
 use leasehold_testkit::servers::{RedisCluster, RedisServer};
 
@@ -31,12 +31,21 @@ async fn a_lock_that_too_few_replicas_have_is_had_only_by_those_who_do_not_insis
     other.release(&waiting).await.unwrap();
 
     replica.pause();
-    let request = strict.request("a");
-    let failure = strict.try_ask(&request).await.unwrap_err();
-    let seen = (failure.kind(), failure.sent());
-    assert_eq!(seen, (ErrorKind::Unavailable, Sent::Maybe), "{failure}");
-    assert!(failure.message().contains("0 of 1"), "{failure}");
-    assert_eq!(strict.release(&request).await.unwrap(), Released::Released);
+    let (request, several) = (strict.request("a"), ["c", "d"].map(|it| strict.request(it)));
+    let (first, waiting) = (strict.try_ask(&request).await, strict.waiting("e"));
+    assert!(first.is_err_and(|it| it.is_passing() && it.message().contains("0 of 1")));
+    // WAIT counts too few, and then it fails.
+    for permission in ["+wait", "-wait"] {
+        primary.cli(&["ACL", "SETUSER", "default", permission]);
+        let all = strict.redis.acquire_all(&several);
+        let (a, b, c) = tokio::join!(strict.try_ask(&request), strict.try_ask(&waiting), all);
+        let sent = [a.unwrap_err(), b.unwrap_err(), c.unwrap_err()].map(|it| it.sent());
+        assert_eq!(sent, [Sent::Maybe; 3]);
+        for request in several.iter().chain([&request, &waiting]) {
+            assert_eq!(strict.release(request).await.unwrap(), Released::Released);
+        }
+    }
+    primary.cli(&["ACL", "SETUSER", "default", "+wait"]);
     let lenient = Peer::join(&url("prefer:1")).await;
     lenient.take("a").await;
     replica.resume();
@@ -88,12 +97,14 @@ async fn with_require_a_renewal_counts_only_if_a_replica_has_it() {
         strict.redis.downgrade(&renewal).await,
     ] {
         let failure = answer.unwrap_err();
-        assert_eq!(
-            (failure.kind(), failure.sent()),
-            (ErrorKind::Unavailable, Sent::Maybe)
-        );
+        assert_eq!(failure.kind(), ErrorKind::Unavailable);
+        assert_eq!(failure.sent(), Sent::Maybe);
         assert!(failure.message().contains("replicas"), "{failure}");
     }
+    // With this TTL the renewal times out before WAIT returns.
+    let mut short = [super::peer::renewal(&lenient.take("c").await)];
+    short[0].ttl = Ttl::from_millis(600).unwrap();
+    strict.redis.renew(&short).await.remove(0).unwrap_err();
 }
 
 #[tokio::test]

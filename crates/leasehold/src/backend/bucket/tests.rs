@@ -5,7 +5,7 @@ use std::{
     fmt,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -29,8 +29,8 @@ struct Provider {
     fault: Fault,
     reads: AtomicU64,
     writes: AtomicU64,
-    /// Makes the next write twice, and tells how the second one ended.
-    repeats: AtomicBool,
+    /// The HTTP status of each coming request, last first, and whether a write is applied anyway.
+    script: Mutex<Vec<(u16, bool)>>,
     /// For each object, a timer that runs for a second after its last write.
     written: Mutex<HashMap<Path, tokio::task::JoinHandle<()>>>,
 }
@@ -53,8 +53,15 @@ enum Fault {
     Throttles,
     /// Has no such bucket.
     Missing,
-    /// Answers writes with these HTTP statuses, and repeats the last one.
-    Answers(&'static [u16]),
+}
+
+fn error(status: u16) -> object_store::Error {
+    let (store, path) = ("S3", String::new());
+    let source = format!("status code: {status}").into();
+    match status {
+        412 => object_store::Error::Precondition { path, source },
+        _ => object_store::Error::Generic { store, source },
+    }
 }
 
 impl fmt::Display for Provider {
@@ -88,11 +95,7 @@ impl ObjectStore for Provider {
                     .get(at)
                     .is_some_and(|it| !it.is_finished())
                 {
-                    let source = "non-2xx status code: 429 Too Many Requests".into();
-                    return Err(object_store::Error::Generic {
-                        store: "GCS",
-                        source,
-                    });
+                    return Err(error(429));
                 }
                 let written = self.objects.put_opts(at, body, options).await?;
                 let timer = tokio::spawn(sleep(Duration::from_secs(1)));
@@ -102,18 +105,6 @@ impl ObjectStore for Provider {
             Fault::Missing => {
                 let (path, source) = (at.to_string(), "NoSuchBucket".into());
                 return Err(object_store::Error::NotFound { path, source });
-            }
-            Fault::Answers(statuses) => {
-                let count = self.writes.load(Ordering::Relaxed) as usize;
-                let status = statuses[count.min(statuses.len()) - 1];
-                let (path, source) = (at.to_string(), format!("status code: {status}").into());
-                return Err(match status {
-                    412 => object_store::Error::Precondition { path, source },
-                    _ => object_store::Error::Generic {
-                        store: "S3",
-                        source,
-                    },
-                });
             }
             Fault::Races => {
                 let now = self.objects.get_opts(at, GetOptions::default()).await;
@@ -129,15 +120,22 @@ impl ObjectStore for Provider {
             }
             _ => {}
         }
-        if self.repeats.swap(false, Ordering::Relaxed) {
-            let (body, options) = (body.clone(), options.clone());
-            self.objects.put_opts(at, body, options).await?;
+        let next = self.script.lock().unwrap().pop();
+        if let Some((status @ 400.., is_applied)) = next {
+            if is_applied {
+                self.objects.put_opts(at, body, options).await?;
+            }
+            return Err(error(status));
         }
         self.objects.put_opts(at, body, options).await
     }
 
     async fn get_opts(&self, at: &Path, options: GetOptions) -> Result<GetResult> {
         self.reads.fetch_add(1, Ordering::Relaxed);
+        let next = self.script.lock().unwrap().pop();
+        if let Some((status @ (400 | 500..), _)) = next {
+            return Err(error(status));
+        }
         self.objects.get_opts(at, options).await
     }
 
@@ -291,7 +289,13 @@ async fn objects_of_others_do_not_disturb_a_listing() {
     let provider = Provider::with(Fault::None);
     let client = client(&provider, &Clock::virtual_time(), 1).await;
     let guard = client.lock("a").acquire().await.unwrap();
-    for name in ["locks/readme.txt", "locks/z"] {
+    // Whole pages of free names and of foreign objects come first.
+    for at in 0..600 {
+        drop(client.lock(format!("0-{at}")).acquire().await.unwrap());
+    }
+    sleep(Duration::from_secs(1)).await;
+    let foreign = (0..600).map(|at| format!("locks/1-{at}"));
+    for name in foreign.chain(["locks/readme.txt", "locks/z"].map(String::from)) {
         let (name, text) = (Path::from(name), PutPayload::from("nobody's lock"));
         let write = provider.put_opts(&name, text, PutOptions::default());
         write.await.unwrap();
@@ -300,17 +304,6 @@ async fn objects_of_others_do_not_disturb_a_listing() {
     let names: Vec<&str> = listed.iter().map(|it| it.name.as_str()).collect();
     assert_eq!(names, ["a"]);
     guard.release().await.unwrap();
-}
-
-/// A proxy on the way may send a write again whose answer it did not get.
-#[tokio::test(start_paused = true)]
-async fn a_write_that_was_made_twice_is_recognised() {
-    let provider = Provider::with(Fault::None);
-    let client = client(&provider, &Clock::virtual_time(), 1).await;
-    provider.repeats.store(true, Ordering::Relaxed);
-    let guard = client.lock("a").acquire().await.unwrap();
-    provider.repeats.store(true, Ordering::Relaxed);
-    guard.release().await.expect("it was released");
 }
 
 #[tokio::test(start_paused = true)]
@@ -335,6 +328,44 @@ async fn concurrent_first_clients_connect_at_one_write_per_second() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn any_three_faults_in_a_row_give_no_false_answer_and_leave_nothing() {
+    let mut all = vec![(200, true), (400, false), (412, false), (503, false)];
+    all.extend([412, 500, 503].map(|it| (it, true)));
+    let (provider, clock) = (Provider::with(Fault::None), Clock::virtual_time());
+    let (own, witness) = tokio::join!(client(&provider, &clock, 1), client(&provider, &clock, 2));
+    for case in 0..7 * 7 * 7 * 2 {
+        let mut script = vec![all[case % 7], all[case / 7 % 7], all[case / 49 % 7]];
+        script.extend((case >= 343).then_some(all[0]));
+        let (name, lock) = (format!("{case}-"), own.lock(format!("{case}-")));
+        let inject = || provider.script.lock().unwrap().clone_from(&script);
+        let holder = async || {
+            provider.script.lock().unwrap().clear();
+            witness.inspect(&name).await.unwrap().holders.pop()
+        };
+        inject();
+        let guard = lock.try_acquire().await.map(Option::unwrap);
+        assert!(holder().await.is_some() || guard.is_err(), "{script:?}");
+        drop(guard);
+        sleep(Duration::from_secs(10)).await;
+        let guard = lock.try_acquire().await.unwrap().expect("nothing is left");
+        inject();
+        let _ = guard.extend(Duration::from_secs(600)).await;
+        let stored = holder().await.unwrap().remaining.unwrap();
+        assert!(guard.remaining() <= stored, "{script:?}");
+        inject();
+        assert!(!own.list(&name).await.is_ok_and(|it| it.is_empty()));
+        inject();
+        match (guard.release().await, holder().await) {
+            (Ok(()), holder) => assert_eq!(holder, None, "{script:?}"),
+            (Err(error), _) if error.kind() == ErrorKind::Invalid => continue,
+            (Err(error), _) => assert_ne!(error.kind(), ErrorKind::Lost, "{script:?}"),
+        }
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(holder().await, None, "{script:?}");
+    }
+}
+
 /// A write that was answered with 503 may still be applied.
 #[tokio::test(start_paused = true)]
 async fn an_unknown_outcome_stays_unknown_through_retries() {
@@ -344,12 +375,18 @@ async fn an_unknown_outcome_stays_unknown_through_retries() {
     };
     for (statuses, sent) in [
         (&[503, 412][..], Sent::Maybe),
-        (&[503, 412, 400], Sent::Maybe),
+        (&[503, 412, 200, 400], Sent::Maybe),
         (&[503, 400], Sent::Maybe),
+        (&[408], Sent::Maybe),
+        (&[409], Sent::Maybe),
         (&[412], Sent::No),
-        (&[412, 400], Sent::No),
+        (&[412, 200, 400], Sent::No),
+        (&[412, 500], Sent::Maybe),
     ] {
-        let config = Config::from_store(Provider::with(Fault::Answers(statuses)), "locks").unwrap();
+        let provider = Provider::with(Fault::None);
+        let script = statuses.iter().chain(&[412; 12]).map(|it| (*it, false));
+        provider.script.lock().unwrap().extend(script.rev());
+        let config = Config::from_store(provider, "locks").unwrap();
         let objects = super::objects::Objects::new(config.with_clock(Clock::virtual_time()));
         let change = Change {
             key: "a",

@@ -137,11 +137,12 @@ mod tests {
 
     #[test]
     fn what_can_have_been_executed_is_said_so() {
-        let (failure, remedy) = from_status(&Status::unavailable("etcdserver: request timed out"));
-        assert_eq!(
-            (failure.sent(), remedy),
-            (Sent::Maybe, Remedy::AnotherMember)
-        );
+        use Code::{Aborted, Cancelled, DeadlineExceeded, Internal, Unavailable, Unknown};
+        let timeouts = [Cancelled, DeadlineExceeded, Unavailable];
+        for code in [timeouts, [Aborted, Internal, Unknown]].concat() {
+            let (it, remedy) = from_status(&Status::new(code, ""));
+            assert_eq!((it.sent(), remedy), (Sent::Maybe, Remedy::AnotherMember));
+        }
         let refused = Status::unauthenticated("etcdserver: invalid auth token");
         assert_eq!(from_status(&refused).1, Remedy::LogIn);
         let nobody = Status::invalid_argument("etcdserver: user name is empty");
@@ -149,11 +150,7 @@ mod tests {
         assert_eq!((failure.kind(), remedy), (ErrorKind::Denied, Remedy::LogIn));
         let gone = Status::not_found("etcdserver: requested lease not found");
         assert!(is_lease_gone(&gone));
-    }
-
-    /// The transaction that crosses the quota is applied and still returns the error.
-    #[test]
-    fn a_full_database_may_have_applied_the_request() {
+        // The transaction that crosses the quota is applied and still returns the error.
         let full = Status::resource_exhausted("etcdserver: mvcc: database space exceeded");
         assert_eq!(from_status(&full).0.sent(), Sent::Maybe);
     }

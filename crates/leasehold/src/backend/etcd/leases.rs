@@ -297,6 +297,29 @@ mod tests {
         }
     }
 
+    /// In an outage, the failure of a transaction would hide that of a lease request.
+    #[tokio::test]
+    async fn a_lease_request_that_fails_confirms_nothing() {
+        use crate::backend::etcd::{Config, members::Members};
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let config = Config::from_url(&format!("etcd://{}", socket.local_addr().unwrap())).unwrap();
+        let (members, prefix) = (Members::new(&config, 0).unwrap(), config.prefix);
+        let store = Store { members, prefix };
+        let (all, clock) = (Leases::default(), Clock::system());
+        let lease = Lease::new(1, 600, 660, &clock, clock.now());
+        all.let_go(&store, lease.clone()).await.unwrap();
+        let hook = || all.hook(&store, &clock, Ttl::clamped(lease.0.ttl), None);
+        let hooks = [hook().await.unwrap()];
+        let (kept, later) = (*lease.kept(), clock.now().after(Duration::from_secs(61)));
+        all.keep(&store, &clock, &hooks, later).await.unwrap_err();
+        store.time_to_live(1).await.unwrap_err();
+        lease.taint();
+        all.let_go(&store, lease.clone()).await.unwrap_err();
+        hook().await.unwrap_err();
+        assert_eq!(*lease.kept(), kept);
+    }
+
     #[test]
     fn a_lease_ends_for_us_no_later_than_in_the_store() {
         let clock = Clock::system();

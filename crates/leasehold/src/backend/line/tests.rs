@@ -17,7 +17,7 @@ use super::{
     release, renew, unique,
 };
 use crate::{
-    backend::{Event, Failure},
+    backend::{Event, Failure, Sent},
     clock::Clock,
 };
 
@@ -53,8 +53,11 @@ struct World {
     ends: bool,
     /// The first leaves just before the next is written.
     leaves: bool,
-    /// How many steps succeed before one fails.
-    fails_after: Option<usize>,
+    /// One bit for each coming step: whether it fails.
+    faults: u64,
+    /// Entries are created whoever is in front, as after a lost race.
+    races: bool,
+    sent: Option<Sent>,
     /// The step that panics.
     panics: &'static str,
 }
@@ -89,11 +92,13 @@ impl<const MOVES: bool> Fake<MOVES> {
 
     fn answer(&self) -> Result<(), Failure> {
         let mut world = self.world();
-        match world.fails_after.take() {
-            Some(0) => return Err(Failure::no_answer("on purpose")),
-            left => world.fails_after = left.map(|left| left - 1),
+        let fails = world.faults & 1 == 1;
+        world.faults >>= 1;
+        match world.sent {
+            _ if !fails => Ok(()),
+            Some(Sent::No) => Err(Failure::unavailable("on purpose")),
+            _ => Err(Failure::no_answer("on purpose")),
         }
-        Ok(())
     }
 
     fn world(&self) -> MutexGuard<'_, World> {
@@ -135,7 +140,7 @@ impl<const MOVES: bool> Steps for Fake<MOVES> {
     }
 
     async fn keep(&self, bonds: &[Arc<Thing>], _: Instant) -> Result<Vec<bool>, Failure> {
-        self.answer()?;
+        bonds.iter().try_for_each(|_| self.answer())?;
         let mut world = self.world();
         let ends = std::mem::take(&mut world.ends);
         let keep = |bond: &Arc<Thing>| !bond.is_over.fetch_or(ends, Ordering::Relaxed) && !ends;
@@ -143,7 +148,7 @@ impl<const MOVES: bool> Steps for Fake<MOVES> {
     }
 
     async fn let_go(&self, _: Arc<Thing>) -> Result<(), Failure> {
-        Ok(())
+        self.answer()
     }
 
     async fn read(&self, names: &[Name], _: bool) -> Result<Vec<Queue>, Failure> {
@@ -155,7 +160,7 @@ impl<const MOVES: bool> Steps for Fake<MOVES> {
         self.answer()?;
         self.reach("enter");
         let mut world = self.world();
-        if matches!(on, On::Free) && !world.entries.is_empty() {
+        if matches!(on, On::Free) && !world.races && !world.entries.is_empty() {
             return Ok(Entered::Out(vec![world.queue()]));
         }
         world.count += 1;
@@ -203,7 +208,7 @@ impl<const MOVES: bool> Steps for Fake<MOVES> {
     }
 
     async fn check(&self, entries: &[Entry]) -> Result<Vec<bool>, Failure> {
-        self.answer()?;
+        entries.iter().try_for_each(|_| self.answer())?;
         let mut world = self.world();
         Ok(entries
             .iter()
@@ -218,14 +223,9 @@ impl<const MOVES: bool> Steps for Fake<MOVES> {
 
     async fn watch(&self, _: &Name, blocker: &Blocker) {
         self.reach("watch");
-        while self
-            .check(&blocker.entries)
-            .await
-            .unwrap()
-            .into_iter()
-            .all(|it| it)
-        {
-            tokio::time::sleep(Duration::from_millis(1)).await;
+        let is_there = |it| self.world().same(it).is_some();
+        while blocker.entries.iter().all(is_there) {
+            tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
 
@@ -379,7 +379,7 @@ async fn a_min_hold_is_not_granted_on_a_waiter_s_lease() {
 async fn a_min_hold_is_not_granted_on_the_lease_of_an_unanswered_attempt() {
     let (line, request) = (line::<true>(), request(1, Mode::Exclusive));
     // `bond` and `keep` succeed, `enter` fails.
-    line.steps.world().fails_after = Some(2);
+    line.steps.world().faults = 0b100;
     acquire(&line, &request).await.unwrap_err();
     assert_min_hold_is_covered(&line, request).await;
 }
@@ -391,7 +391,7 @@ async fn a_panic_in_a_call_fails_its_caller_and_no_later_one() {
     line.steps.world().panics = "enter";
     let failure = acquire(&line, &request).await.unwrap_err();
     assert!(!failure.is_passing(), "{failure:?}");
-    assert_eq!(failure.sent(), crate::backend::Sent::Maybe);
+    assert_eq!(failure.sent(), Sent::Maybe);
     line.steps.world().panics = "";
     take(&line, &request).await;
 }
@@ -411,28 +411,54 @@ async fn a_waiter_whose_watch_panicked_gets_the_lock_at_its_next_attempt() {
     assert!(take(&line, &request).await.token > first.token);
 }
 
+/// Every call of one owner, up to the first failure.
+async fn calls(line: &Arc<Line<Fake<true>>>, request: &Request) -> Result<(), Failure> {
+    let (name, owner) = (&request.name, &request.owner);
+    let first = acquire(line, request).await;
+    if let Ok(Attempt::Busy(_)) | Err(Sent::No) = first.as_ref().map_err(Failure::sent) {
+        assert!(!has_entry(line, owner), "nobody withdraws {first:?}");
+    }
+    first?;
+    if let Attempt::Granted(it) = acquire(line, request).await? {
+        let mut lease = Renewal::new(name.clone(), owner.clone(), request.mode, it.token, it.ttl);
+        for _ in 0..2 {
+            renew(line, std::slice::from_ref(&lease)).await.remove(0)?;
+            lease.ttl = Ttl::clamped(it.ttl.get() * 2);
+        }
+        super::downgrade(line, &lease).await?;
+    }
+    release(line, name, owner, request.min_hold).await?;
+    super::force(line, name, owner.as_str()).await.map(drop)
+}
+
+fn has_entry(line: &Line<Fake<true>>, owner: &Owner) -> bool {
+    line.steps.world().entries.iter().any(|it| it.is_of(owner))
+}
+
 /// On a real server, steps that share a connection usually fail together.
 #[tokio::test(start_paused = true)]
-async fn a_call_fails_if_any_one_of_its_steps_does() {
-    for step in 0.. {
-        let (line, request) = (line::<true>(), request(1, Mode::Exclusive));
-        line.steps.world().fails_after = Some(step);
-        let calls = async {
-            acquire(&line, &request).await?;
-            let Attempt::Granted(grant) = acquire(&line, &request).await? else {
-                panic!("not granted again")
-            };
-            let (name, owner) = (request.name.clone(), request.owner.clone());
-            let lease = Renewal::new(name, owner, request.mode, grant.token, grant.ttl);
-            renew(&line, std::slice::from_ref(&lease)).await.remove(0)?;
-            super::downgrade(&line, &lease).await?;
-            release(&line, &lease.name, &lease.owner, None).await
+async fn a_call_fails_if_any_of_its_steps_does_and_leaves_nothing() {
+    let faults = (0..32).flat_map(|step| [0b1_u64, 0b111, 0b101].map(|it| it << step));
+    for (faults, case) in faults.flat_map(|it| (0..24).map(move |case| (it, case))) {
+        let rival = [None, Some(Mode::Read), Some(Mode::Exclusive)][case / 8];
+        let (line, mut request) = (line(), request(2, rival.unwrap_or(Mode::Exclusive)));
+        request.wait = (case & 1 > 0).then(|| Wait::new(0, None, Ttl::DEFAULT.get()));
+        request.min_hold = (case & 2 > 0).then(|| Ttl::DEFAULT.get() * 3);
+        *line.steps.world() = World {
+            entries: Vec::from_iter(rival.map(|mode| entry(1, mode))),
+            count: 1,
+            faults,
+            races: true,
+            sent: (case & 4 > 0).then_some(Sent::No),
+            ..World::default()
         };
-        let outcome = Box::pin(calls).await;
-        let was_hit = line.steps.world().fails_after.is_none();
-        assert_eq!(outcome.is_err(), was_hit, "step {step}: {outcome:?}");
-        if !was_hit {
-            break;
-        }
+        let outcome = Box::pin(calls(&line, &request)).await;
+        let was_hit = line.steps.world().faults.count_ones() < faults.count_ones();
+        assert_eq!(outcome.is_err(), was_hit, "{case}, {faults:b}");
+        // A removal that fails is retried in the background.
+        let _ = release(&line, &request.name, &request.owner, None).await;
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        let is_left = request.min_hold.is_none() && has_entry(&line, &request.owner);
+        assert!(!is_left, "{case}, {faults:b}");
     }
 }

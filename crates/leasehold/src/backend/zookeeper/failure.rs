@@ -52,16 +52,10 @@ mod tests {
 
     #[test]
     fn an_unanswered_request_may_have_been_carried_out() {
-        for error in [
-            Error::ConnectionLoss,
-            Error::SessionExpired,
-            Error::ClientClosed,
-        ] {
-            let failure = from_error(error);
-            assert_eq!(
-                (failure.kind(), failure.sent()),
-                (ErrorKind::Unavailable, Sent::Maybe)
-            );
+        use Error::{ClientClosed, ConnectionLoss, SessionExpired, SessionMoved};
+        for it in [ClientClosed, ConnectionLoss, SessionExpired, SessionMoved].map(from_error) {
+            assert_eq!(it.kind(), ErrorKind::Unavailable);
+            assert_eq!(it.sent(), Sent::Maybe);
         }
         let refused = from_error(Error::NoAuth);
         assert_eq!(
