@@ -146,14 +146,7 @@ fn servers(url: &mut Url<'_>) -> Result<Vec<PgConnectOptions>, Failure> {
     for name in ["application_name", "options"] {
         shared.extend(url.take_all(name).iter().map(|it| format!("&{name}={it}")));
     }
-    let mut named = url.take_all("host");
-    // SQLAlchemy repeats `host=HOST:PORT`; otherwise the last one counts.
-    let has_port =
-        |it: String| !it.starts_with('/') && host_and_port(&it).is_some_and(|it| it.1.is_some());
-    if !named.iter().any(|it| decoded(it).is_ok_and(has_port)) {
-        named.drain(..named.len().saturating_sub(1));
-    }
-    let named = decoded(&named.join(","))?;
+    let named = host_option(url)?;
     let addresses = url.take("hostaddr")?.unwrap_or_default();
     let ports = url.take("port")?.unwrap_or_default();
     let lists = [url.parts.nodes[0].hosts, &named, &addresses, &ports];
@@ -204,6 +197,17 @@ fn servers(url: &mut Url<'_>) -> Result<Vec<PgConnectOptions>, Failure> {
     (0..count)
         .map(|index| server(index).ok_or_else(invalid_host))
         .collect()
+}
+
+/// The list in `host`. SQLAlchemy repeats `host=HOST:PORT`; otherwise the last one counts.
+fn host_option(url: &mut Url<'_>) -> Result<String, Failure> {
+    let mut named = url.take_all("host");
+    let has_port =
+        |it: String| !it.starts_with('/') && host_and_port(&it).is_some_and(|it| it.1.is_some());
+    if !named.iter().any(|it| decoded(it).is_ok_and(has_port)) {
+        named.drain(..named.len().saturating_sub(1));
+    }
+    decoded(&named.join(","))
 }
 
 /// The address, without user and password.
