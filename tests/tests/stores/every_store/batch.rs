@@ -193,6 +193,13 @@ impl Batch {
             }
         });
         let items = concurrently(items.collect()).await;
+        if case == "large" && url.starts_with("etcd") {
+            // Only leases that have aged need a keepalive.
+            let name = take(&store, &id, &unique("age"), Mode::Read).await.name;
+            const OLD: Option<Duration> = TTL.checked_sub(Duration::from_secs(2));
+            site.until(name.as_str(), |it| it.holders[0].remaining < OLD)
+                .await;
+        }
         // The store must not hear of its losses before the calls.
         proxies.iter().for_each(Proxy::black_hole);
         let items = Vec::from_iter(items.into_iter().map(|it| it.lose(site.rival.clone())));
