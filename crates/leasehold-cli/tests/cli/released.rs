@@ -66,6 +66,10 @@ fn contend(store: &Store, [a, b]: [&Cli; 2]) {
         let holding = start(holder, &store.script());
         store.wait_begun();
         let waiting = start(other, "true");
+        // SeaweedFS delays concurrent writes by seconds, which would use up the short wait.
+        wait_until("it waits", || {
+            store.url().starts_with("redlock") || store.waiters("job") == 1
+        });
         let said = other.ask(store, "run job --wait 2s -- true");
         assert_eq!(said.code(), 124, "{}: {said:?}", store.url());
         store.let_end();

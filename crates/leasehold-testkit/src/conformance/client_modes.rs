@@ -138,8 +138,8 @@ pub async fn b13_readers_and_writers_keep_their_places_behind_a_long_hold(store:
     if super::lacks(able.shared, "shared") || super::lacks(able.fair, "fair") {
         return;
     }
-    // It is also the patience of those that wait.
-    let ttl = Duration::from_secs(3);
+    // It is also the patience of those that wait. Contended writes to a bucket can take seconds.
+    let ttl = Duration::from_secs(if able.name == "bucket" { 9 } else { 3 });
     let lock = |client: &leasehold::Client| client.rw_lock("long").with_ttl(ttl);
     let first = one.rw_lock("long").write().await.unwrap();
     let mut waiting = JoinSet::new();
