@@ -60,7 +60,9 @@ struct Lock {
 async fn batched_operations_have_their_serial_outcomes() {
     use Operation::{Cycle, Read, Release, Write};
     let cluster = EtcdCluster::start(1);
-    let etcd = Client::builder().connect(&cluster.url()).await.unwrap();
+    // A timeout has no serial outcome, and a busy machine can stall the server for seconds.
+    let patient = Client::builder().call_timeout(LONG);
+    let etcd = patient.connect(&cluster.url()).await.unwrap();
     let memory = Client::new(Memory::new()).unwrap();
     // The key range of `n1` includes that of `n1/x`, and borders on that of `n10`.
     let names = (0..20).flat_map(|it| [format!("n{it}"), format!("n{it}/x")]);
