@@ -32,7 +32,6 @@ pub(super) struct KeyValue {
 pub(super) enum SortOrder {
     None = 0,
     Ascending = 1,
-    Descending = 2,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
@@ -68,9 +67,6 @@ pub(super) struct RangeResponse {
     pub(super) kvs: Vec<KeyValue>,
     #[prost(bool, tag = "3")]
     pub(super) more: bool,
-    /// How many there are, also of those that were not asked for.
-    #[prost(int64, tag = "4")]
-    pub(super) count: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
