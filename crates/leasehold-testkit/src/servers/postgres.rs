@@ -132,6 +132,8 @@ impl PostgresServer {
                 "unix_socket_directories=",
                 "fsync=off",
                 "max_connections=100",
+                // In the data directory: a killed server would leave its files in /dev/shm.
+                "dynamic_shared_memory_type=mmap",
             ];
             for setting in usual.into_iter().chain(settings.iter().map(String::as_str)) {
                 words.extend(["-c".into(), setting.into()]);
@@ -183,8 +185,13 @@ impl PostgresServer {
 
     fn try_restart(&mut self) -> bool {
         self.process.launch();
-        let asked = program_answers(self.port, &self.process.folder().join("data"));
-        self.process.wait_until(asked)
+        let data = self.process.folder().join("data");
+        let started = self.process.wait_until(program_answers(self.port, &data));
+        if started && let Some(id) = segment_id(&data) {
+            // A killed server would leak it. The kernel removes it when its last process exits.
+            let _ = Command::new("ipcrm").args(["-m", &id]).status();
+        }
+        started
     }
 }
 
@@ -259,6 +266,12 @@ impl PgBouncer {
     }
 }
 
+/// The id of a running server's System V shared memory segment.
+fn segment_id(data: &Path) -> Option<String> {
+    let status = fs::read_to_string(data.join("postmaster.pid")).ok()?;
+    Some(status.lines().nth(6)?.split_whitespace().nth(1)?.into())
+}
+
 /// Asks whether the server on `port` answers and has this data.
 fn program_answers(port: u16, data: &Path) -> impl Fn() -> bool + use<> {
     let lock = data.join("postmaster.pid");
@@ -276,11 +289,28 @@ fn program_answers(port: u16, data: &Path) -> impl Fn() -> bool + use<> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::servers::ready::wait_until;
 
     #[test]
     fn a_server_starts_and_stops() {
         let server = PostgresServer::start();
         let url = server.url();
         assert!(url.contains("127.0.0.1"), "{url}");
+    }
+
+    #[test]
+    fn a_killed_server_leaks_no_shared_memory() {
+        let server = PostgresServer::start();
+        let data = server.process.folder().join("data");
+        assert_ne!(fs::read_dir(data.join("pg_dynshmem")).unwrap().count(), 0);
+        let id = segment_id(&data).unwrap();
+        let exists = || {
+            let all = fs::read_to_string("/proc/sysvipc/shm").unwrap();
+            all.lines()
+                .any(|line| line.split_whitespace().nth(1) == Some(&id))
+        };
+        assert!(exists());
+        drop(server);
+        assert!(wait_until(|| !exists()));
     }
 }
