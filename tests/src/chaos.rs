@@ -5,6 +5,7 @@
 
 use std::{
     collections::BTreeSet,
+    fmt::Debug,
     path::Path,
     thread,
     time::{Duration, Instant},
@@ -210,7 +211,12 @@ pub fn check_server(served: Vec<Record>, records: Vec<Record>, folder: &Path) {
     nothing_wrong(&all, &checker::replay(&all), folder);
 }
 
-fn nothing_wrong(records: &[Record], violations: &[Violation], folder: &Path) {
+/// Saves the history in `folder` if there are violations.
+///
+/// # Panics
+///
+/// There are violations.
+pub fn nothing_wrong(records: &[Record], violations: &[impl Debug], folder: &Path) {
     if !violations.is_empty() {
         let file = folder.join(format!("history-{}.jsonl", now()));
         std::fs::write(&file, history::to_lines(records)).expect("the folder is there");

@@ -9,7 +9,7 @@ use std::{
 
 use leasehold_testkit::{history::Record, proxy::Proxy, servers::RedisServer};
 use leasehold_tests::{
-    chaos::{Crew, check_server, now},
+    chaos::{Crew, check_server, nothing_wrong, now},
     cluster::chaos::dice,
     holder::file_url,
     monitor::Monitor,
@@ -41,7 +41,7 @@ fn judge(records: &[Record], network: &[(u64, u64)]) {
     let grace = if deep { Duration::ZERO } else { TERMS.grace };
     let (longest, found) = waits::check(records, network, Terms { grace, ..TERMS });
     eprintln!("{} records, the longest wait {longest:?}", records.len());
-    assert!(found.is_empty(), "{found:#?}");
+    nothing_wrong(records, &found, Path::new(HISTORIES));
 }
 
 #[test]
