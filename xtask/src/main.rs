@@ -92,11 +92,10 @@ fn main() -> ExitCode {
 fn simulate(arguments: &[&str]) -> anyhow::Result<()> {
     let command = [
         "run",
-        "--release",
+        "--profile=simulation",
         "--quiet",
         "--package",
         "leasehold-tests",
-        "--all-features",
         "--bin",
         "simulate",
         "--",

@@ -41,9 +41,27 @@ impl Program {
 }
 
 /// Builds every test, and the programs and examples that tests need.
-pub(super) fn all() -> Result<Built> {
+///
+/// The deep tier's simulation is CPU-bound, so it gets an optimised build.
+pub(super) fn all(deep: bool) -> Result<Built> {
+    let mut built = build(&["--workspace", "--all-features"])?;
+    if deep {
+        let simulation = [
+            "--profile=simulation",
+            "--package=leasehold-tests",
+            "--test=simulation",
+        ];
+        for optimised in build(&simulation)?.tests {
+            built.tests.retain(|test| test.name != optimised.name);
+            built.tests.push(optimised);
+        }
+    }
+    Ok(built)
+}
+
+fn build(options: &[&str]) -> Result<Built> {
     let mut command = cargo();
-    command.args(["test", "--no-run", "--workspace", "--all-features"]);
+    command.args(["test", "--no-run"]).args(options);
     command.arg("--message-format=json-render-diagnostics");
     println!("$ {}", shown(&command));
     let mut child = command.stdout(Stdio::piped()).spawn()?;

@@ -20,7 +20,7 @@ pub(crate) fn run(deep: bool) -> Result<()> {
     let (built, missing) = thread::scope(|scope| {
         // Servers come over the network while the build keeps the cores busy.
         let servers = scope.spawn(|| servers::install(deep));
-        let built = build::all()?;
+        let built = build::all(deep)?;
         let servers = servers.join();
         let missing = servers.map_err(|_| anyhow!("the installation of servers panicked"))?;
         anyhow::Ok((built, missing))

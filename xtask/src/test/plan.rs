@@ -132,8 +132,7 @@ const LONGEST: [&str; 6] = [
 
 const THREADS: &str = "RUST_TEST_THREADS";
 
-/// How many simulated schedules the long tier adds, in thousands; other tests only see that it is
-/// set.
+/// The deep tier's multiplier for simulated schedules; other tests only see that it is set.
 const DEEP: &str = "200";
 
 const OTHER_SERVERS: [&str; 2] = ["redis-server-6.2", "valkey-server"];
