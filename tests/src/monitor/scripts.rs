@@ -154,10 +154,15 @@ fn about(step: &Step, lock: &str, keys: &[String], owner: &str, message: Message
         }
     }
     served.lengthened &= matches!(message, Message::Renew { .. });
+    // Only a grant proves a listener: other news is published without checking for one.
+    let was_granted = |channel| {
+        step.did("PUBLISH", channel)
+            .any(|it| granted(&it[0]).is_some())
+    };
     for words in &step.inner {
         match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
             ["PUBLISH", _, news] => served.told.extend(granted(news)),
-            ["PUBSUB", _, channel] if step.did("PUBLISH", channel).next().is_none() => {
+            ["PUBSUB", _, channel] if !was_granted(channel) => {
                 let client = channel.rsplit(':').next().unwrap_or_default();
                 served.deaf.push(client.to_owned());
             }
@@ -194,4 +199,24 @@ fn split(text: &str) -> (&str, &str) {
 fn number(text: &str) -> u64 {
     text.parse()
         .unwrap_or_else(|_| panic!("{text:?} is no number"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_published_grant_shows_that_a_client_listens() {
+        let deaf = |news| {
+            let inner = [["PUBSUB", "NUMSUB", "to:c"], ["PUBLISH", "to:c", news]];
+            let step = Step {
+                micros: 0,
+                words: Vec::new(),
+                inner: inner.map(|it| it.map(String::from).into()).into(),
+            };
+            about(&step, "lock:x", &[], "holder", Message::Release).deaf
+        };
+        assert_eq!(deaf("again waiter"), ["c"]);
+        assert!(deaf("granted 7 0 waiter x").is_empty());
+    }
 }

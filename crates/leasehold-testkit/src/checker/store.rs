@@ -44,6 +44,8 @@ struct Lock {
     last_token: u64,
     /// Waiters that cannot be told anything.
     mute: BTreeSet<Owner>,
+    /// When the queue's keys expire. That drops all waiters, more than one call would.
+    queue_expires: Option<Instant>,
 }
 
 /// What can be seen of a step.
@@ -72,6 +74,7 @@ impl Lock {
         // Something may end just then.
         for now in [at, at.before(BLUR), at.after(BLUR)] {
             let mut next = self.clone();
+            next.expire_queue(now);
             let outcome = next.step(served, now)?;
             if outcome == seen {
                 *self = next;
@@ -80,6 +83,15 @@ impl Lock {
             expected.get_or_insert(outcome);
         }
         Err(format!("expected {expected:?}"))
+    }
+
+    fn expire_queue(&mut self, now: Instant) {
+        let last = self.entry.queue.iter().map(|it| it.alive_until).max();
+        // A waiter that leaves does not shorten the keys' TTL, unless it was the only one.
+        self.queue_expires = last.and(self.queue_expires.max(last));
+        if self.queue_expires.is_some_and(|end| end < now) {
+            self.entry.queue.clear();
+        }
     }
 
     fn step(&mut self, served: &Served, now: Instant) -> Result<Outcome, String> {

@@ -3,7 +3,7 @@
 
 use leasehold_testkit::{
     checker::{self, Check},
-    history::{self, Answer, Message, Record, Served, What},
+    history::{self, Answer, Manner, Message, Record, Served, Wait, What},
 };
 
 fn kept() -> Vec<Record> {
@@ -91,4 +91,45 @@ fn a_server_that_leaves_the_specification_is_noticed() {
         is_handed_over
     });
     assert_eq!(repeated, [Check::Store], "a fencing token falls");
+}
+
+/// Client `number` asks for a lock with a TTL of 100 ms, and would stay queued for a second.
+fn acquire(number: u64, at_ms: u64, is_granted: bool) -> Record {
+    let owner = format!("{number:026};{number:013};host/1;;");
+    let wait = Wait {
+        seq: 0,
+        ticket: None,
+        patience: 1000,
+    };
+    let served = Served {
+        name: "x".into(),
+        message: Message::Acquire {
+            manner: Manner::Exclusive,
+            ttl: 100,
+            wait: Some(wait),
+        },
+        micros: at_ms * 1000,
+        hears: true,
+        ticket: Some(number),
+        token: is_granted.then_some(number),
+        seated: is_granted.then(|| owner.clone()).into_iter().collect(),
+        owner,
+        ..Served::default()
+    };
+    Record {
+        at: at_ms * 1_000_000,
+        process: "-".into(),
+        op: number,
+        what: What::Served(served),
+    }
+}
+
+#[test]
+fn a_long_queue_expires_as_a_whole_and_not_early() {
+    let violations = |granted_at_ms| {
+        let mut records: Vec<_> = (1..100).map(|it| acquire(it, it, it == 1)).collect();
+        records.push(acquire(100, granted_at_ms, true));
+        checker::replay(&records).len()
+    };
+    assert_eq!([violations(1090), violations(1110)], [1, 0]);
 }
