@@ -71,6 +71,10 @@ impl Crew {
         for (_, actor) in &crew.actors {
             actor.expect("ready");
         }
+        // Only now: fifty handshakes stall a Redis under MONITOR, which would count as a long wait.
+        for (_, actor) in &mut crew.actors {
+            actor.tell("start");
+        }
         crew
     }
 
@@ -103,7 +107,7 @@ impl Crew {
                 what,
             });
         }
-        self.hire();
+        self.hire().tell("start");
     }
 
     /// Stops one for `span`, as a machine that is suspended or swaps does.
@@ -175,13 +179,13 @@ impl Crew {
         });
     }
 
-    fn hire(&mut self) {
+    fn hire(&mut self) -> &mut Holder {
         let name = format!("p{}", self.started);
         self.started += 1;
         let seed = self.dice.below(u64::MAX).to_string();
         let words = [&[self.url.as_str(), &name, &seed], self.names].concat();
         let actor = Holder::start(self.program, &words);
-        self.actors.push((name, actor));
+        &mut self.actors.push_mut((name, actor)).1
     }
 
     fn any(&self) -> usize {

@@ -2,7 +2,7 @@
 //! record per line of JSON, for tests that kill it, stop it or cut it off meanwhile.
 //!
 //! ```text
-//! actor URL PROCESS SEED NAME...        says "ready" first; ends when a line comes in on stdin
+//! actor URL PROCESS SEED NAME...        says "ready"; one line on stdin starts it, another ends it
 //! ```
 //!
 //! A name that begins with `rw` is read and written, one that begins with `pool` has three permits,
@@ -49,6 +49,7 @@ async fn main() {
     let history = History::printed();
     let client = Client::new(Noted::new(store, history.clone())).expect("a runtime");
     println!("ready");
+    let _ = io::stdin().read_line(&mut String::new());
     let ends = Arc::clone(&over);
     std::thread::spawn(move || {
         let _ = io::stdin().read_line(&mut String::new());
