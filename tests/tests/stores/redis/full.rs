@@ -81,6 +81,11 @@ async fn a_server_that_takes_no_writes_never_says_that_a_lease_is_lost() {
     let read = peer.take_as("read", Mode::Read).await;
     peer.release(&read.0).await.unwrap();
     server.cli(&["CONFIG", "SET", "min-replicas-to-write", "3"]);
+    if server.cli(&["INFO", "server"]).contains("redis_version:6.") {
+        // Scripts ignore the setting: https://github.com/redis/redis/issues/9993
+        peer.assert_renews(&lease).await;
+        return;
+    }
     let busy = peer.try_ask(&peer.request("a")).await;
     assert_unavailable(busy);
     for lease in [&lease, &gone, &read] {
