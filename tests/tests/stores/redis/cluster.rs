@@ -128,7 +128,11 @@ async fn b20_a_silent_primary_costs_no_lock_of_the_others() {
     let silent = cluster.primary("lock:0");
     let mut guards = Vec::new();
     for name in &names {
-        let lock = client.lock(name).with_ttl(Duration::from_secs(3));
+        let mut lock = client.lock(name).with_ttl(Duration::from_secs(3));
+        if name == "0" {
+            // It is acquired again below. Renewed, it would survive Valkey's fast failover.
+            lock = lock.with_renew(leasehold::Renew::Never);
+        }
         guards.push((
             cluster.primary(&format!("lock:{name}")),
             lock.acquire().await.unwrap(),
