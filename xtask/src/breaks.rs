@@ -122,6 +122,7 @@ fn passes(tree: &Path, one: &Break) -> Result<bool> {
         let mut command = cargo();
         command
             .current_dir(tree)
+            .env("CARGO_INCREMENTAL", "1")
             .env("LEASEHOLD_SERVERS", servers());
         command.env("CARGO_TARGET_DIR", root().join("target/breaks/build"));
         command.args(["test", "--workspace", "--all-features", "--quiet"]);

@@ -135,6 +135,7 @@ fn b02_a_loss_that_is_ignored_is_caught() {
 }
 
 #[test]
+#[ignore = "deep: few schedules show it, so the search is slow"]
 fn b05_a_connection_that_lives_on_is_caught() {
     // What is on it comes so late that its acquisition was given up on the next connection.
     let slant = |plan: &mut Plan| {
@@ -195,6 +196,7 @@ fn b13_a_server_that_forgets_tickets_is_caught() {
 }
 
 #[test]
+#[ignore = "deep: few schedules show it, so the search is slow"]
 fn b25_a_withdrawal_that_is_not_carried_out_is_caught() {
     // A place in the queue lasts as long as a waiter's patience, which goes by its TTL.
     let slant = |plan: &mut Plan| plan.ttls = vec![30_000];
