@@ -95,6 +95,28 @@ impl fmt::Debug for Store {
 
 /// Runs one case on a runtime and a store of its own.
 pub fn run<T: Topology>(case: impl AsyncFnOnce(&Store)) {
+    block_on::<T>(Box::pin(on_store(start::<T>(), case)));
+}
+
+/// Boxed, so that a case is compiled once for all stores, and the runtime once for all cases.
+type Local<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
+fn start<'a, T: Topology + 'a>() -> Local<'a, Store> {
+    Box::pin(Store::start::<T>())
+}
+
+#[allow(clippy::future_not_send)] // it stays on the thread of `block_on`
+async fn on_store(store: Local<'_, Store>, case: impl AsyncFnOnce(&Store)) {
+    let store = store.await;
+    let case: Local<'_, ()> = Box::pin(case(&store));
+    let limit = Duration::from_secs(300);
+    assert!(
+        tokio::time::timeout(limit, case).await.is_ok(),
+        "the case hangs"
+    );
+}
+
+fn block_on<T: Topology>(case: Local<'_, ()>) {
     let mut builder = if T::VIRTUAL {
         tokio::runtime::Builder::new_current_thread()
     } else {
@@ -107,14 +129,7 @@ pub fn run<T: Topology>(case: impl AsyncFnOnce(&Store)) {
         .start_paused(T::VIRTUAL)
         .build()
         .unwrap();
-    runtime.block_on(async {
-        let store = Store::start::<T>().await;
-        let limit = Duration::from_secs(300);
-        assert!(
-            tokio::time::timeout(limit, case(&store)).await.is_ok(),
-            "the case hangs"
-        );
-    });
+    runtime.block_on(case);
 }
 
 /// Whether these are the fencing tokens of holders that share a phase, in the order of their
