@@ -15,6 +15,7 @@ fn fencing_tokens_are_unique_and_in_order() {
 }
 
 #[test]
+#[ignore = "deep: one search for each broken variant"]
 fn each_broken_rule_about_tokens_is_found_out() {
     none_complains(tokens::found_broken(Effort::Quick));
 }
@@ -25,6 +26,7 @@ fn validity_never_overlaps() {
 }
 
 #[test]
+#[ignore = "deep: one search for each broken variant"]
 fn each_missing_assumption_about_time_is_found_out() {
     none_complains(timed::found_broken(Effort::Quick));
 }
@@ -45,6 +47,7 @@ fn validity_never_overlaps_where_clients_do_the_store_s_part() {
 }
 
 #[test]
+#[ignore = "deep: one search for each broken variant"]
 fn each_broken_rule_of_the_register_is_found_out() {
     none_complains(register::found_broken(Effort::Quick));
 }

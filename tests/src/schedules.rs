@@ -37,7 +37,7 @@ impl Simulated {
         Self::Batched(Scenario::Overload),
     ];
 
-    /// How many schedules the tests play.
+    /// How many schedules make one batch.
     #[must_use]
     pub const fn few(self) -> u64 {
         match self {

@@ -13,8 +13,10 @@ mod redis;
 mod register;
 mod scenarios;
 
-/// As many schedules as a normal run has time for; `LEASEHOLD_DEEP` is how many times as many more.
+/// The short tier plays half a batch of schedules; `LEASEHOLD_DEEP` adds batches to a whole one.
 fn seeds(store: Simulated) -> Range<u64> {
-    let deep = std::env::var("LEASEHOLD_DEEP").map_or(0, |more| more.parse().unwrap_or(100));
-    0..store.few() * (1 + deep)
+    match std::env::var("LEASEHOLD_DEEP") {
+        Ok(more) => 0..store.few() * (1 + more.parse().unwrap_or(100)),
+        Err(_) => 0..store.few() / 2,
+    }
 }

@@ -23,6 +23,7 @@ fn schedules_pass() {
 }
 
 #[test]
+#[ignore = "deep: the same schedules on a modified script"]
 fn schedules_pass_if_a_call_judges_only_one_waiter() {
     let fails = |outcome: &Outcome| !outcome.violations.is_empty();
     let play = |seed| server(Lacks(LEAST_BUDGET)).play(Plan::new(seed));

@@ -63,7 +63,7 @@ pub(super) fn plan(tests: &[Program], deep: bool) -> Plan {
     }
     // Most tests wait for servers and leases far longer than they compute. The deep ones also
     // measure how long something takes, so no other program runs beside them.
-    let at_a_time = if deep { 1 } else { 3 };
+    let at_a_time = if deep { 1 } else { 2 };
     if env::var_os(THREADS).is_none() {
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         let threads = (2 * cores).to_string();
