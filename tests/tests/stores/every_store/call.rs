@@ -138,6 +138,10 @@ impl Item {
             Take | Queue => match store.acquire(&requests[0]).await? {
                 Attempt::Granted(it) => Answer::Holds(it.token, it.first.get()),
                 Attempt::Queued(_) => Answer::Waits,
+                // Redlock's second round timed out. It withdraws its votes, and a client retries.
+                Attempt::Undecided(_) if self.before == Free => {
+                    return Err(Failure::unavailable("undecided"));
+                }
                 _ => Answer::NotHeld,
             },
             TakeAll => match store.acquire_all(&requests).await? {

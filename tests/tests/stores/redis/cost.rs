@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use leasehold::backend::{Backend, Mode, Released, Renewed, Request};
+use leasehold::backend::{Backend, Failure, Mode, Released, Renewed, Request};
 use leasehold_testkit::servers::RedisServer;
 
-use super::peer::{Peer, renewal};
+use super::peer::{Peer, renewal, until};
 
 /// How often scripts were called by clients.
 pub(crate) fn calls(server: &RedisServer) -> u64 {
@@ -87,11 +87,20 @@ async fn ten_thousand_leases_are_renewed_in_a_few_commands() {
         let grants = peer.redis.acquire_all(some).await.unwrap().unwrap();
         renewals.extend(some.iter().cloned().zip(grants).map(|it| renewal(&it)));
     }
-    let before = calls(&server);
-    let answers = peer.redis.renew(&renewals).await;
+    // A batch times out after 1.5 s, which a busy machine can exceed. Retry as the driver does.
+    let (before, answers) = until(
+        async || (calls(&server), peer.redis.renew(&renewals).await),
+        |(_, answers)| {
+            !answers
+                .iter()
+                .any(|it| it.as_ref().is_err_and(Failure::is_passing))
+        },
+    )
+    .await;
     assert_eq!(answers.len(), LEASES);
-    let renewed = |answer: &Result<Renewed, _>| matches!(answer, Ok(Renewed::Renewed(_)));
-    assert!(answers.iter().all(renewed));
+    for answer in answers {
+        assert!(matches!(answer, Ok(Renewed::Renewed(_))), "{answer:?}");
+    }
     let calls = calls(&server) - before;
     assert!(calls <= 200, "{calls} commands");
 }
