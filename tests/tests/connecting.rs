@@ -39,13 +39,15 @@ fn lock_while_the_blocking_pool_is_full(url: &str) {
     runtime.block_on(lock_once(&url.replace("127.0.0.1", "localhost")));
 }
 
-/// A listener whose backlog is full, so that it answers no more SYNs.
-fn silent(address: SocketAddr) -> impl Sized {
+/// A listener whose backlog is full, so that it answers no more SYNs, and its port.
+fn silent(address: SocketAddr) -> (impl Sized, u16) {
     let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
     socket.bind(address).expect("a free address");
+    let address = socket.local_addr().expect("bound");
     let listener = socket.listen(1).expect("listening");
     let fill = || TcpStream::connect_timeout(&address, Duration::from_millis(200)).ok();
-    (listener, std::iter::from_fn(fill).collect::<Vec<_>>())
+    let backlog: Vec<_> = std::iter::from_fn(fill).collect();
+    ((listener, backlog), address.port())
 }
 
 /// Runs the calling test again with a private `/etc/hosts`, in which `localhost` has two addresses.
@@ -55,11 +57,11 @@ async fn lock_past_a_silent_address<S>(start: fn() -> (S, String, SocketAddr)) {
         return lock_once(&url).await;
     }
     let (_server, url, address) = start();
-    let relay = tokio::net::TcpListener::bind("127.0.0.2:0")
+    // The port is chosen on 127.0.0.1, where other tests compete for it.
+    let (_silent, port) = silent(([127, 0, 0, 1], 0).into());
+    let relay = tokio::net::TcpListener::bind(("127.0.0.2", port))
         .await
         .expect("a port");
-    let port = relay.local_addr().expect("bound").port();
-    let _silent = silent(([127, 0, 0, 1], port).into());
     tokio::spawn(async move {
         while let Ok((mut client, _)) = relay.accept().await {
             tokio::spawn(async move {

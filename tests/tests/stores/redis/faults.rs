@@ -11,7 +11,7 @@ use leasehold::{
 };
 use leasehold_testkit::{
     proxy::Proxy,
-    servers::{Data, RedisServer},
+    servers::{Data, RedisServer, refusing_address},
 };
 
 use tokio::task::JoinSet;
@@ -194,14 +194,12 @@ async fn a_crowd_takes_turns_and_nobody_is_left_out() {
 /// C4: a demoted server must not tell holders that their leases are gone, nor waiters to go.
 #[tokio::test]
 async fn b20_a_demoted_server_proves_nothing() {
-    let primary = RedisServer::start();
     let (server, peer) = Peer::start().await;
     let lease = peer.take("a").await;
     let gone = peer.take("gone").await;
     peer.release(&gone.0).await.unwrap();
     // A replica that cannot reach its primary keeps its data, and answers reads.
-    let port = primary.address().port().to_string();
-    drop(primary);
+    let port = refusing_address().port().to_string();
     server.cli(&["REPLICAOF", "127.0.0.1", &port]);
     for answer in [peer.renew(&lease).await, peer.renew(&gone).await] {
         assert_unavailable(answer);
