@@ -1,19 +1,8 @@
 //! etcd: one member or several.
 
-use std::{
-    io,
-    net::{Ipv4Addr, SocketAddr},
-    path::PathBuf,
-    process::Command,
-};
+use std::{io, net::SocketAddr, path::PathBuf, process::Command};
 
-use super::{
-    ask::post,
-    links::Links,
-    member::Member,
-    ready::{free_port, wait_until},
-    require,
-};
+use super::{Port, ask::post, links::Links, member::Member, ready::wait_until, require};
 
 /// How a cluster's members are started.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,9 +47,9 @@ pub struct EtcdCluster {
 #[derive(Debug)]
 struct Node {
     process: Member,
-    client: SocketAddr,
+    client: Port,
     /// Where it listens to the others.
-    peer: SocketAddr,
+    peer: Port,
     /// Where they reach it.
     way: SocketAddr,
 }
@@ -75,27 +64,23 @@ impl EtcdCluster {
     /// Starts so many members with these settings.
     #[must_use]
     pub fn start_with(members: usize, options: &EtcdOptions) -> Self {
-        for _ in 0..10 {
-            // Another process can take a port between this and the start: then try the next.
-            let mut cluster = Self::draw_up(members, options);
-            (0..members).for_each(|at| cluster.start_again(at));
-            if (0..members).all(|at| cluster.is_ready(at)) {
-                return cluster;
-            }
-        }
-        panic!("etcd does not start");
+        let mut cluster = Self::draw_up(members, options);
+        (0..members).for_each(|at| cluster.start_again(at));
+        let started = (0..members).all(|at| cluster.is_ready(at));
+        assert!(started, "etcd does not start");
+        cluster
     }
 
     fn draw_up(members: usize, options: &EtcdOptions) -> Self {
-        let on_free_port = || SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
         let links = options.links.then(Links::new);
         let node = |at| {
-            let peer = on_free_port();
+            let peer = Port::reserve();
+            let direct = peer.address();
             Node {
                 process: Member::new("etcd-", options.until_exit),
-                client: on_free_port(),
+                client: Port::reserve(),
                 peer,
-                way: links.as_ref().map_or(peer, |it| it.open(at, peer)),
+                way: links.as_ref().map_or(direct, |it| it.open(at, direct)),
             }
         };
         let members = (0..members).map(node).collect();
@@ -124,13 +109,13 @@ impl EtcdCluster {
 
     /// Where clients connect to, member by member.
     pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
-        self.members.iter().map(|node| node.client)
+        self.members.iter().map(|node| node.client.address())
     }
 
     /// Where clients of one member connect to.
     #[must_use]
     pub fn address(&self, member: usize) -> SocketAddr {
-        self.members[member].client
+        self.members[member].client.address()
     }
 
     /// What `etcdctl` prints when given these words, with all members as endpoints.
@@ -275,7 +260,7 @@ impl EtcdCluster {
     /// The member's own id, and the one that it believes to lead ("0": none).
     fn status(&self, member: usize) -> Option<(String, String)> {
         let node = &self.members[member];
-        let said = post(node.client, "/v3/maintenance/status", "{}").ok()?;
+        let said = post(node.client.address(), "/v3/maintenance/status", "{}").ok()?;
         let said: serde_json::Value = serde_json::from_str(&said).ok()?;
         let own = said["header"]["member_id"].as_str()?.to_owned();
         let leader = said["leader"].as_str().unwrap_or("0").to_owned();
@@ -295,7 +280,10 @@ impl EtcdCluster {
         add("data-dir", "data");
         add("listen-client-urls", &client);
         add("advertise-client-urls", &client);
-        add("listen-peer-urls", &format!("http://{}", node.peer));
+        add(
+            "listen-peer-urls",
+            &format!("http://{}", node.peer.address()),
+        );
         add(
             "initial-advertise-peer-urls",
             &format!("http://{}", node.way),
@@ -323,7 +311,7 @@ impl EtcdCluster {
         } else {
             "http"
         };
-        format!("{scheme}://{}", node.client)
+        format!("{scheme}://{}", node.client.address())
     }
 }
 

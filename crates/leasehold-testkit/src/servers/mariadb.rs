@@ -1,22 +1,19 @@
 //! A MariaDB or MySQL server.
 
-use std::{
-    net::{Ipv4Addr, SocketAddr},
-    process::Command,
-};
+use std::{net::SocketAddr, process::Command};
 
 use super::{
+    Port,
     account::{Account, run},
     member::Member,
-    ready::free_port,
     require,
 };
 
 /// A server of this test's own, with one database `test` and no password.
 #[derive(Debug)]
 pub struct MariadbServer {
-    port: u16,
     process: Member,
+    port: Port,
 }
 
 impl MariadbServer {
@@ -51,7 +48,7 @@ impl MariadbServer {
 
     /// Each of the two is a program and its options.
     fn launch(install: (&str, &[&str]), serve: (&str, &[&str])) -> Self {
-        let process = Member::new("mariadb-", false);
+        let mut process = Member::new("mariadb-", false);
         let account = Account::of("mysql", process.folder());
         let folder = process.folder().display().to_string();
         let places = [
@@ -64,25 +61,20 @@ impl MariadbServer {
             .command(&require(install.0))
             .args(&places)
             .args(install.1));
-        let mut server = Self { port: 0, process };
-        for _ in 0..10 {
-            // Another process can take the port between this and the start: then try the next.
-            server.port = free_port();
-            let mut words = account.prefix(&require(serve.0));
-            words.extend(places.clone());
-            words.extend([
-                format!("--socket={folder}/socket"),
-                format!("--pid-file={folder}/pid"),
-                format!("--port={}", server.port),
-                "--bind-address=127.0.0.1".into(),
-            ]);
-            words.extend(serve.1.iter().map(|&it| it.into()));
-            server.process.set_words(words);
-            if server.try_start() {
-                return server;
-            }
-        }
-        panic!("{} does not start", serve.0);
+        let port = Port::reserve();
+        let mut words = account.prefix(&require(serve.0));
+        words.extend(places);
+        words.extend([
+            format!("--socket={folder}/socket"),
+            format!("--pid-file={folder}/pid"),
+            format!("--port={}", port.number()),
+            "--bind-address=127.0.0.1".into(),
+        ]);
+        words.extend(serve.1.iter().map(|&it| it.into()));
+        process.set_words(words);
+        let mut server = Self { process, port };
+        assert!(server.try_start(), "{} does not start", serve.0);
+        server
     }
 
     fn try_start(&mut self) -> bool {
@@ -144,7 +136,7 @@ impl MariadbServer {
     /// Where it listens.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
-        SocketAddr::from((Ipv4Addr::LOCALHOST, self.port))
+        self.port.address()
     }
 }
 

@@ -1,5 +1,5 @@
-//! Real servers for the time of a test: started on a free local port in a temporary directory, and
-//! stopped when dropped or when the test's process ends, whichever way it ends.
+//! Real servers for the time of a test: started on a reserved local port in a temporary directory,
+//! and stopped when dropped or when the test's process ends, whichever way it ends.
 
 use std::path::PathBuf;
 
@@ -7,9 +7,9 @@ pub use self::{
     cluster::RedisCluster,
     etcd::{EtcdCluster, EtcdOptions},
     mariadb::MariadbServer,
+    port::{Port, refusing_address},
     postgres::{PgBouncer, PostgresServer},
     programs::find,
-    ready::refusing_address,
     redis::{Data, RedisServer},
     s3::S3Server,
     sentinel::SentinelSet,
@@ -31,6 +31,7 @@ mod home;
 mod leash;
 mod links;
 mod member;
+mod port;
 mod programs;
 mod ready;
 mod resp;

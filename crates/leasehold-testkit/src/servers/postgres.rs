@@ -2,24 +2,24 @@
 
 use std::{
     fs::{self, Permissions},
-    net::{Ipv4Addr, SocketAddr, TcpStream},
+    net::{SocketAddr, TcpStream},
     os::unix::fs::PermissionsExt,
     path::Path,
     process::Command,
 };
 
 use super::{
+    Port,
     account::{Account, run},
     member::Member,
-    ready::free_port,
     require,
 };
 
 /// A server of this test's own, with one database `postgres` and no password.
 #[derive(Debug)]
 pub struct PostgresServer {
-    port: u16,
     process: Member,
+    port: Port,
 }
 
 impl PostgresServer {
@@ -79,7 +79,7 @@ impl PostgresServer {
     pub fn standby(&self) -> Self {
         let process = Member::new("standby-", false);
         let account = Account::of("postgres", process.folder());
-        let port = self.port.to_string();
+        let port = self.port.number().to_string();
         let copy = [
             "--host=127.0.0.1",
             "--username=postgres",
@@ -121,31 +121,25 @@ impl PostgresServer {
 
     fn launch(mut process: Member, account: &Account, settings: &[String]) -> Self {
         let data = process.folder().join("data");
-        for _ in 0..10 {
-            // Another process can take the port between this and the start: then try the next.
-            let port = free_port();
-            let mut words = account.prefix(&require("postgres"));
-            words.extend(["-D".into(), data.display().to_string()]);
-            let usual = [
-                &format!("port={port}"),
-                "listen_addresses=127.0.0.1",
-                "unix_socket_directories=",
-                "fsync=off",
-                "max_connections=100",
-                // In the data directory: a killed server would leave its files in /dev/shm.
-                "dynamic_shared_memory_type=mmap",
-            ];
-            for setting in usual.into_iter().chain(settings.iter().map(String::as_str)) {
-                words.extend(["-c".into(), setting.into()]);
-            }
-            process.set_words(words);
-            let mut server = Self { port, process };
-            if server.try_restart() {
-                return server;
-            }
-            process = server.process;
+        let port = Port::reserve();
+        let mut words = account.prefix(&require("postgres"));
+        words.extend(["-D".into(), data.display().to_string()]);
+        let usual = [
+            &format!("port={}", port.number()),
+            "listen_addresses=127.0.0.1",
+            "unix_socket_directories=",
+            "fsync=off",
+            "max_connections=100",
+            // In the data directory: a killed server would leave its files in /dev/shm.
+            "dynamic_shared_memory_type=mmap",
+        ];
+        for setting in usual.into_iter().chain(settings.iter().map(String::as_str)) {
+            words.extend(["-c".into(), setting.into()]);
         }
-        panic!("postgres does not start");
+        process.set_words(words);
+        let mut server = Self { process, port };
+        assert!(server.try_restart(), "postgres does not start");
+        server
     }
 
     /// Where to connect to, as a URL.
@@ -163,7 +157,7 @@ impl PostgresServer {
     /// Where it listens.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
-        SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), self.port)
+        self.port.address()
     }
 
     /// Kills the server and everything that it was about; the data stays.
@@ -186,7 +180,7 @@ impl PostgresServer {
     fn try_restart(&mut self) -> bool {
         self.process.launch();
         let data = self.process.folder().join("data");
-        let started = self.process.wait_until(program_answers(self.port, &data));
+        let started = self.process.wait_until(program_answers(self.port.number()));
         if started && let Some(id) = segment_id(&data) {
             // A killed server would leak it. The kernel removes it when its last process exits.
             let _ = Command::new("ipcrm").args(["-m", &id]).status();
@@ -198,8 +192,8 @@ impl PostgresServer {
 /// PgBouncer in front of a server, which gives each transaction another connection.
 #[derive(Debug)]
 pub struct PgBouncer {
-    address: SocketAddr,
     process: Member,
+    port: Port,
 }
 
 impl PgBouncer {
@@ -224,25 +218,22 @@ impl PgBouncer {
         let mut process = Member::new("pgbouncer-", false);
         let account = Account::of("postgres", process.folder());
         let settings = process.folder().join("settings");
-        for _ in 0..10 {
-            let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
-            let text = format!(
-                "[databases]\n* = host=127.0.0.1 port={} user={user}\n\
-                 [pgbouncer]\npool_mode = transaction\nadmin_users = admin\n\
-                 listen_addr = 127.0.0.1\nlisten_port = {}\nunix_socket_dir =\nauth_type = any\n",
-                server.port,
-                address.port()
-            );
-            fs::write(&settings, text).expect("a folder of ours");
-            let mut words = account.prefix(&program);
-            words.push(settings.display().to_string());
-            process.set_words(words);
-            process.launch();
-            if process.wait_until(|| TcpStream::connect(address).is_ok()) {
-                return Self { address, process };
-            }
-        }
-        panic!("pgbouncer does not start");
+        let port = Port::reserve();
+        let text = format!(
+            "[databases]\n* = host=127.0.0.1 port={} user={user}\n\
+             [pgbouncer]\npool_mode = transaction\nadmin_users = admin\n\
+             listen_addr = 127.0.0.1\nlisten_port = {}\nunix_socket_dir =\nauth_type = any\n",
+            server.port.number(),
+            port.number()
+        );
+        fs::write(&settings, text).expect("a folder of ours");
+        let mut words = account.prefix(&program);
+        words.push(settings.display().to_string());
+        process.set_words(words);
+        process.launch();
+        let listens = || TcpStream::connect(port.address()).is_ok();
+        assert!(process.wait_until(listens), "pgbouncer does not start");
+        Self { process, port }
     }
 
     /// Switches from one server to another. Client connections stay open.
@@ -253,16 +244,16 @@ impl PgBouncer {
     pub fn switch(&self, from: &PostgresServer, to: &PostgresServer) {
         let settings = self.process.folder().join("settings");
         let text = fs::read_to_string(&settings).expect("a file of ours");
-        let [from, to] = [from, to].map(|server| format!("port={} ", server.port));
+        let [from, to] = [from, to].map(|server| format!("port={} ", server.port.number()));
         fs::write(settings, text.replace(&from, &to)).expect("a file of ours");
-        let console = format!("postgres://admin@{}/pgbouncer", self.address);
+        let console = format!("postgres://admin@{}/pgbouncer", self.address());
         run(Command::new(require("psql")).args(["-X", "-c", "RELOAD", &console]));
     }
 
     /// Where it listens.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
-        self.address
+        self.port.address()
     }
 }
 
@@ -272,17 +263,14 @@ fn segment_id(data: &Path) -> Option<String> {
     Some(status.lines().nth(6)?.split_whitespace().nth(1)?.into())
 }
 
-/// Asks whether the server on `port` answers and has this data.
-fn program_answers(port: u16, data: &Path) -> impl Fn() -> bool + use<> {
-    let lock = data.join("postmaster.pid");
+/// Asks whether the server on `port` answers.
+fn program_answers(port: u16) -> impl Fn() -> bool {
     let ready = require("pg_isready");
     move || {
-        let status = fs::read_to_string(&lock).unwrap_or_default();
-        status.lines().nth(3) == Some(&port.to_string())
-            && Command::new(&ready)
-                .args(["--quiet", "--host=127.0.0.1", "--port", &port.to_string()])
-                .status()
-                .is_ok_and(|status| status.success())
+        Command::new(&ready)
+            .args(["--quiet", "--host=127.0.0.1", "--port", &port.to_string()])
+            .status()
+            .is_ok_and(|status| status.success())
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    net::{Ipv4Addr, SocketAddr},
+    net::SocketAddr,
     path::PathBuf,
     thread,
     time::{Duration, Instant},
@@ -10,16 +10,16 @@ use std::{
 
 use tempfile::TempDir;
 
-use super::{find, home, leash::Leash, ready::free_port, require, resp};
+use super::{Port, find, home, leash::Leash, require, resp};
 
 /// A server of this test's own, with append-only persistence so that a restart can keep the data.
 #[derive(Debug)]
 pub struct RedisServer {
     program: PathBuf,
     arguments: Vec<String>,
-    address: SocketAddr,
     folder: TempDir,
     process: Option<Leash>,
+    port: Port,
 }
 
 /// What a restarted server remembers.
@@ -44,34 +44,36 @@ impl RedisServer {
     /// Starts a server with further settings as on its command line: `["--maxmemory", "2mb"]`.
     #[must_use]
     pub fn start_with(settings: &[&str]) -> Self {
-        let program = program();
-        for _ in 0..10 {
-            // Another process can take the port between this and the start: then try the next.
-            let port = free_port();
-            let mut server = Self {
-                program: program.clone(),
-                arguments: settings.iter().map(|&word| word.into()).collect(),
-                address: (Ipv4Addr::LOCALHOST, port).into(),
-                folder: home::folder("redis-"),
-                process: None,
-            };
-            if server.launch(0) {
-                return server;
-            }
-        }
-        panic!("{} does not start", program.display());
+        let is_cluster = settings.contains(&"--cluster-enabled");
+        let mut server = Self {
+            program: program(),
+            arguments: settings.iter().map(|&word| word.into()).collect(),
+            folder: home::folder("redis-"),
+            process: None,
+            port: if is_cluster {
+                Port::with_cluster_bus()
+            } else {
+                Port::reserve()
+            },
+        };
+        assert!(
+            server.launch(0),
+            "{} does not start",
+            server.program.display()
+        );
+        server
     }
 
     /// Where to connect to, as a URL.
     #[must_use]
     pub fn url(&self) -> String {
-        format!("redis://{}", self.address)
+        format!("redis://{}", self.address())
     }
 
     /// Where to connect to.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
-        self.address
+        self.port.address()
     }
 
     /// Gives the server a command, on a connection of its own. The reply is as `redis-cli` prints
@@ -81,7 +83,7 @@ impl RedisServer {
     ///
     /// No connection within 10 s, or an error reply.
     pub fn try_cli(&self, words: &[&str]) -> io::Result<String> {
-        resp::command(self.address, words)
+        resp::command(self.address(), words)
     }
 
     /// As [`RedisServer::try_cli`]; panics on an error.
@@ -142,7 +144,7 @@ impl RedisServer {
     /// `false` if it ended instead.
     fn launch(&mut self, loading: u8) -> bool {
         let mut arguments: Vec<String> = [
-            ("port", self.address.port().to_string().as_str()),
+            ("port", self.port.number().to_string().as_str()),
             ("bind", "127.0.0.1"),
             ("save", ""),
             ("appendonly", "yes"),
@@ -157,12 +159,8 @@ impl RedisServer {
         let process = Leash::start(&self.program, &arguments, self.folder.path());
         let begun = Instant::now();
         while begun.elapsed() < Duration::from_secs(60) && process.is_alive() {
-            // Ask who it is: another server may have the port. And it answers before it has read
-            // its data.
-            let mine = format!("process_id:{}\r", process.pid());
-            let ready = |info: String| {
-                info.contains(&mine) && info.contains(&format!("\nloading:{loading}\r"))
-            };
+            // It answers before it has read its data.
+            let ready = |info: String| info.contains(&format!("\nloading:{loading}\r"));
             if self.try_cli(&["INFO"]).is_ok_and(ready) {
                 self.process = Some(process);
                 return true;

@@ -1,33 +1,25 @@
 //! A server with the API of Amazon S3: SeaweedFS.
 
 use std::{
-    net::{Ipv4Addr, SocketAddr},
+    net::SocketAddr,
     process::Child,
     time::{Duration, Instant},
 };
 
 use tempfile::TempDir;
 
-use super::{
-    ask::http,
-    home,
-    leash::Leash,
-    ready::{free_port, wait_until},
-    require,
-};
+use super::{Port, ask::http, home, leash::Leash, ready::wait_until, require};
 
 /// A server of this test's own, with one bucket `locks` that needs no credentials.
 #[derive(Debug)]
 pub struct S3Server {
-    port: u16,
+    address: SocketAddr,
     // In this order: the process ends before its data goes.
     _process: Leash,
     _folder: TempDir,
     _sockets: Child,
+    _ports: [[Port; 2]; 4],
 }
-
-/// It is several servers in one process, and each listens for HTTP and for gRPC.
-const PARTS: [&str; 4] = ["master", "volume", "filer", "s3"];
 
 impl S3Server {
     /// Starts a server.
@@ -35,49 +27,49 @@ impl S3Server {
     pub fn start() -> Self {
         let folder = home::folder("s3-");
         let program = require("weed");
-        for _ in 0..10 {
-            // Another process can take a port between this and the start: then try the next.
-            let mut arguments: Vec<String> = [
-                "-logtostderr",
-                "server",
-                "-dir=.",
-                "-ip=127.0.0.1",
-                "-ip.bind=127.0.0.1",
-                "-filer",
-                "-s3",
-                "-iam=false",
-                "-s3.iam=false",
-                "-s3.port.iceberg=0",
-                "-s3.localSocket=s3.sock",
-                "-filer.localSocket=filer.sock",
-                "-master.peers=none",
-                "-master.telemetry=false",
-                "-master.volumeSizeLimitMB=16",
-                "-volume.max=10",
-                "-volume.preStopSeconds=0",
-            ]
-            .map(Into::into)
-            .into();
-            let (mut port, mut sockets) = (0, Vec::new());
-            for part in PARTS {
-                port = free_port();
-                arguments.push(format!("-{part}.port={port}"));
-                let grpc = free_port();
-                arguments.push(format!("-{part}.port.grpc={grpc}"));
-                // No option moves these.
-                sockets.push(format!("/tmp/seaweedfs-{part}-grpc-{grpc}.sock"));
-            }
-            let process = Leash::start(&program, &arguments, folder.path());
-            if wait_until(|| !process.is_alive() || is_ready(port)) && process.is_alive() {
-                return Self {
-                    port,
-                    _process: process,
-                    _folder: folder,
-                    _sockets: home::remover(&sockets),
-                };
-            }
+        let mut arguments: Vec<String> = [
+            "-logtostderr",
+            "server",
+            "-dir=.",
+            "-ip=127.0.0.1",
+            "-ip.bind=127.0.0.1",
+            "-filer",
+            "-s3",
+            "-iam=false",
+            "-s3.iam=false",
+            "-s3.port.iceberg=0",
+            "-s3.localSocket=s3.sock",
+            "-filer.localSocket=filer.sock",
+            "-master.peers=none",
+            "-master.telemetry=false",
+            "-master.volumeSizeLimitMB=16",
+            "-volume.max=10",
+            "-volume.preStopSeconds=0",
+        ]
+        .map(Into::into)
+        .into();
+        let mut sockets = Vec::new();
+        // It is several servers in one process, and each listens for HTTP and for gRPC.
+        let ports = ["master", "volume", "filer", "s3"].map(|part| {
+            let [http, grpc] = [Port::reserve(), Port::reserve()];
+            arguments.push(format!("-{part}.port={}", http.number()));
+            arguments.push(format!("-{part}.port.grpc={}", grpc.number()));
+            // No option moves these.
+            sockets.push(format!("/tmp/seaweedfs-{part}-grpc-{}.sock", grpc.number()));
+            [http, grpc]
+        });
+        let [.., [s3, _]] = &ports;
+        let address = s3.address();
+        let process = Leash::start(&program, &arguments, folder.path());
+        let started = wait_until(|| !process.is_alive() || is_ready(address)) && process.is_alive();
+        assert!(started, "weed does not start");
+        Self {
+            address,
+            _process: process,
+            _folder: folder,
+            _sockets: home::remover(&sockets),
+            _ports: ports,
         }
-        panic!("weed does not start");
     }
 
     /// The bucket as the URL of a store of locks. A folder and further options can be added.
@@ -95,14 +87,13 @@ impl S3Server {
     /// Where it listens.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
-        SocketAddr::from((Ipv4Addr::LOCALHOST, self.port))
+        self.address
     }
 }
 
 /// Makes the bucket, and writes into it: only then every part is there. Writes need a body to
 /// reach a volume, and the second one stalls for about 15 s after the start.
-fn is_ready(port: u16) -> bool {
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+fn is_ready(address: SocketAddr) -> bool {
     let put = |path: &str, body: &str| {
         let answer = http(address, &format!("PUT {path}"), "", body).unwrap_or_default();
         answer.split(' ').nth(1).unwrap_or_default().to_owned()

@@ -2,13 +2,7 @@
 
 use std::{fs, net::SocketAddr};
 
-use super::{
-    Data, RedisServer,
-    member::Member,
-    ready::{free_port, wait_until},
-    redis::program,
-    resp,
-};
+use super::{Data, Port, RedisServer, member::Member, ready::wait_until, redis::program, resp};
 
 /// What the Sentinels call the primary.
 const SERVICE: &str = "main";
@@ -23,7 +17,7 @@ pub struct SentinelSet {
 #[derive(Debug)]
 struct Sentinel {
     process: Member,
-    address: SocketAddr,
+    port: Port,
 }
 
 impl SentinelSet {
@@ -114,7 +108,7 @@ impl SentinelSet {
         let addresses: Vec<String> = self
             .sentinels
             .iter()
-            .map(|it| it.address.to_string())
+            .map(|it| it.port.address().to_string())
             .collect();
         format!("redis-sentinel://{}/{SERVICE}", addresses.join(","))
     }
@@ -131,7 +125,7 @@ impl SentinelSet {
     ///
     /// If it refuses.
     pub fn tell(&self, words: &[&str]) {
-        let told = resp::command(self.sentinels[0].address, words);
+        let told = resp::command(self.sentinels[0].port.address(), words);
         told.unwrap_or_else(|error| panic!("{words:?}: {error}"));
     }
 
@@ -148,7 +142,7 @@ impl SentinelSet {
 
     /// The addresses of the Sentinels.
     pub fn sentinels(&self) -> impl Iterator<Item = SocketAddr> {
-        self.sentinels.iter().map(|it| it.address)
+        self.sentinels.iter().map(|it| it.port.address())
     }
 
     /// Stops a Sentinel where it stands; connections stay open and silent.
@@ -182,7 +176,7 @@ impl SentinelSet {
         let before = self.primary();
         let begin = || {
             resp::command(
-                self.sentinels[0].address,
+                self.sentinels[0].port.address(),
                 &["SENTINEL", "FAILOVER", SERVICE],
             )
         };
@@ -218,7 +212,7 @@ impl SentinelSet {
         };
         let knows_all = |sentinel: &Sentinel| {
             let words = ["SENTINEL", "MASTER", SERVICE];
-            resp::command(sentinel.address, &words).is_ok_and(|reply| {
+            resp::command(sentinel.port.address(), &words).is_ok_and(|reply| {
                 says(&reply, "flags", "master")
                     && says(
                         &reply,
@@ -246,35 +240,32 @@ impl SentinelSet {
     fn ask(&self, words: &[&str]) -> Option<String> {
         let words = [&["SENTINEL"], words].concat();
         let mut sentinels = self.sentinels.iter();
-        sentinels.find_map(|sentinel| resp::command(sentinel.address, &words).ok())
+        sentinels.find_map(|sentinel| resp::command(sentinel.port.address(), &words).ok())
     }
 }
 
 impl Sentinel {
     fn start(primary: &str, lines: &str) -> Self {
-        for _ in 0..10 {
-            let port = free_port();
-            let mut process = Member::new("sentinel-", false);
-            let file = process.folder().join("sentinel.conf");
-            let settings = format!(
-                "port {port}\nbind 127.0.0.1\nlogfile sentinel.log\n{lines}\n\
-                 sentinel monitor {SERVICE} {primary} 2\n\
-                 sentinel down-after-milliseconds {SERVICE} 1000\n\
-                 sentinel failover-timeout {SERVICE} 3000\n"
-            );
-            fs::write(&file, settings).expect("a folder of ours");
-            let words = [
-                program().display().to_string(),
-                file.display().to_string(),
-                "--sentinel".into(),
-            ];
-            process.set_words(words.into());
-            process.launch();
-            let address = SocketAddr::from(([127, 0, 0, 1], port));
-            if process.wait_until(|| resp::command(address, &["PING"]).is_ok()) {
-                return Self { process, address };
-            }
-        }
-        panic!("no Sentinel starts");
+        let port = Port::reserve();
+        let mut process = Member::new("sentinel-", false);
+        let file = process.folder().join("sentinel.conf");
+        let settings = format!(
+            "port {}\nbind 127.0.0.1\nlogfile sentinel.log\n{lines}\n\
+             sentinel monitor {SERVICE} {primary} 2\n\
+             sentinel down-after-milliseconds {SERVICE} 1000\n\
+             sentinel failover-timeout {SERVICE} 3000\n",
+            port.number()
+        );
+        fs::write(&file, settings).expect("a folder of ours");
+        let words = [
+            program().display().to_string(),
+            file.display().to_string(),
+            "--sentinel".into(),
+        ];
+        process.set_words(words.into());
+        process.launch();
+        let answers = || resp::command(port.address(), &["PING"]).is_ok();
+        assert!(process.wait_until(answers), "no Sentinel starts");
+        Self { process, port }
     }
 }

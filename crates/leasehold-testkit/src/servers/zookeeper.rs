@@ -1,19 +1,8 @@
 //! ZooKeeper: one server or several.
 
-use std::{
-    fmt::Write as _,
-    fs, io,
-    net::{Ipv4Addr, SocketAddr},
-    time::Duration,
-};
+use std::{fmt::Write as _, fs, io, net::SocketAddr, time::Duration};
 
-use super::{
-    ask::ask,
-    links::Links,
-    member::Member,
-    ready::{free_port, wait_until},
-    require, snapshot,
-};
+use super::{Port, ask::ask, links::Links, member::Member, ready::wait_until, require, snapshot};
 
 /// How an ensemble's servers are started.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,9 +54,9 @@ pub struct ZooKeeperEnsemble {
 #[derive(Debug)]
 struct Server {
     process: Member,
-    client: SocketAddr,
-    quorum: SocketAddr,
-    election: SocketAddr,
+    client: Port,
+    quorum: Port,
+    election: Port,
     /// Where the others reach the two.
     ways: (SocketAddr, SocketAddr),
 }
@@ -82,20 +71,15 @@ impl ZooKeeperEnsemble {
     /// Starts so many servers with these settings.
     #[must_use]
     pub fn start_with(servers: usize, options: &ZooKeeperOptions) -> Self {
-        for _ in 0..10 {
-            // Another process can take a port between this and the start: then try the next.
-            let mut ensemble = Self::draw_up(servers, options);
-            // Of equals the last leads, unless it comes late.
-            let late = servers - usize::from(options.links && servers > 2);
-            let started = [0..late, late..servers].into_iter().all(|some| {
-                some.clone().for_each(|at| ensemble.start_again(at));
-                some.into_iter().all(|at| ensemble.is_ready(at))
-            });
-            if started {
-                return ensemble;
-            }
-        }
-        panic!("ZooKeeper does not start");
+        let mut ensemble = Self::draw_up(servers, options);
+        // Of equals the last leads, unless it comes late.
+        let late = servers - usize::from(options.links && servers > 2);
+        let started = [0..late, late..servers].into_iter().all(|some| {
+            some.clone().for_each(|at| ensemble.start_again(at));
+            some.into_iter().all(|at| ensemble.is_ready(at))
+        });
+        assert!(started, "ZooKeeper does not start");
+        ensemble
     }
 
     fn draw_up(servers: usize, options: &ZooKeeperOptions) -> Self {
@@ -110,17 +94,17 @@ impl ZooKeeperEnsemble {
 
     /// Adds servers up to this number, and writes the settings of all.
     fn configure(&mut self, servers: usize) {
-        let on_free_port = || SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
         let (links, options) = (&self.links, &self.options);
         let server = |at| {
-            let (quorum, election) = (on_free_port(), on_free_port());
+            let (quorum, election) = (Port::reserve(), Port::reserve());
             let way = |target| links.as_ref().map_or(target, |it| it.open(at, target));
+            let ways = (way(quorum.address()), way(election.address()));
             Server {
                 process: Member::new("zookeeper-", options.until_exit),
-                client: on_free_port(),
+                client: Port::reserve(),
                 quorum,
                 election,
-                ways: (way(quorum), way(election)),
+                ways,
             }
         };
         self.servers
@@ -159,13 +143,13 @@ impl ZooKeeperEnsemble {
 
     /// Where clients connect to, server by server.
     pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
-        self.servers.iter().map(|server| server.client)
+        self.servers.iter().map(|server| server.client.address())
     }
 
     /// Where clients of one server connect to.
     #[must_use]
     pub fn address(&self, server: usize) -> SocketAddr {
-        self.servers[server].client
+        self.servers[server].client.address()
     }
 
     /// For how long a server that is cut off from the others may go on answering its clients:
@@ -186,7 +170,7 @@ impl ZooKeeperEnsemble {
     ///
     /// No connection, or no answer within 2 s.
     pub fn ask(&self, server: usize, word: &str) -> io::Result<String> {
-        ask(self.servers[server].client, word.as_bytes())
+        ask(self.servers[server].client.address(), word.as_bytes())
     }
 
     /// Which server leads, once one says so; of one server: itself.
@@ -273,7 +257,7 @@ impl ZooKeeperEnsemble {
     #[must_use]
     pub fn is_ready(&self, server: usize) -> bool {
         let process = &self.servers[server].process;
-        process.wait_until(|| self.mode(server).is_some() && self.is_mine(server))
+        process.wait_until(|| self.mode(server).is_some())
     }
 
     /// `leader`, `follower` or `standalone`; none while it serves nobody.
@@ -283,17 +267,10 @@ impl ZooKeeperEnsemble {
         mode.map(str::to_owned)
     }
 
-    /// Another test's server may have the port.
-    fn is_mine(&self, server: usize) -> bool {
-        let folder = self.servers[server].process.folder();
-        let said = self.ask(server, "conf").unwrap_or_default();
-        said.contains(&folder.display().to_string())
-    }
-
     fn write_settings(&self, at: usize) {
         let (server, options) = (&self.servers[at], &self.options);
         let folder = server.process.folder();
-        let port = server.client.port();
+        let port = server.client.number();
         let mut lines = format!(
             "tickTime={}\ninitLimit={}\nsyncLimit={}\nminSessionTimeout={}\nmaxSessionTimeout={}\n\
              dataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\nmaxClientCnxns=0\n\
@@ -310,7 +287,7 @@ impl ZooKeeperEnsemble {
             for (to, other) in self.servers.iter().enumerate() {
                 // A server listens where its own settings have it.
                 let (quorum, election) = if to == at {
-                    (other.quorum, other.election)
+                    (other.quorum.address(), other.election.address())
                 } else {
                     other.ways
                 };

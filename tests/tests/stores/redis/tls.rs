@@ -1,9 +1,9 @@
 //! TLS: with the right certificate, and never without.
 
-use std::{net::TcpListener, time::Duration};
+use std::time::Duration;
 
 use leasehold::{Client, Error, ErrorKind};
-use leasehold_testkit::servers::{SentinelSet, redis::RedisServer};
+use leasehold_testkit::servers::{Port, SentinelSet, redis::RedisServer};
 use leasehold_tests::certificate::Certificate;
 
 use crate::common::{assert_error, cycle, hand_off};
@@ -13,6 +13,7 @@ struct Tls {
     server: RedisServer,
     port: u16,
     certificate: Certificate,
+    _reserved: Port,
 }
 
 impl Tls {
@@ -26,7 +27,8 @@ impl Tls {
             return None;
         }
         let certificate = Certificate::of(host);
-        let port = free_port();
+        let reserved = Port::with_cluster_bus();
+        let port = reserved.number();
         let file = |name: &str| certificate.file(name).display().to_string();
         let tls = [
             "--tls-port",
@@ -45,17 +47,13 @@ impl Tls {
             server,
             port,
             certificate,
+            _reserved: reserved,
         })
     }
 
     fn authorities(&self) -> String {
         self.certificate.authority()
     }
-}
-
-fn free_port() -> u16 {
-    let port = TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr());
-    port.expect("a free port").port()
 }
 
 async fn refused(url: &str) -> Error {
@@ -73,7 +71,8 @@ async fn tls_reaches_a_sentinel_and_the_primary_that_it_names() {
     let Some(tls) = Tls::start("localhost") else {
         return;
     };
-    let (port, ca, sentinel) = (tls.port, tls.authorities(), free_port());
+    let reserved = Port::reserve();
+    let (port, ca, sentinel) = (tls.port, tls.authorities(), reserved.number());
     let file = |name: &str| tls.certificate.file(name).display().to_string();
     let lines = [
         format!("tls-port {sentinel}"),
