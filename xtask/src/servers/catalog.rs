@@ -86,6 +86,13 @@ pub(super) const INTERPRETERS: &[Server] = &[
     },
 ];
 
+/// What builds the static binary and the Debian package.
+pub(super) const PACKAGING: Server = Server {
+    programs: &["musl-gcc", "dpkg-deb"],
+    debian: Some("musl-tools dpkg"),
+    conda: None,
+};
+
 /// What only the deep tier needs.
 pub(super) const DEEP: &[Server] = &[
     Server {
@@ -98,4 +105,5 @@ pub(super) const DEEP: &[Server] = &[
         debian: Some("chromium"),
         conda: None,
     },
+    PACKAGING,
 ];

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 
 pub(crate) use self::programs::find;
 use self::{
-    catalog::{DEEP, INTERPRETERS, SHORT, Server},
+    catalog::{DEEP, INTERPRETERS, PACKAGING, SHORT, Server},
     programs::missing_message,
 };
 use crate::workspace::{read, servers};
@@ -27,8 +27,16 @@ impl Missing {
 
     /// Whether Python or Node.js is among them.
     pub(crate) fn has_interpreter(&self) -> bool {
-        let is_missing = |it: &Server| self.0.iter().any(|other| other.programs == it.programs);
-        INTERPRETERS.iter().any(is_missing)
+        INTERPRETERS.iter().any(|it| self.has(it))
+    }
+
+    /// Whether `cargo xtask dist` needs one of them.
+    pub(crate) fn prevents_packaging(&self) -> bool {
+        self.has(&PACKAGING) || self.has_interpreter()
+    }
+
+    fn has(&self, server: &Server) -> bool {
+        self.0.iter().any(|it| it.programs == server.programs)
     }
 
     /// An error unless every server is installed.
@@ -45,12 +53,8 @@ impl Missing {
 
     #[cfg(test)]
     pub(crate) fn only(program: &str) -> Self {
-        Self(
-            SHORT
-                .iter()
-                .filter(|it| it.programs[0] == program)
-                .collect(),
-        )
+        let all = SHORT.iter().chain(INTERPRETERS).chain(DEEP);
+        Self(all.filter(|it| it.programs[0] == program).collect())
     }
 }
 
@@ -164,6 +168,13 @@ fn from_conda(package: &str, programs: &[&str]) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn packaging_is_skipped_only_without_its_tools() {
+        assert!(Missing::only("musl-gcc").prevents_packaging());
+        assert!(Missing::only("node").prevents_packaging());
+        assert!(!Missing::only("chromium").prevents_packaging());
+    }
 
     #[test]
     fn every_missing_server_is_an_error_that_says_how_to_install_it() {

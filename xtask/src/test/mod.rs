@@ -38,7 +38,13 @@ pub(crate) fn run(deep: bool) -> Result<()> {
     }
     if deep {
         released::build_cli()?;
-        dist::run()?;
+        if missing.prevents_packaging() {
+            println!(
+                "skipped: `cargo xtask dist`, which needs musl-gcc, dpkg-deb, Python and Node.js"
+            );
+        } else {
+            dist::run()?;
+        }
     }
     if !missing.has_interpreter() {
         bindings::prepare(false, deep)?;
