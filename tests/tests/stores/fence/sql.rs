@@ -60,7 +60,9 @@ const MARIADB: Dialect = Dialect {
     // Cuts short what is too long.
     loses: &["SET sql_mode = ''"],
     repeatable_read: "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
-    waiting: "SELECT count(*) FROM information_schema.innodb_trx WHERE trx_state = 'LOCK WAIT'",
+    // Not `innodb_trx`: it is a cache, refreshed only after 100 ms without a read.
+    waiting: "SELECT CAST(variable_value AS SIGNED) FROM information_schema.global_status \
+              WHERE variable_name = 'Innodb_row_lock_current_waits'",
     limit: "SELECT CAST(@@wait_timeout AS CHAR)",
 };
 
