@@ -170,7 +170,7 @@ fn the_local_store_is_named_to_those_who_watch_unless_they_chose_it() {
     let home = store.path().display();
     let run = "$LEASEHOLD run j -- echo ra''n";
     terminal.press(&format!(
-        "{run}; unset LEASEHOLD_URL; export XDG_STATE_HOME={home}\r"
+        "{run}; unset LEASEHOLD_URL; export HOME={home} XDG_STATE_HOME={home}\r"
     ));
     terminal.wait_for("ran");
     assert!(!terminal.text().contains("note: "), "{}", terminal.text());
