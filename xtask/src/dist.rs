@@ -117,6 +117,7 @@ fn check_package(dist: &Path, package: &Path) -> Result<()> {
     let mut first = Command::new(installed.join("usr/bin/leasehold"));
     first
         .env_remove("LEASEHOLD_URL")
+        .env_remove("HOME")
         .env("XDG_STATE_HOME", &installed);
     let said = read(first.args(["run", "demo", "--", "sh", "-c", "echo $LEASEHOLD_NAME"]))?;
     ensure!(said == "demo\n", "the installed program says {said:?}");

@@ -55,9 +55,7 @@ fn doctor_says_who_does_not_share_the_store() {
         (&store.url(), "temporary directory"),
     ] {
         let mut command = bare();
-        command
-            .env("HOME", store.path())
-            .env_remove("XDG_STATE_HOME");
+        command.env("HOME", store.path());
         let said = finish(
             command
                 .current_dir(store.path())

@@ -160,12 +160,8 @@ fn stores() {
             .args(["run", "j", "--", "true"]),
     );
     assert_eq!(refused(&said, 125).0, "LEASEHOLD_URL is set and empty");
-    let mut homeless = bare();
-    homeless
-        .env_remove("HOME")
-        .env_remove("XDG_STATE_HOME")
-        .args(["run", "j", "--", "true"]);
-    let (message, hint) = refused(&finish(&mut homeless), 125);
+    let homeless = finish(bare().args(["run", "j", "--", "true"]));
+    let (message, hint) = refused(&homeless, 125);
     assert!(message.contains("no state directory"), "{message}");
     assert!(hint.contains("--url file:PATH"), "{hint}");
 }

@@ -167,6 +167,8 @@ pub(crate) fn bare() -> Command {
             command.env_remove(variable);
         }
     }
+    // Without these, no test can open or detect the user's own default store.
+    command.env_remove("HOME").env_remove("XDG_STATE_HOME");
     command.env_remove("NO_COLOR").stdin(Stdio::null());
     command
 }

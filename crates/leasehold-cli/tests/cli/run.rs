@@ -316,8 +316,6 @@ fn max_hold_ends_the_command() {
 fn a_job_that_ran_well_prints_nothing() {
     let store = Store::new();
     let mut command = bare();
-    // A store in the real home directory would cause a warning.
-    command.env("HOME", store.path());
     command.env("XDG_STATE_HOME", store.path());
     let said = finish(command.args(["run", "j", "--", "true"]));
     assert_eq!((said.code(), said.stderr.as_str()), (0, ""));

@@ -36,6 +36,7 @@ impl Terminal {
         let shell = Command::new("setsid")
             .args(["env", "--default-signal=INT,QUIT", "sh", "-c", &script])
             .env("LEASEHOLD_URL", store.url())
+            .env("HOME", store.path())
             .env("PS1", "ready> ")
             .env("LEASEHOLD", env!("CARGO_BIN_EXE_leasehold"))
             .env_remove("ENV")
@@ -170,7 +171,7 @@ fn the_local_store_is_named_to_those_who_watch_unless_they_chose_it() {
     let home = store.path().display();
     let run = "$LEASEHOLD run j -- echo ra''n";
     terminal.press(&format!(
-        "{run}; unset LEASEHOLD_URL; export HOME={home} XDG_STATE_HOME={home}\r"
+        "{run}; unset LEASEHOLD_URL; export XDG_STATE_HOME={home}\r"
     ));
     terminal.wait_for("ran");
     assert!(!terminal.text().contains("note: "), "{}", terminal.text());
