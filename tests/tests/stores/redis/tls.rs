@@ -11,9 +11,8 @@ use crate::common::{assert_error, cycle, hand_off};
 /// A server that speaks TLS on a port of its own, with a certificate for `host`.
 struct Tls {
     server: RedisServer,
-    port: u16,
+    port: Port,
     certificate: Certificate,
-    _reserved: Port,
 }
 
 impl Tls {
@@ -27,12 +26,11 @@ impl Tls {
             return None;
         }
         let certificate = Certificate::of(host);
-        let reserved = Port::with_cluster_bus();
-        let port = reserved.number();
+        let port = Port::with_cluster_bus();
         let file = |name: &str| certificate.file(name).display().to_string();
         let tls = [
             "--tls-port",
-            &port.to_string(),
+            &port.number().to_string(),
             "--tls-cert-file",
             &file("server.pem"),
             "--tls-key-file",
@@ -47,7 +45,6 @@ impl Tls {
             server,
             port,
             certificate,
-            _reserved: reserved,
         })
     }
 
@@ -72,7 +69,7 @@ async fn tls_reaches_a_sentinel_and_the_primary_that_it_names() {
         return;
     };
     let reserved = Port::reserve();
-    let (port, ca, sentinel) = (tls.port, tls.authorities(), reserved.number());
+    let (port, ca, sentinel) = (tls.port.number(), tls.authorities(), reserved.number());
     let file = |name: &str| tls.certificate.file(name).display().to_string();
     let lines = [
         format!("tls-port {sentinel}"),
@@ -96,7 +93,7 @@ async fn tls_reaches_the_members_of_a_cluster() {
         return;
     };
     tls.server.cli(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
-    let (port, ca) = (tls.port, tls.authorities());
+    let (port, ca) = (tls.port.number(), tls.authorities());
     let url = format!("rediss-cluster://localhost:{port}?ca={ca}");
     let client = Client::connect(&url).await.expect("trusted");
     // It serves two seconds after its start at the earliest.
@@ -110,7 +107,7 @@ async fn tls_carries_locks_and_pushes() {
         return;
     };
     for protocol in [2, 3] {
-        let (port, ca) = (tls.port, tls.authorities());
+        let (port, ca) = (tls.port.number(), tls.authorities());
         let url = format!("rediss://localhost:{port}?resp={protocol}&ca={ca}");
         let connect = async || Client::connect(&url).await.expect("trusted");
         hand_off(&connect().await, &connect().await).await;
@@ -123,7 +120,7 @@ async fn b19_a_certificate_that_is_not_trusted_or_of_another_host_is_refused() {
     let Some(tls) = Tls::start("elsewhere.example") else {
         return;
     };
-    let (port, ca) = (tls.port, tls.authorities());
+    let (port, ca) = (tls.port.number(), tls.authorities());
     let unknown = refused(&format!("rediss://localhost:{port}")).await;
     assert_eq!(unknown.kind(), ErrorKind::Unavailable, "{unknown}");
     let other = refused(&format!("rediss://localhost:{port}?ca={ca}")).await;
@@ -137,7 +134,7 @@ async fn plain_text_and_tls_do_not_meet() {
     let Some(tls) = Tls::start("localhost") else {
         return;
     };
-    let plain = refused(&format!("redis://localhost:{}", tls.port)).await;
+    let plain = refused(&format!("redis://localhost:{}", tls.port.number())).await;
     assert_eq!(plain.kind(), ErrorKind::Unavailable, "{plain}");
     let url = tls.server.url().replace("redis://", "rediss://");
     let encrypted = refused(&format!("{url}?ca={}", tls.authorities())).await;
