@@ -1,7 +1,9 @@
 //! A server with the API of Amazon S3: SeaweedFS.
 
 use std::{
+    iter,
     net::SocketAddr,
+    path::PathBuf,
     process::Child,
     time::{Duration, Instant},
 };
@@ -51,15 +53,17 @@ impl S3Server {
         let mut sockets = Vec::new();
         // It is several servers in one process, and each listens for HTTP and for gRPC.
         let ports = ["master", "volume", "filer", "s3"].map(|part| {
-            let [http, grpc] = [Port::reserve(), Port::reserve()];
+            let http = Port::reserve();
+            let grpc = grpc_port(part, iter::repeat_with(Port::reserve));
             arguments.push(format!("-{part}.port={}", http.number()));
             arguments.push(format!("-{part}.port.grpc={}", grpc.number()));
-            // No option moves these.
-            sockets.push(format!("/tmp/seaweedfs-{part}-grpc-{}.sock", grpc.number()));
+            sockets.push(socket_path(part, &grpc));
             [http, grpc]
         });
         let [.., [s3, _]] = &ports;
         let address = s3.address();
+        // Before the start, which may fail or be interrupted.
+        let remover = home::remover(&sockets);
         let process = Leash::start(&program, &arguments, folder.path());
         let started = wait_until(|| !process.is_alive() || is_ready(address)) && process.is_alive();
         assert!(started, "weed does not start");
@@ -67,7 +71,7 @@ impl S3Server {
             address,
             _process: process,
             _folder: folder,
-            _sockets: home::remover(&sockets),
+            _sockets: remover,
             _ports: ports,
         }
     }
@@ -89,6 +93,17 @@ impl S3Server {
     pub fn address(&self) -> SocketAddr {
         self.address
     }
+}
+
+/// The Unix socket that SeaweedFS derives from a gRPC port. No option moves it.
+fn socket_path(part: &str, port: &Port) -> PathBuf {
+    format!("/tmp/seaweedfs-{part}-grpc-{}.sock", port.number()).into()
+}
+
+/// The first candidate without a stale socket. SeaweedFS hangs on one that belongs to another user.
+fn grpc_port(part: &str, candidates: impl IntoIterator<Item = Port>) -> Port {
+    let unused = |port: &Port| !socket_path(part, port).exists();
+    candidates.into_iter().find(unused).expect("a free port")
 }
 
 /// Makes the bucket, and writes into it: only then every part is there. Writes need a body to
@@ -114,5 +129,15 @@ mod tests {
     fn a_server_starts_and_stops() {
         let server = S3Server::start();
         assert!(server.url("x").contains("127.0.0.1"));
+    }
+
+    #[test]
+    fn a_port_with_a_stale_socket_is_skipped() {
+        let part = format!("test-{}", std::process::id());
+        let [stale, free] = [Port::reserve(), Port::reserve()];
+        let socket = tempfile::TempPath::try_from_path(socket_path(&part, &stale)).unwrap();
+        std::fs::write(&socket, "").unwrap();
+        let expected = free.number();
+        assert_eq!(grpc_port(&part, [stale, free]).number(), expected);
     }
 }
