@@ -5,7 +5,7 @@ use std::{
     fs,
     io::{BufRead, BufReader},
     os::unix::process::CommandExt,
-    path::Path,
+    path::{Path, PathBuf},
     process::{Child, ChildStdin, Command, Stdio},
 };
 
@@ -21,7 +21,7 @@ use super::ready::wait_until;
 ///
 /// The kernel tells a group that its parent left, and that one of it is stopped, by SIGHUP.
 const KEEPER: &str =
-    r#"trap '' HUP; "$@" </dev/null >/dev/null 2>&1 & echo $!; read _; kill -9 $!; wait $!"#;
+    r#"trap '' HUP; "$@" </dev/null >>server.log 2>&1 & echo $!; read _; kill -9 $!; wait $!"#;
 
 /// A process that is killed when this is dropped.
 #[derive(Debug)]
@@ -30,6 +30,7 @@ pub(super) struct Leash {
     /// Held open for as long as the child is to live.
     hold: Option<ChildStdin>,
     pid: Pid,
+    log: PathBuf,
 }
 
 impl Leash {
@@ -53,7 +54,35 @@ impl Leash {
             .read_line(&mut line)
             .expect("the shell tells the process id");
         let pid = Pid::from_raw(line.trim().parse().expect("a process id"));
-        Self { keeper, hold, pid }
+        let log = folder.join("server.log");
+        Self {
+            keeper,
+            hold,
+            pid,
+            log,
+        }
+    }
+
+    /// Polls until `ready`. Prints the log and returns `false` on exit or timeout.
+    pub(super) fn wait_until(&self, mut ready: impl FnMut() -> bool) -> bool {
+        let is_ready = wait_until(|| !self.is_alive() || ready()) && self.is_alive();
+        if !is_ready {
+            self.print_log();
+        }
+        is_ready
+    }
+
+    /// Prints the end of the log, which is deleted with the server's folder.
+    #[expect(clippy::print_stderr, reason = "the test harness shows it on failure")]
+    pub(super) fn print_log(&self) {
+        eprintln!("the server's log ends with:\n{}", self.log_tail());
+    }
+
+    fn log_tail(&self) -> String {
+        let log = fs::read(&self.log).unwrap_or_default();
+        let log = String::from_utf8_lossy(&log);
+        let lines: Vec<&str> = log.lines().collect();
+        lines[lines.len().saturating_sub(30)..].join("\n")
     }
 
     pub(super) fn pid(&self) -> i32 {
@@ -107,11 +136,23 @@ mod tests {
     #[test]
     fn a_paused_process_does_nothing_more() {
         let busy = ["-c", "while :; do :; done"];
-        let busy = Leash::start("/bin/sh".as_ref(), &busy, "/".as_ref());
+        let folder = tempfile::tempdir().unwrap();
+        let busy = Leash::start("/bin/sh".as_ref(), &busy, folder.path());
         for _ in 0..50 {
             busy.pause();
             assert_eq!(busy.threads(), ["T"]);
             busy.resume();
         }
+    }
+
+    #[test]
+    fn a_failed_start_keeps_the_end_of_its_output() {
+        let folder = tempfile::tempdir().unwrap();
+        let script = ["-c", "seq 100; echo bad option >&2"];
+        let failed = Leash::start("/bin/sh".as_ref(), &script, folder.path());
+        assert!(!failed.wait_until(|| false));
+        let tail = failed.log_tail();
+        assert!(tail.starts_with("72\n"), "{tail}");
+        assert!(tail.ends_with("100\nbad option"), "{tail}");
     }
 }

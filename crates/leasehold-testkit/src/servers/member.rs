@@ -4,7 +4,7 @@ use std::path::Path;
 
 use tempfile::TempDir;
 
-use super::{home, leash::Leash, ready::wait_until};
+use super::{home, leash::Leash};
 
 /// A process with a folder and the words that start it, again and again.
 #[derive(Debug)]
@@ -49,12 +49,8 @@ impl Member {
     }
 
     /// Asks until the answer is yes; `false` if the process ended instead, or after a minute.
-    pub(super) fn wait_until(&self, mut ready: impl FnMut() -> bool) -> bool {
-        wait_until(|| !self.is_alive() || ready()) && self.is_alive()
-    }
-
-    pub(super) fn is_alive(&self) -> bool {
-        self.process.as_ref().is_some_and(Leash::is_alive)
+    pub(super) fn wait_until(&self, ready: impl FnMut() -> bool) -> bool {
+        self.process.as_ref().is_some_and(|it| it.wait_until(ready))
     }
 
     /// Stops the process where it stands; connections stay open and silent.

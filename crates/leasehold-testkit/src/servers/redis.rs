@@ -167,6 +167,7 @@ impl RedisServer {
             }
             thread::sleep(Duration::from_millis(5));
         }
+        process.print_log();
         false
     }
 }

@@ -10,7 +10,7 @@ use std::{
 
 use tempfile::TempDir;
 
-use super::{Port, ask::http, home, leash::Leash, ready::wait_until, require};
+use super::{Port, ask::http, home, leash::Leash, require};
 
 /// A server of this test's own, with one bucket `locks` that needs no credentials.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl S3Server {
         // Before the start, which may fail or be interrupted.
         let remover = home::remover(&sockets);
         let process = Leash::start(&program, &arguments, folder.path());
-        let started = wait_until(|| !process.is_alive() || is_ready(address)) && process.is_alive();
+        let started = process.wait_until(|| is_ready(address));
         assert!(started, "weed does not start");
         Self {
             address,
