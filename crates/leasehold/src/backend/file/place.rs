@@ -103,7 +103,8 @@ fn settle(path: &Path) -> Result<(PathBuf, Option<Metadata>), Failure> {
             Ok((found, Some(kind)))
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            if fs::symlink_metadata(path).is_ok() {
+            // Another process may have created the database since.
+            if path.is_symlink() {
                 return Err(Failure::invalid(format!(
                     "{} is a dangling symbolic link",
                     path.display()
@@ -232,6 +233,18 @@ mod tests {
             assert!(failure.hint().is_some());
         }
         assert!(judge(0xef53, Path::new("/")).is_ok());
+    }
+
+    #[test]
+    fn a_database_that_appears_during_the_lookup_is_accepted() {
+        let directory = tempfile::tempdir().unwrap();
+        for round in 0..300 {
+            let path = directory.path().join(round.to_string());
+            std::thread::scope(|scope| {
+                scope.spawn(|| fs::write(&path, "").unwrap());
+                while settle(&path).unwrap().1.is_none() {}
+            });
+        }
     }
 
     #[test]
