@@ -3,12 +3,13 @@
 use std::{
     io::{BufRead, BufReader, Write},
     net::TcpStream,
+    ops::Range,
     thread::{self, JoinHandle},
 };
 
 use leasehold::{backend::Owner, clock::Clock};
 use leasehold_testkit::{
-    history::{Record, What},
+    history::{Record, Served, What},
     servers::RedisServer,
 };
 
@@ -24,6 +25,8 @@ pub struct Monitor(JoinHandle<Vec<Record>>);
 #[derive(Debug)]
 struct Step {
     micros: u64,
+    /// The times of the command and of the last one that its script gave.
+    span: Range<u64>,
     words: Vec<String>,
     inner: Vec<Vec<String>>,
 }
@@ -67,16 +70,20 @@ fn records(lines: impl Iterator<Item = String>) -> Vec<Record> {
             if words[0] == "TIME" && step.inner.iter().all(|it| it[0] != "TIME") {
                 step.micros = micros;
             }
+            step.span.end = micros;
             step.inner.push(words);
             continue;
         }
         let is_last = words == ["ECHO", LAST];
         let next = Step {
             micros,
+            span: micros..micros,
             words,
             inner: Vec::new(),
         };
-        for served in step.replace(next).iter().flat_map(scripts::served) {
+        let done = step.replace(next);
+        records.extend(done.as_ref().and_then(|done| stall(done, apart)));
+        for served in done.iter().flat_map(scripts::served) {
             let label = Owner::parse(&served.owner).expect("an owner").label();
             let (process, op) = label.split_once('/').unwrap_or(("-", "0"));
             records.push(Record {
@@ -93,6 +100,18 @@ fn records(lines: impl Iterator<Item = String>) -> Vec<Record> {
     records
 }
 
+/// A record of a step that ran long, as when the server is preempted. A script reads the clock at
+/// its start, for `TIME` and for each relative expiry, so those readings then differ.
+fn stall(step: &Step, apart: u64) -> Option<Record> {
+    let by = step.span.end.saturating_sub(step.span.start) * 1000;
+    (by >= 500_000).then(|| Record {
+        at: step.micros * 1000 - apart,
+        process: Served::SERVER.into(),
+        op: 0,
+        what: What::Slept { by },
+    })
+}
+
 /// The time in microseconds, whether a script gave the command, and its words.
 fn read(line: &str) -> Option<(u64, bool, Vec<String>)> {
     let (time, rest) = line.strip_prefix('+')?.split_once(" [")?;
@@ -103,4 +122,26 @@ fn read(line: &str) -> Option<(u64, bool, Vec<String>)> {
     let words = words.strip_prefix('"')?.strip_suffix('"')?.split("\" \"");
     let words = words.map(str::to_owned).collect();
     Some((micros, whose.ends_with(" lua"), words))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_slow_script_is_recorded_as_a_stall() {
+        let second = Clock::system().wall_micros() / 1_000_000;
+        let lines = [
+            (0, "client", "EVAL"),
+            (100, "lua", "TIME"),
+            (7000, "lua", "SET"),
+            (50_000, "client", "EVAL"),
+            (50_100, "lua", "TIME"),
+            (90_000, "client", "PING"),
+        ];
+        let line = |(micros, whose, word)| format!("+{second}.{micros:06} [0 {whose}] \"{word}\"");
+        let records = records(lines.map(line).into_iter());
+        let found: Vec<_> = records.into_iter().map(|it| it.what).collect();
+        assert_eq!(found, [What::Slept { by: 7_000_000 }]);
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    iter,
     time::Duration,
 };
 
@@ -18,15 +19,22 @@ const BLUR: Duration = Duration::from_millis(3);
 
 pub(super) fn replay(records: &[Record], found: &mut Vec<Violation>) {
     let mut locks: BTreeMap<&str, Option<Lock>> = BTreeMap::new();
+    let mut stalls = BTreeMap::new();
     for record in records {
+        if let What::Slept { by } = record.what
+            && record.process == Served::SERVER
+        {
+            stalls.insert(record.at, Duration::from_nanos(by));
+        }
         let What::Served(served) = &record.what else {
             continue;
         };
+        let stall = stalls.get(&record.at).copied().unwrap_or_default();
         let known = locks
             .entry(&served.name)
             .or_insert_with(|| Some(Lock::default()));
         let Some(lock) = known else { continue };
-        if let Err(wrong) = lock.serve(served) {
+        if let Err(wrong) = lock.serve(served, stall) {
             found.push(Violation {
                 check: Check::Store,
                 seen: format!("{wrong}\nat {record:?}\nwhere there was {lock:?}"),
@@ -46,6 +54,8 @@ struct Lock {
     mute: BTreeSet<Owner>,
     /// When the queue's keys expire. That drops all waiters, more than one call would.
     queue_expires: Option<Instant>,
+    /// By how much earlier steps may have shifted deadlines, and when the last of those passes.
+    errors: Vec<(Duration, Instant)>,
 }
 
 /// What can be seen of a step.
@@ -57,7 +67,8 @@ struct Outcome {
 }
 
 impl Lock {
-    fn serve(&mut self, served: &Served) -> Result<(), String> {
+    /// Checks one step, whose clock readings were up to `stall` apart.
+    fn serve(&mut self, served: &Served, stall: Duration) -> Result<(), String> {
         if let Some(token) = served.token {
             if token <= self.last_token {
                 return Err(format!("{token} is not above the last fencing token"));
@@ -71,18 +82,31 @@ impl Lock {
         };
         let at = Instant::from_nanos(served.micros * 1000);
         let mut expected = None;
+        self.errors.retain(|(_, until)| *until >= at.before(stall));
+        let earlier = self.errors.iter().map(|(error, _)| *error).max();
         // Something may end just then.
-        for now in [at, at.before(BLUR), at.after(BLUR)] {
+        for now in around(at, BLUR + stall + earlier.unwrap_or_default()) {
             let mut next = self.clone();
             next.expire_queue(now);
             let outcome = next.step(served, now)?;
             if outcome == seen {
                 *self = next;
+                self.note_error(stall + (now.max(at) - now.min(at)));
                 return Ok(());
             }
             expected.get_or_insert(outcome);
         }
         Err(format!("expected {expected:?}"))
+    }
+
+    fn note_error(&mut self, error: Duration) {
+        let leases = self.entry.members.iter().map(|it| it.expires);
+        let waits = self.entry.queue.iter().map(|it| it.alive_until);
+        if let Some(last) = leases.chain(waits).chain(self.queue_expires).max()
+            && !error.is_zero()
+        {
+            self.errors.push((error, last.after(error + BLUR)));
+        }
     }
 
     fn expire_queue(&mut self, now: Instant) {
@@ -161,6 +185,13 @@ impl Lock {
             lengthened,
         })
     }
+}
+
+/// The times within `tolerance` of `at`, a millisecond apart and nearest first.
+fn around(at: Instant, tolerance: Duration) -> impl Iterator<Item = Instant> {
+    let offsets = (1..).map(Duration::from_millis);
+    let offsets = offsets.take_while(move |offset| *offset <= tolerance);
+    iter::once(at).chain(offsets.flat_map(move |offset| [at.before(offset), at.after(offset)]))
 }
 
 /// A renewal on the server serves nobody: those that wait for what has ended ask by themselves.

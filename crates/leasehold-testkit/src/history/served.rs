@@ -31,3 +31,9 @@ pub struct Served {
     /// A lease was made longer.
     pub lengthened: bool,
 }
+
+impl Served {
+    /// The process of a [`Slept`](super::What::Slept) record that says how long a slow request ran.
+    /// It precedes the request's records and has their time.
+    pub const SERVER: &str = "server";
+}

@@ -133,3 +133,38 @@ fn a_long_queue_expires_as_a_whole_and_not_early() {
     };
     assert_eq!([violations(1090), violations(1110)], [1, 0]);
 }
+
+/// `record`, after the note that the server took `millis` for it.
+fn stalled(record: Record, millis: u64) -> Vec<Record> {
+    let stall = Record {
+        at: record.at,
+        process: Served::SERVER.into(),
+        op: 0,
+        what: What::Slept {
+            by: millis * 1_000_000,
+        },
+    };
+    vec![stall, record]
+}
+
+#[test]
+fn a_lease_may_be_off_by_as_much_as_the_server_stalled() {
+    // The lease ends at 1100 ms, but the second client is refused later.
+    let violations = |stalls: [u64; 2], refused_at_ms| {
+        let grant = stalled(acquire(1, 1000, true), stalls[0]);
+        let refusal = stalled(acquire(2, refused_at_ms, false), stalls[1]);
+        checker::replay(&[grant, refusal].concat()).len()
+    };
+    assert_eq!(violations([0, 0], 1106), 1);
+    for stalls in [[8, 0], [0, 8], [4, 4]] {
+        let found = [violations(stalls, 1109), violations(stalls, 1113)];
+        assert_eq!(found, [0, 1], "{stalls:?}");
+    }
+}
+
+#[test]
+fn a_stall_excuses_nothing_after_its_lease() {
+    let later = vec![acquire(2, 2000, true), acquire(3, 2106, false)];
+    let records = [stalled(acquire(1, 1000, true), 8), later].concat();
+    assert_eq!(checker::replay(&records).len(), 1);
+}
