@@ -3,7 +3,6 @@
 use std::{
     io::{BufRead, BufReader, Write},
     net::TcpStream,
-    ops::Range,
     thread::{self, JoinHandle},
 };
 
@@ -25,8 +24,8 @@ pub struct Monitor(JoinHandle<Vec<Record>>);
 #[derive(Debug)]
 struct Step {
     micros: u64,
-    /// The times of the command and of the last one that its script gave.
-    span: Range<u64>,
+    /// The time of the last command that its script gave.
+    end_micros: u64,
     words: Vec<String>,
     inner: Vec<Vec<String>>,
 }
@@ -67,17 +66,14 @@ fn records(lines: impl Iterator<Item = String>) -> Vec<Record> {
     for line in lines {
         let (micros, is_inner, words) = read(&line).unwrap_or_else(|| panic!("{line}"));
         if let (true, Some(step)) = (is_inner, &mut step) {
-            if words[0] == "TIME" && step.inner.iter().all(|it| it[0] != "TIME") {
-                step.micros = micros;
-            }
-            step.span.end = micros;
+            step.end_micros = micros;
             step.inner.push(words);
             continue;
         }
         let is_last = words == ["ECHO", LAST];
         let next = Step {
             micros,
-            span: micros..micros,
+            end_micros: micros,
             words,
             inner: Vec::new(),
         };
@@ -103,7 +99,7 @@ fn records(lines: impl Iterator<Item = String>) -> Vec<Record> {
 /// A record of a step that ran long, as when the server is preempted. A script reads the clock at
 /// its start, for `TIME` and for each relative expiry, so those readings then differ.
 fn stall(step: &Step, apart: u64) -> Option<Record> {
-    let by = step.span.end.saturating_sub(step.span.start) * 1000;
+    let by = step.end_micros.saturating_sub(step.micros) * 1000;
     (by >= 500_000).then(|| Record {
         at: step.micros * 1000 - apart,
         process: Served::SERVER.into(),

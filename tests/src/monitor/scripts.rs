@@ -211,7 +211,7 @@ mod tests {
             let inner = [["PUBSUB", "NUMSUB", "to:c"], ["PUBLISH", "to:c", news]];
             let step = Step {
                 micros: 0,
-                span: 0..0,
+                end_micros: 0,
                 words: Vec::new(),
                 inner: inner.map(|it| it.map(String::from).into()).into(),
             };

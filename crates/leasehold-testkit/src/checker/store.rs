@@ -54,8 +54,8 @@ struct Lock {
     mute: BTreeSet<Owner>,
     /// When the queue's keys expire. That drops all waiters, more than one call would.
     queue_expires: Option<Instant>,
-    /// By how much earlier steps may have shifted deadlines, and when the last of those passes.
-    errors: Vec<(Duration, Instant)>,
+    /// By how much stalls may have postponed deadlines, and when the last of those passes.
+    delays: Vec<(Duration, Instant)>,
 }
 
 /// What can be seen of a step.
@@ -67,7 +67,7 @@ struct Outcome {
 }
 
 impl Lock {
-    /// Checks one step, whose clock readings were up to `stall` apart.
+    /// Checks one step, which read the clock at any time up to `stall` after its start.
     fn serve(&mut self, served: &Served, stall: Duration) -> Result<(), String> {
         if let Some(token) = served.token {
             if token <= self.last_token {
@@ -82,16 +82,17 @@ impl Lock {
         };
         let at = Instant::from_nanos(served.micros * 1000);
         let mut expected = None;
-        self.errors.retain(|(_, until)| *until >= at.before(stall));
-        let earlier = self.errors.iter().map(|(error, _)| *error).max();
-        // Something may end just then.
-        for now in around(at, BLUR + stall + earlier.unwrap_or_default()) {
+        self.delays.retain(|(_, until)| *until >= at);
+        let delay = self.delays.iter().map(|(delay, _)| *delay).max();
+        // Something may end just then. A postponed deadline looks like an earlier step.
+        for now in around(at, BLUR + delay.unwrap_or_default(), BLUR + stall) {
             let mut next = self.clone();
             next.expire_queue(now);
             let outcome = next.step(served, now)?;
             if outcome == seen {
                 *self = next;
-                self.note_error(stall + (now.max(at) - now.min(at)));
+                // A step that is replayed early also sets its own deadlines early.
+                self.note_delay(stall + (at.before(BLUR) - now));
                 return Ok(());
             }
             expected.get_or_insert(outcome);
@@ -99,13 +100,13 @@ impl Lock {
         Err(format!("expected {expected:?}"))
     }
 
-    fn note_error(&mut self, error: Duration) {
+    fn note_delay(&mut self, delay: Duration) {
         let leases = self.entry.members.iter().map(|it| it.expires);
         let waits = self.entry.queue.iter().map(|it| it.alive_until);
         if let Some(last) = leases.chain(waits).chain(self.queue_expires).max()
-            && !error.is_zero()
+            && !delay.is_zero()
         {
-            self.errors.push((error, last.after(error + BLUR)));
+            self.delays.push((delay, last.after(delay + BLUR)));
         }
     }
 
@@ -187,11 +188,13 @@ impl Lock {
     }
 }
 
-/// The times within `tolerance` of `at`, a millisecond apart and nearest first.
-fn around(at: Instant, tolerance: Duration) -> impl Iterator<Item = Instant> {
+/// The times from `before` before `at` to `after` after it, a millisecond apart and nearest first.
+fn around(at: Instant, before: Duration, after: Duration) -> impl Iterator<Item = Instant> {
     let offsets = (1..).map(Duration::from_millis);
-    let offsets = offsets.take_while(move |offset| *offset <= tolerance);
-    iter::once(at).chain(offsets.flat_map(move |offset| [at.before(offset), at.after(offset)]))
+    let offsets = offsets.take_while(move |offset| *offset <= before.max(after));
+    let times = offsets.flat_map(move |offset| [at.before(offset), at.after(offset)]);
+    let allowed = at.before(before)..=at.after(after);
+    iter::once(at).chain(times.filter(move |time| allowed.contains(time)))
 }
 
 /// A renewal on the server serves nobody: those that wait for what has ended ask by themselves.

@@ -147,24 +147,36 @@ fn stalled(record: Record, millis: u64) -> Vec<Record> {
     vec![stall, record]
 }
 
-#[test]
-fn a_lease_may_be_off_by_as_much_as_the_server_stalled() {
-    // The lease ends at 1100 ms, but the second client is refused later.
-    let violations = |stalls: [u64; 2], refused_at_ms| {
-        let grant = stalled(acquire(1, 1000, true), stalls[0]);
-        let refusal = stalled(acquire(2, refused_at_ms, false), stalls[1]);
-        checker::replay(&[grant, refusal].concat()).len()
-    };
-    assert_eq!(violations([0, 0], 1106), 1);
-    for stalls in [[8, 0], [0, 8], [4, 4]] {
-        let found = [violations(stalls, 1109), violations(stalls, 1113)];
-        assert_eq!(found, [0, 1], "{stalls:?}");
-    }
+/// The number of violations after a grant that stalled for `millis`. Its lease ends at 1100 ms.
+fn violations_after_grant(millis: u64, later: Vec<Record>) -> usize {
+    checker::replay(&[stalled(acquire(1, 1000, true), millis), later].concat()).len()
 }
 
 #[test]
-fn a_stall_excuses_nothing_after_its_lease() {
+fn a_stalled_grant_may_last_that_much_longer_but_never_shorter() {
+    let refused = |stall, at| violations_after_grant(stall, vec![acquire(2, at, false)]);
+    let found = [refused(0, 1106), refused(8, 1109), refused(8, 1113)];
+    assert_eq!(found, [1, 0, 1]);
+    assert_eq!(violations_after_grant(50, vec![acquire(2, 1095, true)]), 1);
+}
+
+#[test]
+fn a_stalled_request_may_see_a_lease_end_meanwhile() {
+    let found = |at, is_granted| violations_after_grant(0, stalled(acquire(2, at, is_granted), 8));
+    let found = [found(1092, true), found(1088, true), found(1106, false)];
+    assert_eq!(found, [0, 1, 1]);
+}
+
+#[test]
+fn a_stall_excuses_nothing_after_its_deadlines() {
     let later = vec![acquire(2, 2000, true), acquire(3, 2106, false)];
-    let records = [stalled(acquire(1, 1000, true), 8), later].concat();
-    assert_eq!(checker::replay(&records).len(), 1);
+    assert_eq!(violations_after_grant(8, later), 1);
+}
+
+#[test]
+fn the_tolerance_does_not_accumulate() {
+    for (stall, last) in [(0, 1104), (8, 1112)] {
+        let refusals = (1100..=last).map(|at| acquire(at, at, false)).collect();
+        assert_eq!(violations_after_grant(stall, refusals), 1, "{stall}");
+    }
 }
