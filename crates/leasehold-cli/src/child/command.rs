@@ -316,6 +316,9 @@ impl Command {
         if self.guard.is_none() && !self.is_gone {
             let _ = self.family.urge();
             self.is_gone = self.family.is_gone();
+        } else if self.exit.is_some() {
+            // Forgets the command's ids before they are reused, in case the guard process is killed.
+            self.look();
         }
     }
 
@@ -335,7 +338,8 @@ impl Command {
         match &self.guard {
             Some(guard) => {
                 let is_silent = !guard.unconfirmed.is_empty();
-                is_silent.then_some(Duration::from_millis(5))
+                let after_exit = self.exit.and_then(|_| self.family.pause());
+                is_silent.then_some(Duration::from_millis(5)).or(after_exit)
             }
             None => self.family.pause(),
         }

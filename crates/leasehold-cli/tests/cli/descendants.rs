@@ -260,6 +260,35 @@ fn what_the_command_leaves_behind_is_named_and_waited_for() {
     assert!(!store.is_held("j"));
 }
 
+#[test]
+#[ignore = "deep: waits for the note about what the command left behind"]
+fn a_process_that_reuses_the_id_of_the_command_is_not_signalled() {
+    // In a PID namespace the next id can be chosen. `ps` competes for it, hence the loop.
+    const SCRIPT: &str = r#"
+        mount -t proc proc /proc || exit
+        "$0" run j -- sh -c 'echo $$ $PPID > ids; timeout 1h sleep 600 & sleep 3' 2> log &
+        wrapper=$!
+        until grep -qs "holding the lock" log; do sleep 0.05; done
+        read leader guard < ids
+        until [ $! = $leader ]; do
+            echo $((leader - 1)) > /proc/sys/kernel/ns_last_pid
+            sleep 600 &
+        done
+        kill -KILL $guard; wait $wrapper
+        kill -USR1 $leader; wait $leader; kill -l $?"#;
+    let store = Store::new();
+    let mut command = store.in_pid_namespace("unshare");
+    command.args([
+        "--mount",
+        "sh",
+        "-c",
+        SCRIPT,
+        env!("CARGO_BIN_EXE_leasehold"),
+    ]);
+    let said = Running::start(command.current_dir(store.path())).end();
+    assert_eq!(said.stdout, "USR1\n", "{}", said.stderr);
+}
+
 /// Their parent exits on TERM, and they do not.
 #[test]
 fn descendants_outside_the_group_end_though_their_parent_ends_first() {

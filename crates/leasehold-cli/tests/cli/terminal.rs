@@ -156,6 +156,18 @@ fn what_the_command_leaves_behind_in_its_job_is_waited_for() {
 }
 
 #[test]
+fn the_rest_of_a_pipeline_does_not_hold_the_lock_after_its_shell_has_exited() {
+    let store = Store::new();
+    let mut terminal = Terminal::new(&store);
+    let pipeline = format!("$LEASEHOLD run j -- sh -c \"{}\" | cat &", store.script());
+    terminal.press(&format!("bash --norc -ic '{pipeline}'; echo status $?\n"));
+    terminal.wait_for("status 0");
+    store.wait_begun();
+    store.let_end();
+    wait_until("the lock is free", || !store.is_held("j"));
+}
+
+#[test]
 fn an_interrupt_from_a_script_in_the_foreground_is_forwarded() {
     let (store, marker) = (Store::new(), Marker::new());
     let mut terminal = Terminal::new(&store);

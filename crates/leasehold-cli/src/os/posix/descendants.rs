@@ -27,6 +27,9 @@ use crate::{
 /// How often to scan while the command is being ended, and how long an overdue kill waits for a scan.
 const SCAN_PERIOD: Duration = Duration::from_millis(100);
 
+/// The column of `ps` with a process's start time.
+const START: &str = "lstart=";
+
 /// The descendants of a command.
 #[derive(Debug)]
 pub(crate) struct Descendants {
@@ -39,6 +42,8 @@ pub(crate) struct Descendants {
     /// The wrapper's group, if it leads a job that the command shares: its orphans are taken for
     /// the command's. In a script's group they could be anybody's.
     job: Option<Pid>,
+    /// The job's members from before the command started: the rest of the wrapper's pipeline.
+    neighbours: HashMap<Pid, Process>,
     wrapper: Pid,
     /// The caller's session, if processes that leave it may stay.
     session: Option<Pid>,
@@ -58,11 +63,16 @@ pub(crate) struct Descendants {
 impl Descendants {
     /// `wrapper` is this process or its parent.
     pub(crate) fn new(wrapper: Pid) -> io::Result<Self> {
+        let leads_job = getpgrp() == wrapper;
+        let before = leads_job.then(|| table(START, Instant::MAX)).flatten();
+        let seen = before.is_some().then(|| CLOCK.now());
+        let members = before.into_iter().flatten();
         Ok(Self {
             leader: None,
             known: HashMap::new(),
             groups: HashSet::new(),
             job: None,
+            neighbours: members.filter(|(_, it)| it.group == wrapper).collect(),
             wrapper,
             session: None,
             first_session: getsid(None)?,
@@ -70,7 +80,7 @@ impl Descendants {
             changes: Vec::new(),
             began: CLOCK.now(),
             scanned: CLOCK.now(),
-            seen: None,
+            seen,
             deadline: Instant::MAX,
             is_killed: false,
         })
@@ -102,10 +112,7 @@ impl Descendants {
     /// Whether none is left that has to end before the lock may pass on.
     pub(crate) fn is_gone(&mut self) -> bool {
         self.forget_dead();
-        if self.is_empty() && self.job.is_some() {
-            self.scan();
-        }
-        self.is_empty()
+        self.is_empty() && (self.job.is_none() || self.has_no_orphans())
     }
 
     /// Those that are alive and have to end.
@@ -187,6 +194,14 @@ impl Descendants {
         outcome
     }
 
+    /// Only a scan finds the orphans in a job. A failed one proves nothing, and is retried unless
+    /// `ps` has never worked.
+    fn has_no_orphans(&mut self) -> bool {
+        let began = CLOCK.now();
+        self.scan();
+        self.is_empty() && self.seen.is_none_or(|seen| seen >= began)
+    }
+
     fn is_empty(&self) -> bool {
         self.leader.is_none() && self.known.is_empty() && self.groups.is_empty()
     }
@@ -233,7 +248,7 @@ impl Descendants {
 
     /// Updates what is known, and returns the groups in which no living process was seen.
     fn read_table(&mut self) -> Vec<Pid> {
-        let Some(table) = table("lstart=", self.deadline) else {
+        let Some(table) = table(START, self.deadline) else {
             return Vec::new();
         };
         self.seen = Some(CLOCK.now());
@@ -246,13 +261,17 @@ impl Descendants {
     fn adopt(&mut self, mut table: HashMap<Pid, Process>) {
         let before = std::mem::take(&mut self.known);
         let is_orphan = |it: &Process| getsid(Some(it.parent)) != Ok(self.first_session);
+        let is_among = |list: &HashMap<Pid, Process>, pid: &Pid, it: &Process| {
+            list.get(pid).is_some_and(|old| old.detail == it.detail)
+        };
+        table.retain(|pid, it| *pid != self.wrapper && !is_among(&self.neighbours, pid, it));
         loop {
             let is_ours = |pid: &Pid, it: &Process| {
                 Some(*pid) == self.leader
-                    || before.get(pid).is_some_and(|old| old.detail == it.detail)
+                    || is_among(&before, pid, it)
                     || self.known.contains_key(&it.parent)
                     || self.groups.contains(&it.group)
-                    || Some(it.group) == self.job && *pid != self.wrapper && is_orphan(it)
+                    || Some(it.group) == self.job && is_orphan(it)
             };
             let found: Vec<_> = table
                 .extract_if(|pid, it| is_ours(pid, it) && !is_daemon(*pid, self.session))
@@ -319,5 +338,16 @@ mod tests {
         assert_eq!(found(descendants, &rows), [0; 0]);
         descendants.job = Some(Pid::from_raw(10));
         assert_eq!(found(descendants, &rows), [21]);
+    }
+
+    #[test]
+    fn a_failed_scan_does_not_prove_that_a_job_has_no_orphans() {
+        let descendants = &mut Descendants::new(Pid::from_raw(10)).unwrap();
+        // No scan starts after the deadline.
+        descendants.expect_kill(Instant::from_nanos(0));
+        descendants.seen = None;
+        assert!(descendants.has_no_orphans(), "there may be no `ps` at all");
+        descendants.seen = Some(Instant::from_nanos(0));
+        assert!(!descendants.has_no_orphans());
     }
 }
