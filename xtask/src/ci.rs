@@ -5,7 +5,7 @@ use std::{fs, process::Command};
 use anyhow::{Context, Result};
 
 use crate::{
-    bindings, released, test,
+    bindings, dist, released, test,
     workspace::{cargo, root, run as run_command},
 };
 
@@ -67,13 +67,12 @@ fn platforms() -> Result<()> {
     ] {
         run_command(Command::new("rustup").args(["target", "add", target]))?;
         let mut lint = match what.contains("--all-features") {
-            true => Command::new("cargo-zigbuild"),
+            true => dist::zigbuild()?,
             false => cargo(),
         };
         lint.current_dir(root())
             .args(["clippy", "--target", target]);
-        run_command(lint.args(what.split(' ')).args(["--", "-D", "warnings"]))
-            .context("it needs `pip install cargo-zigbuild ziglang` in an active environment")?;
+        run_command(lint.args(what.split(' ')).args(["--", "-D", "warnings"]))?;
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     bindings::{Contents, glibc_minor_version},
-    workspace::{self, cargo, read, root, tool},
+    workspace::{self, cargo, read, root},
 };
 
 /// Installs the target's toolchain, and returns the command that builds with it.
@@ -29,9 +29,7 @@ pub(super) fn prepare(target: Target) -> Result<Command> {
             command.arg(format!("--config=target.{triple}.rustflags=[{flag:?}]"));
         }
         System::Musl => {
-            let zig = tools::zig()?;
-            command = tool(zig.join("cargo-zigbuild"));
-            command.env("CARGO_ZIGBUILD_PYTHON_PATH", zig.join("python"));
+            command = tools::zigbuild()?;
             // Otherwise cargo refuses to build shared libraries.
             command.env(rustflags, "-Ctarget-feature=-crt-static");
         }

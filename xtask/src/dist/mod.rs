@@ -9,7 +9,6 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 
-pub(crate) use self::release::release;
 use self::{
     install::Installed,
     prerequisites::Host,
@@ -17,6 +16,7 @@ use self::{
     runner::Runner,
     target::{System, Target},
 };
+pub(crate) use self::{release::release, tools::zigbuild};
 use crate::{
     bindings::{self, Contents, emptied},
     servers,

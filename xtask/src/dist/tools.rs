@@ -12,7 +12,7 @@ use super::target::GLIBC_MINOR;
 use crate::{
     bindings::create_environment,
     servers::find,
-    workspace::{read, root, run},
+    workspace::{read, root, run, tool},
 };
 
 /// The glibc that wheels are tested on. conda-forge's Python does not start on every older one.
@@ -40,15 +40,17 @@ pub(super) fn gcc(arch: &str) -> Result<String> {
     Ok(format!("{}/bin/{triple}", prefix.display()))
 }
 
-/// The `bin` folder of a Python environment with Zig and `cargo-zigbuild`.
-pub(super) fn zig() -> Result<PathBuf> {
+/// `cargo-zigbuild`, from a Python environment that also has Zig.
+pub(crate) fn zigbuild() -> Result<Command> {
     const PACKAGES: &str = "cargo-zigbuild==0.24.1 ziglang==0.17.1";
     let prefix = install("zig", PACKAGES, |prefix| {
         create_environment(prefix)?;
         let mut pip = Command::new(prefix.join("bin/pip"));
         run(pip.args(["install", "-q"]).args(PACKAGES.split(' ')))
     })?;
-    Ok(prefix.join("bin"))
+    let mut command = tool(prefix.join("bin/cargo-zigbuild"));
+    command.env("CARGO_ZIGBUILD_PYTHON_PATH", prefix.join("bin/python"));
+    Ok(command)
 }
 
 /// QEMU for arm64 programs. Debian 12's version 7.2 cannot run `leasehold run`.
