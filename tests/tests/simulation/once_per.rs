@@ -313,7 +313,7 @@ async fn play_unaligned(store: Store, seed: u64, retry: bool) {
 
 #[tokio::test(start_paused = true)]
 async fn unaligned_runs_start_a_period_apart_and_no_due_call_is_skipped() {
-    for seed in 0..8 {
+    for seed in 0..if leasehold_tests::is_deep() { 8 } else { 2 } {
         for retry in [false, true] {
             play_unaligned(Store::Memory(Memory::new()), seed, retry).await;
             play_unaligned(Store::Register(Row::default()), seed, retry).await;

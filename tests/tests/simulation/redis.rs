@@ -158,6 +158,7 @@ fn b05_a_connection_that_lives_on_is_caught() {
 }
 
 #[test]
+#[ignore = "deep: few schedules show it, so the search is slow"]
 fn b07_a_deadline_that_counts_from_the_reply_is_caught() {
     caught(&driver(Mutant::DeadlineFromReply), as_it_is, Check::Overlap);
 }
@@ -172,6 +173,7 @@ fn b11_a_release_that_serves_nobody_is_caught() {
 }
 
 #[test]
+#[ignore = "deep: few schedules show it, so the search is slow"]
 fn b11_a_waiter_that_does_not_hear_of_an_earlier_change_is_caught() {
     let slant = |plan: &mut Plan| {
         plan.names = vec!["a"];
@@ -214,7 +216,7 @@ fn fencing_tokens_that_may_repeat_are_caught() {
 /// Leases, places and minimum holds end all the time.
 #[test]
 fn the_scripts_answer_as_the_specification_does() {
-    for seed in 1..=40 {
+    for seed in 1..=if leasehold_tests::is_deep() { 40 } else { 10 } {
         assert!(!differs(None, seed), "seed {seed}: see above");
     }
 }

@@ -33,6 +33,7 @@ fn credential_outage(write_interval: Duration, ttl: Duration) {
 }
 
 #[test]
+#[ignore = "deep: waits for credentials to expire"]
 fn a_throttled_bucket_keeps_locks_while_credentials_cannot_be_refreshed() {
     // Polling (3 s) and the backoff of a throttled write (3 s) both count against a new lease.
     credential_outage(Duration::from_millis(100), Duration::from_secs(12));

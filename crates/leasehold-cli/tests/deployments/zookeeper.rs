@@ -75,6 +75,7 @@ fn granted_ttl(url: &str) -> leasehold::Result<u64> {
 
 /// The first server keeps reporting the empty member list from its time as a standalone server.
 #[test]
+#[ignore = "deep: reconfigures an ensemble"]
 fn an_ensemble_that_grew_from_one_server_has_a_sync_window_behind_one_name() {
     let mut ensemble = ZooKeeperEnsemble::start_with(1, &defaults());
     let first = ensemble.url();

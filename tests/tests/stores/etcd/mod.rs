@@ -83,6 +83,7 @@ async fn b20_any_one_of_three_members_may_be_gone() {
 }
 
 #[test]
+#[ignore = "deep: many processes for several seconds"]
 fn processes_at_three_members_exclude_each_other_whatever_befalls_them() {
     cluster::chaos::at(three(), EtcdCluster::TTL, ACTOR, Path::new(HISTORIES));
 }

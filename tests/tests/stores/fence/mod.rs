@@ -1,6 +1,6 @@
 //! Resources that refuse a holder who comes too late, with real servers and real processes.
 //!
-//! With `LEASEHOLD_DEEP=1` the crowds work for a minute each.
+//! The crowds belong to the deep tier, where they work for a minute each.
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 #![allow(clippy::disallowed_methods)] // tests may read the clock and sleep
@@ -16,7 +16,7 @@ mod transaction;
 
 /// The scenarios, for one kind of resource.
 macro_rules! kinds {
-    ($($kind:ident),+) => {
+    ($($(#[$slow:meta])? $kind:ident),+) => {
         $(mod $kind {
             use super::{crowd, ground, scenario};
 
@@ -26,11 +26,13 @@ macro_rules! kinds {
             }
 
             #[test]
+            #[ignore = "deep: many processes for several seconds"]
             fn a_crowd_that_is_stopped_and_killed_loses_no_acknowledged_update() {
                 crowd::loses_nothing(&ground::$kind());
             }
 
             #[test]
+            $(#[$slow])?
             fn of_16_contenders_only_rising_fencing_tokens_are_let_in() {
                 scenario::contenders(&ground::$kind());
             }
@@ -49,5 +51,14 @@ macro_rules! kinds {
 }
 
 kinds!(
-    etcd, folder, http, mariadb, objects, postgres, redis, sqlite, zookeeper
+    etcd,
+    folder,
+    http,
+    mariadb,
+    #[ignore = "deep: the S3 server takes seconds where several write at once"]
+    objects,
+    postgres,
+    redis,
+    sqlite,
+    zookeeper
 );

@@ -66,6 +66,7 @@ fn everybody_gets_its_turn_and_a_hand_off_costs_two_calls() {
 
 /// Whoever misses that it was served finds out by asking, soon, and in its turn.
 #[test]
+#[ignore = "deep: many processes for several seconds"]
 fn b11_everybody_gets_its_turn_though_pushes_are_lost() {
     let deep = std::env::var_os("LEASEHOLD_DEEP").is_some();
     let (cycles, protocols) = if deep { (32, 2..=3) } else { (3, 3..=3) };
@@ -91,6 +92,7 @@ fn b11_everybody_gets_its_turn_though_pushes_are_lost() {
 }
 
 #[test]
+#[ignore = "deep: many processes for several seconds"]
 fn b12_nobody_is_left_behind_by_kills_restarts_and_cut_connections() {
     let mut server = RedisServer::start_with(&["--appendfsync", "always"]);
     let mut crew = start(&server.url(), 12, 2);

@@ -70,6 +70,7 @@ async fn split_votes_resolve() {
 }
 
 #[test]
+#[ignore = "deep: many processes for several seconds"]
 fn everybody_gets_a_share() {
     let (rounds, nodes) = (size(1, 5), Nodes::start(3));
     let workload = Workload {

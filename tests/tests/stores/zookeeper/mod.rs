@@ -61,6 +61,7 @@ async fn a_restarted_server_keeps_the_lock() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: restarts each of three servers"]
 async fn b20_any_one_of_three_servers_may_be_gone() {
     let mut site = Site::with_ttl(three(10), LONG).await;
     cluster::outage::one_server_at_a_time_is_gone(&mut site).await;
