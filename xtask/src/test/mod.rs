@@ -34,8 +34,8 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
         tidy::run(false)?;
     }
     let (built, missing) = thread::scope(|threads| {
-        // Servers come over the network while the build keeps the cores busy.
-        let servers = (!scope.quick).then(|| threads.spawn(|| servers::install(scope.deep)));
+        // Servers and tools come over the network while the build keeps the cores busy.
+        let servers = (!scope.quick).then(|| threads.spawn(|| install(&scope)));
         let built = build::all(&scope)?;
         let missing = servers.map(|it| it.join()).transpose();
         let missing = missing.map_err(|_| anyhow!("the installation of servers panicked"))?;
@@ -44,15 +44,22 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     if env::var("CI").is_ok_and(|it| it == "true") {
         missing.deny()?;
     }
-    if scope.is_whole() {
-        check_artifacts(&built, scope.deep, &missing)?;
+    if scope.is_whole() && scope.deep {
+        check_packaging(&missing)?;
     }
     if scope.needs_releases() {
         released::build_clis()?;
     }
-    if scope.needs_packages() && !missing.has_interpreter() {
-        bindings::prepare(false, scope.deep)?;
-    }
+    thread::scope(|threads| {
+        // These checks mostly wait for servers to start.
+        let check = || check_artifacts(&built, &missing);
+        let checks = scope.is_whole().then(|| threads.spawn(check));
+        if scope.needs_packages() && !missing.has_interpreter() {
+            bindings::prepare(false, scope.deep)?;
+        }
+        let checked = checks.map_or(Ok(Ok(())), |it| it.join());
+        checked.map_err(|_| anyhow!("a check of the artifacts panicked"))?
+    })?;
     println!("ready after {} s", begun.elapsed().as_secs());
     let tally = run_all(plan(&built.tests, &scope)?, &missing);
     println!("{} s altogether", begun.elapsed().as_secs());
@@ -84,8 +91,17 @@ fn on_posix(arguments: &[&str]) -> Result<()> {
     )
 }
 
-/// Checks the generated documents and the examples, and with `deep` the packages.
-fn check_artifacts(built: &Built, deep: bool, missing: &Missing) -> Result<()> {
+fn install(scope: &Scope) -> Missing {
+    let missing = servers::install(scope.deep);
+    if scope.needs_packages() && !missing.has_interpreter() {
+        // `bindings::prepare` tries again, and reports the error.
+        let _ = bindings::install_tools(scope.deep);
+    }
+    missing
+}
+
+/// Checks the generated documents and the examples.
+fn check_artifacts(built: &Built, missing: &Missing) -> Result<()> {
     if missing.is_empty() {
         generate::run(true)?;
     } else {
@@ -94,10 +110,13 @@ fn check_artifacts(built: &Built, deep: bool, missing: &Missing) -> Result<()> {
     for example in &built.examples {
         run_command(&mut example.command())?;
     }
-    if deep && missing.prevents_packaging() {
-        println!("skipped: `cargo xtask dist`, which needs musl-gcc, dpkg-deb, Python and Node.js");
-    } else if deep {
-        dist::run()?;
-    }
     Ok(())
+}
+
+fn check_packaging(missing: &Missing) -> Result<()> {
+    if missing.prevents_packaging() {
+        println!("skipped: `cargo xtask dist`, which needs musl-gcc, dpkg-deb, Python and Node.js");
+        return Ok(());
+    }
+    dist::run()
 }

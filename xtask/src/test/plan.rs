@@ -52,7 +52,7 @@ pub(super) fn plan(tests: &[Program], scope: &Scope) -> Result<Plan> {
     }
     // Most tests wait for servers and leases far longer than they compute. The deep ones also
     // measure how long something takes, so no other program runs beside them.
-    let at_a_time = if scope.deep { 1 } else { 2 };
+    let at_a_time = if scope.deep { 1 } else { 3 };
     Ok(Plan { runs, at_a_time })
 }
 
