@@ -31,8 +31,8 @@ macro_rules! kinds {
                 crowd::loses_nothing(&ground::$kind());
             }
 
-            #[test]
             $(#[$slow])?
+            #[test]
             fn of_16_contenders_only_rising_fencing_tokens_are_let_in() {
                 scenario::contenders(&ground::$kind());
             }
