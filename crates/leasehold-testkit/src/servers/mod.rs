@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 pub use self::{
+    authority::{Authority, Identity},
     cluster::RedisCluster,
     etcd::{EtcdCluster, EtcdOptions},
     mariadb::MariadbServer,
@@ -27,6 +28,7 @@ pub mod zookeeper;
 
 mod account;
 mod ask;
+mod authority;
 mod home;
 mod leash;
 mod links;
