@@ -38,6 +38,10 @@ const FIRST_ANSWER: Duration = Duration::from_secs(1);
 /// After how long a wait is worth a warning, and then ten times as long.
 const LONG: Duration = Duration::from_secs(10);
 
+/// How long a waiter retries when the store denies it after it has answered before. In a rotation
+/// the server can have the new credentials before the client does.
+const ROTATION_GRACE: Duration = Duration::from_secs(30);
+
 /// What a caller asks for.
 #[derive(Clone, Debug)]
 pub(crate) struct Ask {
@@ -145,6 +149,10 @@ struct Pursuit<'a> {
     is_cut_off: bool,
     /// The minimum hold was left out of the last request.
     owes_min_hold: bool,
+    /// The store has accepted this client's credentials.
+    was_answered: bool,
+    /// The first denial since the last answer.
+    denied_at: Option<Instant>,
     failure: Option<Failure>,
     holder: Option<Holder>,
     /// When to say next that this takes long.
@@ -187,6 +195,8 @@ impl<'a> Pursuit<'a> {
             has_news: false,
             is_cut_off: false,
             owes_min_hold: false,
+            was_answered: false,
+            denied_at: None,
             failure: None,
             holder: None,
             says_so_at: began.after(LONG),
@@ -318,6 +328,7 @@ impl<'a> Pursuit<'a> {
         }
         match answer {
             Ok(answer) => {
+                (self.was_answered, self.denied_at) = (true, None);
                 self.holder = match &answer {
                     Attempt::Queued(queued) => queued.holder.clone(),
                     Attempt::Busy(held) => held.holder.clone(),
@@ -327,15 +338,22 @@ impl<'a> Pursuit<'a> {
                 self.machine.answered(now, &answer, dice)
             }
             Err(failure) => {
-                let next = self.machine.failed(now, failure.is_passing(), dice);
+                let is_transient = failure.is_passing() || self.may_be_rotation(&failure, now);
+                let next = self.machine.failed(now, is_transient, dice);
                 self.story.failed(&failure);
-                if failure.is_passing() && self.is_warning_due(now) {
+                if is_transient && self.is_warning_due(now) {
                     self.story.fails_long(&failure, now);
                 }
                 self.failure = Some(failure);
                 next
             }
         }
+    }
+
+    fn may_be_rotation(&mut self, failure: &Failure, now: Instant) -> bool {
+        self.was_answered
+            && failure.kind() == ErrorKind::Denied
+            && now - *self.denied_at.get_or_insert(now) < ROTATION_GRACE
     }
 
     /// Tells why the lock is not had yet.

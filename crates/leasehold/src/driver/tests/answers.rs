@@ -233,3 +233,20 @@ async fn force_before_the_guard_is_there_is_noticed_at_once() {
     let told = tokio::time::timeout(Duration::from_secs(1), guard.lost()).await;
     assert_eq!(told.expect("at once"), Loss::Missing);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_outlasts_the_denials_of_a_rotation_but_not_a_revocation() {
+    for (answers, denials, is_served) in [(1, 5, true), (1, 1_000, false), (0, 1, false)] {
+        let memory = Memory::new();
+        let (shaky, bad, good) = both(&memory);
+        let guard = good.lock("job").acquire().await.expect("free");
+        (0..answers).for_each(|_| shaky.plan(Call::Acquire, Fate::Good));
+        (0..denials).for_each(|_| shaky.plan(Call::Acquire, Fate::Denied));
+        let waiter = tokio::spawn(async move { bad.lock("job").acquire().await.map(drop) });
+        tokio::time::sleep(Duration::from_secs(40)).await;
+        assert_eq!(waiter.is_finished(), !is_served);
+        guard.release().await.expect("held");
+        let error = waiter.await.expect("no panic").err().map(|it| it.kind());
+        assert_eq!(error, (!is_served).then_some(ErrorKind::Denied));
+    }
+}
