@@ -28,6 +28,11 @@ struct Fencing;
 #[doc = include_str!("../../docs/lock-types.md")]
 struct LockTypes;
 
+/// The example of the page on credentials.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/credentials.md")]
+struct Credentials;
+
 /// The README's example.
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]

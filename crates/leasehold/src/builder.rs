@@ -1,4 +1,4 @@
-use std::{sync::Arc, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use leasehold_core::{Label, Ttl, lease::Renew, validity::Drift};
 use tokio::runtime::Handle;
@@ -6,7 +6,10 @@ use tokio::runtime::Handle;
 #[cfg(feature = "metrics")]
 use crate::driver::meter::Grouping;
 use crate::{
-    backend::{AnyBackend, Backend, ErasedBackend, TokenBase, with_password, without_password},
+    backend::{
+        AnyBackend, Backend, ErasedBackend, TokenBase, common::password::Password, with_password,
+        without_password,
+    },
     client::Client,
     connect::{self, Options},
     driver::{Driver, Settings, acquire::LONGEST_WAIT, meter::Meter},
@@ -34,16 +37,6 @@ pub struct ClientBuilder {
     token_base: u64,
     meter: Meter,
     random: Random,
-}
-
-/// Keeps the password out of `Debug` output.
-#[derive(Clone)]
-struct Password(String);
-
-impl std::fmt::Debug for Password {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("***")
-    }
 }
 
 impl Default for ClientBuilder {
@@ -75,10 +68,39 @@ impl ClientBuilder {
         self
     }
 
-    /// The password for the store, in place of one in the URL: for secrets that come in a file or
-    /// from a vault.
+    /// The password for the store, in place of one in the URL.
     pub fn password(mut self, password: impl Into<String>) -> Self {
-        self.password = Some(Password(password.into()));
+        self.password = Some(Password::fixed(password));
+        self
+    }
+
+    /// Takes the password from the first line of a file, which is read again for each connection.
+    /// If it cannot be read then, the last password is used.
+    pub fn password_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.password = Some(Password::file(path));
+        self
+    }
+
+    /// Calls `callback` for the password of each connection: for IAM and Vault tokens.
+    ///
+    /// Concurrent connections share one call. Its future runs on the client's runtime, must not
+    /// block, and is dropped at the [connect timeout](Self::connect_timeout). If it fails or is
+    /// slow, the last password is used; without one, an error is `Denied` and a timeout is
+    /// `Unavailable`. The text of its error is shown, so keep secrets out of it.
+    ///
+    /// ```
+    /// # async fn token_from_vault() -> std::io::Result<String> { Ok("token".into()) }
+    /// let builder = leasehold::Client::builder().password_callback(token_from_vault);
+    /// ```
+    pub fn password_callback<F, E>(
+        mut self,
+        callback: impl Fn() -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = std::result::Result<String, E>> + Send + 'static,
+        E: Into<Box<dyn std::error::Error + Send + Sync>>,
+    {
+        self.password = Some(Password::callback(callback));
         self
     }
 
@@ -209,9 +231,10 @@ impl ClientBuilder {
 
     /// `url` with the password that was set apart from it.
     fn with_own_password(&self, url: &str) -> Result<String> {
-        let Some(Password(password)) = &self.password else {
+        let Some(password) = &self.password else {
             return Ok(url.to_owned());
         };
+        let password = password.as_fixed().unwrap_or_default();
         with_password(url, password).ok_or_else(|| {
             let reason = "a password is set, and this store takes none";
             Error::new(ErrorKind::Invalid, reason)
@@ -222,6 +245,7 @@ impl ClientBuilder {
     pub(crate) fn options(&self) -> Options {
         Options {
             prefix: self.prefix.clone(),
+            password: self.password.clone(),
             connect_timeout: self.connect_timeout,
             call_timeout: self.call_timeout,
             random: self.random.clone(),

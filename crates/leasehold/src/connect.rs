@@ -11,7 +11,9 @@ use crate::{
         common::{
             address::{Parts, trimmed},
             files,
+            password::Password,
             setters::TIMEOUT,
+            tls,
             url::{Url, unencoded},
             warnings,
         },
@@ -25,6 +27,8 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
     pub(crate) prefix: Option<String>,
+    /// Replaces the URL's.
+    pub(crate) password: Option<Password>,
     /// The URL's `connect_timeout` counts while this is the default.
     pub(crate) connect_timeout: Duration,
     pub(crate) call_timeout: Duration,
@@ -57,7 +61,8 @@ pub(crate) async fn open(url: &str, options: Options) -> Result<Arc<dyn ErasedBa
 /// The `Config` of a store for a URL, with the options applied.
 macro_rules! config {
     ($store:ident, $url:expr, $options:expr $(, $check:ident)?) => {{
-        let mut config = backend::$store::Config::from_url($url)?;
+        let mut config = backend::$store::Config::from_url($url)?
+            .with_password_source($options.password.clone());
         $(config.$check()?;)?
         if $options.connect_timeout != TIMEOUT {
             config = config.with_connect_timeout($options.connect_timeout);
@@ -174,15 +179,8 @@ fn explained(error: Error, url: &str) -> Error {
         let cause = unencoded();
         let error = Error::new(error.kind(), format!("cannot connect, and {cause}"));
         error.with_hint(cause.hint().unwrap_or_default())
-    } else if message.contains("CaUsedAsEndEntity") {
-        error.with_hint(
-            "the server's self-signed certificate is marked as a CA: create it again with \
-             -addext basicConstraints=critical,CA:FALSE -addext subjectAltName=DNS:HOST",
-        )
-    } else if message.contains("UnknownIssuer") {
-        error.with_hint(
-            "name the server's CA file: ?ca= (Redis, etcd), ?sslrootcert= (SQL) or SSL_CERT_FILE",
-        )
+    } else if let (None, Some(refusal)) = (error.hint(), tls::refusal_in(&message)) {
+        error.with_hint(refusal.hint().unwrap_or_default())
     } else {
         error
     }

@@ -1,4 +1,4 @@
-//! What several stores share: URLs, settings, connecting, foreign text, notifications.
+//! What several stores share: URLs, settings, credentials, connecting, foreign text, notifications.
 
 // Each store uses its own subset.
 #![cfg_attr(
@@ -9,6 +9,7 @@
         feature = "file",
         feature = "mysql",
         feature = "postgres",
+        feature = "redis-tls",
         feature = "redlock",
         feature = "zookeeper"
     )),
@@ -20,11 +21,13 @@ pub(crate) mod duration;
 pub(crate) mod files;
 pub(crate) mod listeners;
 pub(crate) mod net;
+pub(crate) mod password;
 pub(crate) mod setters;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 pub(crate) mod sql;
 pub(crate) mod ssl;
 pub(crate) mod text;
+pub(crate) mod tls;
 pub(crate) mod url;
 pub(crate) mod warnings;
 pub(crate) mod wire;

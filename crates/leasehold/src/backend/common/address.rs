@@ -3,9 +3,10 @@
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// Options that are surely no piece of a password: they may follow one, or contain an `@`.
-const PLAIN: &str = "application_name ca channel_binding client_name db dbname host options \
-    password prefix replicas resp schema sentinel_password sentinel_user socket ssl-ca ssl-cert \
-    ssl-key ssl-mode sslcert sslkey sslmode sslrootcert user username";
+const PLAIN: &str = "application_name ca cacert cert channel_binding client_name db dbname host \
+    key options password prefix replicas resp schema sentinel_password sentinel_user socket ssl-ca \
+    ssl-cert ssl-key ssl-mode ssl_ca_certs ssl_certfile ssl_keyfile \
+    sslcert sslkey sslmode sslrootcert user username";
 
 /// `url` without its passwords, for messages and logs. Where a password is not percent-encoded,
 /// everything that could be part of it is hidden.
@@ -212,7 +213,10 @@ pub(crate) fn options(query: &str) -> impl Iterator<Item = (&str, &str)> {
 pub(crate) fn is_secret(key: &str, value: &str) -> bool {
     let words = ["pass", "pwd", "secret", "token", "key"];
     let key = key.to_ascii_lowercase();
-    words.iter().any(|word| key.contains(word)) && !is_in("sslkey ssl-key ssl_key", &key)
+    // In a bucket's URL a bare `key` would be the secret itself.
+    let is_key_file = key == "key" && (value.ends_with(".key") || value.ends_with(".pem"));
+    let is_path = is_key_file || is_in("sslkey ssl-key ssl_key ssl_keyfile", &key);
+    words.iter().any(|word| key.contains(word)) && !is_path
         || key == "sig"
         || value.contains("password=")
         || (value.contains('@') || value.contains("%40")) && !is_in(PLAIN, &key)

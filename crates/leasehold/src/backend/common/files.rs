@@ -7,8 +7,28 @@ use crate::backend::Failure;
 /// About twenty times the size of a system's CA bundle.
 const LIMIT: u64 = 4 << 20;
 
+/// Some editors start a file with it.
+pub(crate) const BOM: &[u8] = "\u{feff}".as_bytes();
+
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     bounded(path).map_err(|error| refused(path, &error))
+}
+
+/// The password or token in the first line of a file. No error repeats the content.
+pub(crate) fn read_secret(path: &Path) -> Result<String, Failure> {
+    let text = read(path)?;
+    let text = text.strip_prefix(BOM).unwrap_or(&text);
+    let line = text.split(|byte| b"\r\n".contains(byte)).next();
+    let problem = match str::from_utf8(line.unwrap_or_default()) {
+        Ok("") => "is empty",
+        Ok(line) if line.len() > 64 << 10 => "exceeds 64 KiB",
+        Ok(line) => return Ok(line.into()),
+        Err(_) => "is not UTF-8",
+    };
+    Err(
+        Failure::invalid(format!("the first line of {path:?} {problem}"))
+            .with_hint("put the secret alone in the file's first line"),
+    )
 }
 
 /// Refuses an oversized file that a client library would read without a limit. Other errors are

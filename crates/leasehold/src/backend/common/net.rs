@@ -11,7 +11,7 @@ use std::{
 
 use tokio::{sync::oneshot, task::JoinSet};
 
-use crate::clock::Clock;
+use crate::{backend::Failure, clock::Clock};
 
 /// The connection attempt delay of RFC 8305.
 const STAGGER: Duration = Duration::from_millis(250);
@@ -88,6 +88,14 @@ async fn probe(server: &str) -> Option<String> {
         }
     }
     (!list.is_empty()).then(|| list.join(","))
+}
+
+/// Runs blocking `work`, such as reading a file, on a thread of its own, as [`resolve`] does.
+pub(crate) async fn off_runtime<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
+    let no_thread = |error| Failure::unavailable(format!("cannot run a thread: {error}"));
+    on_thread(|| Ok(work())).await.map_err(no_thread)?
 }
 
 async fn on_thread<T: Send + 'static>(

@@ -3,8 +3,8 @@
 /// The default timeout for connecting and for a call.
 pub(crate) const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// Declares a store's `Config`: the given fields, and `connect_timeout`, `call_timeout`, `clock`
-/// and `random`. `Config::new` takes the required fields.
+/// Declares a store's `Config`: the given fields, and `password`, `connect_timeout`,
+/// `call_timeout`, `clock` and `random`. `Config::new` takes the required fields.
 macro_rules! config {
     (
         $(#[$doc:meta])*
@@ -16,6 +16,7 @@ macro_rules! config {
         pub struct Config {
             $($(#[$about])* pub(super) $field: $type,)+
             $($(#[$note])* pub(super) $option: $kind,)+
+            pub(super) password: Option<$crate::backend::common::password::Password>,
             pub(super) connect_timeout: std::time::Duration,
             pub(super) call_timeout: std::time::Duration,
             #[allow(dead_code)] // etcd uses the system's
@@ -28,11 +29,21 @@ macro_rules! config {
                 Self {
                     $($field,)+
                     $($option: $default,)+
+                    password: None,
                     connect_timeout: $crate::backend::common::setters::TIMEOUT,
                     call_timeout: $crate::backend::common::setters::TIMEOUT,
                     clock: $crate::clock::Clock::system(),
                     random: $crate::random::Random::system(),
                 }
+            }
+
+            /// Replaces the URL's password, if the client has one of its own.
+            pub(crate) fn with_password_source(
+                mut self,
+                password: Option<$crate::backend::common::password::Password>,
+            ) -> Self {
+                self.password = password.or(self.password);
+                self
             }
 
             /// Takes the URL options that all stores have.
@@ -126,10 +137,34 @@ macro_rules! setters {
             self
         }
 
+        $crate::backend::common::setters::setters!(password);
+    };
+    (@password) => {
         /// The password to log in with.
         #[must_use]
         pub fn with_password(mut self, password: impl Into<String>) -> Self {
-            self.password = Some(password.into());
+            self.password = Some($crate::backend::common::password::Password::fixed(password));
+            self
+        }
+
+        /// As [`ClientBuilder::password_file`](crate::ClientBuilder::password_file).
+        #[must_use]
+        pub fn with_password_file(mut self, path: impl Into<std::path::PathBuf>) -> Self {
+            self.password = Some($crate::backend::common::password::Password::file(path));
+            self
+        }
+
+        /// As [`ClientBuilder::password_callback`](crate::ClientBuilder::password_callback).
+        #[must_use]
+        pub fn with_password_callback<F, E>(
+            mut self,
+            callback: impl Fn() -> F + Send + Sync + 'static,
+        ) -> Self
+        where
+            F: Future<Output = Result<String, E>> + Send + 'static,
+            E: Into<Box<dyn std::error::Error + Send + Sync>>,
+        {
+            self.password = Some($crate::backend::common::password::Password::callback(callback));
             self
         }
     };

@@ -9,6 +9,7 @@ use percent_encoding::percent_decode_str;
 use super::{
     address::{self, Parts, entries, host_and_port, is_in, is_secret},
     duration::parse_duration,
+    password::Password,
 };
 use crate::backend::Failure;
 
@@ -195,7 +196,10 @@ pub(crate) fn malformed(what: &str, form: &str) -> Failure {
 }
 
 /// Refuses a user without a password: a client library would log in as the default user.
-pub(crate) fn check_login(user: Option<&String>, password: Option<&String>) -> Result<(), Failure> {
+pub(crate) fn check_login(
+    user: Option<&String>,
+    password: Option<&Password>,
+) -> Result<(), Failure> {
     match (user, password) {
         (Some(_), None) => Err(Failure::invalid("a user is given without a password")
             .with_hint("write USER:PASSWORD@HOST, or :PASSWORD@HOST for the default user")),

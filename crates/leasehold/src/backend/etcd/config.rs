@@ -11,6 +11,7 @@ use crate::backend::{
     Failure,
     common::{
         net,
+        password::Password,
         setters::{config, setters},
         url::{Url, check_login, malformed},
     },
@@ -27,7 +28,6 @@ config! {
     }
     optional {
         username: Option<String> = None,
-        password: Option<String> = None,
         /// Certificates to trust in place of the system's.
         authorities: Option<PathBuf> = None,
         prefix: Prefix = Prefix::default(),
@@ -58,7 +58,8 @@ impl Config {
                 return Err(malformed("has a path", "etcd://HOST?prefix=PREFIX"));
             }
             let mut config = Self::new(url.addresses(2379)?, url.parts.scheme == "etcds");
-            (config.username, config.password) = url.login()?;
+            let (username, password) = url.login()?;
+            (config.username, config.password) = (username, password.map(Password::fixed));
             let path = |it: &str| (!it.is_empty()).then(|| it.into());
             config.authorities = url.parsed("ca", "the path of a PEM file", path)?;
             config.with_common(url)
@@ -80,7 +81,7 @@ impl Config {
     pub(super) fn login(&self) -> Option<LoginRequest> {
         Some(LoginRequest {
             name: self.username.clone()?,
-            password: self.password.clone().unwrap_or_default(),
+            password: self.password.as_ref()?.as_fixed()?.into(),
         })
     }
 
@@ -140,7 +141,7 @@ mod tests {
             Config::from_url("etcds://us%40er:p%40ss%3Aw%2Frd%2C@a:7,b,[::1]:9?prefix=x/&ca=/c")
                 .unwrap();
         assert_eq!(config.username.as_deref(), Some("us@er"));
-        assert_eq!(config.password.as_deref(), Some("p@ss:w/rd,"));
+        assert_eq!(config.login().unwrap().password, "p@ss:w/rd,");
         assert_eq!(config.to_string(), "etcds://a:7,b:2379,[::1]:9");
         assert_eq!(config.prefix, Prefix::new("x/").unwrap());
     }

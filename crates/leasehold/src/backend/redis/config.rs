@@ -17,6 +17,7 @@ use super::{
 use crate::backend::{
     Failure, Sent,
     common::{
+        password::Password,
         setters::{config, setters},
         url::{Url, check_login, decoded, malformed, show},
     },
@@ -43,7 +44,6 @@ config! {
     optional {
         topology: Topology = Topology::Alone,
         username: Option<String> = None,
-        password: Option<String> = None,
         /// Certificates to trust in place of the system's.
         authorities: Option<PathBuf> = None,
         prefix: Prefix = Prefix::default(),
@@ -97,7 +97,8 @@ impl Config {
                 .iter()
                 .any(|it| url.parts.scheme.starts_with(it));
             let mut config = Self::locate(url, tls)?;
-            (config.username, config.password) = url.login()?;
+            let (username, password) = url.login()?;
+            (config.username, config.password) = (username, password.map(Password::fixed));
             config.database = url
                 .parsed("db virtual_host", "a number", database)?
                 .unwrap_or(config.database);
@@ -263,7 +264,7 @@ impl Config {
         if let Some(username) = &self.username {
             login = login.set_username(username);
         }
-        if let Some(password) = &self.password {
+        if let Some(password) = self.password.as_ref().and_then(Password::as_fixed) {
             login = login.set_password(password);
         }
         let info = address
@@ -338,7 +339,10 @@ mod tests {
             Config::from_url("redis://us%40er:p%40ss%3Aw%2Frd%23%25%26%3D%2B%20%C3%A9@h:7/3")
                 .unwrap();
         assert_eq!(config.username.as_deref(), Some("us@er"));
-        assert_eq!(config.password.as_deref(), Some("p@ss:w/rd#%&=+ é"));
+        assert_eq!(
+            config.password.as_ref().and_then(Password::as_fixed),
+            Some("p@ss:w/rd#%&=+ é")
+        );
         assert_eq!(config.to_string(), "redis://h:7/3");
         let config =
             Config::from_url("redis://h?prefix=app%3A&resp=3&replicas=prefer%3A2").unwrap();

@@ -22,7 +22,7 @@ use super::{
     topology::{Address, Topology},
 };
 use crate::{
-    backend::{Failure, Sent},
+    backend::{Failure, Sent, common::password::Password},
     clock::Clock,
     error::ErrorKind,
 };
@@ -81,7 +81,7 @@ impl Watch {
         let sentinel = |address: &Address| {
             let mut config = config.at(address.clone());
             config.username.clone_from(&sentinels.username);
-            config.password.clone_from(&sentinels.password);
+            config.password = sentinels.password.clone().map(Password::fixed);
             config.database = 0;
             Arc::new(Sentinel {
                 config,

@@ -1,0 +1,300 @@
+//! The source of a store's password, which is asked for each connection.
+
+use std::{
+    error::Error,
+    fmt,
+    panic::AssertUnwindSafe,
+    path::PathBuf,
+    pin::Pin,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use leasehold_core::Instant;
+use tokio::{sync::watch, task::JoinSet};
+
+use super::{files, net, text::one_line};
+use crate::{
+    backend::{Failure, Sent},
+    clock::Clock,
+    error::ErrorKind,
+};
+
+static CLOCK: Clock = Clock::system();
+
+/// A password of this age is probably still valid, so a slow source gets only [`BRIEF_WAIT`].
+const RECENT: Duration = Duration::from_secs(60);
+const BRIEF_WAIT: Duration = Duration::from_millis(500);
+
+/// A fixed password, a file or a callback. Clones share their calls and the last password.
+#[derive(Clone)]
+pub(crate) struct Password(Kind);
+
+#[derive(Clone)]
+enum Kind {
+    Fixed(String),
+    Dynamic(Arc<Source>),
+}
+
+type Outcome = Result<String, Failure>;
+type Fetch = dyn Fn() -> Pin<Box<dyn Future<Output = Outcome> + Send>> + Send + Sync;
+
+struct Source {
+    fetch: AssertUnwindSafe<Box<Fetch>>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The last password, and when it arrived.
+    last: Option<(String, Instant)>,
+    call: Option<Call>,
+}
+
+#[derive(Clone)]
+struct Call {
+    started: Instant,
+    deadline: Instant,
+    outcome: watch::Receiver<Option<Outcome>>,
+}
+
+impl Password {
+    pub(crate) fn fixed(password: impl Into<String>) -> Self {
+        Self(Kind::Fixed(password.into()))
+    }
+
+    /// The first line of a file.
+    pub(crate) fn file(path: impl Into<PathBuf>) -> Self {
+        let path = path.into();
+        // The program may change its working directory before it reconnects.
+        let path = std::path::absolute(&path).unwrap_or(path);
+        let file = Arc::new((path, Mutex::new(None)));
+        Self::dynamic(Box::new(move || {
+            let file = Arc::clone(&file);
+            Box::pin(net::off_runtime(move || {
+                let (path, piped) = &*file;
+                let mut piped = piped.lock().unwrap_or_else(PoisonError::into_inner);
+                let password = piped.clone().map_or_else(|| files::read_secret(path), Ok)?;
+                // A pipe can be read only once.
+                if path.metadata().is_ok_and(|it| !it.is_file()) {
+                    *piped = Some(password.clone());
+                }
+                Ok(password)
+            }))
+        }))
+    }
+
+    pub(crate) fn callback<F, E>(callback: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<String, E>> + Send + 'static,
+        E: Into<Box<dyn Error + Send + Sync>>,
+    {
+        Self::dynamic(Box::new(move || {
+            let answer = callback();
+            Box::pin(async move {
+                match answer.await {
+                    Ok(password) if password.is_empty() => Err(failed("the password is empty")),
+                    Ok(password) => Ok(password),
+                    Err(error) => Err(failed(&error.into().to_string())),
+                }
+            })
+        }))
+    }
+
+    pub(crate) fn as_fixed(&self) -> Option<&str> {
+        match &self.0 {
+            Kind::Fixed(password) => Some(password),
+            Kind::Dynamic(_) => None,
+        }
+    }
+
+    fn dynamic(fetch: Box<Fetch>) -> Self {
+        Self(Kind::Dynamic(Arc::new(Source {
+            fetch: AssertUnwindSafe(fetch),
+            state: Mutex::default(),
+        })))
+    }
+
+    /// The current password, within nine tenths of the connect `timeout`. If the source fails or is
+    /// slow, the last one that it gave; a slow call goes on, for the next connection.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the call runs in a task.
+    pub(crate) async fn get(&self, timeout: Duration) -> Outcome {
+        let source = match &self.0 {
+            Kind::Fixed(password) => return Ok(password.clone()),
+            Kind::Dynamic(source) => source,
+        };
+        let mut call = source.call(timeout / 10 * 9);
+        let age = source.state().last.as_ref().map(|it| CLOCK.now() - it.1);
+        let until = match age {
+            None => call.deadline,
+            Some(age) if age < RECENT => call.started.after(BRIEF_WAIT.min(timeout / 2)),
+            Some(_) => call.started.after(timeout / 2),
+        };
+        let outcome = async { call.outcome.wait_for(Option::is_some).await.ok()?.clone() };
+        let outcome = CLOCK.within(until - CLOCK.now(), outcome).await.flatten();
+        let outcome = outcome.unwrap_or_else(|| Err(timed_out(until - call.started)));
+        outcome.or_else(|failure| Ok(source.state().last.clone().ok_or(failure)?.0))
+    }
+}
+
+/// [`Password::get`], if there is a password.
+pub(crate) async fn current(
+    password: Option<&Password>,
+    timeout: Duration,
+) -> Result<Option<String>, Failure> {
+    match password {
+        Some(password) => password.get(timeout).await.map(Some),
+        None => Ok(None),
+    }
+}
+
+impl Source {
+    /// The call in progress, or a new one.
+    fn call(self: &Arc<Self>, timeout: Duration) -> Call {
+        let (mut state, now) = (self.state(), CLOCK.now());
+        // The deadline also ends a call whose task was lost in a fork.
+        let is_running = |call: &&Call| {
+            let is_open = call.outcome.has_changed().is_ok();
+            is_open && call.outcome.borrow().is_none() && now < call.deadline
+        };
+        if let Some(call) = state.call.as_ref().filter(is_running) {
+            return call.clone();
+        }
+        let (sender, outcome) = watch::channel(None);
+        let source = Arc::clone(self);
+        tokio::spawn(async move { sender.send(Some(source.run(timeout).await)) });
+        let call = Call {
+            started: now,
+            deadline: now.after(timeout),
+            outcome,
+        };
+        state.call.insert(call).clone()
+    }
+
+    async fn run(self: Arc<Self>, timeout: Duration) -> Outcome {
+        // A task contains a panic, and the set aborts it at the timeout.
+        let (mut task, source) = (JoinSet::new(), Arc::clone(&self));
+        task.spawn(async move { (source.fetch.0)().await });
+        let outcome = match CLOCK.within(timeout, task.join_next()).await.flatten() {
+            Some(outcome) => outcome.unwrap_or_else(|_| Err(failed("the callback panicked"))),
+            None => Err(timed_out(timeout)),
+        };
+        let has_last = self.state().last.is_some();
+        match &outcome {
+            Ok(password) => self.state().last = Some((password.clone(), CLOCK.now())),
+            Err(error) if has_last => tracing::warn!(%error, "using the last password"),
+            Err(_) => {}
+        }
+        outcome
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for Password {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("***")
+    }
+}
+
+fn failed(cause: &str) -> Failure {
+    let message = format!("cannot get the password: {}", one_line(cause));
+    Failure::new(ErrorKind::Denied, Sent::No, message)
+        .with_hint("check the password callback or command")
+}
+
+fn timed_out(timeout: Duration) -> Failure {
+    Failure::unavailable(format!("no password from its source within {timeout:.1?}"))
+        .with_hint("check the password callback, command or file, or raise the connect timeout")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        fs,
+        future::pending,
+        sync::atomic::{AtomicUsize, Ordering},
+    };
+
+    use tokio::sync::Semaphore;
+
+    use super::*;
+
+    const LONG: Duration = Duration::from_secs(60);
+
+    /// A callback that does the next of `steps` in each call.
+    fn scripted(steps: &'static [&'static str]) -> Password {
+        let calls = AtomicUsize::new(0);
+        Password::callback(move || {
+            let step = steps[calls.fetch_add(1, Ordering::SeqCst)];
+            async move {
+                match step {
+                    "hang" => pending().await,
+                    "fail" => Err("the vault is sealed"),
+                    "panic" => panic!("a bug in the callback"),
+                    password => Ok(password.to_owned()),
+                }
+            }
+        })
+    }
+
+    #[tokio::test]
+    async fn a_file_is_read_again_and_its_last_password_outlives_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("password");
+        let password = Password::file(&path);
+        for bad in [&b""[..], b"\nS3cr3t", b"S3cr3t\xff", &[b'x'; 70_000]] {
+            fs::write(&path, bad).unwrap();
+            let failure = password.get(LONG).await.unwrap_err();
+            assert_eq!(failure.kind(), ErrorKind::Invalid, "{failure}");
+            assert!(!failure.message().contains("S3cr3t"), "{failure}");
+        }
+        for (text, expected) in [("a\n", "a"), ("\u{feff}b \r\nc", "b "), ("", "b ")] {
+            fs::write(&path, text).unwrap();
+            // A busy machine may need longer for the read than `get` waits.
+            let read = async { while password.get(LONG).await.unwrap() != expected {} };
+            CLOCK.within(LONG, read).await.expect(expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn without_a_last_password_a_failure_is_a_refusal_and_a_timeout_an_outage() {
+        let password = scripted(&["fail", "panic", "", "hang", "late"]);
+        for cause in ["the vault is sealed", "panicked", "empty"] {
+            let failure = password.get(LONG).await.unwrap_err();
+            assert_eq!(failure.kind(), ErrorKind::Denied, "{failure}");
+            assert!(failure.message().contains(cause), "{failure}");
+        }
+        let failure = password.get(Duration::from_millis(50)).await.unwrap_err();
+        assert_eq!(failure.kind(), ErrorKind::Unavailable, "{failure}");
+        assert_eq!(password.get(LONG).await.unwrap(), "late");
+    }
+
+    #[tokio::test]
+    async fn the_last_password_covers_a_source_that_fails_or_hangs() {
+        let password = scripted(&["one", "fail", "panic", "hang"]);
+        for _ in 0..5 {
+            assert_eq!(password.get(LONG).await.unwrap(), "one");
+        }
+    }
+
+    #[tokio::test]
+    async fn concurrent_connections_share_a_call_that_survives_cancellation() {
+        static GATE: Semaphore = Semaphore::const_new(0);
+        static CALLS: AtomicUsize = AtomicUsize::new(0);
+        let password = Password::callback(|| async {
+            let call = CALLS.fetch_add(1, Ordering::SeqCst);
+            GATE.acquire().await.map(|_| call.to_string())
+        });
+        let cancelled = CLOCK.within(Duration::from_millis(10), password.get(LONG));
+        assert!(cancelled.await.is_none());
+        let (clone, open) = (password.clone(), async { GATE.add_permits(1) });
+        let (first, second, ()) = tokio::join!(biased; password.get(LONG), clone.get(LONG), open);
+        assert_eq!([first.unwrap(), second.unwrap()], ["0", "0"]);
+    }
+}
