@@ -23,6 +23,11 @@ pub fn is_deep() -> bool {
 #[doc = include_str!("../../docs/fencing.md")]
 struct Fencing;
 
+/// The samples of the Rust guide.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/rust.md")]
+struct RustGuide;
+
 /// The examples of the page on lock types.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/lock-types.md")]

@@ -3,17 +3,22 @@
 //! No driver is chosen here: that is done by the features of your own `sqlx`, which must be 0.9.
 //! For another version, or another library, take the statements of [`sql`].
 //!
-//! ```ignore
-//! use leasehold::fence::sqlx::{self as fence, Claimed};
+//! ```no_run
+//! # #[cfg(feature = "postgres")]
+//! # async fn charge(pool: sqlx::PgPool, guard: leasehold::Guard) -> Result<(), Box<dyn std::error::Error>> {
+//! use leasehold::fence::sqlx as fence;
+//! use sqlx::{query, query_scalar};
 //!
 //! let mut connection = pool.acquire().await?;
 //! fence::prepare(&mut *connection).await?; // once: the table `fences`
 //! let mut tx = fence::claim(&mut *connection, "invoices/42", &guard).await?;
 //! let read = query_scalar("SELECT total FROM invoices WHERE id = 42");
 //! let total: i64 = read.fetch_one(&mut **tx).await?;
-//! let write = query("UPDATE invoices SET total = ? WHERE id = 42");
+//! let write = query("UPDATE invoices SET total = $1 WHERE id = 42");
 //! write.bind(total + 1).execute(&mut **tx).await?;
 //! tx.commit().await?;
+//! # Ok(())
+//! # }
 //! ```
 
 use std::{
