@@ -17,11 +17,19 @@ use crate::{
     feed::Feed,
     fork::{ProcessLocal, claim_sqlite, lock},
     options::Language,
+    password::{self, Requests},
     report,
 };
 
 /// How long closing waits for a store that does not respond.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Which functions the host has for a client.
+#[derive(Clone, Copy)]
+pub(crate) struct Callbacks {
+    pub(crate) on_event: bool,
+    pub(crate) password: bool,
+}
 
 /// A client. Each process that uses it gets its own connection.
 pub struct Client {
@@ -30,7 +38,7 @@ pub struct Client {
     url: String,
     scheme: String,
     has_password: bool,
-    has_hook: bool,
+    callbacks: Callbacks,
     warning: Option<String>,
     connection: Mutex<ProcessLocal<Arc<Connection>>>,
 }
@@ -41,7 +49,7 @@ impl Client {
         builder: ClientBuilder,
         url: &str,
         has_password: bool,
-        has_hook: bool,
+        callbacks: Callbacks,
         warning: Option<String>,
     ) -> Result<Self> {
         let client = Self {
@@ -50,7 +58,7 @@ impl Client {
             url: url.into(),
             scheme: scheme(url),
             has_password,
-            has_hook,
+            callbacks,
             warning,
             connection: Mutex::new(ProcessLocal::EMPTY),
         };
@@ -78,6 +86,13 @@ impl Client {
     pub fn events(&self) -> Option<Feed> {
         let source = lock(&self.connection().ok()?.events).1.take();
         source.map(Feed::events)
+    }
+
+    /// The requests for this client's password callback, if it has one, to the first caller in
+    /// each process.
+    pub fn passwords(&self) -> Option<Feed> {
+        let requests = lock(&self.connection().ok()?.passwords).take();
+        requests.map(Feed::passwords)
     }
 
     /// Checks that the store responds.
@@ -193,7 +208,7 @@ impl Client {
         if let Some(connection) = slot.get() {
             return Ok(Arc::clone(connection));
         }
-        let connection = Connection::new(self, self.has_hook)?;
+        let connection = Connection::new(self, true)?;
         *slot = ProcessLocal::new(Arc::clone(&connection));
         Ok(connection)
     }
@@ -212,19 +227,29 @@ pub(crate) struct Connection {
     pub(crate) sink: Weak<Sink>,
     /// The ends of the event queue, until the client is closed and the host reads it.
     events: Mutex<(Option<Arc<Sink>>, Option<Source>)>,
+    /// The requests for the password callback, until the host reads them.
+    passwords: Mutex<Option<Arc<Requests>>>,
     pub(crate) closed: CancellationToken,
     /// Has a receiver for each hand-over that may yet have to release its lock.
     pub(crate) hand_overs: watch::Sender<()>,
 }
 
 impl Connection {
-    fn new(client: &Client, has_hook: bool) -> Result<Arc<Self>> {
+    fn new(client: &Client, is_open: bool) -> Result<Arc<Self>> {
         let queue = || events::queue(client.language);
-        let (sink, source) = has_hook.then(queue).unzip();
+        let (sink, source) = (is_open && client.callbacks.on_event).then(queue).unzip();
+        let (builder, passwords) = match client.builder.clone() {
+            builder if client.callbacks.password => {
+                let (builder, requests) = password::ask_host(builder);
+                (builder, is_open.then_some(requests))
+            }
+            builder => (builder, None),
+        };
         Ok(Arc::new(Self {
-            lazy: client.builder.clone().connect_lazy(&client.url)?,
+            lazy: builder.connect_lazy(&client.url)?,
             sink: sink.as_ref().map(Arc::downgrade).unwrap_or_default(),
             events: Mutex::new((sink, source)),
+            passwords: Mutex::new(passwords),
             closed: CancellationToken::new(),
             hand_overs: watch::Sender::new(()),
         }))

@@ -6,7 +6,7 @@ use leasehold::{ClientBuilder, blocking::block_on};
 use tokio::task::JoinSet;
 
 use crate::{
-    client::{Client, Connection},
+    client::{Callbacks, Client, Connection},
     environment::{Environment, PREFIX, TOKEN_BASE, scheme},
     failure::Result,
     feed::Feed,
@@ -17,6 +17,7 @@ use crate::{
 const OPTIONS: &[&str] = &[
     "prefix",
     "password",
+    "password_file",
     "label",
     "wait",
     "ttl",
@@ -67,9 +68,14 @@ impl Host {
             );
         }
         let url = url.map_or_else(|| environment.url(), Ok)?;
-        let (has_password, has_hook) = (given.is_set("password"), given.is_set("on_event"));
+        let sources = ["password", "password_file"].map(|it| (it, given.is_set(it).then_some(())));
+        let has_password = given.one_of(sources)?.is_some();
+        let callbacks = Callbacks {
+            on_event: given.is_set("on_event"),
+            password: given.is_function("password"),
+        };
         environment.check(url, has_password)?;
-        let client = Client::new(self.language, builder, url, has_password, has_hook, warning)?;
+        let client = Client::new(self.language, builder, url, has_password, callbacks, warning)?;
         let client = Arc::new(client);
         let mut clients = lock(&self.clients);
         clients.retain(|it| it.strong_count() > 0);
@@ -131,7 +137,10 @@ fn builder(given: &Options) -> Result<ClientBuilder> {
     type Builder = ClientBuilder;
     let mut it = Builder::default();
     it = set(it, given.text("prefix")?, Builder::prefix);
-    it = set(it, given.text("password")?, Builder::password);
+    if !given.is_function("password") {
+        it = set(it, given.text("password")?, Builder::password);
+    }
+    it = set(it, given.text("password_file")?, Builder::password_file);
     it = set(it, given.text("label")?, Builder::label);
     it = set(it, given.duration("wait")?, Builder::wait);
     it = set(it, given.duration("ttl")?, Builder::ttl);

@@ -19,6 +19,7 @@ mod lease;
 mod lock;
 mod logs;
 mod options;
+mod password;
 mod report;
 
 pub use call::{Call, Output};

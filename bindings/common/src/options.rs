@@ -63,6 +63,11 @@ impl Options {
         self.get(name).is_some()
     }
 
+    /// The host keeps a function to itself, and passes an empty object in its place.
+    pub(crate) fn is_function(&self, name: &str) -> bool {
+        self.get(name).is_some_and(Value::is_object)
+    }
+
     pub(crate) fn text(&self, name: &str) -> Result<Option<String>> {
         self.typed(name, "a string", |it| it.as_str().map(Into::into))
     }

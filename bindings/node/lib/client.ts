@@ -6,6 +6,7 @@ import { translated } from './errors'
 import { Guard } from './guard'
 import { Job, Lock } from './lock'
 import type * as native from './native'
+import { servePasswords } from './passwords'
 import { forwardEvents, forwardLogs, log } from './reports'
 import type {
   Abortable,
@@ -49,10 +50,16 @@ export class Client implements AsyncDisposable {
     if (hook !== undefined && typeof hook !== 'function') {
       throw new TypeError('onEvent must be a function')
     }
+    const password = options?.password ?? ''
+    if (typeof password !== 'string' && typeof password !== 'function') {
+      throw new TypeError('password must be a string or a function')
+    }
     void forwardLogs()
     this.#native = translated(() => dispatcher.host.connect(url, encoded, environment()))
     const [feed, message] = [this.#native.events(), this.#native.warning()]
     if (feed && hook) this.#events = forwardEvents(feed, hook)
+    const requests = this.#native.passwords()
+    if (requests && typeof password === 'function') void servePasswords(requests, password)
     if (message) void log({ level: 'warn', message })
   }
 

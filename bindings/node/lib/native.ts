@@ -23,6 +23,8 @@ export interface Client {
   willConnect(): boolean
   checkEnvironment(environment: string): void
   events(): Feed | null
+  /** Has an item for each time that the client needs a password from its callback. */
+  passwords(): Feed | null
   adopt(lease: string, options: string): Call<Guard>
   renew(lease: string, options: string): Call<string>
   release(lease: string): Call<null>
@@ -57,8 +59,10 @@ export interface Guard {
 }
 
 export interface Feed {
-  /** Only a feed of events ends, with `null`. */
+  /** Only a client's feeds of events and of password requests end, with `null`. */
   read(): Call<string | null>
+  /** Answers a request with the password, or with the callback's error. */
+  answer(succeeded: boolean, text: string): void
 }
 
 export const addon = load()

@@ -4,8 +4,10 @@ export type Duration = number | string
 export interface ClientOptions extends Pick<LockOptions, 'wait' | 'ttl' | 'label'> {
   /** Prepended to every name. Default: `lock:` on Redis. */
   prefix?: string
-  /** Replaces the password in the URL. */
-  password?: string
+  /** Replaces the password in the URL. A function is called for each new connection. */
+  password?: string | (() => string | PromiseLike<string>)
+  /** A file with the password, which is read for each new connection. */
+  passwordFile?: string
   /** Default: 5 s. */
   connectTimeout?: Duration
   /** The timeout of one request. Default: 5 s. */

@@ -142,6 +142,11 @@ impl Client {
     }
 
     #[napi(catch_unwind)]
+    pub fn passwords(&self) -> Option<Feed> {
+        self.0.passwords().map(Feed)
+    }
+
+    #[napi(catch_unwind)]
     pub fn adopt(&self, lease: String, options: String) -> Result<Call> {
         self.0.adopt(&lease, &options).map(Call).map_err(throw)
     }
@@ -284,5 +289,10 @@ impl Feed {
     #[napi(catch_unwind)]
     pub fn read(&self) -> Call {
         Call(self.0.read())
+    }
+
+    #[napi(catch_unwind)]
+    pub fn answer(&self, succeeded: bool, text: String) {
+        self.0.answer(succeeded, text);
     }
 }

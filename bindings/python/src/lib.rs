@@ -140,6 +140,10 @@ impl Client {
         self.0.events().map(Feed).map(New)
     }
 
+    fn passwords(&self) -> Option<New<Feed>> {
+        self.0.passwords().map(Feed).map(New)
+    }
+
     fn adopt(&self, lease: &str, options: &str) -> Outcome<Call> {
         self.0.adopt(lease, options).map(Call).into()
     }
@@ -256,5 +260,9 @@ struct Feed(common::Feed);
 impl Feed {
     fn read(&self) -> New<Call> {
         New(Call(self.0.read()))
+    }
+
+    fn answer(&self, succeeded: bool, text: String) {
+        self.0.answer(succeeded, text);
     }
 }

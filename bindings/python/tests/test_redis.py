@@ -56,8 +56,9 @@ class DropIn(unittest.TestCase):
 
     def test_no_setting_is_dropped(self):
         tls = REDIS.replace("redis:", "rediss:")
-        with self.assertRaisesRegex(Invalid, "ssl_certfile"):
-            Lock(redis.from_url(tls, ssl_certfile="client.pem"), "job")
-        with self.assertRaisesRegex((Invalid, redis.RedisError), r"absent\.pem"):
-            Lock(redis.from_url(tls, ssl_ca_certs="absent.pem"), "job").acquire(blocking=False)
+        with self.assertRaisesRegex(Invalid, "ssl_password"):
+            Lock(redis.from_url(tls, ssl_password="secret"), "job")
+        for file in ("ssl_ca_certs", "ssl_certfile"):
+            with self.assertRaisesRegex((Invalid, redis.RedisError), r"absent\.pem"):
+                Lock(redis.from_url(tls, **{file: "absent.pem"}), "job").acquire(blocking=False)
         self.assertRaises(Invalid, self.lock().acquire, token="mine")

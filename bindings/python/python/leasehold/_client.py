@@ -191,7 +191,9 @@ def connect(url: str | EllipsisType = ..., **options: Unpack[ClientOptions]) -> 
         url: The store, such as `redis://HOST`, `postgres://USER@HOST/DB`, `file:` or `memory:`.
             Without it, LEASEHOLD_URL, LEASEHOLD_PREFIX and LEASEHOLD_TOKEN_BASE are read.
         prefix: Prepended to every name. Default: `lock:` on Redis.
-        password: Replaces the password in the URL.
+        password: Replaces the password in the URL. A function is called for each new connection,
+            in a thread of its own.
+        password_file: A file with the password, which is read for each new connection.
         wait, ttl, label: Defaults for `Client.lock`.
         connect_timeout, call_timeout: Default: 5 s each.
         token_base: Added to fencing tokens, after a migration from another store.

@@ -1,4 +1,4 @@
-"""A native client, with the threads that forward its logs and events."""
+"""A native client, with the threads that forward its logs, events and password requests."""
 
 import json
 import os
@@ -18,13 +18,19 @@ if TYPE_CHECKING:
     import logging
 
 _FLUSH_TIMEOUT = 1
+_MAX_PASSWORD_CALLS = 4
 
 
 class Connection:
     def __init__(self, url: str | None, options: Mapping[str, Any]) -> None:
-        hook = options.get("on_event")
+        hook, password = options.get("on_event"), options.get("password")
         if hook is not None:
-            _check_hook(hook)
+            _check_function(hook, "on_event must be")
+        if not isinstance(password, str | None):
+            _check_function(password, "password must be a string or")
+        if isinstance(path := options.get("password_file"), os.PathLike):
+            options = {**options, "password_file": os.fspath(path)}
+        self._password = password if callable(password) else None
         self._native = checked(_native.connect(url, encode(options), _environment()))
         self._hook: Callable[[Event], object] | None = hook
         self._forwarder: threading.Thread | None = None
@@ -53,11 +59,13 @@ class Connection:
         return self._native
 
     def _forward(self) -> None:
-        """Start forwarding logs and events, unless this process does so already."""
+        """Start the forwarding threads, unless this process does so already."""
         if feed := _native.logs():
             _start("logging", _forward_logs, feed, _logger())
         if self._hook is not None and (feed := self._native.events()):
             self._forwarder = _start("events", _forward_events, feed, self._hook)
+        if self._password is not None and (feed := self._native.passwords()):
+            _start("passwords", _serve_passwords, feed, self._password)
 
     def close(self) -> _native.Call:
         self._forward()
@@ -79,11 +87,11 @@ class Connection:
         )
 
 
-def _check_hook(hook: object) -> None:
+def _check_function(function: object, must_be: str) -> None:
     import inspect
 
-    if not callable(hook) or inspect.iscoroutinefunction(hook):
-        raise TypeError("on_event must be a plain function: it runs in a thread of its own")
+    if not callable(function) or inspect.iscoroutinefunction(function):
+        raise TypeError(f"{must_be} a plain function: it runs in a thread of its own")
 
 
 def _environment() -> str:
@@ -126,6 +134,30 @@ def _forward_events(feed: _native.Feed, hook: Callable[[Event], object]) -> None
                 has_failed = True
                 log = partial(_logger().error, exc_info=error)
                 _attempt(log, "on_event failed; further failures are not logged")
+
+
+def _serve_passwords(feed: _native.Feed, callback: Callable[[], object]) -> None:
+    """Each call has its own thread, so that one that hangs does not block the next."""
+    slots = threading.Semaphore(_MAX_PASSWORD_CALLS)
+
+    def answer() -> None:
+        if not isinstance(password := callback(), str):
+            raise TypeError(f"it returned {type(password).__name__}, not a string")
+        feed.answer(True, password)
+
+    def call() -> None:
+        if (error := _attempt(answer)) is not None:
+            # The text of a Unicode error quotes a part of the password.
+            reason = "" if isinstance(error, UnicodeError) else f": {error}"
+            feed.answer(False, ascii(f"{type(error).__name__}{reason}")[1:-1])
+        slots.release()
+
+    for _ in _read(feed):
+        if not slots.acquire(blocking=False):
+            feed.answer(False, f"{_MAX_PASSWORD_CALLS} earlier calls have not returned")
+        elif _start("password", call).ident is None:
+            slots.release()
+            feed.answer(False, "no thread could be started for it")
 
 
 def _attempt(call: Callable[..., object], *args: object) -> BaseException | None:

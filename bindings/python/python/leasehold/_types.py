@@ -4,6 +4,7 @@ import json
 import math
 from collections.abc import Callable, Mapping
 from datetime import timedelta
+from os import PathLike
 from typing import Any, Literal, NamedTuple, TypeAlias, TypedDict
 
 Duration: TypeAlias = float | timedelta | str
@@ -26,7 +27,8 @@ class Event(NamedTuple):
 
 class ClientOptions(TypedDict, total=False):
     prefix: str | None
-    password: str | None
+    password: str | Callable[[], str] | None
+    password_file: str | PathLike[str] | None
     label: str | None
     wait: Duration | None
     ttl: Duration | None

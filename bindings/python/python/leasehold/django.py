@@ -61,7 +61,8 @@ def _connect(options: Mapping[str, Any], database: Any) -> Client:
     given = {key.lower(): it for key, it in options.items() if key not in ("URL", "DATABASE")}
     if database:
         url, password = connect_arguments(database)
-        given.setdefault("password", password)
+        if "password_file" not in given:
+            given.setdefault("password", password)
     elif not isinstance(url := options["URL"], str) or not url:
         raise ImproperlyConfigured('LEASEHOLD["URL"] is empty: set it, or remove it')
     try:

@@ -3,9 +3,9 @@
 It uses the same key as redis-py's lock, so the two exclude each other during a migration.
 """
 
-import functools
 import logging
 import threading
+import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from types import SimpleNamespace
@@ -25,7 +25,11 @@ __all__ = ["Lock"]
 _MIN_TTL = 0.1
 _MAX_TTL = 24 * 60 * 60
 # Leasehold always verifies the certificate and the host name.
-_SUPPORTED_TLS = {"ssl_ca_certs", "ssl_cert_reqs", "ssl_check_hostname"}
+_IMPLIED_TLS = {"ssl_cert_reqs", "ssl_check_hostname"}
+_TLS_FILES = {"ssl_ca_certs": "ca", "ssl_certfile": "cert", "ssl_keyfile": "key"}
+
+_clients: dict[tuple[str, int], Client] = {}
+"""By URL and the id of the credential provider."""
 
 
 class Lock:
@@ -59,7 +63,7 @@ class Lock:
         self.blocking_timeout = blocking_timeout
         self.raise_on_release_error = raise_on_release_error
         self.local = threading.local() if thread_local else SimpleNamespace()
-        self._client = client or _client(_url(redis))
+        self._client = client or _client(*_connect_arguments(redis))
 
     @property
     def guard(self) -> Guard | None:
@@ -179,12 +183,32 @@ def _redis_errors(name: str) -> Iterator[None]:
         raise _error(kinds.get(type(error), redis.RedisError), str(error), name) from error
 
 
-@functools.cache
-def _client(url: str) -> Client:
-    return Client(url, prefix="")
+def _client(url: str, provider: redis.CredentialProvider | None) -> Client:
+    key = url, id(provider)
+    if key not in _clients:
+        # setdefault is atomic. A client that loses the race has not connected yet.
+        client = Client(url, prefix="") if provider is None else _with_provider(url, provider)
+        if _clients.setdefault(key, client) is client and provider is not None:
+            weakref.finalize(provider, _clients.pop, key).atexit = False
+    return _clients[key]
 
 
-def _url(client: redis.Redis) -> str:
+def _with_provider(url: str, provider: redis.CredentialProvider) -> Client:
+    *user, _ = provider.get_credentials()
+    # The client must not keep the provider alive, or neither would ever be collected.
+    source = weakref.proxy(provider)
+
+    def password() -> str:
+        *current_user, current = source.get_credentials()
+        if current_user != user:
+            raise ValueError("the credential provider changed the user; only passwords can rotate")
+        return str(current)
+
+    login = f"{quote(user[0], safe='')}@" if user else ""
+    return Client(url.replace("://", f"://{login}", 1), prefix="", password=password)
+
+
+def _connect_arguments(client: redis.Redis) -> tuple[str, redis.CredentialProvider | None]:
     schemes: dict[object, str] = {
         redis.Connection: "redis",
         redis.SSLConnection: "rediss",
@@ -194,8 +218,8 @@ def _url(client: redis.Redis) -> str:
     if pool is None or not (scheme := schemes.get(pool.connection_class)):
         raise _needs_client("Sentinel, Cluster or a custom connection class")
     settings = {key: value for key, value in pool.connection_kwargs.items() if value}
-    for key in settings.keys() - _SUPPORTED_TLS:
-        if key.startswith("ssl_") or key in ("credential_provider", "redis_connect_func"):
+    for key in settings.keys() - _IMPLIED_TLS - _TLS_FILES.keys():
+        if key.startswith("ssl_") or key == "redis_connect_func":
             raise _needs_client(key)
     user, password = (quote(settings.get(it, ""), safe="") for it in ("username", "password"))
     login = f"{user}:{password}@" if user or password else ""
@@ -204,8 +228,10 @@ def _url(client: redis.Redis) -> str:
     else:
         host, port = settings.get("host", "localhost"), settings.get("port", 6379)
         place = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-    ca = f"&ca={quote(str(settings['ssl_ca_certs']))}" if "ssl_ca_certs" in settings else ""
-    return f"{scheme}://{login}{place}?db={settings.get('db', 0)}{ca}"
+    query = f"db={settings.get('db', 0)}"
+    for key, option in _TLS_FILES.items():
+        query += f"&{option}={quote(str(settings[key]))}" if key in settings else ""
+    return f"{scheme}://{login}{place}?{query}", settings.get("credential_provider")
 
 
 def _needs_client(what: str) -> Invalid:

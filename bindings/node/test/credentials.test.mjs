@@ -1,0 +1,67 @@
+import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { createConnection } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
+import { test } from 'node:test'
+import { connect } from 'leasehold'
+import { redis, until } from './support.mjs'
+
+const { hostname, port } = new URL(redis)
+
+async function command(line) {
+  const socket = createConnection(Number(port), hostname)
+  socket.write(`${line}\r\nQUIT\r\n`)
+  assert.match(await text(socket), /^(\+OK|:[1-9])/)
+}
+
+const allow = (password) => command(`ACL SETUSER rotated resetpass on >${password} ~* &* +@all`)
+const dropConnections = () => command('CLIENT KILL USER rotated')
+
+function login(t, options) {
+  const locks = connect(redis.replace('//', '//rotated@'), { prefix: t.name, ...options })
+  t.after(() => locks.close())
+  return locks
+}
+
+test('a holder and a waiter survive a rotation', async (t) => {
+  const folder = mkdtempSync(join(tmpdir(), 'leasehold'))
+  t.after(() => rmSync(folder, { recursive: true }))
+  const passwordFile = join(folder, 'password')
+  let password
+  const rotate = (next) => {
+    password = next
+    writeFileSync(passwordFile, `${next}\n`)
+    return allow(next)
+  }
+  await rotate('first')
+  const holder = login(t, { password: async () => password })
+  const guard = await holder.lock('job').acquire()
+  const waiting = login(t, { passwordFile }).lock('job', { wait: '60s' }).acquire()
+  await until(async () => (await holder.inspect('job')).waiting === 1)
+  await rotate('second')
+  await dropConnections()
+  await guard.extend('1m')
+  await guard.release()
+  await (await waiting).release()
+})
+
+test('a callback that hangs or fails later costs no lock', async (t) => {
+  await allow('first')
+  const results = ['first', new Promise(() => {})]
+  const password = () => results.shift() ?? assert.fail('the vault is sealed')
+  const guard = await login(t, { password }).lock('job').acquire()
+  for (let round = 0; round < 2; round++) {
+    await dropConnections()
+    await guard.extend('1m')
+  }
+  await guard.release()
+})
+
+test('a callback that never worked is named', async (t) => {
+  await assert.rejects(login(t, { password: () => assert.fail('sealed') }).ping(), /sealed/)
+  await assert.rejects(login(t, { password: () => 1 }).ping(), /must be a string, not number/)
+  assert.throws(() => login(t, { password: {} }), /password must be a string or a function/)
+  assert.throws(() => login(t, { password: 'a', passwordFile: 'b' }), /cannot combine/)
+})
