@@ -231,6 +231,7 @@ impl ClientBuilder {
 
     /// `url` with the password that was set apart from it.
     fn with_own_password(&self, url: &str) -> Result<String> {
+        crate::backend::common::url::check_length(url)?;
         let Some(password) = &self.password else {
             return Ok(url.to_owned());
         };

@@ -77,6 +77,7 @@ macro_rules! config {
 }
 
 fn prepare(url: &str, options: &Options) -> Result<Connecting> {
+    backend::common::url::check_length(url)?;
     let scheme = Parts::of(url).scheme;
     if !matches!(&*scheme, "file" | "memory" | "redis") {
         files::check_variables("SSL_CERT_FILE")?;
@@ -105,7 +106,7 @@ fn prepare(url: &str, options: &Options) -> Result<Connecting> {
         "mysql" | "mariadb" => store!("mysql", mysql::Mysql),
         "postgres" | "postgresql" => store!("postgres", postgres::Postgres),
         "redis" | "rediss" | "valkey" | "valkeys" | "unix" => store!("redis", redis::Redis, check),
-        "zookeeper" => store!("zookeeper", zookeeper::ZooKeeper, check),
+        "zookeeper" | "zookeepers" => store!("zookeeper", zookeeper::ZooKeeper, check),
         "etcd" | "etcds" => store!("etcd", {
             backend::etcd::Etcd::connect(
                 config!(etcd, url, options, check).with_call_timeout(early),
@@ -209,6 +210,14 @@ fn feature_off(scheme: &str, feature: &str) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_oversized_url_is_refused_before_it_is_parsed() {
+        let url = format!("redis://:{}@host", "p".repeat(256 << 10));
+        let error = crate::Client::builder().check(&url).unwrap_err();
+        assert_eq!(error.to_string(), "the URL exceeds 256 KiB");
+        assert_eq!(backend::without_password(&url), "***");
+    }
 
     #[test]
     fn any_url_is_read_or_refused() {

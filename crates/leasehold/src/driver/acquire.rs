@@ -21,7 +21,7 @@ use super::{
     story::Story,
 };
 use crate::{
-    backend::{Failure, Sent},
+    backend::{Failure, Sent, common::duration::rounded},
     error::{Error, ErrorKind, Result},
 };
 
@@ -463,10 +463,11 @@ impl<'a> Pursuit<'a> {
     }
 
     async fn stop(&mut self, stop: Stop) -> Error {
-        let waited = self.driver.shared.clock.now() - self.began;
+        let elapsed = self.driver.shared.clock.now() - self.began;
+        let waited = rounded(elapsed);
         let shared = &self.driver.shared;
         let store = shared.settings.store.as_ref();
-        let busy = |holder| Error::busy(waited, holder).with_store(store);
+        let busy = |holder| Error::busy(elapsed, holder).with_store(store);
         if stop == Stop::Busy {
             // A try that was answered "held" left nothing in the store.
             self.undo.disarm();
@@ -475,7 +476,7 @@ impl<'a> Pursuit<'a> {
         let is_withdrawn = !self.left || Box::pin(self.undo.release(WITHDRAWAL)).await.is_ok();
         if self.is_cut_off && !is_withdrawn {
             // Neither the last request nor this was answered: who knows whether another holds it.
-            return shared.error(Failure::no_answer(format!("no response within {waited:?}")));
+            return shared.error(unanswered(waited, self.failure.take()));
         }
         match stop {
             Stop::TimedOut | Stop::Busy => busy(self.holder.take()),
@@ -492,11 +493,20 @@ impl<'a> Pursuit<'a> {
             )
             .with_hint("the lock was released; increase the TTL or check network latency"),
             Stop::Failed => {
-                let none = || Failure::no_answer(format!("no response within {waited:?}"));
+                let none = || unanswered(waited, None);
                 shared.error(self.failure.take().unwrap_or_else(none))
             }
         }
     }
+}
+
+/// The wait ended during a request. An `earlier` failure, such as throttling, may be the reason.
+fn unanswered(waited: Duration, earlier: Option<Failure>) -> Failure {
+    let Some(earlier) = earlier else {
+        return Failure::no_answer(format!("no response within {waited:?}"));
+    };
+    let failure = Failure::no_answer(format!("gave up after {waited:?}: {earlier}"));
+    earlier.hint().into_iter().fold(failure, Failure::with_hint)
 }
 
 impl Drop for Pursuit<'_> {

@@ -8,10 +8,16 @@ const PLAIN: &str = "application_name ca cacert cert channel_binding client_name
     ssl-cert ssl-key ssl-mode ssl_ca_certs ssl_certfile ssl_keyfile \
     sslcert sslkey sslmode sslrootcert user username";
 
+/// The longest URL, in bytes.
+pub(crate) const LONGEST: usize = 256 << 10;
+
 /// `url` without its passwords, for messages and logs. Where a password is not percent-encoded,
 /// everything that could be part of it is hidden.
 #[must_use]
 pub fn without_password(url: &str) -> String {
+    if url.len() > LONGEST {
+        return "***".into();
+    }
     let parts = Parts::of(url);
     if parts.scheme == "file" {
         return trimmed(url).into();

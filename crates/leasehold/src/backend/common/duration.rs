@@ -1,4 +1,4 @@
-//! The syntax of durations in URLs, in the CLI and in language bindings.
+//! The syntax of durations in URLs, in the CLI and in language bindings, and their rounding.
 
 use std::time::Duration;
 
@@ -47,6 +47,13 @@ pub fn parse_duration(text: &str) -> Result<Duration> {
         .map_err(|_| invalid(format!("duration {text:?} is too large")))
 }
 
+/// A measured duration for a message: two significant digits, and whole seconds from 10 s on.
+pub(crate) fn rounded(span: Duration) -> Duration {
+    let nanos = span.as_nanos();
+    let unit = 10_u128.pow(nanos.max(10).ilog10() - 1).min(1_000_000_000);
+    u64::try_from((nanos + unit / 2) / unit * unit).map_or(span, Duration::from_nanos)
+}
+
 /// Removes the leading characters that `fit` from `rest`, and the spaces after them.
 fn take<'a>(rest: &mut &'a str, fit: fn(char) -> bool) -> &'a str {
     let (taken, tail) = rest.split_at(rest.find(|c| !fit(c)).unwrap_or(rest.len()));
@@ -61,4 +68,24 @@ fn scaled(number: &str, scale: u128) -> Option<u128> {
     let (whole, part): (u128, u128) = (whole.parse().ok()?, fraction.parse().ok()?);
     let part = (part * scale).div_ceil(10_u128.pow(digits));
     whole.checked_mul(scale)?.checked_add(part)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn measured_durations_are_rounded() {
+        for (nanos, shown) in [
+            (0, "0ns"),
+            (31_416, "31µs"),
+            (254_900_000, "250ms"),
+            (9_824_876_563, "9.8s"),
+            (9_960_000_000, "10s"),
+            (3_601_500_000_001, "3602s"),
+        ] {
+            assert_eq!(format!("{:?}", rounded(Duration::from_nanos(nanos))), shown);
+        }
+        assert_eq!(rounded(Duration::MAX), Duration::MAX);
+    }
 }

@@ -37,6 +37,7 @@ impl<'a> Url<'a> {
         schemes: &str,
         build: impl FnOnce(&mut Self) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
+        check_length(text)?;
         let parts = Parts::of(text);
         if parts.head.is_empty() || !is_in(schemes, &parts.scheme) {
             let hint = format!("start it with {}://", schemes.replace(' ', "://, "));
@@ -175,6 +176,15 @@ impl<'a> Url<'a> {
         let hint = format!("remove it; supported options: {}", self.known.join(", "));
         Failure::invalid(format!("unsupported URL option {name}")).with_hint(hint)
     }
+}
+
+/// Refuses an oversized URL, before anything else looks at it.
+pub(crate) fn check_length(url: &str) -> Result<(), Failure> {
+    if url.len() <= address::LONGEST {
+        return Ok(());
+    }
+    Err(Failure::invalid("the URL exceeds 256 KiB")
+        .with_hint("check where it comes from; name certificates and passwords by their files"))
 }
 
 pub(crate) fn decoded(text: &str) -> Result<String, Failure> {

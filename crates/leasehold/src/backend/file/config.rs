@@ -13,7 +13,7 @@ use percent_encoding::percent_decode_str;
 use crate::{
     backend::{
         Failure,
-        common::{address::trimmed, setters::setters},
+        common::{address::trimmed, setters::setters, url::check_length},
         without_password,
     },
     clock::Clock,
@@ -86,6 +86,7 @@ impl Config {
     ///
     /// `url` has another form, or there is no state directory.
     pub fn from_url(url: &str) -> Result<Self, Failure> {
+        check_length(url)?;
         let url = trimmed(url);
         let refuse = |why: &str| {
             Failure::invalid(format!("{why}: {:?}", without_password(url)))
