@@ -162,6 +162,14 @@ impl Problem {
         matches!(self.cause, Cause::Library(ErrorKind::Busy))
     }
 
+    /// The kind of the library's error; `Invalid` for all else.
+    pub(crate) const fn kind(&self) -> ErrorKind {
+        match self.cause {
+            Cause::Library(kind) => kind,
+            _ => ErrorKind::Invalid,
+        }
+    }
+
     /// The exit status it leads to.
     pub(crate) const fn exit(&self, scheme: Scheme) -> Exit {
         match self.cause {

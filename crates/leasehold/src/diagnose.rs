@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use leasehold_core::{HolderKind, Released, Renewal, Renewed, Status};
+use leasehold_core::{Attempt, HolderKind, Owner, Released, Renewal, Renewed, Request, Status};
 
 use crate::{
     Guard, Lock,
     backend::{
-        common::warnings,
+        common::{duration::rounded, warnings},
         health::{Check, Finding},
     },
     client::Client,
@@ -23,10 +23,15 @@ const LIMIT: Duration = Duration::from_secs(5);
 /// The same for the hand-off, which takes several writes and polls on a throttled bucket.
 const HAND_OVER_LIMIT: Duration = Duration::from_secs(15);
 
+/// Some stores report the time that is left in whole seconds.
+const ROUNDING: Duration = Duration::from_secs(1);
+
+const TRY_AGAIN: &str = "check the store's log, and run doctor again";
+
 const STORE: Check = Check::new(
     "store",
     "settings that cannot be read may be unsafe",
-    "run doctor as a user with permission to read them",
+    TRY_AGAIN,
 );
 const LEFTOVERS: Check = Check::new(
     "leftovers",
@@ -45,7 +50,7 @@ const RENEW: Check = Check::new(
 );
 const STRANGER: Check = Check::new(
     "wrong owner",
-    "a former holder's delayed request can release or extend the current holder's lock",
+    "another owner, such as a former holder, can take, release or extend a lock that is held",
     "connect directly to the server: a proxy is answering in its place",
 );
 const HAND_OVER: Check = Check::new(
@@ -97,7 +102,7 @@ impl Client {
         let asked = self.driver().shared.backend.diagnose();
         let mut findings = match self.bounded(asked, "diagnose").await {
             Ok(findings) => findings,
-            Err(error) => vec![STORE.unknown(error.to_string())],
+            Err(error) => vec![unread(STORE, &error)],
         };
         let url = self.driver().shared.settings.store.as_deref();
         findings.extend(url.into_iter().flat_map(warnings::of));
@@ -110,9 +115,9 @@ impl Client {
 /// Entries that never end, among the first that the store lists.
 async fn leftovers(client: &Client) -> Finding {
     let list = client.driver().shared.backend.list("", None);
-    let entries = match client.bounded(list, "list").await {
-        Ok(page) => page.entries,
-        Err(error) => return LEFTOVERS.unknown(error.to_string()),
+    let (entries, is_all) = match client.bounded(list, "list").await {
+        Ok(page) => (page.entries, page.next.is_none()),
+        Err(error) => return unread(LEFTOVERS, &error),
     };
     let stays = |status: &&Status| {
         let mut holders = status.holders.iter();
@@ -125,9 +130,16 @@ async fn leftovers(client: &Client) -> Finding {
         .take(3)
         .collect();
     match found[..] {
-        [] => LEFTOVERS.good("every lock has an expiry"),
+        [] if is_all => LEFTOVERS.good("every lock has an expiry"),
+        [] => LEFTOVERS.good(format!("the first {} locks have an expiry", entries.len())),
         _ => LEFTOVERS.risk(format!("without an expiry: {}", found.join(", "))),
     }
+}
+
+/// The finding about something that could not be read.
+fn unread(check: Check, error: &Error) -> Finding {
+    let finding = check.unknown(error.to_string()).with_mend(TRY_AGAIN);
+    finding.caused_by(error.kind(), error.hint())
 }
 
 /// Adds a finding for each step that succeeds, and ends with that of the first that does not.
@@ -144,10 +156,19 @@ async fn try_out(client: &Client, found: &mut Vec<Finding>) -> Result<(), Findin
     let acquired = clock.now();
     found.push(ACQUIRE.good(took(acquired - begun)));
 
-    let renewed = first.extend(HAND_OVER_LIMIT).await;
+    // First as a holder renews, with the same TTL: a longer one takes another path on some stores.
+    let renewed = first.extend(LIMIT).await;
     renewed.map_err(|error| broken(RENEW, &error))?;
-    let slowest = (acquired - begun).max(clock.now() - acquired);
-    found.push(RENEW.good(took(clock.now() - acquired)));
+    let renewal = clock.now() - acquired;
+    let slowest = renewal.max(acquired - begun);
+    let extended = first.extend(HAND_OVER_LIMIT).await;
+    let deadline = extended.map_err(|error| broken(RENEW, &error))?;
+    let stored = remaining(client, first.owner()).await;
+    let stored = stored.map_err(|error| broken(RENEW, &error))?;
+    if stored.unwrap_or_default() + ROUNDING < deadline - clock.now() {
+        return Err(RENEW.danger("the store confirmed a renewal, and shows an earlier expiry"));
+    }
+    found.push(RENEW.good(took(renewal)));
 
     let refused = refuses_strangers(client, &first).await;
     found.push(refused.map_err(|error| broken(STRANGER, &error))?);
@@ -156,15 +177,26 @@ async fn try_out(client: &Client, found: &mut Vec<Finding>) -> Result<(), Findin
     if second.fencing_token() <= token {
         return Err(HAND_OVER.danger("the fencing token did not rise"));
     }
-    found.push(HAND_OVER.good(took(span)));
+    found.push(match span {
+        Some(span) => HAND_OVER.good(took(span)),
+        None => HAND_OVER.unknown("the waiter did not appear in the queue"),
+    });
 
-    let releasing = clock.now();
+    let (owner, releasing) = (second.owner().clone(), clock.now());
     let released = second.release().await;
     released.map_err(|error| broken(RELEASE, &error))?;
-    found.push(RELEASE.good(took(clock.now() - releasing)));
+    let span = clock.now() - releasing;
+    let stored = remaining(client, &owner).await;
+    if stored.map_err(|error| broken(RELEASE, &error))?.is_some() {
+        return Err(RELEASE.danger("the store confirmed a release, and still shows the holder"));
+    }
+    found.push(RELEASE.good(took(span)));
 
     let ttl = client.defaults().ttl.get();
-    let seen = format!("latency up to {slowest:.0?}, with a TTL of {ttl:?}");
+    let seen = format!(
+        "latency up to {:?}, with a TTL of {ttl:?}",
+        rounded(slowest)
+    );
     // A renewal that is this slow leaves no time for another try.
     found.push(if slowest > ttl / 20 {
         SPEED.risk(seen)
@@ -175,72 +207,90 @@ async fn try_out(client: &Client, found: &mut Vec<Finding>) -> Result<(), Findin
 }
 
 fn took(span: Duration) -> String {
-    format!("done in {span:.0?}")
+    format!("done in {:?}", rounded(span))
 }
 
 fn broken(check: Check, error: &Error) -> Finding {
     let finding = check.danger(error.to_string());
-    match error.hint() {
-        Some(hint) => finding.with_mend(hint.to_owned()),
-        None => finding,
-    }
+    finding.caused_by(error.kind(), error.hint())
 }
 
-/// Renews and releases the lock of `holder` in the name of another, which must change nothing.
+/// For how long the store says that `owner` holds the lock; `None` if it does not.
+async fn remaining(client: &Client, owner: &Owner) -> Result<Option<Duration>> {
+    let holders = client.inspect(NAME).await?.holders;
+    let holder = holders.iter().find(|it| it.value == owner.as_str());
+    Ok(holder.and_then(|it| it.remaining))
+}
+
+/// Acquires, renews and releases the lock of `holder` as another owner, which must change nothing.
 async fn refuses_strangers(client: &Client, holder: &Guard) -> Result<Finding> {
     let shared = &client.driver().shared;
     let stranger = shared.new_owner(&client.defaults().label);
-    let (name, mode) = (holder.name().clone(), holder.mode());
-    let renewal = Renewal::new(name, stranger, mode, holder.fencing_token(), holder.ttl());
-    let renewals = [renewal];
-    let renewed = async { Ok(shared.backend.renew(&renewals).await) };
-    let renewed = client.bounded(renewed, "renew").await?.pop();
-    let Renewal { name, owner, .. } = &renewals[0];
-    let released = shared.backend.release(name, owner, None);
+    let (name, mode, ttl) = (holder.name(), holder.mode(), holder.ttl());
+    let request = Request::new(name.clone(), stranger.clone(), mode, ttl);
+    let acquired = client
+        .bounded(shared.backend.acquire(&request), "acquire")
+        .await?;
+    let token = holder.fencing_token();
+    let renewals = [Renewal::new(
+        name.clone(),
+        stranger.clone(),
+        mode,
+        token,
+        ttl,
+    )];
+    let renewed = async { shared.backend.renew(&renewals).await.pop().transpose() };
+    let renewed = client.bounded(renewed, "renew").await?;
+    let released = shared.backend.release(name, &stranger, None);
     let released = client.bounded(released, "release").await?;
-    let holds = client.inspect(name.as_str()).await?.holders;
-    let still_holds = holds.iter().any(|it| it.value == holder.owner().as_str());
-    Ok(match (renewed, released, still_holds) {
-        (Some(Ok(Renewed::Renewed(_))), ..) => STRANGER.danger("another owner could renew"),
-        (_, Released::Released | Released::Kept, _) => {
+    let still_holds = remaining(client, holder.owner()).await?.is_some();
+    Ok(match (acquired, renewed, released, still_holds) {
+        (Attempt::Granted(_), ..) => STRANGER.danger("another owner could acquire"),
+        (_, Some(Renewed::Renewed(_)), ..) => STRANGER.danger("another owner could renew"),
+        (.., Released::Released | Released::Kept, _) => {
             STRANGER.danger("another owner could release")
         }
-        (_, _, false) => STRANGER.danger("the lock was gone afterwards"),
+        (.., false) => STRANGER.danger("the lock was gone afterwards"),
         _ => STRANGER.good("refused"),
     })
 }
 
-/// Releases the lock of `first` to one that waits for it; for how long that had to wait then.
+/// Releases the lock of `first` to one that waits for it; for how long that had to wait then,
+/// unless it was never seen waiting.
 async fn hand_over(
     client: &Client,
     lock: &Lock,
     first: Guard,
-) -> Result<(Guard, Duration), Finding> {
+) -> Result<(Guard, Option<Duration>), Finding> {
     let clock = client.clock();
     let lock = lock
         .clone()
         .with_ttl(HAND_OVER_LIMIT)
         .with_wait(HAND_OVER_LIMIT);
     let release = async {
-        wait_for_waiter(client).await;
+        let is_waiting = wait_for_waiter(client).await;
         let begun = clock.now();
-        first.release().await.map(|()| begun)
+        first.release().await.map(|()| is_waiting.then_some(begun))
     };
     let (second, released) = tokio::join!(lock.acquire(), release);
     let begun = released.map_err(|error| broken(RELEASE, &error))?;
     let second = second.map_err(|error| broken(HAND_OVER, &error))?;
-    Ok((second, clock.now() - begun))
+    Ok((second, begun.map(|begun| clock.now() - begun)))
 }
 
-/// Until somebody is in the queue, where the store has one that shows.
-async fn wait_for_waiter(client: &Client) {
-    const PAUSE: Duration = Duration::from_millis(5);
+/// Whether somebody has joined the queue in time, where the store has one that shows.
+async fn wait_for_waiter(client: &Client) -> bool {
     let clock = client.clock();
-    let end = clock.now().after(Duration::from_secs(1));
-    while client.capabilities().fair && clock.now() < end {
-        clock.sleep_until(clock.now().after(PAUSE)).await;
+    let (end, mut pause) = (clock.now().after(LIMIT), Duration::from_millis(5));
+    while client.capabilities().fair {
+        clock.sleep_until(clock.now().after(pause)).await;
         if client.inspect(NAME).await.is_ok_and(|it| it.waiting() > 0) {
-            return;
+            break;
         }
+        if clock.now() >= end {
+            return false;
+        }
+        pause = (pause * 2).min(LIMIT / 10);
     }
+    true
 }

@@ -37,11 +37,8 @@ pub(crate) async fn run(global: &Global, talk: &Talk) -> Result<Exit, Problem> {
     let mut findings = match store.connect().await {
         Ok(client) => client.diagnose().await,
         Err(problem) => {
-            let finding = CONNECTION.danger(problem.message);
-            vec![match problem.hint {
-                Some(hint) => finding.with_mend(hint),
-                None => finding,
-            }]
+            let finding = CONNECTION.danger(&problem.message);
+            vec![finding.caused_by(problem.kind(), problem.hint.as_deref())]
         }
     };
     if !os::FINDS_ALL_DESCENDANTS {

@@ -44,6 +44,20 @@ fn finds(store: &Store, topic: &str, mend: &str) {
     assert!(found.len() == 1 && is_it(&found[0]), "{topic}: {found:#?}");
 }
 
+/// Fails unless `doctor` complains about `url`, and with no advice for an outage.
+fn assert_refusal(url: &str) {
+    let found = complaints(&Store::at(url).ask(["doctor", "--json"]));
+    let is_for_outage = |it: &String| {
+        ["running", "listen", "start ", "'s log", "its log"]
+            .iter()
+            .any(|word| it.contains(word))
+    };
+    assert!(
+        !found.is_empty() && !found.iter().any(is_for_outage),
+        "{url}: {found:#?}"
+    );
+}
+
 #[test]
 fn good_stores_have_no_complaint() {
     let server = redis(&[]);
@@ -111,6 +125,7 @@ fn missing_rights_are_found_and_what_a_server_does_not_tell_is_unknown() {
     let all = ["ACL", "SETUSER", "weak", "on", ">p", "~*", "&*", "+@all"];
     server.cli(&[&all[..], &["-del"]].concat());
     finds(&login("weak"), "connection", "permissions");
+    assert_refusal(&login("nobody").url());
     let all = ["ACL", "SETUSER", "guest", "on", ">p", "~*", "&*", "+@all"];
     server.cli(&[&all[..], &["-config", "-info"]].concat());
     let said = login("guest").ask(["doctor", "--json"]);
@@ -127,6 +142,8 @@ fn nodes_that_cannot_vote_are_found() {
     let nodes = Store::at(&format!("redlock://{first},{second},{third}"));
     assert_eq!(nodes.ask(["first-start"]).code(), 0);
     assert_eq!(complaints(&nodes.ask(["doctor", "--json"])), [""; 0]);
+    let refused = format!("redlock://{first},{second},nobody:wrong@{third}");
+    assert_refusal(&refused);
     servers[2].kill();
     finds(&nodes, "vote", "does a server listen");
     finds(
@@ -219,7 +236,7 @@ mod elsewhere {
         EtcdCluster, MariadbServer, PostgresServer, ZooKeeperEnsemble,
     };
 
-    use super::{Store, complaints, finds};
+    use super::{Store, assert_refusal, complaints, finds};
 
     /// The servers of the tests are started without waiting for the disk.
     #[test]
@@ -229,12 +246,25 @@ mod elsewhere {
         let mariadb = MariadbServer::start();
         let mend = "innodb_flush_log_at_trx_commit";
         finds(&Store::at(&mariadb.url()), "commits", mend);
+        assert_refusal(&format!(
+            "postgres://nobody:wrong@{}/postgres",
+            postgres.address()
+        ));
+        assert_refusal(&format!("mysql://nobody:wrong@{}/mysql", mariadb.address()));
     }
 
     #[test]
     fn an_etcd_whose_version_breaks_promises_is_found() {
         let etcd = EtcdCluster::start(1);
         finds(&Store::at(&etcd.url()), "version", "upgrade");
+        for command in [
+            "user add root:root",
+            "user grant-role root root",
+            "auth enable",
+        ] {
+            etcd.ctl(&command.split(' ').collect::<Vec<_>>());
+        }
+        assert_refusal(&etcd.url().replace("://", "://nobody:wrong@"));
     }
 
     #[test]

@@ -5,6 +5,8 @@
 
 use std::{borrow::Cow, fmt};
 
+use crate::error::ErrorKind;
+
 /// One thing to look at, in words that hold whatever is found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Check {
@@ -104,6 +106,25 @@ impl Finding {
     pub fn with_mend(mut self, mend: impl Into<Cow<'static, str>>) -> Self {
         self.mend = mend.into();
         self
+    }
+
+    /// The same for a finding that reports an error of this `kind`. Its `hint` becomes the advice.
+    /// Without one, only an outage keeps the advice of the check.
+    #[must_use]
+    pub fn caused_by(self, kind: ErrorKind, hint: Option<&str>) -> Self {
+        match (hint, kind) {
+            (Some(hint), _) => self.with_mend(hint.to_owned()),
+            (_, ErrorKind::Denied) => self
+                .with_mend("the store refuses this client: check its credentials and permissions"),
+            (_, ErrorKind::Invalid) => self.with_mend("correct the URL or the setting"),
+            (_, ErrorKind::Unsupported) => {
+                self.with_mend("use a server that has this feature, and no proxy that filters it")
+            }
+            (_, ErrorKind::Protocol) => {
+                self.with_mend("check that the URL has the right scheme and port for this server")
+            }
+            _ => self,
+        }
     }
 
     /// Tells the log of `server` what is wrong, if anything is.

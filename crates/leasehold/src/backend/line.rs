@@ -72,6 +72,16 @@ pub(crate) trait Steps: fmt::Debug + Send + Sync + Sized + 'static {
         since: Instant,
     ) -> impl Future<Output = Result<Vec<bool>, Failure>> + Send;
 
+    /// As [`keep`](Self::keep), for a renewal. It never relies on an earlier keepalive, so that any
+    /// renewal, such as that of `doctor`, shows whether keepalives work.
+    fn renew(
+        &self,
+        bonds: &[Self::Bond],
+        since: Instant,
+    ) -> impl Future<Output = Result<Vec<bool>, Failure>> + Send {
+        self.keep(bonds, since)
+    }
+
     /// Nothing is known to hang on it any more. If a request that was never answered could still
     /// create something, the store sees to it that it cannot, or does not stay.
     fn let_go(&self, bond: Self::Bond) -> impl Future<Output = Result<(), Failure>> + Send;

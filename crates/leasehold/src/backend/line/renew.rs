@@ -45,7 +45,7 @@ pub(crate) async fn renew<S: Steps>(
     let mut answers: Vec<Option<Result<Renewed, Failure>>> = vec![None; renewals.len()];
     let entries: Vec<Entry> = known.iter().map(|one| one.entry.clone()).collect();
     let bonds: Vec<S::Bond> = known.iter().map(|one| one.bond.clone()).collect();
-    let (kept, there) = join!(line.steps.keep(&bonds, sent), line.steps.check(&entries));
+    let (kept, there) = join!(line.steps.renew(&bonds, sent), line.steps.check(&entries));
     match (kept, there) {
         (Ok(kept), Ok(there)) => {
             for (one, is_there) in known.iter().zip(kept.iter().zip(there)) {

@@ -37,7 +37,8 @@ pub(super) async fn examine(nodes: &Nodes) -> Vec<Finding> {
         findings.push(vote(&seat).at(&member.address));
         if let Ok(session) = seat {
             let found = session.diagnose().await;
-            let found = found.unwrap_or_else(|failure| vec![VOTE.risk(failure.message())]);
+            let found = found
+                .unwrap_or_else(|it| vec![VOTE.risk(it.message()).caused_by(it.kind(), it.hint())]);
             let here = found.into_iter().map(|finding| finding.at(&member.address));
             findings.extend(here);
         }

@@ -52,6 +52,9 @@ impl NoVote {
     /// What to do about it.
     pub(super) fn hint(&self) -> Option<&str> {
         match self {
+            Self::Away(failure) if failure.kind() == ErrorKind::Denied => failure
+                .hint()
+                .or(Some("check this node's user and password")),
             Self::Away(failure) => failure.hint().or(Some("start the node, or check its log")),
             Self::MayHaveForgotten(_) => Some(
                 "a restarted node is excluded for max_ttl; if all nodes have just been \
