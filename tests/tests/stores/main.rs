@@ -15,6 +15,7 @@ mod fence;
 mod file;
 mod interop;
 mod mysql;
+mod pki;
 mod postgres;
 mod redis;
 mod redlock;

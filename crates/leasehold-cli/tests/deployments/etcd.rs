@@ -1,10 +1,10 @@
 //! etcd.
 
-use std::{process::Command, time::Duration};
+use std::time::Duration;
 
 use leasehold_testkit::{
     conformance::client::patient,
-    servers::{EtcdCluster, EtcdOptions, require},
+    servers::{Authority, EtcdCluster, EtcdOptions},
 };
 use tokio::time::timeout;
 
@@ -28,21 +28,9 @@ fn defaults() -> EtcdOptions {
 
 /// A member with the documented role, and its URL. Authentication is not enabled yet.
 fn with_jwt() -> (EtcdCluster, String) {
-    let home = tempfile::tempdir().unwrap();
-    let key = home.path().join("jwt.key").display().to_string();
-    let generate = [
-        "ecparam",
-        "-name",
-        "prime256v1",
-        "-genkey",
-        "-noout",
-        "-out",
-    ];
-    let status = Command::new(require("openssl"))
-        .args(generate)
-        .arg(&key)
-        .status();
-    assert!(status.unwrap().success());
+    let authority = Authority::new();
+    authority.openssl("ecparam -name prime256v1 -genkey -noout -out jwt.key");
+    let key = authority.dir().join("jwt.key").display().to_string();
     let options = EtcdOptions {
         arguments: vec![
             format!("--auth-token=jwt,priv-key={key},sign-method=ES256"),
@@ -116,4 +104,49 @@ fn a_restarted_member_keeps_the_lock() {
         .ttl(Duration::from_secs(12))
         .allow_errors()
         .run(|_| cluster.restart(0));
+}
+
+#[test]
+#[ignore = "deep: the store tests cover the proxy in the short tier"]
+fn the_grpc_proxy_keeps_locks() {
+    let cluster = EtcdCluster::start_with(1, &defaults());
+    let proxy = cluster.proxy();
+    assert_eq!(doctor(&proxy.url()).seen("proxy"), "etcd's gRPC proxy");
+    deployment(&proxy.url())
+        .ttl(Duration::from_secs(6))
+        .run(|_| ());
+}
+
+#[test]
+#[ignore = "deep: the store tests cover the proxy in the short tier"]
+fn the_grpc_proxy_keeps_locks_with_authentication() {
+    let (cluster, _) = with_jwt();
+    cluster.ctl(&["auth", "enable"]);
+    let proxy = cluster.proxy();
+    let url = proxy.url().replace("://", "://app:secret@");
+    deployment(&url)
+        .ttl(Duration::from_secs(8))
+        .run(|_| add_user(&cluster, "a"));
+}
+
+#[test]
+#[ignore = "deep: it writes 10 000 revisions"]
+fn a_history_that_is_never_compacted_is_a_risk() {
+    let cluster = EtcdCluster::start(1);
+    let is_risk = || {
+        doctor(&cluster.url())
+            .warnings()
+            .contains(&"risk: compaction".into())
+    };
+    assert!(!is_risk());
+    block_on(async {
+        let client = patient().connect(&cluster.url()).await.unwrap();
+        for _ in 0..5000 {
+            let guard = client.lock("a").acquire().await.unwrap();
+            guard.release().await.unwrap();
+        }
+    });
+    assert!(is_risk());
+    cluster.ctl(&["compact", "10000"]);
+    assert!(!is_risk());
 }

@@ -1,6 +1,11 @@
 //! etcd: one member or several.
 
-use std::{io, net::SocketAddr, path::PathBuf, process::Command};
+use std::{
+    io,
+    net::{SocketAddr, TcpStream},
+    path::PathBuf,
+    process::Command,
+};
 
 use super::{Port, ask::post, links::Links, member::Member, ready::wait_until, require};
 
@@ -42,6 +47,21 @@ pub struct EtcdCluster {
     members: Vec<Node>,
     options: EtcdOptions,
     links: Option<Links>,
+}
+
+/// `etcd grpc-proxy` in front of a cluster.
+#[derive(Debug)]
+pub struct EtcdProxy {
+    _process: Member,
+    port: Port,
+}
+
+impl EtcdProxy {
+    /// Where to connect to.
+    #[must_use]
+    pub fn url(&self) -> String {
+        format!("etcd://{}", self.port.address())
+    }
 }
 
 #[derive(Debug)]
@@ -107,6 +127,27 @@ impl EtcdCluster {
         format!("{scheme}://{}", join(self.addresses()))
     }
 
+    /// Starts a gRPC proxy for all members, which must not use TLS.
+    #[must_use]
+    pub fn proxy(&self) -> EtcdProxy {
+        let (mut process, port) = (Member::new("etcd-proxy-", false), Port::reserve());
+        let (address, members) = (port.address(), join(self.addresses()));
+        let arguments = format!(
+            "grpc-proxy start --endpoints={members} --listen-addr={address} \
+             --advertise-client-url={address} --data-dir=data"
+        );
+        let mut words = vec![require(&server()).display().to_string()];
+        words.extend(arguments.split(' ').map(str::to_owned));
+        process.set_words(words);
+        process.launch();
+        let listens = || TcpStream::connect(address).is_ok();
+        assert!(process.wait_until(listens), "the proxy does not start");
+        EtcdProxy {
+            _process: process,
+            port,
+        }
+    }
+
     /// Where clients connect to, member by member.
     pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
         self.members.iter().map(|node| node.client.address())
@@ -149,9 +190,11 @@ impl EtcdCluster {
         let mut command = Command::new(require("etcdctl"));
         command.env("ETCDCTL_API", "3");
         command.arg("--endpoints").arg(join(self.addresses()));
-        if let Some([_, _, authority]) = &self.options.tls {
+        if let Some([certificate, key, authority]) = &self.options.tls {
             command.arg("--insecure-transport=false");
             command.arg("--cacert").arg(authority);
+            // For members that require a client certificate.
+            command.arg("--cert").arg(certificate).arg("--key").arg(key);
         }
         command
     }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 pub use self::{
     authority::{Authority, Identity},
     cluster::RedisCluster,
-    etcd::{EtcdCluster, EtcdOptions},
+    etcd::{EtcdCluster, EtcdOptions, EtcdProxy},
     mariadb::MariadbServer,
     port::{Port, refusing_address},
     postgres::{PgBouncer, PostgresServer},

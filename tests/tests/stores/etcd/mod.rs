@@ -15,9 +15,14 @@ use crate::common::{ACTOR, HISTORIES, cycle};
 
 mod access;
 mod batches;
+mod clusters;
 mod compaction;
 mod cost;
+mod credentials;
+mod filter;
+mod nested;
 mod orphan;
+mod proxies;
 mod restart;
 mod serial;
 

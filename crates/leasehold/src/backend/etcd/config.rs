@@ -1,18 +1,14 @@
 //! Where the members are and how to talk to them.
 
-use std::{fmt, path::PathBuf, time::Duration};
+use std::{fmt, time::Duration};
 
-use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
-use tonic::transport::{Channel, Endpoint};
-
-use super::{keys::Prefix, tls, wire::LoginRequest};
+use super::keys::Prefix;
 use crate::backend::{
     Failure,
     common::{
-        net,
         password::Password,
         setters::{config, setters},
+        tls::Tls,
         url::{Url, check_login, malformed},
     },
 };
@@ -28,8 +24,7 @@ config! {
     }
     optional {
         username: Option<String> = None,
-        /// Certificates to trust in place of the system's.
-        authorities: Option<PathBuf> = None,
+        certificates: Tls = Tls::default(),
         prefix: Prefix = Prefix::default(),
     }
 }
@@ -45,9 +40,9 @@ impl Config {
     /// - `etcd://[user:password@]host[:port][,host[:port]...]`
     /// - `etcds://`: the same over TLS
     ///
-    /// User and password are percent-decoded. Options behind a `?`: `prefix`, and `ca`, a file of
-    /// the certificates (PEM) to trust over TLS in place of the system's. The servers' certificates
-    /// are always verified, against the hosts as the URL has them.
+    /// User and password are percent-decoded. Options behind a `?`: `prefix`, and for TLS the PEM
+    /// files `ca`, `cert` and `key`. The servers' certificates are always verified, against the
+    /// hosts as the URL has them.
     ///
     /// # Errors
     ///
@@ -60,8 +55,7 @@ impl Config {
             let mut config = Self::new(url.addresses(2379)?, url.parts.scheme == "etcds");
             let (username, password) = url.login()?;
             (config.username, config.password) = (username, password.map(Password::fixed));
-            let path = |it: &str| (!it.is_empty()).then(|| it.into());
-            config.authorities = url.parsed("ca", "the path of a PEM file", path)?;
+            config.certificates = Tls::from_url(url)?;
             config.with_common(url)
         })
     }
@@ -78,48 +72,24 @@ impl Config {
 
     setters!(login);
 
-    pub(super) fn login(&self) -> Option<LoginRequest> {
-        Some(LoginRequest {
-            name: self.username.clone()?,
-            password: self.password.as_ref()?.as_fixed()?.into(),
-        })
-    }
-
     pub(crate) fn check(&self) -> Result<(), Failure> {
-        if !self.tls && self.authorities.is_some() {
-            return Err(Failure::invalid("the option ca is for TLS: etcds://"));
+        if !self.tls && self.certificates.is_set() {
+            let message = "the options ca, cert and key are for TLS: etcds://";
+            return Err(Failure::invalid(message));
+        }
+        if self.tls && !cfg!(feature = "etcd-tls") {
+            return Err(
+                Failure::invalid("this program was built without TLS for etcd (etcds://)")
+                    .with_hint("build the crate leasehold with the feature \"etcd-tls\""),
+            );
         }
         check_login(self.username.as_ref(), self.password.as_ref())
     }
 
-    /// The same in the terms of the client library.
-    pub(super) fn endpoints(&self) -> Result<Vec<Endpoint>, Failure> {
-        self.check()?;
-        let scheme = if self.tls { "https" } else { "http" };
-        let endpoint = |member: &String| {
-            let endpoint = Endpoint::from_shared(format!("{scheme}://{member}"))
-                .map_err(|_| Failure::invalid("the URL has an invalid host"))?
-                .connect_timeout(self.connect_timeout)
-                // Servers end connections that are asked for signs of life more often.
-                .http2_keep_alive_interval(Duration::from_secs(10))
-                .keep_alive_timeout(self.call_timeout.max(Duration::from_secs(1)));
-            if self.tls {
-                tls::secured(endpoint, self.authorities.as_deref())
-            } else {
-                Ok(endpoint)
-            }
-        };
-        self.members.iter().map(endpoint).collect()
+    /// The URL of a member, as etcd writes it.
+    pub(super) fn origin(&self, member: &str) -> String {
+        format!("{}://{member}/", if self.tls { "https" } else { "http" })
     }
-}
-
-/// A channel that connects on first use.
-pub(super) fn channel(endpoint: &Endpoint) -> Channel {
-    endpoint.connect_with_connector_lazy(tower::service_fn(|uri: http::Uri| async move {
-        let (host, port) = (uri.host().unwrap_or(""), uri.port_u16().unwrap_or(2379));
-        let stream = net::race(host, port, TcpStream::connect).await?;
-        stream.set_nodelay(true).map(|()| TokioIo::new(stream))
-    }))
 }
 
 /// The members' addresses without user and password.
@@ -141,7 +111,8 @@ mod tests {
             Config::from_url("etcds://us%40er:p%40ss%3Aw%2Frd%2C@a:7,b,[::1]:9?prefix=x/&ca=/c")
                 .unwrap();
         assert_eq!(config.username.as_deref(), Some("us@er"));
-        assert_eq!(config.login().unwrap().password, "p@ss:w/rd,");
+        let password = config.password.as_ref().and_then(Password::as_fixed);
+        assert_eq!(password, Some("p@ss:w/rd,"));
         assert_eq!(config.to_string(), "etcds://a:7,b:2379,[::1]:9");
         assert_eq!(config.prefix, Prefix::new("x/").unwrap());
     }
@@ -149,9 +120,9 @@ mod tests {
     #[test]
     fn b19_a_user_without_a_password_is_refused_before_anything_is_sent() {
         let config = Config::from_url("etcd://alice@h").unwrap();
-        assert_eq!(config.endpoints().unwrap_err().kind(), ErrorKind::Invalid);
+        assert_eq!(config.check().unwrap_err().kind(), ErrorKind::Invalid);
         let config = config.with_password("secret");
-        assert!(config.endpoints().is_ok());
+        assert!(config.check().is_ok());
         assert!(!format!("{config:?}").contains("secret"));
     }
 }

@@ -3,7 +3,10 @@
 use tonic::{Code, ConnectError, Status};
 
 use crate::{
-    backend::{Failure, Sent, common::text::one_line},
+    backend::{
+        Failure, Sent,
+        common::{text::one_line, tls},
+    },
     error::ErrorKind,
 };
 
@@ -19,30 +22,37 @@ pub(super) enum Remedy {
 }
 
 /// The failure behind an answer that is none, and what to do about it.
+///
+/// etcd's own errors are told by their text: the gRPC proxy passes them on without their code.
 pub(super) fn from_status(status: &Status) -> (Failure, Remedy) {
+    if let Some(refusal) = tls::refusal(status) {
+        return (refusal, Remedy::AnotherMember);
+    }
     let text = one_line(status.message());
     match status.code() {
         _ if is_over(&text) => (refused("not authenticated", &text), Remedy::LogIn),
-        // The maintenance service sends this without its code.
-        _ if text.ends_with("auth: permission denied") => {
-            (refused("access denied", &text), Remedy::None)
-        }
+        _ if is_forbidden(&text) => (refused("access denied", &text), Remedy::None),
+        _ if text.contains("etcdserver: authentication failed") => (
+            refused("wrong user or password", &text).with_hint("check the user and the password"),
+            Remedy::None,
+        ),
+        // This member lags behind the leader.
+        _ if text.contains("etcdserver: too many requests") => (
+            Failure::unavailable(format!("the member is overloaded: {text}")),
+            Remedy::AnotherMember,
+        ),
+        _ if text.contains("space exceeded") => (
+            Failure::no_answer(format!("the database is full: {text}")).with_hint(
+                "compact and defragment it, run etcdctl alarm disarm, and enable auto-compaction",
+            ),
+            Remedy::None,
+        ),
         Code::Unavailable
         | Code::DeadlineExceeded
         | Code::Cancelled
         | Code::Unknown
         | Code::Internal
         | Code::Aborted => (away(status, &text), Remedy::AnotherMember),
-        // This member lags behind the leader.
-        Code::ResourceExhausted if text.contains("too many requests") => (
-            Failure::unavailable(format!("the member is overloaded: {text}")),
-            Remedy::AnotherMember,
-        ),
-        Code::ResourceExhausted if text.contains("space exceeded") => (
-            Failure::no_answer(format!("the database is full: {text}"))
-                .with_hint("compact and defragment it, then run etcdctl alarm disarm"),
-            Remedy::None,
-        ),
         Code::ResourceExhausted => (
             Failure::unavailable(format!("the server is overloaded: {text}")),
             Remedy::None,
@@ -50,14 +60,9 @@ pub(super) fn from_status(status: &Status) -> (Failure, Remedy) {
         Code::Unauthenticated | Code::PermissionDenied => {
             (refused("access denied", &text), Remedy::None)
         }
-        Code::InvalidArgument if text.contains("authentication failed") => {
-            (refused("wrong user or password", &text), Remedy::None)
-        }
         Code::Unimplemented => (
-            Failure::new(
-                ErrorKind::Protocol,
-                Sent::No,
-                format!("not an etcd server: {text}"),
+            Failure::unsupported(text).with_hint(
+                "connect to etcd's client port, and allow this RPC in any proxy in front of it",
             ),
             Remedy::None,
         ),
@@ -72,14 +77,42 @@ pub(super) fn from_status(status: &Status) -> (Failure, Remedy) {
     }
 }
 
+/// `status`, as `Unimplemented` with the RPC's name if the server or a proxy does not offer it.
+pub(super) fn naming(status: Status, path: &str) -> Status {
+    let text = status.message();
+    // tonic fails to decode an HTML error page, and only then mentions the HTTP status.
+    let page = text.split_once("response with status: ").map(|it| it.1);
+    let text = match status.code() {
+        Code::Unimplemented => text,
+        Code::PermissionDenied if !is_forbidden(text) => text,
+        _ => match page.filter(|it| it.starts_with("403") || it.starts_with("404")) {
+            Some(page) => page,
+            None => return status,
+        },
+    };
+    let name = path.trim_start_matches('/');
+    Status::unimplemented(format!("the RPC {name} is not available ({text})"))
+}
+
+/// `failure` of a login, which keeps the request proper from being sent.
+pub(super) fn unsent(failure: &Failure) -> Failure {
+    let unsent = Failure::new(failure.kind(), Sent::No, failure.message());
+    failure.hint().into_iter().fold(unsent, Failure::with_hint)
+}
+
 /// Whether a request was refused because its lease is gone: then nothing of it was executed.
 pub(super) fn is_lease_gone(status: &Status) -> bool {
-    status.code() == Code::NotFound && status.message().contains("lease not found")
+    status.message().contains("requested lease not found")
 }
 
 /// Whether a fixed revision can no longer be read.
 pub(super) fn is_compacted(status: &Status) -> bool {
-    status.code() == Code::OutOfRange && status.message().contains("revision")
+    status.message().contains("mvcc: required revision")
+}
+
+/// Whether etcd denied this user a permission.
+pub(super) fn is_forbidden(text: &str) -> bool {
+    text.ends_with("etcdserver: permission denied") || text.ends_with("auth: permission denied")
 }
 
 /// The store answered something that makes no sense here.

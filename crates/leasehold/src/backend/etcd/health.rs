@@ -1,14 +1,29 @@
 //! What the members say of themselves that can cost a lock.
 
+use std::sync::Arc;
+
+use tokio::{join, task::JoinSet, time::timeout};
+
 use super::{
-    store::Store,
-    wire::{RangeRequest, StatusResponse},
+    failure::is_forbidden,
+    keys::Span,
+    members::{Members, Reply, Trouble},
+    rpc,
+    steps::Keys,
+    store::{Store, empty_read, revision, status},
+    watch::News,
+    wire::{
+        MemberListRequest, MemberListResponse, RangeRequest, RevokeRequest, RevokeResponse,
+        StatusResponse,
+    },
 };
-use crate::backend::{
-    Failure,
-    health::{Check, Finding},
+use crate::{
+    backend::{
+        Failure,
+        health::{Check, Finding},
+    },
+    error::ErrorKind,
 };
-use crate::error::ErrorKind;
 
 const VERSION: Check = Check::new(
     "version",
@@ -25,60 +40,224 @@ const ALARMS: Check = Check::new(
     "a member with an alarm rejects writes, so no lock can be acquired",
     "see etcdctl alarm list; for NOSPACE compact, defragment and disarm",
 );
+const QUORUM: Check = Check::new(
+    "quorum",
+    "a cluster of two loses its quorum when either member fails",
+    "run three members, or one",
+);
+const COMPACTION: Check = Check::new(
+    "compaction",
+    "each acquisition leaves about 400 bytes of history, until the quota is reached",
+    "start etcd with --auto-compaction-retention=1h; this finding stays until its first run",
+);
+const QUOTA: Check = Check::new(
+    "quota",
+    "at its quota etcd rejects writes, so no lock can be acquired",
+    "run etcdctl compact and etcdctl defrag, or raise --quota-backend-bytes",
+);
+const WATCH: Check = Check::new(
+    "watch",
+    "without watches, waiters and holders poll once a second",
+    "allow etcdserverpb.Watch/Watch in the proxy",
+);
+const REVOKE: Check = Check::new(
+    "lease revoke",
+    "an acquire whose response is lost can block its name for one TTL",
+    "allow etcdserverpb.Lease/LeaseRevoke in the proxy",
+);
+const TIME_TO_LIVE: Check = Check::new(
+    "lease ttl",
+    "status cannot show the time that a lock has left",
+    "allow etcdserverpb.Lease/LeaseTimeToLive in the proxy",
+);
+const PROXY: Check = Check::new(
+    "proxy",
+    "etcd's gRPC proxy delays each keepalive by up to 500 ms",
+    "connect to the members",
+);
 
 const STALE_READS: &str = "can serve stale reads after a process pause or a leader change";
 
-/// Sees that a majority answers and this user may read, and says what the version is known to
-/// break.
+/// With fewer revisions, auto-compaction may simply not have run yet.
+const YOUNG: i64 = 10_000;
+
+const DEFAULT_QUOTA: i64 = 2 << 30;
+
+/// etcd never grants a lease with this ID.
+const NO_LEASE: i64 = -1;
+
+/// Sees that a majority answers, that this user may read, that the hosts are one cluster and that
+/// leases can be renewed. Logs what the version is known to break.
 pub(super) async fn check(store: &Store) -> Result<(), Failure> {
+    store.members.fetch_password().await?;
     ping(store).await?;
+    let renewal = async {
+        store.keep_alive(&[]).await?;
+        match store.is_proxied() {
+            true => store.times_to_live(&[NO_LEASE]).await.map(drop),
+            false => Ok(()),
+        }
+    };
+    let members = &store.members;
+    let (status, renewal, hosts) = join!(status(members), renewal, store.clusters.compare(members));
     // Not every user may ask.
-    if let Ok(status) = store.status().await {
+    if let Ok(status) = status {
         version(&status.version).log(&"etcd");
     }
-    Ok(())
+    match renewal {
+        Err(failure) if failure.kind() == ErrorKind::Unsupported => Err(failure),
+        _ => hosts,
+    }
 }
 
 /// A linearizable read, which needs a quorum.
 pub(super) async fn ping(store: &Store) -> Result<(), Failure> {
-    let nothing = RangeRequest {
-        key: store.prefix.names("~").from,
-        count_only: true,
-        ..RangeRequest::default()
-    };
-    store.range(&nothing).await?;
+    store.range(&empty_read(&store.prefix)).await?;
     Ok(())
 }
 
-/// What each member says of itself.
-pub(super) async fn examine(store: &Store) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for (address, status) in store.statuses().await {
-        let found = match status {
-            Ok(status) => member(&status),
-            Err(failure) => vec![no_status(&failure)],
-        };
-        findings.extend(found.into_iter().map(|finding| finding.at(&address)));
-    }
+/// What each member says of itself, and what the optional RPCs do.
+pub(super) async fn examine(keys: &Keys) -> Vec<Finding> {
+    let store = &keys.store;
+    let (mut findings, quorum, compaction, watch, leases) = join!(
+        each_member(&store.members),
+        quorum(&store.members),
+        compaction(store),
+        watch(keys),
+        lease_rpcs(store),
+    );
+    findings.extend([quorum, compaction, watch].into_iter().chain(leases));
+    findings.extend(store.is_proxied().then(|| PROXY.good("etcd's gRPC proxy")));
     findings
 }
 
+async fn each_member(members: &Arc<Members>) -> Vec<Finding> {
+    let (config, mut tasks) = (&members.config, JoinSet::new());
+    for at in 0..config.members.len() {
+        let only = members.only(at);
+        tasks.spawn(async move { (at, async { status(&*only?).await }.await) });
+    }
+    let mut statuses = tasks.join_all().await;
+    statuses.sort_by_key(|it| it.0);
+    let findings = statuses.into_iter().flat_map(|(at, status)| {
+        let found = status.map_or_else(|it| vec![no_status(&it)], |it| member(&it));
+        let place = config.origin(&config.members[at]);
+        found.into_iter().map(move |finding| finding.at(&place))
+    });
+    findings.collect()
+}
+
 fn no_status(failure: &Failure) -> Finding {
-    match failure.kind() {
-        // Some releases show the status to administrators only.
-        ErrorKind::Denied => MEMBER
-            .unknown(failure.message())
-            .with_mend("run doctor as a user with the root role"),
-        _ => MEMBER.risk(failure.message()),
+    // Some releases show the status to administrators only.
+    if is_forbidden(failure.message()) || failure.kind() == ErrorKind::Unsupported {
+        return unreadable(MEMBER, failure);
+    }
+    let finding = MEMBER.risk(failure.message());
+    finding.caused_by(failure.kind(), failure.hint())
+}
+
+fn unreadable(check: Check, failure: &Failure) -> Finding {
+    let finding = check.unknown(failure.message());
+    match is_forbidden(failure.message()) {
+        true => finding.with_mend("run doctor as a user with the root role"),
+        false if failure.is_passing() => finding.with_mend("run doctor again"),
+        false => finding.caused_by(failure.kind(), failure.hint()),
     }
 }
 
 fn member(status: &StatusResponse) -> Vec<Finding> {
-    let alarms = match &status.errors[..] {
-        [] => ALARMS.good("none"),
-        errors => ALARMS.danger(errors.join(", ")),
+    let (leaderless, alarms): (Vec<&str>, Vec<&str>) =
+        (status.errors.iter().map(String::as_str)).partition(|it| it.contains("no leader"));
+    let state = if status.is_learner {
+        let mend = "remove it from the URL, or run etcdctl member promote";
+        MEMBER
+            .risk("a learner, which serves no locks")
+            .with_mend(mend)
+    } else if leaderless.is_empty() {
+        MEMBER.good("reachable")
+    } else {
+        MEMBER.risk("it has no leader")
     };
-    vec![version(&status.version), MEMBER.good("reachable"), alarms]
+    let alarms = match alarms[..] {
+        [] => ALARMS.good("none"),
+        _ => ALARMS.danger(alarms.join(", ")),
+    };
+    vec![version(&status.version), state, alarms, quota(status)]
+}
+
+fn quota(status: &StatusResponse) -> Finding {
+    let (size, used) = (status.size, status.size >> 20);
+    let (quota, which) = match status.quota {
+        ..=0 => (DEFAULT_QUOTA, "the default quota of "),
+        quota => (quota, ""),
+    };
+    let seen = format!("{used} MiB of {which}{} MiB", quota >> 20);
+    if size < quota / 5 * 4 {
+        QUOTA.good(seen)
+    } else if size > quota && status.quota <= 0 {
+        QUOTA.unknown(format!("{used} MiB; this version does not tell its quota"))
+    } else {
+        QUOTA.risk(seen)
+    }
+}
+
+async fn quorum(members: &Members) -> Finding {
+    let list: Result<Reply<MemberListResponse>, _> =
+        members.call(rpc::MEMBER_LIST, &MemberListRequest {}).await;
+    let list = match list {
+        Ok(list) => list.value.members,
+        Err(trouble) => return unreadable(QUORUM, &trouble.into()),
+    };
+    match list.iter().filter(|it| !it.is_learner).count() {
+        2 => QUORUM.risk("2 voting members"),
+        1 => QUORUM.good("1 voting member"),
+        count => QUORUM.good(format!("{count} voting members")),
+    }
+}
+
+/// Clients cannot read the setting, only whether the first revision still exists.
+async fn compaction(store: &Store) -> Finding {
+    let first = RangeRequest {
+        revision: 1,
+        ..empty_read(&store.prefix)
+    };
+    let revisions = match store.range(&first).await {
+        Err(Trouble::Compacted) => return COMPACTION.good("the history has been compacted"),
+        Err(trouble) => return unreadable(COMPACTION, &trouble.into()),
+        Ok(answer) => revision(answer.header.as_ref()).unwrap_or(0),
+    };
+    let seen = format!("never compacted in {revisions} revisions");
+    match revisions {
+        ..YOUNG => COMPACTION.unknown(seen),
+        _ => COMPACTION.risk(seen),
+    }
+}
+
+async fn watch(keys: &Keys) -> Finding {
+    let key = empty_read(&keys.store.prefix).key;
+    let mut watched = keys.watcher.watch(Span::of(&key), false);
+    let limit = keys.store.members.config.call_timeout / 2;
+    match timeout(limit, watched.next()).await {
+        Ok(News::Ended) => WATCH.risk("the server refuses watches"),
+        Ok(_) => WATCH.good("accepted"),
+        Err(_) => WATCH.unknown("no response"),
+    }
+}
+
+async fn lease_rpcs(store: &Store) -> [Finding; 2] {
+    let revoke = async {
+        let request = RevokeRequest { id: NO_LEASE };
+        match store.members.call(rpc::REVOKE, &request).await {
+            Ok(Reply::<RevokeResponse> { .. }) | Err(Trouble::LeaseGone) => Ok(()),
+            Err(trouble) => Err(Failure::from(trouble)),
+        }
+    };
+    let (revoke, ttl) = join!(revoke, store.times_to_live(&[NO_LEASE]));
+    [(REVOKE, revoke), (TIME_TO_LIVE, ttl.map(drop))].map(|(check, outcome)| match outcome {
+        Ok(()) => check.good("available"),
+        Err(failure) if failure.kind() == ErrorKind::Unsupported => check.risk(failure.message()),
+        Err(failure) => unreadable(check, &failure),
+    })
 }
 
 fn version(version: &str) -> Finding {
@@ -140,6 +319,25 @@ mod tests {
             verdict(tonic::Status::unavailable("no leader")),
             Verdict::Risk
         );
+    }
+
+    #[test]
+    fn a_database_near_its_quota_is_a_risk() {
+        for (size, limit, expected) in [
+            (1600, 0, Verdict::Good),
+            (1700, 0, Verdict::Risk),
+            (3000, 0, Verdict::Unknown),
+            (3000, 8000, Verdict::Good),
+            (90, 100, Verdict::Risk),
+            (101, 100, Verdict::Risk),
+        ] {
+            let status = StatusResponse {
+                size: size << 20,
+                quota: limit << 20,
+                ..StatusResponse::default()
+            };
+            assert_eq!(quota(&status).verdict, expected, "{size} of {limit}");
+        }
     }
 
     #[test]

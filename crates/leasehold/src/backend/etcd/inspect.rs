@@ -6,8 +6,6 @@ use std::{
     time::Duration,
 };
 
-use tokio::task::JoinSet;
-
 use super::{
     keys::Span,
     leases::told,
@@ -16,14 +14,15 @@ use super::{
     store::{Store, get, range_of, revision, whole},
     wire::{KeyValue, RangeRequest, TxnRequest},
 };
-use crate::backend::{Failure, line::Queue};
+use crate::{
+    backend::{Failure, line::Queue},
+    error::ErrorKind,
+};
 
 /// How many keys are read for a page of a listing.
 const PAGE: i64 = 500;
 /// How many queues are read in one transaction.
 const BATCH: usize = 100;
-/// How many leases are asked for at a time.
-const AT_ONCE: usize = 32;
 
 /// A page of the names that begin with `prefix`.
 ///
@@ -178,39 +177,23 @@ pub(super) async fn ask_what_is_left(
         .map(|entry| entry.bond)
         .filter(|&it| it != 0)
         .collect();
-    let (mut left, mut tasks) = (HashMap::new(), JoinSet::new());
-    for lease in leases {
-        let store = Arc::clone(store);
-        tasks.spawn(async move { (lease, store.time_to_live(lease).await) });
-        if tasks.len() >= AT_ONCE {
-            take_in(tasks.join_next().await, &mut left)?;
-        }
-    }
-    while !tasks.is_empty() {
-        take_in(tasks.join_next().await, &mut left)?;
-    }
+    let leases = Vec::from_iter(leases);
+    let answers = match store.times_to_live(&leases).await {
+        Err(failure) if failure.kind() == ErrorKind::Unsupported => return Ok(()),
+        answers => answers?,
+    };
+    let left = answers.iter().map(|answer| {
+        // Servers cut off what is less than a second.
+        let seconds = answer.ttl.saturating_add(1).min(answer.granted);
+        Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
+    });
+    let left: HashMap<i64, Duration> = leases.into_iter().zip(left).collect();
     for entry in queues.iter_mut().flat_map(|queue| &mut queue.entries) {
         let left = left.get(&entry.bond).copied();
         entry.left = match entry.form() {
             Some(form) => left.map(|left| told(left, form.ttl)),
             None => left,
         };
-    }
-    Ok(())
-}
-
-type Asked = (i64, Result<super::wire::TimeToLiveResponse, Failure>);
-
-fn take_in(
-    done: Option<Result<Asked, tokio::task::JoinError>>,
-    answers: &mut HashMap<i64, Duration>,
-) -> Result<(), Failure> {
-    if let Some(Ok((lease, answer))) = done {
-        let answer = answer?;
-        // Servers cut off what is less than a second.
-        let seconds = (answer.ttl + 1).min(answer.granted).max(0);
-        let seconds = u64::try_from(seconds).unwrap_or(0);
-        answers.insert(lease, Duration::from_secs(seconds));
     }
     Ok(())
 }

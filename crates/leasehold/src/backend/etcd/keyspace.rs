@@ -1,14 +1,12 @@
 //! Single keys, beside the locks: for the checking side.
 
-use std::{iter::once, sync::Arc};
+use std::iter::once;
 
 use leasehold_core::{Name, Owner};
 
 use super::{
     config::Config,
-    keys::Prefix,
-    members::{Members, Reply},
-    store::{get, put, range_of, revision, single, unchanged},
+    store::{Store, get, put, range_of, revision, single, unchanged},
     wire::{KeyValue, TxnRequest, TxnResponse},
 };
 use crate::backend::Failure;
@@ -16,8 +14,7 @@ use crate::backend::Failure;
 /// The keys of an etcd, each with a mark that is written together with it.
 #[derive(Debug)]
 pub(crate) struct Keyspace {
-    members: Arc<Members>,
-    prefix: Prefix,
+    store: Store,
 }
 
 /// A key and its mark.
@@ -32,22 +29,23 @@ pub(crate) struct Marked {
 impl Keyspace {
     /// Asks a member for a sign of life.
     pub(crate) async fn connect(config: &Config) -> Result<Self, Failure> {
-        let keyspace = Self {
-            members: Members::new(config, config.random.bits())?,
-            prefix: config.prefix.clone(),
-        };
+        let store = Store::new(config)?;
+        store.members.fetch_password().await?;
+        let keyspace = Self { store };
         keyspace.read("~").await?;
+        let store = &keyspace.store;
+        store.clusters.compare(&store.members).await?;
         Ok(keyspace)
     }
 
     /// The key of the mark of `key`.
     pub(crate) fn mark(&self, key: &str) -> Vec<u8> {
-        self.prefix.mark(key)
+        self.store.prefix.mark(key)
     }
 
     /// The key by which `owner` holds `name` or waits for it.
     pub(crate) fn entry(&self, name: &Name, owner: &Owner) -> Vec<u8> {
-        self.prefix.entry(name, owner)
+        self.store.prefix.entry(name, owner)
     }
 
     /// What `key` and its mark have, as a majority knows it now.
@@ -93,7 +91,6 @@ impl Keyspace {
     }
 
     async fn transact(&self, txn: &TxnRequest) -> Result<TxnResponse, Failure> {
-        let answer: Reply<TxnResponse> = self.members.call("/etcdserverpb.KV/Txn", txn).await?;
-        Ok(answer.value)
+        Ok(self.store.txn(txn).await?.value)
     }
 }

@@ -43,9 +43,8 @@ struct Inner {
     id: i64,
     /// What a lock on it can have.
     ttl: Duration,
-    span: Duration,
     clock: Clock,
-    /// Before the last good sign of life was sent; none when the lease is over.
+    /// Until when the store keeps it at least; none when the lease is over.
     kept: Mutex<Option<Instant>>,
     /// A request that names it may still be under way, and create something.
     is_tainted: AtomicBool,
@@ -56,9 +55,8 @@ impl Lease {
         Self(Arc::new(Inner {
             id,
             ttl: Duration::from_secs(ttl),
-            span: Duration::from_secs(u64::try_from(seconds).unwrap_or(0)),
             clock: clock.clone(),
-            kept: Mutex::new(Some(sent)),
+            kept: Mutex::new(Some(sent.after(span(seconds)))),
             is_tainted: AtomicBool::new(false),
         }))
     }
@@ -78,7 +76,7 @@ impl Lease {
 
     /// How long the store keeps it at least.
     fn left(&self) -> Duration {
-        let until = self.kept().map(|kept| kept.after(self.0.span));
+        let until = *self.kept();
         until.map_or(Duration::ZERO, |until| until - self.0.clock.now())
     }
 
@@ -202,18 +200,18 @@ impl Leases {
         Ok(Lease::new(id, seconds, granted, clock, sent))
     }
 
-    /// Sends a sign of life for those that may not last for their locks' TTL from `since` on; which
-    /// of them live.
+    /// Sends a keepalive for those that may not last for their locks' TTL from `since` on, or for
+    /// all if there is no `since`; which of them live.
     pub(super) async fn keep(
         &self,
         store: &Store,
         clock: &Clock,
         hooks: &[Hook],
-        since: Instant,
+        since: Option<Instant>,
     ) -> Result<Vec<bool>, Failure> {
         let is_old = |lease: &&Lease| {
-            let until = lease.kept().map(|kept| kept.after(lease.0.span));
-            until.is_some_and(|until| until < since.after(lease.0.ttl))
+            let is_short = |until| since.is_none_or(|since| until < since.after(lease.0.ttl));
+            lease.kept().is_some_and(is_short)
         };
         let leases = hooks.iter().flat_map(Hook::leases);
         let old: Vec<Lease> = leases.filter(is_old).cloned().collect();
@@ -221,8 +219,15 @@ impl Leases {
             let sent = clock.now();
             let ids: Vec<i64> = old.iter().map(Lease::id).collect();
             let left = store.keep_alive(&ids).await?;
+            let mut is_short = false;
             for (lease, left) in old.into_iter().zip(left) {
-                *lease.kept() = (left > 0).then_some(sent);
+                *lease.kept() = (left > 0).then(|| sent.after(span(left)));
+                is_short |= left > 0 && span(left) < lease.0.ttl;
+            }
+            if is_short {
+                return Err(Failure::no_answer(
+                    "the proxy's keepalive did not extend the lease",
+                ));
             }
         }
         let lives = |hook: &Hook| hook.leases().all(|lease| lease.kept().is_some());
@@ -267,6 +272,10 @@ const fn longer(seconds: u64) -> u64 {
     seconds + seconds.div_ceil(10)
 }
 
+fn span(seconds: i64) -> Duration {
+    Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
+}
+
 fn seconds(ttl: Ttl) -> u64 {
     let millis = u64::try_from(ttl.get().as_millis()).unwrap_or(u64::MAX);
     millis.div_ceil(1000).max(SHORTEST)
@@ -300,20 +309,21 @@ mod tests {
     /// In an outage, the failure of a transaction would hide that of a lease request.
     #[tokio::test]
     async fn a_lease_request_that_fails_confirms_nothing() {
-        use crate::backend::etcd::{Config, members::Members};
+        use crate::backend::etcd::Config;
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let config = Config::from_url(&format!("etcd://{}", socket.local_addr().unwrap())).unwrap();
-        let (members, prefix) = (Members::new(&config, 0).unwrap(), config.prefix);
-        let store = Store { members, prefix };
+        let store = Store::new(&config).unwrap();
         let (all, clock) = (Leases::default(), Clock::system());
         let lease = Lease::new(1, 600, 660, &clock, clock.now());
         all.let_go(&store, lease.clone()).await.unwrap();
         let hook = || all.hook(&store, &clock, Ttl::clamped(lease.0.ttl), None);
         let hooks = [hook().await.unwrap()];
         let (kept, later) = (*lease.kept(), clock.now().after(Duration::from_secs(61)));
-        all.keep(&store, &clock, &hooks, later).await.unwrap_err();
-        store.time_to_live(1).await.unwrap_err();
+        all.keep(&store, &clock, &hooks, Some(later))
+            .await
+            .unwrap_err();
+        store.times_to_live(&[1]).await.unwrap_err();
         lease.taint();
         all.let_go(&store, lease.clone()).await.unwrap_err();
         hook().await.unwrap_err();

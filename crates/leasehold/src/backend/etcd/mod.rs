@@ -6,7 +6,7 @@ use tokio_util::sync::DropGuard;
 
 pub use self::config::Config;
 pub(crate) use self::keyspace::Keyspace;
-use self::{leases::Leases, members::Members, steps::Keys, store::Store, watch::Watcher};
+use self::{leases::Leases, steps::Keys, store::Store, watch::Watcher};
 use crate::{
     backend::{
         self, Backend, Capabilities, Failure, Finding,
@@ -17,7 +17,9 @@ use crate::{
 };
 
 mod batch;
+mod cluster;
 mod config;
+mod connection;
 mod failure;
 mod health;
 mod inspect;
@@ -26,9 +28,9 @@ mod keyspace;
 mod leases;
 mod members;
 mod read;
+mod rpc;
 mod steps;
 mod store;
-mod tls;
 mod watch;
 mod wire;
 
@@ -47,18 +49,17 @@ impl Etcd {
     ///
     /// # Errors
     ///
-    /// `Unavailable` when no member answers or the cluster has no leader, `Denied` when the user is
-    /// refused, `Invalid` when the configuration contradicts itself.
+    /// `Unavailable` when no member answers or the cluster has no leader, `Denied` when the user or
+    /// a certificate is refused, `Invalid` when the configuration contradicts itself or names
+    /// different clusters, `Unsupported` when a required RPC is missing.
     ///
     /// # Cancel safety
     ///
     /// Dropped, it leaves nothing behind.
     pub async fn connect(config: Config) -> Result<Self, Failure> {
-        let members = Members::new(&config, config.random.bits())?;
-        let prefix = config.prefix.clone();
-        let store = Arc::new(Store { members, prefix });
+        let store = Arc::new(Store::new(&config)?);
         let limit = config.connect_timeout;
-        let answer = tokio::time::timeout(limit, health::check(&store)).await;
+        let answer = tokio::time::timeout(limit, Box::pin(health::check(&store))).await;
         answer.map_err(|_| Failure::unavailable("connecting timed out"))??;
         let (watcher, hearing) = Watcher::new();
         let (listeners, clock) = (Arc::new(Listeners::default()), Clock::system());
@@ -103,7 +104,7 @@ impl Backend for Etcd {
     }
 
     async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
-        Ok(health::examine(&self.line.steps.store).await)
+        Ok(Box::pin(health::examine(&self.line.steps)).await)
     }
 }
 

@@ -56,7 +56,12 @@ impl Steps for Keys {
 
     async fn keep(&self, bonds: &[Hook], since: Instant) -> Result<Vec<bool>, Failure> {
         let Self { store, clock, .. } = self;
-        self.leases.keep(store, clock, bonds, since).await
+        self.leases.keep(store, clock, bonds, Some(since)).await
+    }
+
+    async fn renew(&self, bonds: &[Hook], _: Instant) -> Result<Vec<bool>, Failure> {
+        let Self { store, clock, .. } = self;
+        self.leases.keep(store, clock, bonds, None).await
     }
 
     async fn let_go(&self, bond: Hook) -> Result<(), Failure> {
@@ -90,29 +95,16 @@ impl Steps for Keys {
                 "etcd acquires at most 127 locks atomically; redis has no such limit",
             ));
         }
-        let txn = self.entry_into(new, on);
-        let answer = match new {
-            [one] => self.batcher.txn(one.name.as_str(), &txn).await,
-            _ => self.store.txn(&txn).await,
-        };
-        let is_unclear = match &answer {
-            Ok(answer) => answer.repeated,
-            Err(Trouble::Failed(failure)) => failure.sent() == Sent::Maybe,
-            Err(_) => false,
-        };
-        if is_unclear {
-            leases(new).for_each(Lease::taint);
-        }
-        let answer = match answer {
-            Err(Trouble::LeaseGone) => {
-                leases(new).for_each(Lease::end);
-                return Err(Failure::unavailable("the lease has expired"));
-            }
-            answer => answer?.value,
-        };
+        let answer = self.submit(new, &self.entry_into(new, on)).await?;
         let now = revision(answer.header.as_ref())?;
         let names: Vec<Name> = new.iter().map(|new| new.name.clone()).collect();
-        let queues = self.queues_after(new, &names, on, &answer, now)?;
+        let mut queues = self.queues_after(new, &names, on, &answer, now)?;
+        // The condition also covers the names below, which may be busy for ever.
+        if let On::Since(seen) = on
+            && !queues.iter().zip(seen).any(has_newcomer)
+        {
+            queues = Box::pin(self.append(new, &names)).await?;
+        }
         let own = |(queue, new): (&Queue, &New<Hook>)| {
             let mut entries = queue.entries.iter();
             entries.find(|entry| entry.is_of(&new.form.owner)).cloned()
@@ -274,12 +266,59 @@ impl Steps for Keys {
     }
 }
 
+fn has_newcomer((now, before): (&Queue, &Queue)) -> bool {
+    now.entries.iter().any(|it| it.created > before.revision)
+}
+
 /// All leases that something of these may hang on.
 fn leases(new: &[New<Hook>]) -> impl Iterator<Item = &Lease> {
     new.iter().flat_map(|new| new.bond.leases())
 }
 
 impl Keys {
+    /// Sends a transaction that may create these entries.
+    async fn submit(&self, new: &[New<Hook>], txn: &TxnRequest) -> Result<TxnResponse, Failure> {
+        let answer = match new {
+            [one] => self.batcher.txn(one.name.as_str(), txn).await,
+            _ => self.store.txn(txn).await,
+        };
+        let is_unclear = match &answer {
+            Ok(answer) => answer.repeated,
+            Err(Trouble::Failed(failure)) => failure.sent() == Sent::Maybe,
+            Err(_) => false,
+        };
+        if is_unclear {
+            leases(new).for_each(Lease::taint);
+        }
+        match answer {
+            Err(Trouble::LeaseGone) => {
+                leases(new).for_each(Lease::end);
+                Err(Failure::unavailable("the lease has expired"))
+            }
+            answer => Ok(answer?.value),
+        }
+    }
+
+    /// Creates the entries whoever is in front, and reads their queues.
+    async fn append(&self, new: &[New<Hook>], names: &[Name]) -> Result<Vec<Queue>, Failure> {
+        let mut txn = TxnRequest::default();
+        for new in new {
+            let key = self.store.prefix.entry(&new.name, &new.form.owner);
+            let value = self.holding(&new.form).write();
+            txn.compare.push(created_at(&key, 0));
+            txn.success.push(put(&key, value, new.bond.whole.id()));
+        }
+        self.submit(new, &txn).await?;
+        let queues = self.read(names, false).await.map_err(Failure::maybe_sent)?;
+        let is_in = |(queue, new): (&Queue, &New<Hook>)| {
+            queue.entries.iter().any(|it| it.is_of(&new.form.owner))
+        };
+        if !queues.iter().zip(new).all(is_in) {
+            return Err(Failure::no_answer("the new entry was deleted"));
+        }
+        Ok(queues)
+    }
+
     fn entry_into(&self, new: &[New<Hook>], on: On<'_>) -> TxnRequest {
         let prefix = &self.store.prefix;
         let mut txn = TxnRequest::default();

@@ -1,11 +1,19 @@
 //! The store as the operations see it: typed calls and the parts of transactions.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
+use tokio::task::JoinSet;
 
 use super::{
-    failure::garbage,
+    cluster::ClusterIds,
+    config::Config,
+    failure::{garbage, no_answer},
     keys::{Prefix, Span},
-    members::{Members, Reply, STATUS, Trouble},
+    members::{HalfClose, Members, Reply, Trouble},
+    rpc,
     wire::{
         Compare, DeleteRequest, Done, GrantRequest, GrantResponse, Header, KeepAliveRequest,
         KeepAliveResponse, Op, Operand, PutRequest, RangeRequest, RangeResponse, Relation,
@@ -13,30 +21,55 @@ use super::{
         StatusResponse, Target, TimeToLiveRequest, TimeToLiveResponse, TxnRequest, TxnResponse,
     },
 };
-use crate::backend::Failure;
+use crate::{backend::Failure, error::ErrorKind};
+
+/// How many leases are looked up at a time.
+const AT_ONCE: usize = 64;
 
 /// The store behind its members.
 #[derive(Debug)]
 pub(super) struct Store {
     pub(super) members: Arc<Members>,
     pub(super) prefix: Prefix,
+    pub(super) clusters: ClusterIds,
+    is_proxied: AtomicBool,
 }
 
 impl Store {
+    /// Connects to nobody yet.
+    pub(super) fn new(config: &Config) -> Result<Self, Failure> {
+        Ok(Self {
+            members: Members::new(config, config.random.bits())?,
+            prefix: config.prefix.clone(),
+            clusters: ClusterIds::new(config.members.len()),
+            is_proxied: AtomicBool::new(false),
+        })
+    }
+
+    /// Whether a keepalive has met etcd's gRPC proxy.
+    pub(super) fn is_proxied(&self) -> bool {
+        self.is_proxied.load(Ordering::Relaxed)
+    }
+
     pub(super) async fn txn(&self, txn: &TxnRequest) -> Result<Reply<TxnResponse>, Trouble> {
-        self.members.call("/etcdserverpb.KV/Txn", txn).await
+        let (reply, route): (Reply<TxnResponse>, _) = self.members.routed(rpc::TXN, txn).await?;
+        let header = reply.value.header.as_ref();
+        self.clusters.check(&self.members, route.at, header).await?;
+        Ok(reply)
     }
 
     pub(super) async fn range(&self, range: &RangeRequest) -> Result<RangeResponse, Trouble> {
-        let reply = self.members.call("/etcdserverpb.KV/Range", range).await?;
+        let (reply, route): (Reply<RangeResponse>, _) =
+            self.members.routed(rpc::RANGE, range).await?;
+        let header = reply.value.header.as_ref();
+        self.clusters.check(&self.members, route.at, header).await?;
         Ok(reply.value)
     }
 
     /// A new lease of at least `seconds`: its id and what it has.
     pub(super) async fn grant(&self, seconds: i64) -> Result<(i64, i64), Failure> {
         let request = GrantRequest { ttl: seconds };
-        let path = "/etcdserverpb.Lease/LeaseGrant";
-        let answer: Reply<GrantResponse> = self.members.call(path, &request).await?;
+        let answer: Reply<GrantResponse> = self.members.call(rpc::GRANT, &request).await?;
         let GrantResponse { id, ttl } = answer.value;
         if id == 0 || ttl < seconds {
             return Err(garbage("a lease shorter than requested"));
@@ -44,47 +77,79 @@ impl Store {
         Ok((id, ttl))
     }
 
-    /// Sets leases anew; what each has then, not above zero when it is over.
+    /// Renews leases. Returns the seconds that each has at least, from the start of this call; not
+    /// above zero when it is over.
     pub(super) async fn keep_alive(&self, ids: &[i64]) -> Result<Vec<i64>, Failure> {
-        let path = "/etcdserverpb.Lease/LeaseKeepAlive";
-        let requests = ids.iter().map(|&id| KeepAliveRequest { id }).collect();
-        let answers: Result<Vec<KeepAliveResponse>, _> =
-            self.members.exchange(path, requests).await;
-        match answers {
-            Ok(answers) => Ok(answers.into_iter().map(|answer| answer.ttl).collect()),
-            Err(Trouble::LeaseGone) => Ok(vec![0; ids.len()]),
-            Err(trouble) => Err(trouble.into()),
+        if !self.is_proxied() {
+            match self.send_keepalives(ids, HalfClose::AfterRequests).await? {
+                Some(answers) => return Ok(answers.iter().map(|it| it.ttl).collect()),
+                None => self.is_proxied.store(true, Ordering::Relaxed),
+            }
         }
+        if !ids.is_empty() {
+            self.send_keepalives(ids, HalfClose::AfterResponses).await?;
+        }
+        // The gRPC proxy answers with the result of a keepalive of its own, which may be older than
+        // this call. Only the leader knows what is left.
+        let leases = self.times_to_live(ids).await?;
+        Ok(leases.iter().map(|it| it.ttl.min(it.granted)).collect())
     }
 
-    /// Ends a lease, and with it what hangs on it; also if it is over already.
+    async fn send_keepalives(
+        &self,
+        ids: &[i64],
+        half_close: HalfClose,
+    ) -> Result<Option<Vec<KeepAliveResponse>>, Trouble> {
+        let requests: Vec<_> = ids.iter().map(|&id| KeepAliveRequest { id }).collect();
+        self.members
+            .exchange(rpc::KEEP_ALIVE, &requests, half_close)
+            .await
+    }
+
+    /// Ends a lease, and with it what hangs on it; also if it is over already. Without that RPC
+    /// the lease is left to expire.
     pub(super) async fn revoke(&self, id: i64) -> Result<(), Failure> {
-        let path = "/etcdserverpb.Lease/LeaseRevoke";
         let answer: Result<Reply<RevokeResponse>, _> =
-            self.members.call(path, &RevokeRequest { id }).await;
+            self.members.call(rpc::REVOKE, &RevokeRequest { id }).await;
         match answer {
             Ok(_) | Err(Trouble::LeaseGone) => Ok(()),
+            Err(Trouble::Failed(it)) if it.kind() == ErrorKind::Unsupported => Ok(()),
             Err(trouble) => Err(trouble.into()),
         }
     }
 
-    /// What a lease has left, in seconds; not above zero when it is over.
-    pub(super) async fn time_to_live(&self, id: i64) -> Result<TimeToLiveResponse, Failure> {
-        let path = "/etcdserverpb.Lease/LeaseTimeToLive";
-        let request = TimeToLiveRequest { id };
-        let answer: Reply<TimeToLiveResponse> = self.members.call(path, &request).await?;
-        Ok(answer.value)
+    /// What each lease has left, in whole seconds; not above zero when it is over.
+    pub(super) async fn times_to_live(
+        &self,
+        ids: &[i64],
+    ) -> Result<Vec<TimeToLiveResponse>, Failure> {
+        let mut answers = vec![TimeToLiveResponse::default(); ids.len()];
+        let (mut ids, mut tasks) = (ids.iter().enumerate(), JoinSet::new());
+        loop {
+            for (at, &id) in ids.by_ref().take(AT_ONCE - tasks.len()) {
+                let (members, request) = (Arc::clone(&self.members), TimeToLiveRequest { id });
+                tasks.spawn(async move { (at, members.call(rpc::TIME_TO_LIVE, &request).await) });
+            }
+            let Some(done) = tasks.join_next().await else {
+                return Ok(answers);
+            };
+            let (at, answer): (usize, Result<Reply<_>, Trouble>) = done.map_err(|_| no_answer())?;
+            answers[at] = answer?.value;
+        }
     }
+}
 
-    /// What the member in use says of itself.
-    pub(super) async fn status(&self) -> Result<StatusResponse, Failure> {
-        let answer: Reply<StatusResponse> = self.members.call(STATUS, &StatusRequest {}).await?;
-        Ok(answer.value)
-    }
+/// What the member that `members` uses says of itself.
+pub(super) async fn status(members: &Members) -> Result<StatusResponse, Failure> {
+    Ok(members.call(rpc::STATUS, &StatusRequest {}).await?.value)
+}
 
-    /// What each member says of itself, with its address.
-    pub(super) async fn statuses(&self) -> Vec<(String, Result<StatusResponse, Failure>)> {
-        self.members.ask_each(STATUS, &StatusRequest {}).await
+/// A read that this user may make, and that returns no key.
+pub(super) fn empty_read(prefix: &Prefix) -> RangeRequest {
+    RangeRequest {
+        key: prefix.names("~").from,
+        count_only: true,
+        ..RangeRequest::default()
     }
 }
 

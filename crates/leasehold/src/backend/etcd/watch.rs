@@ -1,20 +1,25 @@
 //! Hears of changes: one stream for all that this handle watches.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, HashMap},
     sync::{
         Arc,
         atomic::{AtomicI64, Ordering},
     },
-    task::{Context, Poll},
     time::Duration,
 };
 
-use tokio::sync::{mpsc, watch};
+use tokio::{
+    sync::{mpsc, watch},
+    time::timeout,
+};
 use tonic::Streaming;
 
 use super::{
+    failure::{self, Remedy},
     keys::Span,
+    members::Outgoing,
+    rpc,
     store::Store,
     wire::{WatchCall, WatchCancel, WatchCreate, WatchFilter, WatchRequest, WatchResponse},
 };
@@ -22,6 +27,9 @@ use crate::backend::{Event, common::listeners::Listeners};
 
 /// How long to wait before a stream that broke is opened again.
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// How long no watch is tried after the server has refused them. Waiters poll meanwhile.
+const POLLING: Duration = Duration::from_secs(10);
 
 /// What is heard of something watched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,8 +61,8 @@ struct Watch {
     /// Also when it is rewritten, not only when it is gone.
     puts: bool,
     news: mpsc::UnboundedSender<News>,
-    /// Refused once, as happens where the login of the stream is over.
-    is_refused: bool,
+    /// Its ID on the current stream.
+    stream_id: i64,
     /// The current stream has confirmed it.
     is_created: bool,
 }
@@ -82,7 +90,7 @@ impl Watcher {
             span,
             puts,
             news: sender,
-            is_refused: false,
+            stream_id: 0,
             is_created: false,
         };
         let _ = self.commands.send(Command::Watch(id, watch));
@@ -107,7 +115,7 @@ impl Drop for Watched {
 }
 
 impl Watch {
-    fn request(&self, id: i64) -> WatchRequest {
+    fn request(&self) -> WatchRequest {
         let filters = if self.puts {
             Vec::new()
         } else {
@@ -117,7 +125,7 @@ impl Watch {
             key: self.span.from.clone(),
             range_end: self.span.to.clone(),
             filters,
-            watch_id: id,
+            watch_id: self.stream_id,
         };
         WatchRequest {
             call: Some(WatchCall::Create(create)),
@@ -136,40 +144,11 @@ impl Hearing {
             store,
             commands: self.0,
             watches: BTreeMap::new(),
+            ids: HashMap::new(),
+            next_id: 0,
+            was_refused: false,
         };
-        let mut has_run = false;
-        loop {
-            // A stream has to begin with a message.
-            while hearer.watches.is_empty() {
-                match hearer.commands.recv().await {
-                    Some(command) => drop(hearer.take_in(command)),
-                    None => return,
-                }
-            }
-            let members = &hearer.store.members;
-            let moves = members.moves();
-            let (requests, outgoing) = mpsc::unbounded_channel();
-            for (&id, watch) in &mut hearer.watches {
-                watch.is_created = false;
-                let _ = requests.send(watch.request(id));
-            }
-            let path = "/etcdserverpb.Watch/Watch";
-            if let Ok((answers, moved)) = members.stream(path, Outgoing(outgoing)).await {
-                if std::mem::replace(&mut has_run, true) {
-                    listeners.tell(Event::Reconnected);
-                }
-                let stream = Stream {
-                    answers,
-                    requests,
-                    moves,
-                    moved,
-                };
-                if hearer.follow(stream).await.is_none() {
-                    return;
-                }
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
+        let _ = hearer.run(&listeners).await;
     }
 }
 
@@ -177,6 +156,12 @@ struct Hearer {
     store: Arc<Store>,
     commands: mpsc::UnboundedReceiver<Command>,
     watches: BTreeMap<i64, Watch>,
+    /// The keys of `watches`, by their IDs on the current stream.
+    ids: HashMap<i64, i64>,
+    /// Counts from 0 on each stream: etcd's gRPC proxy does so, whatever IDs it is given.
+    next_id: i64,
+    /// No stream has confirmed all its watches since the last refusal.
+    was_refused: bool,
 }
 
 /// A stream that is open.
@@ -188,9 +173,65 @@ struct Stream {
     moved: u64,
 }
 
+/// Why a stream ended, or did not open.
+#[derive(PartialEq, Eq)]
+enum End {
+    Broken,
+    Refused,
+}
+
 impl Hearer {
+    /// Returns `None` when the handle is gone.
+    async fn run(&mut self, listeners: &Listeners) -> Option<()> {
+        let (members, mut has_run) = (Arc::clone(&self.store.members), false);
+        loop {
+            // A stream has to begin with a message.
+            while self.watches.is_empty() {
+                let command = self.commands.recv().await?;
+                self.take_in(command);
+            }
+            let (moves, (requests, outgoing)) = (members.moves(), Outgoing::new());
+            (self.ids, self.next_id) = (HashMap::new(), 0);
+            for (id, watch) in std::mem::take(&mut self.watches) {
+                let _ = requests.send(self.add(id, watch));
+            }
+            let end = match members.stream(rpc::WATCH, outgoing).await {
+                Ok((answers, route)) => {
+                    if std::mem::replace(&mut has_run, true) {
+                        listeners.tell(Event::Reconnected);
+                    }
+                    let stream = Stream {
+                        answers,
+                        requests,
+                        moves,
+                        moved: route.moves,
+                    };
+                    self.follow(stream).await?
+                }
+                Err(failure) if failure.is_passing() => End::Broken,
+                Err(_) => End::Refused,
+            };
+            if end == End::Refused {
+                self.refused().await?;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// A stream keeps the token with which it was opened, so a new login may help once. After that
+    /// all watches end for a while.
+    async fn refused(&mut self) -> Option<()> {
+        if !std::mem::replace(&mut self.was_refused, true) {
+            self.store.members.log_out();
+            return Some(());
+        }
+        self.watches.clear();
+        let decline = async { while self.commands.recv().await.is_some() {} };
+        timeout(POLLING, decline).await.is_err().then_some(())
+    }
+
     /// Until the stream ends; `None` when the handle is gone.
-    async fn follow(&mut self, mut stream: Stream) -> Option<()> {
+    async fn follow(&mut self, mut stream: Stream) -> Option<End> {
         loop {
             tokio::select! { biased;
                 command = self.commands.recv() => {
@@ -200,18 +241,19 @@ impl Hearer {
                 }
                 // Another member is in use: this one did not answer.
                 moved = stream.moves.wait_for(|&moves| moves != stream.moved) => {
-                    return moved.is_ok().then_some(());
+                    return moved.is_ok().then_some(End::Broken);
                 }
                 answer = stream.answers.message() => match answer {
-                    Ok(Some(answer)) => if self.is_refused(&answer) {
-                        self.store.members.log_out();
-                        return Some(());
-                    } else {
-                        self.hear(&answer);
-                    },
-                    Ok(None) | Err(_) => {
+                    Ok(Some(answer)) if self.is_refusal(&answer) => return Some(End::Refused),
+                    Ok(Some(answer)) => self.hear(&answer),
+                    ended => {
+                        let status = ended.err().map(|it| failure::naming(it, rpc::WATCH));
+                        let remedy = status.map(|it| failure::from_status(&it).1);
+                        if remedy.is_some_and(|it| it != Remedy::AnotherMember) {
+                            return Some(End::Refused);
+                        }
                         self.store.members.move_on(stream.moved);
-                        return Some(());
+                        return Some(End::Broken);
                     }
                 }
             }
@@ -220,72 +262,47 @@ impl Hearer {
 
     fn take_in(&mut self, command: Command) -> Option<WatchRequest> {
         match command {
-            Command::Watch(id, watch) => {
-                let request = watch.request(id);
-                self.watches.insert(id, watch);
-                Some(request)
-            }
+            Command::Watch(id, watch) => Some(self.add(id, watch)),
             Command::Unwatch(id) => {
-                self.watches.remove(&id)?;
-                let cancel = WatchCancel { watch_id: id };
+                let watch_id = self.watches.remove(&id)?.stream_id;
+                self.ids.remove(&watch_id);
                 Some(WatchRequest {
-                    call: Some(WatchCall::Cancel(cancel)),
+                    call: Some(WatchCall::Cancel(WatchCancel { watch_id })),
                 })
             }
         }
     }
 
-    /// The watch that a response is about. A rejection has the id -1, but responses are in order.
-    fn addressee(&self, answer: &WatchResponse) -> i64 {
-        if answer.canceled
-            && answer.watch_id < 0
-            && let Some((&id, _)) = self.watches.iter().find(|(_, it)| !it.is_created)
-        {
-            return id;
-        }
-        answer.watch_id
+    fn add(&mut self, id: i64, mut watch: Watch) -> WatchRequest {
+        (watch.stream_id, watch.is_created) = (self.next_id, false);
+        self.ids.insert(self.next_id, id);
+        self.next_id += 1;
+        let request = watch.request();
+        self.watches.insert(id, watch);
+        request
     }
 
-    /// Whether a stream with a new login may do better.
-    fn is_refused(&mut self, answer: &WatchResponse) -> bool {
-        let is_refusal = answer.canceled && answer.compacted == 0;
-        let watch = self.watches.get_mut(&self.addressee(answer));
-        is_refusal && watch.is_some_and(|it| !std::mem::replace(&mut it.is_refused, true))
+    /// A rejection has the ID -1 in most versions.
+    fn is_refusal(&self, answer: &WatchResponse) -> bool {
+        let is_wanted = answer.watch_id < 0 || self.ids.contains_key(&answer.watch_id);
+        answer.canceled && answer.compacted == 0 && is_wanted
     }
 
     fn hear(&mut self, answer: &WatchResponse) {
-        let id = self.addressee(answer);
-        let Some(watch) = self.watches.get_mut(&id) else {
+        let id = self.ids.get(&answer.watch_id).copied();
+        let Some(watch) = id.and_then(|id| self.watches.get_mut(&id)) else {
             return;
         };
-        let news = if answer.canceled {
-            News::Ended
-        } else if !answer.events.is_empty() {
-            News::Changed
-        } else if answer.created {
-            (watch.is_refused, watch.is_created) = (false, true);
-            News::Began(answer.header.as_ref().map_or(i64::MAX, |it| it.revision))
-        } else {
-            // A sign of life.
-            return;
-        };
-        let _ = watch.news.send(news);
         if answer.canceled {
-            self.watches.remove(&id);
+            self.watches.retain(|_, it| it.stream_id != answer.watch_id);
+            self.ids.remove(&answer.watch_id);
+        } else if !answer.events.is_empty() {
+            let _ = watch.news.send(News::Changed);
+        } else if answer.created {
+            watch.is_created = true;
+            let revision = answer.header.as_ref().map_or(i64::MAX, |it| it.revision);
+            let _ = watch.news.send(News::Began(revision));
+            self.was_refused = self.was_refused && self.watches.values().any(|it| !it.is_created);
         }
-    }
-}
-
-/// What is sent on a stream, as it comes.
-struct Outgoing(mpsc::UnboundedReceiver<WatchRequest>);
-
-impl futures_core::Stream for Outgoing {
-    type Item = WatchRequest;
-
-    fn poll_next(
-        mut self: std::pin::Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<WatchRequest>> {
-        self.0.poll_recv(context)
     }
 }

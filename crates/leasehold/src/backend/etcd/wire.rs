@@ -8,6 +8,10 @@ use prost::{Enumeration, Message, Oneof};
 /// What every answer says about the store.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Header {
+    #[prost(uint64, tag = "1")]
+    pub(super) cluster: u64,
+    #[prost(uint64, tag = "2")]
+    pub(super) member: u64,
     #[prost(int64, tag = "3")]
     pub(super) revision: i64,
 }
@@ -324,9 +328,34 @@ pub(super) struct StatusRequest {}
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct StatusResponse {
+    #[prost(message, optional, tag = "1")]
+    pub(super) header: Option<Header>,
     #[prost(string, tag = "2")]
     pub(super) version: String,
+    /// The bytes of the database file, which count against the quota.
+    #[prost(int64, tag = "3")]
+    pub(super) size: i64,
     /// Alarms, and that there is no leader.
     #[prost(string, repeated, tag = "8")]
     pub(super) errors: Vec<String>,
+    #[prost(bool, tag = "10")]
+    pub(super) is_learner: bool,
+    /// Since 3.6; 0 if not told.
+    #[prost(int64, tag = "12")]
+    pub(super) quota: i64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct MemberListRequest {}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct MemberListResponse {
+    #[prost(message, repeated, tag = "2")]
+    pub(super) members: Vec<Member>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Member {
+    #[prost(bool, tag = "5")]
+    pub(super) is_learner: bool,
 }

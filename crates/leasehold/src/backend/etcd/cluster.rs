@@ -1,0 +1,161 @@
+//! Checks that the hosts of a URL are one cluster. Two clusters would each grant every lock.
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::{task::JoinSet, time::timeout};
+
+use super::{
+    members::{Members, Reply, Trouble},
+    rpc,
+    store::empty_read,
+    wire::{
+        GrantRequest, GrantResponse, Header, RangeResponse, RevokeRequest, RevokeResponse,
+        StatusRequest, StatusResponse,
+    },
+};
+use crate::backend::Failure;
+
+/// The cluster ID that each host reported last; 0 if it has not yet.
+#[derive(Debug)]
+pub(super) struct ClusterIds(Mutex<Vec<u64>>);
+
+impl ClusterIds {
+    pub(super) fn new(hosts: usize) -> Self {
+        Self(Mutex::new(vec![0; hosts]))
+    }
+
+    /// Fails if the response of the host `at` is from another cluster than those of the others.
+    pub(super) async fn check(
+        &self,
+        members: &Members,
+        at: usize,
+        header: Option<&Header>,
+    ) -> Result<(), Failure> {
+        self.record(at, header.map_or(0, |it| it.cluster));
+        if self.conflict(members).is_ok() {
+            return Ok(());
+        }
+        // The other hosts may have a new ID too.
+        Box::pin(self.refresh(members)).await?;
+        self.conflict(members).map_err(Failure::maybe_sent)
+    }
+
+    /// Compares all hosts that answer within a tenth of the connect timeout.
+    pub(super) async fn compare(&self, members: &Members) -> Result<(), Failure> {
+        if members.config.members.len() < 2 {
+            return Ok(());
+        }
+        let answers = self.refresh(members).await?;
+        self.conflict(members)?;
+        // IDs derive from the settings, so separate servers with default settings share them.
+        for (index, (first, header)) in answers.iter().enumerate() {
+            let twin = answers[..index]
+                .iter()
+                .find(|it| it.1.member == header.member);
+            if let Some((second, _)) = twin {
+                let pair = (members.only(*first)?, members.only(*second)?);
+                if let Ok(Err(Trouble::LeaseGone)) =
+                    timeout(patience(members), share_a_lease(&pair.0, &pair.1)).await
+                {
+                    return Err(different(members, *first, *second));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn refresh(&self, members: &Members) -> Result<Vec<(usize, Header)>, Failure> {
+        let (mut tasks, mut answers) = (JoinSet::new(), Vec::new());
+        for at in 0..members.config.members.len() {
+            let member = members.only(at)?;
+            tasks.spawn(async move { Some((at, identify(member).await?)) });
+        }
+        let collect = async {
+            while let Some(done) = tasks.join_next().await {
+                answers.extend(done.ok().flatten());
+            }
+        };
+        let _ = timeout(patience(members), collect).await;
+        for (at, header) in &answers {
+            self.record(*at, header.cluster);
+        }
+        Ok(answers)
+    }
+
+    /// A host whose ID changes was restored from a snapshot, which outdates that ID for all hosts.
+    fn record(&self, at: usize, id: u64) {
+        let mut ids = self.ids();
+        let old = ids[at];
+        if id != 0 && id != old {
+            ids.iter_mut()
+                .filter(|it| **it == old)
+                .for_each(|it| *it = 0);
+            ids[at] = id;
+        }
+    }
+
+    fn conflict(&self, members: &Members) -> Result<(), Failure> {
+        let ids = self.ids();
+        let mut known = ids.iter().enumerate().filter(|(_, id)| **id != 0);
+        let Some((first, id)) = known.next() else {
+            return Ok(());
+        };
+        let other = known.find(|(_, other)| *other != id);
+        other.map_or(Ok(()), |(at, _)| Err(different(members, first, at)))
+    }
+
+    fn ids(&self) -> MutexGuard<'_, Vec<u64>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// How long a silent host may delay a client.
+fn patience(members: &Members) -> Duration {
+    members.config.connect_timeout / 10
+}
+
+/// A response header of `member`. A login is slow, and most versions tell their status without.
+async fn identify(member: Arc<Members>) -> Option<Header> {
+    let anonymous = member.anonymous().ok()?;
+    match anonymous.call(rpc::STATUS, &StatusRequest {}).await {
+        Ok(Reply::<StatusResponse> { value, .. }) => value.header,
+        Err(Trouble::Failed(failure)) if failure.is_passing() => None,
+        Err(_) => {
+            let read = empty_read(&member.config.prefix);
+            let reply: Reply<RangeResponse> = member.call(rpc::RANGE, &read).await.ok()?;
+            reply.value.header
+        }
+    }
+}
+
+/// Revokes at `second` a lease that `first` granted.
+async fn share_a_lease(first: &Members, second: &Members) -> Result<(), Trouble> {
+    let lease: Reply<GrantResponse> = first.call(rpc::GRANT, &GrantRequest { ttl: 60 }).await?;
+    let request = RevokeRequest { id: lease.value.id };
+    let _: Reply<RevokeResponse> = second.call(rpc::REVOKE, &request).await?;
+    Ok(())
+}
+
+fn different(members: &Members, first: usize, second: usize) -> Failure {
+    let [first, second] =
+        [first.min(second), first.max(second)].map(|at| &members.config.members[at]);
+    Failure::invalid(format!("{first} and {second} are different etcd clusters"))
+        .with_hint("name only members of one cluster in the URL: see etcdctl member list")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restore_outdates_the_id_of_a_silent_host_and_a_failover_does_not() {
+        let clusters = ClusterIds(Mutex::new(vec![7, 7, 0]));
+        clusters.record(2, 9);
+        assert_eq!(*clusters.ids(), [7, 7, 9]);
+        clusters.record(0, 9);
+        assert_eq!(*clusters.ids(), [9, 0, 9]);
+    }
+}

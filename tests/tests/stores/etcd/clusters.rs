@@ -1,0 +1,58 @@
+//! URLs whose hosts are not one cluster.
+
+use leasehold::ErrorKind;
+use leasehold_testkit::{
+    proxy::Proxy,
+    servers::{EtcdCluster, EtcdOptions},
+};
+
+use crate::common::{assert_error, connect, cycle, patient};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn hosts_of_different_clusters_are_refused() {
+    let (first, second) = (EtcdCluster::start(1), EtcdCluster::start(1));
+    let url = format!("{},{}", first.url(), second.address(0));
+    let error = patient().connect(&url).await.unwrap_err();
+    assert_error(&error, ErrorKind::Invalid, "different etcd clusters");
+
+    // A host that is down at first is found out at the failover.
+    let ways = [
+        Proxy::start(first.address(0)).await,
+        Proxy::start(second.address(0)).await,
+    ];
+    ways[1].refuse();
+    let client = connect(&format!(
+        "etcd://{},{}",
+        ways[0].address(),
+        ways[1].address()
+    ))
+    .await;
+    cycle(&client.lock("a")).await;
+    ways[1].recover();
+    ways[0].refuse();
+    ways[0].cut();
+    let error = client.lock("a").acquire().await.unwrap_err();
+    assert_error(&error, ErrorKind::Invalid, "different etcd clusters");
+}
+
+/// As two containers with default settings are.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: it starts two servers for one error"]
+async fn separate_servers_with_the_same_ids_are_refused_and_two_addresses_of_one_are_not() {
+    let peer = leasehold_testkit::servers::refusing_address();
+    let options = EtcdOptions {
+        arguments: vec![
+            format!("--initial-advertise-peer-urls=http://{peer}"),
+            format!("--initial-cluster=m0=http://{peer}"),
+            "--initial-cluster-token=same".into(),
+        ],
+        ..EtcdOptions::default()
+    };
+    let [first, second] = [(); 2].map(|()| EtcdCluster::start_with(1, &options));
+    let url = format!("{},{}", first.url(), second.address(0));
+    let error = patient().connect(&url).await.unwrap_err();
+    assert_error(&error, ErrorKind::Invalid, "different etcd clusters");
+    let alias = Proxy::start(first.address(0)).await;
+    let client = connect(&format!("{},{}", first.url(), alias.address())).await;
+    cycle(&client.lock("a")).await;
+}

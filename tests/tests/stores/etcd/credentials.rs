@@ -1,0 +1,117 @@
+//! Client certificates, and secrets that change while locks are held.
+
+use std::{
+    fs,
+    future::pending,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
+
+use leasehold_testkit::servers::{EtcdCluster, EtcdOptions};
+use leasehold_tests::cluster::LONG;
+
+use crate::{
+    common::{connect, cycle, enqueue, patient, retry},
+    pki::Pki,
+};
+
+fn ctl(cluster: &EtcdCluster, commands: &str) {
+    for command in commands.split(", ") {
+        cluster.ctl(&command.split(' ').collect::<Vec<_>>());
+    }
+}
+
+/// Adds `app` with the password `old`.
+fn enable_auth(cluster: &EtcdCluster) {
+    ctl(
+        cluster,
+        "user add root:root, user grant-role root root, user add app:old, role add locks, \
+         role grant-permission locks readwrite --prefix lock/, user grant-role app locks, auth enable",
+    );
+}
+
+/// Also invalidates the user's tokens.
+fn set_password(cluster: &EtcdCluster, password: &str) {
+    let mut command = cluster.ctl_command();
+    command.args("--user=root:root user passwd app --interactive=false".split(' '));
+    let mut command = assert_cmd::Command::from_std(command);
+    command.write_stdin(password).assert().success();
+}
+
+fn with_client_certificates(pki: &Pki) -> EtcdCluster {
+    let options = EtcdOptions {
+        tls: Some([pki.server.cert.clone(), pki.server.key.clone(), pki.ca()]),
+        arguments: vec![
+            "--client-cert-auth".into(),
+            format!("--trusted-ca-file={}", pki.trusted.display()),
+            "--bcrypt-cost=4".into(),
+        ],
+        ..EtcdOptions::default()
+    };
+    EtcdCluster::start_with(1, &options)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_holder_and_a_waiter_survive_a_new_password_and_certificate() {
+    let pki = Pki::new();
+    let mut cluster = with_client_certificates(&pki);
+    pki.assert_refusals(&cluster.url()).await;
+    enable_auth(&cluster);
+    let file = pki.trusted.with_file_name("password");
+    fs::write(&file, "old\n").unwrap();
+    let by_certificate = format!("{}?{}", cluster.url(), pki.query());
+    let url = by_certificate.replace("://", "://app@");
+    let builder = patient().password_file(&file).ttl(LONG);
+    let (holder, other) = tokio::join!(builder.clone().connect(&url), builder.connect(&url));
+    let (holder, other) = (holder.unwrap(), other.unwrap());
+    let guard = holder.lock("a").acquire().await.unwrap();
+    let waiter = enqueue(&holder, other.lock("a")).await;
+
+    set_password(&cluster, "new");
+    fs::write(&file, "new\n").unwrap();
+    pki.rotate();
+    cluster.restart(0);
+
+    retry("a renewal", || guard.extend(LONG)).await;
+    let token = guard.fencing_token();
+    guard.release().await.unwrap();
+    let guard = waiter.await.unwrap();
+    assert!(guard.fencing_token() > token);
+    guard.release().await.unwrap();
+    // Without a login, the certificate's common name is the user.
+    cycle(&connect(&by_certificate).await.lock("a")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: it waits for tokens to expire"]
+async fn a_callback_that_hangs_or_fails_costs_no_lock_when_tokens_expire() {
+    let options = EtcdOptions {
+        arguments: vec!["--auth-token-ttl=1".into(), "--bcrypt-cost=4".into()],
+        ..EtcdOptions::default()
+    };
+    let cluster = EtcdCluster::start_with(1, &options);
+    enable_auth(&cluster);
+    for hangs in [true, false] {
+        let calls = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&calls);
+        let builder = patient().password_callback(move || {
+            let call = counter.fetch_add(1, Ordering::SeqCst);
+            async move {
+                match (call, hangs) {
+                    (0, _) => Ok("old".to_owned()),
+                    (_, true) => pending().await,
+                    (_, false) => Err("the vault is sealed"),
+                }
+            }
+        });
+        let url = cluster.url().replace("://", "://app@");
+        let client = builder.connect(&url).await.unwrap();
+        let guard = client.lock("a").with_ttl(LONG).acquire().await.unwrap();
+        tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+        guard.extend(LONG).await.unwrap();
+        guard.release().await.unwrap();
+        assert_eq!(calls.load(Ordering::SeqCst), 1);
+    }
+}
