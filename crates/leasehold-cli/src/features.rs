@@ -14,7 +14,7 @@ pub(crate) fn check(url: &str) -> Result<(), Problem> {
         "etcd" | "etcds" if !cfg!(feature = "etcd") => "etcd",
         "mysql" | "mariadb" if !cfg!(feature = "mysql") => "mysql",
         "postgres" | "postgresql" if !cfg!(feature = "postgres") => "postgres",
-        "zookeeper" if !cfg!(feature = "zookeeper") => "zookeeper",
+        "zookeeper" | "zookeepers" if !cfg!(feature = "zookeeper") => "zookeeper",
         _ => return Ok(()),
     };
     Err(missing(&format!("the store for {scheme}: URLs"), feature))

@@ -32,10 +32,19 @@ impl Pki {
 
     /// Replaces the client's files. After a restart, the server refuses the old ones.
     pub(crate) fn rotate(&self) {
+        self.install(&self.trust_another_ca());
+    }
+
+    /// Takes effect when the server restarts.
+    pub(crate) fn trust_another_ca(&self) -> Authority {
         let next = Authority::new();
-        next.client("app").install(&self.client);
         let both = [self.ca(), next.ca()].map(|it| fs::read(it).unwrap());
         fs::write(&self.trusted, both.concat()).unwrap();
+        next
+    }
+
+    pub(crate) fn install(&self, from: &Authority) {
+        from.client("app").install(&self.client);
     }
 
     pub(crate) fn ca(&self) -> PathBuf {

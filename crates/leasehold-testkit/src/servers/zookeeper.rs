@@ -1,8 +1,10 @@
 //! ZooKeeper: one server or several.
 
-use std::{fmt::Write as _, fs, io, net::SocketAddr, time::Duration};
+use std::{fmt::Write as _, fs, io, net::SocketAddr, path::Path, time::Duration};
 
-use super::{Port, ask::ask, links::Links, member::Member, ready::wait_until, require, snapshot};
+use super::{
+    Identity, Port, ask::ask, links::Links, member::Member, ready::wait_until, require, snapshot,
+};
 
 /// How an ensemble's servers are started.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +41,27 @@ impl Default for ZooKeeperOptions {
             java: Vec::new(),
             links: false,
             until_exit: false,
+        }
+    }
+}
+
+impl ZooKeeperOptions {
+    /// The settings of one server that also serves TLS on `port`, to clients with a certificate
+    /// that a CA in the PEM file `trusted` has signed.
+    #[must_use]
+    pub fn tls(port: &Port, server: &Identity, trusted: &Path) -> Self {
+        let settings = [
+            "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory".into(),
+            format!("secureClientPort={}", port.number()),
+            "secureClientPortAddress=127.0.0.1".into(),
+            format!("ssl.keyStore.location={}", server.combined().display()),
+            "ssl.keyStore.type=PEM".into(),
+            format!("ssl.trustStore.location={}", trusted.display()),
+            "ssl.trustStore.type=PEM".into(),
+        ];
+        Self {
+            settings: settings.into(),
+            ..Self::default()
         }
     }
 }
@@ -321,11 +344,17 @@ const JAVA: [&str; 6] = [
     "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
 ];
 
-/// Debian's jar names its other dependencies itself.
+/// Debian's jar names its other dependencies itself, except some that TLS needs.
 fn class_path() -> String {
     let jar = require("zookeeper.jar");
-    let log = jar.with_file_name("slf4j-simple.jar");
-    format!("{}:{}", jar.display(), log.display())
+    let names =
+        "zookeeper slf4j-simple netty-codec netty-resolver netty-transport-native-unix-common";
+    let path = |name| {
+        jar.with_file_name(format!("{name}.jar"))
+            .display()
+            .to_string()
+    };
+    Vec::from_iter(names.split(' ').map(path)).join(":")
 }
 
 #[cfg(test)]

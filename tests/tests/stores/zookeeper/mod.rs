@@ -15,6 +15,8 @@ use crate::common::{ACTOR, HISTORIES};
 
 mod access;
 mod counter;
+mod credentials;
+mod ensembles;
 mod session;
 
 /// Three whose servers may be silent to each other for this many half seconds: too few, and on a

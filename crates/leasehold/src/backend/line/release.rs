@@ -10,10 +10,13 @@ use super::{
     queue::Entry,
     to_the_end,
 };
-use crate::backend::Failure;
+use crate::{backend::Failure, error::ErrorKind};
 
 /// How soon a removal that failed is tried again.
 const AGAIN: Duration = Duration::from_millis(500);
+
+/// The same if it was denied. Each try may ask the source of the password.
+const AGAIN_IF_DENIED: Duration = Duration::from_secs(2);
 
 /// Gives up whatever `owner` has of `name`.
 pub(crate) async fn release<S: Steps>(
@@ -38,7 +41,7 @@ pub(crate) async fn release<S: Steps>(
             return answer;
         }
         let is_left = state.entry.is_some() || state.bond.is_some();
-        if answer.as_ref().is_err_and(Failure::is_passing) && is_left {
+        if answer.as_ref().err().and_then(retry_after).is_some() && is_left {
             // What it hangs on may live on for as long as this process.
             if !std::mem::replace(&mut state.is_ending, true) {
                 let (line, slot) = (Arc::clone(&line), Arc::clone(slot));
@@ -67,17 +70,24 @@ pub(crate) async fn release<S: Steps>(
 /// Removes what the owner has, again and again until it is gone, with what it hangs on if need be.
 pub(super) async fn see_to_it<S: Steps>(line: &Arc<Line<S>>, slot: &Arc<Slot<S::Bond>>) {
     while let Some(access) = line.claims.access_of(Arc::clone(slot)).await {
-        let failed = give_up(line, slot, None)
-            .await
-            .is_err_and(|it| it.is_passing());
-        let is_over = |bond: &S::Bond| bond.is_over();
-        if !failed || slot.state().bond.as_ref().is_some_and(is_over) {
+        let failure = give_up(line, slot, None).await.err();
+        let is_over = slot.state().bond.as_ref().is_some_and(|it| it.is_over());
+        let Some(pause) = failure.as_ref().and_then(retry_after).filter(|_| !is_over) else {
             line.claims.close(slot);
             return;
-        }
+        };
         drop(access);
-        let until = line.clock.now().after(AGAIN);
+        let until = line.clock.now().after(pause);
         line.clock.sleep_until(until).await;
+    }
+}
+
+/// When to repeat a removal. A denial ends with the rotation of a password or certificate, and a
+/// session would keep the entry beyond that.
+fn retry_after(failure: &Failure) -> Option<Duration> {
+    match failure.kind() {
+        ErrorKind::Denied => Some(AGAIN_IF_DENIED),
+        _ => failure.is_passing().then_some(AGAIN),
     }
 }
 

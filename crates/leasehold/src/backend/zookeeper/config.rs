@@ -6,7 +6,9 @@ use super::keys::{Layout, Tree};
 use crate::backend::{
     Failure,
     common::{
-        setters::config,
+        password::Password,
+        setters::{config, setters},
+        tls::Tls,
         url::{Url, decoded, malformed, show},
     },
 };
@@ -22,8 +24,10 @@ config! {
     optional {
         chroot: String = String::new(),
         prefix: String = Self::PREFIX.into(),
-        /// `user:password` of the digest scheme.
-        login: Option<String> = None,
+        /// Of the digest scheme.
+        username: Option<String> = None,
+        tls: bool = false,
+        certificates: Tls = Tls::default(),
         creator_only: bool = false,
         layout: Layout = Layout::Mutex,
         session_timeout: Duration = Self::SESSION_TIMEOUT,
@@ -43,29 +47,32 @@ impl Config {
     pub const SYNC_WINDOW: Duration = Duration::from_secs(22);
 
     /// The configuration that a URL describes:
-    /// `zookeeper://[user:password@]HOST[:PORT][,...][/CHROOT]`.
+    /// `zookeeper://[user:password@]HOST[:PORT][,...][/CHROOT]`, or `zookeepers://` for TLS.
     ///
     /// User, password and path are percent-decoded. Options behind a `?`: `prefix`,
-    /// `session_timeout` and `sync_window` (such as `30s` or `500ms`), `acl` (`open` or `creator`)
-    /// and `layout` (`mutex` or `read-write`).
+    /// `session_timeout` and `sync_window` (such as `30s` or `500ms`), `acl` (`open` or `creator`),
+    /// `layout` (`mutex` or `read-write`), and for TLS the PEM files `ca`, `cert` and `key`.
     ///
     /// # Errors
     ///
     /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) says which part is wrong, never what it
     /// holds.
     pub fn from_url(url: &str) -> Result<Self, Failure> {
-        Url::read(url, "zookeeper", |url| {
+        Url::read(url, "zookeeper zookeepers", |url| {
             if url.parts.nodes[0].hosts.trim_matches([',', ' ']).is_empty() {
                 return Err(malformed("has no host", "zookeeper://HOST:PORT,HOST:PORT"));
             }
             let mut config = Self::new(url.addresses(2181)?.join(","));
-            config.login = match url.login()? {
-                (None, None) => None,
-                (Some(user), Some(secret)) if !user.contains(':') => {
-                    Some(format!("{user}:{secret}"))
-                }
-                _ => return Err(malformed("has an invalid login", "USER:PASSWORD@HOST")),
-            };
+            let (username, password) = url.login()?;
+            if username
+                .as_ref()
+                .map_or(password.is_some(), |it| it.contains(':'))
+            {
+                return Err(invalid_login());
+            }
+            (config.username, config.password) = (username, password.map(Password::fixed));
+            config.tls = url.parts.scheme == "zookeepers";
+            config.certificates = Tls::from_url(url)?;
             let chroot = decoded(url.parts.nodes[0].path)?;
             config.chroot = chroot.trim_end_matches('/').into();
             config.tree()?;
@@ -111,10 +118,11 @@ impl Config {
 
     /// The digest login, in place of the URL's.
     #[must_use]
-    pub fn with_login(mut self, user: &str, password: &str) -> Self {
-        self.login = Some(format!("{user}:{password}"));
-        self
+    pub fn with_login(self, user: &str, password: &str) -> Self {
+        self.with_username(user).with_password(password)
     }
+
+    setters!(login);
 
     /// Whether only those who log in as this client does may see and touch its nodes.
     #[must_use]
@@ -129,9 +137,21 @@ impl Config {
     }
 
     pub(crate) fn check(&self) -> Result<(), Failure> {
-        if self.creator_only && self.login.is_none() {
+        if self.username.is_some() != self.password.is_some() {
+            return Err(invalid_login());
+        }
+        if !self.tls && self.certificates.is_set() {
+            let message = "the options ca, cert and key are for TLS: zookeepers://";
+            return Err(Failure::invalid(message));
+        }
+        if self.tls && !cfg!(feature = "zookeeper-tls") {
+            let message = "this program was built without TLS for ZooKeeper (zookeepers://)";
+            return Err(Failure::invalid(message)
+                .with_hint("build the crate leasehold with the feature \"zookeeper-tls\""));
+        }
+        if self.creator_only && self.username.is_none() && self.certificates.cert.is_none() {
             return Err(Failure::invalid(
-                "acl=creator needs a login: without one, nodes have no creator",
+                "acl=creator needs a login or a client certificate: without one, nodes have no creator",
             )
             .with_hint("zookeeper://user:password@host/?acl=creator"));
         }
@@ -139,16 +159,26 @@ impl Config {
     }
 }
 
+fn invalid_login() -> Failure {
+    malformed("has an invalid login", "USER:PASSWORD@HOST")
+}
+
 /// The servers' addresses without user and password.
 impl fmt::Display for Config {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        show(f, "zookeeper", &format!("{}{}", self.servers, self.chroot))
+        let scheme = if self.tls { "zookeepers" } else { "zookeeper" };
+        show(f, scheme, &format!("{}{}", self.servers, self.chroot))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn login(config: &Config) -> Option<(&str, &str)> {
+        let password = config.password.as_ref().and_then(Password::as_fixed);
+        config.username.as_deref().zip(password)
+    }
 
     #[test]
     fn every_part_is_read() {
@@ -159,7 +189,7 @@ mod tests {
         .unwrap();
         assert_eq!(config.servers, "a:2181,b:2182,[::1]:3");
         assert_eq!(config.tree().unwrap().node("n"), "/x/y/l/n");
-        assert_eq!(config.login.as_deref(), Some("al:p@:ss"));
+        assert_eq!(login(&config), Some(("al", "p@:ss")));
         assert!(config.creator_only && config.layout == Layout::ReadWrite);
         assert_eq!(config.session_timeout, Duration::from_secs(30));
         assert_eq!(config.sync_window, Some(Duration::from_millis(500)));
@@ -174,7 +204,7 @@ mod tests {
         let config = Config::from_url("zookeeper://a?acl=creator").unwrap();
         assert!(config.check().is_err());
         let config = Config::new("host".into()).with_login("me", "secret");
-        assert_eq!(config.login.as_deref(), Some("me:secret"));
+        assert_eq!(login(&config), Some(("me", "secret")));
         assert!(config.clone().with_prefix("a/../b").is_err());
         assert_eq!(config.with_prefix("/a").expect("a path").prefix, "/a");
     }

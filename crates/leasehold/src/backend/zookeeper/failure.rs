@@ -16,6 +16,7 @@ pub(super) fn from_error(error: Error) -> Failure {
         }
         Error::QuotaExceeded => {
             Failure::new(ErrorKind::Denied, Sent::No, "ZooKeeper's quota is exceeded")
+                .with_hint("raise it with setquota, or delete nodes")
         }
         Error::Unimplemented => {
             Failure::unsupported("this ZooKeeper is too old: 3.6 or later is required")
@@ -40,6 +41,12 @@ pub(super) fn from_error(error: Error) -> Failure {
         _ => Failure::no_answer(format!("ZooKeeper: {error}")),
     };
     failure.with_source(error)
+}
+
+/// Whether an ACL denied the request, which then had no effect.
+pub(super) fn is_no_auth(failure: &Failure) -> bool {
+    let source = failure.source().filter(|_| failure.sent() == Sent::No);
+    source.is_some_and(|it| matches!(it.downcast_ref(), Some(Error::NoAuth)))
 }
 
 pub(super) fn protocol(message: impl Into<String>) -> Failure {

@@ -23,6 +23,11 @@ const SERVERS: Check = Check::new(
     "an ensemble of two loses its quorum when either server fails",
     "run three servers, or one",
 );
+const SERVER: Check = Check::new(
+    "server",
+    "without a quorum, no lock can be acquired or renewed",
+    "start the server, or check its log",
+);
 
 /// A guard that is valid for less than this is lost by a small hiccup.
 const SHORT: Duration = Duration::from_secs(5);
@@ -49,6 +54,16 @@ pub(super) async fn examine(sessions: &Sessions) -> Result<Vec<Finding>, Failure
             WINDOW.unknown(format!("estimated at {window:?}, assuming syncLimit=5"))
         }
     });
+    let config = sessions.config();
+    if config.servers.contains(',') {
+        for (server, answer) in session.ask_each(config, "/", config.call_timeout / 2).await {
+            let finding = match answer {
+                Ok(_) => SERVER.good("reachable"),
+                Err(it) => SERVER.risk(it.message()).caused_by(it.kind(), it.hint()),
+            };
+            findings.push(finding.at(server));
+        }
+    }
     Ok(findings)
 }
 

@@ -40,8 +40,8 @@ impl ZooKeeper {
     /// # Errors
     ///
     /// Within the connect timeout: [`Invalid`](crate::ErrorKind::Invalid) for a configuration that
-    /// cannot be, or sessions so short that they have no validity;
-    /// [`Denied`](crate::ErrorKind::Denied) when the login is refused;
+    /// cannot be, different ensembles, or sessions so short that they have no validity;
+    /// [`Denied`](crate::ErrorKind::Denied) when the login or a certificate is refused;
     /// [`Unavailable`](crate::ErrorKind::Unavailable) when no server gives a session.
     ///
     /// # Cancel safety

@@ -15,13 +15,22 @@ use zookeeper_client::{
     SessionState, StateWatcher,
 };
 
+use self::{
+    dialer::{Dialer, Refusals},
+    login::Login,
+};
 use super::{config::Config, failure::from_error, keys::Tree};
 use crate::{
-    backend::{Failure, Sent, common::net, line::Form},
+    backend::{Failure, Sent, line::Form},
     clock::Clock,
     error::ErrorKind,
 };
 
+mod dialer;
+mod ensemble;
+mod login;
+#[cfg(feature = "zookeeper-tls")]
+mod relay;
 mod spawn;
 mod window;
 
@@ -36,7 +45,8 @@ pub(super) struct Session {
     pub(super) window: OnceCell<Duration>,
     /// Sees every disconnect since the server was last found to be standalone.
     standalone: Mutex<Option<StateWatcher>>,
-    servers: String,
+    dialer: Dialer,
+    login: Option<Login>,
     creator_only: bool,
 }
 
@@ -80,7 +90,7 @@ impl Session {
     }
 
     async fn assume_ensemble(&self) -> Result<(), Failure> {
-        let estimate = || Box::pin(window::estimate(&self.servers));
+        let estimate = || Box::pin(window::estimate(&self.dialer));
         self.window.get_or_try_init(estimate).await.map(drop)
     }
 
@@ -109,6 +119,12 @@ impl Session {
                 source: Error::NoNode,
                 ..
             }) => return Ok(()),
+            Err(MultiWriteError::OperationFailed {
+                source: Error::NoAuth,
+                ..
+            }) if self.adds_login().await => {
+                return Err(Failure::unavailable("the password has changed"));
+            }
             Err(MultiWriteError::OperationFailed {
                 source: Error::NoAuth | Error::QuotaExceeded,
                 ..
@@ -164,15 +180,35 @@ impl Session {
         Err(Failure::new(ErrorKind::Denied, Sent::Maybe, message).with_hint(hint))
     }
 
-    async fn open(config: &Config) -> Result<Self, Failure> {
-        let mut connector = Client::connector()
+    /// Shows the current password, after a request was denied. Returns whether a retry may succeed.
+    pub(super) async fn refresh_login(&self) -> bool {
+        match &self.login {
+            Some(login) => login.refresh(&self.client).await,
+            None => false,
+        }
+    }
+
+    /// Whether [`refresh_login`](Self::refresh_login) finds a new password.
+    async fn adds_login(&self) -> bool {
+        let before = self.digest().await;
+        self.refresh_login().await && self.digest().await != before
+    }
+
+    async fn digest(&self) -> Option<String> {
+        Some(self.login.as_ref()?.digest().await)
+    }
+
+    async fn open(config: &Config, refusals: &Refusals) -> Result<Self, Failure> {
+        let login = Login::of(config).await?;
+        let digest = match &login {
+            Some(login) => Some(login.digest().await),
+            None => None,
+        };
+        let dialer = Dialer::new(config, &config.servers, refusals.clone()).await?;
+        let connector = login::with_digest(dialer.connector(), digest.as_deref())
             .with_session_timeout(config.session_timeout)
             .with_connection_timeout(config.call_timeout);
-        if let Some(login) = &config.login {
-            connector = connector.with_auth("digest", login.as_bytes());
-        }
-        let servers = patiently(&net::reachable(&config.servers).await);
-        let client = spawn::connect(connector, &servers).await.map_err(refused)?;
+        let client = dialer.connect(connector).await?;
         let timeout = client.session_timeout();
         let session = Self {
             id: client.session_id().0,
@@ -180,15 +216,20 @@ impl Session {
             client,
             timeout: Ttl::clamped(timeout),
             window: OnceCell::new_with(config.sync_window),
-            servers,
+            dialer,
+            login,
             creator_only: config.creator_only,
         };
-        if config.sync_window.is_none()
-            && (config.servers.contains(',')
-                || members(&session.client).await?.is_none_or(|it| it > 1))
-        {
-            session.assume_ensemble().await?;
-        }
+        let window = async {
+            if config.sync_window.is_none()
+                && (config.servers.contains(',')
+                    || members(&session.client).await?.is_none_or(|it| it > 1))
+            {
+                session.assume_ensemble().await?;
+            }
+            Ok(())
+        };
+        tokio::try_join!(window, Box::pin(session.compare_servers(config)))?;
         session.check_usable()?;
         let (id, usable) = (session.client.session_id(), session.usable());
         tracing::debug!(target: "leasehold", %id, ?timeout, ?usable, "session");
@@ -202,22 +243,6 @@ fn has_changed(states: &mut StateWatcher) -> bool {
     changed
         .poll(&mut Context::from_waker(Waker::noop()))
         .is_ready()
-}
-
-/// The same servers, named several times over. The library pauses twice as long after each round
-/// through its list, without limit: after an outage of 20 s it would take up to 20 s more to be
-/// back. In a longer list the rounds are fewer, and the tries within one close together.
-fn patiently(servers: &str) -> String {
-    const ROUND: usize = 24;
-    let count = servers.split(',').count();
-    vec![servers; ROUND.div_ceil(count)].join(",")
-}
-
-fn refused(error: Error) -> Failure {
-    match error {
-        Error::AuthFailed => from_error(error),
-        error => Failure::unavailable(format!("cannot open a session: {error}")).with_source(error),
-    }
 }
 
 /// How many servers there are; none are listed where one stands alone. `None` where this user may
@@ -250,6 +275,7 @@ pub(super) enum Change {
 pub(super) struct Sessions {
     config: Config,
     current: watch::Sender<Option<Arc<Session>>>,
+    refusals: Refusals,
     /// The task that replaces an expired session has ended, as by a panic.
     unattended: CancellationToken,
 }
@@ -258,8 +284,9 @@ impl Sessions {
     /// Opens the first.
     pub(super) async fn open(config: Config) -> Result<Self, Failure> {
         let limit = config.clock.now().after(config.connect_timeout);
+        let refusals = Refusals::new(16);
         let session = tokio::select! { biased;
-            session = Session::open(&config) => session?,
+            session = Box::pin(Session::open(&config, &refusals)) => session?,
             () = config.clock.sleep_until(limit) => {
                 let limit = config.connect_timeout;
                 return Err(Failure::unavailable(format!("connecting timed out after {limit:?}")));
@@ -269,6 +296,7 @@ impl Sessions {
         Ok(Self {
             config,
             current,
+            refusals,
             unattended: CancellationToken::new(),
         })
     }
@@ -289,8 +317,10 @@ impl Sessions {
         // A little earlier than the driver loses patience, which could only say "no answer".
         let limit = self.config.call_timeout * 9 / 10;
         let limit = self.config.clock.now().after(limit);
+        let mut refusals = self.refusals.subscribe();
         tokio::select! { biased;
             session = self.wait() => Ok(session),
+            Ok(refusal) = refusals.recv() => Err(refusal),
             () = self.unattended.cancelled() => Err(Failure::new(
                 ErrorKind::Protocol,
                 Sent::No,
@@ -347,13 +377,16 @@ impl Sessions {
     async fn replace(&self) {
         let mut pauses = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
         loop {
-            match Session::open(&self.config).await {
+            match Box::pin(Session::open(&self.config, &self.refusals)).await {
                 Ok(session) => {
                     self.current.send_replace(Some(Arc::new(session)));
                     return;
                 }
                 Err(failure) => {
                     tracing::warn!(target: "leasehold", error = %failure, "no session");
+                    if !failure.is_passing() {
+                        let _ = self.refusals.send(failure);
+                    }
                 }
             }
             let until: Instant = self
@@ -396,19 +429,12 @@ mod tests {
         let sessions = Sessions {
             config,
             current: watch::Sender::new(None),
+            refusals: Refusals::new(1),
             unattended: CancellationToken::new(),
         };
         assert!(sessions.current().await.unwrap_err().is_passing());
         // Drops the future, as a panic does.
         let _ = tokio::time::timeout(Duration::ZERO, sessions.keep(drop)).await;
         assert!(!sessions.current().await.unwrap_err().is_passing());
-    }
-
-    #[test]
-    fn a_round_through_the_servers_is_long() {
-        assert_eq!(patiently("a:1,b:2,c:3").split(',').count(), 24);
-        assert_eq!(patiently("a:1").split(',').count(), 24);
-        let many = vec!["a:1"; 30].join(",");
-        assert_eq!(patiently(&many), many);
     }
 }

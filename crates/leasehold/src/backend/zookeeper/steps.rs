@@ -6,7 +6,7 @@ use leasehold_core::{Instant, Name, Ttl};
 use zookeeper_client::{CreateMode, Error, MultiWriteError, MultiWriteResult};
 
 use super::{
-    failure::{from_error, protocol},
+    failure::{from_error, is_no_auth, protocol},
     inspect,
     keys::{Tree, stem},
     read::{self, Seen},
@@ -85,67 +85,73 @@ impl Steps for Nodes {
     }
 
     async fn read(&self, names: &[Name], in_full: bool) -> Result<Vec<Queue>, Failure> {
-        let session = self.sessions.current().await?;
-        // Other clients' changes that were answered before this call are in.
-        let sync = session.client.sync(self.tree.root());
-        let lists = self.children(&session, names);
-        let (sync, lists) = tokio::join!(sync, lists);
-        sync.map_err(from_error)?;
-        let mut queues = Vec::with_capacity(names.len());
-        for (name, children) in names.iter().zip(lists?) {
-            let parent = self.tree.node(name.as_str());
-            let queue = read::queue(&session.client, &parent, children, None, in_full);
-            queues.push(named(name, queue.await?));
-        }
-        Ok(queues)
+        self.authorized(|| async move {
+            let session = self.sessions.current().await?;
+            // Other clients' changes that were answered before this call are in.
+            let sync = session.client.sync(self.tree.root());
+            let lists = self.children(&session, names);
+            let (sync, lists) = tokio::join!(sync, lists);
+            sync.map_err(from_error)?;
+            let mut queues = Vec::with_capacity(names.len());
+            for (name, children) in names.iter().zip(lists?) {
+                let parent = self.tree.node(name.as_str());
+                let queue = read::queue(&session.client, &parent, children, None, in_full);
+                queues.push(named(name, queue.await?));
+            }
+            Ok(queues)
+        })
+        .await
     }
 
     async fn enter(&self, new: &[New<Arc<Session>>], on: On<'_>) -> Result<Entered, Failure> {
-        let session = &new[0].bond;
-        let names: Vec<Name> = new.iter().map(|new| new.name.clone()).collect();
-        if let [new] = new
-            && new.again
-            && let Some(found) = self.left_by_the_last(new).await?
-        {
-            session
-                .observe(found.0.created)
-                .await
-                .map_err(Failure::maybe_sent)?;
-            session.check_usable().map_err(Failure::maybe_sent)?;
-            return Ok(Entered::In(vec![found]));
-        }
-        if let On::Free = on {
-            let queues = self.read(&names, false).await?;
-            if queues.iter().any(|queue| !queue.entries.is_empty()) {
-                return Ok(Entered::Out(queues));
+        self.authorized(|| async move {
+            let session = &new[0].bond;
+            let names: Vec<Name> = new.iter().map(|new| new.name.clone()).collect();
+            if let [new] = new
+                && new.again
+                && let Some(found) = self.left_by_the_last(new).await?
+            {
+                session
+                    .observe(found.0.created)
+                    .await
+                    .map_err(Failure::maybe_sent)?;
+                session.check_usable().map_err(Failure::maybe_sent)?;
+                return Ok(Entered::In(vec![found]));
             }
-        }
-        let created = match new {
-            [new] => vec![self.create(new).await?],
-            _ => self.create_all(new).await?,
-        };
-        let entered = async {
-            let mut entered = Vec::with_capacity(new.len());
-            for (name, (entry, children)) in names.iter().zip(created.clone()) {
-                let parent = self.tree.node(name.as_str());
-                session.observe(entry.created).await?;
-                session.check_usable()?;
-                session.is_guarded(&parent, &entry.key).await?;
-                let client = &session.client;
-                let queue = read::queue(client, &parent, children, Some(&entry), false).await?;
-                entered.push((entry, named(name, queue)));
+            if let On::Free = on {
+                let queues = self.read(&names, false).await?;
+                if queues.iter().any(|queue| !queue.entries.is_empty()) {
+                    return Ok(Entered::Out(queues));
+                }
             }
-            Ok(entered)
-        };
-        let entered: Result<_, Failure> = entered.await;
-        if let Err(failure) = &entered
-            && !failure.is_passing()
-        {
-            for (entry, _) in &created {
-                self.remove(entry).await?;
+            let created = match new {
+                [new] => vec![self.create(new).await?],
+                _ => self.create_all(new).await?,
+            };
+            let entered = async {
+                let mut entered = Vec::with_capacity(new.len());
+                for (name, (entry, children)) in names.iter().zip(created.clone()) {
+                    let parent = self.tree.node(name.as_str());
+                    session.observe(entry.created).await?;
+                    session.check_usable()?;
+                    session.is_guarded(&parent, &entry.key).await?;
+                    let client = &session.client;
+                    let queue = read::queue(client, &parent, children, Some(&entry), false).await?;
+                    entered.push((entry, named(name, queue)));
+                }
+                Ok(entered)
+            };
+            let entered: Result<_, Failure> = entered.await;
+            if let Err(failure) = &entered
+                && !failure.is_passing()
+            {
+                for (entry, _) in &created {
+                    self.remove(entry).await.map_err(Failure::maybe_sent)?;
+                }
             }
-        }
-        entered.map(Entered::In).map_err(Failure::maybe_sent)
+            entered.map(Entered::In).map_err(Failure::maybe_sent)
+        })
+        .await
     }
 
     async fn write(
@@ -155,62 +161,75 @@ impl Steps for Nodes {
         bond: &Arc<Session>,
         source: Option<&Entry>,
     ) -> Result<Option<Entry>, Failure> {
-        let mut writer = bond.client.new_multi_writer();
-        // A server may lag: what it said is checked where writes are put in order.
-        if let Some(source) = source {
-            let checked = writer.add_check_version(&source.key, version(source));
-            checked.map_err(from_error)?;
-        }
-        let added = writer.add_set_data(&entry.key, &form.write(), Some(version(entry)));
-        added.map_err(from_error)?;
-        match writer.commit().await {
-            Ok(mut results) => match results.pop() {
-                Some(MultiWriteResult::SetData { stat }) => Ok(Some(Entry {
-                    mode: form.mode,
-                    version: i64::from(stat.version),
-                    who: Who::Ours(form.clone()),
-                    ..entry.clone()
-                })),
-                _ => Err(protocol("unexpected response to setData")),
-            },
-            Err(MultiWriteError::OperationFailed {
-                source: Error::NoNode | Error::BadVersion,
-                ..
-            }) => Ok(None),
-            Err(error) => Err(from_error(error.into())),
-        }
+        self.authorized(|| async move {
+            let mut writer = bond.client.new_multi_writer();
+            // A server may lag: what it said is checked where writes are put in order.
+            if let Some(source) = source {
+                let checked = writer.add_check_version(&source.key, version(source));
+                checked.map_err(from_error)?;
+            }
+            let added = writer.add_set_data(&entry.key, &form.write(), Some(version(entry)));
+            added.map_err(from_error)?;
+            match writer.commit().await {
+                Ok(mut results) => match results.pop() {
+                    Some(MultiWriteResult::SetData { stat }) => Ok(Some(Entry {
+                        mode: form.mode,
+                        version: i64::from(stat.version),
+                        who: Who::Ours(form.clone()),
+                        ..entry.clone()
+                    })),
+                    _ => Err(protocol("unexpected response to setData")),
+                },
+                Err(MultiWriteError::OperationFailed {
+                    source: Error::NoNode | Error::BadVersion,
+                    ..
+                }) => Ok(None),
+                Err(error) => Err(from_error(error.into())),
+            }
+        })
+        .await
     }
 
     async fn remove(&self, entry: &Entry) -> Result<Removed, Failure> {
-        let session = self.sessions.current().await?;
-        let was_there = match session.client.delete(&entry.key, None).await {
-            Ok(()) => true,
-            Err(Error::NoNode) => false,
-            Err(error) => return Err(from_error(error)),
-        };
-        Ok(Removed {
-            was_there,
-            then: None,
+        self.authorized(|| async move {
+            let session = self.sessions.current().await?;
+            let was_there = match session.client.delete(&entry.key, None).await {
+                Ok(()) => true,
+                Err(Error::NoNode) => false,
+                Err(error) => return Err(from_error(error)),
+            };
+            Ok(Removed {
+                was_there,
+                then: None,
+            })
         })
+        .await
     }
 
     async fn check(&self, entries: &[Entry]) -> Result<Vec<bool>, Failure> {
-        let session = self.sessions.current().await?;
-        let paths: Vec<String> = entries.iter().map(|entry| entry.key.clone()).collect();
-        let seen = read::nodes(&session.client, &paths).await?;
-        let is_same =
-            |(entry, seen): (&Entry, Option<Seen>)| seen.is_some_and(|seen| seen.is_as_in(entry));
-        Ok(entries.iter().zip(seen).map(is_same).collect())
+        self.authorized(|| async move {
+            let session = self.sessions.current().await?;
+            let paths: Vec<String> = entries.iter().map(|entry| entry.key.clone()).collect();
+            let seen = read::nodes(&session.client, &paths).await?;
+            let is_same = |(entry, seen): (&Entry, Option<Seen>)| {
+                seen.is_some_and(|seen| seen.is_as_in(entry))
+            };
+            Ok(entries.iter().zip(seen).map(is_same).collect())
+        })
+        .await
     }
 
     /// Whatever is in front was there before the entry, so a server that has the entry has that
     /// too.
     async fn find(&self, name: &Name) -> Result<Queue, Failure> {
-        let session = self.sessions.current().await?;
-        let parent = self.tree.node(name.as_str());
-        let children = read::children_of(&session.client, &parent).await?;
-        let queue = read::queue(&session.client, &parent, children, None, false);
-        Ok(named(name, queue.await?))
+        self.authorized(|| async move {
+            let session = self.sessions.current().await?;
+            let parent = self.tree.node(name.as_str());
+            let children = read::children_of(&session.client, &parent).await?;
+            let queue = read::queue(&session.client, &parent, children, None, false);
+            Ok(named(name, queue.await?))
+        })
+        .await
     }
 
     async fn watch(&self, name: &Name, blocker: &Blocker) {
@@ -255,11 +274,26 @@ impl Steps for Nodes {
         prefix: &str,
         after: Option<&str>,
     ) -> Result<(Vec<Queue>, Option<String>), Failure> {
-        inspect::list(self, prefix, after).await
+        self.authorized(|| inspect::list(self, prefix, after)).await
     }
 }
 
 impl Nodes {
+    /// Runs `step`, and again with the current password if an ACL denies it.
+    async fn authorized<T: Send, F: Future<Output = Result<T, Failure>> + Send>(
+        &self,
+        step: impl Fn() -> F + Send + Sync,
+    ) -> Result<T, Failure> {
+        let denied = match step().await {
+            Err(failure) if is_no_auth(&failure) => failure,
+            done => return done,
+        };
+        if !self.sessions.current().await?.refresh_login().await {
+            return Err(denied);
+        }
+        step().await
+    }
+
     async fn children(
         &self,
         session: &Session,

@@ -7,19 +7,28 @@ use std::future::poll_fn;
 use spawns_core::{Spawn, Task};
 use zookeeper_client::{Client, Connector, Error};
 
-pub(super) async fn connect(connector: Connector, servers: &str) -> Result<Client, Error> {
-    let mut connecting = Box::pin(connector.connect(servers));
+/// `kept` is dropped no earlier than the library's task ends.
+pub(super) async fn connect<T: Clone + Send + Sync + 'static>(
+    connector: Connector,
+    servers: &str,
+    kept: T,
+) -> Result<Client, Error> {
+    let (mut connecting, spawner) = (Box::pin(connector.connect(servers)), Tokio(kept));
     poll_fn(|context| {
-        let _scope = spawns_core::enter(&Tokio);
+        let _scope = spawns_core::enter(&spawner);
         connecting.as_mut().poll(context)
     })
     .await
 }
 
-struct Tokio;
+struct Tokio<T>(T);
 
-impl Spawn for Tokio {
+impl<T: Clone + Send + 'static> Spawn for Tokio<T> {
     fn spawn(&self, task: Task) {
-        tokio::spawn(Box::into_pin(task.future));
+        let (future, kept) = (Box::into_pin(task.future), self.0.clone());
+        tokio::spawn(async move {
+            future.await;
+            drop(kept);
+        });
     }
 }

@@ -5,8 +5,7 @@
 
 use std::time::Duration;
 
-use zookeeper_client::Client;
-
+use super::dialer::Dialer;
 use crate::backend::Failure;
 
 /// The tick of `zoo_sample.cfg`, and the shortest that is ever assumed.
@@ -14,18 +13,17 @@ const SAMPLE_TICK: Duration = Duration::from_secs(2);
 /// The tick of a server without `tickTime`.
 const DEFAULT_TICK: Duration = Duration::from_secs(3);
 
-/// The sync window of `servers`. Opens one or two sessions, and closes them at once.
-pub(super) async fn estimate(servers: &str) -> Result<Duration, Failure> {
+/// The sync window of the servers. Opens one or two sessions, and closes them at once.
+pub(super) async fn estimate(dialer: &Dialer) -> Result<Duration, Failure> {
     let negotiate = |timeout| async move {
         let connect = || async move {
-            let connector = Client::connector().with_session_timeout(timeout);
-            super::spawn::connect(connector, servers)
-                .await
-                .map(|client| client.session_timeout())
+            let connector = dialer.connector().with_session_timeout(timeout);
+            let client = dialer.connect(connector).await?;
+            Ok::<_, Failure>(client.session_timeout())
         };
         match connect().await {
             Ok(granted) => Ok(granted),
-            Err(_) => connect().await.map_err(super::refused),
+            Err(_) => connect().await,
         }
     };
     Ok(tick(negotiate).await?.unwrap_or(DEFAULT_TICK) * 11)
@@ -50,12 +48,17 @@ async fn tick<F: Future<Output = Result<Duration, Failure>> + Send>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backend::zookeeper::{Config, session::dialer::Refusals};
 
     #[tokio::test]
     async fn a_failed_probe_gives_no_estimate() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let servers = silent.local_addr().unwrap().to_string();
-        let window = Box::pin(estimate(&servers)).await;
+        let config = Config::new(servers.clone());
+        let dialer = Dialer::new(&config, &servers, Refusals::new(1))
+            .await
+            .unwrap();
+        let window = Box::pin(estimate(&dialer)).await;
         assert!(window.unwrap_err().is_passing());
     }
 

@@ -1,0 +1,94 @@
+//! Checks that the servers of a URL are one ensemble. Two ensembles would each grant every lock.
+//!
+//! An ensemble has no ID, so each server is asked for a node that this session has just created.
+
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use zookeeper_client::{CreateMode, Error};
+
+use super::{
+    Session,
+    dialer::{Dialer, Refusals},
+    login,
+};
+use crate::backend::{
+    Failure,
+    zookeeper::{Config, failure::from_error},
+};
+
+impl Session {
+    /// Fails if a server that answers within a tenth of the connect timeout is of another ensemble.
+    /// A user who may not create nodes cannot tell.
+    pub(super) async fn compare_servers(&self, config: &Config) -> Result<(), Failure> {
+        if !config.servers.contains(',') {
+            return Ok(());
+        }
+        let (tree, client) = (config.tree()?, &self.client);
+        let marker = tree.node(&format!("leasehold-{:x}-marker", self.id));
+        let ephemeral = CreateMode::Ephemeral.with_acls(self.acls());
+        let mut created = client.create(&marker, &[], &ephemeral).await;
+        if matches!(created, Err(Error::NoNode)) {
+            let container = CreateMode::Container.with_acls(self.acls());
+            let _ = client.mkdir(tree.root(), &container).await;
+            created = client.create(&marker, &[], &ephemeral).await;
+        }
+        if created.is_err() {
+            return Ok(());
+        }
+        let limit = config.connect_timeout / 10;
+        let seen = self.ask_each(config, &marker, limit).await;
+        let was_there = client.delete(&marker, None).await.is_ok();
+        match seen
+            .iter()
+            .find(|it| was_there && matches!(it.1, Ok(false)))
+        {
+            Some((server, _)) => Err(Failure::invalid(format!(
+                "the URL names different ZooKeeper ensembles: {server} lacks a node that was \
+                 created through another server"
+            ))
+            .with_hint("name only servers of one ensemble in the URL")),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether each server of the URL has `node`, asked in a session of its own.
+    pub(crate) async fn ask_each(
+        &self,
+        config: &Config,
+        node: &str,
+        limit: Duration,
+    ) -> Vec<(String, Result<bool, Failure>)> {
+        let (digest, mut tasks) = (self.digest().await, JoinSet::new());
+        for server in config.servers.split(',').map(str::to_owned) {
+            let (config, digest, node) = (config.clone(), digest.clone(), node.to_owned());
+            tasks.spawn(async move {
+                let asked = Box::pin(has_node(&config, &server, digest.as_deref(), &node));
+                let answer = config.clock.within(limit, asked).await;
+                (
+                    server,
+                    answer.unwrap_or_else(|| Err(Failure::unavailable("no response"))),
+                )
+            });
+        }
+        let mut answers = Vec::new();
+        while let Some(done) = tasks.join_next().await {
+            answers.extend(done.ok());
+        }
+        answers.sort_by(|a, b| a.0.cmp(&b.0));
+        answers
+    }
+}
+
+async fn has_node(
+    config: &Config,
+    server: &str,
+    digest: Option<&str>,
+    node: &str,
+) -> Result<bool, Failure> {
+    let dialer = Dialer::new(config, server, Refusals::new(1)).await?;
+    let connector = login::with_digest(dialer.connector(), digest);
+    let client = dialer.try_connect(connector).await?;
+    let (synced, stat) = tokio::join!(client.sync("/"), client.check_stat(node));
+    Ok(synced.and(stat).map_err(from_error)?.is_some())
+}

@@ -1,0 +1,249 @@
+//! TLS for `zookeeper-client`, which connects in plain text to a relay on the loopback interface.
+//!
+//! The library takes no custom transport, and its own TLS would add a second crypto provider,
+//! aws-lc, to every build. The relay also reads the certificate files for each connection.
+//!
+//! Any local user can reach the relay's port. So it dials a server only for a connection that shows
+//! a random secret, which the library sends as its first `auth` request, without awaiting a reply.
+
+use std::{
+    collections::VecDeque,
+    fmt, io,
+    net::{Ipv4Addr, SocketAddr},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt, copy, split},
+    net::{TcpListener, TcpStream},
+    task::{AbortHandle, JoinSet},
+    time::{sleep, timeout},
+};
+use zookeeper_client::Connector;
+
+use super::dialer::Refusals;
+use crate::{
+    backend::{
+        Failure,
+        common::{
+            address::host_and_port,
+            net,
+            tls::{self, Alerting, Tls},
+        },
+        zookeeper::Config,
+    },
+    random::Random,
+};
+
+/// The `auth` scheme of the secret, which no server sees.
+const SCHEME: &str = "leasehold";
+
+/// The opcode of `auth`.
+const AUTH: u32 = 100;
+
+/// The limit for the two frames that are read before the secret is checked.
+const LONGEST_FRAME: usize = 256;
+
+/// How many connections may wait to show the secret. Beyond that, the oldest is closed.
+const PENDING: usize = 32;
+
+/// A listening relay, until it is dropped.
+pub(super) struct Relay {
+    pub(super) address: SocketAddr,
+    secret: u128,
+    task: AbortHandle,
+}
+
+/// The servers behind a relay.
+struct Upstream {
+    servers: Vec<(String, u16)>,
+    next: AtomicUsize,
+    tls: Tls,
+    timeout: Duration,
+    /// How many connections in a row have failed, and the last refusal among them.
+    failed: Mutex<(usize, Option<Failure>)>,
+    refusals: Refusals,
+}
+
+impl Relay {
+    pub(super) async fn start(
+        config: &Config,
+        servers: &str,
+        refusals: Refusals,
+    ) -> Result<Self, Failure> {
+        let failed = |error| Failure::unavailable(format!("cannot listen on 127.0.0.1: {error}"));
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
+        let listener = listener.map_err(failed)?;
+        let servers = servers.split(',').filter_map(host_and_port);
+        let upstream = Arc::new(Upstream {
+            servers: Vec::from_iter(servers.map(|it| (it.0.into(), it.1.unwrap_or(2181)))),
+            next: AtomicUsize::new(config.random.bits() as u16 as usize),
+            tls: config.certificates.clone(),
+            timeout: config.call_timeout,
+            failed: Mutex::default(),
+            refusals,
+        });
+        // Never the configured source, which may be seeded.
+        let secret = Random::system().wide();
+        Ok(Self {
+            address: listener.local_addr().map_err(failed)?,
+            secret,
+            task: tokio::spawn(serve(listener, secret, upstream)).abort_handle(),
+        })
+    }
+
+    /// Makes a new `connector` show the secret.
+    pub(super) fn admit(&self, connector: Connector) -> Connector {
+        connector.with_auth(SCHEME, &self.secret.to_be_bytes())
+    }
+}
+
+impl Drop for Relay {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// Without the secret.
+impl fmt::Debug for Relay {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Relay").field(&self.address).finish()
+    }
+}
+
+async fn serve(listener: TcpListener, secret: u128, upstream: Arc<Upstream>) {
+    let (mut pending, mut open) = (JoinSet::new(), JoinSet::new());
+    let mut oldest_first = VecDeque::new();
+    loop {
+        tokio::select! { biased;
+            Some(done) = pending.join_next() => if let Ok(Some((client, hello))) = done {
+                open.spawn(Arc::clone(&upstream).forward(client, hello));
+            },
+            Some(_) = open.join_next() => {}
+            accepted = listener.accept() => match accepted {
+                Ok((client, _)) => {
+                    oldest_first.push_back(pending.spawn(authenticate(client, secret)));
+                    let excess = oldest_first.len().saturating_sub(PENDING);
+                    oldest_first.drain(..excess).for_each(|it| it.abort());
+                }
+                // Out of descriptors, for example.
+                Err(_) => sleep(Duration::from_millis(100)).await,
+            },
+        }
+    }
+}
+
+/// Reads the connect request and the secret. Returns what the server gets in their place.
+async fn authenticate(mut client: TcpStream, secret: u128) -> Option<(TcpStream, Vec<u8>)> {
+    let connect = read_frame(&mut client).await?;
+    let auth = read_frame(&mut client).await?;
+    let (xid, _) = auth.split_first_chunk::<4>()?;
+    let (_, shown) = auth.split_last_chunk::<16>()?;
+    if u128::from_be_bytes(*shown) != secret {
+        return None;
+    }
+    // The library awaits a reply. Every server accepts the scheme `ip`, and learns nothing from it.
+    let (opcode, kind) = (AUTH.to_be_bytes(), [0; 4]);
+    let harmless = [&xid[..], &opcode, &kind, &frame(b"ip"), &frame(b"")].concat();
+    Some((client, [frame(&connect), frame(&harmless)].concat()))
+}
+
+async fn read_frame(stream: &mut TcpStream) -> Option<Vec<u8>> {
+    let length = usize::try_from(stream.read_u32().await.ok()?).ok();
+    let mut bytes = vec![0; length.filter(|it| *it <= LONGEST_FRAME)?];
+    stream.read_exact(&mut bytes).await.ok()?;
+    Some(bytes)
+}
+
+/// `bytes` after their length.
+fn frame(bytes: &[u8]) -> Vec<u8> {
+    [&(bytes.len() as u32).to_be_bytes(), bytes].concat()
+}
+
+impl Upstream {
+    /// Joins `client` to the next server, until either closes.
+    async fn forward(self: Arc<Self>, mut client: TcpStream, hello: Vec<u8>) -> io::Result<()> {
+        let (host, port) =
+            &self.servers[self.next.fetch_add(1, Ordering::Relaxed) % self.servers.len()];
+        let greet = async {
+            let config = self.tls.client_config().await.map_err(io::Error::other)?;
+            let server = net::race(host, *port, TcpStream::connect).await?;
+            server.set_nodelay(true)?;
+            let mut server = Alerting::new(tls::handshake(config, host, server).await?);
+            server.write_all(&hello).await?;
+            server.flush().await?;
+            // In TLS 1.3, this is where a client certificate is refused.
+            let first = server.read_u8().await?;
+            Ok::<_, io::Error>((server, first))
+        };
+        let greeted = timeout(self.timeout, Box::pin(greet)).await;
+        let greeted = greeted.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        self.record(greeted.as_ref().err());
+        let (server, first) = greeted?;
+        client.set_nodelay(true)?;
+        client.write_u8(first).await?;
+        let (mut from_client, mut to_client) = client.split();
+        let (mut from_server, mut to_server) = split(server);
+        tokio::select! { biased;
+            ended = copy(&mut from_server, &mut to_client) => ended.map(drop),
+            ended = copy(&mut from_client, &mut to_server) => ended.map(drop),
+        }
+    }
+
+    /// Reports a refusal once no other server has accepted a connection either.
+    fn record(&self, error: Option<&io::Error>) {
+        let mut failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let (count, last) = std::mem::take(&mut *failed);
+        let Some(error) = error else {
+            return;
+        };
+        tracing::debug!(target: "leasehold", %error, "no TLS connection");
+        let refusal = tls::refusal(error).or(last);
+        if count + 1 < self.servers.len() {
+            *failed = (count + 1, refusal);
+        } else if let Some(refusal) = refusal {
+            let _ = self.refusals.send(refusal);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_connection_with_the_secret_reaches_a_server() {
+        let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = server.local_addr().unwrap().to_string();
+        let mut config = Config::from_url(&format!("zookeepers://{address}")).unwrap();
+        config.certificates.verify = tls::Verify::None;
+        let relay = Relay::start(&config, &address, Refusals::new(1))
+            .await
+            .unwrap();
+        let send = async |bytes: Vec<u8>| {
+            let mut client = TcpStream::connect(relay.address).await.unwrap();
+            client.write_all(&bytes).await.unwrap();
+            client
+        };
+        let showing = |secret: u128| [frame(b"connect"), frame(&secret.to_be_bytes())].concat();
+        let mut idle = send(Vec::new()).await;
+        for _ in 0..PENDING {
+            for bytes in [showing(relay.secret ^ 1), vec![0; 8], b"dump".to_vec()] {
+                let mut client = send(bytes).await;
+                tokio::select! { biased;
+                    _ = server.accept() => panic!("a connection without the secret was forwarded"),
+                    read = client.read_u8() => drop(read.unwrap_err()),
+                }
+            }
+        }
+        let closed = timeout(Duration::from_secs(60), idle.read_u8()).await;
+        closed.expect("idle connections are bounded").unwrap_err();
+        let _client = send(showing(relay.secret)).await;
+        let forwarded = timeout(Duration::from_secs(60), server.accept()).await;
+        forwarded.unwrap().unwrap();
+    }
+}

@@ -1,0 +1,120 @@
+//! Client certificates, and secrets that change while locks are held.
+
+use std::fs;
+
+use leasehold::ErrorKind;
+use leasehold_testkit::servers::{Port, ZooKeeperEnsemble, ZooKeeperOptions};
+use leasehold_tests::cluster::LONG;
+use zookeeper_client::{Acls, Client, CreateMode};
+
+use crate::{
+    common::{connect, cycle, enqueue, patient, retry},
+    pki::Pki,
+};
+
+/// Lets only `app` with this password create names.
+async fn restrict(ensemble: &ZooKeeperEnsemble, password: &str) {
+    let address = ensemble.connect_string();
+    let log_in = async |password: &str| {
+        let connector = Client::connector().with_session_timeout(LONG);
+        let connector = connector.with_auth("digest", format!("app:{password}").as_bytes());
+        connector.connect(&address).await.unwrap()
+    };
+    let (old, new) = (log_in("old").await, log_in(password).await);
+    let options = CreateMode::Persistent.with_acls(Acls::creator_all());
+    let node = if password == "old" {
+        "/locks"
+    } else {
+        "/sample"
+    };
+    new.create(node, &[], &options).await.unwrap();
+    let (acl, _) = new.get_acl(node).await.unwrap();
+    old.set_acl("/locks", &acl, None).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: TLS is slow to start in Java"]
+async fn a_holder_and_a_waiter_survive_a_new_password_and_certificate() {
+    let (pki, port) = (Pki::new(), Port::reserve());
+    let options = ZooKeeperOptions::tls(&port, &pki.server, &pki.trusted);
+    let mut ensemble = ZooKeeperEnsemble::start_with(1, &options);
+    restrict(&ensemble, "old").await;
+    let file = pki.trusted.with_file_name("password");
+    fs::write(&file, "old\n").unwrap();
+    let url = format!(
+        "zookeepers://app@{}?{}&session_timeout=5min",
+        port.address(),
+        pki.query()
+    );
+    let builder = patient().password_file(&file).ttl(LONG * 2);
+    let holder = retry("connect", || builder.clone().connect(&url)).await;
+    let other = builder.connect(&url).await.unwrap();
+    let guard = holder.lock("a").acquire().await.unwrap();
+    let waiter = enqueue(&holder, other.lock("a")).await;
+
+    restrict(&ensemble, "new").await;
+    fs::write(&file, "new\n").unwrap();
+    pki.rotate();
+    ensemble.restart(0);
+
+    retry("a renewal", || guard.extend(LONG)).await;
+    let token = guard.fencing_token();
+    guard.release().await.unwrap();
+    let guard = waiter.await.unwrap();
+    assert!(guard.fencing_token() > token);
+    guard.release().await.unwrap();
+    // A new name needs the new password.
+    cycle(&holder.lock("b")).await;
+    cycle(&other.lock("c")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: TLS is slow to start in Java"]
+async fn wrong_certificates_are_refused_and_a_right_one_is_a_creator() {
+    for protocol in ["TLSv1.2", "TLSv1.3"] {
+        let (pki, port) = (Pki::new(), Port::reserve());
+        let mut options = ZooKeeperOptions::tls(&port, &pki.server, &pki.trusted);
+        options.settings.push(format!("ssl.protocol={protocol}"));
+        options
+            .settings
+            .push(format!("ssl.enabledProtocols={protocol}"));
+        let suites = "TLS_AES_128_GCM_SHA256,TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256";
+        options.settings.push(format!("ssl.ciphersuites={suites}"));
+        let ensemble = ZooKeeperEnsemble::start_with(1, &options);
+        // With two addresses, the extra sessions use TLS too.
+        let url = format!(
+            "zookeepers://{},localhost:{}",
+            port.address(),
+            port.number()
+        );
+        let creator = format!("{url}?{}&acl=creator", pki.query());
+        let client = retry("connect", || patient().connect(&creator)).await;
+        pki.assert_refusals(&url).await;
+        let guard = client.lock("a").acquire().await.unwrap();
+        let stranger = connect(&ensemble.url()).await;
+        let error = stranger.lock("a").try_acquire().await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Denied, "{error:?}");
+        guard.release().await.unwrap();
+    }
+}
+
+/// The session outlives the refusal, and would keep the node.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: TLS is slow to start in Java"]
+async fn a_release_while_the_certificate_is_refused_is_made_up_for() {
+    let (pki, port) = (Pki::new(), Port::reserve());
+    let options = ZooKeeperOptions::tls(&port, &pki.server, &pki.trusted);
+    let mut ensemble = ZooKeeperEnsemble::start_with(1, &options);
+    let url = format!(
+        "zookeepers://{}?{}&session_timeout=10min",
+        port.address(),
+        pki.query()
+    );
+    let holder = retry("connect", || patient().connect(&url)).await;
+    let guard = holder.lock("a").with_ttl(LONG * 5).acquire().await.unwrap();
+    let next = pki.trust_another_ca();
+    ensemble.restart(0);
+    assert_eq!(guard.release().await.unwrap_err().kind(), ErrorKind::Denied);
+    pki.install(&next);
+    cycle(&connect(&ensemble.url()).await.lock("a").with_wait(LONG)).await;
+}
