@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use leasehold::{Client, ErrorKind};
+use leasehold::{Client, ErrorKind, backend::health::Verdict};
 
 use self::service::Service;
 use crate::harness::{Deployment, block_on};
 
+mod secrets;
 mod service;
 
 fn lock_once(url: &str) -> leasehold::Result<()> {
@@ -96,4 +97,39 @@ fn a_rejected_write_names_its_cause_and_is_not_hammered() {
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+#[ignore = "deep: it waits for throttled writes"]
+fn a_throttled_bucket_is_reported_as_throttled() {
+    let service = Service::start();
+    let client = block_on(Client::connect(&service.url())).unwrap();
+    let holder = block_on(Client::connect(&service.url())).unwrap();
+    let _guard = block_on(holder.lock("a").acquire()).unwrap();
+    service.state().rejection = Some((429, "SlowDown"));
+    // The wait ends during the second attempt.
+    let lock = client.lock("a").with_wait(Duration::from_secs(5));
+    let waited = block_on(lock.acquire()).unwrap_err();
+    let connected = block_on(Client::connect(&service.url())).unwrap_err();
+    for error in [waited, connected] {
+        let text = error.to_string();
+        assert!(
+            text.contains("throttled") && error.hint().is_some(),
+            "{error:?}"
+        );
+    }
+}
+
+#[test]
+fn doctor_passes_no_renewal_that_the_store_only_confirms() {
+    let service = Service::start();
+    let client = block_on(Client::connect(&service.url())).unwrap();
+    service.state().drops_writes = true;
+    let findings = block_on(client.diagnose());
+    let renew = findings.iter().find(|it| it.topic == "renew");
+    assert_eq!(
+        renew.map(|it| it.verdict),
+        Some(Verdict::Danger),
+        "{findings:?}"
+    );
 }

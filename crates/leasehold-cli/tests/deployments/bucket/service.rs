@@ -27,6 +27,10 @@ pub(super) struct State {
     /// The status and error code of all writes.
     pub(super) rejection: Option<(u16, &'static str)>,
     pub(super) writes: usize,
+    /// Writes are confirmed and not stored.
+    pub(super) drops_writes: bool,
+    /// The `Authorization` header and the body of each request.
+    pub(super) requests: Vec<String>,
     /// All versions of each object. The ETag is the index.
     objects: HashMap<String, Vec<(Instant, String)>>,
 }
@@ -53,8 +57,12 @@ impl Service {
     }
 
     pub(super) fn url(&self) -> String {
-        let at = format!("http://{}", self.address);
+        let at = self.origin();
         format!("s3://locks/app?endpoint={at}&metadata_endpoint={at}&look_every=200ms")
+    }
+
+    pub(super) fn origin(&self) -> String {
+        format!("http://{}", self.address)
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
@@ -79,8 +87,12 @@ fn serve(mut stream: &TcpStream, state: &Mutex<State>) -> io::Result<()> {
     ];
     reader.read_exact(&mut body)?;
     let mut state = state.lock().unwrap();
+    let authorization = headers.get("authorization").map_or("", String::as_str);
+    let shown = format!("{authorization}|{}|", String::from_utf8_lossy(&body));
+    state.requests.push(shown.clone());
     let (status, etag, body) = match request.split(' ').collect::<Vec<_>>()[..] {
         [_, path, _] if path.starts_with("/latest/") => state.credentials(path),
+        ["POST", ..] => (401, 0, shown),
         ["GET", path, _] => state.get(path, &headers),
         ["PUT", path, _] => state.put(path, &headers, String::from_utf8(body).unwrap()),
         _ => error(400, "BadRequest"),
@@ -132,6 +144,9 @@ impl State {
         self.writes += 1;
         if let Some((status, code)) = self.rejection {
             return error(status, code);
+        }
+        if self.drops_writes {
+            return (200, 0, String::new());
         }
         if self.object_lock && !headers.contains_key("x-amz-checksum-sha256") {
             return error(

@@ -8,7 +8,10 @@ use object_store::{
 };
 
 use crate::{
-    backend::{Failure, Sent, common::text::one_line},
+    backend::{
+        Failure, Sent,
+        common::{text::one_line, tls},
+    },
     error::ErrorKind,
 };
 
@@ -54,6 +57,10 @@ const HINTS: [(&[&str], &str); 5] = [
 /// The failure behind an error of a request that was `sent` or not.
 pub(super) fn from(error: Error, sent: Sent) -> Failure {
     let chain: Vec<_> = causes(&error).collect();
+    let own = chain.iter().find_map(|it| it.downcast_ref::<Failure>());
+    if let Some(failure) = own.cloned().or_else(|| tls::refusal(&error)) {
+        return failure;
+    }
     let texts: Vec<String> = chain.iter().map(ToString::to_string).collect();
     let said = texts.last().map_or("", String::as_str);
     let status = texts.iter().find_map(|text| status(text));
@@ -77,6 +84,12 @@ pub(super) fn from(error: Error, sent: Sent) -> Failure {
                 "grant s3:GetObject, s3:PutObject and s3:ListBucket, or their equivalents",
             )
         }
+        // A credential service answered.
+        _ if matches!(status, Some(401 | 403)) || said.contains("InvalidIdentityToken") => {
+            refused(ErrorKind::Denied, &message(said))
+                .with_hint("check the role or identity in the environment, and its token file")
+        }
+        _ if matches!(status, Some(429 | 503)) && !lacks_login => throttled(sent, &message(said)),
         _ if said.contains("ExpiredToken") => refused(ErrorKind::Denied, &message(said)),
         Error::NotFound { .. } => refused(ErrorKind::Invalid, &message(said))
             .with_hint("create the bucket, or correct its name in the URL"),
@@ -126,6 +139,13 @@ pub(super) fn naming(failure: Failure, bucket: &impl Display) -> Failure {
         Some(source) => named.with_source(source),
         None => named,
     }
+}
+
+/// The failure of a request that the provider has answered with 429 or 503.
+pub(super) fn throttled(sent: Sent, response: &str) -> Failure {
+    let message = format!("the bucket is throttled or overloaded: {response}");
+    Failure::new(ErrorKind::Unavailable, sent, message)
+        .with_hint("use fewer clients for each lock, or longer TTLs and a longer look_every")
 }
 
 /// Whether the provider asks to slow down.

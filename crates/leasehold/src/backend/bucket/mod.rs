@@ -1,18 +1,20 @@
 #![doc = include_str!("README.md")]
 
 pub use self::{config::Config, objects::Objects};
-use crate::backend::{Failure, Sent, register::RegisterStore};
+use crate::backend::{Failure, register::RegisterStore};
 
 mod canary;
 mod config;
 mod connector;
 mod credentials;
 mod failure;
+mod key_file;
 mod keys;
 mod objects;
 mod provider;
 #[cfg(test)]
 mod tests;
+mod token_file;
 
 /// Locks in a bucket.
 pub type Bucket = RegisterStore<Objects>;
@@ -34,7 +36,7 @@ impl Bucket {
         let objects = Objects::new(config);
         let proved = clock.within(limit, canary::prove(&objects)).await;
         proved
-            .unwrap_or_else(|| Err(failure::too_slow(Sent::No)))
+            .unwrap_or_else(|| Err(objects.timed_out()))
             .map_err(|it| failure::naming(it, &objects.config))?;
         Ok(Self::new(objects, settings))
     }

@@ -3,7 +3,14 @@
 //! An object is never deleted, for not every provider deletes on condition. That of a free name
 //! keeps the last fencing token. A lifecycle rule of the bucket may remove it.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use leasehold_core::{Ttl, backoff::jittered};
 use object_store::{
@@ -23,6 +30,7 @@ use crate::backend::{
 pub struct Objects {
     pub(super) config: Config,
     room: Arc<Semaphore>,
+    was_throttled: Arc<AtomicBool>,
 }
 
 /// What an object is replaced on condition of.
@@ -52,7 +60,19 @@ const PAGE: usize = 256;
 impl Objects {
     pub(super) fn new(config: Config) -> Self {
         let room = Arc::new(Semaphore::new(AT_ONCE));
-        Self { config, room }
+        Self {
+            config,
+            room,
+            was_throttled: Arc::default(),
+        }
+    }
+
+    /// The failure of connecting for too long.
+    pub(super) fn timed_out(&self) -> Failure {
+        match self.was_throttled.load(Ordering::Relaxed) {
+            true => failure::throttled(Sent::No, "connecting timed out"),
+            false => failure::too_slow(Sent::No),
+        }
     }
 
     /// What the provider answers in time to a request that is `sent` by this.
@@ -154,7 +174,12 @@ impl Objects {
             Err(error @ (Error::Precondition { .. } | Error::AlreadyExists { .. })) => {
                 Ok(Err(error))
             }
-            Err(error) => Err(failure::from(error, Sent::Maybe)),
+            Err(error) => {
+                let failure = failure::from(error, Sent::Maybe);
+                let is_throttled = failure::is_throttled(&failure);
+                self.was_throttled.fetch_or(is_throttled, Ordering::Relaxed);
+                Err(failure)
+            }
         }
     }
 }

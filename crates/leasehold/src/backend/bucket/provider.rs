@@ -9,23 +9,30 @@ use object_store::{
     gcp::GoogleCloudStorageBuilder,
 };
 
-use super::{connector::Connector, credentials::with_fallback};
+use super::{
+    connector::Connector,
+    credentials::with_fallback,
+    key_file,
+    token_file::{self, EMPTY_FILE, WithTokens},
+};
 use crate::backend::{
     Failure,
     common::{
         files,
+        password::Password,
         url::{Url, decoded},
     },
 };
 use crate::clock::Clock;
 
 /// Settings that become part of a request's URL or headers. `object_store` panics on invalid ones.
-const IN_REQUESTS: &str = "access_key_id account_name aws_endpoint_url_s3 bucket container_name \
-    endpoint region session_token";
+const IN_REQUESTS: &str = "access_key_id account_name aws_endpoint_url_s3 bearer_token bucket \
+    container_name endpoint region session_token";
 
-/// Sets the options of `$url` that `$builder` knows. It has read the environment.
+/// Sets the options of `$url` that `$builder` knows. It has read the environment. `$credentials`
+/// returns the credential provider of a builder.
 macro_rules! open {
-    ($builder:expr, $url:expr) => {{
+    ($builder:expr, $url:expr, $credentials:expr) => {{
         let mut builder = $builder;
         let implies_http = !$url.options.iter().any(|it| it.0.ends_with("allow_http"));
         for (key, value) in std::mem::take(&mut $url.options) {
@@ -52,9 +59,19 @@ macro_rules! open {
             ..RetryConfig::default()
         };
         let builder = builder.with_retry(retry).with_http_connector(Connector);
+        let (mut plain, mut files) = (builder.clone(), Vec::new());
+        for (name, place) in token_file::OPTIONS {
+            if let Ok(key) = name.parse()
+                && let Some(path) = builder.get_config_value(&key)
+            {
+                plain = plain.with_config(key, EMPTY_FILE);
+                files.push((place, Password::file(path)));
+            }
+        }
+        let (inner, files) = (Connector, files.into());
         // Only a built store reveals the credential provider that the environment selects.
-        let plain = builder.clone().build().map_err(refused)?;
-        let credentials = with_fallback(plain.credentials(), Clock::system());
+        let credentials = $credentials(plain.with_http_connector(WithTokens { inner, files }))?;
+        let credentials = with_fallback(&credentials, Clock::system());
         let opened = builder.with_credentials(credentials).build();
         Ok(Arc::new(opened.map_err(refused)?))
     }};
@@ -78,23 +95,32 @@ pub(super) fn open(url: &mut Url<'_>, bucket: &str) -> Result<Arc<dyn ObjectStor
             AmazonS3Builder::from_env()
                 .with_bucket_name(bucket)
                 .with_conditional_put(S3ConditionalPut::ETagMatch),
-            url
+            url,
+            |it: AmazonS3Builder| it
+                .build()
+                .map(|it| Arc::clone(it.credentials()))
+                .map_err(refused)
         ),
         "gs" => open!(
             GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket),
-            url
+            url,
+            key_file::credentials
         ),
         _ => open!(
             MicrosoftAzureBuilder::from_env().with_container_name(bucket),
-            url
+            url,
+            |it: MicrosoftAzureBuilder| it
+                .build()
+                .map(|it| Arc::clone(it.credentials()))
+                .map_err(refused)
         ),
     }
 }
 
-fn check(name: &str, value: &str) -> Result<(), Failure> {
+pub(super) fn check(name: &str, value: &str) -> Result<(), Failure> {
     let is_odd = |c: char| !c.is_ascii_graphic() || "\"<>{}\\^`|".contains(c);
     let is_http = reqwest::Url::parse(value).is_ok_and(|it| it.scheme().starts_with("http"));
-    let is_header = matches!(name, "access_key_id" | "session_token");
+    let is_header = matches!(name, "access_key_id" | "bearer_token" | "session_token");
     let hint = if value.contains(char::is_control) || !is_header && value.contains(is_odd) {
         "look for a placeholder, quotes or a line ending in the URL and the environment"
     } else if name.contains("endpoint") && !is_http {
@@ -105,6 +131,15 @@ fn check(name: &str, value: &str) -> Result<(), Failure> {
     Err(Failure::invalid(format!("invalid {name}")).with_hint(hint))
 }
 
-fn refused(error: object_store::Error) -> Failure {
-    Failure::invalid(format!("the bucket cannot be set up: {error}"))
+pub(super) fn refused(error: object_store::Error) -> Failure {
+    let text = error.to_string();
+    // The parsers quote what they reject.
+    if ["Unable to decode", "pem file", "RSA key"]
+        .iter()
+        .any(|it| text.contains(it))
+    {
+        return Failure::invalid("the Google credentials are malformed, or of an unsupported type")
+            .with_hint("use a JSON key of the type service_account or authorized_user");
+    }
+    Failure::invalid(format!("the bucket cannot be set up: {text}"))
 }
