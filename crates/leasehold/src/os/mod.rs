@@ -32,7 +32,9 @@ mod kernel;
 mod system;
 
 #[cfg(unix)]
-pub(crate) use kernel::{BOOT_ID, boot_id, is_mount_point, reserve, unsupported_file_system};
+pub(crate) use kernel::{
+    BOOT_ID, boot_id, is_mount_point, read_lock, reserve, unsupported_file_system,
+};
 pub(crate) use system::*;
 
 /// The time since the machine started, including suspend. Only `Clock` calls this.

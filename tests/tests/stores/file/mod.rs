@@ -3,6 +3,7 @@
 mod crash;
 mod crowd;
 mod fork;
+mod readers;
 mod refused;
 mod signals;
 mod users;

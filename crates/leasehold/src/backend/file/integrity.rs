@@ -17,6 +17,7 @@ use std::{
 use super::{
     super::{Failure, Sent},
     failure,
+    pin::pin,
     place::{Identity, Place, identity},
     session::{self, Session, lock_path},
 };
@@ -34,6 +35,8 @@ pub(super) struct Integrity {
     /// The first of `database` that was found to have changed.
     changed: OnceLock<PathBuf>,
     is_session_gone: AtomicBool,
+    /// Here because each connection is dropped before its `Integrity`.
+    _pinned: Vec<Arc<fs::File>>,
 }
 
 #[derive(Debug)]
@@ -69,6 +72,7 @@ impl Integrity {
             session: Arc::downgrade(session),
             changed: OnceLock::new(),
             is_session_gone: AtomicBool::new(false),
+            _pinned: pin(place),
         })
     }
 

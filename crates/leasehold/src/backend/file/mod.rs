@@ -24,6 +24,7 @@ mod health;
 mod inspect;
 mod integrity;
 mod log;
+mod pin;
 mod place;
 mod post;
 mod rights;

@@ -1,6 +1,6 @@
 //! Linux and Android, under either implementation.
 
-use std::{fs, io, path::Path};
+use std::{fs, io, os::fd::AsRawFd, path::Path};
 
 use rustix::{
     fs::{AtFlags, CWD, FallocateFlags, StatxAttributes, StatxFlags, fallocate, statfs, statx},
@@ -58,6 +58,19 @@ pub(crate) fn is_mount_point(file: &Path) -> bool {
 /// Reserves disk space without changing the file's size. Not every file system can.
 pub(crate) fn reserve(file: &fs::File, bytes: u64) {
     let _ = fallocate(file, FallocateFlags::KEEP_SIZE, 0, bytes);
+}
+
+/// Opens a file and takes a shared open file description lock on a range of it, if the kernel can.
+#[allow(unsafe_code)] // rustix has no such locks
+pub(crate) fn read_lock(path: &Path, start: i32, length: i32) -> Option<fs::File> {
+    let file = fs::File::open(path).ok()?;
+    // SAFETY: `flock` consists of integers.
+    let mut lock: libc::flock = unsafe { std::mem::zeroed() };
+    (lock.l_type, lock.l_start, lock.l_len) = (libc::F_RDLCK as _, start.into(), length.into());
+    // SAFETY: the descriptor is open, and the call only reads `lock`.
+    unsafe { libc::fcntl(file.as_raw_fd(), libc::F_OFD_SETLK, &raw const lock) };
+    // Also after a failure: closing the file would drop this process's POSIX locks on it.
+    Some(file)
 }
 
 /// The name of the directory's file system, unless the file store works on it.

@@ -27,6 +27,11 @@ pub(crate) const fn is_mount_point(_file: &Path) -> bool {
 /// APFS copies on write, so reserved space would not help.
 pub(crate) const fn reserve(_file: &File, _bytes: u64) {}
 
+/// Open file description locks are not public API here.
+pub(crate) const fn read_lock(_path: &Path, _start: i32, _length: i32) -> Option<File> {
+    None
+}
+
 /// `MNT_LOCAL` would also admit FAT, which has no hard links, and FUSE mounted with `-o local`.
 pub(crate) fn unsupported_file_system(directory: &Path) -> io::Result<Option<String>> {
     let name = rustix::fs::statfs(directory)?.f_fstypename;

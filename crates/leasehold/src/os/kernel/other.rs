@@ -15,6 +15,10 @@ pub(crate) const fn is_mount_point(_file: &Path) -> bool {
     false
 }
 
+pub(crate) const fn read_lock(_path: &Path, _start: i32, _length: i32) -> Option<File> {
+    None
+}
+
 pub(crate) const fn reserve(_file: &File, _bytes: u64) {}
 
 pub(crate) fn unsupported_file_system(_directory: &Path) -> io::Result<Option<String>> {
