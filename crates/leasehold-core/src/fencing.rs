@@ -74,7 +74,10 @@ impl core::error::Error for FencingTokenError {}
 /// kept, tokens rise whatever the clock says; when it is lost they still rise as long as no clock
 /// went back by more than the outage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counter(u64);
+pub struct Counter {
+    last: u64,
+    base: u64,
+}
 
 impl Counter {
     /// What a counter that stands in for a lost one skips: more than any run of grants between two
@@ -84,13 +87,26 @@ impl Counter {
     /// The counter that last gave `last`; zero for a new store.
     #[must_use]
     pub const fn new(last: u64) -> Self {
-        Self(last)
+        Self { last, base: 0 }
+    }
+
+    /// The same after a failover or restore, which may have lost grants with tokens up to `base`.
+    /// No new holder gets such a token, not even by joining a shared lock.
+    #[must_use]
+    pub fn with_base(self, base: u64) -> Self {
+        let last = self.last.max(base);
+        Self { last, base }
+    }
+
+    /// Whether a new holder may still get `token`: no lost grant can have had a greater one.
+    pub(crate) const fn is_current(self, token: FencingToken) -> bool {
+        token.get() > self.base
     }
 
     /// The largest fencing token given so far, as a number; zero for none.
     #[must_use]
     pub const fn last(self) -> u64 {
-        self.0
+        self.last
     }
 
     /// The next fencing token, `wall_micros` being the wall clock in microseconds since 1970.
@@ -99,15 +115,15 @@ impl Counter {
     /// before the year 2255 brings about.
     pub fn mint(&mut self, wall_micros: u64) -> FencingToken {
         let limit = FencingToken::MAX.get();
-        self.0 = wall_micros.max(self.0.saturating_add(1)).min(limit);
-        FencingToken::new(self.0).unwrap_or(FencingToken::MAX)
+        self.last = wall_micros.max(self.last.saturating_add(1)).min(limit);
+        FencingToken::new(self.last).unwrap_or(FencingToken::MAX)
     }
 
     /// Skips what a store that may have forgotten its last commits could have given.
     pub fn skip_forgotten(&mut self, wall_micros: u64) {
         let limit = FencingToken::MAX.get();
-        self.0 = wall_micros
-            .max(self.0.saturating_add(Self::RESTART_GAP))
+        self.last = wall_micros
+            .max(self.last.saturating_add(Self::RESTART_GAP))
             .min(limit);
     }
 }

@@ -14,7 +14,7 @@ pub struct Member {
     pub owner: Owner,
     /// How it is held.
     pub mode: Mode,
-    /// The fencing token; all members of an entry have the same.
+    /// The fencing token; members of an entry have the same, unless a failover came between them.
     pub token: FencingToken,
     /// When it was granted.
     pub granted: Instant,

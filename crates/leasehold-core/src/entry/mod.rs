@@ -39,7 +39,7 @@ pub const QUEUE_LIMIT: usize = 100_000;
 #[allow(clippy::exhaustive_structs)] // a store writes both as rows
 pub struct Entry {
     /// Those that hold the name: one exclusively, or several of compatible modes. They share one
-    /// fencing token.
+    /// fencing token, unless a [failover](crate::Counter::with_base) came between their grants.
     pub members: Vec<Member>,
     /// Those that wait, in the order of their tickets.
     pub queue: Vec<Waiter>,
@@ -255,6 +255,9 @@ impl Entry {
             // A waiter asks for its minimum hold only now.
             let until = end_of_hold(member.granted, request.min_hold);
             member.hold_until = member.hold_until.max(until);
+            if !turn.counter.is_current(member.token) {
+                self.members[at].token = self.next_token(turn);
+            }
             Attempt::Granted(self.granted(at, request))
         };
         self.queue.retain(|waiter| waiter.owner != request.owner);

@@ -128,12 +128,18 @@ impl Entry {
         mode.joins(phase) && (mode.limit() == 0 || wanted <= u64::from(mode.limit()))
     }
 
+    /// The token for a new holder: the newest member's, unless a lost grant may have passed it.
+    pub(super) fn next_token(&self, turn: &mut Turn<'_>) -> FencingToken {
+        let newest = self.members.iter().map(|member| member.token).max();
+        match newest.filter(|&token| turn.counter.is_current(token)) {
+            Some(token) => token,
+            None => turn.counter.mint(turn.wall_micros),
+        }
+    }
+
     /// Adds a member: a new phase under a new fencing token, or to the phase in force.
     pub(super) fn grant(&mut self, terms: Terms<'_>, turn: &mut Turn<'_>) -> FencingToken {
-        let token = match self.members.first() {
-            Some(member) => member.token,
-            None => turn.counter.mint(turn.wall_micros),
-        };
+        let token = self.next_token(turn);
         let ttl = terms.ttl.covering(terms.min_hold);
         let expires = turn.now.after(ttl.get());
         let owner = terms.owner.clone();

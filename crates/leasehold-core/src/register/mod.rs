@@ -133,6 +133,18 @@ impl<V: Clone + PartialEq> Desk<V> {
 
     /// What `known` becomes by `commands`.
     pub fn draft(&mut self, known: Known<V>, commands: &[Command], here: Here) -> Draft<V> {
+        self.draft_above(0, known, commands, here)
+    }
+
+    /// The same on a store that may have lost grants with tokens up to `base`: every new holder
+    /// gets a greater one. See [`Counter::with_base`].
+    pub fn draft_above(
+        &mut self,
+        base: u64,
+        known: Known<V>,
+        commands: &[Command],
+        here: Here,
+    ) -> Draft<V> {
         let before = self.observe(&known, here.now);
         let Known {
             version,
@@ -141,7 +153,7 @@ impl<V: Clone + PartialEq> Desk<V> {
             floor,
         } = known;
         let mut entry = before.clone();
-        let mut counter = Counter::new(value.last_token.max(floor));
+        let mut counter = Counter::new(value.last_token.max(floor)).with_base(base);
         let mut turn = Turn {
             now: here.now,
             // A store that gives no numbers of its own begins with the time, as all stores do.

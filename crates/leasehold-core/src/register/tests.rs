@@ -303,3 +303,46 @@ fn an_age_needs_clocks_that_agree() {
         assert_eq!((age.certain, age.claimed), expected, "{now:?} {by_store:?}");
     }
 }
+
+/// Runs `command` on a server that has restored `draft`, after grants up to token 100 were lost.
+fn after_failover(draft: &Draft<u64>, command: Command) -> Draft<u64> {
+    let here = at(THERE, draft.value.write + 1);
+    Desk::default().draft_above(100, read(draft, seconds(0)), &[command], here)
+}
+
+fn tokens(draft: &Draft<u64>) -> Vec<u64> {
+    let members = draft.entry.members.iter();
+    members.map(|it| it.token.get()).collect()
+}
+
+#[test]
+fn a_restored_shared_lock_passes_on_no_old_token() {
+    let reader = |number| {
+        let mut request = request(number);
+        request.mode = Mode::Read;
+        Command::Acquire(request)
+    };
+    let first = Desk::default().draft(none(), &[reader(1)], at(HERE, 1));
+    let second = after_failover(&first, reader(2));
+    let third = after_failover(&second, reader(3));
+    assert_eq!(tokens(&third), [7, 101, 101]);
+
+    let (name, token) = (request(1).name, third.entry.members[0].token);
+    let renewal = Renewal::new(name, owner(1), Mode::Read, token, Ttl::DEFAULT);
+    let renewed = after_failover(&third, Command::Renew(renewal));
+    let answer = Answer::Renewed(Renewed::Renewed(Ttl::DEFAULT));
+    assert_eq!(renewed.answers, [answer]);
+    assert_eq!(tokens(&renewed), [7, 101, 101]);
+    assert_eq!(tokens(&after_failover(&third, reader(1))), [101; 3]);
+}
+
+#[test]
+fn a_restored_grant_is_claimed_under_a_new_token() {
+    let claim = || Command::Acquire(request(1));
+    let claimed = after_failover(&taken().1, claim());
+    let [Answer::Attempt(Attempt::Granted(grant))] = claimed.answers[..] else {
+        panic!("{:?}", claimed.answers);
+    };
+    assert_eq!(grant.token.get(), 101);
+    assert_eq!(tokens(&after_failover(&claimed, claim())), [101]);
+}

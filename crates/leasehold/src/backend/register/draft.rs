@@ -110,9 +110,10 @@ impl<R: Register> Shared<R> {
             write: self.random.bits(),
             is_polled: self.silence.is_there(),
         };
+        let base = self.register.base();
         let next = self
             .names
-            .at(name, |desk| desk.draft(known, commands, here));
+            .at(name, |desk| desk.draft_above(base, known, commands, here));
         if self.register.tells() {
             self.note_silence(&next, commands);
         }

@@ -54,6 +54,14 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
         changes: &[Change<'_, Self::Version>],
     ) -> impl Future<Output = Result<Written<Self::Version>, Failure>> + Send;
 
+    /// An upper bound on the fencing tokens of grants that a failover or restore has lost; zero if
+    /// there was none. Every new holder gets a greater token, also one that joins a shared lock.
+    ///
+    /// Behaviour: never decreases, and covers a server before any value from it is returned.
+    fn base(&self) -> u64 {
+        0
+    }
+
     /// Whether [`write`](Self::write) takes more than one change.
     fn writes_several(&self) -> bool {
         false
