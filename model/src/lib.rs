@@ -14,6 +14,9 @@
 //!   clock of its own. Two holders never both believe, and what a dead one held comes free.
 //! - [`sequence`] restates PostgreSQL's statements step by step, with a failover that loses
 //!   commits. Fencing tokens rise.
+//! - [`claim`] does the same for its acquire in one round trip, with requests that arrive late.
+//! - [`epoch`] has both SQL stores, shared locks, skewed clocks, failovers and restores. Fencing
+//!   tokens rise.
 //!
 //! Each model can be broken on purpose, one rule or assumption at a time. [`checks`] lists what
 //! must hold and what must be found: a model that finds nothing when it should proves nothing.
@@ -23,6 +26,8 @@
 
 pub mod checks;
 
+pub mod claim;
+pub mod epoch;
 pub mod losses;
 pub mod register;
 pub mod sequence;

@@ -3,7 +3,7 @@
 #![allow(clippy::print_stdout)] // talking to people is this program's work
 
 use anyhow::{Result, bail};
-use leasehold_model::checks::{Effort, losses, register, sequence, timed, tokens};
+use leasehold_model::checks::{Effort, claim, epoch, losses, register, sequence, timed, tokens};
 
 fn main() -> Result<()> {
     let effort = match std::env::args().nth(1).as_deref() {
@@ -24,6 +24,10 @@ fn main() -> Result<()> {
         register::found_broken,
         sequence::hold,
         sequence::found_broken,
+        claim::hold,
+        claim::found_broken,
+        epoch::hold,
+        epoch::found_broken,
     ] {
         for report in check(effort) {
             println!("{report}");

@@ -24,9 +24,9 @@ pub enum Mutant {
     NoSessionFloor,
     /// A hand-off uses the cached row, without a read.
     CachedGrant,
-    /// The new server's clock is behind the old sequence: a documented limitation.
-    ClockBehind,
-    /// A grant reads before the failover and writes after it: a documented limitation.
+    /// The new server's sequence does not jump past the old one, as [`epoch`](crate::epoch) has it.
+    NoJump,
+    /// A grant reads before the failover and writes after it.
     PausedGrant,
 }
 
@@ -44,8 +44,8 @@ pub struct Sequence {
 pub struct State {
     primary: Server,
     standby: Option<Server>,
-    /// The new server's clock, after the failover.
-    clock: Option<u64>,
+    /// Where the sequence jumps to after the failover.
+    base: Option<u64>,
     /// Each with its session's floor, which is zero until it notices the failover.
     clients: [(Stage, u64); 2],
     calls: u8,
@@ -116,8 +116,8 @@ impl Sequence {
                 Stage::Read(row, 0)
             }
             (Step::Grant(_), Stage::Idle | Stage::Cached(_)) => {
-                if let (Some(clock), 0) = (state.clock, *floor) {
-                    server.sequence = server.sequence.max(clock);
+                if let (Some(base), 0) = (state.base, *floor) {
+                    server.sequence = server.sequence.max(base);
                     *floor = server.draw();
                 }
                 match server.row {
@@ -178,7 +178,7 @@ impl Model for Sequence {
                 steps.extend([Step::Grant(at), Step::Renew(at)]);
             }
         }
-        if state.clock.is_none() {
+        if state.base.is_none() {
             steps.push(state.standby.map_or(Step::Lag, |_| Step::FailOver));
         }
     }
@@ -193,8 +193,8 @@ impl Model for Sequence {
             Step::Lag => next.standby = Some(state.primary),
             Step::FailOver => {
                 next.primary = next.standby.take()?;
-                let is_behind = self.mutant == Mutant::ClockBehind;
-                next.clock = Some(if is_behind { 0 } else { state.primary.sequence });
+                let is_behind = self.mutant == Mutant::NoJump;
+                next.base = Some(if is_behind { 0 } else { state.primary.sequence });
                 for (stage, _) in &mut next.clients {
                     match (*stage, self.mutant) {
                         (Stage::Cached(_), _) | (Stage::Read(..), Mutant::PausedGrant) => {}

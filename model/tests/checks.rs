@@ -1,6 +1,8 @@
 //! The quick form of what `cargo xtask model` does at length.
 
-use leasehold_model::checks::{Effort, Report, losses, register, sequence, timed, tokens};
+use leasehold_model::checks::{
+    Effort, Report, claim, epoch, losses, register, sequence, timed, tokens,
+};
 
 fn none_complains(reports: Vec<Report>) {
     assert!(!reports.is_empty());
@@ -60,4 +62,24 @@ fn fencing_tokens_rise_across_batches_and_lost_commits() {
 #[test]
 fn each_broken_rule_of_the_sequence_is_caught() {
     none_complains(sequence::found_broken(Effort::Quick));
+}
+
+#[test]
+fn a_one_round_trip_acquire_is_safe_with_late_requests() {
+    none_complains(claim::hold(Effort::Quick));
+}
+
+#[test]
+fn each_broken_rule_of_the_one_round_trip_acquire_is_caught() {
+    none_complains(claim::found_broken(Effort::Quick));
+}
+
+#[test]
+fn fencing_tokens_rise_through_failovers_and_restores_within_the_skew_bound() {
+    none_complains(epoch::hold(Effort::Quick));
+}
+
+#[test]
+fn relying_on_the_clock_and_each_broken_rule_of_the_epoch_are_caught() {
+    none_complains(epoch::found_broken(Effort::Quick));
 }

@@ -9,6 +9,8 @@ use std::{
 
 use stateright::{Checker, Expectation, HasDiscoveries, Model};
 
+pub mod claim;
+pub mod epoch;
 pub mod losses;
 pub mod register;
 pub mod sequence;

@@ -16,7 +16,7 @@ pub fn found_broken(effort: Effort) -> Vec<Report> {
         ("the floor is drawn before the row", Mutant::FloorFromInsert),
         ("only empty rows have a floor", Mutant::NoSessionFloor),
         ("a grant from a cached row", Mutant::CachedGrant),
-        ("the new server's clock is behind", Mutant::ClockBehind),
+        ("the sequence does not jump", Mutant::NoJump),
         ("a grant spans the failover", Mutant::PausedGrant),
     ];
     let check = |(name, mutant)| explore(name, Sequence { calls: 4, mutant }, &[RISING], effort);

@@ -1,0 +1,329 @@
+//! Fencing tokens of the SQL stores through restarts, failovers and restores.
+//!
+//! Each call is one step here; [`sequence`](crate::sequence) and [`claim`](crate::claim) interleave
+//! statements. Tokens are chosen by the core's [`Entry`]. Leases are left out: the holders of the
+//! one name can vanish at any time. One client lives throughout, and any call can come from a new
+//! process, which remembers nothing.
+
+use leasehold_core::{
+    Attempt, ClientId, Counter, FencingToken, Instant, Label, Mode, Name, Owner, Request, Ttl,
+    entry::{Entry, Member, Turn},
+    register::Everyone,
+};
+use stateright::{Model, Property};
+
+/// Each grant has a greater token than all before it, including lost ones. Readers may share one.
+pub const RISING: &str = "fencing tokens rise";
+
+/// The sequence's increment.
+const INCREMENT: u64 = 2;
+/// The time between calls. The sequence advances at less than half the speed of the clock.
+const TICK: u64 = 16;
+/// The size of a jump, 2^32 in the stores.
+pub const GAP: u64 = 256;
+/// What [`Design::ClockOnly`] skips when the server has changed, 1000 draws in the store.
+const SKIP: u64 = 64;
+
+/// Where tokens come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Store {
+    /// A sequence, which clients advance when they connect.
+    Postgres,
+    /// The server's clock.
+    Mysql,
+}
+
+/// How clients react to a server that may have lost commits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Design {
+    /// They jump to a new base, as shipped.
+    Epoch,
+    /// They rely on the clock, as released versions do.
+    ClockOnly,
+    /// They jump, but the core does not know the base.
+    BaseNotPassed,
+    /// They jump, but until the clock has overtaken the base, time does not raise tokens.
+    NoSlew,
+}
+
+/// What can happen to the server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// It loses its connections and no data.
+    Restart,
+    /// The copy becomes a new server.
+    Failover,
+    /// The copy replaces the tables, and connections stay open.
+    Restore,
+}
+
+/// One store and what befalls it.
+#[derive(Clone, Debug)]
+pub struct Epoch {
+    /// Which store.
+    pub store: Store,
+    /// How its clients work.
+    pub design: Design,
+    /// The faults that can happen.
+    pub faults: &'static [Fault],
+    /// How many happen in total.
+    pub fault_limit: u8,
+    /// How many calls are made in total.
+    pub calls: u8,
+    /// Whether there are shared locks and hand-offs.
+    pub shares: bool,
+    /// How far the clocks of two servers can differ.
+    pub skew: u64,
+    /// How many jumps one fault can lose.
+    pub lost_jumps: u8,
+}
+
+/// The servers and the long-lived client.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct State {
+    data: Data,
+    /// A lagging replica or a backup.
+    copy: Option<Data>,
+    /// Changes with a failover or a restore.
+    identity: u8,
+    /// Changes when connections are lost.
+    start: u8,
+    /// How far the server's clock is ahead.
+    offset: u64,
+    client: Client,
+    calls: u8,
+    faults: u8,
+    /// The most jumps that any token includes.
+    jumps: u8,
+    /// The greatest token so far, and whether readers have it.
+    greatest: (u64, bool),
+    regressed: bool,
+}
+
+/// What is replicated and backed up.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Data {
+    sequence: u64,
+    identity: u8,
+    base: u64,
+    /// When the base was set, by the server's clock.
+    since: u64,
+    jumps: u8,
+    last_token: u64,
+    members: Vec<(Call, u64)>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Client {
+    /// Of the server that it is connected to.
+    start: Option<u8>,
+    identity: u8,
+    floor: u64,
+    /// How many jumps its floor includes.
+    jumps: u8,
+}
+
+/// What a client asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Call {
+    /// An exclusive lock.
+    Write,
+    /// A shared lock.
+    Read,
+    /// An exclusive lock for a waiter, who does not hear of it.
+    HandOff,
+    /// That waiter's next attempt.
+    Claim,
+}
+
+/// One step of a client or of the servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// A call of the long-lived client.
+    Old(Call),
+    /// A call of a new process.
+    New(Call),
+    /// All holders release the lock or expire.
+    Free,
+    /// Replication stops, or a backup is taken.
+    Copy,
+    /// A fault, after which the server's clock is this far ahead.
+    Fault(Fault, u64),
+}
+
+impl Data {
+    const fn draw(&mut self) -> u64 {
+        self.sequence += INCREMENT;
+        self.sequence
+    }
+}
+
+fn owner(call: Call, place: usize) -> Owner {
+    let is_waiter = matches!(call, Call::HandOff | Call::Claim);
+    let number = if is_waiter { 0 } else { place as u128 + 1 };
+    Owner::new(number, &ClientId::new(0), "h", 1, &Label::default())
+}
+
+fn mode(call: Call) -> Mode {
+    match call {
+        Call::Read => Mode::Read,
+        _ => Mode::Exclusive,
+    }
+}
+
+/// Runs `call` in the core. Returns its token, if it is granted.
+fn grant(data: &mut Data, call: Call, mut counter: Counter) -> Option<u64> {
+    let mut entry = Entry::default();
+    let now = Instant::from_nanos(0);
+    for (place, &(call, token)) in data.members.iter().enumerate() {
+        let token = FencingToken::new(token).ok()?;
+        let member = Member::new(owner(call, place), mode(call), token, now, Instant::MAX);
+        entry.members.push(member);
+    }
+    let (name, owner) = (Name::new("x").ok()?, owner(call, data.members.len()));
+    let mut turn = Turn {
+        now,
+        wall_micros: 0,
+        counter: &mut counter,
+        crowd: &mut Everyone,
+        notices: Vec::new(),
+    };
+    let request = Request::new(name, owner, mode(call), Ttl::DEFAULT);
+    let Attempt::Granted(grant) = entry.acquire(&request, None, &mut turn) else {
+        return None;
+    };
+    data.members.retain(|member| member.0 != Call::HandOff);
+    data.members.push((call, grant.token.get()));
+    data.last_token = counter.last();
+    Some(grant.token.get())
+}
+
+impl Epoch {
+    /// Prepares `client` for a read, and returns the floor that it reads.
+    fn catch_up(&self, state: &mut State, client: &mut Client) -> u64 {
+        let clock = 4 * GAP + u64::from(state.calls) * TICK + state.offset;
+        let data = &mut state.data;
+        let time = |data: &Data| match self.design {
+            Design::NoSlew => clock.max(data.base),
+            _ if data.base == 0 => clock,
+            _ => clock.max(data.base + clock.saturating_sub(data.since) / 2),
+        };
+        let mut is_new = client.start != Some(state.start);
+        if self.design != Design::ClockOnly {
+            is_new |= client.identity != state.identity;
+            if data.identity != state.identity {
+                data.base = time(data).max(data.sequence).max(client.floor) + GAP;
+                (data.identity, data.since) = (state.identity, clock);
+                data.jumps = data.jumps.max(client.jumps) + 1;
+                state.jumps = state.jumps.max(data.jumps);
+            }
+        }
+        if self.store == Store::Mysql {
+            client.floor = time(data);
+        } else if is_new {
+            let skips = client.start.is_some() || data.sequence > clock + TICK;
+            data.sequence = data.sequence.max(time(data));
+            if skips && self.design == Design::ClockOnly {
+                data.sequence += SKIP;
+            }
+            client.floor = data.draw();
+        }
+        (client.start, client.identity) = (Some(state.start), state.identity);
+        client.jumps = data.jumps;
+        if self.store == Store::Postgres && data.members.is_empty() {
+            return data.draw().max(client.floor);
+        }
+        client.floor
+    }
+
+    fn call(&self, state: &mut State, client: &mut Client, call: Call) -> Option<()> {
+        let is_offered = state.data.members.iter().any(|it| it.0 == Call::HandOff);
+        let is_taken = !state.data.members.is_empty();
+        if is_offered != (call == Call::Claim) || call == Call::HandOff && is_taken {
+            return None;
+        }
+        state.calls += 1;
+        let floor = self.catch_up(state, client);
+        let data = &mut state.data;
+        let mut counter = Counter::new(data.last_token.max(floor));
+        if self.design != Design::BaseNotPassed {
+            counter = counter.with_base(data.base);
+        }
+        let token = grant(data, call, counter)?;
+        if self.store == Store::Postgres {
+            data.draw();
+        }
+        if call != Call::HandOff {
+            let is_shared = call == Call::Read;
+            let joins = is_shared && state.greatest == (token, true);
+            state.regressed |= token <= state.greatest.0 && !joins;
+            state.greatest = (token, is_shared);
+        }
+        Some(())
+    }
+
+    fn fault(&self, state: &mut State, fault: Fault, offset: u64) -> Option<()> {
+        state.faults += 1;
+        state.start += u8::from(fault != Fault::Restore);
+        if fault != Fault::Restart {
+            state.data = state.copy.clone()?;
+            (state.identity, state.offset) = (state.faults, offset);
+        }
+        (state.jumps - state.data.jumps <= self.lost_jumps).then_some(())
+    }
+}
+
+impl Model for Epoch {
+    type State = State;
+    type Action = Step;
+
+    fn init_states(&self) -> Vec<State> {
+        let offset = self.skew;
+        vec![State {
+            offset,
+            ..State::default()
+        }]
+    }
+
+    fn actions(&self, state: &State, steps: &mut Vec<Step>) {
+        if state.calls == self.calls {
+            return;
+        }
+        let calls = [Call::Write, Call::Read, Call::HandOff, Call::Claim];
+        for call in calls.into_iter().take(if self.shares { 4 } else { 1 }) {
+            steps.extend([Step::Old(call), Step::New(call)]);
+        }
+        steps.push(Step::Free);
+        if state.faults < self.fault_limit {
+            steps.push(Step::Copy);
+            for &fault in self.faults {
+                steps.extend([Step::Fault(fault, 0), Step::Fault(fault, self.skew)]);
+            }
+        }
+    }
+
+    fn next_state(&self, state: &State, step: Step) -> Option<State> {
+        let mut next = state.clone();
+        match step {
+            Step::Old(call) => {
+                let mut client = state.client;
+                self.call(&mut next, &mut client, call)?;
+                next.client = client;
+            }
+            Step::New(call) => self.call(&mut next, &mut Client::default(), call)?,
+            Step::Free => {
+                next.data.members.clear();
+                if self.store == Store::Postgres {
+                    next.data.last_token = 0;
+                }
+            }
+            Step::Copy => next.copy = Some(state.data.clone()),
+            Step::Fault(fault, offset) => self.fault(&mut next, fault, offset)?,
+        }
+        Some(next)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![Property::always(RISING, |_, it: &State| !it.regressed)]
+    }
+}
