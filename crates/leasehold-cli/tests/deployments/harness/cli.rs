@@ -141,7 +141,7 @@ fn attempt(shared: &Shared, worker: Worker, url: &str) {
 }
 
 /// The CLI in namespaces of its own, and its working directory.
-fn on_new_machine(url: &str) -> (Command, TempDir) {
+pub(crate) fn on_new_machine(url: &str) -> (Command, TempDir) {
     static MACHINES: AtomicU64 = AtomicU64::new(0);
     let machine = MACHINES.fetch_add(1, Ordering::Relaxed);
     let home = TempDir::new().unwrap();

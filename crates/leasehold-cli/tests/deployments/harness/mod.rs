@@ -9,7 +9,10 @@ use std::{net::SocketAddr, sync::LazyLock, time::Duration};
 use leasehold_testkit::proxy::Proxy;
 use tokio::runtime::Runtime;
 
-pub(crate) use self::{cli::doctor, workload::Workload};
+pub(crate) use self::{
+    cli::{doctor, on_new_machine as cli},
+    workload::Workload,
+};
 use self::{history::Tolerance, workload::Plan};
 
 mod cli;
@@ -17,6 +20,7 @@ mod history;
 mod library;
 mod shared;
 mod tests;
+pub(crate) mod tls;
 mod workload;
 
 /// One row of the suite.
