@@ -59,6 +59,8 @@ enum Rule {
 
 #[derive(Clone, Copy, Debug)]
 struct State {
+    /// Where new connections go.
+    server: SocketAddr,
     rule: Rule,
     /// Raised to end all connections that exist.
     cuts: u64,
@@ -84,6 +86,7 @@ impl Proxy {
             .local_addr()
             .expect("a bound socket has an address");
         let state = State {
+            server,
             rule: Rule::Pass,
             cuts: 0,
             server_cuts: 0,
@@ -91,7 +94,7 @@ impl Proxy {
         };
         let (state, watched) = watch::channel(state);
         let trap = Arc::default();
-        let accepting = tokio::spawn(accept(listener, server, watched, Arc::clone(&trap)));
+        let accepting = tokio::spawn(accept(listener, watched, Arc::clone(&trap)));
         Self {
             address,
             state,
@@ -110,6 +113,11 @@ impl Proxy {
     #[must_use]
     pub const fn port(&self) -> u16 {
         self.address.port()
+    }
+
+    /// Sends new connections to `server`, as when a host name moves. Those that exist stay.
+    pub fn redirect(&self, server: SocketAddr) {
+        self.state.send_modify(|state| state.server = server);
     }
 
     /// Closes the connections that exist, in both directions; new ones are served.
@@ -192,34 +200,24 @@ impl Drop for Proxy {
     }
 }
 
-async fn accept(
-    listener: TcpListener,
-    server: SocketAddr,
-    state: watch::Receiver<State>,
-    trap: Arc<Trap>,
-) {
+async fn accept(listener: TcpListener, state: watch::Receiver<State>, trap: Arc<Trap>) {
     loop {
         let Ok((client, _)) = listener.accept().await else {
             // Out of descriptors, most likely: others will be closed.
             sleep(Duration::from_millis(10)).await;
             continue;
         };
-        tokio::spawn(serve(client, server, state.clone(), Arc::clone(&trap)));
+        tokio::spawn(serve(client, state.clone(), Arc::clone(&trap)));
     }
 }
 
 /// One connection, from its accept to its end.
-async fn serve(
-    client: TcpStream,
-    server: SocketAddr,
-    state: watch::Receiver<State>,
-    trap: Arc<Trap>,
-) {
+async fn serve(client: TcpStream, state: watch::Receiver<State>, trap: Arc<Trap>) {
     let begun = *state.borrow();
     if begun.rule == Rule::Refuse || *trap.stage.borrow() == Stage::Hit(Fault::Refused) {
         return;
     }
-    let Ok(upstream) = TcpStream::connect(server).await else {
+    let Ok(upstream) = TcpStream::connect(begun.server).await else {
         return;
     };
     let _ = (client.set_nodelay(true), upstream.set_nodelay(true));

@@ -1,6 +1,6 @@
 //! A MariaDB or MySQL server.
 
-use std::{net::SocketAddr, process::Command};
+use std::{net::SocketAddr, path::PathBuf, process::Command};
 
 use super::{
     Port,
@@ -103,7 +103,59 @@ impl MariadbServer {
         run(self.client(sql).arg("test"))
     }
 
-    fn client(&self, sql: &str) -> Command {
+    /// Makes this MariaDB a replica of `source`, which needs a binary log, and waits until it has
+    /// caught up.
+    pub fn follow(&self, source: &Self) {
+        let (id, port) = (self.port.number(), source.port.number());
+        self.sql(&format!(
+            "SET GLOBAL server_id = {id}; CHANGE MASTER TO master_host = '127.0.0.1', \
+             master_port = {port}, master_user = 'root', master_use_gtid = slave_pos; START SLAVE"
+        ));
+        self.catch_up(source);
+    }
+
+    /// Waits until this replica is connected and has all that `source` has committed.
+    ///
+    /// # Panics
+    ///
+    /// It takes too long.
+    pub fn catch_up(&self, source: &Self) {
+        let position = source.sql("SELECT @@gtid_binlog_pos");
+        let waited = self.sql(&format!("SELECT MASTER_GTID_WAIT('{position}', 60)"));
+        let is_connected = || self.sql("SHOW STATUS LIKE 'Slave_running'").ends_with("ON");
+        assert!(waited == "0" && self.process.wait_until(is_connected));
+    }
+
+    /// Stops replicating, and accepts writes.
+    pub fn promote(&self) {
+        self.sql("STOP SLAVE; RESET SLAVE ALL; SET GLOBAL read_only = 0");
+    }
+
+    /// A dump of the database `test`.
+    #[must_use]
+    pub fn dump(&self) -> String {
+        let mut dump = Command::new(require("mariadb-dump"));
+        dump.args(["--no-defaults", "--user=root", "--single-transaction"]);
+        run(dump.arg("--socket").arg(self.socket()).arg("test"))
+    }
+
+    /// Loads a [`dump`](Self::dump), in a later second than the tables were created in.
+    pub fn restore(&self, dump: &str) {
+        // Its first line can be a command that the client takes only from a file.
+        let statements = dump.lines().filter(|it| !it.contains("sandbox mode"));
+        let statements = statements.collect::<Vec<_>>().join("\n");
+        self.sql(&format!("DO SLEEP(1);\n{statements}"));
+    }
+
+    /// The path of its Unix socket.
+    #[must_use]
+    pub fn socket(&self) -> PathBuf {
+        self.process.folder().join("socket")
+    }
+
+    /// The command that runs `sql` as root, to be given the database's name.
+    #[must_use]
+    pub fn client(&self, sql: &str) -> Command {
         let mut client = Command::new(require("mariadb"));
         client.args([
             "--no-defaults",
@@ -112,9 +164,7 @@ impl MariadbServer {
             "--execute",
             sql,
         ]);
-        client
-            .arg("--socket")
-            .arg(self.process.folder().join("socket"));
+        client.arg("--socket").arg(self.socket());
         client
     }
 
