@@ -10,7 +10,7 @@ const HOST: Check = Check::new(
     "each machine locks in a store of its own",
     "name the host in the URL; is a variable unset?",
 );
-const TLS: Check = Check::new(
+pub(crate) const TLS: Check = Check::new(
     "tls",
     "a security option of the URL is not enforced",
     "authenticate the server with sslmode=verify-full (MySQL: ssl-mode=VERIFY_IDENTITY) instead",
@@ -41,6 +41,10 @@ pub(crate) fn of(url: &str) -> Vec<Finding> {
         if option(name).or(libpq(default)).as_deref() == Some("require") {
             findings.push(TLS.risk(format!("{name}=require is not supported")));
         }
+    }
+    // That store reports for itself.
+    if parts.scheme.starts_with("mysql") || parts.scheme.starts_with("mariadb") {
+        return findings;
     }
     let mode = option("sslmode ssl-mode ssl_mode ssl").or(libpq("PGSSLMODE"));
     let verifies = mode.is_some_and(|it| it.starts_with("verify") || it == "true")
