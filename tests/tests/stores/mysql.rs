@@ -12,7 +12,7 @@ use leasehold::{
 use leasehold_testkit::servers::MariadbServer;
 use sqlx::{MySqlPool, mysql::MySqlPoolOptions};
 
-use crate::common::{assert_error, connect, cycle, hand_off, retry};
+use crate::common::{SOON, assert_error, connect, cycle, enqueue, hand_off, patient, retry};
 
 async fn pool(server: &MariadbServer) -> MySqlPool {
     let options = MySqlPoolOptions::new().max_connections(1);
@@ -73,4 +73,25 @@ async fn a_server_that_takes_no_writes_takes_no_locks() {
         .await
         .unwrap();
     cycle(&client.lock("x")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: a server with accounts"]
+async fn each_mysql_connection_asks_the_password_callback() {
+    let server = MariadbServer::start_with(&[]);
+    server.sql("CREATE USER app IDENTIFIED BY 'first'; GRANT ALL ON test.* TO app");
+    let (rotate, current) = tokio::sync::watch::channel("first".to_owned());
+    let builder = patient().password_callback(move || {
+        let password = current.borrow().clone();
+        async { Ok::<_, std::io::Error>(password) }
+    });
+    let url = format!("mysql://app@{}/test", server.address());
+    let client = builder.connect(&url).await.unwrap();
+    let guard = client.lock("x").acquire().await.unwrap();
+    let waiter = enqueue(&client, client.lock("x").with_wait(SOON)).await;
+    rotate.send_replace("second".into());
+    server.sql("ALTER USER app IDENTIFIED BY 'second'; KILL USER app");
+    retry("reconnect", || client.ping()).await;
+    guard.release().await.unwrap();
+    waiter.await.unwrap().release().await.unwrap();
 }

@@ -113,11 +113,12 @@ async fn connections_from_before_a_switchover_are_closed() {
     let store = retry("connect", || Mysql::connect(config.clone())).await;
     let read = async || store.register().open("a").await.unwrap().unwrap().version;
     let in_parallel = async || <[i64; 4]>::from(tokio::join!(read(), read(), read(), read()));
-    let stale = read().await;
+    let stale = versions(store.register()).await;
+    assert_eq!(in_parallel().await, [stale[0]; 4]);
     server.sql("SET GLOBAL server_id = 2");
-    until("a new connection", async || {
-        in_parallel().await != [stale; 4]
-    })
-    .await;
-    assert!(!in_parallel().await.contains(&stale));
+    assert_eq!(
+        write(store.register(), &stale).await,
+        vec![Written::Changed; 5]
+    );
+    assert!(!in_parallel().await.contains(&stale[0]));
 }

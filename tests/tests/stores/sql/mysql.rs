@@ -81,7 +81,7 @@ async fn conflicts_are_retried_and_unknown_errors_are_transient() {
         ("UPDATE", &[1047, 1290, 3032], NOT_EXECUTED),
         ("UPDATE", &[1053, 1180, 1317, 1969, 9001, 60000], UNKNOWN),
         ("INSERT", &[60000], NOT_EXECUTED),
-        ("UPDATE", &[1054, 1146, 1406], INVALID),
+        ("UPDATE", &[1054, 1406], INVALID),
         ("UPDATE", &[1142], DENIED),
     ] {
         for &number in numbers {
@@ -233,4 +233,79 @@ async fn session_defaults_of_the_server_do_not_matter() {
     let _next = waits.await.unwrap();
     let stale = "leasehold_news WHERE client = 'gone'";
     until("swept", async || db.count(stale).await == 0).await;
+}
+
+const EPOCH: &str = "UPDATE leasehold_locks SET entry = 'another server' WHERE name = '~removed'";
+
+/// The floor as released clients read it.
+const RELEASED_FLOOR: &str = "leasehold_locks WHERE name = '~removed' AND is_free \
+    AND token > TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) + 4000000000";
+
+#[tokio::test]
+async fn tokens_jump_once_for_another_server_and_released_clients_follow() {
+    let mut db = Database::new("jump").await;
+    let client = db.client().await;
+    let first = lock_and_release(&client, "x").await.get();
+    assert_eq!(db.count(RELEASED_FLOOR).await, 0);
+    db.run(EPOCH).await;
+    let start = |name: u32| {
+        let url = db.url.clone();
+        async move { lock_and_release(&connect(&url).await, &name.to_string()).await }
+    };
+    for token in (0..4).map(start).collect::<JoinSet<_>>().join_all().await {
+        assert_eq!((token.get() - first) >> 32, 1);
+    }
+    assert_eq!(db.count(RELEASED_FLOOR).await, 1);
+
+    // A client that has seen the jump notices its loss, although the server seems the same.
+    let ahead = lock_and_release(&client, "x").await;
+    db.run("UPDATE leasehold_locks SET version = 0, token = 0, entry = IF(name = 'x', '', entry)")
+        .await;
+    assert!(lock_and_release(&client, "y").await > ahead);
+
+    db.run(&EPOCH.replace("server", "server jumps 1000")).await;
+    let error = client.lock("x").try_acquire().await.unwrap_err();
+    assert!(error.to_string().contains("keeps changing"), "{error}");
+}
+
+#[tokio::test]
+async fn a_connected_client_outlives_a_restore_and_dropped_tables() {
+    let mut db = Database::new("restore").await;
+    let client = db.client().await;
+    let reader = client.rw_lock("doc").read().await.unwrap();
+    // A table's creation time has whole seconds.
+    db.run(
+        "DO SLEEP(1); CREATE TABLE dump LIKE leasehold_locks; \
+         INSERT INTO dump SELECT * FROM leasehold_locks",
+    )
+    .await;
+    reader.release().await.unwrap();
+    let lost = lock_and_release(&client, "doc").await;
+    db.run("DROP TABLE leasehold_locks; RENAME TABLE dump TO leasehold_locks")
+        .await;
+    let reader = client.rw_lock("doc").read().await.unwrap();
+    assert!(reader.fencing_token() > lost);
+
+    db.run("DROP TABLE leasehold_locks, leasehold_news").await;
+    assert!(lock_and_release(&client, "doc").await > reader.fencing_token());
+}
+
+/// A trigger cannot set `read_only`, so the server changes its id while a grant is under way.
+#[tokio::test]
+async fn a_write_that_commits_on_a_demoted_server_does_not_count() {
+    let server = MariadbServer::start();
+    let mut db = Database::on(&server, "demoted").await;
+    let store = db.store().await;
+    assert_eq!(attempt(&store, "warm").await, Ok(()));
+    db.run(
+        "CREATE TRIGGER moves BEFORE UPDATE ON leasehold_locks FOR EACH ROW \
+         IF NEW.name = 'x' THEN SET GLOBAL server_id = 7; END IF",
+    )
+    .await;
+    assert_eq!(attempt(&store, "x").await, UNKNOWN);
+
+    assert_eq!(attempt(&store, "y").await, Ok(()));
+    db.run("SET GLOBAL read_only = 1").await;
+    assert_eq!(attempt(&store, "z").await, NOT_EXECUTED);
+    assert_eq!(db.count("leasehold_locks WHERE name = 'z'").await, 0);
 }

@@ -1,16 +1,22 @@
 //! Where the database is and how to talk to it.
 
-use std::{fmt, net::SocketAddr, panic::AssertUnwindSafe, sync::Arc};
+use std::{fmt, panic::AssertUnwindSafe, sync::Arc};
 
-use sqlx::{ConnectOptions, MySqlConnection, MySqlPool, mysql::MySqlConnectOptions};
+use sqlx::{
+    ConnectOptions, MySqlPool,
+    mysql::{MySqlConnectOptions, MySqlSslMode},
+};
 
+use super::option_files;
 use crate::backend::{
-    Failure,
+    Failure, Finding,
     common::{
-        net,
+        password::Password,
         setters::{config, setters},
-        ssl,
+        ssl::{self, Mode},
+        tls::{Tls, Verify},
         url::{Url, invalid_host, malformed, show},
+        warnings,
     },
 };
 
@@ -30,6 +36,11 @@ config! {
     }
     optional {
         pool: Option<Arc<AssertUnwindSafe<MySqlPool>>> = None,
+        /// From a URL; a pool has its own settings.
+        tls: Tls = Tls::default(),
+        /// About a TLS setting that is not applied.
+        warning: Option<Finding> = None,
+        requires_semi_sync: bool = false,
         prefix: String = String::new(),
         machine: Option<String> = None,
     }
@@ -38,8 +49,8 @@ config! {
 impl Config {
     /// The configuration that a URL describes: `mysql://[user[:password]@]HOST[:PORT]/DATABASE`.
     ///
-    /// Options behind a `?`: `prefix`, and those of the connection: `ssl-mode`, `ssl-ca`,
-    /// `ssl-cert`, `ssl-key` and `socket`.
+    /// Options behind a `?`: `prefix`, `semi_sync`, and those of the connection: `ssl-mode`,
+    /// `ssl-ca`, `ssl-cert`, `ssl-key` and `socket`.
     ///
     /// # Errors
     ///
@@ -57,16 +68,7 @@ impl Config {
                 address
             };
             url.ignore(IGNORED);
-            let modes = [
-                "disabled",
-                "preferred",
-                "preferred",
-                "required",
-                "verify_ca",
-                "verify_identity",
-            ];
-            let query = ssl::query(url, modes)?;
-            let options = format!("mysql://{address}/{}?{query}", url.path()).parse();
+            let options = format!("mysql://{address}/{}", url.path()).parse();
             let mut options: MySqlConnectOptions = options.map_err(|_| invalid_host())?;
             if options.get_database().is_none() {
                 return Err(malformed("has no database", form));
@@ -75,13 +77,14 @@ impl Config {
             if let Some(user) = user {
                 options = options.username(&user);
             }
-            if let Some(password) = password.filter(|it| !it.is_empty()) {
-                options = options.password(&password);
-            }
             if let Some(socket) = url.take("socket unix_socket")? {
                 options = options.socket(socket);
             }
-            Self::new(options).with_common(url)
+            let mut config = Self::new(options.disable_statement_logging());
+            config.password = password.filter(|it| !it.is_empty()).map(Password::fixed);
+            let choices = [("prefer", false), ("require", true)];
+            config.requires_semi_sync = url.choice("semi_sync", &choices)? == Some(true);
+            config.with_tls(url)?.with_common(url)
         })
     }
 
@@ -89,7 +92,8 @@ impl Config {
     /// so that locks are renewed also while the pool is exhausted.
     ///
     /// It keeps a handle to the pool and reads the settings for each new connection, so it follows
-    /// `set_connect_options`. The pool's `after_connect` hook does not run.
+    /// `set_connect_options`. The pool's `after_connect` hook does not run. As for the pool itself,
+    /// `sqlx` trusts its built-in roots in addition to a CA file.
     #[must_use]
     pub fn from_pool(pool: &MySqlPool) -> Self {
         let mut config = Self::new((*pool.connect_options()).clone());
@@ -97,29 +101,41 @@ impl Config {
         config
     }
 
-    setters!(prefix machine);
+    setters!(prefix machine password);
 
-    /// Connects to the first address that answers. Whole handshakes are raced, because a bare probe
-    /// would count towards the server's `max_connect_errors`.
-    pub(super) async fn connect(&self) -> Result<MySqlConnection, sqlx::Error> {
-        let current = self.pool.as_ref().map(|pool| pool.connect_options());
-        let options = current.as_deref().unwrap_or(&self.options);
-        if options.get_socket().is_some() {
-            return options.connect().await;
+    /// Counts a write only if a semi-synchronous replica has acknowledged it. By default the server
+    /// decides: after `rpl_semi_sync_master_timeout` it goes on without one.
+    #[must_use]
+    pub const fn with_semi_sync_required(mut self, is_required: bool) -> Self {
+        self.requires_semi_sync = is_required;
+        self
+    }
+
+    /// Takes the TLS options. As in the `mysql` client, a CA file without a mode means `VERIFY_CA`.
+    fn with_tls(mut self, url: &mut Url<'_>) -> Result<Self, Failure> {
+        let ssl = ssl::options(url)?;
+        let verifies = ssl.ca.is_some() && !ssl.is_lenient;
+        let mode = ssl.mode_or(if verifies {
+            Mode::VerifyCa
+        } else {
+            Mode::Prefer
+        });
+        if mode < Mode::VerifyCa && ssl.ca.is_some() {
+            self.warning = Some(warnings::TLS.risk("the CA file is not used in this SSL mode"));
+        } else if mode == Mode::Prefer && ssl.mode.is_none() {
+            self.warning = option_files::ignored();
         }
-        let host = options.get_host().trim_matches(['[', ']']);
-        let attempt = |address: SocketAddr| async move {
-            let mut options = options.clone().host(&address.ip().to_string());
-            // A pool may have a server name of its own, which has no getter.
-            if !format!("{options:?}").contains("tls_sni_servername: Some") {
-                options = options.tls_sni_servername(host);
-            }
-            match options.connect().await {
-                Err(sqlx::Error::Io(error)) => Err(error),
-                answer => Ok(answer),
-            }
+        let (mode, verify) = match mode {
+            Mode::Disable => (MySqlSslMode::Disabled, Verify::None),
+            Mode::Allow | Mode::Prefer => (MySqlSslMode::Preferred, Verify::None),
+            Mode::Require => (MySqlSslMode::Required, Verify::None),
+            Mode::VerifyCa => (MySqlSslMode::VerifyCa, Verify::Chain),
+            Mode::VerifyFull => (MySqlSslMode::VerifyIdentity, Verify::Full),
         };
-        net::race(host, options.get_port(), attempt).await?
+        self.options = self.options.ssl_mode(mode);
+        (self.tls.ca, self.tls.cert, self.tls.key) = (ssl.ca, ssl.cert, ssl.key);
+        self.tls.verify = verify;
+        Ok(self)
     }
 }
 

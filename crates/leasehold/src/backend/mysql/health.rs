@@ -1,10 +1,7 @@
 //! Server settings that can cost a lock.
 
-use super::link::Link;
-use crate::backend::{
-    Failure,
-    health::{Check, Finding},
-};
+use super::{failure::Error, link::Link};
+use crate::backend::health::{Check, Finding};
 
 const COMMITS: Check = Check::new(
     "commits",
@@ -17,22 +14,17 @@ const VERSION: Check = Check::new(
     "upgrade the server",
 );
 
-/// `read_only` is a number or a word, depending on the version.
-const SETTINGS: &str = "SELECT VERSION(), CAST(@@global.read_only AS CHAR), \
-    CAST(@@global.innodb_flush_log_at_trx_commit AS SIGNED), \
-    CAST(IF(@@global.log_bin, @@global.sync_binlog, NULL) AS SIGNED)";
+const SETTINGS: &str = "SELECT VERSION(), @@global.innodb_flush_log_at_trx_commit, \
+    IF(@@global.log_bin, @@global.sync_binlog, NULL)";
 
-/// Reports the server's settings. Fails if it is read-only.
-pub(super) async fn examine(link: &Link) -> Result<Vec<Finding>, Failure> {
-    let mut rows: Vec<(String, String, _, _)> = link.fetch(|| sqlx::query(SETTINGS)).await?;
-    match rows.pop() {
-        Some((version, read_only, flush, sync_binlog)) if matches!(&*read_only, "0" | "OFF") => {
-            Ok(vec![VERSION.good(version), commits(flush, sync_binlog)])
-        }
-        _ => {
-            Err(Failure::unavailable("the server is read-only").with_hint("connect to the primary"))
-        }
-    }
+/// Reports the server's settings, and what is risky about the client's.
+pub(super) async fn examine(link: &Link) -> Result<Vec<Finding>, Error> {
+    let reply = link.query(SETTINGS).await?;
+    let row = reply.first()?;
+    let version = VERSION.good(row.get::<String>(0)?);
+    let mut findings = vec![version, commits(row.get(1)?, row.get(2).ok())];
+    findings.extend(link.config().warning.clone());
+    Ok(findings)
 }
 
 /// `sync_binlog` is `None` without a binary log. With one, InnoDB flushes only the prepare phase

@@ -1,252 +1,233 @@
-//! The store's own connection pool, so that locks are renewed while the application's is exhausted.
+//! Reads and writes that count only on a writable primary.
 //!
-//! A connection is reused only if it has answered and has no open transaction. Any other is closed,
-//! and the server rolls back.
+//! Each request begins with the server's [guard](Server::guard), so nothing is written on a demoted
+//! server. A write also ends with it: if the server was still writable after the commit, a
+//! switchover that waits for its replica keeps that commit.
 
-use std::{
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicI64, Ordering},
-    },
-    time::Duration,
+use std::{sync::Arc, time::Duration};
+
+use super::{
+    config::Config,
+    failure::{Class, Error, LOCK_WAIT_TIMEOUT, SEVERAL_ROWS, UNKNOWN_VARIABLE},
+    pool::{Lent, Pool},
+    semi_sync,
+    server::{Server, Variables},
+    statement::{ResultSet, Row},
 };
-
-use leasehold_core::Instant;
-use sqlx::{
-    Connection, FromRow, MySql, MySqlConnection,
-    mysql::{MySqlArguments, MySqlRow},
-};
-use tokio::sync::{Semaphore, SemaphorePermit};
-
-use super::{config::Config, failure, identity};
-use crate::backend::{
-    Failure, Sent,
-    common::sql::{self, TIMED_OUT},
-};
-
-pub(super) type Query<'a> = sqlx::query::Query<'a, MySql, MySqlArguments>;
-
-/// How many there are at most. What is committed at the same time shares one write to disk.
-const MOST: usize = 8;
-
-/// A connection that was idle for longer is pinged before use: `wait_timeout` can be one second.
-const PING_AFTER: Duration = Duration::from_millis(500);
-const PING_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// One that was idle for longer is closed, since a load balancer may have dropped it silently.
-const MAX_IDLE: Duration = Duration::from_secs(50);
-
-/// Overrides the server's defaults. `READ COMMITTED` would fail with a statement-based binary log.
-/// Galera's causal reads come last, because other servers do not know the variable.
-const SESSION: &str = "SET autocommit = 1, sql_safe_updates = 0, innodb_lock_wait_timeout = 1, \
-    sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION'; \
-    SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ; SET wsrep_sync_wait = 1";
-const UNKNOWN_VARIABLE: u16 = 1193;
+use crate::backend::{Failure, Sent};
 
 /// Without the timeout, a client that is paused or cut off would keep its row locks for hours.
 const BEGIN: &str = "SET wait_timeout = 3; START TRANSACTION";
-const COMMIT: &str = "SET wait_timeout = DEFAULT; COMMIT AND NO CHAIN NO RELEASE";
-const ROLLBACK: &str = "SET wait_timeout = DEFAULT; ROLLBACK AND NO CHAIN NO RELEASE";
+const END: &str = "SET wait_timeout = DEFAULT";
+const COMMIT: &str = "COMMIT AND NO CHAIN NO RELEASE";
+const ROLLBACK: &str = "ROLLBACK AND NO CHAIN NO RELEASE";
+
+/// Needs the table locks of a write, and no row lock.
+const PROBE: &str =
+    "SELECT 1 FROM leasehold_locks, leasehold_news WHERE FALSE FOR UPDATE /*M! NOWAIT */";
+
+const TABLE_LOCK: &str = "a table lock blocks the lock tables, as LOCK TABLES, ALTER TABLE or a \
+    dump takes it; run mysqldump or mariadb-dump with --single-transaction";
+
+/// The longest that one attempt waits for a table lock, with its probe.
+const TABLE_LOCK_WAIT: Duration = Duration::from_secs(2);
+
+/// How often an idempotent statement is retried after conflicts.
+const RETRIES: u32 = 8;
 
 #[derive(Debug)]
-pub(super) struct Link {
-    pub(super) config: Config,
-    /// Each with the time of its last use, the most recent last.
-    idle: Mutex<Vec<(Session, Instant)>>,
-    room: Semaphore,
-    /// The server of the newest connection. Connections to any other are closed, because a write
-    /// succeeds only on the server that its reads came from.
-    server: AtomicI64,
-}
+pub(super) struct Link(Pool);
 
+/// The rows of a query, and the server that they came from.
 #[derive(Debug)]
-struct Session {
-    connection: MySqlConnection,
-    /// The [identity] of its server.
-    server: i64,
+pub(super) struct Reply {
+    pub(super) server: Arc<Server>,
+    pub(super) rows: Vec<Row>,
 }
 
-/// A connection in use.
-struct Lent<'a> {
-    session: Session,
-    _room: SemaphorePermit<'a>,
+#[derive(Clone, Copy)]
+enum Request<'a> {
+    Read(&'a str),
+    /// An idempotent write, which may match no row.
+    Execute(&'a str),
+    Commit(&'a (dyn Fn(&Server) -> Vec<String> + Sync)),
+}
+
+impl Reply {
+    /// The row of a query that always has one.
+    pub(super) fn first(&self) -> Result<&Row, Error> {
+        let row = self.rows.first();
+        row.ok_or_else(|| Error::protocol("a row is missing"))
+    }
 }
 
 impl Link {
     pub(super) fn new(config: Config) -> Self {
-        Self {
-            config,
-            idle: Mutex::default(),
-            room: Semaphore::new(MOST),
-            server: AtomicI64::new(0),
+        Self(Pool::new(config))
+    }
+
+    pub(super) const fn config(&self) -> &Config {
+        &self.0.config
+    }
+
+    /// Runs one statement that changes nothing.
+    pub(super) async fn query(&self, statement: &str) -> Result<Reply, Error> {
+        self.retrying(Request::Read(statement)).await
+    }
+
+    /// Runs one idempotent write whose outcome decides nothing.
+    pub(super) async fn execute(&self, statement: &str) -> Result<(), Error> {
+        self.retrying(Request::Execute(statement)).await.map(drop)
+    }
+
+    /// Commits all of `writes` or none; `false` if one matched no row or lost a conflict, or if
+    /// there are none for this server.
+    pub(super) async fn commit(
+        &self,
+        writes: impl Fn(&Server) -> Vec<String> + Send + Sync,
+    ) -> Result<bool, Error> {
+        match self.request(Request::Commit(&writes)).await {
+            Err(error) if error.class == Class::Conflict => Ok(false),
+            reply => Ok(reply?.is_some()),
         }
     }
 
-    /// The rows of an idempotent statement, which is retried after conflicts.
-    pub(super) async fn fetch<'q, T>(
-        &self,
-        query: impl Fn() -> Query<'q> + Send + Sync,
-    ) -> Result<Vec<T>, Failure>
-    where
-        T: for<'r> FromRow<'r, MySqlRow>,
-    {
-        Ok(self.fetch_with_server(query).await?.0)
-    }
-
-    /// The same, with the id of the server that answered.
-    pub(super) async fn fetch_with_server<'q, T>(
-        &self,
-        query: impl Fn() -> Query<'q> + Send + Sync,
-    ) -> Result<(Vec<T>, i64), Failure>
-    where
-        T: for<'r> FromRow<'r, MySqlRow>,
-    {
-        let once = || async {
-            let mut lent = self.take().await?;
-            let rows = self
-                .answer(Sent::No, query().fetch_all(&mut lent.session.connection))
-                .await?;
-            let server = lent.session.server;
-            self.put_back(lent);
-            Ok((rows, server))
-        };
-        let (rows, server) = sql::retrying(failure::classify, once).await?;
-        let rows: sqlx::Result<_> = rows.iter().map(T::from_row).collect();
-        Ok((rows.map_err(sql::malformed)?, server))
-    }
-
-    /// Runs an idempotent statement without rows.
-    pub(super) async fn execute<'q>(
-        &self,
-        query: impl Fn() -> Query<'q> + Send + Sync,
-    ) -> Result<(), Failure> {
-        self.fetch::<()>(query).await.map(drop)
-    }
-
-    /// Commits all of `writes` or none; `false` if one matched no row or lost a conflict.
-    /// `writes` gets the id of the server.
-    pub(super) async fn commit<'q>(
-        &self,
-        writes: impl FnOnce(i64) -> Vec<Query<'q>> + Send,
-    ) -> Result<bool, Failure> {
-        let mut lent = self.take().await?;
-        let writes = writes(lent.session.server);
-        let connection = &mut lent.session.connection;
-        let in_transaction = writes.len() > 1;
-        let committed = match self.try_commit(connection, writes, in_transaction).await {
-            Err(it) if sql::is_conflict(&it, failure::classify) => false,
-            committed => committed?,
-        };
-        if in_transaction && !committed {
-            self.answer(Sent::No, sqlx::raw_sql(ROLLBACK).execute(connection))
-                .await?;
-        }
-        self.put_back(lent);
-        Ok(committed)
-    }
-
-    async fn try_commit(
-        &self,
-        connection: &mut MySqlConnection,
-        writes: Vec<Query<'_>>,
-        in_transaction: bool,
-    ) -> Result<bool, Failure> {
-        if in_transaction {
-            self.answer(Sent::No, sqlx::raw_sql(BEGIN).execute(&mut *connection))
-                .await?;
-        }
-        let sent = if in_transaction {
-            Sent::No
-        } else {
-            Sent::Maybe
-        };
-        for write in writes {
-            let done = self.answer(sent, write.execute(&mut *connection)).await?;
-            if done.rows_affected() == 0 {
-                return Ok(false);
+    async fn retrying(&self, request: Request<'_>) -> Result<Reply, Error> {
+        let mut retries = 0..RETRIES;
+        loop {
+            match self.request(request).await {
+                Err(error) if error.class == Class::Conflict && retries.next().is_some() => {}
+                reply => return reply?.ok_or_else(|| Error::protocol("a result is missing")),
             }
         }
-        if in_transaction {
-            self.answer(Sent::Maybe, sqlx::raw_sql(COMMIT).execute(connection))
-                .await?;
-        }
-        Ok(true)
     }
 
-    /// A connection that is idle, or a new one.
-    async fn take(&self) -> Result<Lent<'_>, Failure> {
-        let clock = &self.config.clock;
-        let room = clock.within(self.config.call_timeout, self.room.acquire());
-        let Some(Ok(room)) = room.await else {
-            return Err(failure::from(TIMED_OUT, Sent::No));
+    /// Follows a switchover, and outlasts a short table lock. `None` if a write matched no row.
+    async fn request(&self, request: Request<'_>) -> Result<Option<Reply>, Error> {
+        let config = self.config();
+        let begun = config.clock.now();
+        let (mut has_moved, mut has_warned) = (false, false);
+        loop {
+            let mut lent = self.0.take(!matches!(request, Request::Read(_))).await?;
+            let error = match self.send(&mut lent, request).await {
+                Ok(rows) => {
+                    let server = Arc::clone(&lent.session.server);
+                    lent.put_back();
+                    return Ok(rows.map(|rows| Reply { server, rows }));
+                }
+                Err(error) => error,
+            };
+            // Only the guard can cause these.
+            if let Some(SEVERAL_ROWS | UNKNOWN_VARIABLE) = error.number {
+                self.0.clear();
+                let moved = Failure::unavailable("the server's role in replication has changed");
+                match (error.completed, request) {
+                    (0, _) if !has_moved => has_moved = true,
+                    (1.., Request::Commit(_)) => return Err(moved.maybe_sent().into()),
+                    _ => return Err(moved.into()),
+                }
+                continue;
+            }
+            if error.class != Class::Conflict {
+                return Err(error);
+            }
+            if !is_table_lock(lent, &error).await? {
+                return Err(error);
+            }
+            // The caller may have given up by the time this fails.
+            if !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(server = %config, "{TABLE_LOCK}");
+            }
+            if config.clock.now() - begun + TABLE_LOCK_WAIT > config.call_timeout {
+                return Err(Failure::unavailable(TABLE_LOCK).into());
+            }
+        }
+    }
+
+    async fn send(
+        &self,
+        lent: &mut Lent<'_>,
+        request: Request<'_>,
+    ) -> Result<Option<Vec<Row>>, Error> {
+        let server = Arc::clone(&lent.session.server);
+        let guard = &server.guard;
+        let writes = match request {
+            Request::Read(statement) | Request::Execute(statement) => {
+                let mut results = lent.run(format!("{guard}; {statement}")).await?;
+                return Ok(results.drain(..).nth(1).map(|it| it.rows));
+            }
+            Request::Commit(_)
+                if self.config().requires_semi_sync && server.semi_sync.is_none() =>
+            {
+                return Err(semi_sync::disabled().into());
+            }
+            Request::Commit(writes) => writes(&server),
         };
-        let session = match self.take_idle().await {
-            Some(session) => session,
-            None => {
-                let connected = clock.within(self.config.connect_timeout, Box::pin(self.connect()));
-                let connected = connected.await.unwrap_or(Err(TIMED_OUT));
-                connected.map_err(|error| failure::from(error, Sent::No))?
+        let is_made = match &writes[..] {
+            [] => false,
+            [write] => self.conclude(lent, guard, write).await?.affected > 0,
+            _ => {
+                let script = format!("{guard}; {BEGIN}; {}", writes.join("; "));
+                let results = lent.run(script).await?;
+                let made = results.iter().skip(3).filter(|it| it.affected > 0);
+                let is_made = made.count() == writes.len();
+                if is_made {
+                    self.conclude(lent, END, COMMIT).await?;
+                } else {
+                    lent.run(format!("{END}; {ROLLBACK}")).await?;
+                }
+                is_made
             }
         };
-        Ok(Lent {
-            session,
-            _room: room,
-        })
+        Ok(is_made.then(Vec::new))
     }
 
-    /// The most recently used connection, if it is alive.
-    async fn take_idle(&self) -> Option<Session> {
-        let clock = &self.config.clock;
-        let now = clock.now();
-        let server = self.server.load(Ordering::Relaxed);
-        self.idle()
-            .retain(|(it, used)| it.server == server && now - *used < MAX_IDLE);
-        let (mut session, used) = self.idle().pop()?;
-        if now - used < PING_AFTER
-            || matches!(
-                clock.within(PING_TIMEOUT, session.connection.ping()).await,
-                Some(Ok(()))
-            )
-        {
-            return Some(session);
-        }
-        self.idle().retain(|(_, other)| *other > used);
-        None
-    }
-
-    async fn connect(&self) -> Result<Session, sqlx::Error> {
-        let mut connection = self.config.connect().await?;
-        match sqlx::raw_sql(SESSION).execute(&mut connection).await {
-            Err(sqlx::Error::Database(it))
-                if failure::number(&*it) == UNKNOWN_VARIABLE && it.message().contains("wsrep") => {}
-            set => set.map(drop)?,
-        }
-        let server = identity::read(&mut connection).await?;
-        self.server.store(server, Ordering::Relaxed);
-        Ok(Session { connection, server })
-    }
-
-    /// What the server answers in time to a request that is `sent` by this.
-    async fn answer<T>(
+    /// Runs `first`, then `commit`, then the checks that make it count. Returns its result.
+    async fn conclude(
         &self,
-        sent: Sent,
-        request: impl Future<Output = Result<T, sqlx::Error>>,
-    ) -> Result<T, Failure> {
-        let answer = self
-            .config
-            .clock
-            .within(self.config.call_timeout, request)
-            .await;
-        let answer = answer.unwrap_or(Err(TIMED_OUT));
-        answer.map_err(|error| failure::from(error, sent))
+        lent: &mut Lent<'_>,
+        first: &str,
+        commit: &str,
+    ) -> Result<ResultSet, Error> {
+        let server = Arc::clone(&lent.session.server);
+        let status = server.semi_sync.map(|_| semi_sync::STATUS);
+        let statements = [
+            Some(first),
+            status,
+            Some(commit),
+            status,
+            Some(server.guard.as_str()),
+        ];
+        let statements: Vec<&str> = statements.into_iter().flatten().collect();
+        let at = statements.len() / 2;
+        let mut results = lent.run(statements.join("; ")).await.map_err(|mut error| {
+            if error.completed > at {
+                error.class = Class::Unknown;
+            }
+            error.after(Sent::Maybe)
+        })?;
+        if results.len() != statements.len() {
+            return Err(Error::protocol("the server has skipped a statement").after(Sent::Maybe));
+        }
+        if let Some(semi_sync) = server.semi_sync {
+            let [before, after] = [at - 1, at + 1].map(|at| Variables::new(&results[at].rows));
+            semi_sync.check((&before, &after), self.config().requires_semi_sync)?;
+        }
+        Ok(results.swap_remove(at))
     }
+}
 
-    /// Gives back a connection that has answered all that it was asked.
-    fn put_back(&self, lent: Lent<'_>) {
-        self.idle().push((lent.session, self.config.clock.now()));
+/// Rolls back after a conflict, and tells whether a table lock was its cause.
+async fn is_table_lock(mut lent: Lent<'_>, conflict: &Error) -> Result<bool, Error> {
+    lent.run(format!("{END}; {ROLLBACK}")).await?;
+    let mut is_locked = false;
+    if conflict.number == Some(LOCK_WAIT_TIMEOUT) {
+        match lent.run(PROBE.into()).await {
+            Err(error) if error.number == Some(LOCK_WAIT_TIMEOUT) => is_locked = true,
+            Err(_) => return Ok(false),
+            Ok(_) => {}
+        }
     }
-
-    fn idle(&self) -> MutexGuard<'_, Vec<(Session, Instant)>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+    lent.put_back();
+    Ok(is_locked)
 }

@@ -6,12 +6,20 @@ pub use self::{config::Config, table::Table};
 use crate::backend::{Failure, register::RegisterStore};
 
 mod config;
+mod connection;
+mod epoch;
 mod failure;
 mod health;
-mod identity;
 mod link;
 mod news;
+mod option_files;
+mod pool;
+mod replication;
 mod schema;
+mod semi_sync;
+mod server;
+mod session;
+mod statement;
 mod table;
 
 /// Locks in a MySQL or MariaDB database.

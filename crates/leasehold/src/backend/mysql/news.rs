@@ -10,10 +10,9 @@ use std::{
 };
 
 use leasehold_core::Instant;
-use sqlx::AssertSqlSafe;
 use tokio::{runtime::Handle, task::JoinHandle};
 
-use super::link::Link;
+use super::{link::Link, statement::literal};
 use crate::backend::{
     ClientId, Failure,
     register::{Listener, catch_panic},
@@ -83,7 +82,7 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
 
 /// Reads until the store is closed.
 async fn read_on(state: Arc<Mutex<State>>, link: Arc<Link>) {
-    let clock = &link.config.clock;
+    let clock = &link.config().clock;
     let mut known = BTreeSet::new();
     let mut failed = false;
     loop {
@@ -114,35 +113,34 @@ async fn read(
     listeners: &BTreeMap<String, Listener>,
     known: &mut BTreeSet<i64>,
 ) -> Result<(), Failure> {
-    let clients = vec!["?"; listeners.len()].join(", ");
-    let select = || {
-        let select = sqlx::query(AssertSqlSafe(format!(
-            "SELECT id, client, message FROM leasehold_news WHERE client IN ({clients}) ORDER BY id"
-        )));
-        listeners
-            .keys()
-            .fold(select, |select, client| select.bind(client))
-    };
-    let rows: Vec<(i64, String, String)> = link.fetch(select).await?;
-    for (id, client, message) in &rows {
-        if let Some(listener) = listeners.get(client).filter(|_| !known.contains(id)) {
+    let clients: Vec<String> = listeners.keys().map(|it| literal(it)).collect();
+    let select = format!(
+        "SELECT id, client, message FROM leasehold_news WHERE client IN ({}) ORDER BY id",
+        clients.join(", ")
+    );
+    let mut present = BTreeSet::new();
+    for row in link.query(&select).await?.rows {
+        let (id, listener) = (row.get(0)?, row.text(1).and_then(|it| listeners.get(it)));
+        if let Some((listener, message)) = listener.zip(row.text(2))
+            && !known.contains(&id)
+        {
             listener.hear(message);
         }
+        present.insert(id);
     }
-    *known = rows.iter().map(|(id, ..)| *id).collect();
-    if rows.is_empty() {
+    *known = present;
+    if known.is_empty() {
         return Ok(());
     }
     // By primary key: deleting by age would lock the whole table against every hand-off.
-    let expired: Vec<(i64,)> = link.fetch(|| sqlx::query(EXPIRED)).await?;
-    let ids: Vec<String> = expired.iter().map(|(id,)| id.to_string()).collect();
+    let expired = link.query(EXPIRED).await?.rows;
+    let ids = expired
+        .iter()
+        .map(|it| it.get::<i64>(0).map(|id| id.to_string()));
+    let ids = ids.collect::<Result<Vec<_>, _>>()?.join(", ");
     if !ids.is_empty() {
-        let delete = format!(
-            "DELETE FROM leasehold_news WHERE id IN ({})",
-            ids.join(", ")
-        );
-        link.commit(|_| vec![sqlx::query(AssertSqlSafe(delete)).persistent(false)])
-            .await?;
+        let delete = format!("DELETE FROM leasehold_news WHERE id IN ({ids})");
+        link.execute(&delete).await?;
     }
     Ok(())
 }

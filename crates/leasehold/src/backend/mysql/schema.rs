@@ -1,6 +1,12 @@
 //! Creates the tables, and checks the definition of existing ones.
 
-use super::{health, link::Link};
+use std::time::Duration;
+
+use super::{
+    failure::{Error, NO_SUCH_TABLE},
+    health,
+    link::Link,
+};
 use crate::backend::{
     Failure, Finding, Sent,
     common::sql::{self, Defect, Severity},
@@ -14,11 +20,9 @@ const TABLES: &str = "SELECT 1 FROM information_schema.tables \
 
 const HAS_REMOVED: &str = "SELECT 1 FROM leasehold_locks WHERE name = '~removed'";
 
-/// Raises the token of the row `~removed`, and creates the row if it is missing.
-pub(super) const RAISE_REMOVED: &str = "INSERT INTO leasehold_locks \
-    (name, version, written, token, is_free, entry) \
-    VALUES ('~removed', 0, UTC_TIMESTAMP(6), ?, TRUE, '') \
-    ON DUPLICATE KEY UPDATE token = GREATEST(token, VALUES(token))";
+/// How long a connected client waits before it creates what has vanished. A dump that is being
+/// restored drops the tables first, and fails if anybody else creates them or their rows.
+pub(super) const RESTORE_GRACE: Duration = Duration::from_secs(1);
 
 /// Pairs that describe the lock table: each column and its type, each unique key and its columns,
 /// and the engine.
@@ -71,39 +75,63 @@ const COLUMNS: [(&str, &[&str], Severity, &str); 6] = [
     ),
 ];
 
+/// Raises the token of the row `~removed`, and creates the row if it is missing.
+pub(super) fn raise_removed(token: i64) -> String {
+    format!(
+        "INSERT INTO leasehold_locks (name, version, written, token, is_free, entry) \
+         VALUES ('~removed', 0, UTC_TIMESTAMP(6), {token}, TRUE, '') \
+         ON DUPLICATE KEY UPDATE token = GREATEST(token, {token})"
+    )
+}
+
 /// Creates the tables if they are missing, and checks them and the server.
 pub(super) async fn prepare(link: &Link) -> Result<(), Failure> {
     let mut findings = health::examine(link).await?;
-    if link.fetch::<()>(|| sqlx::query(TABLES)).await?.len() < 2 {
-        for statement in STATEMENTS.split(";\n") {
-            link.execute(|| sqlx::query(statement))
-                .await
-                .map_err(refused)?;
-        }
-    }
+    create(link).await?;
     findings.extend(examine(link).await?);
-    findings.iter().for_each(|it| it.log(&link.config));
+    findings.iter().for_each(|it| it.log(link.config()));
     // Clients of version 0.1.0 panic without this row.
-    if link
-        .fetch::<()>(|| sqlx::query(HAS_REMOVED))
-        .await?
-        .is_empty()
-    {
-        link.execute(|| sqlx::query(RAISE_REMOVED).bind(0)).await?;
+    if link.query(HAS_REMOVED).await?.rows.is_empty() {
+        link.execute(&raise_removed(0)).await?;
+    }
+    Ok(())
+}
+
+/// Runs `request`, and again after creating the tables if they have been dropped.
+pub(super) async fn with_tables<T, F>(
+    link: &Link,
+    request: impl Fn() -> F + Send,
+) -> Result<T, Failure>
+where
+    T: Send,
+    F: Future<Output = Result<T, Error>> + Send,
+{
+    match request().await {
+        Err(error) if error.number == Some(NO_SUCH_TABLE) => {}
+        answer => return Ok(answer?),
+    }
+    let clock = &link.config().clock;
+    clock.sleep_until(clock.now().after(RESTORE_GRACE)).await;
+    create(link).await?;
+    Ok(request().await?)
+}
+
+async fn create(link: &Link) -> Result<(), Failure> {
+    if link.query(TABLES).await?.rows.len() < 2 {
+        for statement in STATEMENTS.split(";\n") {
+            let created = link.execute(statement).await;
+            created.map_err(|error| refused(error.failure))?;
+        }
     }
     Ok(())
 }
 
 /// Reports how the lock table differs from `schema.sql`. Fails if it cannot work.
 pub(super) async fn examine(link: &Link) -> Result<Vec<Finding>, Failure> {
-    let parts: Vec<(String, Option<String>)> = link.fetch(|| sqlx::query(DEFINITION)).await?;
-    let part = |name: &str| {
-        parts
-            .iter()
-            .find(|it| it.0.eq_ignore_ascii_case(name))?
-            .1
-            .as_deref()
-    };
+    let rows = link.query(DEFINITION).await?.rows;
+    let parts = rows.iter().filter_map(|it| it.text(0).zip(it.text(1)));
+    let parts: Vec<(&str, &str)> = parts.collect();
+    let part = |name: &str| Some(parts.iter().find(|it| it.0.eq_ignore_ascii_case(name))?.1);
     let mut defects = Vec::new();
     let mut report = |severity, problem: &str, change: &str| {
         defects.push(Defect {
@@ -134,7 +162,7 @@ pub(super) async fn examine(link: &Link) -> Result<Vec<Finding>, Failure> {
     }
     if !parts
         .iter()
-        .any(|(key, of)| key.starts_with("key ") && of.as_deref() == Some("name"))
+        .any(|(key, of)| key.starts_with("key ") && *of == "name")
     {
         let change = part("key PRIMARY").map_or("ADD PRIMARY KEY (name)", |_| "ADD UNIQUE (name)");
         report(Severity::Fatal, "has no unique key on name", change);
@@ -150,9 +178,12 @@ fn refused(failure: Failure) -> Failure {
     if failure.is_passing() {
         return failure;
     }
-    let message = format!("cannot create the lock tables: {}", failure.message());
-    Failure::new(failure.kind(), Sent::No, message).with_hint(format!(
-        "ask an administrator to run this, and to grant SELECT, INSERT, UPDATE and DELETE on both \
-         tables:\n{STATEMENTS};"
-    ))
+    let message = format!(
+        "cannot see or create the lock tables: {}",
+        failure.message()
+    );
+    let grants = failure.hint().filter(|it| it.contains("GRANT"));
+    let grants = grants.unwrap_or("ask an administrator");
+    let hint = format!("{grants}\nIf the tables are missing, this comes first:\n{STATEMENTS};");
+    Failure::new(failure.kind(), Sent::No, message).with_hint(hint)
 }

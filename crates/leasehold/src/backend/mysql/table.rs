@@ -3,18 +3,28 @@
 //! A name that is free keeps its row for some minutes. Then it goes, and the row `~removed` takes
 //! over the greatest fencing token of all that went: what a name gives in its next life is above.
 //!
-//! A client sees a row's version XOR the server's id, so a compare-and-swap fails on any other
+//! A client sees a row's version XOR the server's salt, so a compare-and-swap fails on any other
 //! server. Its fencing token was chosen before the failover, and a lost commit may have passed it.
-//! The client applies the id: in a statement, a replica would evaluate it differently.
+//! The client applies the salt: in a statement, a replica would evaluate it differently.
 
 use std::{sync::Arc, time::Duration};
 
-use sqlx::AssertSqlSafe;
-
-use super::{health, link::Link, news::News, schema};
-use crate::backend::{
-    ClientId, Failure, Finding,
-    register::{Change, Found, Listener, Register, Written},
+use super::{
+    epoch::{self, Epoch, Standing},
+    failure::Error,
+    health,
+    link::Link,
+    news::News,
+    replication, schema,
+    server::Server,
+    statement::{Row, binary, literal},
+};
+use crate::{
+    backend::{
+        ClientId, Failure, Finding,
+        register::{Change, Found, Listener, Register, Written},
+    },
+    error::ErrorKind,
 };
 
 /// The rows of one database.
@@ -22,27 +32,8 @@ use crate::backend::{
 pub struct Table {
     link: Arc<Link>,
     news: News,
+    epoch: Epoch,
 }
-
-const SELECT: &str = "SELECT version, entry, \
-    TIMESTAMPDIFF(MICROSECOND, written, UTC_TIMESTAMP(6)), \
-    GREATEST(COALESCE((SELECT token FROM leasehold_locks WHERE name = '~removed'), 0), \
-     TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))) \
-    FROM leasehold_locks WHERE name = ?";
-
-/// `INSERT IGNORE` would also hide errors, such as a truncated name.
-const INSERT: &str = "INSERT INTO leasehold_locks (name, version, written, token, is_free, entry) \
-    VALUES (?, ?, UTC_TIMESTAMP(6), 0, TRUE, '') ON DUPLICATE KEY UPDATE version = version";
-
-const REPLACE: &str = "UPDATE leasehold_locks \
-    SET version = ?, written = UTC_TIMESTAMP(6), token = ?, is_free = ?, entry = ? \
-    WHERE name = ? AND version = ?";
-
-const TELL: &str = "INSERT INTO leasehold_news (client, written, message) \
-    VALUES (?, UTC_TIMESTAMP(6), ?)";
-
-const KEYS: &str = "SELECT name FROM leasehold_locks WHERE NOT is_free AND name > ? \
-    AND name >= ? AND LEFT(name, LENGTH(?)) = ? ORDER BY name LIMIT 256";
 
 const SILENT: &str = "SELECT name FROM leasehold_locks \
     WHERE is_free = FALSE AND written < UTC_TIMESTAMP(6) - INTERVAL 10 MINUTE LIMIT 256";
@@ -50,39 +41,96 @@ const SILENT: &str = "SELECT name FROM leasehold_locks \
 const UNUSED: &str = "SELECT name, version, token FROM leasehold_locks WHERE is_free = TRUE \
     AND written < UTC_TIMESTAMP(6) - INTERVAL 10 MINUTE AND name <> '~removed' LIMIT 64";
 
+/// How often a read is repeated because the epoch had to advance.
+const ADVANCES: u32 = 8;
+
 impl Table {
     pub(super) fn new(link: Arc<Link>) -> Self {
         Self {
             link,
             news: News::new(),
+            epoch: Epoch::default(),
         }
     }
 
     /// A version that no value had before.
     fn new_version(&self) -> i64 {
-        (self.link.config.random.bits() >> 1).cast_signed()
+        (self.link.config().random.bits() >> 1).cast_signed()
+    }
+
+    /// Reads the row of `key` and the epoch in one snapshot; with `opens`, for an acquire.
+    async fn select(&self, key: &str, opens: bool) -> Result<Option<Found<i64>>, Error> {
+        let select = format!(
+            "SELECT {}, it.version, it.entry, \
+             TIMESTAMPDIFF(MICROSECOND, it.written, UTC_TIMESTAMP(6)), it.is_free \
+             FROM {} LEFT JOIN leasehold_locks AS it ON it.name = {}",
+            epoch::COLUMNS,
+            epoch::FROM,
+            literal(key)
+        );
+        for _ in 0..ADVANCES {
+            let memory = self.epoch.memory();
+            let reply = self.link.query(&select).await?;
+            let (server, row) = (&*reply.server, reply.first()?);
+            // A holder's token may be passed on, which is wrong after a restore.
+            let recheck = opens && row.text(8) == Some("0");
+            let judged = self.epoch.judge(&self.link, (server, row), memory, recheck);
+            let (floor, standing) = judged.await?;
+            if standing == Standing::Outdated || standing == Standing::Unrecorded && opens {
+                match self.epoch.advance(&self.link).await {
+                    Ok(()) => continue,
+                    // A user who may only read grants nothing.
+                    Err(error) if !opens && error.failure.kind() == ErrorKind::Denied => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            return found(row, floor, server);
+        }
+        Err(Failure::unavailable("the primary keeps changing").into())
+    }
+
+    async fn select_or_insert(&self, key: &str) -> Result<Option<Found<i64>>, Error> {
+        if let Some(found) = self.select(key, true).await? {
+            return Ok(Some(found));
+        }
+        // `INSERT IGNORE` would also hide errors, such as a truncated name.
+        let insert = format!(
+            "INSERT INTO leasehold_locks (name, version, written, token, is_free, entry) \
+             VALUES ({}, {}, UTC_TIMESTAMP(6), 0, TRUE, '') \
+             ON DUPLICATE KEY UPDATE version = version",
+            literal(key),
+            self.new_version()
+        );
+        self.link.execute(&insert).await?;
+        self.select(key, true).await
     }
 
     /// Deletes the rows of names that have been free for a while. It holds no row lock between
     /// statements, and a row that was written meanwhile stays.
-    async fn sweep(&self) -> Result<(), Failure> {
+    async fn sweep(&self) -> Result<(), Error> {
         loop {
-            let rows: Vec<(Vec<u8>, i64, i64)> = self.link.fetch(|| sqlx::query(UNUSED)).await?;
-            let Some(greatest) = rows.iter().map(|(.., token)| *token).max() else {
-                return Ok(());
-            };
-            let raise = || sqlx::query(schema::RAISE_REMOVED).bind(greatest);
-            self.link.execute(raise).await?;
-            let unchanged = vec!["name = ? AND version = ?"; rows.len()].join(" OR ");
-            let delete = format!("DELETE FROM leasehold_locks WHERE {unchanged}");
-            let mut delete = sqlx::query(AssertSqlSafe(delete)).persistent(false);
-            for (name, version, _) in rows {
-                delete = delete.bind(name).bind(version);
+            let (mut greatest, mut unchanged) = (0, Vec::new());
+            for row in self.link.query(UNUSED).await?.rows {
+                let (name, version) = (row.bytes(0).unwrap_or_default(), row.get::<i64>(1)?);
+                unchanged.push(format!("name = {} AND version = {version}", binary(name)));
+                greatest = row.get::<i64>(2)?.max(greatest);
             }
-            if !self.link.commit(|_| vec![delete]).await? {
+            if unchanged.is_empty() {
+                return Ok(());
+            }
+            self.link.execute(&schema::raise_removed(greatest)).await?;
+            let unchanged = unchanged.join(" OR ");
+            let delete = format!("DELETE FROM leasehold_locks WHERE {unchanged}");
+            if !self.link.commit(|_| vec![delete.clone()]).await? {
                 return Ok(());
             }
         }
+    }
+
+    async fn names(&self, select: &str) -> Result<Vec<String>, Failure> {
+        let reply = schema::with_tables(&self.link, || self.link.query(select)).await?;
+        let names = reply.rows.iter().filter_map(|it| it.text(0));
+        Ok(names.map(Into::into).collect())
     }
 }
 
@@ -94,23 +142,12 @@ impl Register for Table {
     }
 
     async fn read(&self, key: &str) -> Result<Option<Found<i64>>, Failure> {
-        let select = || sqlx::query(SELECT).bind(key.as_bytes());
-        let (mut rows, server) = self.link.fetch_with_server(select).await?;
-        Ok(rows.pop().map(|row| found(row, server)))
+        schema::with_tables(&self.link, || Box::pin(self.select(key, false))).await
     }
 
     async fn open(&self, key: &str) -> Result<Option<Found<i64>>, Failure> {
-        self.news.asked(self.link.config.clock.now());
-        if let Some(found) = self.read(key).await? {
-            return Ok(Some(found));
-        }
-        let insert = || {
-            sqlx::query(INSERT)
-                .bind(key.as_bytes())
-                .bind(self.new_version())
-        };
-        self.link.execute(insert).await?;
-        self.read(key).await
+        self.news.asked(self.link.config().clock.now());
+        schema::with_tables(&self.link, || Box::pin(self.select_or_insert(key))).await
     }
 
     async fn write(&self, changes: &[Change<'_, i64>]) -> Result<Written<i64>, Failure> {
@@ -122,26 +159,24 @@ impl Register for Table {
         };
         // In one order, so that two never wait for each other.
         pairs.sort_by_key(|(change, _)| change.key);
-        let writes = |server: i64| {
+        let writes = |server: &Server| {
             let mut writes = Vec::new();
-            for (change, seen) in pairs {
-                let replace = sqlx::query(REPLACE)
-                    .bind(version ^ server)
-                    .bind(change.last_token.cast_signed())
-                    .bind(change.is_free)
-                    .bind(change.text);
-                writes.push(replace.bind(change.key.as_bytes()).bind(seen ^ server));
-                for (client, message) in change.news {
-                    writes.push(sqlx::query(TELL).bind(client.to_string()).bind(message));
-                }
+            for (change, seen) in &pairs {
+                writes.push(replace(change, seen ^ server.salt, version ^ server.salt));
+                writes.extend(change.news.iter().map(tell));
             }
             writes
         };
-        Ok(if self.link.commit(writes).await? {
+        let commit = || Box::pin(self.link.commit(writes));
+        Ok(if schema::with_tables(&self.link, commit).await? {
             Written::Done(vec![Some(version); changes.len()])
         } else {
             Written::Changed
         })
+    }
+
+    fn base(&self) -> u64 {
+        self.epoch.base()
     }
 
     fn writes_several(&self) -> bool {
@@ -149,24 +184,23 @@ impl Register for Table {
     }
 
     async fn keys(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, Failure> {
-        let (prefix, after) = (prefix.as_bytes(), after.unwrap_or("").as_bytes());
-        let keys = || {
-            sqlx::query(KEYS)
-                .bind(after)
-                .bind(prefix)
-                .bind(prefix)
-                .bind(prefix)
-        };
-        self.link.fetch(keys).await.map(names)
+        let (length, prefix) = (prefix.len(), binary(prefix.as_bytes()));
+        let after = binary(after.unwrap_or("").as_bytes());
+        self.names(&format!(
+            "SELECT name FROM leasehold_locks WHERE NOT is_free AND name > {after} \
+             AND name >= {prefix} AND LEFT(name, {length}) = {prefix} ORDER BY name LIMIT 256"
+        ))
+        .await
     }
 
     async fn silent(&self) -> Result<Vec<String>, Failure> {
         self.sweep().await?;
-        self.link.fetch(|| sqlx::query(SILENT)).await.map(names)
+        self.names(SILENT).await
     }
 
     async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
         let mut findings = health::examine(&self.link).await?;
+        findings.extend(replication::examine(&self.link).await?);
         findings.extend(schema::examine(&self.link).await?);
         Ok(findings)
     }
@@ -180,17 +214,35 @@ impl Register for Table {
     }
 }
 
-fn found((version, text, age, floor): (i64, String, Option<i64>, i64), server: i64) -> Found<i64> {
-    Found {
-        version: version ^ server,
-        text,
-        // A clock that was set back gives less than nothing.
-        age: age.map(|age| Duration::from_micros(age.try_into().unwrap_or(0))),
-        floor: floor.try_into().unwrap_or(0),
+fn found(row: &Row, floor: u64, server: &Server) -> Result<Option<Found<i64>>, Error> {
+    if row.bytes(5).is_none() {
+        return Ok(None);
     }
+    // A clock that was set back gives less than nothing.
+    let age = |micros: i64| Duration::from_micros(micros.try_into().unwrap_or(0));
+    Ok(Some(Found {
+        version: row.get::<i64>(5)? ^ server.salt,
+        text: row.get(6)?,
+        age: row.get(7).ok().map(age),
+        floor,
+    }))
 }
 
-fn names(rows: Vec<(Vec<u8>,)>) -> Vec<String> {
-    let name = |(name,)| String::from_utf8(name).ok();
-    rows.into_iter().filter_map(name).collect()
+fn replace(change: &Change<'_, i64>, seen: i64, version: i64) -> String {
+    format!(
+        "UPDATE leasehold_locks SET version = {version}, written = UTC_TIMESTAMP(6), token = {}, \
+         is_free = {}, entry = {} WHERE name = {} AND version = {seen}",
+        change.last_token,
+        change.is_free,
+        literal(change.text),
+        literal(change.key)
+    )
+}
+
+fn tell((client, message): &(ClientId, String)) -> String {
+    format!(
+        "INSERT INTO leasehold_news (client, written, message) VALUES ({}, UTC_TIMESTAMP(6), {})",
+        literal(&client.to_string()),
+        literal(message)
+    )
 }

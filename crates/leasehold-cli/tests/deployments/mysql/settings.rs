@@ -1,24 +1,13 @@
-//! MariaDB and MySQL.
+//! Server settings, restarts and maintenance.
 
 use std::time::Duration;
 
 use leasehold_testkit::servers::MariadbServer;
 
+use super::{LONG_TTL, user};
 use crate::harness::{Deployment, doctor};
 
-/// Outlasts a restart or a short maintenance.
-const LONG_TTL: Duration = Duration::from_secs(15);
-
 const IDLE: Duration = Duration::from_secs(3);
-
-/// Creates a user with the documented permissions, and returns its URL.
-fn user(server: &MariadbServer) -> String {
-    server.sql(
-        "CREATE USER app IDENTIFIED BY 'secret'; \
-         GRANT CREATE, SELECT, INSERT, UPDATE, DELETE ON test.* TO app",
-    );
-    format!("mysql://app:secret@{}/test", server.address())
-}
 
 #[test]
 fn a_binary_log_with_autocommit_off() {

@@ -1,0 +1,113 @@
+//! Switchovers, failovers and restores.
+
+use leasehold_testkit::{proxy::Proxy, servers::MariadbServer};
+
+use super::{LONG_TTL, Run, cycle, primary, replica, user};
+use crate::harness::{Deployment, proxy};
+
+/// An address that can move to another server, and the URL of the user `app` there.
+fn endpoint(server: &MariadbServer) -> (Proxy, String) {
+    let proxy = proxy(server.address());
+    let url = format!("mysql://app:secret@{}/test", proxy.address());
+    (proxy, url)
+}
+
+/// The user may write on a read-only server, and its connections there stay open.
+#[test]
+#[ignore = "deep: waits for a long TTL"]
+fn a_switchover_leaves_no_holder_on_the_old_primary() {
+    let old = primary(&["--binlog-format=STATEMENT"]);
+    let new = replica(&old, &[]);
+    user(&old);
+    old.sql("GRANT ALL ON *.* TO app");
+    let (endpoint, url) = endpoint(&old);
+    Deployment::at(url)
+        .doctor(&["risk: replicas"])
+        .ttl(LONG_TTL)
+        .allow_errors()
+        .run(|workload| {
+            old.sql("SET GLOBAL read_only = 1");
+            // Writes that had passed their first check end meanwhile.
+            workload.run_for(LONG_TTL / 15);
+            new.catch_up(&old);
+            let position = old.sql("SELECT @@gtid_binlog_pos");
+            new.promote();
+            endpoint.redirect(new.address());
+            workload.run_for(LONG_TTL);
+            assert_eq!(old.sql("SELECT @@gtid_binlog_pos"), position);
+        });
+}
+
+/// With `LEASEHOLD_CLI`, this has released and new clients on both sides of a failover.
+#[test]
+#[ignore = "deep: waits for a long TTL"]
+fn a_failover_to_a_semi_synchronous_replica_loses_no_lock() {
+    let old = primary(super::replicas::LOSSLESS);
+    let new = replica(&old, &["--rpl-semi-sync-slave-enabled"]);
+    user(&old);
+    let (endpoint, url) = endpoint(&old);
+    Deployment::at(url).ttl(LONG_TTL).allow_errors().run(|_| {
+        endpoint.refuse();
+        new.catch_up(&old);
+        new.promote();
+        endpoint.redirect(new.address());
+        endpoint.recover();
+    });
+}
+
+/// The replica lacks the last grants, still has a shared lock, and its clock is an hour behind.
+#[test]
+#[ignore = "deep: two servers"]
+fn tokens_rise_through_a_failover_to_a_lagging_replica() {
+    let old = primary(&[]);
+    let new = replica(&old, &[]);
+    user(&old);
+    let (endpoint, url) = endpoint(&old);
+    let (reader, _) = Run::holding(&url, "shared --shared --ttl=10m");
+    new.catch_up(&old);
+    new.promote();
+    reader.finish();
+    let lost = [cycle(&url, "shared"), cycle(&url, "free")];
+
+    new.sql("SET GLOBAL init_connect = 'SET timestamp = UNIX_TIMESTAMP() - 3600'");
+    endpoint.redirect(new.address());
+    let next = [cycle(&url, "shared --shared"), cycle(&url, "free")];
+    assert!(next[0] > lost[0] && next[1] > lost[1], "{lost:?} {next:?}");
+}
+
+/// The second restore also loses the jump that the first one has caused.
+fn restore_twice(server: &MariadbServer) {
+    let url = user(server);
+    let (reader, _) = Run::holding(&url, "doc --shared --ttl=10m");
+    let dump = server.dump();
+    reader.finish();
+    let mut last = cycle(&url, "doc");
+    for _ in 0..2 {
+        server.restore(&dump);
+        let next = cycle(&url, "doc --shared");
+        assert!(next > last, "{next} after {last}");
+        last = next;
+    }
+}
+
+#[test]
+#[ignore = "deep: the stores' tests restore a dump too"]
+fn tokens_rise_through_restores_of_a_shared_lock() {
+    restore_twice(&MariadbServer::start_with(&[]));
+}
+
+#[test]
+#[ignore = "deep: MySQL"]
+fn mysql_tokens_rise_through_restores_of_a_shared_lock() {
+    restore_twice(&MariadbServer::mysql(&[]));
+}
+
+#[test]
+#[ignore = "deep: restarts a server"]
+fn readers_from_before_and_after_a_restart_share_a_token() {
+    let mut server = MariadbServer::start_with(&[]);
+    let url = user(&server);
+    let (_reader, token) = Run::holding(&url, "doc --shared --ttl=10m");
+    server.crash_and_restart();
+    assert_eq!(cycle(&url, "doc --shared"), token);
+}

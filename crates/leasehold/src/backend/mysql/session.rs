@@ -1,0 +1,96 @@
+//! Opens a connection to a writable server, and sets it up.
+
+use std::{io, sync::Arc};
+
+use super::{
+    config::Config,
+    connection::{Connection, Target},
+    failure::Error,
+    replication, semi_sync,
+    server::{Server, VARIABLES, Variables},
+    statement::ResultSet,
+};
+use crate::backend::{
+    Failure,
+    common::{net, password, warnings},
+};
+
+/// Overrides the server's defaults. `READ COMMITTED` would fail with a statement-based binary log.
+const SETUP: &str = "SET NAMES utf8mb4, time_zone = '+00:00', autocommit = 1, \
+    sql_safe_updates = 0, innodb_lock_wait_timeout = 1, lock_wait_timeout = 1, \
+    sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION'; \
+    SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ";
+
+const WHO: &str = "SELECT CONNECTION_ID(), CURRENT_USER(), DATABASE()";
+
+#[derive(Debug)]
+pub(super) struct Session {
+    pub(super) connection: Connection,
+    pub(super) server: Arc<Server>,
+    /// Its id in the server's process list.
+    pub(super) thread: u64,
+    /// `USER@HOST`.
+    pub(super) account: String,
+    pub(super) database: String,
+}
+
+impl Session {
+    /// Uses the first address that has a writable server. Whole handshakes are raced, because a
+    /// bare probe would count towards the server's `max_connect_errors`.
+    pub(super) async fn open(config: &Config) -> Result<Self, Error> {
+        let password = password::current(config.password.as_ref(), config.connect_timeout).await?;
+        let current = config.pool.as_ref().map(|pool| pool.connect_options());
+        let options = current.as_deref().unwrap_or(&config.options);
+        let target = |address| Target {
+            config,
+            options,
+            address,
+            password: password.as_deref(),
+        };
+        if options.get_socket().is_some() {
+            return Self::open_at(target(None)).await;
+        }
+        let attempt = |address| async move {
+            match Self::open_at(target(Some(address))).await {
+                Err(error) if error.failure.is_passing() => Err(io::Error::other(error.failure)),
+                opened => Ok(opened),
+            }
+        };
+        net::race(options.get_host(), options.get_port(), attempt).await?
+    }
+
+    async fn open_at(target: Target<'_>) -> Result<Self, Error> {
+        let mut connection = Box::pin(Connection::open(target)).await?;
+        let script = format!("{SETUP}; {VARIABLES}; {WHO}");
+        let results = connection.run(script).await?;
+        let ([.., variables, _], Some(who)) =
+            (&results[..], results.last().and_then(|it| it.rows.first()))
+        else {
+            return Err(Error::protocol("the server has skipped a statement"));
+        };
+        let variables = Variables::new(&variables.rows);
+        if variables.get("read_only").is_some_and(|it| it != "OFF") {
+            let failure = Failure::unavailable("the server is read-only");
+            return Err(failure.with_hint("connect to the primary").into());
+        }
+        if variables.get("wsrep_sync_wait").is_some() {
+            // Without it, a Galera node may serve a stale row.
+            connection.run("SET wsrep_sync_wait = 1".into()).await?;
+        }
+        let server = Arc::new(Server::new(&variables));
+        if let Some(semi_sync) = server.semi_sync {
+            let status = connection.run(semi_sync::STATUS.into()).await?;
+            let is_active = |it: &ResultSet| semi_sync.is_active(&Variables::new(&it.rows));
+            if !status.iter().any(is_active) {
+                warnings::log_once(format!("{}: {}", target.config, replication::fallen_back()));
+            }
+        }
+        Ok(Self {
+            connection,
+            server,
+            thread: who.get(0)?,
+            account: who.text(1).unwrap_or_default().into(),
+            database: who.text(2).unwrap_or_default().into(),
+        })
+    }
+}
