@@ -3,6 +3,7 @@
 //! Implement [`Register`] for a store that has conditional writes, and nothing else: reading,
 //! writing, listing. What a lock is, who waits and who is next is the same everywhere.
 
+mod claim;
 mod draft;
 mod interface;
 mod listener;
@@ -14,7 +15,7 @@ mod unwind;
 mod wire;
 mod work;
 
-pub use interface::{Change, Found, Pace, Register, TOKENS_A_WRITE, Written};
+pub use interface::{Change, Claim, Claimed, Found, Pace, Register, TOKENS_A_WRITE, Written};
 pub use listener::Listener;
 pub use store::{RegisterStore, Settings};
 #[cfg(any(feature = "mysql", feature = "postgres"))]

@@ -65,6 +65,14 @@ impl<R: Register> Shared<R> {
         } else {
             self.register.read(&key).await?
         };
+        self.parse(found)
+    }
+
+    /// What the register has answered, as a value.
+    pub(super) fn parse(
+        &self,
+        found: Option<Found<R::Version>>,
+    ) -> Result<Known<R::Version>, Failure> {
         let Some(found) = found else {
             return Ok(Known {
                 version: None,
@@ -104,12 +112,7 @@ impl<R: Register> Shared<R> {
         known: Known<R::Version>,
         commands: &[Command],
     ) -> Draft<R::Version> {
-        let here = Here {
-            now: self.now(),
-            moment: self.moment(),
-            write: self.random.bits(),
-            is_polled: self.silence.is_there(),
-        };
+        let here = self.here();
         let base = self.register.base();
         let next = self
             .names
@@ -123,6 +126,16 @@ impl<R: Register> Shared<R> {
             news: self.news(name, &next),
             name: name.clone(),
             next,
+        }
+    }
+
+    /// The place and moment of a new write.
+    pub(super) fn here(&self) -> Here {
+        Here {
+            now: self.now(),
+            moment: self.moment(),
+            write: self.random.bits(),
+            is_polled: self.silence.is_there(),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::{fmt, future::Future, time::Duration};
 
-use leasehold_core::Ttl;
+use leasehold_core::{Instant, Ttl};
 
 use super::listener::Listener;
 use crate::backend::{Capabilities, ClientId, Failure, Finding};
@@ -38,6 +38,25 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
         key: &str,
     ) -> impl Future<Output = Result<Option<Found<Self::Version>>, Failure>> + Send {
         self.read(key)
+    }
+
+    /// Whether [`claim`](Self::claim) can grant, which saves a round trip for a free name.
+    fn can_claim(&self) -> bool {
+        false
+    }
+
+    /// Creates the value of a key that has none, with a fencing token that the store chooses.
+    /// Otherwise answers as [`open`](Self::open).
+    ///
+    /// Behaviour:
+    /// - sent once, and as durable as a [`write`](Self::write)
+    /// - the token is above [`base`](Self::base) and the [`Found::floor`] of an empty value
+    /// - an `open` that is sent after the claim's deadline sees its grant, or there never is one
+    fn claim(
+        &self,
+        claim: Claim<'_>,
+    ) -> impl Future<Output = Result<Claimed<Self::Version>, Failure>> + Send {
+        async move { self.open(claim.key).await.map(Claimed::Found) }
     }
 
     /// Makes all of these changes or none.
@@ -168,6 +187,38 @@ pub struct Change<'a, V> {
     pub last_token: u64,
     /// Whom to tell what. Hints: they may be late, repeated or lost.
     pub news: &'a [(ClientId, String)],
+}
+
+/// The first value of a name that seems to be free.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Claim<'a> {
+    /// Of which key.
+    pub key: &'a str,
+    /// The value, with [`Claim::TOKEN`] wherever the fencing token belongs.
+    pub text: &'a str,
+    /// On the store's [`Clock`](crate::clock::Clock). A request that arrives later grants nothing.
+    pub deadline: Instant,
+}
+
+impl Claim<'_> {
+    /// Stands for the fencing token in decimal.
+    pub const TOKEN: char = '\u{1}';
+}
+
+/// How a [`Claim`] ended. That it may have been granted or not is a [`Failure`].
+#[derive(Clone, Debug)]
+#[allow(clippy::exhaustive_enums)] // there is no third answer
+pub enum Claimed<V> {
+    /// The value was created.
+    Granted {
+        /// Its version.
+        version: V,
+        /// The fencing token in it.
+        token: u64,
+    },
+    /// It was not, and this is what the key has.
+    Found(Option<Found<V>>),
 }
 
 /// How a conditional write ended. That it may have been made or not is a [`Failure`].

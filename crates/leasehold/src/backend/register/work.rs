@@ -15,6 +15,7 @@ use leasehold_core::{
 use tokio::sync::oneshot;
 
 use super::{
+    claim::Start,
     draft::Draft,
     interface::{Register, TOKENS_A_WRITE, Written},
     store::{Shared, closed},
@@ -40,6 +41,8 @@ struct Slot<V> {
     /// A task sees to the calls.
     is_served: bool,
     desk: Desk<V>,
+    /// The deadline of a claim that got no answer, and may still be granted.
+    unsettled: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -64,6 +67,7 @@ impl<V> Default for Slot<V> {
             calls: VecDeque::new(),
             is_served: false,
             desk: Desk::default(),
+            unsettled: None,
         }
     }
 }
@@ -72,6 +76,17 @@ impl<V> Names<V> {
     /// Does something with what is known of `name`.
     pub(super) fn at<T>(&self, name: &Name, act: impl FnOnce(&mut Desk<V>) -> T) -> T {
         act(&mut self.lock().entry(name.clone()).or_default().desk)
+    }
+
+    /// The same, with the deadline of its unsettled claim.
+    pub(super) fn with_claim<T>(
+        &self,
+        name: &Name,
+        act: impl FnOnce(&mut Desk<V>, &mut Option<Instant>) -> T,
+    ) -> T {
+        let mut names = self.lock();
+        let slot = names.entry(name.clone()).or_default();
+        act(&mut slot.desk, &mut slot.unsettled)
     }
 
     /// The same for a name of which something is known.
@@ -189,7 +204,7 @@ impl<R: Register> Shared<R> {
             return Some(slot.calls.drain(..count).collect());
         }
         slot.is_served = false;
-        if !slot.desk.matters() {
+        if !slot.desk.matters() && slot.unsettled.is_none() {
             place.remove();
         }
         None
@@ -198,18 +213,23 @@ impl<R: Register> Shared<R> {
     /// Runs `commands` on what the register has, and replaces it.
     async fn change(&self, name: &Name, commands: &[Command]) -> Result<Vec<Answer>, Failure> {
         let acquires = commands.iter().any(|it| matches!(it, Command::Acquire(_)));
+        let mut first = match self.start(name, commands).await? {
+            Start::Granted(answers) => return Ok(answers),
+            Start::Opened(known) => Some(known),
+            Start::Nothing => None,
+        };
         let last = self.names.at(name, Desk::recall);
         // Whoever acquires reads first: else it would be faster than all others, again and again.
         // Whoever renews does so too while others wait, who write signs of life.
         let is_alone =
             |last: &Known<_>| !self.silence.is_there() || last.value.entry.queue.is_empty();
-        let mut last = last.filter(|last| !acquires && is_alone(last));
+        let mut last = last.filter(|last| !acquires && first.is_none() && is_alone(last));
         let mut patience = Patience::new(self);
         // What is on the way to the store may make a write twice, and tell how the second ended.
         let mut maybe_made = false;
         loop {
             let is_fresh = last.is_none();
-            let known = match last.take() {
+            let known = match last.take().or_else(|| first.take()) {
                 Some(known) => known,
                 None => match self.look(name, acquires).await {
                     Err(failure) if maybe_made => return Err(failure.maybe_sent()),
