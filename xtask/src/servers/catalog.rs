@@ -34,6 +34,7 @@ pub(super) const SHORT: &[Server] = &[
             "initdb",
             "pg_basebackup",
             "pg_ctl",
+            "pg_dump",
             "pg_isready",
             "psql",
         ],

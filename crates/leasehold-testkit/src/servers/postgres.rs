@@ -4,12 +4,12 @@ use std::{
     fs::{self, Permissions},
     net::{SocketAddr, TcpStream},
     os::unix::fs::PermissionsExt,
-    path::Path,
+    path::{Path, PathBuf},
     process::Command,
 };
 
 use super::{
-    Port,
+    Identity, Port,
     account::{Account, run},
     member::Member,
     require,
@@ -60,14 +60,58 @@ impl PostgresServer {
             ("server.pem", "ssl_cert_file"),
             ("server.key", "ssl_key_file"),
         ] {
-            let own = process.folder().join(name);
-            fs::copy(certificate.join(name), &own).expect("a certificate");
-            // It takes no key that others can read.
-            fs::set_permissions(&own, Permissions::from_mode(0o600)).expect("a file of ours");
-            Account::of("postgres", &own);
+            let own = private_copy(&certificate.join(name), process.folder(), name);
             settings.push(format!("{setting}={}", own.display()));
         }
         Self::launch(process, &account, &settings)
+    }
+
+    /// Turns TLS on or switches its files, for new connections. Client certificates must come from
+    /// `client_ca`.
+    pub fn use_certificate(&self, identity: &Identity, client_ca: &Path) {
+        let data = self.process.folder().join("data");
+        private_copy(&identity.cert, &data, "server.crt");
+        private_copy(&identity.key, &data, "server.key");
+        private_copy(client_ca, &data, "root.crt");
+        self.sql("ALTER SYSTEM SET ssl_ca_file = 'root.crt'");
+        self.sql("ALTER SYSTEM SET ssl = on");
+        self.sql("SELECT pg_reload_conf()");
+    }
+
+    /// Replaces the lines of `pg_hba.conf`. The superuser keeps its access.
+    ///
+    /// # Panics
+    ///
+    /// The file cannot be written.
+    pub fn set_access(&self, lines: &str) {
+        let lines = format!("host all,replication postgres all trust\n{lines}\n");
+        fs::write(self.process.folder().join("data/pg_hba.conf"), lines).expect("a file of ours");
+        self.sql("SELECT pg_reload_conf()");
+    }
+
+    /// Ends all connections of `user`, and waits for that.
+    pub fn disconnect(&self, user: &str) {
+        self.sql(&format!(
+            "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = '{user}'"
+        ));
+    }
+
+    /// A logical backup, for [`PostgresServer::restore`].
+    #[must_use]
+    pub fn dump(&self) -> String {
+        run(Command::new(require("pg_dump")).args(["--clean", &self.url()]))
+    }
+
+    /// Drops and recreates what is in `dump`, in one transaction.
+    ///
+    /// # Panics
+    ///
+    /// It fails.
+    pub fn restore(&self, dump: &str) {
+        let file = self.process.folder().join("dump");
+        fs::write(&file, dump).expect("a folder of ours");
+        let options = ["-X1", "--set=ON_ERROR_STOP=1", &self.url(), "--file"];
+        run(Command::new(require("psql")).args(options).arg(file));
     }
 
     /// Starts a standby that follows this server.
@@ -255,6 +299,15 @@ impl PgBouncer {
     pub const fn address(&self) -> SocketAddr {
         self.port.address()
     }
+}
+
+/// Copies `source` for the server, which takes no key that others can read.
+fn private_copy(source: &Path, folder: &Path, name: &str) -> PathBuf {
+    let own = folder.join(name);
+    fs::copy(source, &own).expect("a certificate");
+    fs::set_permissions(&own, Permissions::from_mode(0o600)).expect("a file of ours");
+    Account::of("postgres", &own);
+    own
 }
 
 /// The id of a running server's System V shared memory segment.
