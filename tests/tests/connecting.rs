@@ -149,7 +149,7 @@ async fn postgres_follows_hostaddr_foreign_options_and_a_pool_that_changes() {
     let named =
         format!("POSTGRESQL+psycopg://?host=localhost&port={port}&user=postgres&dbname=postgres");
     lock_once(&format!(
-        "{named}&sslaccept=strict&sslcert={ca}&channel_binding=require\r\n"
+        "{named}&sslaccept=strict&sslcert={ca}&channel_binding=prefer\r\n"
     ))
     .await;
     for strict in [

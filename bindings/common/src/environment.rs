@@ -144,7 +144,9 @@ fn is_read_by_postgres(name: &str, url: &str, has_password: bool) -> bool {
         "PGUSER" => user.is_empty() && lacks("user"),
         "PGPASSWORD" | "PGPASSFILE" => !has_password && password.is_empty() && lacks("password"),
         "PGCHANNELBINDING" => lacks("channel_binding"),
-        "PGOPTIONS" => true,
+        "PGGSSENCMODE" => lacks("gssencmode"),
+        "PGOPTIONS" | "PGREQUIREAUTH" | "PGREQUIREPEER" => true,
+        "PGREQUIRESSL" => lacks("sslmode"),
         _ => name.starts_with("PGSSL") && lacks(&name[2..].to_ascii_lowercase()),
     }
 }

@@ -75,7 +75,14 @@ impl Host {
             password: given.is_function("password"),
         };
         environment.check(url, has_password)?;
-        let client = Client::new(self.language, builder, url, has_password, callbacks, warning)?;
+        let client = Client::new(
+            self.language,
+            builder,
+            url,
+            has_password,
+            callbacks,
+            warning,
+        )?;
         let client = Arc::new(client);
         let mut clients = lock(&self.clients);
         clients.retain(|it| it.strong_count() > 0);

@@ -39,9 +39,9 @@ fn an_empty_host_is_reported() {
 #[test]
 fn security_that_is_not_enforced_gets_one_warning() {
     for (options, count) in [
-        ("channel_binding=require", 1),
-        ("channel_binding=prefer", 0),
-        ("sslrootcert=/dev/null&sslmode=require", 1),
+        ("channel_binding=require", 0),
+        ("sslrootcert=/dev/null", 1),
+        ("sslrootcert=/dev/null&sslmode=require", 0),
         ("sslrootcert=/dev/null&ssl_verify_cert=false", 1),
         ("sslrootcert=/dev/null&sslmode=verify-ca", 0),
     ] {

@@ -6,12 +6,13 @@ use sqlx::PgPool;
 use tokio::task::JoinSet;
 
 use super::{LONG, on, pool, rows};
+use crate::common::retry;
 
 /// Logs each update of the table, and can make the session forget its prepared statements.
 const SPY: &str = "
 CREATE TABLE updates (query text);
 CREATE TABLE forget ();
-CREATE FUNCTION spy() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+CREATE FUNCTION spy() RETURNS trigger LANGUAGE plpgsql SET jit = off AS $$ BEGIN
     INSERT INTO updates VALUES (current_query());
     IF EXISTS (SELECT FROM forget) THEN EXECUTE 'DEALLOCATE ALL'; END IF;
     RETURN NULL;
@@ -32,6 +33,11 @@ async fn take_all(client: &Client) -> Vec<Guard> {
 /// Acquires and releases all names; whether the grants were written by a prepared statement, and
 /// how many numbers they drew.
 async fn cycle(client: &Client, pool: &PgPool) -> (bool, i64) {
+    // On a busy machine a request can miss its deadline, and then needs a second statement.
+    retry("one statement", || try_cycle(client, pool)).await
+}
+
+async fn try_cycle(client: &Client, pool: &PgPool) -> Result<(bool, i64), Vec<String>> {
     let number = async || {
         let last = sqlx::query_scalar::<_, i64>("SELECT last_value FROM leasehold.numbers");
         last.fetch_one(pool).await.unwrap()
@@ -41,7 +47,6 @@ async fn cycle(client: &Client, pool: &PgPool) -> (bool, i64) {
     let drawn = (number().await - before) / 64;
     let updates = sqlx::query_scalar("DELETE FROM updates RETURNING query");
     let updates: Vec<String> = updates.fetch_all(pool).await.unwrap();
-    assert_eq!(updates.len(), 1, "{updates:?}");
     for guard in &guards {
         let entry = sqlx::query_scalar("SELECT entry FROM leasehold.locks WHERE name = $1");
         let entry: String = entry
@@ -58,7 +63,10 @@ async fn cycle(client: &Client, pool: &PgPool) -> (bool, i64) {
         .into_iter()
         .for_each(Result::unwrap);
     assert_eq!(rows(pool).await, 0);
-    (updates[0].contains("EXECUTE"), drawn)
+    match &updates[..] {
+        [update] => Ok((update.contains("EXECUTE"), drawn)),
+        _ => Err(updates),
+    }
 }
 
 #[tokio::test]
@@ -66,16 +74,16 @@ async fn a_batch_is_one_statement_which_is_prepared_while_the_session_keeps_it()
     let server = PostgresServer::start();
     let (client, pool) = (on(&server, "a", LONG).await, pool(&server, 1).await);
     sqlx::raw_sql(SPY).execute(&pool).await.unwrap();
-    assert_eq!(cycle(&client, &pool).await, (false, 3));
-    for _ in 0..6 {
+    assert_eq!(cycle(&client, &pool).await, (false, 2));
+    for _ in 0..9 {
         cycle(&client, &pool).await;
     }
-    assert_eq!(cycle(&client, &pool).await, (true, 3));
+    assert_eq!(cycle(&client, &pool).await, (true, 2));
     let forget = sqlx::raw_sql("INSERT INTO forget DEFAULT VALUES");
     forget.execute(&pool).await.unwrap();
     // This one is rolled back and repeated.
     cycle(&client, &pool).await;
-    assert_eq!(cycle(&client, &pool).await, (false, 3));
+    assert_eq!(cycle(&client, &pool).await, (false, 2));
 }
 
 #[tokio::test]

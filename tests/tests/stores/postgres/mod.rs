@@ -21,6 +21,7 @@ mod batches;
 mod failover;
 mod faults;
 mod pools;
+mod rotation;
 mod tls;
 
 /// A TTL that does not end within a test.
@@ -41,7 +42,7 @@ async fn pool(server: &PostgresServer, connections: u32) -> PgPool {
 }
 
 async fn rows(pool: &PgPool) -> i64 {
-    let rows = sqlx::query_scalar("SELECT count(*) FROM leasehold.locks");
+    let rows = sqlx::query_scalar("SELECT count(*) FROM leasehold.locks WHERE name <> '~epoch'");
     rows.fetch_one(pool).await.unwrap()
 }
 

@@ -10,10 +10,11 @@ use leasehold_testkit::{
     proxy::Proxy,
     servers::{PgBouncer, PostgresServer},
 };
+use sqlx::{ConnectOptions, postgres::PgConnectOptions};
 use tokio::time::{Instant, sleep};
 
 use super::{SOON, pool};
-use crate::common::{connect, hand_off, retry};
+use crate::common::{connect, cycle, hand_off, retry};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_exhausted_pool_loses_no_lock() {
@@ -41,6 +42,21 @@ async fn behind_a_transaction_pool_waiters_ask_by_themselves() {
         let latency = hand_off(holder, waiter).await;
         assert!(latency < Duration::from_secs(1), "{latency:?}");
     }
+    for _ in 0..20 {
+        cycle(&one.lock("x")).await;
+    }
+    // The pooler reuses the connection that was used last.
+    let options: PgConnectOptions = url.parse().unwrap();
+    let mut application = options.extra_float_digits(None).connect().await.unwrap();
+    let changed =
+        sqlx::raw_sql("SELECT FROM pg_settings WHERE name = 'jit' AND source = 'session'");
+    assert!(
+        changed
+            .fetch_all(&mut application)
+            .await
+            .unwrap()
+            .is_empty()
+    );
 }
 
 /// What only passes on connections looks like a pool at first. A waiter that knows better sends

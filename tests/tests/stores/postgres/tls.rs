@@ -53,5 +53,5 @@ async fn b19_a_server_that_cannot_prove_who_it_is_is_refused() {
     }
     let plain = PostgresServer::start();
     let error = refused(&url(&plain, &other.authority())).await;
-    assert_error(&error, ErrorKind::Unavailable, "TLS");
+    assert_error(&error, ErrorKind::Denied, "TLS");
 }

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use super::{
-    address::variable,
     files,
     url::{Url, decoded},
 };
@@ -30,8 +29,9 @@ pub(crate) struct Options {
     /// Whether it asks not to verify, or names the CA as Prisma does. Then a CA file alone does not
     /// turn verification on.
     pub(crate) is_lenient: bool,
+    /// Whether `ca` is an `sslcert` that came without a key.
+    pub(crate) is_ca_guessed: bool,
     /// Whether it has `sslrootcert=system`.
-    #[allow(dead_code)]
     pub(crate) is_system: bool,
     pub(crate) ca: Option<PathBuf>,
     pub(crate) cert: Option<PathBuf>,
@@ -87,6 +87,7 @@ pub(crate) fn options(url: &mut Url<'_>) -> Result<Options, Failure> {
     let mut cert = path("sslcert ssl-cert ssl_cert")?;
     let key = path("sslkey ssl-key ssl_key")?;
     let is_system = ca.take_if(|it| it.as_os_str() == "system").is_some();
+    let mut is_ca_guessed = false;
     if is_system {
         least = Some(Mode::VerifyFull);
     } else if let Some(ca) = &ca {
@@ -94,7 +95,7 @@ pub(crate) fn options(url: &mut Url<'_>) -> Result<Options, Failure> {
     } else if key.is_none() && std::env::var_os("PGSSLKEY").is_none() {
         // Without a key it is no client certificate: Prisma names the CA so.
         ca = cert.take();
-        is_lenient |= ca.is_some();
+        is_ca_guessed = ca.is_some();
     }
     for path in [&ca, &cert, &key].into_iter().flatten() {
         files::check_size(path)?;
@@ -102,74 +103,11 @@ pub(crate) fn options(url: &mut Url<'_>) -> Result<Options, Failure> {
     Ok(Options {
         mode,
         least,
-        is_lenient,
+        is_lenient: is_lenient || is_ca_guessed,
+        is_ca_guessed,
         is_system,
         ca,
         cert,
         key,
     })
-}
-
-/// Takes the TLS options, and returns them as a query for `sqlx`. `modes` are the store's names
-/// for disable, allow, prefer, require, verify-ca and verify-full.
-pub(crate) fn query(url: &mut Url<'_>, modes: [&str; 6]) -> Result<String, Failure> {
-    const REQUIRE: usize = 3;
-    const VERIFY_CA: usize = 4;
-    const VERIFY_FULL: usize = 5;
-    let levels = [
-        ("disable disabled false", 0),
-        ("allow", 1),
-        ("prefer preferred", 2),
-        ("require required no-verify", REQUIRE),
-        ("verify-ca verify_ca", VERIFY_CA),
-        ("verify-full verify_identity true", VERIFY_FULL),
-    ];
-    // Of several options the strictest counts.
-    let mut level = None;
-    for name in ["sslmode", "ssl-mode", "ssl_mode", "ssl"] {
-        level = level.max(url.choice(name, &levels)?);
-    }
-    if url.parts.scheme.starts_with("postgres") {
-        // `sqlx` would take a value that it cannot parse for `prefer`.
-        if let (None, Some(mode)) = (level, variable("PGSSLMODE")) {
-            let known = modes.iter().position(|it| *it == mode);
-            let invalid = Failure::invalid("invalid value of PGSSLMODE");
-            let invalid = invalid.with_hint(format!("expected {}", modes.join(" or ")));
-            level = Some(known.ok_or(invalid)?);
-        }
-        let choices = [("disable", false), ("prefer", false), ("require", true)];
-        let by_default = variable("PGCHANNELBINDING").is_some_and(|it| it == "require");
-        let binds = url.choice("channel_binding", &choices)?;
-        level = level.max(binds.unwrap_or(by_default).then_some(REQUIRE));
-    }
-    for (name, asked) in [
-        ("sslaccept", VERIFY_FULL),
-        ("ssl_verify_cert", VERIFY_CA),
-        ("ssl_verify_identity", VERIFY_FULL),
-    ] {
-        let choices = [
-            ("true strict", Some(asked)),
-            ("false accept_invalid_certs", None),
-        ];
-        level = level.max(url.choice(name, &choices)?.flatten());
-    }
-    let mut ca = url.take_all("sslrootcert ssl-ca ssl_ca sslca").pop();
-    let mut cert = url.take_all("sslcert ssl-cert ssl_cert").pop();
-    let key = url.take_all("sslkey ssl-key ssl_key").pop();
-    if ca.take_if(|it| *it == "system").is_some() {
-        level = Some(VERIFY_FULL);
-    } else if let Some(ca) = ca {
-        files::read(decoded(ca)?.as_ref())?;
-    } else if key.is_none() && std::env::var_os("PGSSLKEY").is_none() {
-        // Without a key it is no client certificate: Prisma names the CA so.
-        ca = cert.take();
-    }
-    let mut query = level.map_or(String::new(), |it| format!("sslmode={}", modes[it]));
-    for (name, path) in [("ssl-ca", ca), ("ssl-cert", cert), ("ssl-key", key)] {
-        if let Some(path) = path {
-            files::check_size(decoded(path)?.as_ref())?;
-            query.push_str(&format!("&{name}={path}"));
-        }
-    }
-    Ok(query)
 }

@@ -8,6 +8,7 @@ pub(crate) use self::refusal::{refusal, refusal_in};
 pub(crate) use self::{
     load::Pem,
     stream::{Alerting, handshake},
+    verifier::signature_algorithm,
 };
 use super::url::{Url, malformed};
 use crate::backend::Failure;

@@ -12,7 +12,7 @@ const HOST: Check = Check::new(
 );
 pub(crate) const TLS: Check = Check::new(
     "tls",
-    "a security option of the URL is not enforced",
+    "a security setting is not enforced",
     "authenticate the server with sslmode=verify-full (MySQL: ssl-mode=VERIFY_IDENTITY) instead",
 );
 
@@ -33,27 +33,6 @@ pub(crate) fn of(url: &str) -> Vec<Finding> {
     let mut findings = Vec::new();
     if !is_path && elsewhere.is_none() && hosts.any(|it| it.is_empty() || it.starts_with(':')) {
         findings.push(HOST.risk("an empty host in the URL means this machine, 127.0.0.1"));
-    }
-    for (name, default) in [
-        ("channel_binding", "PGCHANNELBINDING"),
-        ("gssencmode", "PGGSSENCMODE"),
-    ] {
-        if option(name).or(libpq(default)).as_deref() == Some("require") {
-            findings.push(TLS.risk(format!("{name}=require is not supported")));
-        }
-    }
-    // That store reports for itself.
-    if parts.scheme.starts_with("mysql") || parts.scheme.starts_with("mariadb") {
-        return findings;
-    }
-    let mode = option("sslmode ssl-mode ssl_mode ssl").or(libpq("PGSSLMODE"));
-    let verifies = mode.is_some_and(|it| it.starts_with("verify") || it == "true")
-        || option("sslaccept ssl_verify_cert ssl_verify_identity")
-            .is_some_and(|it| is_in("true strict", &it));
-    let ca = option("sslrootcert ssl-ca ssl_ca sslca").filter(|it| it != "system");
-    let prisma_ca = option("sslcert").filter(|_| option("sslkey").is_none());
-    if ca.or(prisma_ca).is_some() && !verifies {
-        findings.push(TLS.risk("the CA file is not used in this SSL mode"));
     }
     findings
 }

@@ -7,9 +7,14 @@ use std::{
     hash::{DefaultHasher, Hash, Hasher},
 };
 
-use sqlx::Error;
+use leasehold_core::Instant;
 
-use super::sequence::salted;
+use super::{
+    connection::Row,
+    failure::Error,
+    sequence::{GAP, NOW, Sequence, salt, salted},
+};
+use crate::backend::register::Claim;
 
 /// After so many transactions a connection is worth preparing: a short command has fewer.
 const PREPARE_AFTER: u32 = 16;
@@ -19,6 +24,12 @@ const PREPARE_AFTER: u32 = 16;
 pub(super) enum Operation {
     /// Reads a row; with `create`, inserts an empty one first if there is none.
     Read { key: String, create: bool },
+    /// Inserts a row with `text` and a new fencing token, or else reads the one that is there.
+    Claim {
+        key: String,
+        text: String,
+        deadline: Instant,
+    },
     /// Compare-and-swap of a row; without `text`, compare-and-delete.
     Swap {
         key: String,
@@ -32,29 +43,37 @@ pub(super) enum Operation {
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     Insert,
+    Claim,
     Select,
     Update,
     Delete,
 }
 
 /// In the order in which they run.
-const KINDS: [Kind; 4] = [Kind::Insert, Kind::Select, Kind::Update, Kind::Delete];
+const KINDS: [Kind; 5] = [
+    Kind::Insert,
+    Kind::Claim,
+    Kind::Select,
+    Kind::Update,
+    Kind::Delete,
+];
 
 impl Kind {
     const fn label(self, is_single: bool) -> &'static str {
         match is_single {
-            true => ["INSERT1", "SELECT1", "UPDATE1", "DELETE1"][self as usize],
-            false => ["INSERT", "SELECT", "UPDATE", "DELETE"][self as usize],
+            true => ["INSERT1", "CLAIM1", "SELECT1", "UPDATE1", "DELETE1"][self as usize],
+            false => ["INSERT", "CLAIM", "SELECT", "UPDATE", "DELETE"][self as usize],
         }
     }
 
-    /// How many of the arrays of names, tags, versions and entries it takes.
+    /// How many of the arrays of names, tags, versions and entries it takes. A claim has its
+    /// deadline in place of a version, and is followed by the salt and the floor.
     const fn arity(self) -> usize {
         match self {
             Self::Insert => 1,
             Self::Select => 2,
             Self::Delete => 3,
-            Self::Update => 4,
+            Self::Claim | Self::Update => 4,
         }
     }
 
@@ -65,6 +84,7 @@ impl Kind {
             // A subquery hides the length from the planner, which would plan each execution.
             false => format!("(SELECT {it}::{of}[])"),
         };
+        let (arguments, guards) = arguments.split_at(self.arity());
         let arguments = arguments.iter().zip(["text", "int8", "int8", "text"]);
         let arguments = arguments.map(typed).collect::<Vec<_>>().join(", ");
         let columns = ["name", "tag", "version", "entry"][..self.arity()].join(", ");
@@ -73,7 +93,10 @@ impl Kind {
         // Versions and fencing tokens count for each name, so one number serves all rows. That
         // keeps the sequence behind the clock, which bounds the tokens of lost commits.
         let number = format!("(SELECT nextval('{schema}.numbers'))");
-        let (seen, version) = (salted("asked.version"), salted("it.version"));
+        let (seen, version) = (
+            salted(schema, "asked.version"),
+            salted(schema, "it.version"),
+        );
         // A locked row has almost certainly changed, so this waits for nobody. A join by name would
         // scan the whole table if it was planned while the table was small. The name is compared
         // too, in a way that no join can use, because partitions repeat each other's `ctid`.
@@ -86,15 +109,16 @@ impl Kind {
             // Polling draws no number.
             Self::Insert => format!(
                 "INSERT INTO {schema}.locks (name, version, written, entry) \
-                 SELECT name, {number}, clock_timestamp(), '' FROM {asked} \
+                 SELECT name, {number}, now(), '' FROM {asked} \
                  WHERE (SELECT true FROM {schema}.locks WHERE name = asked.name) IS NULL \
                  ON CONFLICT DO NOTHING"
             ),
+            Self::Claim => claim(schema, is_single, &asked, guards),
             // The floor of an empty row is drawn after the row exists, so it is above all fencing
             // tokens that the name had before.
             Self::Select => format!(
                 "SELECT tag, {version}, entry, \
-                 (extract(epoch FROM clock_timestamp() - written) * 1000000)::int8, \
+                 (date_part('epoch', clock_timestamp() - written) * 1000000)::int8, \
                  CASE WHEN entry = '' THEN {number} ELSE 0 END FROM {asked}, \
                  LATERAL (SELECT * FROM {schema}.locks WHERE name = asked.name LIMIT 1) AS it"
             ),
@@ -109,6 +133,53 @@ impl Kind {
             ),
         }
     }
+}
+
+/// Grants the rows that this transaction has inserted, which nobody else can see or lock.
+///
+/// The number is drawn by a later statement than the insert, so after the name's previous life
+/// has ended. The insert's own number may be older than a whole acquire and release.
+fn claim(schema: &str, is_single: bool, asked: &str, guards: &[String]) -> String {
+    let row = match is_single {
+        true => "it.name = asked.name".into(),
+        false => format!(
+            "it.ctid = (SELECT ctid FROM {schema}.locks WHERE name = asked.name) \
+             AND it.name IS NOT DISTINCT FROM asked.name"
+        ),
+    };
+    format!(
+        "UPDATE {schema}.locks AS it SET version = drawn, written = clock_timestamp(), \
+         entry = replace(asked.entry, '{}', (drawn + 1)::text) \
+         FROM {asked}, nextval('{schema}.numbers') AS drawn \
+         WHERE {row} AND it.entry = '' AND it.written = now() \
+         AND {} = {}::int8 AND drawn - {}::int8 BETWEEN 1 AND {GAP} - 1 \
+         AND {NOW} < asked.version \
+         RETURNING asked.tag, {}, drawn + 1, {NOW}",
+        Claim::TOKEN,
+        salt(schema),
+        guards[0],
+        guards[1],
+        salted(schema, "it.version"),
+    )
+}
+
+/// Among the rows of an [`Operation::Claim`], that of the grant: tag, version, fencing token and
+/// the server's clock.
+pub(super) fn grant(rows: &[Row]) -> Option<&Row> {
+    rows.first().filter(|row| row.len() == 4)
+}
+
+/// What the SQL of a transaction depends on besides its operations.
+#[derive(Clone, Copy)]
+pub(super) struct Context<'a> {
+    pub(super) schema: &'a str,
+    pub(super) sequence: &'a Sequence,
+    /// Whether statements may be prepared.
+    pub(super) keeps_session: bool,
+    /// Whether claims also read their rows.
+    pub(super) reads: bool,
+    /// Whether sequential scans are off for the whole session.
+    pub(super) is_tuned: bool,
 }
 
 /// Writes the SQL for one connection.
@@ -128,12 +199,14 @@ impl Composer {
     /// The statements for operations with these tags.
     pub(super) fn compose<'a>(
         &mut self,
-        schema: &str,
-        keeps_session: bool,
+        context: Context<'_>,
         operations: impl Iterator<Item = (i64, &'a Operation)>,
     ) -> String {
+        let Context {
+            schema, sequence, ..
+        } = context;
         let mut statements = Vec::new();
-        let mut sets: [Vec<Row<'_>>; 4] = Default::default();
+        let mut sets: [Vec<Values<'_>>; 5] = Default::default();
         for (tag, operation) in operations {
             let mut add = |kind: Kind, row| sets[kind as usize].push(row);
             match operation {
@@ -142,6 +215,20 @@ impl Composer {
                         add(Kind::Insert, (key, tag, 0, ""));
                     }
                     add(Kind::Select, (key, tag, 0, ""));
+                }
+                Operation::Claim {
+                    key,
+                    text,
+                    deadline,
+                } => {
+                    add(Kind::Insert, (key, tag, 0, ""));
+                    add(
+                        Kind::Claim,
+                        (key, tag, sequence.server_time(*deadline), text),
+                    );
+                    if context.reads {
+                        add(Kind::Select, (key, tag, 0, ""));
+                    }
                 }
                 Operation::Swap { key, seen, text } => match text {
                     Some(text) => add(Kind::Update, (key, tag, *seen, text)),
@@ -154,14 +241,19 @@ impl Composer {
         sets[Kind::Insert as usize].sort_unstable();
         match self {
             Self::Unprepared(PREPARE_AFTER) => *self = Self::Prepared(BTreeMap::new()),
-            Self::Unprepared(count) if keeps_session => *count += 1,
+            Self::Unprepared(count) if context.keeps_session => *count += 1,
             _ => {}
         }
         // The table is often empty when it is analysed, and large a moment later.
-        statements.push("SET LOCAL enable_seqscan = off".into());
+        if !context.is_tuned {
+            statements.push("SET LOCAL enable_seqscan = off".into());
+        }
         for (kind, rows) in KINDS.into_iter().zip(sets).filter(|it| !it.1.is_empty()) {
             let is_single = rows.len() == 1;
-            let arguments: Vec<_> = (0..kind.arity()).map(|at| argument(&rows, at)).collect();
+            let mut arguments: Vec<_> = (0..kind.arity()).map(|at| argument(&rows, at)).collect();
+            if let Kind::Claim = kind {
+                arguments.extend([sequence.salt, sequence.floor()].map(|it| format!("'{it}'")));
+            }
             let sql = |it: &_| kind.sql(schema, is_single, it);
             statements.push(self.call(kind.label(is_single), &arguments, sql));
         }
@@ -198,9 +290,8 @@ impl Composer {
     /// Whether a transaction was rolled back because a prepared statement is missing, duplicate or
     /// outdated. Then none is used any more, and the transaction is to be composed again.
     pub(super) fn falls_back(&mut self, error: &Error) -> bool {
-        let code = error.as_database_error().and_then(|it| it.code());
-        let falls_back = matches!(self, Self::Prepared(_))
-            && matches!(code.as_deref(), Some("26000" | "42P05" | "0A000"));
+        let falls_back =
+            matches!(self, Self::Prepared(_)) && error.is_any(&["26000", "42P05", "0A000"]);
         if falls_back {
             *self = Self::Stateless;
         }
@@ -209,15 +300,15 @@ impl Composer {
 }
 
 /// Name, tag, version and entry.
-type Row<'a> = (&'a String, i64, i64, &'a str);
+type Values<'a> = (&'a String, i64, i64, &'a str);
 
 /// One column of `rows` as a literal: an array, unless there is only one row.
-fn argument(rows: &[Row<'_>], column: usize) -> String {
+fn argument(rows: &[Values<'_>], column: usize) -> String {
     if let [(name, tag, version, entry)] = rows {
         return literal([name.as_str(), &tag.to_string(), &version.to_string(), entry][column]);
     }
     let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
-    let element = |(name, tag, version, entry): &Row<'_>| match column {
+    let element = |(name, tag, version, entry): &Values<'_>| match column {
         0 => quoted(name),
         1 => tag.to_string(),
         2 => version.to_string(),

@@ -1,54 +1,150 @@
-//! The SQLSTATE codes of PostgreSQL.
+//! The errors of the server and the driver, and what each calls for.
 
-use sqlx::{Error, error::DatabaseError};
+use std::error::Error as _;
+
+use tokio_postgres::error::SqlState;
 
 use crate::{
-    backend::{
-        Failure, Sent,
-        common::sql::{self, Class},
-    },
+    backend::{Failure, Sent, common::text::one_line},
     error::ErrorKind,
 };
 
-/// What a failed statement calls for.
+/// A failed request.
+#[derive(Clone, Debug)]
+pub(super) struct Error {
+    pub(super) failure: Failure,
+    pub(super) remedy: Remedy,
+    pub(super) code: Option<SqlState>,
+}
+
+/// What a failed transaction calls for. Unless it is `Reconnect`, the connection still works.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Remedy {
+    /// Running it again: it was rolled back in favour of another.
+    Retry,
+    /// Running each of its statements alone: one may be at fault.
+    Isolate,
+    /// Nothing: each statement alone would fail too.
+    None,
+    /// Checking the table and advancing the sequence: one of them, or the server, has changed.
+    Prepare,
     /// Another connection, perhaps to another server behind the same name.
     Reconnect,
-    /// Nothing: the transaction was rolled back, and the connection works.
-    None,
 }
 
-/// The failure behind an error of a request that was `sent` or not, and what to do about it.
-pub(super) fn from(error: Error, sent: Sent) -> (Failure, Remedy) {
-    let remedy = error
-        .as_database_error()
-        .map_or(Remedy::Reconnect, |it| judge(it).1);
-    (sql::failure(error, sent, classify), remedy)
-}
-
-pub(super) fn classify(error: &dyn DatabaseError) -> Class {
-    judge(error).0
-}
-
-fn judge(error: &dyn DatabaseError) -> (Class, Remedy) {
-    use ErrorKind::{Denied, Invalid, Unavailable};
-    let code = error.code().unwrap_or_default();
-    match (code.get(..2).unwrap_or_default(), &*code) {
-        // Serialization failure, deadlock.
-        (_, "40001" | "40P01") => (Class::Conflict, Remedy::None),
-        // Read-only, idle timeouts, out of connections, starting or stopping.
-        (_, "25006" | "25P03" | "57P05" | "53300" | "57P03") => {
-            (Class::Refused(Unavailable), Remedy::Reconnect)
+impl Error {
+    /// For a request that was `sent` or not.
+    pub(super) fn new(error: tokio_postgres::Error, sent: Sent) -> Self {
+        let code = error.code().cloned();
+        let (failure, remedy) = match error.as_db_error() {
+            Some(cause) => from_server(cause.code().code(), &one_line(cause.message()), sent),
+            None => (from_driver(&error, sent), Remedy::Reconnect),
+        };
+        Self {
+            failure: failure.with_source(error),
+            remedy,
+            code,
         }
-        // A limit such as a full NOTIFY queue, lock timeout, statement timeout.
-        (_, "54000" | "55P03" | "57014") => (Class::Refused(Unavailable), Remedy::None),
-        ("28", _) | (_, "42501") => (Class::Refused(Denied), Remedy::None),
-        // Unsupported; a bad value; a constraint; no such database, schema or table; too complex.
-        ("0A" | "21" | "22" | "23" | "3D" | "3F" | "42" | "54", _) => {
-            (Class::Refused(Invalid), Remedy::None)
-        }
-        // Shutdowns, a full disk and a pooler's errors can also interrupt a commit.
-        _ => (Class::Unknown, Remedy::Reconnect),
     }
+
+    /// A failure that the client has found itself.
+    pub(super) const fn calling_for(remedy: Remedy, failure: Failure) -> Self {
+        Self {
+            failure,
+            remedy,
+            code: None,
+        }
+    }
+
+    /// Whether its SQLSTATE is one of these.
+    pub(super) fn is_any(&self, codes: &[&str]) -> bool {
+        (self.code.as_ref()).is_some_and(|it| codes.contains(&it.code()))
+    }
+
+    /// Whether a system function or view is missing, disabled or not permitted.
+    pub(super) fn is_unsupported(&self) -> bool {
+        self.is_any(&["0A000", "42501", "42883", "55000"])
+    }
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        Self::calling_for(Remedy::Reconnect, failure)
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        error.failure
+    }
+}
+
+fn from_server(code: &str, message: &str, sent: Sent) -> (Failure, Remedy) {
+    use ErrorKind::{Denied, Invalid, Unavailable};
+    let (kind, remedy) = match (code.get(..2).unwrap_or_default(), code) {
+        // Serialization failure, deadlock.
+        (_, "40001" | "40P01") => (Unavailable, Remedy::Retry),
+        // Read-only, idle timeouts, out of connections, starting or stopping.
+        (_, "25006" | "25P03" | "57P05" | "53300" | "57P03") => (Unavailable, Remedy::Reconnect),
+        (_, "55P03") => return (locked(message), Remedy::Isolate),
+        // A limit such as a full NOTIFY queue, statement timeout.
+        (_, "54000" | "57014") => (Unavailable, Remedy::Isolate),
+        ("28", _) | (_, "42501") => (Denied, Remedy::Isolate),
+        // No such schema or table.
+        (_, "3F000" | "42P01") => (Invalid, Remedy::Prepare),
+        // Unsupported; a bad value; a constraint; no such database or column; too complex.
+        ("0A" | "21" | "22" | "23" | "3D" | "42" | "54", _) => (Invalid, Remedy::Isolate),
+        // Shutdowns, a full disk and a pooler's errors can also interrupt a commit.
+        _ => return (Failure::new(Unavailable, sent, message), Remedy::Reconnect),
+    };
+    (Failure::new(kind, Sent::No, message), remedy)
+}
+
+/// The driver tells its kinds of errors apart only by their text.
+fn from_driver(error: &tokio_postgres::Error, sent: Sent) -> Failure {
+    let summary = error.to_string();
+    let cause = (error.source()).map_or(summary.clone(), |it| one_line(&it.to_string()));
+    if cause.contains("channel binding") {
+        let message = "channel_binding=require, but the server did not use channel binding";
+        let hint = "it needs TLS and a scram-sha-256 login; or use sslmode=verify-full instead";
+        return Failure::new(ErrorKind::Denied, Sent::No, message).with_hint(hint);
+    }
+    match &*summary {
+        "authentication error" => Failure::new(
+            ErrorKind::Denied,
+            Sent::No,
+            format!("cannot log in: {cause}"),
+        )
+        .with_hint("log in with a password or a client certificate"),
+        "error encoding message to server" => Failure::invalid(cause),
+        "unexpected message from server" | "error parsing response from server" => {
+            Failure::new(ErrorKind::Protocol, sent, summary)
+        }
+        _ => Failure::new(ErrorKind::Unavailable, sent, cause),
+    }
+}
+
+fn locked(cause: &str) -> Failure {
+    Failure::unavailable(format!("another session locks the lock table ({cause})")).with_hint(
+        "find it in pg_locks; keep the table out of LOCK TABLE, VACUUM FULL and long transactions",
+    )
+}
+
+pub(super) fn timed_out(sent: Sent) -> Failure {
+    Failure::new(ErrorKind::Unavailable, sent, "timed out")
+}
+
+pub(super) fn closed(sent: Sent) -> Failure {
+    Failure::new(ErrorKind::Unavailable, sent, "the connection was closed")
+}
+
+pub(super) fn read_only() -> Failure {
+    Failure::unavailable("the server is a standby or read-only")
+        .with_hint("connect to the primary, with default_transaction_read_only off")
+}
+
+/// The server reports success, but a failover could lose the commit.
+pub(super) fn unconfirmed() -> Failure {
+    Failure::no_answer("the commit's wait for the synchronous standby was cancelled")
+        .with_hint("check the standby in pg_stat_replication")
 }

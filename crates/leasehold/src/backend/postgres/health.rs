@@ -1,12 +1,7 @@
 //! Server settings that can cost a lock.
 
-use sqlx::{FromRow, postgres::PgRow};
-
-use crate::backend::{
-    Failure,
-    common::sql,
-    health::{Check, Finding},
-};
+use super::connection::Row;
+use crate::backend::health::{Check, Finding};
 
 const COMMITS: Check = Check::new(
     "commits",
@@ -15,8 +10,18 @@ const COMMITS: Check = Check::new(
 );
 const STANDBYS: Check = Check::new(
     "standbys",
-    "a failover to an asynchronous standby can lose committed locks, which allows two holders",
-    "list the standby in synchronous_standby_names",
+    "a failover to a standby that commits do not wait for can lose locks, which allows two holders",
+    "make synchronous_standby_names wait for every standby that can be promoted",
+);
+const QUORUM: Check = Check::new(
+    "quorum",
+    "no lock is granted or renewed while commits wait for a synchronous standby",
+    "start the standby, or remove it from synchronous_standby_names",
+);
+const TOKENS: Check = Check::new(
+    "tokens",
+    "after a failover that loses commits, fencing tokens rise only if the new server's clock is right",
+    "permit pg_control_system, pg_current_wal_lsn and pg_walfile_name, if the server has them",
 );
 const VERSION: Check = Check::new(
     "version",
@@ -24,26 +29,30 @@ const VERSION: Check = Check::new(
     "upgrade the server",
 );
 
-/// The columns that [`read`] reads. Every write sets `synchronous_commit` for itself.
-pub(super) const COLUMNS: &str = "current_setting('server_version'), \
-    current_setting('fsync')::bool, (SELECT count(*) FROM pg_stat_replication), \
-    current_setting('synchronous_standby_names') <> ''";
+/// The query for [`read`]: a row for each standby, and at least one. Every write sets
+/// `synchronous_commit` for itself. Only privileged roles see `sync_state`, so names are compared.
+pub(super) fn query(tag: i64) -> String {
+    format!(
+        "SELECT {tag}, current_setting('server_version'), current_setting('fsync')::bool, \
+         current_setting('synchronous_standby_names'), pid IS NOT NULL, it.application_name, \
+         datid IS NULL FROM (SELECT) AS server \
+         LEFT JOIN (pg_stat_replication AS it JOIN pg_stat_activity USING (pid)) ON true"
+    )
+}
 
-/// Judges a row of a tag and the [`COLUMNS`].
-pub(super) fn read(row: &PgRow) -> Result<Vec<Finding>, Failure> {
-    let (_, version, fsync, standbys, are_awaited): (i64, &str, bool, i64, bool) =
-        FromRow::from_row(row).map_err(sql::malformed)?;
-    let standbys = match (standbys, are_awaited) {
-        (0, false) => STANDBYS.good("none"),
-        (0, true) => STANDBYS.unknown("none connected, but commits wait for a synchronous one"),
-        (count, true) => STANDBYS.good(format!("{count}, with synchronous replication")),
-        (count, false) => STANDBYS.risk(format!("{count}, all asynchronous")),
+/// Judges the rows of [`query`].
+pub(super) fn read(rows: &[Row]) -> Vec<Finding> {
+    let Some(server) = rows.first() else {
+        return Vec::new();
     };
-    Ok(vec![
-        VERSION.good(format!("PostgreSQL {version}")),
-        commits(fsync),
-        standbys,
-    ])
+    let connected = rows.iter().filter(|row| row.is(4));
+    let connected: Vec<_> = connected.map(|row| (row.text(5), row.is(6))).collect();
+    let mut findings = vec![
+        VERSION.good(format!("PostgreSQL {}", server.text(1))),
+        commits(server.is(2)),
+    ];
+    findings.extend(standbys(server.text(3), &connected));
+    findings
 }
 
 /// Whether commits survive a crash.
@@ -52,5 +61,83 @@ pub(super) fn commits(fsync: bool) -> Finding {
         COMMITS.good("fsync is on, and locks are committed synchronously")
     } else {
         COMMITS.danger("fsync is off")
+    }
+}
+
+/// For a server on which a failover causes no jump of the token sequence.
+pub(super) fn hidden_timeline() -> Finding {
+    TOKENS.unknown("the server does not show its timeline")
+}
+
+/// Judges the `connected` receivers: each has a name, and is a physical standby or a logical one.
+fn standbys(setting: &str, connected: &[(&str, bool)]) -> Vec<Finding> {
+    let (needed, names) = awaited(setting);
+    let is_listed =
+        |name: &str| (names.iter()).any(|it| it == "*" || it.eq_ignore_ascii_case(name));
+    let listed = connected.iter().filter(|it| is_listed(it.0)).count();
+    let physical = connected.iter().filter(|it| it.1);
+    let count = physical.clone().count();
+    // With more candidates than it needs, a commit may wait for other ones.
+    let certain = physical.filter(|it| is_listed(it.0) && listed <= needed);
+    let mut findings = vec![match (count, count - certain.count()) {
+        (0, _) => STANDBYS.good("none"),
+        (_, 0) => STANDBYS.good(format!("{count}, with synchronous replication")),
+        _ if listed == 0 => STANDBYS.risk(format!("{count}, all asynchronous")),
+        _ if listed > needed => STANDBYS.risk(format!("{count}, and commits wait for {needed}")),
+        (_, behind) => STANDBYS.risk(format!("{count}, of which {behind} asynchronous")),
+    }];
+    if listed < needed {
+        let seen = format!("{listed} of {needed} synchronous standbys connected");
+        findings.push(QUORUM.danger(seen));
+    }
+    findings
+}
+
+/// How many standbys a commit waits for, and among which. The setting is `[FIRST | ANY] n (names)`
+/// or only `names`.
+fn awaited(setting: &str) -> (usize, Vec<String>) {
+    let counted = setting.split_once('(').and_then(|(head, list)| {
+        let digits = head.trim_matches(|c: char| c.is_ascii_alphabetic() || c.is_whitespace());
+        Some((digits.parse().ok()?, list.trim_end().strip_suffix(')')?))
+    });
+    let (needed, list) = counted.unwrap_or((usize::from(!setting.is_empty()), setting));
+    let mut is_quoted = false;
+    let names = list.split(|c| {
+        is_quoted ^= c == '"';
+        c == ',' && !is_quoted
+    });
+    let names = names.map(|it| it.trim().trim_matches('"').replace("\"\"", "\""));
+    (needed, names.filter(|it| !it.is_empty()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::health::Verdict::{Danger, Good, Risk};
+
+    #[test]
+    fn a_standby_is_safe_only_if_every_commit_waits_for_it() {
+        let (a, b, logical) = (("a", true), ("b", true), ("cdc", false));
+        for (setting, connected, expected) in [
+            ("", &[][..], &[Good][..]),
+            ("", &[logical], &[Good]),
+            ("", &[a], &[Risk]),
+            ("", &[("", true)], &[Risk]),
+            ("A", &[a, logical], &[Good]),
+            ("a", &[a, b], &[Risk]),
+            ("a", &[b], &[Risk, Danger]),
+            ("a", &[], &[Good, Danger]),
+            ("*", &[a], &[Good]),
+            ("*", &[a, b], &[Risk]),
+            ("a, b", &[a, b], &[Risk]),
+            ("ANY 1 (a, b)", &[a, b], &[Risk]),
+            ("FIRST 2(a,\"b\")", &[a, b], &[Good]),
+            ("2 (a, b)", &[a], &[Good, Danger]),
+            ("\"x (1), y\"", &[("x (1), y", true)], &[Good]),
+        ] {
+            let findings = standbys(setting, connected);
+            let verdicts: Vec<_> = findings.iter().map(|it| it.verdict).collect();
+            assert_eq!(verdicts, expected, "{setting} {connected:?}");
+        }
     }
 }

@@ -5,10 +5,11 @@
 //! connection notifies this one. What a pool swallows arrives at best by chance, beside the answer
 //! to a statement; what comes while none is under way has come by right.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use leasehold_core::Instant;
-use sqlx::{AssertSqlSafe, ConnectOptions, Connection, postgres::PgConnectOptions};
+
+use super::{config::Config, connection::Connection, failure::Error};
 
 /// What is known of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,11 +48,11 @@ impl Hearing {
     }
 
     /// The instant has come: what is known now, `channel` being one on which this process listens.
-    pub(super) fn go_on(self, options: &PgConnectOptions, channel: &str, now: Instant) -> Self {
+    pub(super) fn go_on(self, config: &Arc<Config>, server: usize, channel: &str) -> Self {
         match self {
             Self::Unsure(_) => {
-                tokio::spawn(notify(options.clone(), channel.to_owned()));
-                Self::Asked(now.after(PROBE_TIMEOUT))
+                tokio::spawn(notify(Arc::clone(config), server, channel.to_owned()));
+                Self::Asked(config.clock.now().after(PROBE_TIMEOUT))
             }
             Self::Asked(_) => Self::Deaf,
             other => other,
@@ -60,14 +61,11 @@ impl Hearing {
 }
 
 /// Where this fails, all stays as if nothing had arrived.
-async fn notify(mut options: PgConnectOptions, channel: String) -> Result<(), sqlx::Error> {
-    super::dial::reach(&mut options).await?;
-    let mut connection = options.connect().await?;
+async fn notify(config: Arc<Config>, server: usize, channel: String) -> Result<(), Error> {
+    let mut connection = Connection::open(&config, server, 0).await?;
+    let statement = format!("SELECT pg_sleep(random() / 10), pg_notify('{channel}', '')");
     for _ in 0..PROBES {
-        let statement = format!("SELECT pg_sleep(random() / 10), pg_notify('{channel}', '')");
-        sqlx::raw_sql(AssertSqlSafe(statement))
-            .execute(&mut connection)
-            .await?;
+        connection.query(&statement).await?;
     }
-    connection.close().await
+    Ok(())
 }

@@ -1,13 +1,17 @@
 #![doc = include_str!("README.md")]
 
+use std::sync::Arc;
+
 use tokio::sync::mpsc;
 
 pub use self::{config::Config, table::Table};
-use crate::backend::{Failure, register::RegisterStore};
+use crate::backend::{Failure, common::warnings, register::RegisterStore};
 
+mod backlog;
 mod batch;
 mod config;
-mod dial;
+mod connection;
+mod executor;
 mod failure;
 mod health;
 mod hearing;
@@ -32,9 +36,12 @@ impl Postgres {
     /// Safe: the connection is closed. The table may have been made.
     pub async fn connect(config: Config) -> Result<Self, Failure> {
         let (orders, received) = mpsc::unbounded_channel();
-        let (schema, settings) = (config.schema.clone(), config.settings());
-        let session = session::Session::open(config, received).await?;
-        let table = Table::new(schema, orders, session.floor());
+        let (settings, config) = (config.settings(), Arc::new(config));
+        for finding in &config.server(0).security.findings {
+            warnings::log_once(finding.to_string());
+        }
+        let session = session::Session::open(Arc::clone(&config), received).await?;
+        let table = Table::new(config, orders, session.bounds());
         tokio::spawn(session.run());
         Ok(Self::new(table, settings))
     }

@@ -1,20 +1,53 @@
 //! Creates the table, and checks the definition of an existing one.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 
-use sqlx::{
-    AssertSqlSafe, FromRow, Row,
-    postgres::{PgConnectOptions, PgListener, PgRow},
+use super::{
+    config::Config,
+    connection::{Connection, Row, last},
+    failure::{self, Error, Remedy},
+    health,
+    sequence::NOW,
 };
-
-use super::{config::Config, failure, health, sequence::NOW};
 use crate::{
     backend::{
         Failure, Finding, Sent,
-        common::sql::{self, Defect, Severity},
+        common::{
+            sql::{self, Defect, Severity},
+            text::one_line,
+        },
+        health::Check,
     },
     error::ErrorKind,
 };
+
+const SCHEMA: Check = Check::new(
+    "schema",
+    "clients that use different lock tables do not exclude each other",
+    "give all clients the same ?schema= (Prisma's URLs have schema=public), and drop the table \
+     that is left over; separate applications with ?prefix=",
+);
+
+/// What a client learns about a server when it checks the table.
+pub(super) struct Prepared {
+    /// The server itself answers. What else does may be a pooler that swallows notifications.
+    pub(super) is_direct: bool,
+    /// Both ends of the server's TCP connection are those of the client's, so no pooler can pass
+    /// the session on.
+    pub(super) is_exclusive: bool,
+    /// `synchronous_standby_names` is set.
+    pub(super) awaits_standbys: bool,
+    /// The `synchronous_commit` for grants.
+    pub(super) durability: &'static str,
+    pub(super) privileges: Privileges,
+}
+
+/// What the user may do beyond reading the table and drawing numbers.
+#[derive(Clone, Copy)]
+pub(super) struct Privileges {
+    pub(super) writes_table: bool,
+    pub(super) sets_sequence: bool,
+}
 
 /// Something that must be true of the table. `{schema}`, `{user}` and `{now}` are placeholders.
 struct Rule {
@@ -85,11 +118,18 @@ const RULES: [Rule; 8] = [
     },
 ];
 
-/// The query for [`examine`]: `tag`, the user, and whether each rule holds. No table, no row.
+/// The query for [`examine`]: `tag`, the user, the [`Privileges`], other schemas with a lock table,
+/// and whether each rule holds. No table, no row.
 pub(super) fn definition(schema: &str, tag: i64) -> String {
     let rules = RULES.map(|it| format!("({}) IS TRUE", it.holds)).join(", ");
     format!(
-        "SELECT {tag}::int8, quote_ident(current_user), {rules} FROM pg_class AS locks \
+        "SELECT {tag}::int8, quote_ident(current_user), \
+         has_table_privilege(locks.oid, 'INSERT') AND has_table_privilege(locks.oid, 'UPDATE'), \
+         has_sequence_privilege(seqrelid, 'UPDATE'), \
+         (SELECT string_agg(it.relnamespace::regnamespace::text, ', ') FROM pg_class AS it \
+         JOIN pg_class AS numbers USING (relnamespace) WHERE it.relname = 'locks' \
+         AND numbers.relname = 'numbers' AND numbers.relkind = 'S' AND it.oid <> locks.oid), \
+         {rules} FROM pg_class AS locks \
          LEFT JOIN pg_attribute AS name ON attrelid = locks.oid AND attname = 'name' \
          LEFT JOIN pg_sequence ON seqrelid = to_regclass('{schema}.numbers'), \
          LATERAL (SELECT jsonb_object_agg(attname, format_type(atttypid, NULL)) AS types \
@@ -99,19 +139,16 @@ pub(super) fn definition(schema: &str, tag: i64) -> String {
 }
 
 /// Reports how the table differs from `schema.sql`. Fails if it cannot work.
-pub(super) fn examine(schema: &str, definition: &PgRow) -> Result<Vec<Finding>, Failure> {
-    let user = definition.try_get(1).map_err(sql::malformed)?;
+pub(super) fn examine(schema: &str, definition: &Row) -> Result<Vec<Finding>, Failure> {
+    let user = definition.text(1);
     let fill = |text: &str| {
         text.replace("{schema}", schema)
             .replace("{now}", NOW)
             .replace("{user}", user)
     };
     let mut defects = Vec::new();
-    for (column, rule) in (2_usize..).zip(RULES) {
-        if !definition
-            .try_get::<bool, _>(column)
-            .map_err(sql::malformed)?
-        {
+    for (column, rule) in (5..).zip(RULES) {
+        if !definition.is(column) {
             defects.push(Defect {
                 severity: rule.severity,
                 problem: fill(rule.problem),
@@ -119,79 +156,117 @@ pub(super) fn examine(schema: &str, definition: &PgRow) -> Result<Vec<Finding>, 
             });
         }
     }
-    sql::table_findings(defects)
+    let mut findings = sql::table_findings(defects)?;
+    let others = one_line(definition.text(4));
+    if !others.is_empty() {
+        let seen = format!("this client uses {schema}.locks, and {others} has a lock table too");
+        findings.push(SCHEMA.risk(seen));
+    }
+    Ok(findings)
 }
 
-/// Makes the table if it is missing, and checks the server. Answers where that one listens; without
-/// an address where it was reached over a socket in the file system.
+/// Checks the server and the table. A missing one is created, in a transaction that starts with
+/// `begin`.
 pub(super) async fn prepare(
-    connection: &mut PgListener,
+    connection: &mut Connection,
     config: &Config,
-    options: &PgConnectOptions,
-) -> Result<SocketAddr, Failure> {
+    begin: &str,
+) -> Result<Prepared, Error> {
     let schema = &config.schema;
     let look = format!(
-        "SELECT current_setting('transaction_read_only')::bool, current_setting('fsync')::bool, \
-         to_regnamespace('{schema}') IS NOT NULL, coalesce(host(inet_server_addr()), ''), \
-         coalesce(inet_server_port(), current_setting('port')::int), {NOW}; {}",
+        "{}; SELECT current_setting('transaction_read_only')::bool, \
+         current_setting('fsync')::bool, to_regnamespace('{schema}') IS NOT NULL, {NOW}, \
+         host(inet_server_addr()), coalesce(inet_server_port(), current_setting('port')::int), \
+         current_setting('synchronous_standby_names') <> '', current_setting('synchronous_commit'), \
+         host(inet_client_addr()), inet_client_port()",
         definition(schema, 0)
     );
     let mut refusal = Failure::unavailable(format!("the table {schema}.locks keeps disappearing"));
     // Of several that make it at the same time, one does, and the others see it then.
     for _ in 0..3 {
-        let rows = fetch(connection, look.clone()).await?;
-        let server = rows.first().ok_or(sqlx::Error::RowNotFound);
-        let (is_read_only, fsync, has_schema, ip, port, now): (bool, bool, bool, &str, i32, i64) =
-            server.and_then(FromRow::from_row).map_err(sql::malformed)?;
-        if is_read_only {
-            return Err(Failure::unavailable("the server is a standby or read-only")
-                .with_hint("connect to the primary, with default_transaction_read_only off"));
+        let rows = connection.query(&look).await?;
+        let server = last(&rows)?;
+        if server.is(0) {
+            return Err(failure::read_only().into());
         }
-        if let Some(definition) = rows.get(1) {
-            health::commits(fsync).log(config);
-            examine(schema, definition)?
-                .iter()
-                .for_each(|it| it.log(config));
-            let ip = ip.parse().unwrap_or(Ipv4Addr::UNSPECIFIED.into());
-            return Ok(SocketAddr::new(ip, port.try_into().unwrap_or(0)));
+        if let [definition, _] = &rows[..] {
+            health::commits(server.is(1)).log(config);
+            for finding in examine(schema, definition)? {
+                finding.log(config);
+            }
+            return Ok(prepared(connection, definition, server));
         }
         // `IF NOT EXISTS` would need the permission to create schemas.
-        let first = if has_schema {
-            ""
-        } else {
-            "CREATE SCHEMA {schema};\n\n"
+        let first = match server.is(2) {
+            true => "",
+            false => "CREATE SCHEMA {schema};\n\n",
         };
         let create = [first, include_str!("schema.sql")].concat();
         let create = create
             .replace("{schema}", schema)
-            .replace("{start}", &now.to_string());
-        if let Err(failure) = fetch(connection, create.clone()).await {
-            refusal = not_created(&failure, schema, options.get_username(), &create);
+            .replace("{start}", &server.number::<i64>(3)?.to_string());
+        match connection.query(&format!("{begin}{create}")).await {
+            Err(error) if error.remedy == Remedy::Reconnect || error.is_any(&["55P03"]) => {
+                return Err(error);
+            }
+            Err(error) => refusal = not_created(&error.failure, config, &create),
+            Ok(_) => {}
         }
     }
-    Err(refusal)
+    Err(refusal.into())
 }
 
-async fn fetch(connection: &mut PgListener, sql: String) -> Result<Vec<PgRow>, Failure> {
-    let rows = sqlx::raw_sql(AssertSqlSafe(sql))
-        .fetch_all(connection)
-        .await;
-    rows.map_err(|error| failure::from(error, Sent::No).0)
+fn prepared(connection: &Connection, definition: &Row, server: &Row) -> Prepared {
+    let address = |at: usize| {
+        let (ip, port) = (server.text(at).parse().ok()?, server.number(at + 1).ok()?);
+        Some(SocketAddr::new(ip, port))
+    };
+    let is_direct = match connection.ends {
+        Some([_, remote]) => address(4) == Some(remote),
+        // Over a Unix socket only the port tells them apart.
+        None => server.number(5).ok() == Some(connection.port),
+    };
+    Prepared {
+        is_direct,
+        is_exclusive: is_direct && (connection.ends).is_some_and(|it| address(8) == Some(it[0])),
+        awaits_standbys: server.is(6),
+        durability: match server.text(7) {
+            "remote_apply" => "remote_apply",
+            _ => "on",
+        },
+        privileges: Privileges {
+            writes_table: definition.is(2),
+            sets_sequence: definition.is(3),
+        },
+    }
 }
 
-fn not_created(cause: &Failure, schema: &str, user: &str, create: &str) -> Failure {
-    let message = format!("cannot create the table {schema}.locks: {cause}");
+/// Adds the statements that grant access to an error about a missing privilege.
+pub(super) fn explain(mut error: Error, config: &Config) -> Error {
+    if error.is_any(&["42501"]) {
+        error.failure = error.failure.with_hint(ask_administrator(config, ""));
+    }
+    error
+}
+
+fn not_created(cause: &Failure, config: &Config, create: &str) -> Failure {
+    let message = format!("cannot create the table {}.locks: {cause}", config.schema);
     let failure = Failure::new(cause.kind(), Sent::No, message);
-    let user = format!("\"{}\"", user.replace('"', "\"\""));
     match cause.kind() {
-        ErrorKind::Denied => failure.with_hint(format!(
-            "ask an administrator to run this once:\n{create}\n\
-             GRANT USAGE ON SCHEMA {schema} TO {user};\n\
-             GRANT USAGE, UPDATE ON {schema}.numbers TO {user};\n\
-             GRANT SELECT, INSERT, UPDATE, DELETE ON {schema}.locks TO {user};\n\
-             GRANT SELECT ON {schema}.who TO {user};"
-        )),
+        ErrorKind::Denied => failure.with_hint(ask_administrator(config, &format!("{create}\n"))),
         ErrorKind::Invalid => failure.with_hint("choose another schema with ?schema=NAME"),
         _ => failure,
     }
+}
+
+fn ask_administrator(config: &Config, first: &str) -> String {
+    let schema = &config.schema;
+    let user = format!("\"{}\"", config.server(0).user.replace('"', "\"\""));
+    format!(
+        "ask an administrator to run this once:\n{first}\
+         GRANT USAGE ON SCHEMA {schema} TO {user};\n\
+         GRANT USAGE, UPDATE ON {schema}.numbers TO {user};\n\
+         GRANT SELECT, INSERT, UPDATE, DELETE ON {schema}.locks TO {user};\n\
+         GRANT SELECT ON {schema}.who TO {user};"
+    )
 }

@@ -1,46 +1,219 @@
 //! Keeps fencing tokens rising when the server has lost commits.
 //!
-//! Tokens come from the sequence `numbers`, which a failover or a restore sets back. So a client
-//! advances it to the server's clock, in microseconds, before it uses a server. Between those
-//! moments the sequence falls behind the clock unless 15 625 numbers are drawn per second, so the
-//! clock is above every token that was lost.
+//! Tokens come from the sequence `numbers`, which a failover or a restore sets back. Two rules put
+//! it above every lost token again, before a client uses the server:
+//!
+//! - The sequence is advanced to the server's clock, in microseconds. In between it falls behind,
+//!   so the clock bounds the tokens that were lost.
+//! - The row [`EPOCH`] records which server and sequence were last in use. If they differ, or the
+//!   sequence has gone back, it jumps by [`GAP`], which covers clock skew. The new value is the
+//!   *base*: no token at or below it is handed out again, not even that of a restored shared lock.
 
-use std::fmt::Display;
+use std::{
+    fmt::Display,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicI64, Ordering::Relaxed},
+    },
+};
+
+use leasehold_core::{Counter, Instant};
+
+use super::{
+    batch::literal,
+    config::Config,
+    connection::{Connection, Row, last},
+    failure::Error,
+    schema::Privileges,
+};
+use crate::backend::Failure;
 
 /// The server's clock in microseconds since 1970.
-pub(super) const NOW: &str = "(extract(epoch FROM clock_timestamp()) * 1000000)::int8";
+pub(super) const NOW: &str = "(date_part('epoch', clock_timestamp()) * 1000000)::int8";
 
-/// Identifies the server. It changes when a pooler fails over without closing our connection.
-pub(super) const SERVER: &str = "(extract(epoch FROM pg_postmaster_start_time()) * 1000000)::int8";
+/// The reserved row: `version` is the base, `written` the time of its jump, `entry` the identity.
+pub(super) const EPOCH: &str = "~epoch";
 
-/// Converts between the stored `version` of a row and the one that a client sees, either way.
-///
-/// The client's depends on the server, so a compare-and-swap fails on any other. Its fencing token
-/// was chosen before the failover, and a lost commit may have used it.
-pub(super) fn salted(version: impl Display) -> String {
-    format!("({version} # hashint8extended({SERVER}, 0))")
-}
+pub(super) const GAP: i64 = Counter::RESTART_GAP.cast_signed();
 
 /// The first key of the advisory lock, "leas" in ASCII. The second is the sequence's OID.
 const LOCK_CLASS: i32 = 0x6c65_6173;
 
-/// Statements that advance the sequence. Their last row has [`SERVER`] and a fresh number.
-///
-/// `setval` could undo concurrent draws, so clients take turns, and use it only for a gap of more
-/// than a second. A smaller gap is closed by drawing.
-///
-/// At least 1000 numbers are skipped if the clock is over 250 ms behind, `setval` is not permitted,
-/// or the server is not the `previous` one (zero for none). Doing so on every connection would push
-/// the sequence ahead of the clock.
-pub(super) fn catch_up(schema: &str, previous: i64) -> String {
-    let numbers = format!("'{schema}.numbers'");
+/// Changes with a promotion, a point-in-time recovery, and a move to another cluster.
+const TIMELINE: &str = "(SELECT system_identifier FROM pg_control_system()) || '/' \
+    || left(pg_walfile_name(pg_current_wal_lsn()), 8)";
+
+/// Changes with a restart, a failover behind a pooler, and a restore that recreates the sequence.
+pub(super) fn salt(schema: &str) -> String {
     format!(
-        "SELECT pg_advisory_xact_lock({LOCK_CLASS}, {numbers}::regclass::oid::int4); \
-         SELECT setval({numbers}, {NOW}) WHERE has_sequence_privilege({numbers}, 'UPDATE') \
-         AND {NOW} - nextval({numbers}) > 1000000; \
-         SELECT count(nextval({numbers})) FROM (SELECT {NOW} - nextval({numbers}) AS gap) AS it, \
-         generate_series(1, CASE WHEN gap NOT BETWEEN -250000 AND 5000000 THEN 1000 \
-         WHEN {previous} IN (0, {SERVER}) THEN gap / 64 ELSE greatest(gap / 64, 1000) END); \
-         SELECT {SERVER}, nextval({numbers})"
+        "hashfloat8extended(date_part('epoch', pg_postmaster_start_time()), \
+         '{schema}.numbers'::regclass::int8)"
     )
+}
+
+/// Converts between the stored `version` of a row and the one that a client sees, either way.
+///
+/// The client's depends on the [`salt`], so a compare-and-swap fails on any other server. Its
+/// fencing token was chosen before the failover, and a lost commit may have used it.
+pub(super) fn salted(schema: &str, version: impl Display) -> String {
+    format!("({version} # {})", salt(schema))
+}
+
+/// The query for [`Sequence::observe`].
+pub(super) fn status(schema: &str) -> String {
+    let last = format!("coalesce(pg_sequence_last_value('{schema}.numbers'), 0)");
+    format!("SELECT {NOW}, {}, {last}", salt(schema))
+}
+
+/// What the session tells the table.
+#[derive(Debug, Default)]
+pub(super) struct Bounds {
+    /// The sequence's value at the last read.
+    pub(super) floor: AtomicI64,
+    pub(super) base: AtomicI64,
+    /// The server does not show its timeline, so a failover causes no jump.
+    pub(super) lacks_timeline: AtomicBool,
+}
+
+/// What a session knows of the server that it has caught up on.
+#[derive(Debug, Default)]
+pub(super) struct Sequence {
+    pub(super) bounds: Arc<Bounds>,
+    pub(super) salt: i64,
+    identity: Option<String>,
+    /// The server's clock, and the client's a little later.
+    clocks: Option<(i64, Instant)>,
+}
+
+impl Sequence {
+    pub(super) fn floor(&self) -> i64 {
+        self.bounds.floor.load(Relaxed)
+    }
+
+    /// A time that the server's clock has reached by the client's `instant`, allowing 1 % of drift.
+    pub(super) fn server_time(&self, instant: Instant) -> i64 {
+        self.clocks.map_or(0, |(server, local)| {
+            let elapsed = i64::try_from((instant - local).as_micros()).unwrap_or(0);
+            server.saturating_add(elapsed - elapsed / 100)
+        })
+    }
+
+    /// Takes in a row that begins with [`NOW`], and had arrived by `now`.
+    pub(super) fn observe_clock(&mut self, row: &Row, now: Instant) -> Result<(), Failure> {
+        self.clocks = Some((row.number(0)?, now));
+        Ok(())
+    }
+
+    /// Takes in the row of a granted claim, whose statement has made the checks of
+    /// [`observe`](Self::observe).
+    pub(super) fn observe_grant(&mut self, row: &Row, now: Instant) -> Result<(), Failure> {
+        let drawn = row.number::<i64>(2)? - 1;
+        self.bounds.floor.fetch_max(drawn, Relaxed);
+        self.clocks = Some((row.number(3)?, now));
+        Ok(())
+    }
+
+    /// Takes in the row of [`status`]. The reads of its transaction count only if this returns
+    /// `true`: the server is the same, and the sequence has neither gone back nor jumped.
+    pub(super) fn observe(&mut self, row: &Row, now: Instant) -> Result<bool, Failure> {
+        let (salt, value): (i64, i64) = (row.number(1)?, row.number(2)?);
+        let is_current = salt == self.salt && (0..GAP).contains(&(value - self.floor()));
+        if is_current {
+            self.bounds.floor.store(value, Relaxed);
+            self.observe_clock(row, now)?;
+        }
+        Ok(is_current)
+    }
+
+    /// Advances the sequence, in a transaction that starts with `begin`.
+    pub(super) async fn catch_up(
+        &mut self,
+        connection: &mut Connection,
+        config: &Config,
+        privileges: Privileges,
+        begin: &str,
+    ) -> Result<(), Error> {
+        let schema = &config.schema;
+        let sql = |timeline: &str| format!("{begin}{}", self.sql(schema, privileges, timeline));
+        let mut rows = connection.query(&sql(TIMELINE)).await;
+        let lacks_timeline = rows.as_ref().is_err_and(Error::is_unsupported);
+        if lacks_timeline {
+            let stored = in_epoch(schema, "split_part(entry, ' ', 1)");
+            rows = connection.query(&sql(&stored)).await;
+        }
+        let rows = rows?;
+        let row = last(&rows)?;
+        if rows.iter().any(|it| it.text(0) == "jumped") {
+            tracing::warn!(server = %config, "fencing tokens skip ahead after a failover or restore");
+        }
+        self.observe_clock(row, config.clock.now())?;
+        self.bounds.floor.store(row.number(2)?, Relaxed);
+        self.bounds.base.store(row.number(3).unwrap_or(0), Relaxed);
+        self.bounds.lacks_timeline.store(lacks_timeline, Relaxed);
+        (self.salt, self.identity) = (row.number(1)?, Some(row.text(4).into()));
+        Ok(())
+    }
+
+    /// `setval` could undo concurrent draws, so clients take turns, and use it only for a gap of
+    /// more than a second. A smaller gap is closed by drawing.
+    fn sql(&self, schema: &str, privileges: Privileges, timeline: &str) -> String {
+        let numbers = format!("'{schema}.numbers'");
+        let identity = format!("format('%s %s', {timeline}, {numbers}::regclass::oid)");
+        // After a jump this runs at half speed until the real clock overtakes it, so that elapsed
+        // time covers lost commits then too.
+        let slewed = "CASE WHEN version > 0 THEN \
+            version + (date_part('epoch', clock_timestamp() - written) * 500000)::int8 END";
+        let clock = format!("greatest({NOW}, {})", in_epoch(schema, slewed));
+        let mut sql =
+            format!("SELECT pg_advisory_xact_lock({LOCK_CLASS}, {numbers}::regclass::oid::int4); ");
+        if privileges.writes_table {
+            sql += &self.jump(schema, privileges, &identity, &clock);
+        }
+        if privileges.sets_sequence {
+            sql += &format!(
+                "SELECT setval({numbers}, {clock}) WHERE {clock} - nextval({numbers}) > 1000000; "
+            );
+        }
+        format!(
+            "{sql}SELECT count(nextval({numbers})) \
+             FROM (SELECT {clock} - nextval({numbers}) AS gap) AS it, \
+             generate_series(1, CASE WHEN gap > 5000000 THEN 1000 ELSE gap / 64 END); \
+             SELECT {NOW}, {}, nextval({numbers}), {}, {identity}",
+            salt(schema),
+            in_epoch(schema, "version"),
+        )
+    }
+
+    /// Creates the epoch row, and jumps if necessary.
+    fn jump(&self, schema: &str, privileges: Privileges, identity: &str, clock: &str) -> String {
+        let (draw, floor) = (format!("nextval('{schema}.numbers')"), self.floor());
+        let (base, entry) = match privileges.sets_sequence {
+            true => {
+                let highest = format!("greatest({draw}, {clock}, version, {floor})");
+                let base = format!("setval('{schema}.numbers', {highest} + {GAP})");
+                (base, identity.to_owned())
+            }
+            // The mark leaves the real jump to the next client that has the privilege.
+            false => (
+                format!("(SELECT max({draw}) FROM generate_series(1, 1000))"),
+                format!("{identity} || ' drawn'"),
+            ),
+        };
+        let first = self.identity.as_deref().map_or(identity.into(), literal);
+        format!(
+            "INSERT INTO {schema}.locks (name, version, written, entry) \
+             SELECT '{EPOCH}', 0, clock_timestamp(), {first} WHERE {} IS NULL \
+             ON CONFLICT DO NOTHING; \
+             UPDATE {schema}.locks SET version = {base}, written = clock_timestamp(), \
+             entry = {entry} WHERE name = '{EPOCH}' \
+             AND (entry NOT IN ({identity}, {entry}) OR {draw} <= greatest(version, {floor})) \
+             RETURNING 'jumped'; ",
+            in_epoch(schema, "true"),
+        )
+    }
+}
+
+/// An expression on the epoch row; `NULL` if there is none.
+fn in_epoch(schema: &str, expression: &str) -> String {
+    format!("(SELECT {expression} FROM {schema}.locks WHERE name = '{EPOCH}')")
 }

@@ -1,6 +1,7 @@
 //! The table as a register: one row for each name, none for those that are free.
 
 use std::{
+    panic::AssertUnwindSafe,
     sync::{
         Arc,
         atomic::{AtomicI64, Ordering},
@@ -8,21 +9,25 @@ use std::{
     time::Duration,
 };
 
-use sqlx::{FromRow, Row, postgres::PgRow};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
-    batch::{Operation, literal},
-    failure::classify,
+    batch::{self, Operation, literal},
+    config::Config,
+    connection::{Row, hosts},
+    executor::Statement,
+    failure::{self, Error, Remedy},
     health, schema,
-    sequence::salted,
-    session::{Order, Statement, channel},
+    sequence::{Bounds, EPOCH, salted},
+    session::{Order, channel},
 };
 use crate::backend::{
-    ClientId, Failure, Finding,
-    common::sql,
-    register::{Change, Found, Listener, Register, Written},
+    ClientId, Failure, Finding, Sent,
+    register::{Change, Claim, Claimed, Found, Listener, Register, Written},
 };
+
+/// How often a request is repeated after it was rolled back in favour of another.
+const RETRIES: u32 = 8;
 
 /// How many names a page has.
 const PAGE: usize = 256;
@@ -30,24 +35,23 @@ const PAGE: usize = 256;
 /// The rows of one schema, over one connection.
 #[derive(Debug)]
 pub struct Table {
-    schema: String,
+    config: AssertUnwindSafe<Arc<Config>>,
     orders: mpsc::UnboundedSender<Order>,
     tags: AtomicI64,
-    /// Above the fencing tokens of all commits that the server may have lost.
-    floor: Arc<AtomicI64>,
+    bounds: Arc<Bounds>,
 }
 
 impl Table {
     pub(super) const fn new(
-        schema: String,
+        config: Arc<Config>,
         orders: mpsc::UnboundedSender<Order>,
-        floor: Arc<AtomicI64>,
+        bounds: Arc<Bounds>,
     ) -> Self {
         Self {
-            schema,
+            config: AssertUnwindSafe(config),
             orders,
             tags: AtomicI64::new(0),
-            floor,
+            bounds,
         }
     }
 
@@ -56,7 +60,7 @@ impl Table {
         &self,
         writes: bool,
         operation: impl FnOnce(i64) -> Operation,
-    ) -> Result<Vec<PgRow>, Failure> {
+    ) -> Result<Vec<Row>, Error> {
         let tag = self.tags.fetch_add(1, Ordering::Relaxed);
         let (reply, answer) = oneshot::channel();
         let statement = Statement {
@@ -65,21 +69,36 @@ impl Table {
             writes,
             reply,
         };
-        let closed = || Failure::unavailable("the connection was closed");
         let sent = self.orders.send(Order::Execute(statement));
-        sent.map_err(|_| closed())?;
-        answer.await.unwrap_or_else(|_| Err(closed().maybe_sent()))
+        sent.map_err(|_| failure::closed(Sent::No))?;
+        let dropped = |_| Err(failure::closed(Sent::Maybe).into());
+        answer.await.unwrap_or_else(dropped)
     }
 
-    /// The same for an idempotent statement, which is retried after conflicts.
+    /// The same for what replaces no existing row, which is retried after conflicts.
     async fn fetch(
         &self,
-        text: impl Fn(i64) -> String + Send + Sync,
-    ) -> Result<Vec<PgRow>, Failure> {
-        sql::retrying(classify, || {
-            self.execute(false, |tag| Operation::Sql(text(tag)))
-        })
-        .await
+        operation: impl Fn(i64) -> Operation + Send + Sync,
+    ) -> Result<Vec<Row>, Failure> {
+        let mut retries = 0;
+        loop {
+            match self.execute(false, &operation).await {
+                Err(error) if error.remedy == Remedy::Retry && retries < RETRIES => retries += 1,
+                rows => return Ok(rows?),
+            }
+        }
+    }
+
+    /// The lock names that meet `condition`, up to a page.
+    async fn names(&self, condition: &str) -> Result<Vec<String>, Failure> {
+        let schema = &self.config.schema;
+        let rows = self.fetch(|tag| {
+            Operation::Sql(format!(
+                "SELECT {tag}::int8, name FROM {schema}.locks \
+                 WHERE name <> '{EPOCH}' AND {condition} LIMIT {PAGE}"
+            ))
+        });
+        Ok(rows.await?.iter().map(|row| row.text(1).into()).collect())
     }
 
     /// Reads the row of `key`; with `create`, after inserting an empty one if there is none.
@@ -88,16 +107,18 @@ impl Table {
             key: key.into(),
             create,
         };
-        let rows = sql::retrying(classify, || self.execute(false, read)).await?;
+        self.found(&self.fetch(read).await?)
+    }
+
+    fn found(&self, rows: &[Row]) -> Result<Option<Found<i64>>, Failure> {
         let Some(row) = rows.first() else {
             return Ok(None);
         };
-        let (_, version, text, age, floor): (i64, i64, String, i64, i64) =
-            FromRow::from_row(row).map_err(sql::malformed)?;
-        let floor = floor.max(self.floor.load(Ordering::Relaxed));
+        let (age, drawn): (i64, i64) = (row.number(3)?, row.number(4)?);
+        let floor = drawn.max(self.bounds.floor.load(Ordering::Relaxed));
         Ok(Some(Found {
-            version,
-            text,
+            version: row.number(1)?,
+            text: row.text(2).into(),
             // A clock that was set back gives less than nothing.
             age: Some(Duration::from_micros(age.try_into().unwrap_or(0))),
             floor: floor.try_into().unwrap_or(0),
@@ -107,9 +128,9 @@ impl Table {
     /// Replaces or removes one row, and notifies other processes. A locked row has almost certainly
     /// changed, so this waits for nobody.
     fn replace(&self, tag: i64, change: &Change<'_, i64>, seen: i64) -> String {
-        let Self { schema, .. } = self;
+        let schema = &self.config.schema;
         let news = news(change);
-        let (seen, version) = (salted(seen), salted("version"));
+        let (seen, version) = (salted(schema, seen), salted(schema, "version"));
         let same = format!(
             "name = (SELECT name FROM {schema}.locks WHERE name = {} AND version = {seen} \
              FOR UPDATE SKIP LOCKED)",
@@ -130,16 +151,16 @@ impl Table {
 
     /// Replaces all of several rows, or none.
     fn replace_all(&self, tag: i64, changes: &[(&Change<'_, i64>, i64)]) -> String {
-        let Self { schema, .. } = self;
+        let schema = &self.config.schema;
         let seen = changes
             .iter()
-            .map(|(it, seen)| format!("({}, {})", literal(it.key), salted(seen)));
+            .map(|(it, seen)| format!("({}, {})", literal(it.key), salted(schema, seen)));
         let new = changes
             .iter()
             .map(|(it, _)| format!("({}, {})", literal(it.key), literal(it.text)));
         let (seen, new) = (seen.collect::<Vec<_>>(), new.collect::<Vec<_>>());
         let news: String = changes.iter().map(|(it, _)| news(it)).collect();
-        let version = salted("it.version");
+        let version = salted(schema, "it.version");
         format!(
             "WITH same AS (SELECT name FROM {schema}.locks WHERE (name, version) IN ({}) \
              FOR UPDATE SKIP LOCKED) \
@@ -177,6 +198,26 @@ impl Register for Table {
         self.select(key, true).await
     }
 
+    fn can_claim(&self) -> bool {
+        true
+    }
+
+    async fn claim(&self, claim: Claim<'_>) -> Result<Claimed<i64>, Failure> {
+        let operation = |_| Operation::Claim {
+            key: claim.key.into(),
+            text: claim.text.into(),
+            deadline: claim.deadline,
+        };
+        let rows = self.fetch(operation).await?;
+        let Some(grant) = batch::grant(&rows) else {
+            return self.found(&rows).map(Claimed::Found);
+        };
+        Ok(Claimed::Granted {
+            version: grant.number(1).map_err(Failure::maybe_sent)?,
+            token: grant.number(2).map_err(Failure::maybe_sent)?,
+        })
+    }
+
     async fn write(&self, changes: &[Change<'_, i64>]) -> Result<Written<i64>, Failure> {
         let pairs = changes.iter().map(|it| Some((it, *it.seen?)));
         // Nothing is created here: `open` did, or the row is gone.
@@ -193,17 +234,22 @@ impl Register for Table {
             _ => Operation::Sql(self.replace_all(tag, &pairs)),
         });
         let rows = match rows.await {
-            Err(failure) if sql::is_conflict(&failure, classify) => return Ok(Written::Changed),
+            Err(error) if error.remedy == Remedy::Retry => return Ok(Written::Changed),
             rows => rows?,
         };
         if rows.len() != changes.len() {
             return Ok(Written::Changed);
         }
         let version = |change: &Change<'_, i64>| {
-            let is_it = |row: &&PgRow| changes.len() == 1 || row.get::<&str, _>(2) == change.key;
-            rows.iter().find(is_it)?.get::<Option<i64>, _>(1)
+            let is_it = |row: &&Row| changes.len() == 1 || row.text(2) == change.key;
+            rows.iter().find(is_it)?.number(1).ok()
         };
         Ok(Written::Done(changes.iter().map(version).collect()))
+    }
+
+    fn base(&self) -> u64 {
+        let base = self.bounds.base.load(Ordering::Relaxed);
+        base.try_into().unwrap_or(0)
     }
 
     fn writes_several(&self) -> bool {
@@ -211,43 +257,31 @@ impl Register for Table {
     }
 
     async fn keys(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, Failure> {
-        let Self { schema, .. } = self;
-        let prefix = literal(prefix);
-        let after = literal(after.unwrap_or(""));
-        let rows = self.fetch(|tag| {
-            format!(
-                "SELECT {tag}::int8, name FROM {schema}.locks WHERE name > {after} \
-                 AND name >= {prefix} AND starts_with(name, {prefix}) ORDER BY name LIMIT {PAGE}"
-            )
-        });
-        names(&rows.await?)
+        let (prefix, after) = (literal(prefix), literal(after.unwrap_or("")));
+        self.names(&format!(
+            "name > {after} AND name >= {prefix} AND starts_with(name, {prefix}) ORDER BY name"
+        ))
+        .await
     }
 
     async fn silent(&self) -> Result<Vec<String>, Failure> {
-        let Self { schema, .. } = self;
-        let rows = self.fetch(|tag| {
-            format!(
-                "SELECT {tag}::int8, name FROM {schema}.locks \
-                 WHERE written < clock_timestamp() - interval '10 minutes' LIMIT {PAGE}"
-            )
-        });
-        names(&rows.await?)
+        self.names("written < clock_timestamp() - interval '10 minutes'")
+            .await
     }
 
     async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
-        let mut findings = Vec::new();
-        for row in self
-            .fetch(|tag| format!("SELECT {tag}::int8, {}", health::COLUMNS))
-            .await?
-        {
-            findings.extend(health::read(&row)?);
+        let schema = &self.config.schema;
+        let server = self.fetch(|tag| Operation::Sql(health::query(tag)));
+        let mut findings = health::read(&server.await?);
+        let definition = self.fetch(|tag| Operation::Sql(schema::definition(schema, tag)));
+        for row in definition.await? {
+            findings.extend(schema::examine(schema, &row)?);
         }
-        for row in self
-            .fetch(|tag| schema::definition(&self.schema, tag))
-            .await?
-        {
-            findings.extend(schema::examine(&self.schema, &row)?);
+        if self.bounds.lacks_timeline.load(Ordering::Relaxed) {
+            findings.push(health::hidden_timeline());
         }
+        findings.extend(self.config.server(0).security.findings);
+        findings.extend(hosts::diagnose(&self.config).await);
         Ok(findings)
     }
 
@@ -258,9 +292,4 @@ impl Register for Table {
     fn listen(&self, client: &ClientId, listener: Listener) {
         let _ = self.orders.send(Order::Listen(client.clone(), listener));
     }
-}
-
-fn names(rows: &[PgRow]) -> Result<Vec<String>, Failure> {
-    let name = |row: &PgRow| row.try_get(1).map_err(sql::malformed);
-    rows.iter().map(name).collect()
 }

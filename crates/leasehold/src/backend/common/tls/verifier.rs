@@ -118,6 +118,11 @@ pub(super) fn public_key_info(certificate: &[u8]) -> Option<&[u8]> {
     Some(&fields[..fields.len() - element(fields)?.1.len()])
 }
 
+/// The content of a certificate's `signatureAlgorithm`.
+pub(crate) fn signature_algorithm(certificate: &[u8]) -> Option<&[u8]> {
+    Some(element(element(element(certificate)?.0)?.1)?.0)
+}
+
 /// The algorithm identifier and the key itself.
 fn public_key(certificate: &[u8]) -> Option<(&[u8], &[u8])> {
     let (kind, rest) = element(element(public_key_info(certificate)?)?.0)?;

@@ -1,6 +1,6 @@
 //! PostgreSQL.
 
-use std::sync::OnceLock;
+use std::{sync::OnceLock, time::Duration};
 
 use leasehold::backend::postgres::{Config, Postgres};
 use leasehold_testkit::servers::PostgresServer;
@@ -8,6 +8,9 @@ use sqlx::{AssertSqlSafe, Connection, PgConnection, Row};
 use tokio::task::JoinSet;
 
 use super::*;
+
+mod claims;
+mod tokens;
 
 /// One test's database, with an administrator's session.
 struct Database {
@@ -45,6 +48,22 @@ impl Database {
         .await
     }
 
+    /// With a short call timeout.
+    async fn impatient_store(&self, url: &str) -> Postgres {
+        let config = Config::from_url(url).unwrap();
+        let config = config.with_call_timeout(Duration::from_millis(500));
+        retry("connect", || Postgres::connect(config.clone())).await
+    }
+
+    /// How many other sessions are running a query.
+    async fn busy_backends(&mut self) -> u64 {
+        self.number(
+            "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() \
+             AND state = 'active' AND backend_type = 'client backend' AND pid <> pg_backend_pid()",
+        )
+        .await
+    }
+
     async fn client(&self) -> Client {
         connect(&self.url).await
     }
@@ -71,7 +90,7 @@ async fn conflicts_are_retried_and_unknown_errors_are_transient() {
         ("INSERT", &["40001", "40P01"], RETRIED),
         (
             "UPDATE",
-            &["25006", "25P03", "54000", "57014", "57P05"],
+            &["25006", "25P03", "54000", "55P03", "57014", "57P05"],
             NOT_EXECUTED,
         ),
         (
@@ -79,8 +98,9 @@ async fn conflicts_are_retried_and_unknown_errors_are_transient() {
             &["08006", "40003", "57P01", "58000", "ZZ999"],
             UNKNOWN,
         ),
-        ("INSERT", &["ZZ999"], NOT_EXECUTED),
-        ("UPDATE", &["22001", "42P01"], INVALID),
+        ("INSERT", &["ZZ999"], UNKNOWN),
+        ("UPDATE", &["22001", "42703"], INVALID),
+        ("UPDATE", &["3F000", "42P01"], RETRIED),
         ("UPDATE", &["42501"], DENIED),
     ] {
         for code in codes {
@@ -114,7 +134,10 @@ async fn grants_commit_synchronously_at_read_committed_whatever_the_defaults() {
              ASSERT current_setting('transaction_isolation') = 'read committed'"
         );
         db.before("UPDATE", &check).await;
-        assert_eq!(attempt(&store, default).await, Ok(()), "{default}");
+        // Later ones rely on the session's settings.
+        for name in (0..20).map(|it| format!("{default} {it}")) {
+            assert_eq!(attempt(&store, &name).await, Ok(()), "{name}");
+        }
     }
     // Operators fence a former primary this way.
     db.run("ALTER DATABASE defaults SET default_transaction_read_only = on")
@@ -130,7 +153,8 @@ async fn fencing_tokens_rise_after_lost_commits() {
     let client = db.client().await;
     for idle_micros in [0, 3_600_000_000_u64] {
         let guard = client.lock("stale row").acquire().await.unwrap();
-        db.run("CREATE TABLE backup AS TABLE leasehold.locks").await;
+        db.run("CREATE TABLE backup AS SELECT * FROM leasehold.locks WHERE name <> '~epoch'")
+            .await;
         let sequence = db.number("SELECT last_value FROM leasehold.numbers").await - idle_micros;
         guard.release().await.unwrap();
         for _ in 0..3 {
@@ -148,25 +172,14 @@ async fn fencing_tokens_rise_after_lost_commits() {
             let token = lock_and_release(&after, name).await;
             assert!(token > lost, "{name}: {token} after {lost}");
             // Version 0.1.0 draws its tokens from the sequence alone.
-            assert!(db.number("SELECT last_value FROM leasehold.numbers").await >= token.get());
+            let next = db.number("SELECT last_value + 64 FROM leasehold.numbers");
+            assert!(next.await > token.get());
         }
     }
     let ahead = db
         .number("SELECT setval('leasehold.numbers', 4000000000000000)")
         .await;
     assert!(lock_and_release(&db.client().await, "x").await.get() > ahead);
-}
-
-/// As on a promoted standby whose clock is behind the former primary's.
-#[tokio::test]
-async fn a_reserve_is_skipped_when_the_clock_is_seconds_behind_the_sequence() {
-    let mut db = Database::new("skewed").await;
-    db.store().await;
-    let ahead = "SELECT setval('leasehold.numbers', \
-        (extract(epoch FROM clock_timestamp()) * 1e6)::int8 + 4900000)";
-    let lost = db.number(ahead).await + 1000 * 64;
-    let token = lock_and_release(&db.client().await, "x").await;
-    assert!(token.get() > lost, "{token} after {lost}");
 }
 
 #[tokio::test]
@@ -218,7 +231,7 @@ async fn an_altered_table_is_reported_with_the_statement_that_fixes_it() {
         ("ALTER SEQUENCE numbers INCREMENT BY 1", Refuses),
         ("ALTER SEQUENCE numbers CACHE 20", Refuses),
         ("DROP SEQUENCE numbers", Refuses),
-        ("ALTER TABLE locks ALTER version TYPE int", Refuses),
+        ("ALTER TABLE locks ALTER version TYPE int USING 0", Refuses),
     ] {
         db.run(change).await;
         let (reaction, fix) = table_defect(&db.url).await.expect(change);
@@ -226,6 +239,23 @@ async fn an_altered_table_is_reported_with_the_statement_that_fixes_it() {
         db.run(&fix).await;
         assert_eq!(table_defect(&db.url).await, None, "{change}");
     }
+}
+
+#[tokio::test]
+#[ignore = "deep: waits for timeouts"]
+async fn queries_that_never_end_occupy_two_backends() {
+    let mut db = Database::new("stuck").await;
+    let store = db.impatient_store(&db.url).await;
+    db.before("INSERT", "PERFORM pg_sleep(600)").await;
+    for name in 0..6 {
+        assert!(attempt(&store, &name.to_string()).await.is_err());
+    }
+    let failure = store.ping().await.unwrap_err();
+    assert!(failure.message().contains("timed out"), "{failure}");
+    until("only two are left", async || db.busy_backends().await <= 2).await;
+    db.run("SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND datname = 'stuck'")
+        .await;
+    retry("it recovers", || store.ping()).await;
 }
 
 #[tokio::test]

@@ -6,6 +6,12 @@ use leasehold_testkit::servers::{PgBouncer, PostgresServer};
 
 use crate::harness::{Deployment, Workload};
 
+mod access;
+mod job;
+mod replication;
+mod tls;
+mod tokens;
+
 /// Outlasts a restart or a failover.
 const LONG_TTL: Duration = Duration::from_secs(15);
 
@@ -16,9 +22,13 @@ fn server(settings: &[&str]) -> PostgresServer {
     server
 }
 
-fn deployment(hosts: &[SocketAddr]) -> Deployment {
+fn url(hosts: &[SocketAddr]) -> String {
     let hosts: Vec<_> = hosts.iter().map(ToString::to_string).collect();
-    Deployment::at(format!("postgres://app@{}/postgres", hosts.join(",")))
+    format!("postgres://app@{}/postgres", hosts.join(","))
+}
+
+fn deployment(hosts: &[SocketAddr]) -> Deployment {
+    Deployment::at(url(hosts))
 }
 
 fn reconfigure(server: &PostgresServer, setting: &str) {
@@ -42,11 +52,20 @@ fn with_standby(settings: &[&str]) -> (PostgresServer, PostgresServer) {
     (primary, standby)
 }
 
-/// Lets the standby miss several grants and connections.
-fn fall_behind(primary: &PostgresServer, standby: &PostgresServer, workload: &Workload) {
+/// Lets the standby replay all commits so far, and miss all later ones.
+fn detach(primary: &PostgresServer, standby: &PostgresServer) {
+    let position = primary.sql("SELECT pg_current_wal_flush_lsn()");
+    let replayed = format!("SELECT pg_last_wal_replay_lsn() >= '{}'", position.trim());
+    job::until("it has caught up", || standby.sql(&replayed).trim() == "t");
     reconfigure(standby, "primary_conninfo = ''");
     await_standbys(primary, 0);
-    (0..3).for_each(|_| workload.progress());
+}
+
+fn await_waiters(server: &PostgresServer, count: u32) {
+    let waiters = "SELECT count(*) FROM leasehold.who WHERE state = 'waits'";
+    job::until("they wait", || {
+        server.sql(waiters).trim() == count.to_string()
+    });
 }
 
 #[test]
@@ -69,34 +88,6 @@ fn a_crash_with_synchronous_commit_off_loses_no_lock() {
         .run(|_| {
             server.kill();
             server.restart();
-        });
-}
-
-#[test]
-#[ignore = "deep: waits for a long TTL"]
-fn a_failover_to_a_synchronous_standby_loses_no_lock() {
-    let (mut primary, standby) = with_standby(&["synchronous_commit=local"]);
-    reconfigure(&primary, "synchronous_standby_names = '*'");
-    deployment(&[standby.address(), primary.address()])
-        .ttl(LONG_TTL)
-        .allow_errors()
-        .run(|_| {
-            primary.kill();
-            standby.promote();
-        });
-}
-
-#[test]
-#[ignore = "deep: two servers"]
-fn fencing_tokens_rise_after_a_failover_to_a_lagging_standby() {
-    let (mut primary, standby) = with_standby(&[]);
-    deployment(&[primary.address(), standby.address()])
-        .doctor(&["risk: standbys"])
-        .allow_overlap("risk: standbys")
-        .run(|workload| {
-            fall_behind(&primary, &standby, workload);
-            primary.kill();
-            standby.promote();
         });
 }
 

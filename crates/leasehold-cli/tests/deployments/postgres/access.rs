@@ -1,0 +1,94 @@
+//! Several roles and applications in one database, and passwords that change.
+
+use std::{
+    fs,
+    os::unix::fs::PermissionsExt,
+    process::{Command, Stdio},
+};
+
+use leasehold_testkit::servers::require;
+
+use super::{
+    await_waiters,
+    job::{Job, leasehold, stderr, token, until},
+    server, url,
+};
+use crate::harness::{cli, doctor};
+
+#[test]
+#[ignore = "deep: starts a server"]
+fn a_second_lock_table_is_reported() {
+    let server = server(&[]);
+    server.sql("GRANT CREATE ON SCHEMA public TO app");
+    let url = url(&[server.address()]);
+    let prisma = format!("{url}?schema=public");
+    token(&prisma, "invoice");
+    assert_eq!(doctor(&prisma).warnings(), [""; 0]);
+    let output = leasehold(&url, "run invoice -- true");
+    assert!(stderr(&output).contains("public has a lock"), "{output:?}");
+    assert_eq!(doctor(&prisma).warnings(), ["risk: schema"]);
+}
+
+#[test]
+#[ignore = "deep: starts a server"]
+fn a_second_role_is_told_the_statements_that_let_it_in() {
+    let server = server(&[]);
+    server.sql("CREATE ROLE green LOGIN");
+    let url = url(&[server.address()]);
+    token(&url, "job");
+    let url = url.replace("app@", "green@");
+    let refusal = stderr(&leasehold(&url, "run job -- true"));
+    let grants = refusal.lines().filter(|it| it.trim().starts_with("GRANT"));
+    server.sql(&grants.collect::<String>());
+    token(&url, "job");
+}
+
+#[test]
+#[ignore = "deep: waits for a lock timeout"]
+fn a_table_lock_is_named() {
+    let server = server(&[]);
+    let url = url(&[server.address()]);
+    token(&url, "job");
+    let mut psql = Command::new(require("psql"));
+    let lock = ["-c", "BEGIN; LOCK leasehold.locks", "-f", "-"];
+    let psql = psql.arg("-Xq").args(lock).arg(server.url());
+    let mut psql = psql.stdin(Stdio::piped()).spawn().unwrap();
+    let locks = "SELECT mode FROM pg_locks WHERE relation = 'leasehold.locks'::regclass";
+    until("it is locked", || server.sql(locks).contains("Exclusive"));
+    let output = leasehold(&url, "run job --wait 8s -- true");
+    assert!(stderr(&output).contains("pg_locks"), "{output:?}");
+    psql.wait().unwrap();
+    token(&url, "job");
+}
+
+#[test]
+#[ignore = "deep: starts a server"]
+fn a_holder_and_a_waiter_survive_a_rotation_of_the_pgpass_file() {
+    let server = server(&[]);
+    server.set_access("host all app all scram-sha-256");
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("pgpass");
+    let rotate = |password: &str| {
+        server.sql(&format!("ALTER ROLE app PASSWORD '{password}'"));
+        fs::write(
+            &file,
+            format!("malformed-{password}\n*:*:*:app:{password}\n"),
+        )
+        .unwrap();
+        fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();
+    };
+    let start = || {
+        let (mut command, home) = cli(&url(&[server.address()]));
+        command.env("PGPASSFILE", &file);
+        Job::with((command, home), "job -vv --ttl 1min")
+    };
+    rotate("first-secret");
+    let mut holder = start();
+    holder.token();
+    let waiter = start();
+    await_waiters(&server, 1);
+    rotate("second-secret");
+    server.disconnect("app");
+    assert!(!holder.read("stderr").contains("-secret"));
+    assert!(holder.finish() < waiter.finish());
+}

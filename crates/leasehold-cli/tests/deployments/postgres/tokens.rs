@@ -1,0 +1,148 @@
+//! Fencing tokens through failovers and restores, also beside released clients.
+
+use std::process::Command;
+
+use leasehold_testkit::servers::{PostgresServer, require};
+
+use super::{
+    await_waiters, deployment, detach,
+    job::{Job, leasehold, token},
+    reconfigure, server, url, with_standby,
+};
+
+/// As a server whose clock is ahead, or a burst of connections of released clients, leaves it.
+fn put_sequence_ahead(server: &PostgresServer, seconds: u32) -> u64 {
+    let now = "(extract(epoch FROM clock_timestamp()) * 1e6)::int8";
+    let set = format!("SELECT setval('leasehold.numbers', {now} + {seconds} * 1000000::int8)");
+    server.sql(&set).trim().parse().unwrap()
+}
+
+#[test]
+#[ignore = "deep: two servers"]
+fn fencing_tokens_rise_after_a_failover_to_a_lagging_standby() {
+    let (mut primary, standby) = with_standby(&[]);
+    deployment(&[primary.address(), standby.address()])
+        .doctor(&["risk: standbys"])
+        .allow_overlap("risk: standbys")
+        .run(|workload| {
+            detach(&primary, &standby);
+            (0..3).for_each(|_| workload.progress());
+            primary.kill();
+            standby.promote();
+        });
+}
+
+#[test]
+#[ignore = "deep: two servers"]
+fn fencing_tokens_rise_after_a_failover_to_a_clock_that_is_an_hour_behind() {
+    let (mut primary, standby) = with_standby(&[]);
+    let url = url(&[primary.address(), standby.address()]);
+    token(&url, "job");
+    detach(&primary, &standby);
+    put_sequence_ahead(&primary, 3600);
+    let lost = token(&url, "job");
+    primary.kill();
+    standby.promote();
+    let next = token(&url, "job");
+    assert!(next > lost, "{next} after {lost}");
+    // Only the first client jumps.
+    assert!(token(&url, "job") - next < 1 << 32);
+}
+
+#[test]
+#[ignore = "deep: starts a server"]
+fn new_connections_do_not_push_the_sequence_further_ahead() {
+    let server = server(&[]);
+    let url = url(&[server.address()]);
+    token(&url, "job");
+    let ahead = put_sequence_ahead(&server, 600);
+    let last = (0..5).map(|_| token(&url, "job")).max().unwrap();
+    assert!(last - ahead < 64_000, "{last} after {ahead}");
+}
+
+#[test]
+#[ignore = "deep: two servers"]
+fn a_shared_lock_that_a_failover_restores_does_not_repeat_its_token() {
+    let (mut primary, standby) = with_standby(&[]);
+    let url = url(&[primary.address(), standby.address()]);
+    let mut permit = Job::start(&url, "pool --permits 3 --ttl 10min");
+    permit.token();
+    detach(&primary, &standby);
+    permit.finish();
+    let lost = token(&url, "pool");
+    primary.kill();
+    standby.promote();
+    let next = token(&url, "pool --permits 3");
+    assert!(next > lost, "{next} after {lost}");
+}
+
+/// The last waiter has connected before the lost token was drawn, and stays connected.
+fn lose_a_grant(fault: impl FnOnce(&PostgresServer, &str)) {
+    let server = server(&[]);
+    let url = url(&[server.address()]);
+    token(&url, "job");
+    let backup = server.dump();
+    let lease = leasehold(&url, "acquire job --ttl 1h").stdout;
+    let mut first = Job::start(&url, "job");
+    await_waiters(&server, 1);
+    let last = Job::start(&url, "job");
+    await_waiters(&server, 2);
+    let lease = String::from_utf8(lease).unwrap();
+    leasehold(&url, &format!("release {}", lease.trim()));
+    let lost = first.token();
+    drop(first);
+    fault(&server, &backup);
+    let next = last.finish();
+    assert!(next > lost, "{next} after {lost}");
+}
+
+#[test]
+#[ignore = "deep: waits for a poll"]
+fn fencing_tokens_rise_after_a_restore_under_a_connected_client() {
+    lose_a_grant(|server, backup| server.restore(backup));
+}
+
+#[test]
+#[ignore = "deep: waits for a poll"]
+fn a_connected_client_creates_dropped_tables_again() {
+    lose_a_grant(|server, _| drop(server.sql("DROP SCHEMA leasehold CASCADE")));
+}
+
+#[test]
+#[ignore = "deep: needs builds of the released CLIs"]
+fn released_and_new_clients_exclude_each_other_across_a_failover() {
+    for release in ["leasehold-be79a49", "leasehold-fe9baf5"] {
+        let (mut primary, standby) = with_standby(&[]);
+        reconfigure(&primary, "synchronous_standby_names = '*'");
+        let url = url(&[primary.address(), standby.address()]);
+        let new = |arguments: &str| Job::start(&url, arguments);
+        let old = |arguments: &str| {
+            let (mut command, home) =
+                (Command::new(require(release)), tempfile::tempdir().unwrap());
+            (command.env_clear().env("LEASEHOLD_URL", &url)).current_dir(&home);
+            command.env("PATH", std::env::var_os("PATH").unwrap());
+            Job::with((command, home), arguments)
+        };
+        let mut holders = [old("a --ttl 1min"), new("b --ttl 1min")];
+        let tokens = holders.each_mut().map(Job::token);
+        let early = [new("a"), old("b")];
+        await_waiters(&primary, 2);
+        primary.kill();
+        standby.promote();
+        let late = [new("a"), old("b")];
+        await_waiters(&standby, 4);
+        assert!(early.iter().chain(&late).all(|it| it.started().is_none()));
+        let mut last = tokens;
+        assert_eq!(holders.map(Job::finish), tokens);
+        // Then each version takes a free name after the other, above the jump.
+        let turns = [early, late].map(|jobs| jobs.map(Job::finish));
+        let free = [
+            [old("a"), new("b")].map(Job::finish),
+            [new("a"), old("b")].map(Job::finish),
+        ];
+        for next in turns.into_iter().chain(free) {
+            assert!(next[0] > last[0] && next[1] > last[1], "{next:?} {last:?}");
+            last = next;
+        }
+    }
+}

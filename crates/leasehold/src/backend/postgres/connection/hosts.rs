@@ -1,0 +1,144 @@
+//! Finds the primary among the hosts of a URL, and checks that they are one store.
+
+use std::time::Duration;
+
+use leasehold_core::Instant;
+use tokio::task::JoinSet;
+
+use super::{Connection, last};
+use crate::{
+    backend::{
+        Failure, Finding,
+        health::Check,
+        postgres::{config::Config, failure},
+    },
+    error::ErrorKind,
+};
+
+const HOSTS: Check = Check::new(
+    "hosts",
+    "clients that use different servers do not exclude each other",
+    "list one primary and its standbys",
+);
+
+/// Once a writable server has answered, the others get as long again, within these bounds.
+const SHORTEST_GRACE: Duration = Duration::from_millis(250);
+const LONGEST_GRACE: Duration = Duration::from_secs(1);
+
+const PROBE: &str = "SELECT NOT current_setting('transaction_read_only')::bool, \
+    pg_is_in_recovery(), date_part('epoch', pg_postmaster_start_time()) || current_database()";
+
+/// A host that has answered.
+struct Host {
+    connection: Connection,
+    is_writable: bool,
+    is_standby: bool,
+    /// The same for two poolers in front of one database.
+    instance: String,
+    /// The same for a primary and its standbys. Empty if this user may not read it.
+    cluster: String,
+}
+
+/// The answer of each host, in the URL's order.
+type Survey = Vec<Result<Host, Failure>>;
+
+/// Connects to the first writable host that answers in time, and returns its index.
+pub(crate) async fn dial(config: &Config, id: u64) -> Result<(usize, Connection), Failure> {
+    if config.servers.len() == 1 {
+        return Ok((0, Connection::open(config, 0, id).await?));
+    }
+    let survey = survey(config, id, Instant::MAX, SHORTEST_GRACE).await;
+    check(config, &survey)?;
+    let mut reasons = Vec::new();
+    for (index, host) in survey.into_iter().enumerate() {
+        match host {
+            Ok(host) if host.is_writable => return Ok((index, host.connection)),
+            Ok(_) => reasons.push(failure::read_only()),
+            Err(failure) => reasons.push(failure),
+        }
+    }
+    // That one is away says less than that another refuses.
+    let is_outage = |it: &Failure| it.kind() == ErrorKind::Unavailable;
+    let reason = reasons.into_iter().min_by_key(is_outage);
+    Err(reason.unwrap_or_else(|| Failure::invalid("the URL names no server")))
+}
+
+/// What `doctor` reports about several hosts. It waits longer for each than a client does.
+pub(crate) async fn diagnose(config: &Config) -> Option<Finding> {
+    let count = Some(config.servers.len()).filter(|it| *it > 1)?;
+    let limit = config.call_timeout / 2;
+    let survey = survey(config, 0, config.clock.now().after(limit), limit).await;
+    if let Err(failure) = check(config, &survey) {
+        let mend = failure.hint().unwrap_or_default().to_owned();
+        return Some(HOSTS.danger(failure.message()).with_mend(mend));
+    }
+    let mut hosts = config.servers.iter().zip(&survey);
+    Some(
+        match hosts.find_map(|(server, host)| Some((server, host.as_ref().err()?))) {
+            Some((server, failure)) => HOSTS
+                .unknown(format!("{server} could not be checked: {failure}"))
+                .with_mend("check that it is a standby, or remove it from the URL"),
+            None => HOSTS.good(format!("{count} hosts, with one primary")),
+        },
+    )
+}
+
+/// Probes all hosts at once, until `end` or until the grace period is over.
+async fn survey(config: &Config, id: u64, mut end: Instant, grace: Duration) -> Survey {
+    let (clock, mut probes, mut survey) = (&config.clock, JoinSet::new(), Survey::new());
+    let begun = clock.now();
+    for index in 0..config.servers.len() {
+        let config = config.clone();
+        probes.spawn(async move { (index, probe(&config, index, id).await) });
+        survey.push(Err(Failure::unavailable("timed out")));
+    }
+    while let Some(Some(joined)) = clock.within(end - clock.now(), probes.join_next()).await {
+        let Ok((index, host)) = joined else { continue };
+        if host.as_ref().is_ok_and(|it| it.is_writable) {
+            let now = clock.now();
+            end = end.min(now.after((now - begun).min(LONGEST_GRACE).max(grace)));
+        }
+        survey[index] = host;
+    }
+    survey
+}
+
+async fn probe(config: &Config, index: usize, id: u64) -> Result<Host, Failure> {
+    let mut connection = Connection::open(config, index, id).await?;
+    let with_cluster = format!("{PROBE}, system_identifier FROM pg_control_system()");
+    let rows = match connection.query(&with_cluster).await {
+        Err(error) if error.is_unsupported() => connection.query(PROBE).await?,
+        rows => rows?,
+    };
+    let row = last(&rows)?;
+    Ok(Host {
+        connection,
+        is_writable: row.is(0),
+        is_standby: row.is(1),
+        instance: row.text(2).into(),
+        cluster: row.text(3).into(),
+    })
+}
+
+/// Refuses a second writable server, and a standby of another cluster.
+fn check(config: &Config, survey: &Survey) -> Result<(), Failure> {
+    let hosts = config.servers.iter().zip(survey);
+    let hosts = hosts.filter_map(|(server, host)| Some((server, host.as_ref().ok()?)));
+    let Some((first, primary)) = hosts.clone().find(|it| it.1.is_writable) else {
+        return Ok(());
+    };
+    for (other, host) in hosts {
+        let are_known = !host.cluster.is_empty() && !primary.cluster.is_empty();
+        if are_known && host.cluster != primary.cluster && (host.is_writable || host.is_standby) {
+            let message = format!("{first} and {other} belong to different PostgreSQL clusters");
+            return Err(Failure::invalid(message).with_hint("list one primary and its standbys"));
+        }
+        // This ends when an operator stops the former primary, so clients retry.
+        if host.is_writable && host.instance != primary.instance {
+            let message = format!("both {first} and {other} are writable");
+            return Err(Failure::unavailable(message)
+                .with_hint("stop the former primary, or remove it from the URL"));
+        }
+    }
+    Ok(())
+}

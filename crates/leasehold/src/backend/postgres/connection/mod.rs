@@ -1,0 +1,190 @@
+//! One connection to one server: queries, their rows, and notifications.
+
+use std::{
+    collections::VecDeque,
+    future::poll_fn,
+    net::SocketAddr,
+    pin::pin,
+    str::FromStr,
+    task::{Context, Poll, Waker, ready},
+    time::Duration,
+};
+
+use tokio_postgres::{AsyncMessage, Client, Notification, SimpleQueryMessage, SimpleQueryRow};
+
+pub(super) use self::{security::Security, server::Server};
+use super::{
+    config::Config,
+    failure::{self, Error},
+};
+use crate::{
+    backend::{Failure, Sent, common::password},
+    clock::Clock,
+    error::ErrorKind,
+};
+
+pub(super) mod hosts;
+mod pgpass;
+mod security;
+mod server;
+mod transport;
+
+/// How every query begins, so that `pg_stat_activity` shows whose it is.
+pub(super) const LABEL: &str = "/* leasehold ";
+
+/// A connection. Its owner's task does the I/O, so nothing is read between calls.
+pub(crate) struct Connection {
+    client: Client,
+    io: Io,
+    /// The comment that begins each query: [`LABEL`] and the session's id.
+    pub(super) comment: String,
+    /// The local and the remote address; `None` for a Unix socket.
+    pub(super) ends: Option<[SocketAddr; 2]>,
+    pub(super) port: u16,
+    pub(super) timeout: Duration,
+    clock: Clock,
+}
+
+struct Io {
+    driver: transport::Driver,
+    notifications: VecDeque<Notification>,
+    /// The server has given up waiting for a synchronous standby to confirm a commit.
+    is_unconfirmed: bool,
+}
+
+/// A row in text format.
+#[derive(Debug)]
+pub(super) struct Row(SimpleQueryRow);
+
+impl Connection {
+    /// Logs in to one of the servers, with its current password and TLS files.
+    pub(super) async fn open(config: &Config, server: usize, id: u64) -> Result<Self, Failure> {
+        let server = config.server(server);
+        let login = async {
+            let own = password::current(config.password.as_ref(), config.connect_timeout).await?;
+            let password = match own {
+                Some(password) => password,
+                None => server.password().await?,
+            };
+            transport::login(&server, &password).await
+        };
+        let login = config.clock.within(config.connect_timeout, Box::pin(login));
+        let (client, driver, ends) = login.await.ok_or_else(|| failure::timed_out(Sent::No))??;
+        Ok(Self {
+            client,
+            io: Io {
+                driver,
+                notifications: VecDeque::new(),
+                is_unconfirmed: false,
+            },
+            comment: format!("{LABEL}{id:x} */"),
+            ends,
+            port: server.port,
+            timeout: config.call_timeout,
+            clock: config.clock.clone(),
+        })
+    }
+
+    /// Runs statements that grant and release nothing, as one transaction.
+    pub(super) async fn query(&mut self, sql: &str) -> Result<Vec<Row>, Error> {
+        self.execute(sql, Sent::No).await
+    }
+
+    /// Runs statements as one transaction. `sent` is what a failure with an unknown outcome says.
+    pub(super) async fn execute(&mut self, sql: &str, sent: Sent) -> Result<Vec<Row>, Error> {
+        let (sql, io) = (format!("{}{sql}", self.comment), &mut self.io);
+        io.is_unconfirmed = false;
+        let mut reply = pin!(self.client.simple_query(&sql));
+        // The reply advances only through the driver, which has the task's waker.
+        let mut poll_reply = || reply.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        let reply = poll_fn(|context| {
+            // The first poll queues the request.
+            if let Poll::Ready(reply) = poll_reply() {
+                return Poll::Ready(reply.map_err(Some));
+            }
+            let ended = io.poll(context);
+            // The server's last words say more than the closed socket.
+            match poll_reply() {
+                Poll::Ready(reply) => Poll::Ready(reply.map_err(Some)),
+                Poll::Pending => ended.map(Err),
+            }
+        });
+        let messages = match self.clock.within(self.timeout, reply).await {
+            Some(Ok(messages)) => messages,
+            Some(Err(Some(error))) => return Err(Error::new(error, sent)),
+            Some(Err(None)) => return Err(failure::closed(sent).into()),
+            None => return Err(failure::timed_out(sent).into()),
+        };
+        if self.io.is_unconfirmed {
+            return Err(failure::unconfirmed().into());
+        }
+        let rows = messages.into_iter().filter_map(|message| match message {
+            SimpleQueryMessage::Row(row) => Some(Row(row)),
+            _ => None,
+        });
+        Ok(rows.collect())
+    }
+
+    /// Waits for a notification; `None` when the connection has ended. Cancel safe.
+    pub(super) async fn notification(&mut self) -> Option<Notification> {
+        poll_fn(|context| match (self.io.poll(context), self.buffered()) {
+            (Poll::Ready(_), _) => Poll::Ready(None),
+            (_, Some(notification)) => Poll::Ready(Some(notification)),
+            _ => Poll::Pending,
+        })
+        .await
+    }
+
+    /// A notification that has arrived already.
+    pub(super) fn buffered(&mut self) -> Option<Notification> {
+        self.io.notifications.pop_front()
+    }
+}
+
+impl Io {
+    /// Sends and receives. Ready when the connection has ended.
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Option<tokio_postgres::Error>> {
+        loop {
+            match ready!(self.driver.poll_message(context)) {
+                Some(Ok(AsyncMessage::Notification(it))) => self.notifications.push_back(it),
+                // The text depends on `lc_messages`, and the code is that of any warning.
+                Some(Ok(AsyncMessage::Notice(it))) => {
+                    self.is_unconfirmed |= it.routine() == Some("SyncRepWaitForLSN");
+                }
+                Some(Ok(_)) => {}
+                ended => return Poll::Ready(ended.and_then(Result::err)),
+            }
+        }
+    }
+}
+
+impl Row {
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// A column; empty if it is `NULL` or missing.
+    pub(super) fn text(&self, column: usize) -> &str {
+        self.0.try_get(column).ok().flatten().unwrap_or_default()
+    }
+
+    /// Whether a boolean column is true.
+    pub(super) fn is(&self, column: usize) -> bool {
+        self.text(column) == "t"
+    }
+
+    pub(super) fn number<T: FromStr>(&self, column: usize) -> Result<T, Failure> {
+        self.text(column).parse().map_err(|_| malformed())
+    }
+}
+
+/// The row of the last statement.
+pub(super) fn last(rows: &[Row]) -> Result<&Row, Failure> {
+    rows.last().ok_or_else(malformed)
+}
+
+fn malformed() -> Failure {
+    let message = "the server's reply lacks an expected value";
+    Failure::new(ErrorKind::Protocol, Sent::No, message)
+        .with_hint("check the lock table with `leasehold doctor`")
+}

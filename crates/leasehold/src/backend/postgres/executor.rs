@@ -1,0 +1,291 @@
+//! Runs a batch of statements as one transaction, and recovers from the errors that allow it.
+
+use std::{
+    collections::{HashMap, VecDeque},
+    mem,
+    sync::Arc,
+};
+
+use tokio::sync::oneshot;
+
+use super::{
+    backlog,
+    batch::{self, Composer, Context, Operation},
+    config::Config,
+    connection::{Connection, Row, last},
+    failure::{Error, Remedy},
+    schema,
+    sequence::{self, Bounds, Sequence},
+};
+use crate::backend::{Failure, Sent, register::catch_panic};
+
+/// Something to be executed, of which every row begins with `tag`.
+#[derive(Debug)]
+pub(super) struct Statement {
+    pub(super) tag: i64,
+    pub(super) operation: Operation,
+    /// Whether it replaces or removes existing rows; such a one never waits for a row lock.
+    pub(super) writes: bool,
+    pub(super) reply: oneshot::Sender<Result<Vec<Row>, Error>>,
+}
+
+impl Statement {
+    const fn claims(&self) -> bool {
+        matches!(self.operation, Operation::Claim { .. })
+    }
+}
+
+/// How long, in milliseconds, an insert waits for another of the same name. It does not wait for a
+/// person who has locked the row.
+const ROW_WAIT: u128 = 1000;
+
+/// After so many transactions, a session of this client's own gets its settings once and for all.
+const TUNE_AFTER: u32 = 16;
+
+/// The connection is of no more use.
+pub(super) struct Lost;
+
+/// What a session's transactions depend on.
+pub(super) struct Executor {
+    config: Arc<Config>,
+    composer: Composer,
+    sequence: Sequence,
+    /// Whether statements may be prepared.
+    pub(super) keeps_session: bool,
+    /// The `synchronous_commit` of grants: `on`, or `remote_apply` if that is the server's default.
+    durability: &'static str,
+    /// How many transactions have run, if no pooler can pass the session on.
+    exclusive_uses: Option<u32>,
+    /// The last claims were all granted, so the next ones leave out their reads.
+    expects_free: bool,
+    /// Commits were stuck at the last check.
+    is_stalled: bool,
+    /// An earlier connection may have left a backend behind.
+    has_connected: bool,
+}
+
+impl Executor {
+    pub(super) fn new(config: Arc<Config>) -> Self {
+        Self {
+            config,
+            composer: Composer::NEW,
+            sequence: Sequence::default(),
+            keeps_session: false,
+            durability: "on",
+            exclusive_uses: None,
+            expects_free: false,
+            is_stalled: false,
+            has_connected: false,
+        }
+    }
+
+    pub(super) fn bounds(&self) -> Arc<Bounds> {
+        Arc::clone(&self.sequence.bounds)
+    }
+
+    /// Readies a new connection. Returns whether the server itself answers, and not a proxy.
+    pub(super) async fn start(&mut self, connection: &mut Connection) -> Result<bool, Failure> {
+        self.composer = Composer::NEW;
+        let prepared = self.prepare(connection).await;
+        prepared.map_err(|error| schema::explain(error, &self.config).failure)
+    }
+
+    /// Creates or checks the table, and advances the sequence.
+    async fn prepare(&mut self, connection: &mut Connection) -> Result<bool, Error> {
+        // When many clients start at once, their turns can take longer than a read may wait. The
+        // commits need not wait: that of any later grant flushes and replicates them first.
+        let begin = self.settings("LOCAL", false, self.longest_lock_wait());
+        let server = schema::prepare(connection, &self.config, &begin).await?;
+        let may_be_stalled = mem::replace(&mut self.has_connected, true) || server.awaits_standbys;
+        self.is_stalled = may_be_stalled && backlog::is_stalled(connection).await?;
+        self.durability = server.durability;
+        self.exclusive_uses = server.is_exclusive.then_some(0);
+        (self.sequence)
+            .catch_up(connection, &self.config, server.privileges, &begin)
+            .await?;
+        Ok(server.is_direct)
+    }
+
+    pub(super) async fn heartbeat(&mut self, connection: &mut Connection) -> Result<(), Error> {
+        let sql = format!("SELECT {}", sequence::NOW);
+        let rows = connection.query(&sql).await?;
+        let now = self.config.clock.now();
+        Ok(self.sequence.observe_clock(last(&rows)?, now)?)
+    }
+
+    /// Executes reads or writes in one transaction, or each alone if the server refuses that.
+    pub(super) async fn execute(
+        &mut self,
+        statements: Vec<Statement>,
+        connection: &mut Connection,
+    ) -> Result<(), Lost> {
+        let (mut rest, mut preparations) = (VecDeque::from([statements]), 0);
+        while let Some(mut statements) = rest.pop_front() {
+            if statements.is_empty() {
+                continue;
+            }
+            let done = catch_panic(self.transact(&mut statements, connection)).await;
+            let Err(mut error) = done.unwrap_or_else(|panic| Err(panic.into())) else {
+                rest.push_front(statements);
+                continue;
+            };
+            if self.composer.falls_back(&error) {
+                rest.push_front(statements);
+                continue;
+            }
+            if error.remedy == Remedy::Prepare && preparations < 2 {
+                preparations += 1;
+                let prepared = catch_panic(self.prepare(connection)).await;
+                let Err(cause) = prepared.unwrap_or_else(|panic| Err(panic.into())) else {
+                    rest.push_front(statements);
+                    continue;
+                };
+                error = cause;
+                error.remedy = Remedy::Reconnect;
+            }
+            // Writes wait for no row, so a lock timeout concerns all of them.
+            let is_common = error.is_any(&["55P03"]) && statements.iter().all(|it| it.writes);
+            let is_single = statements.len() == 1;
+            if matches!(error.remedy, Remedy::Retry | Remedy::Isolate) && !is_common && !is_single {
+                rest.extend(statements.into_iter().map(|it| vec![it]));
+                continue;
+            }
+            let error = schema::explain(error, &self.config);
+            for it in statements {
+                let _ = it.reply.send(Err(error.clone()));
+            }
+            if matches!(error.remedy, Remedy::Prepare | Remedy::Reconnect) {
+                return Err(Lost);
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs one transaction, and removes the statements that it has answered.
+    async fn transact(
+        &mut self,
+        statements: &mut Vec<Statement>,
+        connection: &mut Connection,
+    ) -> Result<(), Error> {
+        let writes = statements.iter().any(|it| it.writes);
+        let claims = statements.iter().filter(|it| it.claims()).count();
+        let is_durable = writes || claims > 0;
+        if is_durable && self.is_stalled {
+            self.is_stalled = backlog::is_stalled(connection).await?;
+            if self.is_stalled {
+                return Err(backlog::stalled());
+            }
+        }
+        self.tune(connection).await?;
+        let reads = !writes && (claims < statements.len() || !self.expects_free);
+        let sql = self.compose(statements, is_durable, reads);
+        let sent = if is_durable { Sent::Maybe } else { Sent::No };
+        let rows = connection.execute(&sql, sent).await?;
+        let is_current = match self.answer(statements, rows, reads) {
+            Err(failure) if is_durable => return Err(failure.maybe_sent().into()),
+            answered => answered?,
+        };
+        if is_current {
+            return Ok(());
+        }
+        let failure = Failure::unavailable("different servers answer on one connection")
+            .with_hint("send all queries to the primary");
+        Err(Error::calling_for(Remedy::Prepare, failure))
+    }
+
+    /// Gives a session of this client's own the settings of a claim, once it has seen some use.
+    async fn tune(&mut self, connection: &mut Connection) -> Result<(), Error> {
+        if self.exclusive_uses == Some(TUNE_AFTER) {
+            // Without `jit = off`, a plan that needs a sequential scan would seem worth compiling.
+            let settings = self.settings("SESSION", true, self.longest_lock_wait().min(ROW_WAIT));
+            let sql = format!("{settings}SET enable_seqscan = off; SET jit = off");
+            connection.query(&sql).await?;
+        }
+        self.exclusive_uses = self.exclusive_uses.map(|it| it.saturating_add(1));
+        Ok(())
+    }
+
+    fn compose(&mut self, statements: &[Statement], is_durable: bool, reads: bool) -> String {
+        let is_tuned = self.exclusive_uses > Some(TUNE_AFTER);
+        // A commit with notifications queues behind all others that have some.
+        let notifies = |it: &Statement| it.writes && matches!(it.operation, Operation::Sql(_));
+        let longest = self.longest_lock_wait();
+        let mut sql = match statements.iter().any(notifies) {
+            true => self.settings("LOCAL", true, longest),
+            false if is_tuned && is_durable => String::new(),
+            false => self.settings("LOCAL", is_durable, longest.min(ROW_WAIT)),
+        };
+        let schema = &self.config.schema;
+        let context = Context {
+            schema,
+            sequence: &self.sequence,
+            keeps_session: self.keeps_session,
+            reads,
+            is_tuned,
+        };
+        let operations = statements.iter().map(|it| (it.tag, &it.operation));
+        sql += &self.composer.compose(context, operations);
+        if reads {
+            sql += "; ";
+            sql += &(self.composer).call("status", &[], |_| sequence::status(schema));
+        }
+        sql
+    }
+
+    /// Replies to the statements that `rows` answer, and leaves the others. Returns `false` if reads
+    /// came from a server that the client has not caught up on, and so do not count.
+    fn answer(
+        &mut self,
+        statements: &mut Vec<Statement>,
+        mut rows: Vec<Row>,
+        reads: bool,
+    ) -> Result<bool, Failure> {
+        let (now, mut is_current) = (self.config.clock.now(), true);
+        if reads {
+            is_current = self.sequence.observe(last(&rows)?, now)?;
+            rows.pop();
+        }
+        let mut answers = HashMap::<i64, Vec<_>>::new();
+        for row in rows {
+            answers.entry(row.number(0)?).or_default().push(row);
+        }
+        let mut are_granted = None;
+        for it in mem::take(statements) {
+            let rows = answers.remove(&it.tag).unwrap_or_default();
+            let grant = batch::grant(&rows).filter(|_| it.claims());
+            if it.claims() {
+                *are_granted.get_or_insert(true) &= grant.is_some();
+            }
+            let is_answered = match grant {
+                Some(grant) => self.sequence.observe_grant(grant, now).map(|()| true)?,
+                None => it.writes || reads && is_current,
+            };
+            if is_answered {
+                let _ = it.reply.send(Ok(rows));
+            } else {
+                statements.push(it);
+            }
+        }
+        self.expects_free = are_granted.unwrap_or(self.expects_free);
+        Ok(is_current)
+    }
+
+    /// The settings of a transaction or session, whatever the defaults are. A durable commit waits
+    /// for the disk and for synchronous standbys, and must warn if that wait is cancelled.
+    fn settings(&self, scope: &str, is_durable: bool, lock_timeout_ms: u128) -> String {
+        let default = if scope == "SESSION" { "default_" } else { "" };
+        let commit = if is_durable { self.durability } else { "off" };
+        format!(
+            "SET {scope} {default}transaction_isolation = 'read committed'; \
+             SET {scope} lock_timeout = {lock_timeout_ms}; \
+             SET {scope} synchronous_commit = {commit}; \
+             SET {scope} client_min_messages = warning; "
+        )
+    }
+
+    /// In milliseconds. The server gives up before the client does, so that it names the cause and
+    /// leaves no backend waiting.
+    fn longest_lock_wait(&self) -> u128 {
+        (self.config.call_timeout.as_millis() * 3 / 5).clamp(1, 30_000)
+    }
+}

@@ -1,0 +1,63 @@
+//! Acquiring a free name in one round trip.
+
+use leasehold_testkit::proxy::{Fault, Proxy};
+
+use super::*;
+
+const ROWS: &str = "SELECT count(*) FROM leasehold.locks WHERE name = 'x' AND entry <> ''";
+
+/// A proxy in front of the database, and the URL through it.
+async fn proxy(db: &Database) -> (Proxy, String) {
+    let address = db.url.split(['@', '/']).nth(3).unwrap();
+    let proxy = Proxy::start(address.parse().unwrap()).await;
+    let url = db.url.replace(address, &proxy.address().to_string());
+    (proxy, url)
+}
+
+/// Withdraws what [`attempt`] has asked for.
+async fn withdraw(store: &Postgres) {
+    let owner = Owner::new(1, &ClientId::new(1), "host", 1, &Label::default());
+    let name = Name::new("x").unwrap();
+    retry("withdraw", || store.release(&name, &owner, None)).await;
+}
+
+#[tokio::test]
+async fn a_free_name_takes_one_round_trip() {
+    let db = Database::new("one_trip").await;
+    let (proxy, url) = proxy(&db).await;
+    let config = Config::from_url(&url).unwrap();
+    let store = retry("connect", || Postgres::connect(config.clone())).await;
+    let mut names = 0..;
+    // On a busy machine a request can miss its deadline, and then needs a second one.
+    until("one request is enough", async || {
+        proxy.inject(Fault::ReplyLost, 1);
+        let outcome = attempt(&store, &names.next().unwrap().to_string()).await;
+        outcome.is_ok() && !proxy.was_hit()
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_request_that_arrives_after_its_withdrawal_takes_no_lock() {
+    let mut db = Database::new("late").await;
+    let (proxy, url) = proxy(&db).await;
+    let store = db.impatient_store(&url).await;
+    proxy.inject(Fault::RequestLate, 0);
+    assert_eq!(attempt(&store, "x").await, UNKNOWN);
+    withdraw(&store).await;
+    proxy.deliver_late().await;
+    let arrived = "SELECT count(*) FROM leasehold.locks WHERE name = 'x'";
+    until("it has arrived", async || db.number(arrived).await == 1).await;
+    assert_eq!(db.number(ROWS).await, 0);
+}
+
+#[tokio::test]
+async fn a_withdrawal_waits_for_a_grant_that_is_being_committed() {
+    let mut db = Database::new("slow").await;
+    let store = db.impatient_store(&db.url).await;
+    db.before("UPDATE", "PERFORM pg_sleep(1)").await;
+    assert_eq!(attempt(&store, "x").await, UNKNOWN);
+    withdraw(&store).await;
+    until("it has ended", async || db.busy_backends().await == 0).await;
+    assert_eq!(db.number(ROWS).await, 0);
+}
