@@ -2,6 +2,8 @@
 
 use std::{fmt, path::PathBuf};
 
+#[cfg(feature = "kubernetes")]
+pub(crate) use self::load::config_from_pem;
 pub(crate) use self::refusal::{refusal, refusal_in};
 #[cfg(feature = "tls")]
 #[allow(unused_imports)] // each store uses its own subset

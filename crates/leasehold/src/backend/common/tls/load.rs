@@ -51,7 +51,7 @@ impl Tls {
     /// The settings for one connection, without ALPN.
     pub(crate) async fn client_config(&self) -> Result<ClientConfig, Failure> {
         let tls = self.clone();
-        net::off_runtime(move || tls.build()).await
+        net::off_runtime(move || tls.build(tls.load()?)).await
     }
 
     /// The files for one connection.
@@ -61,12 +61,12 @@ impl Tls {
         net::off_runtime(move || Ok(tls.load()?.pem)).await
     }
 
-    fn build(&self) -> Result<ClientConfig, Failure> {
+    fn build(&self, loaded: Loaded) -> Result<ClientConfig, Failure> {
         let Loaded {
             authorities,
             identity,
             ..
-        } = self.load()?;
+        } = loaded;
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(authorities.iter().cloned());
         if self.verify != Verify::None && (self.ca.is_none() || self.system_roots) {
@@ -99,12 +99,12 @@ impl Tls {
         let paths = [ca, self.cert.clone(), self.key.clone()];
         let mut cache = self.last.0.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(last) = cache.as_mut().filter(|last| last.paths == paths) else {
-            return Ok(cache.insert(read(paths)?).clone());
+            return Ok(cache.insert(read(paths, read_pem)?).clone());
         };
         // A pipe can be read only once.
         let is_pipe = |path: &PathBuf| path.metadata().is_ok_and(|it| !it.is_file());
         if !paths.iter().flatten().any(is_pipe) {
-            match read(paths) {
+            match read(paths, read_pem) {
                 Ok(loaded) => *last = loaded,
                 Err(error) => tracing::warn!(%error, "using the last valid TLS files"),
             }
@@ -113,7 +113,31 @@ impl Tls {
     }
 }
 
-fn read(paths: Paths) -> Result<Loaded, Failure> {
+/// The settings for PEM text from a kubeconfig, whose field names the errors use. It may block.
+#[cfg(feature = "kubernetes")]
+pub(crate) fn config_from_pem(pem: &Pem, verify: Verify) -> Result<ClientConfig, Failure> {
+    let fields = [
+        ("certificate-authority", &pem.ca),
+        ("client-certificate", &pem.cert),
+        ("client-key", &pem.key),
+    ];
+    let paths = fields.map(|(name, text)| text.as_ref().map(|_| PathBuf::from(name)));
+    let content = |path: &Path| {
+        let field = fields.iter().find(|it| Path::new(it.0) == path);
+        Ok(field.and_then(|it| it.1.clone()).unwrap_or_default())
+    };
+    let tls = Tls {
+        ca: paths[0].clone(),
+        verify,
+        ..Tls::default()
+    };
+    tls.build(read(paths, content)?)
+}
+
+fn read(
+    paths: Paths,
+    read_pem: impl Fn(&Path) -> Result<Vec<u8>, Failure>,
+) -> Result<Loaded, Failure> {
     let (mut pem, mut authorities, mut identity) = (Pem::default(), Vec::new(), None);
     let [ca, cert, key] = &paths;
     if let Some(path) = ca {
