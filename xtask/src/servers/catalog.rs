@@ -57,6 +57,11 @@ pub(super) const SHORT: &[Server] = &[
         conda: Some("etcd=3.4"),
     },
     Server {
+        programs: &["kube-apiserver"],
+        debian: None,
+        conda: Some("kubernetes-server=1.34"),
+    },
+    Server {
         programs: &["weed"],
         debian: None,
         conda: Some("seaweedfs=4.18"),
@@ -100,6 +105,11 @@ pub(super) const DEEP: &[Server] = &[
         programs: &["mysqld-8.4"],
         debian: None,
         conda: Some("mysql-server=8.4"),
+    },
+    Server {
+        programs: &["kubectl-1.34"],
+        debian: None,
+        conda: Some("kubernetes-client=1.34"),
     },
     Server {
         programs: &["chromium"],

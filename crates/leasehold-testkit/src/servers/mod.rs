@@ -7,6 +7,7 @@ pub use self::{
     authority::{Authority, Identity},
     cluster::RedisCluster,
     etcd::{EtcdCluster, EtcdOptions, EtcdProxy},
+    kubernetes::KubernetesServer,
     mariadb::MariadbServer,
     port::{Port, refusing_address},
     postgres::{PgBouncer, PostgresServer},
@@ -19,6 +20,7 @@ pub use self::{
 
 pub mod cluster;
 pub mod etcd;
+pub mod kubernetes;
 pub mod mariadb;
 pub mod postgres;
 pub mod redis;
