@@ -5,7 +5,7 @@
 use leasehold::backend::{Backend, Capabilities};
 use leasehold_testkit::conformance::Topology;
 use leasehold_tests::topology::{
-    Bucket, Etcd, File, Memory, Mysql, Postgres, Redis, Redlock, ZooKeeper,
+    Bucket, Etcd, File, Kubernetes, Memory, Mysql, Postgres, Redis, Redlock, ZooKeeper,
 };
 
 #[tokio::main(flavor = "current_thread")]
@@ -19,6 +19,7 @@ async fn main() {
         of::<Redlock>().await,
         of::<Etcd>().await,
         of::<ZooKeeper>().await,
+        of::<Kubernetes>().await,
         of::<Memory>().await,
     ];
     let objects: Vec<String> = stores.iter().map(object).collect();

@@ -9,7 +9,10 @@ use std::{
 };
 
 use leasehold::{
-    backend::{bucket, etcd, file, memory, mysql, node::Node, postgres, redis, redlock, zookeeper},
+    backend::{
+        bucket, etcd, file, kubernetes, memory, mysql, node::Node, postgres, redis, redlock,
+        zookeeper,
+    },
     clock::Clock,
 };
 use leasehold_testkit::{
@@ -255,6 +258,28 @@ impl Topology for S3 {
     async fn connect(&self) -> Self::Backend {
         let machine = format!("machine-{}", self.1.fetch_add(1, Ordering::Relaxed));
         bucket::Bucket::connect(patient!(self.0.clone()).with_machine(&machine))
+            .await
+            .expect("a server that runs")
+    }
+}
+
+/// A Kubernetes API server that all cases share, each in a namespace of its own. Each handle is on
+/// another machine.
+#[derive(Debug)]
+pub struct Kubernetes(kubernetes::Config, AtomicU32);
+
+impl Topology for Kubernetes {
+    type Backend = kubernetes::Kubernetes;
+
+    async fn start() -> Self {
+        let (server, namespace) = shared::kubernetes();
+        let config = kubernetes::Config::from_url(&server.url_at(server.address(), &namespace));
+        Self(config.expect("the URL of a server"), AtomicU32::new(0))
+    }
+
+    async fn connect(&self) -> Self::Backend {
+        let machine = format!("machine-{}", self.1.fetch_add(1, Ordering::Relaxed));
+        kubernetes::Kubernetes::connect(patient!(self.0.clone()).with_machine(&machine))
             .await
             .expect("a server that runs")
     }

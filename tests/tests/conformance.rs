@@ -26,6 +26,13 @@ mod file {
     leasehold_testkit::conformance!(leasehold_tests::topology::File);
 }
 
+mod kubernetes {
+    leasehold_testkit::conformance!(
+        #[ignore = "deep: the lock logic is that of PostgreSQL"]
+        leasehold_tests::topology::Kubernetes
+    );
+}
+
 mod memory {
     leasehold_testkit::conformance!(leasehold_tests::topology::Memory);
 }

@@ -26,7 +26,8 @@ const SERVERS: [(&str, &str); 7] = [
     ("zookeeper", "/app"),
 ];
 
-const OTHERS: [&str; 8] = [
+const OTHERS: [&str; 9] = [
+    "kubernetes://shop",
     "s3://b/x",
     "gs://b/x",
     "az://c/x?account_name=a",
@@ -61,6 +62,7 @@ fn parse(url: &str) -> Result<String, Failure> {
         }
         "etcd" => format!("{:?}", backend::etcd::Config::from_url(url)?),
         "file" => format!("{:?}", backend::file::Config::from_url(url)?),
+        "kube" => format!("{:?}", backend::kubernetes::Config::from_url(url)?),
         "mysq" | "mari" => format!("{:?}", backend::mysql::Config::from_url(url)?),
         "post" => format!("{:?}", backend::postgres::Config::from_url(url)?),
         "zook" => format!("{:?}", backend::zookeeper::Config::from_url(url)?),
@@ -222,6 +224,7 @@ fn no_output_contains_a_piece_of_any_password() {
             "zookeeper://u:*@h",
             "redis+unix://:*@/r.sock",
             "s3://u:*@b",
+            "kubernetes://u:*@shop",
             "redlock://:*@a,:*@b",
             "redis-sentinel://h/m?sentinel_password=*",
             "u:x*@h",

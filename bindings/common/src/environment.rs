@@ -98,6 +98,11 @@ impl<'a> Environment<'a> {
                 matches!(name, "IDENTITY_ENDPOINT" | "IDENTITY_HEADER")
                     || is_read_by_bucket(name, url, "AZURE_", &[AzureConfigKey::ContainerName])
             }
+            "kubernetes" => {
+                let is_source = matches!(name, "HOME" | "KUBECONFIG");
+                (is_source || name.starts_with("KUBERNETES_SERVICE_"))
+                    && !url.contains("kubeconfig=")
+            }
             "postgres" | "postgresql" => is_read_by_postgres(name, url, has_password),
             _ => false,
         }

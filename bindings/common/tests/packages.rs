@@ -12,7 +12,8 @@ use std::{
 
 use leasehold::blocking::Client;
 use leasehold_testkit::servers::{
-    EtcdCluster, MariadbServer, PostgresServer, RedisServer, S3Server, ZooKeeperEnsemble,
+    EtcdCluster, KubernetesServer, MariadbServer, PostgresServer, RedisServer, S3Server,
+    ZooKeeperEnsemble,
 };
 
 use self::support::{node, prepared, python, run};
@@ -72,6 +73,7 @@ fn four_languages_share_a_counter_on_the_other_stores() {
     count(&MariadbServer::start().url());
     count(&EtcdCluster::start(1).url());
     count(&ZooKeeperEnsemble::start(1).url());
+    count(&KubernetesServer::start().url());
     count(&S3Server::start().url("packages"));
     let nodes = [(); 3].map(|()| RedisServer::start());
     let hosts = nodes.each_ref().map(|it| it.address().to_string());

@@ -33,7 +33,8 @@ Durations need a unit: 250ms, 1.5s, 1m30s, 2h.";
 pub(crate) struct Global {
     /// The store: file:PATH, file: (per-user default), redis://HOST:PORT,
     /// postgres://USER@HOST/DATABASE, mysql://USER@HOST/DATABASE, s3://BUCKET/FOLDER, gs://…,
-    /// az://…, redlock://HOST,HOST,HOST, etcd://HOST:PORT, zookeeper://HOST:PORT
+    /// az://…, redlock://HOST,HOST,HOST, etcd://HOST:PORT, zookeeper://HOST:PORT,
+    /// kubernetes://[NAMESPACE]
     /// [env: LEASEHOLD_URL] [default: file:]
     #[arg(long, global = true, value_name = "URL")]
     pub(crate) url: Option<String>,

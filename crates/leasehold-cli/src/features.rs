@@ -12,6 +12,7 @@ pub(crate) fn check(url: &str) -> Result<(), Problem> {
     let feature = match scheme {
         "s3" | "gs" | "az" if !cfg!(feature = "bucket") => "bucket",
         "etcd" | "etcds" if !cfg!(feature = "etcd") => "etcd",
+        "kubernetes" if !cfg!(feature = "kubernetes") => "kubernetes",
         "mysql" | "mariadb" if !cfg!(feature = "mysql") => "mysql",
         "postgres" | "postgresql" if !cfg!(feature = "postgres") => "postgres",
         "zookeeper" | "zookeepers" if !cfg!(feature = "zookeeper") => "zookeeper",

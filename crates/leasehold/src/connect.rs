@@ -112,6 +112,10 @@ fn prepare(url: &str, options: &Options) -> Result<Connecting> {
                 config!(etcd, url, options, check).with_call_timeout(early),
             )
         }),
+        "kubernetes" => store!("kubernetes", {
+            let config = config!(kubernetes, url, options).with_call_timeout(early);
+            backend::kubernetes::Kubernetes::connect(config)
+        }),
         #[cfg(windows)]
         "file" => Err(Error::new(
             ErrorKind::Invalid,
@@ -196,7 +200,8 @@ fn unknown(url: &str, scheme: &str) -> Error {
     };
     Error::new(ErrorKind::Invalid, message).with_hint(
         "use file:PATH, redis://HOST, redis-sentinel://HOST,HOST/NAME, redis-cluster://, \
-         redlock://, postgres://, mysql://, etcd://, zookeeper://, s3://, gs://, az:// or memory:",
+         redlock://, postgres://, mysql://, etcd://, zookeeper://, kubernetes://, s3://, gs://, \
+         az:// or memory:",
     )
 }
 
@@ -226,7 +231,8 @@ mod tests {
         bolero::check!().for_each(|text: &[u8]| {
             let text = String::from_utf8_lossy(text);
             let _ = (check(&text, &options), backend::parse_duration(&text));
-            for scheme in "etcd file mysql postgres redis-sentinel redlock zookeeper".split(' ') {
+            let schemes = "etcd file kubernetes mysql postgres redis-sentinel redlock zookeeper";
+            for scheme in schemes.split(' ') {
                 let url = format!("{scheme}://{text}");
                 let _ = (check(&url, &options), backend::without_password(&url));
             }

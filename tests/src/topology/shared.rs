@@ -9,18 +9,26 @@ use std::sync::{
 };
 
 use leasehold_testkit::servers::{
-    EtcdCluster, EtcdOptions, MariadbServer, PostgresServer, RedisCluster, S3Server, SentinelSet,
-    ZooKeeperEnsemble, ZooKeeperOptions,
+    EtcdCluster, EtcdOptions, KubernetesServer, MariadbServer, PostgresServer, RedisCluster,
+    S3Server, SentinelSet, ZooKeeperEnsemble, ZooKeeperOptions,
 };
 
 // Not `LazyLock`, which is poisoned: every test reports why the server did not start.
 static ETCD: OnceLock<EtcdCluster> = OnceLock::new();
 static ZOOKEEPER: OnceLock<ZooKeeperEnsemble> = OnceLock::new();
+static KUBERNETES: OnceLock<KubernetesServer> = OnceLock::new();
 static MARIADB: OnceLock<MariadbServer> = OnceLock::new();
 static POSTGRES: OnceLock<PostgresServer> = OnceLock::new();
 static S3: OnceLock<S3Server> = OnceLock::new();
 static CLUSTER: OnceLock<RedisCluster> = OnceLock::new();
 static SENTINEL: OnceLock<SentinelSet> = OnceLock::new();
+
+/// The Kubernetes API server, and a namespace that nobody else has.
+#[must_use]
+pub fn kubernetes() -> (&'static KubernetesServer, String) {
+    let server = KUBERNETES.get_or_init(KubernetesServer::start);
+    (server, server.namespace())
+}
 
 /// The MariaDB, and a prefix that nobody else has.
 #[must_use]

@@ -14,6 +14,7 @@ mod faults;
 mod fence;
 mod file;
 mod interop;
+mod kubernetes;
 mod mysql;
 mod pki;
 mod postgres;

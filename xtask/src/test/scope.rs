@@ -24,10 +24,11 @@ pub(super) struct Selection {
     pub(super) filters: Vec<String>,
 }
 
-const STORES: [&str; 9] = [
+const STORES: [&str; 10] = [
     "bucket",
     "etcd",
     "file",
+    "kubernetes",
     "memory",
     "mysql",
     "postgres",

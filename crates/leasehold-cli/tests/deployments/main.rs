@@ -15,6 +15,7 @@
 mod bucket;
 mod etcd;
 mod harness;
+mod kubernetes;
 mod mysql;
 mod postgres;
 mod redis;

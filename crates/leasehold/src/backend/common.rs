@@ -7,6 +7,7 @@
         feature = "bucket",
         feature = "etcd",
         feature = "file",
+        feature = "kubernetes",
         feature = "mysql",
         feature = "postgres",
         feature = "redis-tls",

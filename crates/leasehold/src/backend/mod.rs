@@ -44,6 +44,8 @@ pub mod etcd;
 #[cfg(all(feature = "file", unix))]
 pub mod file;
 pub mod health;
+#[cfg(feature = "kubernetes")]
+pub mod kubernetes;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 #[cfg_attr(
     not(all(feature = "etcd", feature = "zookeeper")),

@@ -12,11 +12,11 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod unwind;
-mod wire;
+pub(crate) mod wire;
 mod work;
 
 pub use interface::{Change, Claim, Claimed, Found, Pace, Register, TOKENS_A_WRITE, Written};
 pub use listener::Listener;
 pub use store::{RegisterStore, Settings};
-#[cfg(any(feature = "mysql", feature = "postgres"))]
+#[cfg(any(feature = "kubernetes", feature = "mysql", feature = "postgres"))]
 pub(crate) use unwind::catch_panic;

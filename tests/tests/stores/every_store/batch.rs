@@ -76,7 +76,7 @@ pub(super) async fn large(site: Site) {
     row.extend([(Renew, Taken), (Release, Taken)]);
     let rows = match can.name {
         "bucket" => 0,
-        "mysql" | "postgres" => 6,
+        "kubernetes" | "mysql" | "postgres" => 6,
         "etcd" => 20,
         "redis" | "redlock" => 95,
         _ => 35,

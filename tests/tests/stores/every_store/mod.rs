@@ -20,29 +20,37 @@ mod store;
 mod workload;
 
 macro_rules! suite {
-    ($($store:ident)+) => {$(
+    ($(#[$tier:meta])? $store:ident) => {
         mod $store {
             use super::*;
 
+            $(#[$tier])?
             #[test]
             fn a_fault_at_any_step_gives_no_false_answer_and_leaves_nothing() {
                 Store::$store().run(matrix::each_step);
             }
 
+            $(#[$tier])?
             #[test]
             fn an_outage_confirms_nothing_and_only_a_long_one_ends_a_lock() {
                 Store::$store().run(holder::outages);
             }
 
+            $(#[$tier])?
             #[test]
             fn a_mixed_workload_has_no_overlap_and_no_guard_outlasts_its_lease() {
                 Store::$store().run(workload::run);
             }
         }
-    )+};
+    };
+    ($($store:ident)+) => {$(suite!($store);)+};
 }
 
 suite!(bucket etcd mysql postgres redis redlock zookeeper);
+suite!(
+    #[ignore = "deep: each client needs TLS handshakes"]
+    kubernetes
+);
 
 #[test]
 fn locks_of_killed_and_stopped_processes_pass_on() {

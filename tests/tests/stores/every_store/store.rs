@@ -63,6 +63,11 @@ impl Store {
         Self(Vec::new(), Box::new(move |_, _| url()))
     }
 
+    pub(super) fn kubernetes() -> Self {
+        let (server, namespace) = shared::kubernetes();
+        Self::single(server.address(), move |at| server.url_at(at, &namespace))
+    }
+
     /// Not shared: the pools of all cases together would exceed `max_connections`.
     pub(super) fn mysql() -> Self {
         let server = MariadbServer::start();

@@ -70,6 +70,9 @@ pub fn without_password(url: &str) -> String {
 /// `url` with this password in place of any other; `None` if its store takes none.
 pub(crate) fn with_password(url: &str, password: &str) -> Option<String> {
     let parts = Some(Parts::of(url)).filter(|it| !it.head.is_empty() && it.scheme != "file")?;
+    if parts.scheme == "kubernetes" {
+        return Some(url.into());
+    }
     let password = utf8_percent_encode(password, NON_ALPHANUMERIC).to_string();
     let rest = parts.map_nodes(|node| node.with(node.credentials().0, &password));
     Some(format!("{}{rest}", parts.head))

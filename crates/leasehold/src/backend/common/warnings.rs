@@ -24,7 +24,7 @@ pub(crate) fn of(url: &str) -> Vec<Finding> {
             .filter(|it| !it.is_empty())
     };
     let libpq = |name| variable(name).filter(|_| parts.scheme.starts_with("postgres"));
-    let is_path = ["file", "unix", "socket"]
+    let is_path = ["file", "kubernetes", "unix", "socket"]
         .iter()
         .any(|it| parts.scheme.ends_with(it));
     let elsewhere = option("host hostaddr socket unix_socket");

@@ -95,7 +95,12 @@ impl Settings {
     }
 
     /// This machine, or another name for it.
-    #[cfg(any(feature = "bucket", feature = "mysql", feature = "postgres"))]
+    #[cfg(any(
+        feature = "bucket",
+        feature = "kubernetes",
+        feature = "mysql",
+        feature = "postgres"
+    ))]
     pub(crate) fn on_machine(mut self, machine: Option<String>) -> Self {
         self.machine = machine;
         self

@@ -27,7 +27,7 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode
 
 const MAGIC: &str = "leasehold1";
 
-pub(super) fn to_text(value: &Value) -> String {
+pub(crate) fn to_text(value: &Value) -> String {
     let Moment {
         machine,
         boot_micros,
@@ -82,7 +82,7 @@ pub(super) fn to_text(value: &Value) -> String {
 }
 
 /// Reads a value back; `None` when it is not one of ours.
-pub(super) fn parse(text: &str) -> Option<Value> {
+pub(crate) fn parse(text: &str) -> Option<Value> {
     let mut lines = text.lines();
     let head: Vec<&str> = lines.next()?.split(' ').collect();
     let [MAGIC, write, last_token, machine, boot_micros, wall_micros] = head[..] else {

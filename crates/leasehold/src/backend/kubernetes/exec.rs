@@ -1,0 +1,128 @@
+//! Runs a kubeconfig's credential plugin, such as `aws eks get-token`.
+
+use std::{
+    io::{self, Read},
+    path::PathBuf,
+    process::{Child, Command, Stdio},
+    time::SystemTime,
+};
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use serde_json::{Value, json};
+
+use super::credentials::{Access, Section};
+use crate::{
+    backend::{
+        Failure, Sent,
+        common::{net, text::one_line},
+    },
+    error::ErrorKind,
+};
+
+#[derive(Clone)]
+pub(super) struct Plugin {
+    program: PathBuf,
+    arguments: Vec<String>,
+    variables: Vec<(String, String)>,
+    install_hint: Option<String>,
+}
+
+/// A plugin that is killed when nobody waits for it any more.
+struct Running(Child);
+
+impl Plugin {
+    pub(super) fn new(
+        exec: Section<'_>,
+        cluster: Section<'_>,
+        ca: Option<&[u8]>,
+    ) -> Result<Self, Failure> {
+        let refuse = |problem| {
+            Failure::invalid(format!("the kubeconfig's exec plugin {problem}"))
+                .with_hint("give it a command, and interactiveMode: Never or IfAvailable")
+        };
+        let command = exec
+            .text("command")
+            .ok_or_else(|| refuse("has no command"))?;
+        if exec.text("interactiveMode") == Some("Always") {
+            return Err(refuse("requires a terminal"));
+        }
+        let mut request = json!({
+            "kind": "ExecCredential",
+            "apiVersion": exec.text("apiVersion"),
+            "spec": { "interactive": false },
+        });
+        if exec.fields["provideClusterInfo"] == true {
+            let mut extensions = items(&cluster.fields["extensions"]);
+            let own = extensions.find(|it| it["name"] == "client.authentication.k8s.io/exec");
+            request["spec"]["cluster"] = json!({
+                "server": cluster.text("server"),
+                "tls-server-name": cluster.text("tls-server-name"),
+                "proxy-url": cluster.text("proxy-url"),
+                "insecure-skip-tls-verify": cluster.fields["insecure-skip-tls-verify"] == true,
+                "certificate-authority-data": ca.map(|it| BASE64_STANDARD.encode(it)),
+                "config": own.map(|it| &it["extension"]),
+            });
+        }
+        let text = |it: &Value| it.as_str().map_or_else(|| it.to_string(), Into::into);
+        let variables =
+            items(&exec.fields["env"]).map(|it| (text(&it["name"]), text(&it["value"])));
+        let request = ("KUBERNETES_EXEC_INFO".into(), request.to_string());
+        Ok(Self {
+            program: match command.contains(std::path::is_separator) {
+                true => exec.folder.join(command),
+                false => command.into(),
+            },
+            arguments: items(&exec.fields["args"]).map(text).collect(),
+            variables: variables.chain([request]).collect(),
+            install_hint: exec.text("installHint").map(one_line),
+        })
+    }
+
+    /// Puts the plugin's credentials into `access`, and returns when they expire. As in kubectl,
+    /// the plugin writes its own errors to this process's standard error.
+    pub(super) async fn log_in(&self, access: &mut Access) -> Result<Option<SystemTime>, Failure> {
+        let child = Command::new(&self.program)
+            .args(&self.arguments)
+            .envs(self.variables.iter().cloned())
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .spawn();
+        let mut running = Running(child.map_err(|error| self.not_started(&error))?);
+        let stdout = running.0.stdout.take();
+        // The output decides, not the exit status: the program may reap all children itself.
+        let read = move || {
+            let json = |it| serde_json::from_reader(io::BufReader::new(it).take(1 << 20)).ok();
+            Ok(stdout.and_then(json).unwrap_or(Value::Null))
+        };
+        let output = net::off_runtime(read).await?;
+        let field = |name: &str| output["status"][name].as_str().filter(|it| !it.is_empty());
+        access.token = field("token").map(Into::into);
+        access.pem.cert = field("clientCertificateData").map(Into::into);
+        access.pem.key = field("clientKeyData").map(Into::into);
+        if access.token.is_none() && access.pem.cert.is_none() {
+            let message = format!("the exec plugin {:?} gave no credentials", self.program);
+            return Err(Failure::new(ErrorKind::Denied, Sent::No, message)
+                .with_hint("see its own error message, and log in to the provider again"));
+        }
+        Ok(field("expirationTimestamp").and_then(|it| humantime::parse_rfc3339(it).ok()))
+    }
+
+    fn not_started(&self, error: &io::Error) -> Failure {
+        let message = format!("cannot run the exec plugin {:?}: {error}", self.program);
+        let hint = self.install_hint.as_deref();
+        Failure::invalid(message).with_hint(hint.unwrap_or("install it, or correct the kubeconfig"))
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // An error means that the child was reaped, and its id may be another process's.
+        if let Ok(None) = self.0.try_wait() {
+            let _ = (self.0.kill(), self.0.wait());
+        }
+    }
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}

@@ -1,0 +1,295 @@
+//! The Leases of a namespace as a register: one for each name.
+
+use std::{sync::Arc, time::Duration};
+
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Value, json};
+
+use super::{
+    api::{Api, Reply, Request},
+    failure, health, keys,
+    watch::Watch,
+    wire::{self, Lease, MANAGER},
+};
+use crate::{
+    backend::{
+        ClientId, Failure, Finding,
+        register::{self, Change, Found, Listener, Pace, Register, Written},
+    },
+    error::ErrorKind,
+};
+
+/// The Leases of one namespace.
+#[derive(Debug)]
+pub struct Leases {
+    api: Arc<Api>,
+    watch: Watch,
+}
+
+/// By how many seconds the API servers' clocks may differ.
+const MAX_SKEW: u64 = 2;
+
+/// How long a Lease stays after its last write.
+const UNUSED: Duration = Duration::from_secs(600);
+
+const SECOND: u64 = 1_000_000;
+
+impl Leases {
+    /// Checks the credentials and the namespace, as far as the Role allows.
+    pub(super) async fn connect(api: Arc<Api>) -> Result<Self, Failure> {
+        let list = api.get("list", api.leases("?limit=1"), &[403]).await?;
+        if list.status == 200 && list.body["items"][0].is_null() {
+            let path = format!("/api/v1/namespaces/{}", api.namespace);
+            if api.get("get", path, &[403, 404]).await?.status == 404 {
+                return Err(failure::no_namespace(&api));
+            }
+        }
+
+        Ok(Self {
+            watch: Watch::new(&list.body),
+            api,
+        })
+    }
+
+    async fn fetch(&self, key: &str) -> Result<Option<Reply>, Failure> {
+        // A Role with `resourceNames` forbids the ping, and the refusal is a sign of life too.
+        let absent: &[u16] = if key == "~ping" { &[403, 404] } else { &[404] };
+        let path = self.api.leases(&format!("/{}", keys::lease_name(key)));
+        let reply = self.api.get("get", path, absent).await?;
+        Ok(Some(reply).filter(|it| it.status == 200))
+    }
+
+    /// `None` if another client was faster.
+    async fn create(&self, key: &str) -> Result<Option<Reply>, Failure> {
+        let blank = Lease::blank(key);
+        let request = Request {
+            verb: "create",
+            path: self.api.leases(&format!("?fieldManager={MANAGER}")),
+            body: Some(&blank),
+            expected: &[404, 409],
+        };
+        let reply = self.api.send(request).await?;
+        match reply.status {
+            404 => Err(failure::no_namespace(&self.api)),
+            409 => Ok(None),
+            _ => Ok(Some(reply)),
+        }
+    }
+
+    /// `wall` is this machine's clock after the reply arrived.
+    fn found(reply: Reply, wall: u64) -> Found<Lease> {
+        let lease = Lease::new(reply.body);
+        let date = reply.date.unwrap_or(wall / SECOND);
+        Found {
+            text: lease.text(reply.date, wall),
+            age: lease.age(reply.date),
+            floor: match lease.entry() {
+                "" => first_floor(date, wall),
+                // etcd may have been restored from a backup.
+                _ => date * SECOND,
+            },
+            version: lease,
+        }
+    }
+
+    /// Calls `visit` with each Lease of the namespace and the server's time.
+    async fn scan(&self, mut visit: impl FnMut(Lease, Option<u64>) + Send) -> Result<(), Failure> {
+        let mut path = self.api.leases("?limit=500");
+        loop {
+            let mut page = self.api.get("list", path, &[]).await?;
+            if let Value::Array(items) = page.body["items"].take() {
+                items
+                    .into_iter()
+                    .for_each(|it| visit(Lease::new(it), page.date));
+            }
+            let next = page.body["metadata"]["continue"].as_str();
+            let Some(next) = next.filter(|it| !it.is_empty()) else {
+                return Ok(());
+            };
+            let next = utf8_percent_encode(next, NON_ALPHANUMERIC);
+            path = self.api.leases(&format!("?limit=500&continue={next}"));
+        }
+    }
+
+    async fn delete(&self, lease: &Lease) -> Result<(), Failure> {
+        let options = json!({ "preconditions": {
+            "uid": lease.metadata("uid"),
+            "resourceVersion": lease.metadata("resourceVersion"),
+        }});
+        let request = Request {
+            verb: "delete",
+            path: self.api.leases(&format!("/{}", lease.metadata("name"))),
+            body: Some(&options),
+            expected: &[404, 409],
+        };
+        self.api.send(request).await.map(drop)
+    }
+
+    /// Deletes the unused Leases that are free, and adds the keys of the others to `abandoned`.
+    async fn sweep(&self, abandoned: &mut Vec<String>) -> Result<(), Failure> {
+        let mut free = Vec::new();
+        let visit = |lease: Lease, date| {
+            if lease.has_entries() {
+                let key = lease.key().filter(|_| lease.age(date) > Some(UNUSED));
+                abandoned.extend(key.map(String::from));
+            } else if lease.holder().is_empty()
+                && lease.is_disposable()
+                && lease.age_of(date, |_| true) > Some(UNUSED)
+            {
+                free.push(lease);
+            }
+        };
+        self.scan(visit).await?;
+        for lease in &free {
+            self.delete(lease).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The floor of a Lease without a token, which may replace a deleted one.
+///
+/// Later grants follow the server's clock, so a floor that is ahead of every server is above them.
+/// The old Lease's own first floor was ahead too. The client's clock orders two of those within
+/// one second of `date`.
+fn first_floor(date: u64, wall: u64) -> u64 {
+    (date + MAX_SKEW + 1) * SECOND + fraction(date, wall).unwrap_or(0)
+}
+
+/// How far the client's clock is into the second `date`, if that leaves room for some grants.
+fn fraction(date: u64, wall: u64) -> Option<u64> {
+    let fraction = wall.checked_sub(date * SECOND);
+    fraction.filter(|it| *it < SECOND - 1000)
+}
+
+impl Register for Leases {
+    type Version = Lease;
+
+    fn name(&self) -> &'static str {
+        "kubernetes"
+    }
+
+    async fn read(&self, key: &str) -> Result<Option<Found<Lease>>, Failure> {
+        let reply = self.fetch(key).await?;
+        Ok(reply.map(|it| Self::found(it, self.api.config.clock.wall_micros())))
+    }
+
+    async fn open(&self, key: &str) -> Result<Option<Found<Lease>>, Failure> {
+        for _ in 0..25 {
+            let reply = match self.fetch(key).await? {
+                None => self.create(key).await?,
+                reply => reply,
+            };
+            let Some(reply) = reply else { continue };
+            let (date, wall) = (reply.date, self.api.config.clock.wall_micros());
+            let found = Self::found(reply, wall);
+            let lease = &found.version;
+            if lease.is_coordinated() {
+                let message = "the Lease is under coordinated leader election (spec.strategy)";
+                return Err(Failure::invalid(message).with_hint("use another name"));
+            }
+            // Without a fraction, only the next second is above a deleted Lease's floor.
+            let created = wire::micros(lease.metadata("creationTimestamp")).unwrap_or(0);
+            let is_early = |date| fraction(date, wall).is_none() && date * SECOND <= created;
+            if !lease.entry().is_empty() || !date.is_some_and(is_early) {
+                return Ok(Some(found));
+            }
+            self.api.pause(Duration::from_millis(100)).await;
+        }
+        Err(Failure::unavailable("the Lease keeps being deleted"))
+    }
+
+    async fn write(&self, changes: &[Change<'_, Lease>]) -> Result<Written<Lease>, Failure> {
+        let [change] = changes else {
+            return Err(Failure::unsupported("Leases are written one at a time"));
+        };
+        let Some(seen) = change.seen else {
+            return Err(Failure::unsupported("only `open` creates a Lease"));
+        };
+        let state = register::wire::parse(change.text);
+        let state = state.ok_or_else(|| Failure::invalid("the text is not a lock"))?;
+        let (name, next) = (seen.metadata("name"), seen.replacement(change, &state));
+        let request = Request {
+            verb: "update",
+            path: self.api.leases(&format!("/{name}?fieldManager={MANAGER}")),
+            body: Some(&next),
+            expected: &[404, 409],
+        };
+        let reply = match self.api.send(request).await? {
+            reply if reply.status < 300 => Some(reply),
+            // A proxy's retry conflicts with its own first write. Texts are unique.
+            _ => self.fetch(change.key).await.map_err(Failure::maybe_sent)?,
+        };
+        Ok(match reply.map(|it| Lease::new(it.body)) {
+            // A version that another program has written since must be read before it is replaced.
+            Some(lease) if lease.entry() == change.text => {
+                Written::Done(vec![Some(lease).filter(Lease::is_spec_ours)])
+            }
+            _ => Written::Changed,
+        })
+    }
+
+    async fn keys(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, Failure> {
+        let mut keys = Vec::new();
+        let visit = |lease: Lease, _| {
+            if lease.has_entries() || !lease.holder().is_empty() {
+                let is_next = |key: &&str| key.starts_with(prefix) && Some(*key) > after;
+                keys.extend(lease.key().filter(is_next).map(String::from));
+            }
+        };
+        self.scan(visit).await?;
+        keys.sort_unstable();
+        keys.truncate(256);
+        Ok(keys)
+    }
+
+    async fn silent(&self) -> Result<Vec<String>, Failure> {
+        let mut abandoned = Vec::new();
+        match self.sweep(&mut abandoned).await {
+            // A Role need not allow it.
+            Err(failure) if failure.kind() != ErrorKind::Denied => Err(failure),
+            _ => Ok(abandoned),
+        }
+    }
+
+    async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
+        health::diagnose(&self.api).await
+    }
+
+    fn pace(&self) -> Pace {
+        Pace {
+            look_every: Duration::from_secs(1),
+            watch_every_ms: 2000,
+            ..Pace::default()
+        }
+    }
+
+    fn tells(&self) -> bool {
+        true
+    }
+
+    fn listen(&self, client: &ClientId, listener: Listener) {
+        self.watch.listen(&self.api, client, listener);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Server time in tenths of a second. The old Lease is on the fastest server.
+    #[test]
+    fn a_new_lease_starts_above_a_deleted_one_despite_skew() {
+        let (skew, tenth) = (MAX_SKEW * 10, SECOND / 10);
+        for (created, lifetime) in (1000..1010).flat_map(|it| (50..70).map(move |age| (it, age))) {
+            let deleted = created + lifetime;
+            let first = first_floor((created + skew) / 10, (created + skew + 9) * tenth);
+            let last = first.max((deleted + skew) / 10 * SECOND) + 1000;
+            assert!(first_floor(deleted / 10, 0) > last, "{created} {lifetime}");
+        }
+        let young = |at: u64| first_floor(at / 10, at * tenth);
+        assert!((1000..1020).all(|at| young(at + 1) > young(at) + 1000));
+        // A clock in another second orders nothing, however close it is.
+        assert_eq!([999, 1010].map(|at| fraction(100, at * tenth)), [None; 2]);
+    }
+}

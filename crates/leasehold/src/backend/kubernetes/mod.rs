@@ -1,0 +1,41 @@
+#![doc = include_str!("README.md")]
+
+pub use self::{config::Config, leases::Leases};
+use crate::backend::{Failure, register::RegisterStore};
+
+mod api;
+mod config;
+mod credentials;
+mod exec;
+mod failure;
+mod health;
+mod keys;
+mod leases;
+mod session;
+mod watch;
+mod wire;
+
+/// Locks on the Leases of a Kubernetes namespace.
+pub type Kubernetes = RegisterStore<Leases>;
+
+impl Kubernetes {
+    /// Finds the cluster and the credentials, and checks that the API server accepts them.
+    ///
+    /// # Errors
+    ///
+    /// There are no usable credentials, the API server is unreachable or rejects them, or the
+    /// namespace does not exist.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: nothing is written.
+    pub async fn connect(config: Config) -> Result<Self, Failure> {
+        let settings = config.settings();
+        let (clock, limit) = (config.clock.clone(), config.connect_timeout);
+        let api = api::Api::open(config).await?;
+        let timed_out = format!("{} did not respond within {limit:?}", api.server());
+        let leases = clock.within(limit, Box::pin(Leases::connect(api))).await;
+        let leases = leases.unwrap_or_else(|| Err(Failure::unavailable(timed_out)))?;
+        Ok(Self::new(leases, settings))
+    }
+}
