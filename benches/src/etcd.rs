@@ -19,13 +19,16 @@ const GO: &str = "Go `concurrency.Mutex`";
 
 /// One member with etcd's default durability and timing.
 pub(crate) fn server() -> EtcdCluster {
-    let options = EtcdOptions {
+    EtcdCluster::start_with(1, &options())
+}
+
+pub(crate) fn options() -> EtcdOptions {
+    EtcdOptions {
         heartbeat: 100,
         election: 1000,
         arguments: vec!["--unsafe-no-fsync=false".into()],
         ..EtcdOptions::default()
-    };
-    EtcdCluster::start_with(1, &options)
+    }
 }
 
 pub(crate) async fn cycles(tasks: usize, report: &mut Report) -> Result<()> {

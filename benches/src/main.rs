@@ -18,6 +18,7 @@ mod etcd;
 mod figures;
 mod file;
 mod hand_off;
+mod kubernetes;
 mod packages;
 mod postgres;
 mod raw;
@@ -33,7 +34,7 @@ const DEFAULT_ROUNDS: usize = 7;
 /// How long one subject is measured in one round.
 const SPAN: Duration = Duration::from_millis(300);
 
-const PARTS: [&str; 21] = [
+const PARTS: [&str; 22] = [
     "redis/latency",
     "redis/throughput",
     "redis/hand-off",
@@ -45,6 +46,7 @@ const PARTS: [&str; 21] = [
     "etcd/throughput",
     "etcd/hand-off",
     "etcd/contention",
+    "kubernetes/hand-off",
     "redlock/latency",
     "file/latency",
     "file/fairness",
@@ -114,6 +116,7 @@ async fn measure(part: &str, report: &mut Report) -> Result<()> {
         ("etcd", "throughput") => etcd::cycles(cycles::TASKS, report).await,
         ("etcd", "hand-off") => etcd::hand_off(report).await,
         ("etcd", "contention") => etcd::contention(report).await,
+        ("kubernetes", "hand-off") => kubernetes::hand_off(report).await,
         ("redlock", "latency") => redlock::latency(report).await,
         ("file", "latency") => file::latency(report).await,
         ("file", "fairness") => file::fairness(report),
