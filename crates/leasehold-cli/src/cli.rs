@@ -38,9 +38,14 @@ pub(crate) struct Global {
     /// [env: LEASEHOLD_URL] [default: file:]
     #[arg(long, global = true, value_name = "URL")]
     pub(crate) url: Option<String>,
-    /// Read the store's password from the first line of PATH
+    /// Read the store's password from the first line of PATH, for each connection
     #[arg(long, global = true, value_name = "PATH")]
     pub(crate) password_file: Option<PathBuf>,
+    /// Run COMMAND with sh for each connection, and use its first line of output as the password
+    #[arg(long, global = true, value_name = "COMMAND")]
+    pub(crate) password_command: Option<OsString>,
+    #[arg(skip)]
+    pub(crate) password_runner: Option<crate::password::Runner>,
     /// Prefix for every lock name in the store [env: LEASEHOLD_PREFIX]
     #[arg(long, global = true, value_name = "TEXT")]
     pub(crate) prefix: Option<String>,

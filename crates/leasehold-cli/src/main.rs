@@ -36,6 +36,7 @@ fn main() -> ExitCode {
     let arguments: Vec<OsString> = process_env::args_os().collect();
     let exit = match &arguments[..] {
         [_, first, rest @ ..] if first == child::guard::ARGUMENT => child::guard::run(rest),
+        [_, first, command] if first == password::ARGUMENT => password::serve(command),
         _ => run(&arguments),
     };
     exit.leave()
@@ -92,7 +93,10 @@ const fn colour(choice: Color) -> Option<bool> {
 }
 
 fn dispatch(cli: Cli, talk: &Talk) -> Result<Exit, Problem> {
-    let Cli { global, command } = cli;
+    let Cli {
+        mut global,
+        command,
+    } = cli;
     if global.json && !command.has_data() {
         return Err(
             Problem::usage("this subcommand has no data to print as JSON")
@@ -113,6 +117,10 @@ fn dispatch(cli: Cli, talk: &Talk) -> Result<Exit, Problem> {
                 .enable_all()
                 .build()
                 .map_err(|error| Problem::usage(format!("cannot start: {error}")))?;
+            if let Some(command) = &global.password_command {
+                let _context = runtime.enter();
+                global.password_runner = Some(password::Runner::start(command)?);
+            }
             let exit = runtime.block_on(commands::run_async(command, &global, talk));
             // What is still going on in the background has had its time.
             runtime.shutdown_background();

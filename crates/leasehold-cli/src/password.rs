@@ -1,8 +1,13 @@
-//! Passwords that come in a file.
+//! Passwords from a file or a command.
 
 use std::{fs::File, io::Read, path::Path};
 
+pub(crate) use self::runner::{ARGUMENT, Runner, serve};
 use crate::{exit::Problem, output::escape};
+
+mod runner;
+
+const LONGEST: u64 = 64 * 1024;
 
 /// The first line of the file at `path`, without a BOM.
 ///
@@ -10,7 +15,6 @@ use crate::{exit::Problem, output::escape};
 ///
 /// It cannot be read, or that line is empty or exceeds 64 KiB.
 pub(crate) fn read(path: &Path) -> Result<String, Problem> {
-    const LONGEST: u64 = 64 * 1024;
     let shown = escape(&path.to_string_lossy());
     let mut text = String::new();
     File::open(path)

@@ -69,11 +69,22 @@ impl Store {
         if let Some(prefix) = &prefix {
             builder = builder.prefix(prefix);
         }
+        if global.password_file.is_some() && global.password_command.is_some() {
+            let message = "--password-file and --password-command exclude each other";
+            return Err(Problem::usage(message).hint("remove one of them"));
+        }
         let mut has_padded_password = false;
         if let Some(path) = &global.password_file {
             let password = password::read(path)?;
             has_padded_password = password.trim() != password;
-            builder = builder.password(password);
+            // A pipe cannot be read again.
+            builder = match path.is_file() {
+                true => builder.password_file(path),
+                false => builder.password(password),
+            };
+        }
+        if let Some(runner) = global.password_runner.clone() {
+            builder = builder.password_callback(move || runner.clone().run());
         }
         Ok(Self {
             url,

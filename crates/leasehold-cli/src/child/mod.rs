@@ -15,6 +15,7 @@ use nix::unistd::Pid;
 
 pub(crate) use self::{
     command::Ready,
+    family::Family,
     supervise::{OnLost, Options, Outcome, run},
 };
 
@@ -31,7 +32,7 @@ mod messages;
 mod supervise;
 mod terminal;
 
-fn pid_of(child: &process::Child) -> Pid {
+pub(crate) fn pid_of(child: &process::Child) -> Pid {
     // Process ids are positive numbers of 31 bits; what is no such number names no process.
     Pid::from_raw(i32::try_from(child.id()).unwrap_or(i32::MAX))
 }

@@ -23,6 +23,7 @@ mod lost;
 mod manual;
 mod modes;
 mod outage;
+mod password;
 #[cfg(feature = "serve")]
 mod pictures;
 mod queue;

@@ -1,0 +1,206 @@
+//! Runs `--password-command` in a helper process.
+//!
+//! The wrapper cannot run it itself: it blocks signals, reaps every child, and takes orphans for
+//! the job's. The helper starts before any job, so it never counts as a part of one, and it adopts
+//! the command's orphans.
+//!
+//! A request is a line with a number, and an empty line cancels it. A reply is a line of JSON:
+//! `[number, succeeded, password or error]`.
+
+use std::{
+    ffi::OsStr,
+    io::{self, BufRead, Read, Write},
+    os::{
+        fd::{AsFd, OwnedFd},
+        unix::{net::UnixStream as StdUnixStream, process::CommandExt},
+    },
+    process::{Child, Command, Stdio},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
+};
+
+use nix::{
+    sys::signal::{SigSet, Signal, killpg},
+    unistd::{Pid, getppid, setsid},
+};
+use serde_json::json;
+use tokio::{
+    io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines},
+    net::{
+        UnixStream,
+        unix::{OwnedReadHalf, OwnedWriteHalf},
+    },
+    sync::Mutex,
+};
+
+use super::LONGEST;
+use crate::{
+    child::{Family, pid_of},
+    exit::{Exit, Problem},
+    os,
+};
+
+/// The first argument that makes this program the helper.
+pub(crate) const ARGUMENT: &str = "__password";
+
+/// The wrapper's handle to the helper, which ends with the last clone.
+#[derive(Clone, Debug)]
+pub(crate) struct Runner(Arc<Mutex<Channel>>);
+
+#[derive(Debug)]
+struct Channel {
+    requests: OwnedWriteHalf,
+    replies: Lines<BufReader<OwnedReadHalf>>,
+    last_request: u64,
+}
+
+/// Kills the command if its reply is no longer awaited.
+struct CancelOnDrop<'a>(&'a OwnedWriteHalf);
+
+impl Drop for CancelOnDrop<'_> {
+    fn drop(&mut self) {
+        let _ = self.0.try_write(b"\n");
+    }
+}
+
+impl Runner {
+    /// Starts the helper. Needs a runtime.
+    ///
+    /// # Errors
+    ///
+    /// The system refuses another process.
+    pub(crate) fn start(command: &OsStr) -> Result<Self, Problem> {
+        let start = || {
+            let (ours, theirs) = StdUnixStream::pair()?;
+            Command::new(os::program()?)
+                .arg0("leasehold")
+                .args([ARGUMENT.as_ref(), command])
+                .stdin(OwnedFd::from(theirs))
+                .stdout(Stdio::null())
+                .spawn()?;
+            ours.set_nonblocking(true)?;
+            let (replies, requests) = UnixStream::from_std(ours)?.into_split();
+            io::Result::Ok(Self(Arc::new(Mutex::new(Channel {
+                requests,
+                replies: BufReader::new(replies).lines(),
+                last_request: 0,
+            }))))
+        };
+        start().map_err(|error| Problem::usage(format!("cannot start --password-command: {error}")))
+    }
+
+    /// Runs the command once.
+    ///
+    /// # Errors
+    ///
+    /// It failed or printed no password. The error never contains its output.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the command is killed.
+    pub(crate) async fn run(self) -> Result<String, String> {
+        const GONE: &str = "the process that runs --password-command has ended";
+        let channel = &mut *self.0.lock().await;
+        channel.last_request += 1;
+        let request = format!("{}\n", channel.last_request);
+        let sent = channel.requests.write_all(request.as_bytes()).await;
+        sent.map_err(|_| GONE)?;
+        let _cancel = CancelOnDrop(&channel.requests);
+        while let Ok(Some(line)) = channel.replies.next_line().await {
+            if let Ok((number, succeeded, text)) =
+                serde_json::from_str::<(u64, bool, String)>(&line)
+                && number == channel.last_request
+            {
+                return if succeeded { Ok(text) } else { Err(text) };
+            }
+        }
+        Err(GONE.into())
+    }
+}
+
+/// The helper: runs `command` for each request, until the wrapper is gone.
+pub(crate) fn serve(command: &OsStr) -> Exit {
+    answer_requests(command).map_or(Exit::ERROR, |()| Exit::YES)
+}
+
+fn answer_requests(command: &OsStr) -> io::Result<()> {
+    // Without a terminal a prompt fails instead of hanging, and Ctrl-C is the job's alone.
+    setsid()?;
+    SigSet::empty().thread_set_mask()?;
+    let mut orphans = Family::found(getppid())?;
+    let wrapper = Arc::new(StdUnixStream::from(
+        io::stdin().as_fd().try_clone_to_owned()?,
+    ));
+    let mut running = None;
+    for line in io::BufReader::new(&*wrapper).lines() {
+        drop(running.take());
+        if let Ok(number) = line?.parse() {
+            // Reaps those that have ended.
+            orphans.changes();
+            running = Running::start(command, number, Arc::clone(&wrapper));
+        }
+    }
+    Ok(())
+}
+
+/// One run of the command, which is killed when this is dropped unless it has ended.
+struct Running {
+    group: Pid,
+    has_ended: Arc<AtomicBool>,
+}
+
+impl Running {
+    fn start(command: &OsStr, number: u64, wrapper: Arc<StdUnixStream>) -> Option<Self> {
+        let reply = move |outcome: Result<String, String>| {
+            let succeeded = outcome.is_ok();
+            let text = outcome.unwrap_or_else(|problem| format!("--password-command {problem}"));
+            let line = format!("{}\n", json!([number, succeeded, text]));
+            let _ = (&*wrapper).write_all(line.as_bytes());
+        };
+        let child = Command::new("/bin/sh")
+            .args(["-c".as_ref(), command])
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .process_group(0)
+            .spawn();
+        let child = child.map_err(|error| reply(Err(format!("cannot start: {error}"))));
+        let child = child.ok()?;
+        let (group, has_ended) = (pid_of(&child), Arc::new(AtomicBool::new(false)));
+        let ended = Arc::clone(&has_ended);
+        thread::spawn(move || {
+            let outcome = finish(child);
+            ended.store(true, Ordering::SeqCst);
+            reply(outcome);
+        });
+        Some(Self { group, has_ended })
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if !self.has_ended.load(Ordering::SeqCst) {
+            let _ = killpg(self.group, Signal::SIGKILL);
+        }
+    }
+}
+
+/// The first line of the output. It does not wait for the end of that: an agent may keep it open.
+fn finish(mut child: Child) -> Result<String, String> {
+    let mut line = String::new();
+    let output = child.stdout.as_mut().ok_or("has no output")?;
+    let read = io::BufReader::new(output.take(LONGEST)).read_line(&mut line);
+    if line.len() as u64 == LONGEST {
+        let _ = killpg(pid_of(&child), Signal::SIGKILL);
+        return Err("printed a line of over 64 KiB".into());
+    }
+    let status = child.wait().map_err(|error| format!("failed: {error}"))?;
+    match line.trim_end_matches(['\r', '\n']) {
+        _ if !status.success() => Err(format!("failed with {status}")),
+        _ if read.is_err() => Err("printed something that is not UTF-8".into()),
+        "" => Err("printed no password in its first line".into()),
+        password => Ok(password.into()),
+    }
+}
