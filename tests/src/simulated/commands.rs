@@ -22,6 +22,9 @@ impl Store {
     /// Carries out one command of a script.
     pub(super) fn run(&mut self, words: &[Vec<u8>]) -> Reply {
         let verb = String::from_utf8_lossy(&words[0]).into_owned();
+        if words.len() == 1 && verb != "TIME" {
+            return error("ERR Wrong number of args calling Redis command from script");
+        }
         if WRITES.contains(&verb.as_str()) {
             if self.replica && !self.dirty {
                 return error("READONLY You can't write against a read only replica.");

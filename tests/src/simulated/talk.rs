@@ -33,6 +33,10 @@ impl Process {
             )),
             ["CLIENT", "ID"] => Reply::Int(self.connections.get(&key)?.id),
             ["CLIENT", "KILL", "ID", id] => Reply::Int(self.kill(id.parse().unwrap())),
+            ["SCRIPT", "EXISTS", hashes @ ..] => {
+                let exists = |sha: &&str| Reply::Int(self.scripts.contains_key(*sha).into());
+                Reply::Array(hashes.iter().map(exists).collect())
+            }
             ["SCRIPT", "LOAD", script] => bulk(&self.load(script)),
             ["EVALSHA", sha, count, rest @ ..] => match self.run(sha, count, rest) {
                 Some(reply) => reply,

@@ -112,6 +112,11 @@ pub(super) const DEEP: &[Server] = &[
         conda: Some("kubernetes-client=1.34"),
     },
     Server {
+        programs: &["nutcracker"],
+        debian: Some("nutcracker"),
+        conda: None,
+    },
+    Server {
         programs: &["chromium"],
         debian: Some("chromium"),
         conda: None,

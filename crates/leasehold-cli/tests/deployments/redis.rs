@@ -13,6 +13,12 @@ use crate::harness::{Deployment, Workload, block_on, doctor, proxy};
 const REDIS: &str = include_str!("../../../leasehold/src/backend/redis/README.md");
 const REDLOCK: &str = include_str!("../../../leasehold/src/backend/redlock/README.md");
 const LOGIN: &str = "://locks:PASSWORD@";
+/// Of [`sentinels`]: the shipped settings, and a replica that need not acknowledge.
+const WARNINGS: [&str; 3] = [
+    "risk: failover timeout",
+    "risk: persistence",
+    "risk: replicas",
+];
 
 /// The command with which `page` sets up `user`.
 fn acl(page: &'static str, user: &str) -> Vec<&'static str> {
@@ -51,7 +57,7 @@ fn sentinel_planned_failover_with_a_lagging_replica() {
     let (set, url) = sentinels("off");
     Deployment::at(url)
         .ttl(Duration::from_secs(9))
-        .doctor(&["risk: persistence", "risk: replicas"])
+        .doctor(&WARNINGS)
         .allow_errors()
         .run(|workload| fail_over_with_a_lagging_replica(&set, workload));
 }
@@ -64,9 +70,28 @@ fn sentinel_planned_failover_with_the_acl_of_the_first_release() {
         "ACL SETUSER watcher -@all resetchannels +sentinel|master +subscribe &+switch-master";
     set.tell_all(&Vec::from_iter(rules.split(' ')));
     Deployment::at(url)
-        .doctor(&["risk: persistence"])
+        .doctor(&WARNINGS)
         .allow_losses()
         .run(|workload| fail_over_with_a_lagging_replica(&set, workload));
+}
+
+/// The promotion hangs until the Sentinels abort it, which a TTL of 1.5 times that outlasts.
+#[test]
+#[ignore = "deep: a failover takes seconds"]
+fn sentinel_promotion_that_hangs() {
+    let (set, url) = sentinels("off");
+    set.tell_all(&["SENTINEL", "SET", "main", "failover-timeout", "4000"]);
+    Deployment::at(url)
+        .ttl(Duration::from_secs(12))
+        .doctor(&WARNINGS[1..])
+        .allow_errors()
+        .run(|workload| {
+            set.server(1).pause();
+            set.tell(&["SENTINEL", "FAILOVER", "main"]);
+            workload.run_for(Duration::from_secs(6));
+            workload.progress();
+            assert_eq!(set.primary(), 0);
+        });
 }
 
 /// The holders reach only the primary, and the Sentinels and replicas reach all but the primary.
@@ -102,17 +127,14 @@ fn partition_the_primary(replicas: &str, expect: impl FnOnce(Deployment) -> Depl
 #[test]
 #[ignore = "deep: a failover takes seconds"]
 fn sentinel_partitioned_primary_with_required_replicas() {
-    partition_the_primary("require:1", |row| {
-        row.doctor(&["risk: persistence"]).allow_losses()
-    });
+    partition_the_primary("require:1", |row| row.doctor(&WARNINGS[1..]).allow_losses());
 }
 
 #[test]
 #[ignore = "deep: a failover takes seconds"]
 fn sentinel_partitioned_primary_with_asynchronous_replicas() {
     partition_the_primary("off", |row| {
-        row.doctor(&["risk: persistence", "risk: replicas"])
-            .allow_overlap("risk: replicas")
+        row.doctor(&WARNINGS[1..]).allow_overlap("risk: replicas")
     });
 }
 

@@ -15,6 +15,7 @@ pub use self::{
     redis::{Data, RedisServer},
     s3::S3Server,
     sentinel::SentinelSet,
+    twemproxy::Twemproxy,
     zookeeper::{ZooKeeperEnsemble, ZooKeeperOptions},
 };
 
@@ -40,6 +41,7 @@ mod programs;
 mod ready;
 mod resp;
 mod snapshot;
+mod twemproxy;
 
 /// Like [`find`], for a program that the test cannot run without.
 ///

@@ -157,7 +157,8 @@ impl RedisServer {
         while begun.elapsed() < Duration::from_secs(60) && process.is_alive() {
             // It answers before it has read its data.
             let ready = |info: String| info.contains(&format!("\nloading:{loading}\r"));
-            if self.try_cli(&["INFO"]).is_ok_and(ready) {
+            let is_removed = |error: io::Error| error.to_string().contains("unknown command");
+            if self.try_cli(&["INFO"]).map_or_else(is_removed, ready) {
                 self.process = Some(process);
                 return true;
             }

@@ -53,11 +53,11 @@ pub(crate) fn host_name() -> String {
 
 /// Sets `TCP_USER_TIMEOUT` where it exists.
 #[cfg(feature = "redis")]
-pub(crate) fn with_user_timeout(
-    settings: redis::io::tcp::TcpSettings,
+pub(crate) fn set_user_timeout(
+    _socket: &redis::io::tcp::socket2::Socket,
     _timeout: std::time::Duration,
-) -> redis::io::tcp::TcpSettings {
+) -> std::io::Result<()> {
     #[cfg(any(target_os = "linux", target_os = "android"))]
-    let settings = settings.set_user_timeout(_timeout);
-    settings
+    _socket.set_tcp_user_timeout(Some(_timeout))?;
+    Ok(())
 }

@@ -38,6 +38,7 @@ fn client_calls(server: &RedisServer) -> u64 {
         "subscribe",
         "info",
         "role",
+        "script|exists",
         "script|load",
         "client|id",
         "hello",

@@ -7,7 +7,7 @@ use std::{
 };
 
 use leasehold::{
-    Client,
+    Client, ErrorKind,
     backend::{
         Backend,
         health::Verdict,
@@ -15,10 +15,10 @@ use leasehold::{
     },
     clock::Clock,
 };
-use leasehold_testkit::servers::{RedisCluster, RedisServer};
+use leasehold_testkit::servers::{RedisCluster, RedisServer, SentinelSet};
 
 use super::{peer::until, replicas::pair};
-use crate::common::{connect_with_defaults, retry};
+use crate::common::{assert_error, connect_with_defaults, patient, retry};
 
 #[tokio::test]
 async fn slots_without_a_primary_are_found() {
@@ -110,4 +110,54 @@ async fn only_acknowledged_replication_is_good() {
         verdict_on("replica clock", &primary.url()).await,
         Verdict::Good
     );
+}
+
+#[tokio::test]
+async fn a_replica_that_need_not_acknowledge_is_a_risk() {
+    let (primary, _first) = pair(&[]).await;
+    let port = primary.address().port().to_string();
+    let _second = RedisServer::start_with(&["--replicaof", "127.0.0.1", &port]);
+    let info = async || primary.cli(&["INFO", "replication"]);
+    until(info, |it| it.contains("connected_slaves:2")).await;
+    for (count, expected) in [(1, Verdict::Risk), (2, Verdict::Good)] {
+        let url = format!("{}?replicas=require:{count}", primary.url());
+        assert_eq!(verdict_on("replicas", &url).await, expected, "{count}");
+    }
+}
+
+#[tokio::test]
+async fn a_failover_timeout_that_outlasts_a_lease_is_a_risk() {
+    let set = SentinelSet::of(1, 1);
+    for (millis, expected) in [("180000", Verdict::Risk), ("20000", Verdict::Good)] {
+        set.tell(&["SENTINEL", "SET", "main", "failover-timeout", millis]);
+        assert_eq!(verdict_on("failover timeout", &set.url()).await, expected);
+    }
+}
+
+/// Connects until both hosts have answered in time.
+async fn refusal_of_both(first: &str, second: &str) -> leasehold::Error {
+    let (scheme, hosts) = second.split_once("://").unwrap();
+    let first = first.split('/').nth(2).unwrap();
+    let url = format!("{scheme}://{first},{hosts}");
+    let connect = async || patient().connect(&url).await.err();
+    let is_final = |it: &Option<leasehold::Error>| it.as_ref().is_some_and(|it| !it.is_retryable());
+    until(connect, is_final).await.unwrap()
+}
+
+#[tokio::test]
+async fn sentinels_of_different_primaries_are_refused() {
+    let sets = [SentinelSet::of(1, 1), SentinelSet::of(1, 1)];
+    let error = refusal_of_both(&sets[0].url(), &sets[1].url()).await;
+    assert_error(&error, ErrorKind::Invalid, "different primaries");
+}
+
+#[tokio::test]
+async fn seed_nodes_of_different_clusters_are_refused() {
+    let nodes = [0; 2].map(|_| RedisServer::start_with(&["--cluster-enabled", "yes"]));
+    let [first, second] = nodes.each_ref().map(|node| {
+        node.cli(&["CLUSTER", "ADDSLOTS", "0"]);
+        format!("redis-cluster://{}", node.address())
+    });
+    let error = refusal_of_both(&first, &second).await;
+    assert_error(&error, ErrorKind::Invalid, "different clusters");
 }

@@ -4,6 +4,7 @@
 
 mod access;
 mod cluster;
+mod commands;
 pub(crate) mod cost;
 mod crowd;
 mod differential;
@@ -16,6 +17,7 @@ mod odd_names;
 mod peer;
 mod refused;
 mod replicas;
+mod rotation;
 mod scripts;
 mod sentinel;
 mod strangers;

@@ -26,8 +26,8 @@ impl Redis {
             Some(attempt) => attempt,
             None => {
                 let keys = self.keys(&request.name);
-                let link = self.servers.link(keys.lock()).await?;
-                let _turn = link.turns.acquire().await;
+                let connection = self.servers.connection(keys.lock()).await?;
+                let _permit = connection.contended_requests.acquire().await;
                 // On the heap: who waits for a turn needs no room for it.
                 Box::pin(self.take_any(request, &keys)).await?
             }
@@ -109,8 +109,10 @@ impl Redis {
     async fn channel(&self, owner: &Owner, keys: &Keys) -> Result<String, Failure> {
         self.listen(owner);
         let channel = self.prefix().channel(&owner.client());
-        let link = self.servers.link(keys.lock()).await?;
-        let heard = link.subscribe(&channel).await?;
+        let connection = self.servers.connection(keys.lock()).await?;
+        let heard = connection.subscribe(&channel).await?;
+        // A waiter that no release can notify must poll.
+        let heard = heard && connection.server.missing.for_notifications().is_empty();
         Ok(if heard { channel } else { String::new() })
     }
 
@@ -118,9 +120,9 @@ impl Redis {
     /// a lock may move to any of the servers.
     fn listen(&self, owner: &Owner) {
         if let Some(channel) = self.router.unheard(owner) {
-            for link in self.servers.present() {
+            for connection in self.servers.current() {
                 let channel = channel.clone();
-                tokio::spawn(async move { link.subscribe(&channel).await });
+                tokio::spawn(async move { connection.subscribe(&channel).await });
             }
         }
     }
@@ -129,9 +131,9 @@ impl Redis {
     pub(super) async fn listen_for(&self, renewals: &[Renewal]) {
         for renewal in renewals {
             if let Some(channel) = self.router.adopt(&renewal.owner) {
-                for link in self.servers.present() {
+                for connection in self.servers.current() {
                     // Without, a loss shows at the next renewal.
-                    let _ = link.subscribe(&channel).await;
+                    let _ = connection.subscribe(&channel).await;
                 }
             }
         }
@@ -140,8 +142,8 @@ impl Redis {
     /// The lease of `owner` is in other hands, or over.
     pub(super) async fn forget(&self, owner: &Owner) {
         if let Some(channel) = self.router.forget(owner) {
-            for link in self.servers.present() {
-                Box::pin(link.unsubscribe(&channel)).await;
+            for connection in self.servers.current() {
+                Box::pin(connection.unsubscribe(&channel)).await;
             }
         }
     }

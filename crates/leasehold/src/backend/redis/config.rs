@@ -1,24 +1,19 @@
 //! Where the server is and how to talk to it.
 
-use std::{fmt, path::PathBuf, time::Duration};
-
-use redis::{
-    ConnectionAddr, ConnectionInfo, IntoConnectionInfo, ProtocolVersion, RedisConnectionInfo,
-    io::tcp::{TcpSettings, socket2::TcpKeepalive},
-};
+use std::{fmt, time::Duration};
 
 use super::{
-    dial::{Dialed, Dialer},
-    failure,
+    connection::{Dialed, Dialer},
     keys::Prefix,
-    replicas::Replicas,
+    replication::Replicas,
     topology::{self, Address, Sentinels, Topology},
 };
 use crate::backend::{
-    Failure, Sent,
+    Failure,
     common::{
         password::Password,
         setters::{config, setters},
+        tls::Tls,
         url::{Url, check_login, decoded, malformed, show},
     },
 };
@@ -44,8 +39,7 @@ config! {
     optional {
         topology: Topology = Topology::Alone,
         username: Option<String> = None,
-        /// Certificates to trust in place of the system's.
-        authorities: Option<PathBuf> = None,
+        tls: Tls = Tls::default(),
         prefix: Prefix = Prefix::default(),
         database: u32 = 0,
         protocol: Protocol = Protocol::Best,
@@ -82,11 +76,11 @@ impl Config {
     ///   necessarily; also `rediss-cluster://`
     ///
     /// User, password and path are percent-decoded. Options behind a `?`: `db`, `prefix`, `resp`,
-    /// the version of the protocol, 2 or 3, and `ca`, a file of the certificates (PEM) to trust
-    /// over TLS in place of the system's; for Sentinels also `sentinel_user` and
-    /// `sentinel_password`, since user and password of the URL are for the server. A certificate is
-    /// always verified, against the host as the URL or a Sentinel has it. `replicas=prefer:1` or
-    /// `replicas=require:1` is [`Config::with_replicas`].
+    /// the version of the protocol, 2 or 3, and for TLS the PEM files `ca`, `cert` and `key`. For
+    /// Sentinels there are also `sentinel_user`, and `sentinel_password` or
+    /// `sentinel_password_file`, since user and password of the URL are for the server. A
+    /// certificate is always verified, against the host as the URL or a Sentinel has it.
+    /// `replicas=prefer:1` or `replicas=require:1` is [`Config::with_replicas`].
     ///
     /// # Errors
     ///
@@ -108,8 +102,7 @@ impl Config {
                     "redis-cluster://HOST,HOST",
                 ));
             }
-            let path = |it: &str| (!it.is_empty()).then(|| it.into());
-            config.authorities = url.parsed("ca ssl_ca_certs", "the path of a PEM file", path)?;
+            config.tls = Tls::from_url(url)?;
             let replicas = url.parsed("replicas", "off, prefer:N or require:N", replicas)?;
             config.replicas = replicas.unwrap_or(Replicas::Off);
             let versions = [("2", Protocol::Resp2), ("3", Protocol::Resp3)];
@@ -117,12 +110,14 @@ impl Config {
                 .choice("resp protocol", &versions)?
                 .unwrap_or(Protocol::Best);
             url.ignore(IGNORED);
+            if url.options.iter().any(|it| it.0 == "ssl_password") {
+                return Err(Failure::invalid("encrypted private keys are not supported")
+                    .with_hint("decrypt it with openssl pkey, and remove ssl_password"));
+            }
             if tls {
                 // The certificate is always verified.
                 url.ignore("ssl ssl_cert_reqs ssl_check_hostname");
-            } else if config.authorities.is_some()
-                || url.options.iter().any(|it| it.0.starts_with("ssl"))
-            {
+            } else if config.tls.is_set() || url.options.iter().any(|it| it.0.starts_with("ssl")) {
                 return Err(malformed("has a TLS option but no TLS scheme", "rediss://"));
             }
             config.with_common(url)
@@ -155,11 +150,13 @@ impl Config {
                     "redis-sentinel://HOST,HOST/NAME",
                 ));
             }
+            let password = url.take("sentinel_password")?.map(Password::fixed);
+            let file = url.take("sentinel_password_file")?.map(Password::file);
             config.topology = Topology::Sentinel(Sentinels {
                 addresses,
                 service: decoded(service)?,
                 username: url.take("sentinel_user")?,
-                password: url.take("sentinel_password")?,
+                password: file.or(password),
             });
         } else if scheme.ends_with("-cluster") {
             config.topology = Topology::Cluster(addresses);
@@ -223,73 +220,6 @@ impl Config {
             ..self.clone()
         }
     }
-
-    /// The same in the terms of the client library.
-    pub(super) fn connection(&self, protocol: ProtocolVersion) -> Result<ConnectionInfo, Failure> {
-        let address = match &self.address {
-            Address::Tcp {
-                host,
-                port,
-                tls: false,
-            } => ConnectionAddr::Tcp(host.clone(), *port),
-            Address::Tcp {
-                host,
-                port,
-                tls: true,
-            } => ConnectionAddr::TcpTls {
-                host: host.clone(),
-                port: *port,
-                insecure: false,
-                tls_params: None,
-            },
-            Address::Unix(path) => ConnectionAddr::Unix(path.clone()),
-        };
-        if !address.is_supported() {
-            return Err(Failure::invalid(
-                "this program was built without TLS for Redis (rediss://)",
-            )
-            .with_hint("build the crate leasehold with the feature \"redis-tls\""));
-        }
-        #[cfg(feature = "redis-tls")]
-        if matches!(address, ConnectionAddr::TcpTls { .. }) {
-            // The client library uses the process's default provider, and panics if there is none
-            // and two are compiled in. One that the application has installed stays.
-            let _ = rustls::crypto::ring::default_provider().install_default();
-        }
-        self.check()?;
-        let mut login = RedisConnectionInfo::default()
-            .set_db(self.database.into())
-            .set_protocol(protocol)
-            .set_skip_set_lib_name();
-        if let Some(username) = &self.username {
-            login = login.set_username(username);
-        }
-        if let Some(password) = self.password.as_ref().and_then(Password::as_fixed) {
-            login = login.set_password(password);
-        }
-        let info = address
-            .into_connection_info()
-            .map_err(|error| failure::from_error(&error, Sent::No))?;
-        Ok(info.set_redis_settings(login).set_tcp_settings(self.tcp()))
-    }
-
-    /// A connection whose other end is silently gone must end by itself: no error reaches a
-    /// client that only waits for a push.
-    fn tcp(&self) -> TcpSettings {
-        let probe = Duration::from_secs(2);
-        let keepalive = TcpKeepalive::new()
-            .with_time(Duration::from_secs(5))
-            .with_interval(probe);
-        #[cfg(not(windows))]
-        let keepalive = keepalive.with_retries(3);
-        let settings = TcpSettings::default()
-            .set_nodelay(true)
-            .set_keepalive(keepalive);
-        let timeout = self
-            .call_timeout
-            .clamp(Duration::from_secs(1), Duration::from_secs(3));
-        crate::os::with_user_timeout(settings, timeout)
-    }
 }
 
 fn replicas(text: &str) -> Option<Replicas> {
@@ -333,17 +263,15 @@ mod tests {
     use super::*;
     use crate::error::ErrorKind;
 
-    #[test]
-    fn b19_every_part_is_read() {
+    #[tokio::test]
+    async fn b19_every_part_is_read() {
         let config =
             Config::from_url("redis://us%40er:p%40ss%3Aw%2Frd%23%25%26%3D%2B%20%C3%A9@h:7/3")
                 .unwrap();
         assert_eq!(config.username.as_deref(), Some("us@er"));
-        assert_eq!(
-            config.password.as_ref().and_then(Password::as_fixed),
-            Some("p@ss:w/rd#%&=+ é")
-        );
         assert_eq!(config.to_string(), "redis://h:7/3");
+        let password = config.password.unwrap().get(Config::CONNECT_TIMEOUT).await;
+        assert_eq!(password.unwrap(), "p@ss:w/rd#%&=+ é");
         let config =
             Config::from_url("redis://h?prefix=app%3A&resp=3&replicas=prefer%3A2").unwrap();
         assert_eq!(config.replicas, Replicas::Prefer(2));
@@ -354,9 +282,7 @@ mod tests {
     #[test]
     fn b19_a_user_without_a_password_is_not_the_default_user() {
         let config = Config::from_url("redis://alice@h").unwrap();
-        let failure = config.connection(ProtocolVersion::RESP3).unwrap_err();
-        assert_eq!(failure.kind(), ErrorKind::Invalid);
-        let config = config.with_password("secret");
-        assert!(config.connection(ProtocolVersion::RESP3).is_ok());
+        assert_eq!(config.check().unwrap_err().kind(), ErrorKind::Invalid);
+        assert!(config.with_password("secret").check().is_ok());
     }
 }

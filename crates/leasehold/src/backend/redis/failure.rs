@@ -3,7 +3,10 @@
 use redis::{RedisError, ServerError};
 
 use crate::{
-    backend::{Failure, Sent, common::text::one_line},
+    backend::{
+        Failure, Sent,
+        common::{text::one_line, tls},
+    },
     error::ErrorKind,
 };
 
@@ -26,11 +29,17 @@ const TRANSIENT: [(&str, &str); 9] = [
     ("TRYAGAIN", "the slot is being migrated"),
 ];
 
+/// The message for a connection that the other end closed.
+pub(super) const CLOSED: &str = "the connection was closed";
+
 /// The failure behind an error of the client library; `sent` says whether the request had gone
 /// out when the connection was to blame.
 pub(super) fn from_error(error: &RedisError, sent: Sent) -> Failure {
     if let Some(code) = error.code() {
         return from_server(code, error.detail());
+    }
+    if let Some(refusal) = tls::refusal(error) {
+        return refusal;
     }
     if error.kind() == redis::ErrorKind::AuthenticationFailed {
         return denied("authentication failed: invalid user or password");
@@ -49,13 +58,22 @@ pub(super) fn from_error(error: &RedisError, sent: Sent) -> Failure {
     } else if error.is_timeout() {
         ("timed out", "check the server and the network")
     } else if error.is_connection_dropped() {
-        ("the connection was closed", "check the server's log")
+        (CLOSED, "check the server's log")
     } else {
         let message = one_line(&error.to_string());
         return Failure::new(ErrorKind::Unavailable, sent, message).with_source(error.clone());
     };
     let failure = Failure::new(ErrorKind::Unavailable, sent, message);
     failure.with_hint(hint).with_source(error.clone())
+}
+
+/// The same while a connection is being set up.
+pub(super) fn from_handshake(error: &RedisError) -> Failure {
+    let failure = from_error(error, Sent::No);
+    match failure.message() {
+        CLOSED => failure.with_hint("is it a Redis server, and does it expect TLS (rediss://)?"),
+        _ => failure,
+    }
 }
 
 /// The failure behind an error reply.
@@ -71,6 +89,13 @@ fn from_server(code: &str, detail: Option<&str>) -> Failure {
     // Inside a script the code that matters is in the text.
     let says = |word: &str| code == word || detail.contains(word);
     let unavailable = |message: &str| Failure::unavailable(format!("{message}: {text}"));
+    // Only the name: the server repeats the arguments, which may contain the password.
+    if let Some(command) = unknown_command(&text) {
+        return unsupported(&command.to_uppercase());
+    }
+    if code == "NOPROTO" {
+        return unsupported("HELLO 3");
+    }
     // The client library passes on a denied SELECT without its code.
     if [
         "NOPERM",
@@ -88,8 +113,9 @@ fn from_server(code: &str, detail: Option<&str>) -> Failure {
             .with_hint("set lua-replicate-commands to yes");
     }
     if says("NOAUTH") {
-        return denied("the server requires a password")
-            .with_hint("put the credentials in the URL, or use --password-file");
+        return denied("the server requires a password").with_hint(
+            "put the credentials in the URL, or use --password-file or --password-command",
+        );
     }
     if says("WRONGPASS") || detail.contains("AUTH") || detail.contains("invalid password") {
         return denied("authentication failed: invalid user or password");
@@ -107,13 +133,6 @@ fn from_server(code: &str, detail: Option<&str>) -> Failure {
     }
     if detail.contains("max number of clients") {
         return unavailable("the server has too many clients");
-    }
-    if detail.contains("unknown command") {
-        return Failure::new(
-            ErrorKind::Unsupported,
-            Sent::No,
-            format!("the server does not support a command: {text}"),
-        );
     }
     // A proxy's, or from the middle of a script that met what should not be there.
     Failure::new(
@@ -138,6 +157,31 @@ pub(super) fn ends_connection(error: &RedisError) -> bool {
         || error.detail().is_some_and(|text| text.contains("READONLY"));
     let io = error.is_io_error() || error.kind() == redis::ErrorKind::Parse;
     wrong_server || io || error.is_unrecoverable_error()
+}
+
+/// The command that a server or a proxy says it does not have.
+fn unknown_command(text: &str) -> Option<&str> {
+    let phrases = [
+        "unknown command",
+        "unknown subcommand",
+        "unsupported command",
+    ];
+    let (_, rest) = phrases.iter().find_map(|it| text.split_once(it))?;
+    let mut words = rest.split(|c: char| !c.is_ascii_alphanumeric());
+    Some(words.find(|word| !word.is_empty()).unwrap_or_default())
+}
+
+/// Whether `EVAL` itself is missing or denied, as opposed to a command in the script.
+pub(super) fn rejects_eval(error: &RedisError) -> bool {
+    let detail = error.detail().unwrap_or_default().to_lowercase();
+    let is_denied = error.code() == Some("NOPERM") && detail.contains("'eval'");
+    is_denied || unknown_command(&detail) == Some("eval")
+}
+
+/// The server has no such `commands`.
+pub(super) fn unsupported(commands: &str) -> Failure {
+    Failure::unsupported(format!("the server does not support {commands}"))
+        .with_hint("check rename-command and any proxy; the Redis store's page lists the commands")
 }
 
 /// The user's ACL does not allow `what`.
@@ -213,6 +257,24 @@ mod tests {
                 (kind, Sent::No),
                 "{code} {detail}"
             );
+        }
+    }
+
+    #[test]
+    fn an_unknown_command_is_named_without_its_arguments() {
+        for (code, detail) in [
+            (
+                "ERR",
+                "unknown command 'HELLO', with args beginning with: '3' 'AUTH' 'u' 'S3cr3t'",
+            ),
+            (
+                "ERR",
+                "unknown command `hello`, with args beginning with: `3`, `AUTH`, `S3cr3t`",
+            ),
+            ("unsupported", "command 'hello'"),
+        ] {
+            let failure = from_server(code, Some(detail));
+            assert_eq!(failure.message(), "the server does not support HELLO");
         }
     }
 

@@ -7,7 +7,7 @@ use leasehold_core::Ttl;
 use redis::Value;
 
 use super::{
-    replicas::Replicas,
+    replication::Replicas,
     reply::{entry, field},
 };
 use crate::backend::health::{Check, Finding, Verdict};
@@ -40,12 +40,22 @@ const MEMORY: Check = Check::new(
 const REPLICAS: Check = Check::new(
     "replicas",
     "a failover or a partitioned primary can leave a lock with two holders",
-    "add ?replicas=require:1 to the URL of every client",
+    "require all replicas in the URL of every client",
 );
-pub(super) const SENTINELS: Check = Check::new(
+const SENTINELS: Check = Check::new(
     "sentinels",
     "with one Sentinel down, the others have no majority for a failover",
     "run three Sentinels on separate machines",
+);
+pub(super) const GROUP: Check = Check::new(
+    "sentinel group",
+    "clients that follow different primaries do not exclude each other",
+    "list the Sentinels of one primary; if a failover is in progress, run doctor again",
+);
+const FAILOVER_TIMEOUT: Check = Check::new(
+    "failover timeout",
+    "if a promotion hangs, nothing is acquired or renewed until the Sentinels abort it",
+    "set failover-timeout to at most two thirds of the shortest TTL, or use longer TTLs",
 );
 pub(super) const SLOTS: Check = Check::new(
     "slots",
@@ -70,7 +80,7 @@ const CLOCK: Check = Check::new(
 const RIGHTS: Check = Check::new(
     "rights",
     "waiters are not notified, and poll every 100 ms",
-    "grant the user PUBLISH, SUBSCRIBE and PUBSUB on the channels of the prefix",
+    "enable and grant PUBLISH, SUBSCRIBE and PUBSUB on the channels of the prefix",
 );
 const VERSION: Check = Check::new(
     "version",
@@ -110,7 +120,7 @@ pub(super) fn persistence(info: &str, fsync: &Value) -> Vec<Finding> {
 pub(super) fn rights(missing: &[&str]) -> Finding {
     match missing {
         [] => RIGHTS.good("all required permissions"),
-        _ => RIGHTS.risk(format!("the user lacks {}", missing.join(", "))),
+        _ => RIGHTS.risk(format!("denied or missing: {}", missing.join(", "))),
     }
 }
 
@@ -184,25 +194,44 @@ fn how_synced(reply: &Value) -> Finding {
     }
 }
 
+pub(super) fn sentinels(count: usize) -> Finding {
+    SENTINELS.found(verdict(count < 3, Verdict::Risk), count.to_string())
+}
+
+/// Judges it by the default TTL. A lease has two thirds of its TTL left when a renewal is due.
+pub(super) fn failover_timeout(timeout: Duration) -> Finding {
+    let shortest = timeout / 2 * 3;
+    let seen = format!("{timeout:?}: locks with a TTL below {shortest:?} can be lost");
+    FAILOVER_TIMEOUT.found(verdict(shortest > Ttl::DEFAULT.get(), Verdict::Risk), seen)
+}
+
 pub(super) fn replicas(info: &str, policy: Replicas) -> Finding {
     let Some(Ok(count)) = field(info, "connected_slaves").map(str::parse::<u32>) else {
         return REPLICAS.unknown(NOT_TOLD);
     };
+    let require_all = format!(
+        "add ?replicas=require:{count} to the URL of every client; locks then expire while a \
+         replica is down"
+    );
+    let risk = |seen: String| REPLICAS.risk(seen).with_mend(require_all);
     match policy {
         Replicas::Require(wanted) if count < wanted => REPLICAS
             .danger(format!(
                 "{count} connected and {wanted} required: nothing can be acquired"
             ))
             .with_mend("start more replicas, or require fewer"),
+        Replicas::Require(wanted) if count > wanted => risk(format!(
+            "{count}, of which {wanted} must acknowledge: a failover can promote another"
+        )),
         Replicas::Require(wanted) => REPLICAS.good(format!(
             "{count}; acquisitions and renewals wait for {wanted}"
         )),
         _ if count == 0 => REPLICAS.good("none"),
         // Reported only where min-replicas-to-write is set.
-        _ if field(info, "min_slaves_good_slaves").is_some() => REPLICAS.risk(format!(
+        _ if field(info, "min_slaves_good_slaves").is_some() => risk(format!(
             "{count}; min-replicas-to-write only bounds their lag"
         )),
-        _ => REPLICAS.risk(format!("{count}, with asynchronous replication")),
+        _ => risk(format!("{count}, with asynchronous replication")),
     }
 }
 

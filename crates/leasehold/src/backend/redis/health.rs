@@ -7,14 +7,12 @@ use redis::{Pipeline, Value};
 use super::{
     Redis,
     config::Config,
+    connection::{Connection, Missing, RawConnection},
     failure,
     findings::{
-        REPLICA_CLOCK, SENTINELS, SHARD, SLOTS, clock, disk, eviction, memory, persistence,
-        replica_clock, replicas, rights, verdict, version,
+        REPLICA_CLOCK, SHARD, SLOTS, clock, disk, eviction, memory, persistence, replica_clock,
+        replicas, rights, verdict, version,
     },
-    handshake,
-    link::Link,
-    open::line,
     reply::{array, number, string},
     sentinel::Watch,
 };
@@ -29,35 +27,33 @@ use crate::{
 impl Redis {
     /// What each server says that can cost a lock.
     pub(super) async fn examine(&self) -> Result<Vec<Finding>, Failure> {
-        let (links, missing) = self.servers.probe().await;
-        let is_alone = links.len() == 1 && missing.is_none();
+        let (connections, missing) = self.servers.probe().await;
+        let is_alone = connections.len() == 1 && missing.is_none();
         let mut findings = match missing {
-            Some(failure) if links.is_empty() => return Err(failure),
+            Some(failure) if connections.is_empty() => return Err(failure),
             Some(failure) => vec![SHARD.danger(failure.message())],
             None => Vec::new(),
         };
         let mut tasks = Vec::new();
-        for link in &links {
-            let (link, config) = (Arc::clone(link), self.config.clone());
-            tasks.push(tokio::spawn(
-                async move { examine(&link, &config, false).await },
-            ));
+        for connection in &connections {
+            let (connection, config) = (Arc::clone(connection), self.config.clone());
+            tasks.push(tokio::spawn(async move {
+                examine(&connection, &config, false).await
+            }));
         }
         if let Some(sentinels) = Watch::new(&self.config) {
-            let count = sentinels.watchers().await;
-            let verdict = verdict(count < 3, Verdict::Risk);
-            findings.push(SENTINELS.found(verdict, count.to_string()));
+            findings.extend(sentinels.diagnose().await);
         }
         if let Some(count) = self.servers.slots_of_nobody() {
             let verdict = verdict(count > 0, Verdict::Danger);
             findings.push(SLOTS.found(verdict, format!("{count} slots without a primary")));
         }
-        for (link, task) in links.iter().zip(tasks) {
+        for (connection, task) in connections.iter().zip(tasks) {
             for finding in task.await.map_err(|_| Failure::panicked())?? {
                 findings.push(if is_alone || finding.place.is_some() {
                     finding
                 } else {
-                    finding.at(link.address.to_string())
+                    finding.at(connection.address.to_string())
                 });
             }
         }
@@ -65,10 +61,10 @@ impl Redis {
     }
 }
 
-/// What the server behind `link` says of itself. Where several vote, the others make up for one
+/// What the server behind `connection` says of itself. Where several vote, the others make up for one
 /// that forgets, and compare its clock.
 pub(super) async fn examine(
-    link: &Link,
+    connection: &Connection,
     config: &Config,
     votes: bool,
 ) -> Result<Vec<Finding>, Failure> {
@@ -76,14 +72,14 @@ pub(super) async fn examine(
     questions.cmd("INFO");
     questions.cmd("TIME");
     questions.cmd("CONFIG").arg("GET").arg("appendfsync");
-    questions.add_command(handshake::rights(config).command);
-    let replies = link.ask_all(&questions).await?;
-    let [info, time, fsync, missing] = &replies[..] else {
+    let replies = connection.ask_all(&questions).await?;
+    let [info, time, fsync] = &replies[..] else {
         return Err(failure::garbage("too few replies"));
     };
     let info = string(info).unwrap_or_default();
     let mut findings = vec![version(info), eviction(info), memory(info), disk(info)];
-    findings.push(rights(&handshake::missing(missing)));
+    let missing = Missing::read(&connection.run(&Missing::query(config)).await?)?;
+    findings.push(rights(&missing.for_notifications()));
     if votes {
         return Ok(findings);
     }
@@ -93,17 +89,20 @@ pub(super) async fn examine(
         let here = config.clock.wall_micros() / 1000;
         findings.push(clock(here, server.unsigned_abs() * 1000));
     }
-    findings.extend(replica_clocks(link, config).await);
+    findings.extend(replica_clocks(connection, config).await);
     Ok(findings)
 }
 
-/// Compares the clock of each replica with that of the primary behind `link`.
-async fn replica_clocks(link: &Link, config: &Config) -> Vec<Finding> {
+/// Compares the clock of each replica with that of the primary behind `connection`.
+async fn replica_clocks(connection: &Connection, config: &Config) -> Vec<Finding> {
     const LIMIT: Duration = Duration::from_secs(1);
-    let role = link.ask(&redis::cmd("ROLE")).await.unwrap_or(Value::Nil);
+    let role = connection
+        .ask(&redis::cmd("ROLE"))
+        .await
+        .unwrap_or(Value::Nil);
     let role = redis::from_redis_value::<(String, i64, Vec<Value>)>(role);
     let primary = offset(&config.clock, async {
-        Ok(link.ask(&redis::cmd("TIME")).await?)
+        Ok(connection.ask(&redis::cmd("TIME")).await?)
     })
     .await;
     let (Ok((_, _, replicas)), Ok(primary)) = (role, primary) else {
@@ -114,7 +113,7 @@ async fn replica_clocks(link: &Link, config: &Config) -> Vec<Finding> {
         .into_iter()
         .flat_map(redis::from_redis_value::<(String, u16, i64)>)
     {
-        let replica = config.at(link.address.with_host(&host, port));
+        let replica = config.at(connection.address.with_host(&host, port));
         tasks.push(tokio::spawn(async move {
             let finding = match replica.clock.within(LIMIT, offset_of(&replica)).await {
                 Some(Ok((least, most))) => {
@@ -136,9 +135,9 @@ async fn replica_clocks(link: &Link, config: &Config) -> Vec<Finding> {
 }
 
 async fn offset_of(server: &Config) -> Result<(i64, i64), Failure> {
-    let mut line = line(server).await?;
+    let mut connection = RawConnection::open(server).await?;
     let time = async {
-        let reply = redis::cmd("TIME").query_async(&mut line.0).await;
+        let reply = redis::cmd("TIME").query_async(&mut connection.inner).await;
         reply.map_err(|error| failure::from_error(&error, Sent::No))
     };
     offset(&server.clock, time).await

@@ -6,9 +6,10 @@ use leasehold_core::{Name, Status};
 use redis::Value;
 
 use super::{
-    Redis, failure,
+    Redis,
+    connection::Connection,
+    failure,
     keys::{Keys, Prefix, name_of, pattern},
-    link::Link,
     reply::{self, array, data, string},
     script::{Call, INSPECT},
 };
@@ -31,15 +32,15 @@ impl Redis {
 
     /// The page behind `after`, by name.
     pub(super) async fn page(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
-        let (links, missing) = self.servers.probe().await;
+        let (connections, missing) = self.servers.probe().await;
         let limit = self.config.call_timeout;
         let ask = |calls| -> Reply<'_, _> { Box::pin(self.servers.run_all(calls, limit)) };
         match (
-            page(&links, &ask, self.prefix(), prefix, after).await,
+            page(&connections, &ask, self.prefix(), prefix, after).await,
             missing,
         ) {
             (page, None) => page,
-            (Ok(page), Some(missing)) if !links.is_empty() => Err(missing.with_partial(page)),
+            (Ok(page), Some(missing)) if !connections.is_empty() => Err(missing.with_partial(page)),
             (_, Some(missing)) => Err(missing),
         }
     }
@@ -49,15 +50,15 @@ impl Redis {
 /// keys are. SCAN has no order and repeats itself, so a page takes a whole scan; what is kept of it
 /// is one page of names.
 pub(super) async fn page<'a>(
-    links: &[Arc<Link>],
+    connections: &[Arc<Connection>],
     ask: &(dyn Fn(Vec<Call>) -> Reply<'a, Vec<Result<Value, Failure>>> + Sync),
     own: &Prefix,
     prefix: &str,
     after: Option<&str>,
 ) -> Result<Page, Failure> {
     let mut names = BTreeSet::new();
-    for link in links {
-        scan(link, own, prefix, after, &mut names).await?;
+    for connection in connections {
+        scan(connection, own, prefix, after, &mut names).await?;
     }
     let names: Vec<Name> = names.into_iter().collect();
     let mut entries = Vec::new();
@@ -72,7 +73,7 @@ pub(super) async fn page<'a>(
 
 /// Adds the names that a server has to `names`, of which the first page is kept.
 async fn scan(
-    link: &Link,
+    connection: &Connection,
     own: &Prefix,
     prefix: &str,
     after: Option<&str>,
@@ -87,7 +88,7 @@ async fn scan(
             .arg(&pattern)
             .arg("COUNT")
             .arg(STEP);
-        let reply = link.ask(&scan).await?;
+        let reply = connection.ask(&scan).await?;
         let Some([next, keys]) = array(&reply) else {
             return Err(failure::garbage(&format!("SCAN: {reply:?}")));
         };

@@ -4,7 +4,7 @@ use std::fmt::{self, Write as _};
 
 use leasehold_core::{ClientId, Name};
 
-use super::slot;
+use super::cluster::slot;
 
 /// What every key and every channel of this backend begins with, so that access rules need only
 /// one pattern. May be empty.

@@ -12,10 +12,10 @@ use leasehold_core::{
 
 pub use self::{
     config::Config,
-    dial::{Dialed, Stream},
+    connection::{Dialed, Stream},
     keys::{Keys, Prefix},
     node::RedisNode,
-    replicas::Replicas,
+    replication::Replicas,
     script::{Script, scripts},
 };
 use self::{contended::Contended, push::Router, servers::Servers, together::Together};
@@ -27,30 +27,20 @@ mod cluster;
 mod config;
 mod connection;
 mod contended;
-mod copies;
-mod dial;
 mod failure;
 mod findings;
-mod handshake;
 mod health;
 mod inspect;
 mod keys;
-mod link;
 mod node;
-mod open;
 mod push;
 mod release;
 mod renew;
-mod replicas;
 mod replication;
 mod reply;
 mod script;
 mod sentinel;
 mod servers;
-mod silence;
-mod slot;
-mod slots;
-mod state;
 mod together;
 mod topology;
 mod wire;
@@ -69,7 +59,7 @@ pub struct Redis {
 impl Redis {
     /// Connects to the servers that `config` describes, and checks that they can carry locks.
     ///
-    /// From then on the connections mend themselves.
+    /// From then on broken connections are replaced automatically.
     ///
     /// # Errors
     ///
@@ -182,8 +172,8 @@ impl Backend for Redis {
     }
 
     async fn ping(&self) -> Result<(), Failure> {
-        for link in self.servers.links().await? {
-            link.ask(&redis::cmd("PING")).await?;
+        for connection in self.servers.connections().await? {
+            connection.ask(&redis::cmd("PING")).await?;
         }
         Ok(())
     }

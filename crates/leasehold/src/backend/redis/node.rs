@@ -10,16 +10,16 @@ use redis::Value;
 use tokio::sync::mpsc;
 
 use super::{
+    cluster::slot,
     config::Config,
-    connection::Connection,
-    failure, handshake, health, inspect,
+    connection::{Connection, ConnectionManager, REPLICA},
+    failure, health, inspect,
     keys::{Keys, Prefix},
-    link::Link,
     push::Router,
     renew::patience,
     reply::{self, number, string},
     script::{Call, EXTEND, FORCE, INSPECT, LEAVE, MARK, RAISE, Script, VOTE},
-    slot, wire,
+    wire,
 };
 use crate::{
     backend::{
@@ -35,7 +35,7 @@ const BATCH: usize = 256;
 /// A Redis or Valkey server that has a vote.
 pub struct RedisNode {
     config: Config,
-    connection: Connection,
+    manager: ConnectionManager,
     news: Mutex<Option<mpsc::Receiver<News>>>,
 }
 
@@ -51,27 +51,28 @@ impl RedisNode {
         let router = Arc::new(Router::with_news(config.prefix().clone(), sender));
         router.hear(&config.prefix().revoked());
         Self {
-            connection: Connection::start(config.clone(), router),
+            manager: ConnectionManager::start(config.clone(), router),
             config,
             news: Mutex::new(Some(news)),
         }
     }
 
     async fn open(&self) -> Result<Arc<dyn Session>, Failure> {
-        let link = self.connection.link().await.map_err(alone)?;
-        if link.identity.run.is_none() {
-            let message = "the server does not report its run_id, so restarts would go unnoticed";
+        let connection = self.manager.connection().await.map_err(alone)?;
+        if connection.server.run.is_none() {
+            let message = "INFO is denied or reports no run_id, so restarts would go unnoticed";
             return Err(Failure::new(ErrorKind::Denied, Sent::No, message)
                 .with_hint("grant the user +info"));
         }
+        connection.server.missing.check_for_redlock()?;
         let prefix = self.config.prefix().clone();
         Ok(Arc::new(RedisSession {
             config: self.config.clone(),
             votes: prefix.votes(),
             prefix,
             mark: Mutex::default(),
-            router: self.connection.router(),
-            link,
+            router: self.manager.router(),
+            connection,
         }))
     }
 }
@@ -106,7 +107,7 @@ struct RedisSession {
     /// The mark as the server had it at the greeting; empty before.
     mark: Mutex<Arc<str>>,
     router: Arc<Router>,
-    link: Arc<Link>,
+    connection: Arc<Connection>,
 }
 
 impl RedisSession {
@@ -124,7 +125,7 @@ impl RedisSession {
 
     /// The answer to a call, unless the data are not what they were.
     async fn run(&self, call: &Call) -> Result<Value, Failure> {
-        self.judge(self.link.run(call).await?)
+        self.judge(self.connection.run(call).await?)
     }
 
     fn judge(&self, reply: Value) -> Result<Value, Failure> {
@@ -132,7 +133,7 @@ impl RedisSession {
             return Ok(reply);
         }
         if !self.mark().is_empty() {
-            self.link.give_up();
+            self.connection.close();
         }
         Err(Failure::unavailable(
             "excluded from the quorum: it has lost its data",
@@ -143,7 +144,7 @@ impl RedisSession {
         let mut publish = redis::cmd("PUBLISH");
         publish.arg(channel).arg(news);
         // A hint: those who miss it find out by asking.
-        let _ = self.link.ask(&publish).await;
+        let _ = self.connection.ask(&publish).await;
     }
 
     fn mark(&self) -> MutexGuard<'_, Arc<str>> {
@@ -153,15 +154,15 @@ impl RedisSession {
 
 impl Session for RedisSession {
     fn run(&self) -> &str {
-        self.link.identity.run.as_deref().unwrap_or_default()
+        self.connection.server.run.as_deref().unwrap_or_default()
     }
 
     fn has_replicas(&self) -> bool {
-        self.link.identity.has_replicas
+        self.connection.server.has_replicas
     }
 
     fn ended(&self) -> Reply<'_, ()> {
-        Box::pin(self.link.end())
+        Box::pin(self.connection.end())
     }
 
     fn greet<'a>(&'a self, how: Greeting<'a>) -> Reply<'a, Result<Mark, Failure>> {
@@ -176,16 +177,16 @@ impl Session for RedisSession {
                 })
                 .arg(how.terms);
             // mark.lua uses every command that the handshake does not check.
-            let reply = self
-                .link
-                .run(&call)
-                .await
-                .map_err(|fault| match Failure::from(fault) {
-                    failure if failure.kind() == ErrorKind::Denied => {
-                        failure.with_hint("a Redlock user also needs +hmget +hlen +hexists")
-                    }
-                    failure => failure,
-                });
+            let reply =
+                self.connection
+                    .run(&call)
+                    .await
+                    .map_err(|fault| match Failure::from(fault) {
+                        failure if failure.kind() == ErrorKind::Denied => {
+                            failure.with_hint("a Redlock user also needs +hmget +hlen +hexists")
+                        }
+                        failure => failure,
+                    });
             let (mark, since) = reply::mark(&reply?)?;
             if mark.complete_for.is_some() {
                 *self.mark() = format!("{run}@{since}").into();
@@ -198,7 +199,7 @@ impl Session for RedisSession {
         Box::pin(async move {
             let channel = self.prefix.news(name);
             self.router.hear(&channel);
-            self.link.subscribe(&channel).await.map(drop)
+            self.connection.subscribe(&channel).await.map(drop)
         })
     }
 
@@ -244,7 +245,7 @@ impl Session for RedisSession {
             };
             let batches = claims.chunks(BATCH);
             let calls: Vec<Call> = batches.clone().map(call).collect();
-            let replies = self.link.run_all(&calls, patience(claims)).await;
+            let replies = self.connection.run_all(&calls, patience(claims)).await;
             let read = batches.zip(replies).map(|(batch, reply)| {
                 let ttls: Vec<Ttl> = batch.iter().map(|it| it.ttl).collect();
                 let reply = reply.map_err(Failure::from).and_then(|it| self.judge(it));
@@ -277,7 +278,7 @@ impl Session for RedisSession {
     fn inspect<'a>(&'a self, name: &'a Name) -> Reply<'a, Result<Status, Failure>> {
         Box::pin(async move {
             let call = Call::new(&INSPECT, &Keys::new(&self.prefix, name).all());
-            let reply = self.link.run(&call).await?;
+            let reply = self.connection.run(&call).await?;
             Ok(reply::status(&reply, name.as_str())?.0)
         })
     }
@@ -288,23 +289,23 @@ impl Session for RedisSession {
         after: Option<&'a str>,
     ) -> Reply<'a, Result<Page, Failure>> {
         Box::pin(async move {
-            let links = [Arc::clone(&self.link)];
+            let connections = [Arc::clone(&self.connection)];
             let ask = |calls: Vec<Call>| -> Reply<'_, _> {
                 Box::pin(async move {
                     let replies = self
-                        .link
+                        .connection
                         .run_all(&calls, Config::CALL_TIMEOUT)
                         .await
                         .into_iter();
                     replies.map(|reply| reply.map_err(Failure::from)).collect()
                 })
             };
-            inspect::page(&links, &ask, &self.prefix, prefix, after).await
+            inspect::page(&connections, &ask, &self.prefix, prefix, after).await
         })
     }
 
     fn diagnose(&self) -> Reply<'_, Result<Vec<Finding>, Failure>> {
-        Box::pin(async move { health::examine(&self.link, &self.config, true).await })
+        Box::pin(async move { health::examine(&self.connection, &self.config, true).await })
     }
 
     fn force<'a>(&'a self, name: &'a Name, observed: &'a str) -> Reply<'a, Result<bool, Failure>> {
@@ -312,7 +313,7 @@ impl Session for RedisSession {
             let call = Call::new(&FORCE, &Keys::new(&self.prefix, name).all())
                 .arg(wire::bytes(observed))
                 .arg("");
-            let done = yes(&self.link.run(&call).await?)?;
+            let done = yes(&self.connection.run(&call).await?)?;
             if done {
                 let revoked = format!("revoked {observed}");
                 self.publish(self.prefix.revoked(), revoked).await;
@@ -326,10 +327,10 @@ impl Session for RedisSession {
 
 /// A replica is refused for good: among several nodes none takes another's place.
 fn alone(failure: Failure) -> Failure {
-    if failure.message() != handshake::REPLICA {
+    if failure.message() != REPLICA {
         return failure;
     }
-    Failure::invalid(handshake::REPLICA)
+    Failure::invalid(REPLICA)
 }
 
 fn yes(reply: &Value) -> Result<bool, Failure> {

@@ -8,7 +8,7 @@ use std::{
 use leasehold_core::{ClientId, Name, Owner};
 use tokio::sync::mpsc;
 
-use super::{config::Config, keys::Prefix, replicas::Replicas, topology::Topology, wire};
+use super::{config::Config, keys::Prefix, replication::Replicas, topology::Topology, wire};
 use crate::backend::{Event, common::listeners::Listeners, node::News};
 
 /// Knows the clients of this process and what they listen to.

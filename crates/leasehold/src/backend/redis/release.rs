@@ -10,7 +10,7 @@ use super::{
     together::Deed,
     wire,
 };
-use crate::backend::Failure;
+use crate::{backend::Failure, error::ErrorKind};
 
 impl Redis {
     /// Gives up what `owner` has of `name`.
@@ -134,9 +134,11 @@ impl Redis {
             .arg(self.prefix().channel(&owner.client()))
             .arg(format!("revoked {owner}"));
         // Who holds the lock listens at the server that has it.
-        let link = self.servers.link(self.keys(name).lock()).await?;
-        let listeners = link.ask(&publish).await?;
-        Ok(reply::number(&listeners) > Some(0))
+        let connection = self.servers.connection(self.keys(name).lock()).await?;
+        match connection.ask(&publish).await.map_err(Failure::from) {
+            Err(failure) if failure.kind() == ErrorKind::Unsupported => Ok(false),
+            listeners => Ok(reply::number(&listeners?) > Some(0)),
+        }
     }
 
     /// Ends the lease whose value is `observed`.

@@ -31,6 +31,13 @@ impl Script {
         &self.sha
     }
 
+    /// The command that loads it.
+    pub(super) fn load(&self) -> Cmd {
+        let mut command = redis::cmd("SCRIPT");
+        command.arg("LOAD").arg(&self.text);
+        command
+    }
+
     fn new(name: &'static str, text: &str) -> Self {
         let text = text
             .replace("-- include common.lua\n", COMMON)

@@ -6,10 +6,7 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use redis::{
-    ProtocolVersion, PushInfo, PushKind, Value,
-    aio::{MultiplexedConnection, SendError},
-};
+use redis::{PushInfo, PushKind, Value, aio::MultiplexedConnection};
 use tokio::{
     sync::{Mutex, Notify},
     task::JoinSet,
@@ -17,12 +14,12 @@ use tokio::{
 
 use super::{
     config::Config,
-    dial, failure,
-    open::{Line, client, unlimited},
+    connection::RawConnection,
+    failure, findings,
     topology::{Address, Topology},
 };
 use crate::{
-    backend::{Failure, Sent, common::password::Password},
+    backend::{Failure, Finding, Sent},
     clock::Clock,
     error::ErrorKind,
 };
@@ -53,6 +50,9 @@ struct Found {
     address: Address,
     /// How many Sentinels watch it, as far as that one knows.
     watchers: usize,
+    /// The id of the primary's process, if that one knows it.
+    run: Option<String>,
+    failover_timeout: Option<Duration>,
 }
 
 /// What a Sentinel's address is worth, in the order in which these occur within one epoch.
@@ -81,7 +81,7 @@ impl Watch {
         let sentinel = |address: &Address| {
             let mut config = config.at(address.clone());
             config.username.clone_from(&sentinels.username);
-            config.password = sentinels.password.clone().map(Password::fixed);
+            config.password.clone_from(&sentinels.password);
             config.database = 0;
             Arc::new(Sentinel {
                 config,
@@ -99,15 +99,18 @@ impl Watch {
         })
     }
 
-    /// How many Sentinels watch the primary, by the word of the one that knows of most; zero when
-    /// none answers.
-    pub(super) async fn watchers(&self) -> usize {
-        let mut most = 0;
-        for sentinel in &self.sentinels {
-            let answer = Arc::clone(sentinel).ask().await;
-            most = answer.map_or(most, |found| found.watchers.max(most));
-        }
-        most
+    /// What `doctor` says of the Sentinels.
+    pub(super) async fn diagnose(&self) -> Vec<Finding> {
+        let ask = |sentinel| Sentinel::ask(Arc::clone(sentinel));
+        let asked: JoinSet<_> = self.sentinels.iter().map(ask).collect();
+        let found: Vec<Found> = asked.join_all().await.into_iter().flatten().collect();
+        let watchers = found.iter().map(|it| it.watchers).max().unwrap_or(0);
+        let timeout = found.iter().filter_map(|it| it.failover_timeout).max();
+        let conflict = conflict(&found, |_, _| true).map(|it| findings::GROUP.danger(it));
+        let mut all = vec![findings::sentinels(watchers)];
+        all.extend(timeout.map(findings::failover_timeout));
+        all.extend(conflict);
+        all
     }
 
     /// The address of the primary. There is none while a replica is being promoted.
@@ -177,6 +180,10 @@ impl Watch {
         }
         // Slow ones finish connecting, for the next poll.
         asked.detach_all();
+        // In one group an epoch has one primary. Across epochs a Sentinel may only be behind.
+        if let Some(message) = conflict(&found, |a, b| a.epoch == b.epoch) {
+            return Err(Failure::invalid(message).with_hint("list the Sentinels of one primary"));
+        }
         let is_majority = found.len() > self.sentinels.len() / 2;
         let best = found.into_iter().max_by_key(Found::rank);
         // Epochs start over when the Sentinels are redeployed, but a minority may just be stale.
@@ -193,12 +200,29 @@ impl Watch {
     }
 }
 
+/// Describes two `comparable` answers that name different primaries. Address and process must both
+/// differ: a server may have several addresses, and Sentinels notice its restart at different times.
+fn conflict(found: &[Found], comparable: fn(&Found, &Found) -> bool) -> Option<String> {
+    let settled = found
+        .iter()
+        .filter(|it| it.stage == Stage::Current && it.run.is_some());
+    let mut pairs = settled
+        .clone()
+        .flat_map(|a| settled.clone().map(move |b| (a, b)));
+    let (a, b) =
+        pairs.find(|(a, b)| comparable(a, b) && a.address != b.address && a.run != b.run)?;
+    let (a, b) = (&a.address, &b.address);
+    Some(format!(
+        "the Sentinels name different primaries, {a} and {b}"
+    ))
+}
+
 #[derive(Debug)]
 struct Sentinel {
     config: Config,
     service: String,
     told: Arc<Notify>,
-    line: Mutex<Option<Line>>,
+    line: Mutex<Option<RawConnection>>,
 }
 
 impl Sentinel {
@@ -227,7 +251,7 @@ impl Sentinel {
             let (host, port): (String, u16) = redis::from_redis_value(reply)
                 .map_err(|_| failure::garbage("SENTINEL GET-MASTER-ADDR-BY-NAME"))?;
             found.address = self.config.address.with_host(&host, port);
-            found.stage = Stage::Current;
+            (found.stage, found.run) = (Stage::Current, None);
         }
         Ok(found)
     }
@@ -247,25 +271,21 @@ impl Sentinel {
             Some(open) => open,
             None => self.connect().await?,
         };
-        Ok(line.insert(open).0.clone())
+        Ok(line.insert(open).inner.clone())
     }
 
     /// Connects, and subscribes to the news of failovers.
-    async fn connect(&self) -> Result<Line, Failure> {
+    async fn connect(&self) -> Result<RawConnection, Failure> {
         let told = Arc::clone(&self.told);
-        let pushes = move |push: PushInfo| {
+        let on_push = move |push: PushInfo| {
             if matches!(push.kind, PushKind::Message | PushKind::Disconnection) {
                 told.notify_waiters();
             }
-            Ok::<(), SendError>(())
         };
-        let settings = unlimited().set_push_sender(pushes);
-        let client = client(&self.config, ProtocolVersion::RESP3)?;
-        let opened = dial::open(&client, self.config.dialer.as_ref(), settings).await;
-        let line = opened.map_err(|error| failure::from_error(&error, Sent::No))?;
+        let line = RawConnection::open_resp3(&self.config, on_push).await?;
         // Without the right to it they are asked every second.
         let subscribe = |channel: &'static str| {
-            let mut connection = line.0.clone();
+            let mut connection = line.inner.clone();
             async move { connection.subscribe(channel).await }
         };
         let _ = tokio::join!(
@@ -302,6 +322,11 @@ impl Sentinel {
                 },
                 address: self.config.address.with_host(host, port),
                 watchers: fields.get("num-other-sentinels")?.parse::<usize>().ok()? + 1,
+                run: fields.get("runid").filter(|it| !it.is_empty()).cloned(),
+                failover_timeout: fields
+                    .get("failover-timeout")
+                    .and_then(|it| it.parse().ok())
+                    .map(Duration::from_millis),
             })
         };
         read().ok_or_else(odd)

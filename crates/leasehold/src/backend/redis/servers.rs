@@ -7,8 +7,7 @@ use redis::Value;
 use super::{
     cluster::Cluster,
     config::Config,
-    connection::Connection,
-    link::{Fault, Link},
+    connection::{Connection, ConnectionManager, Fault},
     push::Router,
     script::Call,
     topology::Topology,
@@ -19,7 +18,7 @@ use crate::backend::Failure;
 #[derive(Debug)]
 pub(super) enum Servers {
     /// One has them all; which one may change.
-    One(Connection),
+    One(ConnectionManager),
     /// Each has some.
     Cluster(Cluster),
 }
@@ -30,29 +29,29 @@ impl Servers {
         // On the heap, as all that only a cluster needs: each wait would carry room for it.
         Ok(match config.topology {
             Topology::Cluster(_) => Self::Cluster(Box::pin(Cluster::open(config, router)).await?),
-            _ => Self::One(Box::pin(Connection::open(config, router)).await?),
+            _ => Self::One(Box::pin(ConnectionManager::open(config, router)).await?),
         })
     }
 
     /// The connection to the server that has `key`.
-    pub(super) async fn link(&self, key: &str) -> Result<Arc<Link>, Failure> {
+    pub(super) async fn connection(&self, key: &str) -> Result<Arc<Connection>, Failure> {
         match self {
-            Self::One(connection) => connection.link().await,
-            Self::Cluster(cluster) => Box::pin(cluster.link(key)).await,
+            Self::One(manager) => manager.connection().await,
+            Self::Cluster(cluster) => Box::pin(cluster.connection(key)).await,
         }
     }
 
     /// The connections to all of them.
-    pub(super) async fn links(&self) -> Result<Vec<Arc<Link>>, Failure> {
-        let (links, missing) = self.probe().await;
-        missing.map_or(Ok(links), Err)
+    pub(super) async fn connections(&self) -> Result<Vec<Arc<Connection>>, Failure> {
+        let (connections, missing) = self.probe().await;
+        missing.map_or(Ok(connections), Err)
     }
 
     /// The connections to the primaries that respond, and a failure that names the others.
-    pub(super) async fn probe(&self) -> (Vec<Arc<Link>>, Option<Failure>) {
+    pub(super) async fn probe(&self) -> (Vec<Arc<Connection>>, Option<Failure>) {
         match self {
-            Self::One(connection) => match connection.link().await {
-                Ok(link) => (vec![link], None),
+            Self::One(manager) => match manager.connection().await {
+                Ok(connection) => (vec![connection], None),
                 Err(failure) => (Vec::new(), Some(failure)),
             },
             Self::Cluster(cluster) => Box::pin(cluster.probe()).await,
@@ -60,25 +59,25 @@ impl Servers {
     }
 
     /// Those that can be used at this moment.
-    pub(super) fn present(&self) -> Vec<Arc<Link>> {
+    pub(super) fn current(&self) -> Vec<Arc<Connection>> {
         match self {
-            Self::One(connection) => connection.present().into_iter().collect(),
-            Self::Cluster(cluster) => cluster.present(),
+            Self::One(manager) => manager.current().into_iter().collect(),
+            Self::Cluster(cluster) => cluster.current(),
         }
     }
 
     /// The connection to the server that has `key`, if it is up.
-    pub(super) fn present_for(&self, key: &str) -> Option<Arc<Link>> {
+    pub(super) fn current_for(&self, key: &str) -> Option<Arc<Connection>> {
         match self {
-            Self::One(connection) => connection.present(),
-            Self::Cluster(cluster) => cluster.present_for(key),
+            Self::One(manager) => manager.current(),
+            Self::Cluster(cluster) => cluster.current_for(key),
         }
     }
 
     /// Runs a script where its keys are. While these move, that is tried again for a moment.
     pub(super) async fn run(&self, call: &Call) -> Result<Value, Failure> {
         match self {
-            Self::One(connection) => Ok(connection.link().await?.run(call).await?),
+            Self::One(manager) => Ok(manager.connection().await?.run(call).await?),
             Self::Cluster(cluster) => Box::pin(cluster.run(call)).await,
         }
     }
@@ -86,7 +85,7 @@ impl Servers {
     /// The same once: a call whose keys move is refused.
     pub(super) async fn run_once(&self, call: &Call) -> Result<Value, Fault> {
         match self {
-            Self::One(connection) => connection.link().await?.run(call).await,
+            Self::One(manager) => manager.connection().await?.run(call).await,
             Self::Cluster(cluster) => Box::pin(cluster.run_once(call)).await,
         }
     }
@@ -99,9 +98,9 @@ impl Servers {
         limit: Duration,
     ) -> Vec<Result<Value, Failure>> {
         match self {
-            Self::One(connection) => match connection.link().await {
-                Ok(link) => {
-                    let replies = link.run_all(&calls, limit).await.into_iter();
+            Self::One(manager) => match manager.connection().await {
+                Ok(connection) => {
+                    let replies = connection.run_all(&calls, limit).await.into_iter();
                     replies.map(|reply| reply.map_err(Into::into)).collect()
                 }
                 Err(failure) => vec![Err(failure); calls.len()],

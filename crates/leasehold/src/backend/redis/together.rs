@@ -22,9 +22,9 @@ use tokio::sync::{
 };
 
 use super::{
+    connection::Fault,
     failure,
     keys::{Keys, Prefix},
-    link::Fault,
     reply,
     script::{Call, DROP_FREE, TAKE_FREE},
     servers::Servers,
@@ -149,7 +149,7 @@ impl Future for Attended<'_> {
         self.answer = None;
         Poll::Ready(reply.unwrap_or_else(|_| {
             let failure = Failure::no_answer("the task that sent the request has ended");
-            Err(Fault::Gone(failure))
+            Err(Fault::Disconnected(failure))
         }))
     }
 }
@@ -238,7 +238,7 @@ fn words(reply: &Value, count: usize) -> Result<Vec<u64>, Fault> {
     let words: Option<Vec<u64>> = reply::string(reply).and_then(read);
     words
         .filter(|words| words.len() == count)
-        .ok_or_else(|| Fault::Gone(failure::garbage(&format!("{reply:?}"))))
+        .ok_or_else(|| Fault::Disconnected(failure::garbage(&format!("{reply:?}"))))
 }
 
 fn alone(reply: &Value) -> Result<u64, Fault> {

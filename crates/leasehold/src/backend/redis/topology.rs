@@ -2,6 +2,8 @@
 
 use std::{fmt, path::PathBuf};
 
+use crate::backend::common::password::Password;
+
 /// Where a server listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Address {
@@ -29,7 +31,7 @@ pub(super) struct Sentinels {
     /// What they call the primary.
     pub(super) service: String,
     pub(super) username: Option<String>,
-    pub(super) password: Option<String>,
+    pub(super) password: Option<Password>,
 }
 
 impl Address {
@@ -66,7 +68,7 @@ impl Address {
         }
     }
 
-    const fn has_tls(&self) -> bool {
+    pub(super) const fn has_tls(&self) -> bool {
         matches!(self, Self::Tcp { tls: true, .. })
     }
 }

@@ -92,8 +92,13 @@ impl Nodes {
                 if let Err(no_vote) = seat
                     && no_vote.is_hopeless()
                 {
+                    // A bad password file or certificate file has its own advice.
+                    let hint = match no_vote {
+                        NoVote::Away(it) if it.kind() == ErrorKind::Invalid => it.hint(),
+                        _ => None,
+                    };
                     return Err(Failure::invalid(format!("{}: {no_vote}", member.address))
-                        .with_hint("list standalone servers, each once"));
+                        .with_hint(hint.unwrap_or("list standalone servers, each once")));
                 }
             }
             let is_met = |seat: &&Seat| matches!(seat, Ok(_) | Err(NoVote::MayHaveForgotten(_)));

@@ -9,31 +9,33 @@ use leasehold_core::Instant;
 use redis::{Pipeline, Value};
 use tokio::sync::Mutex;
 
-use super::{
-    config::Config,
-    failure,
-    keys::Keys,
-    open::{Line, line},
-    reply::{array, field, number},
+use crate::backend::{
+    Failure, Sent,
+    redis::{
+        config::Config,
+        connection::RawConnection,
+        failure,
+        keys::Keys,
+        reply::{array, field, number},
+    },
 };
-use crate::backend::{Failure, Sent};
 
 /// How long replicas have to confirm.
-const PATIENCE: Duration = Duration::from_millis(500);
+const WAIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Asks one server after its replicas.
 #[derive(Debug, Default)]
-pub(super) struct Copies(Mutex<Last>);
+pub(in crate::backend::redis) struct AckCounter(Mutex<Last>);
 
 /// The last answer.
 #[derive(Debug, Default)]
 struct Last {
-    line: Option<Line>,
+    connection: Option<RawConnection>,
     /// When it was asked for, and the count.
     answer: Option<(Instant, Result<u32, Failure>)>,
 }
 
-impl Copies {
+impl AckCounter {
     /// How many replicas have everything that the server process `run` had when this was called.
     /// Returns as soon as `wanted` do.
     pub(super) async fn count(
@@ -52,19 +54,19 @@ impl Copies {
         {
             return count.clone();
         }
-        let (kept, begun) = (last.line.take(), clock.now());
-        let answer = clock.within(PATIENCE * 2, async {
+        let (kept, begun) = (last.connection.take(), clock.now());
+        let answer = clock.within(WAIT_TIMEOUT * 2, async {
             // The server may have closed an idle connection, and repeating is harmless.
-            if let Some(line) = kept
-                && let Ok(answer) = wait(line, keys, wanted).await
+            if let Some(connection) = kept
+                && let Ok(answer) = wait(connection, keys, wanted).await
             {
                 return Ok(answer);
             }
             wait(connect(server, run).await?, keys, wanted).await
         });
         let count = match answer.await {
-            Some(Ok((line, count))) => {
-                last.line = Some(line);
+            Some(Ok((connection, count))) => {
+                last.connection = Some(connection);
                 Ok(count)
             }
             // It may be about these keys alone, so it is not shared.
@@ -81,12 +83,12 @@ pub(super) fn timed_out() -> Failure {
 }
 
 /// A DNS name or a virtual IP may lead elsewhere by now.
-async fn connect(server: &Config, run: Option<&str>) -> Result<Line, Failure> {
-    let mut line = line(server).await?;
+async fn connect(server: &Config, run: Option<&str>) -> Result<RawConnection, Failure> {
+    let mut connection = RawConnection::open(server).await?;
     if run.is_some() {
         let info = redis::cmd("INFO")
             .arg("server")
-            .query_async(&mut line.0)
+            .query_async(&mut connection.inner)
             .await;
         let info: String = info.map_err(|error| failure::from_error(&error, Sent::No))?;
         if field(&info, "run_id") != run {
@@ -95,18 +97,25 @@ async fn connect(server: &Config, run: Option<&str>) -> Result<Line, Failure> {
             ));
         }
     }
-    Ok(line)
+    Ok(connection)
 }
 
-async fn wait(mut line: Line, keys: &Keys, wanted: u32) -> Result<(Line, u32), Failure> {
+async fn wait(
+    mut connection: RawConnection,
+    keys: &Keys,
+    wanted: u32,
+) -> Result<(RawConnection, u32), Failure> {
     let mut both = Pipeline::new();
     both.cmd("SET")
         .arg(format!("{}:copied", keys.fence()))
         .arg(("", "PX", 1000));
     both.cmd("WAIT")
         .arg(wanted)
-        .arg(PATIENCE.as_millis().to_string());
-    let replies = line.0.send_packed_commands(&both, 0, both.len()).await;
+        .arg(WAIT_TIMEOUT.as_millis().to_string());
+    let replies = connection
+        .inner
+        .send_packed_commands(&both, 0, both.len())
+        .await;
     let replies = replies.and_then(|replies| Value::Array(replies).extract_error());
     let replies = replies.map_err(|error| match error.redirect_node() {
         Some(_) => Failure::no_answer("the slot is being migrated"),
@@ -114,5 +123,5 @@ async fn wait(mut line: Line, keys: &Keys, wanted: u32) -> Result<(Line, u32), F
     })?;
     let count = array(&replies).and_then(|replies| number(replies.last()?));
     let count = count.and_then(|count| u32::try_from(count).ok());
-    Ok((line, count.ok_or_else(|| failure::garbage("WAIT"))?))
+    Ok((connection, count.ok_or_else(|| failure::garbage("WAIT"))?))
 }

@@ -6,10 +6,10 @@ use std::sync::{
 };
 
 /// How many slots a Redis Cluster has.
-pub(super) const SLOTS: u16 = 16_384;
+pub(in crate::backend::redis) const SLOTS: u16 = 16_384;
 
 /// The slot of `key`: of its hash tag, if it has one.
-pub(super) fn of(key: &[u8]) -> u16 {
+pub(in crate::backend::redis) fn of(key: &[u8]) -> u16 {
     let tag = || {
         let open = key.iter().position(|&byte| byte == b'{')?;
         let rest = &key[open + 1..];
@@ -23,7 +23,7 @@ pub(super) fn of(key: &[u8]) -> u16 {
 ///
 /// A companion key `prefix{tag}~...` is then in the same slot as its lock, whatever the lock is
 /// called. This is part of the format: every client must come to the same tag.
-pub(super) fn tag(slot: u16) -> u32 {
+pub(in crate::backend::redis) fn tag(slot: u16) -> u32 {
     /// One more than the tag of each slot; nothing where none was needed yet. So a process that
     /// takes one lock finds its tag in a thousandth of the time that the whole table takes.
     static TAGS: [AtomicU32; SLOTS as usize] = [const { AtomicU32::new(0) }; SLOTS as usize];

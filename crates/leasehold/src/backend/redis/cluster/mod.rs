@@ -1,7 +1,7 @@
 //! The primaries of a cluster: which of them has which slot, and what to do while slots move.
 //!
 //! A request that is refused because its keys are elsewhere was not carried out, so it is safe to
-//! send it there. Each primary has a connection of its own, which mends itself.
+//! send it there. Each primary has a connection of its own, which reconnects by itself.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -10,15 +10,17 @@ use redis::{RedisError, Value};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use self::slot_map::{Node, SlotMap};
 use super::{
     config::Config,
-    link::{Fault, Link},
+    connection::{Connection, Fault},
     push::Router,
     script::Call,
-    slot,
-    slots::{Node, Slots},
 };
-use crate::backend::{Failure, Sent};
+use crate::backend::{Failure, Sent, common::password};
+
+pub(super) mod slot;
+mod slot_map;
 
 /// For how long a call is tried again whose keys are on the move. Longer waits are the driver's.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -28,7 +30,7 @@ const PASSES: usize = 3;
 /// Connections to the primaries of a cluster.
 #[derive(Debug)]
 pub(super) struct Cluster {
-    slots: Arc<Slots>,
+    slots: Arc<SlotMap>,
     watcher: JoinHandle<()>,
     /// Ends the task that watches where slots are.
     _stop: DropGuard,
@@ -81,17 +83,19 @@ impl Cluster {
         let limit = config.connect_timeout;
         let clock = config.clock.clone();
         let opened = clock.within(limit, async {
-            let slots = Arc::new(Slots::find(config, router).await?);
+            // The first call of a password callback may take longer than a seed node may.
+            password::current(config.password.as_ref(), limit).await?;
+            let slots = Arc::new(SlotMap::find(config, router).await?);
             let mut connecting = JoinSet::new();
             for node in slots.nodes() {
-                connecting.spawn(async move { node.connection.link().await.map(drop) });
+                connecting.spawn(async move { node.manager.connection().await.map(drop) });
             }
             let mut failure = Failure::unavailable("no primary of the cluster has a slot");
             while let Some(connected) = connecting.join_next().await {
                 match connected {
                     Ok(Ok(())) => return Ok(slots),
-                    Ok(Err(refused)) => failure = refused,
-                    Err(_) => {}
+                    Ok(Err(refused)) if failure.is_passing() => failure = refused,
+                    _ => {}
                 }
             }
             Err(failure)
@@ -115,13 +119,13 @@ impl Cluster {
     }
 
     /// The connection to the primary that has `key`.
-    pub(super) async fn link(&self, key: &str) -> Result<Arc<Link>, Failure> {
+    pub(super) async fn connection(&self, key: &str) -> Result<Arc<Connection>, Failure> {
         self.reach(slot::of(key.as_bytes())).await
     }
 
     /// Pings all primaries at once: the connections to those that respond, and a failure that
     /// names the others.
-    pub(super) async fn probe(&self) -> (Vec<Arc<Link>>, Option<Failure>) {
+    pub(super) async fn probe(&self) -> (Vec<Arc<Connection>>, Option<Failure>) {
         let (config, nodes) = (self.slots.config(), self.slots.nodes());
         // Leaves the caller time to use those that respond.
         let limit = config.call_timeout / 5 * 2;
@@ -129,19 +133,19 @@ impl Cluster {
         for node in &nodes {
             let (node, clock) = (Arc::clone(node), config.clock.clone());
             let ping = async move {
-                let link = node.connection.link().await?;
-                match link.ask(&redis::cmd("PING")).await {
-                    Err(Fault::Gone(failure)) => Err(failure),
-                    _ => Ok(link),
+                let connection = node.manager.connection().await?;
+                match connection.ask(&redis::cmd("PING")).await {
+                    Err(Fault::Disconnected(failure)) => Err(failure),
+                    _ => Ok(connection),
                 }
             };
             pings.push(tokio::spawn(async move { clock.within(limit, ping).await }));
         }
-        let (mut links, mut causes, mut kind) = (Vec::new(), Vec::new(), None);
+        let (mut connections, mut causes, mut kind) = (Vec::new(), Vec::new(), None);
         for (node, ping) in nodes.iter().zip(pings) {
             let failure = match ping.await {
-                Ok(Some(Ok(link))) => {
-                    links.push(link);
+                Ok(Some(Ok(connection))) => {
+                    connections.push(connection);
                     continue;
                 }
                 Ok(Some(Err(failure))) => failure,
@@ -152,19 +156,19 @@ impl Cluster {
             causes.push(format!("shard {}: {failure}", self.slots.describe(node)));
         }
         (
-            links,
+            connections,
             kind.map(|kind| Failure::new(kind, Sent::No, causes.join("; "))),
         )
     }
 
-    pub(super) fn present_for(&self, key: &str) -> Option<Arc<Link>> {
+    pub(super) fn current_for(&self, key: &str) -> Option<Arc<Connection>> {
         let (_, node) = self.slots.owner(slot::of(key.as_bytes())).ok()?;
-        node.connection.present()
+        node.manager.current()
     }
 
-    pub(super) fn present(&self) -> Vec<Arc<Link>> {
+    pub(super) fn current(&self) -> Vec<Arc<Connection>> {
         let nodes = self.slots.nodes().into_iter();
-        nodes.filter_map(|node| node.connection.present()).collect()
+        nodes.filter_map(|node| node.manager.current()).collect()
     }
 
     pub(super) fn slots_of_nobody(&self) -> usize {
@@ -206,7 +210,7 @@ impl Cluster {
             }
             Some(Elsewhere::Ask(there)) => {
                 let node = self.slots.at(slot, &there);
-                node.connection.link().await?.run_asking(call).await
+                node.manager.connection().await?.run_asking(call).await
             }
             Some(Elsewhere::Between) => {
                 self.slots.doubt();
@@ -225,7 +229,7 @@ impl Cluster {
         let calls: Arc<[Call]> = calls.into();
         let mut answers: Vec<Result<Value, Fault>> = Vec::new();
         answers.resize_with(calls.len(), || {
-            Err(Fault::Gone(Failure::no_answer(format!(
+            Err(Fault::Disconnected(Failure::no_answer(format!(
                 "no response within {limit:?}"
             ))))
         });
@@ -271,7 +275,7 @@ impl Cluster {
                     let group = groups.entry(number).or_insert_with(|| (node, Vec::new()));
                     group.1.push(index);
                 }
-                Err(failure) => answers.push((index, Err(Fault::Gone(failure)))),
+                Err(failure) => answers.push((index, Err(Fault::Disconnected(failure)))),
             }
         }
         let mut asked = JoinSet::new();
@@ -279,9 +283,9 @@ impl Cluster {
             let calls = Arc::clone(calls);
             asked.spawn(async move {
                 let some: Vec<&Call> = group.iter().map(|&index| &calls[index]).collect();
-                let answers = match node.connection.link().await {
-                    Ok(link) => link.run_all(&some, limit).await,
-                    Err(failure) => vec![Err(Fault::Gone(failure)); group.len()],
+                let answers = match node.manager.connection().await {
+                    Ok(connection) => connection.run_all(&some, limit).await,
+                    Err(failure) => vec![Err(Fault::Disconnected(failure)); group.len()],
                 };
                 group.into_iter().zip(answers).collect::<Vec<_>>()
             });
@@ -301,13 +305,13 @@ impl Cluster {
 
     /// The connection to the primary that has the slot. When it cannot be had, another may have
     /// taken that one's place.
-    async fn reach(&self, slot: u16) -> Result<Arc<Link>, Failure> {
+    async fn reach(&self, slot: u16) -> Result<Arc<Connection>, Failure> {
         if self.watcher.is_finished() {
             return Err(Failure::panicked());
         }
         loop {
             let (_, node) = self.slots.owner(slot)?;
-            match node.connection.link().await {
+            match node.manager.connection().await {
                 Err(failure) => {
                     self.slots.doubt();
                     if Arc::ptr_eq(&node, &self.slots.owner(slot)?.1) {

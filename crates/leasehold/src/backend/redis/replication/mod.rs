@@ -5,36 +5,54 @@ use std::{sync::Arc, time::Duration};
 use leasehold_core::{Name, Renewal, Renewed};
 use tokio::task::JoinSet;
 
-use super::{Redis, copies, link::Link, replicas::Replicas};
+pub(super) use self::acks::AckCounter;
+use super::{Redis, connection::Connection};
 use crate::backend::Failure;
+
+mod acks;
+
+/// How many replicas must acknowledge a lock before it counts as acquired.
+///
+/// A failover can still lose the lock if it promotes a replica that was not among them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Replicas {
+    /// Does not wait for replicas.
+    #[default]
+    Off,
+    /// Acquisitions wait up to 500 ms for this many, and then succeed anyway.
+    Prefer(u32),
+    /// Acquisitions and renewals fail unless this many acknowledge them.
+    Require(u32),
+}
 
 type Answers = Vec<Result<Renewed, Failure>>;
 
 impl Redis {
     /// The connection to the server that is about to give a lock, if replicas are to have it too.
-    pub(super) async fn giver(&self, name: &Name) -> Result<Option<Arc<Link>>, Failure> {
+    pub(super) async fn giver(&self, name: &Name) -> Result<Option<Arc<Connection>>, Failure> {
         if self.config.replicas == Replicas::Off {
             return Ok(None);
         }
         // On the heap, as the other half: each request would carry room for it.
         let key = self.prefix().lock(name);
-        Box::pin(self.servers.link(&key)).await.map(Some)
+        Box::pin(self.servers.connection(&key)).await.map(Some)
     }
 
     /// Waits until replicas have what `giver` gave, if they are to have it. A failure says that too
     /// few have it: then the lock is to be given back.
     pub(super) async fn spread(
         &self,
-        giver: Option<Arc<Link>>,
+        giver: Option<Arc<Connection>>,
         name: &Name,
     ) -> Result<(), Failure> {
-        let (Some(link), Replicas::Prefer(wanted) | Replicas::Require(wanted)) =
+        let (Some(connection), Replicas::Prefer(wanted) | Replicas::Require(wanted)) =
             (giver, self.config.replicas)
         else {
             return Ok(());
         };
         match (
-            Box::pin(self.confirm(link, name, wanted)).await,
+            Box::pin(self.confirm(connection, name, wanted)).await,
             self.config.replicas,
         ) {
             (Err(failure), Replicas::Prefer(_)) => {
@@ -60,28 +78,33 @@ impl Redis {
         let clock = &self.config.clock;
         let end = clock.now().after(limit);
         // Only a connection that was up from start to end is known to have carried the renewal.
-        let mut links = self.servers.present();
+        let mut connections = self.servers.current();
         let mut answers = renew().await;
-        let current = self.servers.present();
-        if current.iter().any(|link| position(&links, link).is_none()) {
-            links = current;
+        let current = self.servers.current();
+        if current
+            .iter()
+            .any(|connection| position(&connections, connection).is_none())
+        {
+            connections = current;
             answers = renew().await;
         }
-        let mut groups = vec![Vec::new(); links.len()];
+        let mut groups = vec![Vec::new(); connections.len()];
         for (index, (answer, renewal)) in answers.iter_mut().zip(renewals).enumerate() {
             if let Ok(renewed @ Renewed::Renewed(_)) = *answer {
-                *answer = Err(copies::timed_out());
-                let link = self.servers.present_for(&self.prefix().lock(&renewal.name));
-                if let Some(at) = link.and_then(|link| position(&links, &link)) {
+                *answer = Err(acks::timed_out());
+                let connection = self.servers.current_for(&self.prefix().lock(&renewal.name));
+                if let Some(at) =
+                    connection.and_then(|connection| position(&connections, &connection))
+                {
                     groups[at].push((index, renewed));
                 }
             }
         }
         let mut waits = JoinSet::new();
-        for (link, group) in links.into_iter().zip(groups) {
+        for (connection, group) in connections.into_iter().zip(groups) {
             // At random: a migrating slot rejects the marker, and must not fail every retry.
             if let Some(at) = (self.config.random.bits() as usize).checked_rem(group.len()) {
-                let confirmed = self.confirm(link, &renewals[group[at].0].name, wanted);
+                let confirmed = self.confirm(connection, &renewals[group[at].0].name, wanted);
                 waits.spawn(async move { (group, confirmed.await) });
             }
         }
@@ -97,19 +120,19 @@ impl Redis {
         answers
     }
 
-    /// Succeeds once `wanted` replicas have all that was written over `link`.
+    /// Succeeds once `wanted` replicas have all that was written over `connection`.
     fn confirm(
         &self,
-        link: Arc<Link>,
+        connection: Arc<Connection>,
         name: &Name,
         wanted: u32,
     ) -> impl Future<Output = Result<(), Failure>> + use<> {
-        let (server, keys) = (self.config.at(link.address.clone()), self.keys(name));
+        let (server, keys) = (self.config.at(connection.address.clone()), self.keys(name));
         async move {
-            let run = link.identity.run.as_deref();
-            let failure = match link.copies.count(&server, run, &keys, wanted).await {
+            let run = connection.server.run.as_deref();
+            let failure = match connection.acks.count(&server, run, &keys, wanted).await {
                 // Another server than the one that gave the lock proves nothing.
-                Ok(_) if link.is_broken() => Failure::no_answer("the connection was lost"),
+                Ok(_) if connection.is_broken() => Failure::no_answer("the connection was lost"),
                 Ok(count) if count >= wanted => return Ok(()),
                 Ok(count) => {
                     Failure::no_answer(format!("{count} of {wanted} replicas acknowledged"))
@@ -122,6 +145,8 @@ impl Redis {
     }
 }
 
-fn position(links: &[Arc<Link>], link: &Arc<Link>) -> Option<usize> {
-    links.iter().position(|it| Arc::ptr_eq(it, link))
+fn position(connections: &[Arc<Connection>], connection: &Arc<Connection>) -> Option<usize> {
+    connections
+        .iter()
+        .position(|it| Arc::ptr_eq(it, connection))
 }

@@ -5,29 +5,33 @@
 //! epoch, which is behind.
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use redis::{Pipeline, Value};
-use tokio::sync::Notify;
+use tokio::{sync::Notify, task::JoinSet};
 
-use super::{
-    config::Config,
-    connection::Connection,
-    failure,
-    open::line,
-    push::Router,
-    reply::{array, entry, number, string},
-    slot::SLOTS,
-    topology::{Address, Topology},
+use super::slot::SLOTS;
+use crate::backend::{
+    Event, Failure, Sent,
+    redis::{
+        config::Config,
+        connection::{ConnectionManager, RawConnection},
+        failure,
+        push::Router,
+        reply::{array, entry, number, string},
+        topology::{Address, Topology},
+    },
 };
-use crate::backend::{Event, Failure, Sent};
 
 /// How often the members are asked although nothing has happened.
 const RECHECK: Duration = Duration::from_secs(1);
 /// How long one of them may take.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// How long the other seed nodes may take once one has answered.
+const GRACE: Duration = Duration::from_millis(250);
 /// After so many answers of an older epoch, it is the cluster that began anew.
 const ANEW: u32 = 10;
 /// No primary has the slot.
@@ -37,11 +41,11 @@ const NOBODY: u16 = u16::MAX;
 #[derive(Debug)]
 pub(super) struct Node {
     address: Address,
-    pub(super) connection: Connection,
+    pub(super) manager: ConnectionManager,
 }
 
 #[derive(Debug)]
-pub(super) struct Slots {
+pub(super) struct SlotMap {
     config: Config,
     router: Arc<Router>,
     map: Mutex<Map>,
@@ -64,9 +68,11 @@ struct View {
     epoch: u64,
     /// From, to, and the primary.
     ranges: Vec<(u16, u16, Address)>,
+    /// The ids of the primaries and replicas.
+    members: BTreeSet<String>,
 }
 
-impl Slots {
+impl SlotMap {
     /// Asks the members that `config` names, and begins to connect to the primaries.
     pub(super) async fn find(config: Config, router: Arc<Router>) -> Result<Self, Failure> {
         let this = Self {
@@ -75,7 +81,7 @@ impl Slots {
             map: Mutex::default(),
             doubted: Notify::new(),
         };
-        let view = this.look().await?;
+        let view = this.ask_seeds().await?;
         this.take_in(view);
         Ok(this)
     }
@@ -169,7 +175,7 @@ impl Slots {
         let config = self.config.at(address.clone());
         Arc::new(Node {
             address: address.clone(),
-            connection: Connection::start(config, Arc::clone(&self.router)),
+            manager: ConnectionManager::start(config, Arc::clone(&self.router)),
         })
     }
 
@@ -210,30 +216,25 @@ impl Slots {
 
     /// What one of the members says: one that there is a connection to, or any.
     async fn look(&self) -> Result<View, Failure> {
-        let mut questions = Pipeline::new();
-        questions.cmd("CLUSTER").arg("INFO");
-        questions.cmd("CLUSTER").arg("SLOTS");
-        let clock = &self.config.clock;
+        let (clock, questions) = (&self.config.clock, questions());
         let mut nodes = self.nodes();
         if !nodes.is_empty() {
             let first = self.config.random.bits() % nodes.len() as u64;
             nodes.rotate_left(usize::try_from(first).unwrap_or(0));
         }
-        for link in nodes.iter().filter_map(|node| node.connection.present()) {
-            let asked = clock.within(PATIENCE, link.ask_all(&questions)).await;
+        for connection in nodes.iter().filter_map(|node| node.manager.current()) {
+            let asked = clock.within(PATIENCE, connection.ask_all(&questions)).await;
             if let Some(Ok(replies)) = asked {
-                return read(&replies, &link.address);
+                return read(&replies, &connection.address);
             }
         }
-        let Topology::Cluster(seeds) = &self.config.topology else {
-            return Err(Failure::invalid("the configuration names no cluster"));
-        };
         let mut failure = Failure::unavailable("no cluster node responds");
-        for address in seeds.iter().chain(nodes.iter().map(|node| &node.address)) {
-            let asked = clock
-                .within(PATIENCE, self.inquire(address, &questions))
-                .await;
-            match asked.unwrap_or_else(|| Err(Failure::unavailable("timed out"))) {
+        for address in self
+            .seeds()
+            .iter()
+            .chain(nodes.iter().map(|node| &node.address))
+        {
+            match inquire(self.config.at(address.clone())).await {
                 Ok(view) => return Ok(view),
                 Err(refused) => failure = refused,
             }
@@ -241,15 +242,51 @@ impl Slots {
         Err(failure)
     }
 
-    /// Asks a member that may be a replica, on a connection for this alone.
-    async fn inquire(&self, address: &Address, questions: &Pipeline) -> Result<View, Failure> {
-        let (mut connection, _guard) = line(&self.config.at(address.clone())).await?;
-        let replies = connection.send_packed_commands(questions, 0, questions.len());
-        let replies = replies.await;
-        read(
-            &replies.map_err(|error| failure::from_error(&error, Sent::No))?,
-            address,
-        )
+    /// The newest view of the seed nodes. Refuses seeds of different clusters: clients would lock in
+    /// whichever answers.
+    async fn ask_seeds(&self) -> Result<View, Failure> {
+        let ask = |address: &Address| {
+            let (address, view) = (address.clone(), inquire(self.config.at(address.clone())));
+            async move { view.await.map(|view| (address, view)) }
+        };
+        let mut asked: JoinSet<_> = self.seeds().iter().map(ask).collect();
+        let mut failure = Failure::unavailable("no cluster node responds");
+        let (mut views, mut limit) = (Vec::<(Address, View)>::new(), PATIENCE * 2);
+        while let Some(Some(answer)) = self.config.clock.within(limit, asked.join_next()).await {
+            let (address, view) = match answer.unwrap_or_else(|_| Err(Failure::panicked())) {
+                Ok(answer) => answer,
+                Err(refused) => {
+                    // A permanent error says more than a transient one.
+                    failure = if failure.is_passing() {
+                        refused
+                    } else {
+                        failure
+                    };
+                    continue;
+                }
+            };
+            let is_foreign = |(_, other): &&(Address, View)| {
+                let have_slots = !view.members.is_empty() && !other.members.is_empty();
+                have_slots && view.members.is_disjoint(&other.members)
+            };
+            if let Some((other, _)) = views.iter().find(is_foreign) {
+                let message = format!("{other} and {address} belong to different clusters");
+                return Err(Failure::invalid(message).with_hint("list the nodes of one cluster"));
+            }
+            views.push((address, view));
+            limit = GRACE;
+        }
+        let views = views.into_iter().map(|(_, view)| view);
+        views
+            .max_by_key(|view| (!view.ranges.is_empty(), view.epoch))
+            .ok_or(failure)
+    }
+
+    fn seeds(&self) -> &[Address] {
+        match &self.config.topology {
+            Topology::Cluster(seeds) => seeds,
+            _ => &[],
+        }
     }
 
     /// The address in a refusal. Without a host it is that of the member which refused.
@@ -279,9 +316,33 @@ impl Map {
     }
 }
 
+fn questions() -> Pipeline {
+    let mut questions = Pipeline::new();
+    questions.cmd("CLUSTER").arg("INFO");
+    questions.cmd("CLUSTER").arg("SLOTS");
+    questions
+}
+
+/// Asks a member that may be a replica, on a connection for this alone.
+async fn inquire(member: Config) -> Result<View, Failure> {
+    let view = member.clock.within(PATIENCE, async {
+        let (mut connection, questions) = (RawConnection::open(&member).await?, questions());
+        let replies = connection
+            .inner
+            .send_packed_commands(&questions, 0, questions.len());
+        let replies = replies
+            .await
+            .map_err(|error| failure::from_error(&error, Sent::No))?;
+        read(&replies, &member.address)
+    });
+    view.await
+        .unwrap_or_else(|| Err(Failure::unavailable("timed out")))
+}
+
 /// What the member at `asked` answered to CLUSTER INFO and CLUSTER SLOTS.
 fn read(replies: &[Value], asked: &Address) -> Result<View, Failure> {
-    if let Some(Value::ServerError(error)) = replies.first() {
+    let is_error = |reply: &&Value| matches!(reply, Value::ServerError(_));
+    if let Some(Value::ServerError(error)) = replies.iter().find(is_error) {
         let failure = failure::from_reply(error);
         return Err(
             if error
@@ -319,7 +380,10 @@ fn read(replies: &[Value], asked: &Address) -> Result<View, Failure> {
             let bound = |value| u16::try_from(number(value)?).ok().filter(|&it| it < SLOTS);
             Some((bound(from)?, bound(to)?, address))
         });
+        let nodes = array(slots)?.iter().filter_map(array).flatten();
+        let ids = nodes.filter_map(|node| string(array(node)?.get(2)?));
         Some(View {
+            members: ids.map(Into::into).collect(),
             epoch: epoch.trim().parse().ok()?,
             ranges: ranges.collect::<Option<_>>()?,
         })

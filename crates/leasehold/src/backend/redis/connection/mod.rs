@@ -1,4 +1,4 @@
-//! One connection to the server, from its handshake to its end.
+//! Connections to a server: transport, handshake, requests and reconnecting.
 
 use std::{
     borrow::Borrow,
@@ -10,24 +10,29 @@ use std::{
     time::Duration,
 };
 
-use futures_core::Stream;
+use futures_core::Stream as _;
 use redis::{
-    Cmd, Pipeline, ProtocolVersion, PushInfo, PushKind, RedisError, Value,
-    aio::{MultiplexedConnection, PubSubSink, PubSubStream, SendError},
+    Cmd, Pipeline, PushInfo, PushKind, RedisError, Value,
+    aio::{MultiplexedConnection, PubSubSink, PubSubStream},
 };
 use tokio::sync::{OnceCell, Semaphore};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+pub use self::transport::{Dialed, Stream};
+pub(super) use self::{
+    commands::Missing,
+    handshake::REPLICA,
+    manager::ConnectionManager,
+    transport::{Dialer, RawConnection},
+};
+use self::{handshake::ServerInfo, timeout::ResponseTimer};
 use super::{
     config::{Config, Protocol},
-    copies::Copies,
-    dial, failure,
-    handshake::{self, Identity},
-    open::{client, first_failure, unlimited},
+    failure,
     push::Router,
+    replication::AckCounter,
     reply::data,
     script::Call,
-    silence::Silence,
     topology::Address,
 };
 use crate::{
@@ -36,26 +41,32 @@ use crate::{
     error::ErrorKind,
 };
 
+mod commands;
+mod handshake;
+mod manager;
+mod timeout;
+mod transport;
+
 /// So many locks that are not free are asked for at once. More would gain no time, and each needs
 /// memory until it is answered: of thousands that begin to wait together, most wait for their turn
 /// with little.
-const TURNS: usize = 512;
+const MAX_CONTENDED_REQUESTS: usize = 512;
 
-/// A connection that passed the handshake. It does not mend itself: once broken, it is replaced.
-pub(super) struct Link {
-    connection: MultiplexedConnection,
+/// A connection that passed the handshake. Once broken, it is replaced.
+pub(super) struct Connection {
+    inner: MultiplexedConnection,
     /// For RESP2, whose pushes need a connection of their own.
     listener: Option<tokio::sync::Mutex<PubSubSink>>,
     subscribed: Mutex<HashMap<String, Arc<OnceCell<bool>>>>,
     pub(super) address: Address,
-    pub(super) identity: Identity,
+    pub(super) server: ServerInfo,
     broken: CancellationToken,
     call_timeout: Duration,
-    silence: Silence,
-    pub(super) turns: Semaphore,
-    pub(super) copies: Copies,
+    timer: ResponseTimer,
+    pub(super) contended_requests: Semaphore,
+    pub(super) acks: AckCounter,
     clock: Clock,
-    /// What ends with the link: its reader of pushes, and a connection that was dialed.
+    /// The tasks that end with it: its driver, and its reader of pushes.
     tasks: Vec<DropGuard>,
 }
 
@@ -65,7 +76,7 @@ pub(super) enum Fault {
     /// The server refused it.
     Refused(RedisError),
     /// The connection is gone.
-    Gone(Failure),
+    Disconnected(Failure),
 }
 
 impl Fault {
@@ -85,7 +96,7 @@ impl Fault {
 
 impl From<Failure> for Fault {
     fn from(failure: Failure) -> Self {
-        Self::Gone(failure)
+        Self::Disconnected(failure)
     }
 }
 
@@ -93,24 +104,24 @@ impl From<Fault> for Failure {
     fn from(fault: Fault) -> Self {
         match fault {
             Fault::Refused(error) => failure::from_error(&error, Sent::No),
-            Fault::Gone(failure) => failure,
+            Fault::Disconnected(failure) => failure,
         }
     }
 }
 
-impl Link {
-    /// Connects and greets. `before` is the connection that this one replaces.
+impl Connection {
+    /// Connects and does the handshake. `before` is the connection that this one replaces.
     pub(super) async fn open(
         config: &Config,
         router: &Arc<Router>,
-        before: Option<&Identity>,
+        before: Option<&ServerInfo>,
     ) -> Result<Self, Failure> {
         match config.protocol {
             Protocol::Resp2 => Self::open_resp2(config, router, before).await,
             Protocol::Resp3 => Self::open_resp3(config, router, before).await,
             Protocol::Best => match Self::open_resp3(config, router, before).await {
                 // HELLO is what RESP3 begins with, and old proxies know no HELLO.
-                Err(failure) if failure.message().contains("HELLO") => {
+                Err(failure) if failure.message().to_uppercase().contains("HELLO") => {
                     Self::open_resp2(config, router, before).await
                 }
                 result => result,
@@ -121,75 +132,59 @@ impl Link {
     async fn open_resp3(
         config: &Config,
         router: &Arc<Router>,
-        before: Option<&Identity>,
+        before: Option<&ServerInfo>,
     ) -> Result<Self, Failure> {
         let broken = CancellationToken::new();
         let (ended, router) = (broken.clone(), Arc::clone(router));
-        let pushes = move |push: PushInfo| {
-            match push.kind {
-                PushKind::Disconnection => ended.cancel(),
-                PushKind::Message => {
-                    if let [_, message] = &push.data[..] {
-                        data(message).into_iter().for_each(|it| router.route(it));
-                    }
+        let on_push = move |push: PushInfo| match push.kind {
+            PushKind::Disconnection => ended.cancel(),
+            PushKind::Message => {
+                if let [_, message] = &push.data[..] {
+                    data(message).into_iter().for_each(|it| router.route(it));
                 }
-                _ => {}
             }
-            Ok::<(), SendError>(())
+            _ => {}
         };
-        let settings = unlimited().set_push_sender(pushes);
-        let client = client(config, ProtocolVersion::RESP3)?;
-        let (mut connection, guard) = dial::open(&client, config.dialer.as_ref(), settings)
-            .await
-            .map_err(|error| first_failure(config, &error))?;
-        let identity = handshake::greet(&mut connection, config, before).await?;
-        let mut link = Self::new(config, connection, identity, broken);
-        link.tasks.extend(guard);
-        Ok(link)
+        let mut raw = RawConnection::open_resp3(config, on_push).await?;
+        let server = handshake::run(&mut raw.inner, config, before).await?;
+        Ok(Self::new(config, raw, server, broken))
     }
 
     async fn open_resp2(
         config: &Config,
         router: &Arc<Router>,
-        before: Option<&Identity>,
+        before: Option<&ServerInfo>,
     ) -> Result<Self, Failure> {
-        let client = client(config, ProtocolVersion::RESP2)?;
-        let (mut connection, guard) = dial::open(&client, config.dialer.as_ref(), unlimited())
-            .await
-            .map_err(|error| first_failure(config, &error))?;
-        let identity = handshake::greet(&mut connection, config, before).await?;
-        let listener = dial::listen(&client, config.dialer.as_ref()).await;
-        let (sink, stream) = listener
-            .map_err(|error| first_failure(config, &error))?
-            .split();
-        let mut link = Self::new(config, connection, identity, CancellationToken::new());
+        let mut raw = RawConnection::open(config).await?;
+        let server = handshake::run(&mut raw.inner, config, before).await?;
+        let (sink, stream) = transport::open_pubsub(config).await?.split();
+        let mut this = Self::new(config, raw, server, CancellationToken::new());
         let stop = CancellationToken::new();
-        link.listener = Some(sink.into());
-        link.tasks.extend(guard);
-        link.tasks.push(stop.clone().drop_guard());
-        tokio::spawn(read(stream, Arc::clone(router), link.broken.clone(), stop));
-        Ok(link)
+        this.listener = Some(sink.into());
+        this.tasks.push(stop.clone().drop_guard());
+        tokio::spawn(read(stream, Arc::clone(router), this.broken.clone(), stop));
+        Ok(this)
     }
 
     fn new(
         config: &Config,
-        connection: MultiplexedConnection,
-        identity: Identity,
+        raw: RawConnection,
+        server: ServerInfo,
         broken: CancellationToken,
     ) -> Self {
         Self {
-            connection,
+            inner: raw.inner,
             listener: None,
             subscribed: Mutex::default(),
             address: config.address.clone(),
-            identity,
+            server,
             broken,
             call_timeout: config.call_timeout,
-            silence: Silence::default(),
-            turns: Semaphore::new(TURNS),
-            copies: Copies::default(),
+            timer: ResponseTimer::default(),
+            contended_requests: Semaphore::new(MAX_CONTENDED_REQUESTS),
+            acks: AckCounter::default(),
             clock: config.clock.clone(),
-            tasks: Vec::new(),
+            tasks: vec![raw.driver],
         }
     }
 
@@ -198,7 +193,7 @@ impl Link {
     }
 
     /// Ends the connection: what was learned about the server does not hold any more.
-    pub(super) fn give_up(&self) {
+    pub(super) fn close(&self) {
         self.broken.cancel();
     }
 
@@ -211,9 +206,24 @@ impl Link {
     pub(super) async fn run(&self, call: &Call) -> Result<Value, Fault> {
         match self.ask(&call.command).await {
             // Nothing ran, so sending it again is safe.
-            Err(fault) if fault.is("NOSCRIPT") => self.ask(&call.by_text()).await,
+            Err(fault) if fault.is("NOSCRIPT") => self.run_uncached(call).await,
             answer => answer,
         }
+    }
+
+    /// Runs a script that the server does not have.
+    async fn run_uncached(&self, call: &Call) -> Result<Value, Fault> {
+        // On the heap: each request would carry room for it.
+        Box::pin(async {
+            match self.ask(&call.by_text()).await {
+                Err(Fault::Refused(error)) if failure::rejects_eval(&error) => {
+                    self.ask(&call.script.load()).await?;
+                    self.ask(&call.command).await
+                }
+                answer => answer,
+            }
+        })
+        .await
     }
 
     /// Runs scripts in one go; one result for each. After `limit` without any answer the connection
@@ -237,8 +247,8 @@ impl Link {
         for call in calls {
             let reply = replies.next().unwrap_or(Value::Nil);
             answers.push(
-                match reply.extract_error().map_err(|error| self.judge(error)) {
-                    Err(fault) if fault.is("NOSCRIPT") => self.ask(&call.borrow().by_text()).await,
+                match reply.extract_error().map_err(|error| self.classify(error)) {
+                    Err(fault) if fault.is("NOSCRIPT") => self.run_uncached(call.borrow()).await,
                     answer => answer,
                 },
             );
@@ -252,17 +262,17 @@ impl Link {
         // By its text: the two go together, and cannot be followed by another try.
         both.cmd("ASKING").add_command(call.by_text());
         let reply = self.ask_all(&both).await?.pop().unwrap_or(Value::Nil);
-        reply.extract_error().map_err(|error| self.judge(error))
+        reply.extract_error().map_err(|error| self.classify(error))
     }
 
     /// Sends one command and waits for its reply, no longer than the configured limit.
     pub(super) async fn ask(&self, command: &Cmd) -> Result<Value, Fault> {
-        let mut connection = self.connection.clone();
+        let mut inner = self.inner.clone();
         // It is large, and would be moved and kept by each of the many futures around it.
-        let reply = Box::pin(connection.send_packed_command(command));
+        let reply = Box::pin(inner.send_packed_command(command));
         let reply = self.bounded(reply).await?;
         let reply = reply.and_then(Value::extract_error);
-        reply.map_err(|error| self.judge(error))
+        reply.map_err(|error| self.classify(error))
     }
 
     pub(super) async fn ask_all(&self, batch: &Pipeline) -> Result<Vec<Value>, Fault> {
@@ -270,14 +280,14 @@ impl Link {
     }
 
     async fn ask_within(&self, batch: &Pipeline, limit: Duration) -> Result<Vec<Value>, Fault> {
-        let mut connection = self.connection.clone();
-        let replies = connection.send_packed_commands(batch, 0, batch.len());
+        let mut inner = self.inner.clone();
+        let replies = inner.send_packed_commands(batch, 0, batch.len());
         let replies = self.bounded_by(limit, replies).await?;
-        replies.map_err(|error| self.judge(error))
+        replies.map_err(|error| self.classify(error))
     }
 
-    /// Subscribes to `channel` once and waits for the acknowledgement; `false` if the user may
-    /// not.
+    /// Subscribes to `channel` once and waits for the acknowledgement; `false` if the command
+    /// is denied or missing.
     pub(super) async fn subscribe(&self, channel: &str) -> Result<bool, Failure> {
         let once = {
             let mut subscribed = self
@@ -287,29 +297,29 @@ impl Link {
             Arc::clone(subscribed.entry(channel.into()).or_default())
         };
         match once.get() {
-            Some(heard) => Ok(*heard),
+            Some(is_subscribed) => Ok(*is_subscribed),
             // On the heap: each request would carry room for it.
-            None => Box::pin(once.get_or_try_init(|| self.begin_to_hear(channel)))
+            None => Box::pin(once.get_or_try_init(|| self.send_subscribe(channel)))
                 .await
                 .copied(),
         }
     }
 
-    async fn begin_to_hear(&self, channel: &str) -> Result<bool, Failure> {
+    async fn send_subscribe(&self, channel: &str) -> Result<bool, Failure> {
         let done = if let Some(listener) = &self.listener {
             let mut listener = listener.lock().await;
             self.bounded(listener.subscribe(channel)).await
         } else {
-            let mut connection = self.connection.clone();
-            self.bounded(connection.subscribe(channel)).await
+            let mut inner = self.inner.clone();
+            self.bounded(inner.subscribe(channel)).await
         };
         match done
             .map_err(Failure::from)?
-            .map_err(|error| self.judge(error))
+            .map_err(|error| self.classify(error))
         {
             Ok(()) => Ok(true),
             Err(fault) => match Failure::from(fault) {
-                failure if failure.kind() == ErrorKind::Denied => {
+                failure if matches!(failure.kind(), ErrorKind::Denied | ErrorKind::Unsupported) => {
                     tracing::warn!(%failure, "no notifications: waiters poll every 100 ms");
                     Ok(false)
                 }
@@ -330,8 +340,8 @@ impl Link {
             let mut listener = listener.lock().await;
             self.bounded(listener.unsubscribe(channel)).await
         } else {
-            let mut connection = self.connection.clone();
-            self.bounded(connection.unsubscribe(channel)).await
+            let mut inner = self.inner.clone();
+            self.bounded(inner.unsubscribe(channel)).await
         };
     }
 
@@ -347,47 +357,47 @@ impl Link {
         reply: impl Future<Output = T>,
     ) -> Result<T, Fault> {
         let limit = limit.min(self.call_timeout);
-        let end = self.silence.asked(self.clock.now(), limit);
+        let end = self.timer.on_request(self.clock.now(), limit);
         tokio::select! {
             biased;
             reply = reply => {
-                self.silence.answered();
+                self.timer.on_response();
                 Ok(reply)
             }
             () = self.broken.cancelled() => {
-                Err(Fault::Gone(Failure::no_answer("the connection was lost")))
+                Err(Fault::Disconnected(Failure::no_answer("the connection was lost")))
             }
             () = self.clock.sleep_until(end) => {
                 self.broken.cancel();
                 let message = format!("no response within {limit:?}");
-                Err(Fault::Gone(Failure::no_answer(message)))
+                Err(Fault::Disconnected(Failure::no_answer(message)))
             }
         }
     }
 
     /// Tells a refusal from a broken connection, and gives up a connection that is no use.
-    fn judge(&self, error: RedisError) -> Fault {
+    fn classify(&self, error: RedisError) -> Fault {
         if failure::ends_connection(&error) {
             self.broken.cancel();
         }
         if error.code().is_some() {
             Fault::Refused(error)
         } else {
-            Fault::Gone(failure::from_error(&error, Sent::Maybe))
+            Fault::Disconnected(failure::from_error(&error, Sent::Maybe))
         }
     }
 }
 
-impl fmt::Debug for Link {
+impl fmt::Debug for Connection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Link")
-            .field("identity", &self.identity)
+        f.debug_struct("Connection")
+            .field("server", &self.server)
             .field("broken", &self.is_broken())
             .finish_non_exhaustive()
     }
 }
 
-/// Passes on pushes until the connection or the link ends.
+/// Passes on pushes until either connection ends.
 async fn read(
     stream: PubSubStream,
     router: Arc<Router>,
@@ -395,7 +405,7 @@ async fn read(
     stop: CancellationToken,
 ) {
     let mut stream = pin!(stream);
-    // Also on a panic: a link that gets no pushes is to be replaced.
+    // Also on a panic: a connection that gets no pushes is to be replaced.
     let _broken = broken.drop_guard();
     loop {
         let message = tokio::select! {

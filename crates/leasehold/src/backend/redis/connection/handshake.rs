@@ -1,68 +1,147 @@
 //! What is asked of a server before it is trusted with a lock.
 
-use leasehold_core::ClientId;
 use redis::{Pipeline, RedisError, Value, aio::MultiplexedConnection};
 
-use super::{
-    config::Config,
-    failure, findings,
-    reply::{array, field, number, string},
-    script::{self, Call, RIGHTS},
-    topology::Topology,
-};
+use super::{Missing, RawConnection};
 use crate::{
-    backend::{Failure, Sent},
+    backend::{
+        Failure, Sent,
+        redis::{
+            config::{Config, Protocol},
+            failure, findings,
+            reply::{array, field, number, string},
+            script::scripts,
+            topology::Topology,
+        },
+    },
     error::ErrorKind,
 };
 
-/// Which connection of which server process this is, as far as the server tells.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Identity {
-    connection: Option<i64>,
-    pub(super) run: Option<String>,
-    pub(super) has_replicas: bool,
+/// The message for a replica.
+pub(in crate::backend::redis) const REPLICA: &str = "the server is a read-only replica";
+
+/// What the handshake found out, as far as the server tells.
+#[derive(Clone, Debug)]
+pub(in crate::backend::redis) struct ServerInfo {
+    client_id: Option<i64>,
+    /// The id of the server's process.
+    pub(in crate::backend::redis) run: Option<String>,
+    pub(in crate::backend::redis) has_replicas: bool,
+    pub(in crate::backend::redis) missing: Missing,
 }
 
-/// Checks that the server is a primary that can carry locks, loads the scripts, and makes sure
-/// that nothing of the connection `before` is executed any more.
-pub(super) async fn greet(
+/// Checks that the server is a primary that can carry locks, loads the scripts that it lacks, and
+/// makes sure that nothing of the connection `before` is executed any more.
+pub(super) async fn run(
     connection: &mut MultiplexedConnection,
     config: &Config,
-    before: Option<&Identity>,
-) -> Result<Identity, Failure> {
+    before: Option<&ServerInfo>,
+) -> Result<ServerInfo, Failure> {
     let mut questions = Pipeline::new();
     questions.cmd("ROLE");
     questions.cmd("INFO").arg("server");
     questions.cmd("CLIENT").arg("ID");
     questions.cmd("INFO").arg("memory");
-    for script in script::scripts() {
-        questions.cmd("SCRIPT").arg("LOAD").arg(script.text());
+    questions.cmd("SCRIPT").arg("EXISTS");
+    for script in scripts() {
+        questions.arg(script.sha());
     }
-    questions.add_command(rights(config).command);
-    let replies = connection
-        .send_packed_commands(&questions, 0, questions.len())
-        .await
-        .map_err(|error| failure::from_error(&error, Sent::No))?;
-    let [role, info, connection_id, memory, .., rights] = &replies[..] else {
+    questions.add_command(Missing::query(config).command);
+    let replies = send(connection, &questions).await?;
+    let [role, info, client_id, memory, cached, missing] = &replies[..] else {
         return Err(failure::garbage("too few replies"));
     };
     let has_replicas = check_role(role)?;
     let run = check_server(info, &config.topology)?;
-    check_rights(rights, config)?;
-    let identity = Identity {
-        connection: number(connection_id),
+    let missing = Missing::read(&load_scripts(connection, config, cached, missing).await?)?;
+    missing.check()?;
+    findings::rights(&missing.for_notifications()).log(config);
+    let server = ServerInfo {
+        client_id: number(client_id),
         run,
         has_replicas,
+        missing,
     };
     match before {
-        Some(before) => end(connection, before, &identity).await?,
+        Some(before) => end(connection, before, &server).await?,
         None => findings::eviction(string(memory).unwrap_or_default()).log(config),
     }
-    Ok(identity)
+    Ok(server)
 }
 
-/// What is said of one.
-pub(super) const REPLICA: &str = "the server is a read-only replica";
+/// Tells a proxy that filters commands from an outage, after a handshake ended in a closed
+/// connection: the proxy answers `PING`, and closes again at a command of the handshake.
+pub(super) async fn find_filter(config: &Config) -> Option<Failure> {
+    let mut connection = RawConnection::open(config).await.ok()?;
+    let ping = redis::cmd("PING");
+    connection.inner.send_packed_command(&ping).await.ok()?;
+    let commands = [
+        "HELLO 2",
+        "ROLE",
+        "INFO server",
+        "CLIENT ID",
+        "SCRIPT EXISTS 0",
+    ];
+    for words in &commands[usize::from(config.protocol == Protocol::Resp2)..] {
+        let (name, arguments) = words.split_once(' ').unwrap_or((words, ""));
+        let mut command = redis::cmd(name);
+        command.arg(Vec::from_iter(arguments.split_whitespace()));
+        if let Err(error) = connection.inner.send_packed_command(&command).await {
+            let message = format!("the server answers PING, but closes the connection at {name}");
+            return error.is_connection_dropped().then(|| {
+                Failure::unsupported(message).with_hint(
+                    "a proxy that filters commands, such as twemproxy, cannot carry locks: \
+                     connect to Redis directly or through a TCP proxy",
+                )
+            });
+        }
+    }
+    None
+}
+
+/// Loads the scripts that are not `cached`. Returns the reply to [`Missing::query`], which is
+/// `missing` unless that script had to be loaded too.
+async fn load_scripts(
+    connection: &mut MultiplexedConnection,
+    config: &Config,
+    cached: &Value,
+    missing: &Value,
+) -> Result<Value, Failure> {
+    let is_cold = is_noscript(missing);
+    // Without SCRIPT EXISTS one script stands for all. Others are sent at their first use.
+    let is_absent = |index: usize| match array(cached) {
+        Some(flags) => flags.get(index).and_then(number) != Some(1),
+        None => is_cold,
+    };
+    let mut loads = Pipeline::new();
+    for (_, script) in scripts().iter().enumerate().filter(|it| is_absent(it.0)) {
+        loads.add_command(script.load());
+    }
+    if loads.is_empty() && !is_cold {
+        return Ok(missing.clone());
+    }
+    let query = Missing::query(config);
+    loads.add_command(query.command.clone());
+    let mut replies = send(connection, &loads).await?;
+    if replies.last().is_some_and(is_noscript) {
+        replies = send(connection, Pipeline::new().add_command(query.by_text())).await?;
+    }
+    Ok(replies.pop().unwrap_or(Value::Nil))
+}
+
+fn is_noscript(reply: &Value) -> bool {
+    matches!(reply, Value::ServerError(error) if error.code() == "NOSCRIPT")
+}
+
+async fn send(
+    connection: &mut MultiplexedConnection,
+    commands: &Pipeline,
+) -> Result<Vec<Value>, Failure> {
+    let replies = connection.send_packed_commands(commands, 0, commands.len());
+    replies
+        .await
+        .map_err(|error| failure::from_handshake(&error))
+}
 
 /// A replica answers reads as if it knew, and loses what is written to it. Answers whether there
 /// are replicas of this one.
@@ -110,47 +189,16 @@ fn check_server(reply: &Value, topology: &Topology) -> Result<Option<String>, Fa
     Ok(field("run_id").map(Into::into))
 }
 
-/// Asks which rights the user lacks.
-pub(super) fn rights(config: &Config) -> Call {
-    let key = format!("{}{{0}}~fence", config.prefix());
-    let channel = config.prefix().channel(&ClientId::new(0));
-    Call::new::<&str>(&RIGHTS, &[]).arg(key).arg(channel)
-}
-
-/// The commands that the user may not give, from the answer to [`rights`]. Old servers name none.
-pub(super) fn missing(reply: &Value) -> Vec<&str> {
-    let commands = array(reply).unwrap_or_default();
-    commands.iter().filter_map(string).collect()
-}
-
-/// Locks work without pushes, and without nothing else.
-fn check_rights(reply: &Value, config: &Config) -> Result<(), Failure> {
-    if let Value::ServerError(error) = reply {
-        // The script could not be loaded: then each call sends its text.
-        if error.code() == "NOSCRIPT" {
-            return Ok(());
-        }
-        return Err(failure::from_reply(error));
-    }
-    let missing = missing(reply);
-    let is_for_pushes = |command: &&str| matches!(*command, "publish" | "pubsub");
-    if !missing.iter().all(is_for_pushes) {
-        return Err(failure::lacks(&missing.join(", ")));
-    }
-    findings::rights(&missing).log(config);
-    Ok(())
-}
-
 /// Ends the connection `before` at the server, so that nothing it sent can still be executed.
 ///
 /// Connections are numbered by each server process from 1: the number means nothing to another.
 async fn end(
     connection: &mut MultiplexedConnection,
-    before: &Identity,
-    now: &Identity,
+    before: &ServerInfo,
+    now: &ServerInfo,
 ) -> Result<(), Failure> {
     let (Some(number), true) = (
-        before.connection,
+        before.client_id,
         before.run.is_some() && before.run == now.run,
     ) else {
         return Ok(());

@@ -1,8 +1,7 @@
-//! How long the other end has said nothing though it was asked.
+//! The response timeout of a connection.
 //!
-//! A connection can go silent without breaking. Who asks may lose patience long before the limit of
-//! a call, as renewals do, and ask again: so what counts is the oldest request without an answer,
-//! not how long one of them has waited.
+//! A connection can hang without breaking. Callers such as renewals may cancel long before the call
+//! timeout and retry, so the timeout runs from the oldest unanswered request.
 
 use std::{
     sync::{Mutex, PoisonError},
@@ -12,11 +11,11 @@ use std::{
 use leasehold_core::Instant;
 
 #[derive(Debug, Default)]
-pub(super) struct Silence(Mutex<Option<Instant>>);
+pub(super) struct ResponseTimer(Mutex<Option<Instant>>);
 
-impl Silence {
+impl ResponseTimer {
     /// Until when a request that is sent `now` waits before the connection counts as dead.
-    pub(super) fn asked(&self, now: Instant, limit: Duration) -> Instant {
+    pub(super) fn on_request(&self, now: Instant, limit: Duration) -> Instant {
         let mut since = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // After a pause an old one proves nothing: its answer may have come when nobody listened.
         let fresh = since.filter(|since| now < since.after(limit * 2));
@@ -25,7 +24,7 @@ impl Silence {
         since.after(limit).max(now.after(limit / 5))
     }
 
-    pub(super) fn answered(&self) {
+    pub(super) fn on_response(&self) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 }
@@ -42,19 +41,19 @@ mod tests {
 
     #[test]
     fn requests_that_give_up_early_add_up() {
-        let silence = Silence::default();
-        assert_eq!(silence.asked(at(0), LIMIT), at(5));
-        assert_eq!(silence.asked(at(2), LIMIT), at(5));
-        assert_eq!(silence.asked(at(4), LIMIT), at(5));
-        assert_eq!(silence.asked(at(6), LIMIT), at(7));
+        let timer = ResponseTimer::default();
+        assert_eq!(timer.on_request(at(0), LIMIT), at(5));
+        assert_eq!(timer.on_request(at(2), LIMIT), at(5));
+        assert_eq!(timer.on_request(at(4), LIMIT), at(5));
+        assert_eq!(timer.on_request(at(6), LIMIT), at(7));
     }
 
     #[test]
     fn an_answer_and_a_long_pause_begin_anew() {
-        let silence = Silence::default();
-        silence.asked(at(0), LIMIT);
-        silence.answered();
-        assert_eq!(silence.asked(at(4), LIMIT), at(9));
-        assert_eq!(silence.asked(at(60), LIMIT), at(65));
+        let timer = ResponseTimer::default();
+        timer.on_request(at(0), LIMIT);
+        timer.on_response();
+        assert_eq!(timer.on_request(at(4), LIMIT), at(9));
+        assert_eq!(timer.on_request(at(60), LIMIT), at(65));
     }
 }

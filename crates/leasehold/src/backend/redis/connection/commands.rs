@@ -1,0 +1,79 @@
+//! Which of the commands that scripts and notifications need are denied or missing.
+
+use leasehold_core::ClientId;
+use redis::Value;
+
+use crate::backend::{
+    Failure,
+    redis::{
+        config::Config,
+        failure,
+        reply::{array, string},
+        script::{Call, RIGHTS},
+    },
+};
+
+/// Without these, waiters poll.
+const NOTIFICATIONS: [&str; 3] = ["publish", "pubsub", "subscribe"];
+/// Only Redlock uses these.
+const REDLOCK: [&str; 3] = ["hmget", "hlen", "hexists"];
+
+/// The commands that this user cannot run, in lower case.
+#[derive(Clone, Debug, Default)]
+pub(in crate::backend::redis) struct Missing {
+    /// Forbidden by the ACL. Redis 6.2 cannot tell.
+    denied: Vec<String>,
+    /// Renamed or removed.
+    unknown: Vec<String>,
+}
+
+impl Missing {
+    /// The call that finds them.
+    pub(in crate::backend::redis) fn query(config: &Config) -> Call {
+        let key = format!("{}{{0}}~fence", config.prefix());
+        let channel = config.prefix().channel(&ClientId::new(0));
+        Call::new::<&str>(&RIGHTS, &[]).arg(key).arg(channel)
+    }
+
+    pub(in crate::backend::redis) fn read(reply: &Value) -> Result<Self, Failure> {
+        if let Value::ServerError(error) = reply {
+            return Err(failure::from_reply(error));
+        }
+        let mut missing = Self::default();
+        for command in array(reply).unwrap_or_default().iter().filter_map(string) {
+            match command.strip_prefix('?') {
+                Some(command) => missing.unknown.push(command.into()),
+                None => missing.denied.push(command.into()),
+            }
+        }
+        Ok(missing)
+    }
+
+    /// Fails if locks need one of them.
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        self.refuse(|it| !NOTIFICATIONS.contains(it) && !REDLOCK.contains(it))
+    }
+
+    /// Fails if Redlock needs a further one.
+    pub(in crate::backend::redis) fn check_for_redlock(&self) -> Result<(), Failure> {
+        self.refuse(|it| REDLOCK.contains(it))
+            .map_err(|it| it.with_hint("a Redlock user also needs +hmget +hlen +hexists"))
+    }
+
+    pub(in crate::backend::redis) fn for_notifications(&self) -> Vec<&str> {
+        let all = self.denied.iter().chain(&self.unknown).map(String::as_str);
+        all.filter(|it| NOTIFICATIONS.contains(it)).collect()
+    }
+
+    fn refuse(&self, is_needed: fn(&&str) -> bool) -> Result<(), Failure> {
+        let [denied, unknown] = [&self.denied, &self.unknown].map(|commands| {
+            let needed = commands.iter().map(String::as_str).filter(is_needed);
+            needed.collect::<Vec<_>>().join(", ")
+        });
+        match (&*denied, &*unknown) {
+            ("", "") => Ok(()),
+            (_, "") => Err(failure::lacks(&denied)),
+            _ => Err(failure::unsupported(&unknown.to_uppercase())),
+        }
+    }
+}

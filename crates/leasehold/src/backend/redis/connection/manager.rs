@@ -1,0 +1,332 @@
+//! Keeps a connection to one server: a task reconnects when it breaks.
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use leasehold_core::backoff::Backoff;
+use tokio::sync::{Notify, futures::Notified};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::{
+    Connection,
+    handshake::{self, ServerInfo},
+};
+use crate::{
+    backend::{
+        Event, Failure, Sent,
+        redis::{config::Config, failure, push::Router, sentinel::Watch},
+    },
+    clock::Clock,
+    error::ErrorKind,
+};
+
+/// The first pause between two attempts to connect.
+const BACKOFF_BASE: Duration = Duration::from_millis(20);
+/// The longest pause. A connection that lives this long was a good one.
+const BACKOFF_CAP: Duration = Duration::from_secs(1);
+
+/// A connection to one server for the life of a client.
+#[derive(Debug)]
+pub(in crate::backend::redis) struct ConnectionManager {
+    shared: Arc<SharedState>,
+    call_timeout: Duration,
+    clock: Clock,
+    router: Arc<Router>,
+    /// Ends the task that reconnects.
+    _stop: DropGuard,
+}
+
+impl ConnectionManager {
+    /// Connects for the first time, so that a wrong address or password is found at once.
+    pub(in crate::backend::redis) async fn open(
+        config: Config,
+        router: Arc<Router>,
+    ) -> Result<Self, Failure> {
+        let reconnector = Reconnector::new(config, router);
+        let connection = Arc::new(reconnector.connect(None).await?);
+        Ok(Self::spawn(reconnector, Some(connection)))
+    }
+
+    /// Begins to connect, and goes on until it succeeds.
+    pub(in crate::backend::redis) fn start(config: Config, router: Arc<Router>) -> Self {
+        Self::spawn(Reconnector::new(config, router), None)
+    }
+
+    fn spawn(reconnector: Reconnector, connection: Option<Arc<Connection>>) -> Self {
+        if let Some(connection) = &connection {
+            reconnector.shared.set(State::Up(Arc::clone(connection)));
+        }
+        let stop = CancellationToken::new();
+        let this = Self {
+            shared: Arc::clone(&reconnector.shared),
+            call_timeout: reconnector.config.call_timeout,
+            clock: reconnector.config.clock.clone(),
+            router: Arc::clone(&reconnector.router),
+            _stop: stop.clone().drop_guard(),
+        };
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => {}
+                () = reconnector.run(connection) => {}
+            }
+        });
+        this
+    }
+
+    /// Where pushes go.
+    pub(in crate::backend::redis) fn router(&self) -> Arc<Router> {
+        Arc::clone(&self.router)
+    }
+
+    /// The connection, if there is one at this moment.
+    pub(in crate::backend::redis) fn current(&self) -> Option<Arc<Connection>> {
+        match self.shared.state() {
+            State::Up(connection) if !connection.is_broken() => Some(connection),
+            _ => None,
+        }
+    }
+
+    /// The connection, when there is one. During a reconnect this waits for one more
+    /// attempt and then says why there is none.
+    pub(in crate::backend::redis) async fn connection(&self) -> Result<Arc<Connection>, Failure> {
+        match self.current() {
+            Some(connection) => Ok(connection),
+            // On the heap: each request would carry room for it.
+            None => Box::pin(self.reconnected()).await,
+        }
+    }
+
+    async fn reconnected(&self) -> Result<Arc<Connection>, Failure> {
+        let mut seen = None;
+        let found = self.clock.within(self.call_timeout, async {
+            loop {
+                let change = self.shared.change();
+                match self.shared.state() {
+                    State::Up(connection) if !connection.is_broken() => return Ok(connection),
+                    State::Up(_) => {}
+                    State::Down(attempts, cause) => {
+                        let refused = cause.as_ref().filter(|cause| !cause.is_passing());
+                        if let Some(cause) = refused.or(cause.as_ref().filter(|_| {
+                            let first = *seen.get_or_insert(attempts);
+                            first != attempts
+                        })) {
+                            return Err(unsent(cause));
+                        }
+                    }
+                    State::Ended => return Err(Failure::unavailable("the client was shut down")),
+                }
+                change.await;
+            }
+        });
+        found.await.unwrap_or_else(|| {
+            let message = "the connection was lost; still reconnecting";
+            Err(match self.shared.state() {
+                State::Down(_, Some(cause)) => unsent(&cause),
+                _ => Failure::unavailable(message),
+            })
+        })
+    }
+}
+
+/// The cause why there is no connection, as the failure of a request that was never sent.
+fn unsent(cause: &Failure) -> Failure {
+    let kind = if cause.is_passing() {
+        ErrorKind::Unavailable
+    } else {
+        cause.kind()
+    };
+    let failure = Failure::new(kind, Sent::No, cause.message());
+    match cause.hint() {
+        Some(hint) => failure.with_hint(hint),
+        None => failure,
+    }
+}
+
+/// Replaces a connection that is broken, or does not lead to the primary any more.
+struct Reconnector {
+    config: Config,
+    /// Who knows where the server is, where it is not always the same.
+    sentinels: Option<Watch>,
+    router: Arc<Router>,
+    shared: Arc<SharedState>,
+}
+
+impl Reconnector {
+    fn new(config: Config, router: Arc<Router>) -> Self {
+        Self {
+            sentinels: Watch::new(&config),
+            config,
+            router,
+            shared: Arc::new(SharedState::new(State::Down(0, None))),
+        }
+    }
+
+    async fn run(self, first: Option<Arc<Connection>>) {
+        let clock = self.config.clock.clone();
+        let mut backoff = Backoff::new(BACKOFF_BASE, BACKOFF_CAP);
+        let mut connection = match first {
+            Some(connection) => connection,
+            None => {
+                let connection = self.replace(None, &mut backoff).await;
+                self.shared.set(State::Up(Arc::clone(&connection)));
+                connection
+            }
+        };
+        loop {
+            let begun = clock.now();
+            self.end(&connection).await;
+            self.shared.set(State::Down(0, None));
+            tracing::warn!(server = %self.config, "lost the connection");
+            // A server that takes connections and drops them is not to be stormed either.
+            if clock.now() < begun.after(BACKOFF_CAP) {
+                self.pause(&mut backoff).await;
+            } else {
+                backoff.reset();
+            }
+            connection = self.replace(Some(connection), &mut backoff).await;
+            self.shared.set(State::Up(Arc::clone(&connection)));
+            tracing::info!(server = %self.config, "reconnected");
+            self.router.listeners.tell(Event::Reconnected);
+        }
+    }
+
+    /// Tries until it succeeds, less and less often.
+    async fn replace(
+        &self,
+        broken: Option<Arc<Connection>>,
+        backoff: &mut Backoff,
+    ) -> Arc<Connection> {
+        let before = broken.as_ref().map(|connection| connection.server.clone());
+        // Its socket is closed once the last call on it has noticed.
+        drop(broken);
+        let mut attempts = 0;
+        loop {
+            let opened = match self.connect(before.as_ref()).await {
+                Ok(connection) => self.resubscribe(&connection).await.map(|()| connection),
+                Err(failure) => Err(failure),
+            };
+            match opened {
+                Ok(connection) => return Arc::new(connection),
+                Err(failure) => {
+                    attempts += 1;
+                    tracing::debug!(%failure, attempts, "no connection");
+                    self.shared.set(State::Down(attempts, Some(failure)));
+                }
+            }
+            self.pause(backoff).await;
+        }
+    }
+
+    /// Connects to the server where it is now, all within the configured limit.
+    async fn connect(&self, before: Option<&ServerInfo>) -> Result<Connection, Failure> {
+        let limit = self.config.connect_timeout;
+        let opened = self.config.clock.within(limit, async {
+            let found = match &self.sentinels {
+                Some(sentinels) => Some(self.config.at(sentinels.primary().await?)),
+                None => None,
+            };
+            let config = found.as_ref().unwrap_or(&self.config);
+            match Connection::open(config, &self.router, before).await {
+                // Once a connection has worked, a closed one is an outage.
+                Err(failure) if before.is_none() && failure.message() == failure::CLOSED => {
+                    Err(handshake::find_filter(config).await.unwrap_or(failure))
+                }
+                opened => opened,
+            }
+        });
+        opened.await.unwrap_or_else(|| {
+            Err(Failure::unavailable(format!(
+                "no connection within {limit:?}"
+            )))
+        })
+    }
+
+    /// Waits until the connection has ended, and ends it when another server is the primary.
+    async fn end(&self, connection: &Connection) {
+        if let Some(sentinels) = &self.sentinels {
+            tokio::select! {
+                biased;
+                () = connection.end() => {}
+                () = sentinels.moved_from(&connection.address) => connection.close(),
+            }
+        }
+        connection.end().await;
+    }
+
+    async fn pause(&self, backoff: &mut Backoff) {
+        let clock = &self.config.clock;
+        let pause = backoff.next(self.config.random.bits());
+        match &self.sentinels {
+            Some(sentinels) => drop(clock.within(pause, sentinels.event()).await),
+            None => clock.sleep_until(clock.now().after(pause)).await,
+        }
+    }
+
+    /// Pushes must arrive again before anybody re-checks.
+    async fn resubscribe(&self, connection: &Connection) -> Result<(), Failure> {
+        for channel in self.router.channels() {
+            connection.subscribe(&channel).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Reconnector {
+    fn drop(&mut self) {
+        self.shared.set(if std::thread::panicking() {
+            State::Down(0, Some(Failure::panicked()))
+        } else {
+            State::Ended
+        });
+    }
+}
+
+/// Whether there is a connection.
+#[derive(Clone, Debug)]
+enum State {
+    Up(Arc<Connection>),
+    /// How often connecting failed since the connection broke, and why last.
+    Down(u64, Option<Failure>),
+    /// There will be none any more.
+    Ended,
+}
+
+/// The state, and who waits for another. Unlike a watch channel it wakes them in the order in
+/// which they began to wait, so that who asked first is served first, in a simulation too.
+#[derive(Debug)]
+struct SharedState {
+    state: Mutex<State>,
+    changed: Notify,
+}
+
+impl SharedState {
+    fn new(state: State) -> Self {
+        Self {
+            state: Mutex::new(state),
+            changed: Notify::new(),
+        }
+    }
+
+    fn state(&self) -> State {
+        self.lock().clone()
+    }
+
+    fn set(&self, state: State) {
+        // The old one is dropped when nobody is locked out by that.
+        let old = std::mem::replace(&mut *self.lock(), state);
+        drop(old);
+        self.changed.notify_waiters();
+    }
+
+    /// The next change; to be taken before the state is looked at.
+    fn change(&self) -> Notified<'_> {
+        self.changed.notified()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,215 @@
+//! Opens sockets, starts TLS and logs in, with the credentials that are current at that moment.
+
+use std::{fmt, io, pin::Pin, sync::Arc, time::Duration};
+
+use redis::{
+    AsyncConnectionConfig, Cmd, ProtocolVersion, PushInfo, RedisConnectionInfo, RedisError,
+    RedisResult,
+    aio::{MultiplexedConnection, PubSub, SendError},
+    io::tcp::socket2::{SockRef, TcpKeepalive},
+};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    net::TcpStream,
+};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::backend::{
+    Failure,
+    common::{net, password},
+    redis::{config::Config, failure, topology::Address},
+};
+
+/// A socket, or whatever stands in for one.
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Stream for S {}
+
+/// A stream that is being connected.
+pub type Dialed = Pin<Box<dyn Future<Output = io::Result<Box<dyn Stream>>> + Send>>;
+
+/// Makes streams in place of the network.
+#[derive(Clone)]
+pub(in crate::backend::redis) struct Dialer(Arc<dyn Fn() -> Dialed + Send + Sync>);
+
+impl Dialer {
+    pub(in crate::backend::redis) fn new(
+        dial: impl Fn() -> Dialed + Send + Sync + 'static,
+    ) -> Self {
+        Self(Arc::new(dial))
+    }
+}
+
+impl fmt::Debug for Dialer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Dialer")
+    }
+}
+
+/// An authenticated connection to a server of any role, without the handshake or timeouts.
+#[derive(Debug)]
+pub(in crate::backend::redis) struct RawConnection {
+    pub(in crate::backend::redis) inner: MultiplexedConnection,
+    /// Closes the socket when dropped.
+    pub(super) driver: DropGuard,
+}
+
+impl RawConnection {
+    /// Connects with RESP2.
+    pub(in crate::backend::redis) async fn open(config: &Config) -> Result<Self, Failure> {
+        Self::start(config, ProtocolVersion::RESP2, AsyncConnectionConfig::new()).await
+    }
+
+    /// Connects with RESP3.
+    pub(in crate::backend::redis) async fn open_resp3(
+        config: &Config,
+        on_push: impl Fn(PushInfo) + Send + Sync + 'static,
+    ) -> Result<Self, Failure> {
+        let settings = AsyncConnectionConfig::new().set_push_sender(move |push: PushInfo| {
+            on_push(push);
+            Ok::<(), SendError>(())
+        });
+        Self::start(config, ProtocolVersion::RESP3, settings).await
+    }
+
+    async fn start(
+        config: &Config,
+        protocol: ProtocolVersion,
+        settings: AsyncConnectionConfig,
+    ) -> Result<Self, Failure> {
+        let (login, stream) = Box::pin(prepare(config, protocol)).await?;
+        let settings = settings
+            .set_connection_timeout(None)
+            .set_response_timeout(None);
+        let opened = MultiplexedConnection::new_with_config(&login, stream, settings).await;
+        let (inner, driver) = opened.map_err(|error| failure::from_handshake(&error))?;
+        let stop = CancellationToken::new();
+        let stopped = stop.clone().cancelled_owned();
+        tokio::spawn(async move {
+            tokio::select! { biased; () = stopped => {} () = driver => {} }
+        });
+        let driver = stop.drop_guard();
+        Ok(Self { inner, driver })
+    }
+}
+
+/// The second connection that RESP2 needs for notifications.
+pub(super) async fn open_pubsub(config: &Config) -> Result<PubSub, Failure> {
+    let (login, stream) = Box::pin(prepare(config, ProtocolVersion::RESP2)).await?;
+    let opened = PubSub::new(&login, stream).await;
+    opened.map_err(|error| failure::from_handshake(&error))
+}
+
+/// A stream, and what the client library has left to do on it.
+async fn prepare(
+    config: &Config,
+    protocol: ProtocolVersion,
+) -> Result<(RedisConnectionInfo, Box<dyn Stream>), Failure> {
+    config.check()?;
+    let password = password::current(config.password.as_ref(), config.connect_timeout).await?;
+    let mut stream = dial(config).await?;
+    let mut login = RedisConnectionInfo::default()
+        .set_db(config.database.into())
+        .set_protocol(protocol)
+        .set_skip_set_lib_name();
+    let failed = |error: RedisError| failure::from_handshake(&error);
+    match (password, protocol == ProtocolVersion::RESP2) {
+        (Some(password), false) => {
+            login = login.set_password(password);
+            if let Some(username) = &config.username {
+                login = login.set_username(username);
+            }
+        }
+        // The client library would report any error of AUTH as a wrong password.
+        (Some(password), true) => {
+            let mut auth = redis::cmd("AUTH");
+            auth.arg(&config.username).arg(password);
+            let reply = exchange(&mut stream, &auth).await;
+            reply
+                .and_then(redis::Value::extract_error)
+                .map_err(failed)?;
+        }
+        // With TLS 1.3 a rejected certificate shows at the first read, which the client library
+        // discards unless a request is pending. Any reply will do.
+        (None, true) if config.address.has_tls() && config.dialer.is_none() => {
+            exchange(&mut stream, &redis::cmd("PING"))
+                .await
+                .map_err(failed)?;
+        }
+        (None, _) => {}
+    }
+    Ok((login, stream))
+}
+
+/// Sends a command whose reply is one line, and reads no byte beyond it.
+async fn exchange(stream: &mut Box<dyn Stream>, command: &Cmd) -> RedisResult<redis::Value> {
+    const LONGEST: usize = 4096;
+    stream.write_all(&command.get_packed_command()).await?;
+    stream.flush().await?;
+    let mut line = Vec::new();
+    while !line.ends_with(b"\n") && line.len() < LONGEST {
+        line.push(stream.read_u8().await?);
+    }
+    redis::parse_redis_value(&line)
+}
+
+async fn dial(config: &Config) -> Result<Box<dyn Stream>, Failure> {
+    let stream = match (&config.dialer, &config.address) {
+        (Some(dialer), _) => (dialer.0)().await,
+        (None, Address::Tcp { host, port, tls }) => match tls {
+            true => dial_tls(config, host, *port).await?,
+            false => dial_tcp(config, host, *port).await.map(boxed),
+        },
+        #[cfg(unix)]
+        (None, Address::Unix(path)) => tokio::net::UnixStream::connect(path).await.map(boxed),
+        #[cfg(not(unix))]
+        (None, Address::Unix(_)) => {
+            return Err(Failure::invalid("this system has no Unix sockets"));
+        }
+    };
+    stream.map_err(|error| failure::from_handshake(&RedisError::from(error)))
+}
+
+/// Keepalive ends a half-open connection, which a client that only waits for a push would miss.
+async fn dial_tcp(config: &Config, host: &str, port: u16) -> io::Result<TcpStream> {
+    const SECOND: Duration = Duration::from_secs(1);
+    let stream = net::race(host, port, TcpStream::connect).await?;
+    stream.set_nodelay(true)?;
+    let keepalive = TcpKeepalive::new()
+        .with_time(SECOND * 5)
+        .with_interval(SECOND * 2);
+    #[cfg(not(windows))]
+    let keepalive = keepalive.with_retries(3);
+    let socket = SockRef::from(&stream);
+    socket.set_tcp_keepalive(&keepalive)?;
+    crate::os::set_user_timeout(&socket, config.call_timeout.clamp(SECOND, SECOND * 3))?;
+    Ok(stream)
+}
+
+/// Fails if the settings are unusable; the inner result is the connection's.
+#[cfg(feature = "redis-tls")]
+async fn dial_tls(
+    config: &Config,
+    host: &str,
+    port: u16,
+) -> Result<io::Result<Box<dyn Stream>>, Failure> {
+    use crate::backend::common::tls::{Alerting, handshake};
+    // Not for this connection. This feature compiles ring in, and a program that also has aws-lc
+    // relies on a default: without one its own use of rustls would panic.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let settings = config.tls.client_config().await?;
+    let stream = async { handshake(settings, host, dial_tcp(config, host, port).await?).await };
+    Ok(stream.await.map(Alerting::new).map(boxed))
+}
+
+#[cfg(not(feature = "redis-tls"))]
+async fn dial_tls(_: &Config, _: &str, _: u16) -> Result<io::Result<Box<dyn Stream>>, Failure> {
+    Err(
+        Failure::invalid("this program was built without TLS for Redis (rediss://)")
+            .with_hint("build the crate leasehold with the feature \"redis-tls\""),
+    )
+}
+
+fn boxed(stream: impl Stream) -> Box<dyn Stream> {
+    Box::new(stream)
+}
