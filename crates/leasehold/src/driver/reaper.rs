@@ -49,7 +49,9 @@ async fn finish(shared: &Shared, mut job: Job, turns: &Semaphore) {
             job.unfinished.confirmed = true;
             return;
         };
-        if !failure.is_passing() || shared.clock.now() >= job.until {
+        // A denial may be the gap in a rotation of credentials.
+        let may_pass = failure.is_passing() || failure.kind() == crate::ErrorKind::Denied;
+        if !may_pass || shared.clock.now() >= job.until {
             tracing::warn!(
                 target: "leasehold", name = %job.name, error = %failure,
                 "release unconfirmed; the lock may stay held until its TTL expires"

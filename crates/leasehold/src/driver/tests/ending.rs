@@ -91,9 +91,21 @@ async fn shutdown_tells_of_a_release_that_was_refused() {
     let shaky = Shaky::new(&Memory::new());
     let client = Client::new(shaky.clone()).expect("a runtime is there");
     let _guard = client.lock("job").acquire().await.expect("free");
-    shaky.plan(Call::Release, Fate::Denied);
-    let told = client.shutdown(Duration::from_secs(30)).await;
+    (0..1_000).for_each(|_| shaky.plan(Call::Release, Fate::Denied));
+    let told = client.shutdown(Duration::from_secs(300)).await;
     assert_eq!(told.expect_err("refused").kind(), ErrorKind::Ambiguous);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_that_is_denied_during_a_rotation_is_retried() {
+    let shaky = Shaky::new(&Memory::new());
+    let client = Client::new(shaky.clone()).expect("a runtime is there");
+    let guard = client.lock("job").acquire().await.expect("free");
+    (0..3).for_each(|_| shaky.plan(Call::Release, Fate::Denied));
+    let told = guard.release().await;
+    assert_eq!(told.expect_err("denied").kind(), ErrorKind::Denied);
+    client.driver().shared.reaping.idle().await;
+    assert_eq!(shaky.released(), 1);
 }
 
 #[test]
