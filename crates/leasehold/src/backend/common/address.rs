@@ -227,6 +227,7 @@ pub(crate) fn is_secret(key: &str, value: &str) -> bool {
     let is_path = is_key_file || is_in("sslkey ssl-key ssl_key ssl_keyfile", &key);
     words.iter().any(|word| key.contains(word)) && !is_path
         || key == "sig"
+        || value.contains("BEGIN")
         || value.contains("password=")
         || (value.contains('@') || value.contains("%40")) && !is_in(PLAIN, &key)
 }
@@ -258,6 +259,10 @@ mod tests {
             (
                 "redis-sentinel://:p@a,b/main?sentinel_password=q&db=1",
                 "redis-sentinel://:***@a,b/main?sentinel_password=***&db=1",
+            ),
+            (
+                "postgres://h?sslkey=-----BEGIN%20X",
+                "postgres://h?sslkey=***",
             ),
             ("file:/a:b@c", "file:/a:b@c"),
         ] {

@@ -55,7 +55,11 @@ impl Tls {
     /// Takes the options `ca`, `cert` and `key`, also as redis-py, libpq and curl spell them.
     pub(crate) fn from_url(url: &mut Url<'_>) -> Result<Self, Failure> {
         let mut path = |names| {
-            let path = |it: &str| (!it.is_empty()).then(|| PathBuf::from(it));
+            // Absolute, for the program may change its working directory before it reconnects.
+            let path = |it: &str| match it == "system" || it.contains("-----BEGIN") {
+                true => Some(PathBuf::from(it)),
+                false => std::path::absolute(it).ok(),
+            };
             url.parsed(names, "the path of a PEM file", path)
         };
         let tls = Self {

@@ -3,9 +3,11 @@
 use std::{
     panic::AssertUnwindSafe,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
+use leasehold_core::Instant;
 use rustls::{
     ClientConfig, RootCertStore,
     client::Resumption,
@@ -18,9 +20,12 @@ use super::{
     Tls, Verify,
     verifier::{Verifier, public_key_info},
 };
-use crate::backend::{
-    Failure,
-    common::{files, net},
+use crate::{
+    backend::{
+        Failure,
+        common::{files, net},
+    },
+    clock::Clock,
 };
 
 /// The validated content of the files, for a client library that sets up TLS by itself.
@@ -32,9 +37,18 @@ pub(crate) struct Pem {
     pub(crate) key: Option<Vec<u8>>,
 }
 
-/// The last files that were valid. A rotation replaces certificate and key one after the other.
+/// The last valid CA file, and the last valid pair of certificate and key, which a rotation replaces
+/// one after the other.
 #[derive(Clone, Default)]
-pub(super) struct Cache(Arc<AssertUnwindSafe<Mutex<Option<Loaded>>>>);
+pub(super) struct Cache(Arc<AssertUnwindSafe<[Slot; 2]>>);
+
+#[derive(Default)]
+struct Slot {
+    last: Mutex<Option<Loaded>>,
+    /// Held during a read, which began at `reading_since`.
+    reading: Mutex<()>,
+    reading_since: Mutex<Option<Instant>>,
+}
 
 #[derive(Clone)]
 struct Loaded {
@@ -96,21 +110,43 @@ impl Tls {
 
     fn load(&self) -> Result<Loaded, Failure> {
         let ca = self.ca.clone().filter(|_| self.verify != Verify::None);
-        let paths = [ca, self.cert.clone(), self.key.clone()];
-        let mut cache = self.last.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(last) = cache.as_mut().filter(|last| last.paths == paths) else {
-            return Ok(cache.insert(read(paths, read_pem)?).clone());
-        };
+        let [trust, identity] = &self.last.0.0;
+        let trust = trust.load([ca, None, None])?;
+        let mut loaded = identity.load([None, self.cert.clone(), self.key.clone()])?;
+        (loaded.pem.ca, loaded.authorities) = (trust.pem.ca, trust.authorities);
+        Ok(loaded)
+    }
+}
+
+impl Slot {
+    fn load(&self, paths: Paths) -> Result<Loaded, Failure> {
+        const STALLED: Duration = Duration::from_millis(500);
+        let last = || lock(&self.last).clone().filter(|last| last.paths == paths);
+        let now = Clock::system().now();
+        // A hung network file system blocks one attempt, not all that follow.
+        let is_stalled = lock(&self.reading_since).is_some_and(|since| now - since > STALLED);
+        if let Some(last) = last().filter(|_| is_stalled) {
+            return Ok(last);
+        }
+        let _reading = lock(&self.reading);
+        *lock(&self.reading_since) = Some(now);
         // A pipe can be read only once.
         let is_pipe = |path: &PathBuf| path.metadata().is_ok_and(|it| !it.is_file());
-        if !paths.iter().flatten().any(is_pipe) {
-            match read(paths, read_pem) {
-                Ok(loaded) => *last = loaded,
-                Err(error) => tracing::warn!(%error, "using the last valid TLS files"),
-            }
-        }
-        Ok(last.clone())
+        let loaded = match last() {
+            None => read(paths.clone(), read_pem),
+            Some(last) if paths.iter().flatten().any(is_pipe) => Ok(last),
+            Some(last) => read(paths.clone(), read_pem).or_else(|error| {
+                tracing::warn!(%error, "using the last valid TLS files");
+                Ok(last)
+            }),
+        };
+        *lock(&self.reading_since) = None;
+        loaded.inspect(|loaded| *lock(&self.last) = Some(loaded.clone()))
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The settings for PEM text from a kubeconfig, whose field names the errors use. It may block.
