@@ -10,7 +10,10 @@ use super::{
     replication::Replicas,
     reply::{entry, field},
 };
-use crate::backend::health::{Check, Finding, Verdict};
+use crate::backend::{
+    common::duration::rounded,
+    health::{Check, Finding, Verdict},
+};
 
 const EVICTION: Check = Check::new(
     "eviction",
@@ -142,7 +145,10 @@ pub(super) fn replica_clock(skew: Duration) -> Finding {
     let shortest = skew * 100;
     let seen = match skew {
         Duration::ZERO => "no measurable skew".into(),
-        _ => format!("{skew:?} off the primary's: unsafe for TTLs below {shortest:?}"),
+        _ => {
+            let [skew, shortest] = [skew, shortest].map(rounded);
+            format!("{skew:?} off the primary's: unsafe for TTLs below {shortest:?}")
+        }
     };
     REPLICA_CLOCK.found(verdict(shortest > Ttl::DEFAULT.get(), Verdict::Risk), seen)
 }

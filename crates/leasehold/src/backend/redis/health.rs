@@ -31,7 +31,8 @@ impl Redis {
         let is_alone = connections.len() == 1 && missing.is_none();
         let mut findings = match missing {
             Some(failure) if connections.is_empty() => return Err(failure),
-            Some(failure) => vec![SHARD.danger(failure.message())],
+            Some(it) if it.is_passing() => vec![SHARD.danger(it.message())],
+            Some(it) => vec![SHARD.danger(it.message()).caused_by(it.kind(), it.hint())],
             None => Vec::new(),
         };
         let mut tasks = Vec::new();
@@ -121,7 +122,9 @@ async fn replica_clocks(connection: &Connection, config: &Config) -> Vec<Finding
                     let skew = (least - primary.1).max(primary.0 - most).max(0);
                     replica_clock(Duration::from_millis(skew.unsigned_abs()))
                 }
-                Some(Err(failure)) => REPLICA_CLOCK.unknown(failure.message()),
+                Some(Err(it)) => REPLICA_CLOCK
+                    .unknown(it.message())
+                    .caused_by(it.kind(), it.hint()),
                 None => REPLICA_CLOCK.unknown(format!("no response within {LIMIT:?}")),
             };
             finding.at(replica.address.to_string())
