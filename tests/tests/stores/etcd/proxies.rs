@@ -39,7 +39,9 @@ async fn without_an_rpc_locks_degrade_or_are_refused_by_its_name() {
     let (cluster, mut rows) = (EtcdCluster::start(1), JoinSet::new());
     let answers = [Answer::Status(12), Answer::Status(7), Answer::Page(403)];
     for (index, answer) in answers.into_iter().enumerate() {
-        for (rpc, finding) in RPCS {
+        // The short tier withholds each RPC in one way.
+        let is_run = |row: usize| leasehold_tests::is_deep() || (row + 1) % 3 == index;
+        for (_, (rpc, finding)) in RPCS.into_iter().enumerate().filter(|it| is_run(it.0)) {
             let filter = Filter::start(cluster.address(0)).await;
             filter.withhold(rpc, answer);
             let url = |address| format!("etcd://user:password@{address}?prefix={rpc}{index}/");

@@ -256,7 +256,11 @@ impl<S: Steps> Change<S> {
             let lives = own.bond.as_ref().is_some_and(|bond| !bond.is_over());
             let found = find(&queue, renewal).filter(|_| S::MOVES || lives);
             let Some((entry, form)) = found else {
-                if matches!(own.stage, Stage::Held { token, .. } if token == renewal.token) {
+                // The attendant reports a deleted entry: this call's caller may have timed out.
+                let is_deleted = own.entry.is_some_and(|it| queue.place(&it.key).is_none());
+                let is_held =
+                    matches!(own.stage, Stage::Held { token, .. } if token == renewal.token);
+                if is_held && !is_deleted {
                     slot.reset();
                 }
                 return Ok(lost(&queue));

@@ -335,6 +335,19 @@ async fn a_reader_joins_only_one_that_is_still_there() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_deletion_is_reported_even_if_a_renewal_finds_it_first() {
+    let line = line::<true>();
+    let renewal = take(&line, &request(1, Mode::Exclusive)).await;
+    let owner = renewal.owner.clone();
+    let mut events = line.listeners.attach(&owner.client());
+    line.steps.world().entries.clear();
+    let answers = renew(&line, &[renewal]).await;
+    assert!(matches!(answers[..], [Ok(Renewed::Missing)]), "{answers:?}");
+    let event = tokio::time::timeout(Duration::from_secs(1), events.recv()).await;
+    assert_eq!(event.unwrap(), Some(Event::Revoked { owner }));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_silent_holder_s_entry_is_removed_and_the_next_is_told() {
     let line = line::<true>();
     let silent = take(&line, &request(1, Mode::Exclusive)).await;
