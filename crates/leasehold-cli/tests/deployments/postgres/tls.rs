@@ -117,6 +117,7 @@ fn modes_and_variables_mean_what_they_do_in_libpq() {
         site.as_user("plain", ""),
         site.url(&with_ca("verify-full", &ca)),
     );
+    site.issuer.openssl("ca -gencrl -crldays 1 -out list");
     let system = "libpq needs a CA file, and Leasehold has always used the system's roots";
     let unsupported = |name, value| Case::new(name, site.url(""), Refused(name)).env(name, value);
     compare([
@@ -154,7 +155,7 @@ fn modes_and_variables_mean_what_they_do_in_libpq() {
         )
         .env(SYSTEM, &ca),
         Case::new("root.crl", &verified, Refused("revocation list"))
-            .home_file(".postgresql/root.crl", &ca)
+            .home_file(".postgresql/root.crl", site.issuer.dir().join("list"))
             .differs("revocation lists are not supported, and so are refused"),
         unsupported("PGGSSENCMODE", "require"),
         unsupported("PGSSLMINPROTOCOLVERSION", "TLSv1.3").differs("it cannot be enforced"),
