@@ -1,10 +1,19 @@
 //! TLS: with the right certificate, and never without.
 
-use leasehold::{Error, ErrorKind};
-use leasehold_testkit::servers::PostgresServer;
-use leasehold_tests::certificate::Certificate;
+use std::fs;
 
-use crate::common::{SOON, assert_error, connect, enqueue, patient};
+use leasehold::{
+    Error, ErrorKind,
+    backend::postgres::{Config, Postgres},
+};
+use leasehold_testkit::servers::{Authority, PostgresServer};
+use leasehold_tests::certificate::Certificate;
+use sqlx::{
+    PgPool,
+    postgres::{PgConnectOptions, PgSslMode},
+};
+
+use crate::common::{SOON, assert_error, connect, enqueue, patient, retry};
 
 /// A URL by which the server has to prove that it is `localhost`.
 fn url(server: &PostgresServer, authority: &str) -> String {
@@ -36,6 +45,39 @@ async fn tls_carries_locks_and_notifications() {
     assert!(encrypted >= 2, "{encrypted}");
     guard.release().await.unwrap();
     waiter.await.unwrap().release().await.unwrap();
+}
+
+/// `sqlx` has no getters for these settings.
+#[tokio::test]
+#[ignore = "deep: two certificate authorities"]
+async fn the_password_and_certificates_of_a_pool_are_used() {
+    let (server, issuer) = (PostgresServer::start(), Authority::new());
+    server.sql(r#"CREATE ROLE "a@b/c" SUPERUSER LOGIN PASSWORD 'p@:%41 /'"#);
+    server.set_access("hostssl all all all scram-sha-256 clientcert=verify-ca");
+    server.use_certificate(&issuer.server(), &issuer.ca());
+    let client = issuer.client("anybody");
+    let options = PgConnectOptions::new_without_pgpass()
+        .host("127.0.0.1")
+        .port(server.address().port())
+        .username("a@b/c")
+        .password("p@:%41 /")
+        .database("postgres")
+        .ssl_mode(PgSslMode::VerifyFull)
+        .ssl_client_cert(&client.cert)
+        .ssl_client_key_from_pem(fs::read(&client.key).unwrap());
+    let trusting = |ca: &Authority| {
+        let pem = fs::read(ca.ca()).unwrap();
+        options.clone().ssl_root_cert_from_pem(pem)
+    };
+    let pool = PgPool::connect_lazy_with(trusting(&issuer));
+    let config = Config::from_pool(&pool);
+    let store = retry("connect", || Postgres::connect(config.clone())).await;
+    let shown = format!("{store:?}");
+    assert!(!shown.contains("p@") && !shown.contains("BEGIN"), "{shown}");
+    pool.set_connect_options(trusting(&Authority::new()));
+    let config = config.with_connect_timeout(SOON);
+    let failure = Postgres::connect(config).await.unwrap_err();
+    assert_eq!(failure.kind(), ErrorKind::Denied, "{failure}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
