@@ -7,7 +7,7 @@ use leasehold_testkit::servers::{PgBouncer, PostgresServer};
 use tokio::time::{sleep, timeout};
 
 use super::{LONG, SOON, pool};
-use crate::common::{connect, cycle, retry, until};
+use crate::common::{connect, cycle, hand_off, retry, until};
 
 const TTL: Duration = Duration::from_secs(8);
 
@@ -63,6 +63,20 @@ impl Pair {
         self.primary.kill();
         sleep(Duration::from_secs(1)).await;
         self.standby.promote();
+    }
+}
+
+/// Notifications take a transaction of their own there. Without them a waiter polls after 3 s.
+#[tokio::test]
+#[ignore = "deep: two servers"]
+async fn waiters_are_notified_on_a_server_with_a_synchronous_standby() {
+    let pair = Pair::start();
+    Pair::set(&pair.primary, "synchronous_standby_names = '*'").await;
+    let url = pair.primary.url();
+    let (one, other) = (connect(&url).await, connect(&url).await);
+    for _ in 0..3 {
+        let latency = hand_off(&one, &other).await;
+        assert!(latency < Duration::from_secs(1), "{latency:?}");
     }
 }
 

@@ -1,11 +1,11 @@
 //! Synchronous standbys, and URLs with several hosts.
 
-use std::net::TcpListener;
+use std::{net::TcpListener, thread};
 
 use leasehold_testkit::servers::PostgresServer;
 
 use super::{
-    LONG_TTL, await_standbys, deployment,
+    LONG_TTL, await_standbys, await_waiters, deployment,
     job::{Job, leasehold, stderr, token, until},
     reconfigure, server, url, with_standby,
 };
@@ -52,6 +52,30 @@ fn a_commit_whose_wait_for_the_standby_is_cancelled_is_no_grant() {
         "{}",
         job.read("stderr")
     );
+}
+
+#[test]
+#[ignore = "deep: waits for a poll"]
+fn a_hand_off_whose_wait_for_the_standby_is_cancelled_is_no_grant() {
+    let server = server(&[]);
+    let url = url(&[server.address()]);
+    let lease = String::from_utf8(leasehold(&url, "acquire payroll --ttl 1h").stdout).unwrap();
+    let waiter = Job::start(&url, "payroll");
+    await_waiters(&server, 1);
+    lose_standby(&server);
+    let cancel = || server.sql(&format!("SELECT pg_cancel_backend(pid) {STUCK}"));
+    thread::scope(|scope| {
+        let release = scope.spawn(|| leasehold(&url, &format!("release {}", lease.trim())));
+        until("the release has ended", || {
+            cancel();
+            release.is_finished()
+        });
+    });
+    await_waiters(&server, 0);
+    until("the waiter has written since", || cancel().contains('t'));
+    assert_eq!(waiter.started(), None);
+    reconfigure(&server, "synchronous_standby_names = ''");
+    waiter.finish();
 }
 
 #[test]

@@ -175,12 +175,26 @@ impl Table {
     }
 }
 
-/// Further columns of an answer, which tell clients of it: nobody is told if there is no row.
-fn news(change: &Change<'_, i64>) -> String {
-    let tell = |(client, message): &(ClientId, String)| {
-        format!(", pg_notify('{}', {})", channel(client), literal(message))
+/// The calls that notify other processes of `change`.
+fn notifications<'a>(change: &Change<'a, i64>) -> impl Iterator<Item = String> + use<'a> {
+    let notify = |(client, message): &(ClientId, String)| {
+        format!("pg_notify('{}', {})", channel(client), literal(message))
     };
-    change.news.iter().map(tell).collect()
+    change.news.iter().map(notify)
+}
+
+/// Further columns of an answer, which tell clients of it: nobody is told if there is no row.
+///
+/// A commit notifies even if its wait for a synchronous standby is cancelled, and a waiter would
+/// take that for a grant. So on such a server the last column asks for a separate transaction.
+fn news(change: &Change<'_, i64>) -> String {
+    const WAITS: &str = "current_setting('synchronous_standby_names') <> ''";
+    let column = |call| format!(", CASE WHEN NOT {WAITS} THEN {call} END");
+    let columns: String = notifications(change).map(column).collect();
+    match columns.is_empty() {
+        true => columns,
+        false => format!("{columns}, {WAITS}"),
+    }
 }
 
 impl Register for Table {
@@ -239,6 +253,12 @@ impl Register for Table {
         };
         if rows.len() != changes.len() {
             return Ok(Written::Changed);
+        }
+        let calls: Vec<_> = changes.iter().flat_map(notifications).collect();
+        if !calls.is_empty() && rows.iter().any(|row| row.is(row.len() - 1)) {
+            let notify = |tag| Operation::Sql(format!("SELECT {tag}, {}", calls.join(", ")));
+            // They are hints: without them, waiters find out by polling.
+            let _ = self.execute(false, notify).await;
         }
         let version = |change: &Change<'_, i64>| {
             let is_it = |row: &&Row| changes.len() == 1 || row.text(2) == change.key;
