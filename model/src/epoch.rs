@@ -55,6 +55,8 @@ pub enum Fault {
     Failover,
     /// The copy replaces the tables, and connections stay open.
     Restore,
+    /// The copy returns as the server that it was taken from: a snapshot, or a lossy failback.
+    Rollback,
 }
 
 /// One store and what befalls it.
@@ -268,6 +270,9 @@ impl Epoch {
         if fault != Fault::Restart {
             state.data = state.copy.clone()?;
             (state.identity, state.offset) = (state.faults, offset);
+        }
+        if fault == Fault::Rollback {
+            state.identity = state.data.identity;
         }
         (state.jumps - state.data.jumps <= self.lost_jumps).then_some(())
     }

@@ -3,7 +3,7 @@
 use super::{Effort, Report, explore};
 use crate::epoch::{
     Design, Epoch,
-    Fault::{Failover, Restart, Restore},
+    Fault::{Failover, Restart, Restore, Rollback},
     GAP, RISING,
     Store::{self, Mysql, Postgres},
 };
@@ -74,11 +74,17 @@ pub fn found_broken(effort: Effort) -> Vec<Report> {
         too_skewed.skew = 2 * GAP;
         no_slew.design = Design::NoSlew;
         two_lost.lost_jumps = 2;
+        let mut unseen = lost_jump(store, 3);
+        unseen.faults = &[Failover, Rollback];
         models.extend([
             ("the core does not know the base", no_base),
             ("clocks differ by more than the gap", too_skewed),
             ("time stands still after a jump", no_slew),
             ("two jumps are lost", two_lost),
+            (
+                "a jump is rolled back, and the server seems the same",
+                unseen,
+            ),
         ]);
     }
     let check = |(name, model)| explore(name, model, &[RISING], effort);
