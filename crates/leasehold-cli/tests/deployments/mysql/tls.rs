@@ -96,7 +96,7 @@ fn a_ca_file_is_the_only_trust_root() {
                 .differs("as in MySQL's client, an explicit mode decides"),
         )
         .case(
-            case("an option file", "", "", Connects)
+            case("an option file", "ssl-mode=REQUIRED", "", Connects)
                 .home_file(".my.cnf", option_file)
                 .warns(".my.cnf sets ssl-verify-server-cert")
                 .differs("like other drivers, Leasehold applies no option file"),

@@ -1,6 +1,11 @@
 //! Where the database is and how to talk to it.
 
-use std::{fmt, panic::AssertUnwindSafe, sync::Arc};
+use std::{
+    fmt,
+    panic::AssertUnwindSafe,
+    path::{self, PathBuf},
+    sync::Arc,
+};
 
 use sqlx::{
     ConnectOptions, MySqlPool,
@@ -98,6 +103,10 @@ impl Config {
     pub fn from_pool(pool: &MySqlPool) -> Self {
         let mut config = Self::new((*pool.connect_options()).clone());
         config.pool = Some(Arc::new(AssertUnwindSafe(pool.clone())));
+        if matches!(config.options.get_ssl_mode(), MySqlSslMode::VerifyCa) {
+            let seen = "with a pool, VERIFY_CA also accepts any publicly trusted certificate";
+            config.warning = Some(warnings::TLS.risk(seen));
+        }
         config
     }
 
@@ -122,8 +131,8 @@ impl Config {
         });
         if mode < Mode::VerifyCa && ssl.ca.is_some() {
             self.warning = Some(warnings::TLS.risk("the CA file is not used in this SSL mode"));
-        } else if mode == Mode::Prefer && ssl.mode.is_none() {
-            self.warning = option_files::ignored();
+        } else if mode < Mode::VerifyCa && mode != Mode::Disable {
+            self.warning = option_files::ignored(mode);
         }
         let (mode, verify) = match mode {
             Mode::Disable => (MySqlSslMode::Disabled, Verify::None),
@@ -133,7 +142,10 @@ impl Config {
             Mode::VerifyFull => (MySqlSslMode::VerifyIdentity, Verify::Full),
         };
         self.options = self.options.ssl_mode(mode);
-        (self.tls.ca, self.tls.cert, self.tls.key) = (ssl.ca, ssl.cert, ssl.key);
+        // The files are read again later, perhaps in another working directory.
+        let absolute = |path: PathBuf| path::absolute(&path).unwrap_or(path);
+        [self.tls.ca, self.tls.cert, self.tls.key] =
+            [ssl.ca, ssl.cert, ssl.key].map(|it| it.map(absolute));
         self.tls.verify = verify;
         Ok(self)
     }
@@ -159,5 +171,12 @@ mod tests {
         assert_eq!(config.to_string(), "mysql://h:3307/shop");
         assert_eq!(config.prefix, "a/");
         assert!(!format!("{config:?} {config}").contains("p@"), "{config:?}");
+    }
+
+    #[test]
+    fn a_ca_file_alone_verifies_and_stays_the_same_file() {
+        let config = Config::from_url("mysql://h/shop?ssl-ca=Cargo.toml").unwrap();
+        assert_eq!(config.tls.verify, Verify::Chain);
+        assert!(config.tls.ca.unwrap().is_absolute());
     }
 }

@@ -74,6 +74,14 @@ impl Error {
         failure.with_hint(hint).into()
     }
 
+    /// The server asks for the password itself, and the SSL mode does not require TLS.
+    pub(super) fn login_needs_tls() -> Self {
+        let message = "this account's authentication plugin needs TLS";
+        let hint = "enable TLS on the server, and use ssl-mode=VERIFY_IDENTITY or REQUIRED";
+        let failure = Failure::new(ErrorKind::Denied, Sent::No, message);
+        failure.with_hint(hint).into()
+    }
+
     pub(super) fn unknown(failure: Failure) -> Self {
         Self {
             class: Class::Unknown,

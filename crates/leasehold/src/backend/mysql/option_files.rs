@@ -10,7 +10,7 @@ use std::{
 
 use crate::backend::{
     Finding,
-    common::{files, warnings::TLS},
+    common::{files, ssl::Mode, warnings::TLS},
 };
 
 const GROUPS: [&str; 4] = [
@@ -21,8 +21,8 @@ const GROUPS: [&str; 4] = [
 ];
 const INCLUDE_DEPTH: u8 = 3;
 
-/// A warning if an option file asks for more than an SSL mode of `PREFERRED`.
-pub(super) fn ignored() -> Option<Finding> {
+/// A warning if an option file asks for more than `mode`.
+pub(super) fn ignored(mode: Mode) -> Option<Finding> {
     let below = |variable, name| Some(PathBuf::from(env::var_os(variable)?).join(name));
     let paths = [
         below("HOME", ".my.cnf"),
@@ -32,10 +32,10 @@ pub(super) fn ignored() -> Option<Finding> {
         Some("/etc/my.cnf".into()),
     ];
     let mut paths = paths.into_iter().flatten();
-    paths.find_map(|path| scan(&path, INCLUDE_DEPTH))
+    paths.find_map(|path| scan(&path, mode, INCLUDE_DEPTH))
 }
 
-fn scan(path: &Path, depth: u8) -> Option<Finding> {
+fn scan(path: &Path, mode: Mode, depth: u8) -> Option<Finding> {
     let bytes = path.is_file().then(|| files::read(path).ok())??;
     let mut is_client = false;
     String::from_utf8_lossy(&bytes).lines().find_map(|line| {
@@ -46,26 +46,33 @@ fn scan(path: &Path, depth: u8) -> Option<Finding> {
                 .flatten()
                 .map(|it| it.path());
             let mut paths = paths.filter(|it| it.extension().is_some_and(|it| it == "cnf"));
-            return paths.find_map(|path| scan(&path, depth.checked_sub(1)?));
+            return paths.find_map(|path| scan(&path, mode, depth.checked_sub(1)?));
         }
         if let Some(file) = line.strip_prefix("!include ") {
-            return scan(file.trim().as_ref(), depth.checked_sub(1)?);
+            return scan(file.trim().as_ref(), mode, depth.checked_sub(1)?);
         }
         if line.starts_with('[') {
             is_client = GROUPS.iter().any(|it| it.eq_ignore_ascii_case(line));
         }
-        let name = asks_for_tls(line).filter(|_| is_client)?;
+        let (name, _) = demand(line).filter(|it| is_client && it.1 > mode)?;
         let finding = TLS.risk(format!("{} sets {name}", path.display()));
         Some(finding.with_mend("option files are not applied; set ssl-mode and ssl-ca in the URL"))
     })
 }
 
-/// The name of the option in `line`, if it asks for TLS.
-fn asks_for_tls(line: &str) -> Option<String> {
+/// The name of the option in `line` and the mode that it asks for, if it asks for TLS.
+fn demand(line: &str) -> Option<(String, Mode)> {
     let (name, value) = line.split_once('=').unwrap_or((line, "on"));
     let name = name.trim().trim_start_matches("loose-").replace('_', "-");
     let value = value.trim().trim_matches(['"', '\'']).to_ascii_lowercase();
     let is_security = name.starts_with("ssl") || name.starts_with("tls-");
     let is_off = ["", "0", "off", "false", "disabled", "preferred"].contains(&&*value);
-    (is_security && !is_off).then_some(name)
+    let verifies = ["ssl-ca", "ssl-crl", "ssl-fp", "ssl-verify"];
+    let verifies = verifies.iter().any(|it| name.starts_with(it)) || value.starts_with("verify");
+    let mode = if verifies {
+        Mode::VerifyCa
+    } else {
+        Mode::Require
+    };
+    (is_security && !is_off).then_some((name, mode))
 }

@@ -3,6 +3,7 @@
 
 use sha1::{Digest, Sha1};
 use sha2::Sha256;
+use sqlx::mysql::MySqlSslMode;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::{
@@ -27,6 +28,8 @@ const UTF8MB4: u8 = 45;
 
 const NATIVE: &[u8] = b"mysql_native_password";
 const CACHING_SHA2: &[u8] = b"caching_sha2_password";
+/// For IAM, LDAP and PAM logins.
+const CLEARTEXT: &[u8] = b"mysql_clear_password";
 
 /// Any stream of bytes.
 pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
@@ -64,7 +67,8 @@ pub(super) async fn log_in(
     response.extend(terminated(options.get_database().unwrap_or_default()));
     response.extend([greeting.plugin, &[0]].concat());
     packets.send(&response).await?;
-    authenticate(&mut packets, password).await?;
+    let is_required = !matches!(options.get_ssl_mode(), MySqlSslMode::Preferred);
+    authenticate(&mut packets, password, is_required).await?;
     Ok(Some(packets))
 }
 
@@ -96,7 +100,11 @@ impl Greeting {
 }
 
 /// Answers the server until it accepts or refuses the login.
-async fn authenticate(packets: &mut Packets<Box<dyn Stream>>, password: &str) -> Result<(), Error> {
+async fn authenticate(
+    packets: &mut Packets<Box<dyn Stream>>,
+    password: &str,
+    allows_cleartext: bool,
+) -> Result<(), Error> {
     const MORE_DATA: u8 = 1;
     const WAS_CACHED: u8 = 3;
     const NOT_CACHED: u8 = 4;
@@ -108,6 +116,9 @@ async fn authenticate(packets: &mut Packets<Box<dyn Stream>>, password: &str) ->
             [EOF, switch @ ..] => {
                 let mut reader = Reader(switch);
                 let plugin = reader.terminated();
+                if plugin == CLEARTEXT && !allows_cleartext {
+                    return Err(Error::login_needs_tls());
+                }
                 let nonce = reader.0.get(..20).unwrap_or(reader.0);
                 packets.send(&proof(plugin, password, nonce)?).await?;
             }
@@ -131,8 +142,7 @@ fn proof(plugin: &[u8], password: &str, nonce: &[u8]) -> Result<Vec<u8>, Error> 
             let mask = Sha256::digest([&Sha256::digest(hash), nonce].concat());
             xor(&hash, &mask)
         }
-        // IAM, LDAP and PAM logins use the second.
-        b"sha256_password" | b"mysql_clear_password" => terminated(password),
+        b"sha256_password" | CLEARTEXT => terminated(password),
         _ => {
             let plugin = one_line(&String::from_utf8_lossy(plugin));
             let message = format!("the authentication plugin {plugin} is not supported");

@@ -70,11 +70,7 @@ fn convert(source: sqlx::Error) -> Error {
     let mut error = match (&source, reply) {
         (_, Some(reply)) => Error::server(reply.number(), reply.message()),
         _ if text.contains("server does not support TLS") => Error::no_tls(),
-        _ if text.contains("cleartext") || text.contains("RSA auth") => {
-            let hint = "enable TLS on the server, and use ssl-mode=VERIFY_IDENTITY or REQUIRED";
-            let failure = denied("this account's authentication plugin needs TLS");
-            failure.with_hint(hint).into()
-        }
+        _ if text.contains("cleartext") || text.contains("RSA auth") => Error::login_needs_tls(),
         (sqlx::Error::Io(cause), _) => {
             let outage = || Failure::unavailable(one_line(&cause.to_string()));
             Error::unknown(tls::refusal(cause).unwrap_or_else(outage))
