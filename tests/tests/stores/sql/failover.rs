@@ -122,3 +122,24 @@ async fn connections_from_before_a_switchover_are_closed() {
     );
     assert!(!in_parallel().await.contains(&stale[0]));
 }
+
+/// The former server stays writable, so only a new connection shows that the address has moved.
+#[tokio::test]
+#[ignore = "deep: two servers"]
+async fn connections_to_a_former_address_are_closed() {
+    let (old, new) = (MariadbServer::start(), MariadbServer::start());
+    new.sql("SET GLOBAL server_id = 2");
+    let proxy = Proxy::start(old.address()).await;
+    let config = mysql::Config::from_url(&old.url_at(proxy.address())).unwrap();
+    let store = retry("connect", || Mysql::connect(config.clone())).await;
+    store.register().open("a").await.unwrap();
+    proxy.redirect(new.address());
+    let is_old = async || matches!(store.register().read("a").await, Ok(Some(_)));
+    let in_parallel =
+        async || <[bool; 4]>::from(tokio::join!(is_old(), is_old(), is_old(), is_old()));
+    until("a new connection", async || {
+        in_parallel().await != [true; 4]
+    })
+    .await;
+    assert_eq!(in_parallel().await, [false; 4]);
+}
