@@ -1,5 +1,7 @@
 //! Other users of the database: dumps, and accounts with fewer privileges.
 
+use std::process::Stdio;
+
 use leasehold_testkit::servers::MariadbServer;
 
 use super::{Run, cycle, refusal, until, user};
@@ -9,7 +11,8 @@ fn a_dump_is_named(server: &MariadbServer) {
     let (holder, _) = Run::holding(&url, "backup --ttl=9s");
     // What a dump without --single-transaction does.
     let lock = "LOCK TABLES leasehold_locks READ LOCAL, leasehold_news READ LOCAL; DO SLEEP(600)";
-    let mut dump = server.client(lock).arg("test").spawn().unwrap();
+    let mut dump = server.client(lock);
+    let mut dump = dump.arg("test").stderr(Stdio::null()).spawn().unwrap();
     let dumping = "SELECT id FROM information_schema.processlist WHERE info LIKE 'DO SLEEP%'";
     until("the tables are locked", || !server.sql(dumping).is_empty());
     let logged = refusal(&url);
@@ -43,7 +46,7 @@ fn a_second_user_is_told_the_statements_that_admit_it() {
     cycle(&user(&server), "x");
     server.sql("CREATE TABLE other (id INT)");
     for (name, grant) in [
-        ("none", "USAGE ON *.*"),
+        ("stranger", "USAGE ON *.*"),
         ("other", "SELECT ON test.other"),
         ("reader", "SELECT ON test.*"),
     ] {
