@@ -2,7 +2,7 @@
 
 use leasehold_testkit::{proxy::Proxy, servers::MariadbServer};
 
-use super::{LONG_TTL, Run, cycle, primary, replica, user};
+use super::{LONG_TTL, Run, cycle, primary, replica, replicas::LOSSLESS, user};
 use crate::harness::{Deployment, proxy};
 
 /// An address that can move to another server, and the URL of the user `app` there.
@@ -42,8 +42,9 @@ fn a_switchover_leaves_no_holder_on_the_old_primary() {
 #[test]
 #[ignore = "deep: waits for a long TTL"]
 fn a_failover_to_a_semi_synchronous_replica_loses_no_lock() {
-    let old = primary(super::replicas::LOSSLESS);
+    let old = primary(LOSSLESS);
     let new = replica(&old, &["--rpl-semi-sync-slave-enabled"]);
+    old.sql("SET GLOBAL rpl_semi_sync_master_timeout = 4294967295");
     user(&old);
     let (endpoint, url) = endpoint(&old);
     Deployment::at(url).ttl(LONG_TTL).allow_errors().run(|_| {
