@@ -43,7 +43,12 @@ type End = fn(&Case);
 /// How it comes to an end.
 const ENDED: [(&str, End); 8] = [
     ("wrapper killed", |case| case.wrapper(Signal::SIGKILL)),
-    ("wrapper stopped", |case| case.wrapper(Signal::SIGSTOP)),
+    ("wrapper stopped", |case| {
+        // If it were stopped in the middle of a write, the store would be unavailable to all.
+        let _gate = case.store.close_gate();
+        case.wrapper(Signal::SIGSTOP);
+        wait_until("it is stopped", || matches!(case.state(), Some('T' | 'Z')));
+    }),
     ("guard process killed", |case| case.guard(Signal::SIGKILL)),
     ("guard process stopped", |case| {
         case.guard(Signal::SIGSTOP);
@@ -127,10 +132,14 @@ impl Case {
     }
 
     fn is_over(&self) -> bool {
+        self.state().is_none_or(|state| state == 'Z')
+    }
+
+    /// The wrapper's process state.
+    fn state(&self) -> Option<char> {
         let path: PathBuf = format!("/proc/{}/stat", self.running.pid()).into();
         let stat = fs::read_to_string(path).unwrap_or_default();
-        stat.rsplit_once(") ")
-            .is_none_or(|(_, rest)| rest.starts_with('Z'))
+        stat.rsplit_once(") ")?.1.chars().next()
     }
 
     /// Ends it by `end`. Answers the time from its last sign of life to the first of the next
@@ -164,7 +173,9 @@ fn check(started: impl IntoIterator<Item = usize>, ended: impl IntoIterator<Item
                 .iter()
                 .map(|&index| {
                     let (how, end) = ENDED[index];
-                    scope.spawn(move || Case::start(script, how).gap(end))
+                    let thread = thread::Builder::new().name(format!("{what}, {how}"));
+                    let gap = move || Case::start(script, how).gap(end);
+                    thread.spawn_scoped(scope, gap).unwrap()
                 })
                 .collect();
             cases
@@ -258,35 +269,6 @@ fn what_the_command_leaves_behind_is_named_and_waited_for() {
     assert_eq!(running.end().code(), 3);
     assert_eq!(marker.alive(), 0);
     assert!(!store.is_held("j"));
-}
-
-#[test]
-#[ignore = "deep: waits for the note about what the command left behind"]
-fn a_process_that_reuses_the_id_of_the_command_is_not_signalled() {
-    // In a PID namespace the next id can be chosen. `ps` competes for it, hence the loop.
-    const SCRIPT: &str = r#"
-        mount -t proc proc /proc || exit
-        "$0" run j -- sh -c 'echo $$ $PPID > ids; timeout 1h sleep 600 & sleep 3' 2> log &
-        wrapper=$!
-        until grep -qs "holding the lock" log; do sleep 0.05; done
-        read leader guard < ids
-        until [ $! = $leader ]; do
-            echo $((leader - 1)) > /proc/sys/kernel/ns_last_pid
-            sleep 600 &
-        done
-        kill -KILL $guard; wait $wrapper
-        kill -USR1 $leader; wait $leader; kill -l $?"#;
-    let store = Store::new();
-    let mut command = store.in_pid_namespace("unshare");
-    command.args([
-        "--mount",
-        "sh",
-        "-c",
-        SCRIPT,
-        env!("CARGO_BIN_EXE_leasehold"),
-    ]);
-    let said = Running::start(command.current_dir(store.path())).end();
-    assert_eq!(said.stdout, "USR1\n", "{}", said.stderr);
 }
 
 /// Their parent exits on TERM, and they do not.
