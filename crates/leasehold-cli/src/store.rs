@@ -77,8 +77,9 @@ impl Store {
         if let Some(path) = &global.password_file {
             let password = password::read(path)?;
             has_padded_password = password.trim() != password;
-            // A pipe cannot be read again.
-            builder = match path.is_file() {
+            // A pipe cannot be read again, nor can an inherited descriptor on macOS.
+            let is_descriptor = path.starts_with("/dev/fd") || path.starts_with("/dev/stdin");
+            builder = match path.is_file() && !is_descriptor {
                 true => builder.password_file(path),
                 false => builder.password(password),
             };

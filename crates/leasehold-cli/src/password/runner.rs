@@ -130,6 +130,8 @@ fn answer_requests(command: &OsStr) -> io::Result<()> {
     // Without a terminal a prompt fails instead of hanging, and Ctrl-C is the job's alone.
     setsid()?;
     SigSet::empty().thread_set_mask()?;
+    // If it were ignored, as it may have been in the caller, there would be no exit status.
+    signal_hook::flag::register(Signal::SIGCHLD as i32, Arc::default())?;
     let mut orphans = Family::found(getppid())?;
     let wrapper = Arc::new(StdUnixStream::from(
         io::stdin().as_fd().try_clone_to_owned()?,

@@ -22,8 +22,7 @@ use crate::{
 
 static CLOCK: Clock = Clock::system();
 
-/// A password of this age is probably still valid, so a slow source gets only [`BRIEF_WAIT`].
-const RECENT: Duration = Duration::from_secs(60);
+/// How long a source may take if there is a last password. A holder has only its lease to reconnect.
 const BRIEF_WAIT: Duration = Duration::from_millis(500);
 
 /// A fixed password, a file or a callback. Clones share their calls and the last password.
@@ -46,8 +45,7 @@ struct Source {
 
 #[derive(Default)]
 struct State {
-    /// The last password, and when it arrived.
-    last: Option<(String, Instant)>,
+    last: Option<String>,
     call: Option<Call>,
 }
 
@@ -127,16 +125,14 @@ impl Password {
             Kind::Dynamic(source) => source,
         };
         let mut call = source.call(timeout / 10 * 9);
-        let age = source.state().last.as_ref().map(|it| CLOCK.now() - it.1);
-        let until = match age {
-            None => call.deadline,
-            Some(age) if age < RECENT => call.started.after(BRIEF_WAIT.min(timeout / 2)),
-            Some(_) => call.started.after(timeout / 2),
+        let until = match source.state().last.is_some() {
+            true => call.started.after(BRIEF_WAIT.min(timeout / 2)),
+            false => call.deadline,
         };
         let outcome = async { call.outcome.wait_for(Option::is_some).await.ok()?.clone() };
         let outcome = CLOCK.within(until - CLOCK.now(), outcome).await.flatten();
         let outcome = outcome.unwrap_or_else(|| Err(timed_out(until - call.started)));
-        outcome.or_else(|failure| Ok(source.state().last.clone().ok_or(failure)?.0))
+        outcome.or_else(|failure| source.state().last.clone().ok_or(failure))
     }
 }
 
@@ -184,7 +180,7 @@ impl Source {
         };
         let has_last = self.state().last.is_some();
         match &outcome {
-            Ok(password) => self.state().last = Some((password.clone(), CLOCK.now())),
+            Ok(password) => self.state().last = Some(password.clone()),
             Err(error) if has_last => tracing::warn!(%error, "using the last password"),
             Err(_) => {}
         }

@@ -106,7 +106,7 @@ impl Watch {
         let found: Vec<Found> = asked.join_all().await.into_iter().flatten().collect();
         let watchers = found.iter().map(|it| it.watchers).max().unwrap_or(0);
         let timeout = found.iter().filter_map(|it| it.failover_timeout).max();
-        let conflict = conflict(&found, |_, _| true).map(|it| findings::GROUP.danger(it));
+        let conflict = conflict(&found, 0).map(|it| findings::GROUP.danger(it));
         let mut all = vec![findings::sentinels(watchers)];
         all.extend(timeout.map(findings::failover_timeout));
         all.extend(conflict);
@@ -180,8 +180,9 @@ impl Watch {
         }
         // Slow ones finish connecting, for the next poll.
         asked.detach_all();
-        // In one group an epoch has one primary. Across epochs a Sentinel may only be behind.
-        if let Some(message) = conflict(&found, |a, b| a.epoch == b.epoch) {
+        // In one group an epoch has one primary. Sentinels at older epochs have no say.
+        let newest = found.iter().map(|it| it.epoch).max().unwrap_or(0);
+        if let Some(message) = conflict(&found, newest) {
             return Err(Failure::invalid(message).with_hint("list the Sentinels of one primary"));
         }
         let is_majority = found.len() > self.sentinels.len() / 2;
@@ -200,17 +201,16 @@ impl Watch {
     }
 }
 
-/// Describes two `comparable` answers that name different primaries. Address and process must both
+/// Describes two answers from `epoch` on that name different primaries. Address and process must both
 /// differ: a server may have several addresses, and Sentinels notice its restart at different times.
-fn conflict(found: &[Found], comparable: fn(&Found, &Found) -> bool) -> Option<String> {
+fn conflict(found: &[Found], epoch: u64) -> Option<String> {
     let settled = found
         .iter()
-        .filter(|it| it.stage == Stage::Current && it.run.is_some());
+        .filter(|it| it.epoch >= epoch && it.stage == Stage::Current && it.run.is_some());
     let mut pairs = settled
         .clone()
         .flat_map(|a| settled.clone().map(move |b| (a, b)));
-    let (a, b) =
-        pairs.find(|(a, b)| comparable(a, b) && a.address != b.address && a.run != b.run)?;
+    let (a, b) = pairs.find(|(a, b)| a.address != b.address && a.run != b.run)?;
     let (a, b) = (&a.address, &b.address);
     Some(format!(
         "the Sentinels name different primaries, {a} and {b}"
@@ -368,6 +368,20 @@ mod tests {
                 let _ = (&stream).write_all(reply.replace(' ', "\r\n").as_bytes());
             }
         }
+    }
+
+    #[test]
+    fn sentinels_at_an_older_epoch_are_no_conflict() {
+        let found = [(0, 1), (0, 2), (5, 3)].map(|(epoch, port)| Found {
+            epoch,
+            stage: Stage::Current,
+            address: Address::Unix("/".into()).with_port(port),
+            watchers: 3,
+            run: Some(port.to_string()),
+            failover_timeout: None,
+        });
+        assert_eq!(conflict(&found, 5), None);
+        assert!(conflict(&found[..2], 0).is_some());
     }
 
     #[tokio::test]

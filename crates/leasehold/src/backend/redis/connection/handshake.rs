@@ -74,7 +74,9 @@ pub(super) async fn run(
 pub(super) async fn find_filter(config: &Config) -> Option<Failure> {
     let mut connection = RawConnection::open(config).await.ok()?;
     let ping = redis::cmd("PING");
-    connection.inner.send_packed_command(&ping).await.ok()?;
+    // A server with too many clients sends an error, and then closes too.
+    let pong = connection.inner.send_packed_command(&ping).await;
+    pong.and_then(Value::extract_error).ok()?;
     let commands = [
         "HELLO 2",
         "ROLE",

@@ -320,7 +320,7 @@ impl Connection {
             Ok(()) => Ok(true),
             Err(fault) => match Failure::from(fault) {
                 failure if matches!(failure.kind(), ErrorKind::Denied | ErrorKind::Unsupported) => {
-                    tracing::warn!(%failure, "no notifications: waiters poll every 100 ms");
+                    tracing::warn!(%failure, "no notifications: waiters poll");
                     Ok(false)
                 }
                 failure => Err(failure),

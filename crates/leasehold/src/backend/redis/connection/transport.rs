@@ -106,8 +106,9 @@ async fn prepare(
     protocol: ProtocolVersion,
 ) -> Result<(RedisConnectionInfo, Box<dyn Stream>), Failure> {
     config.check()?;
-    let password = password::current(config.password.as_ref(), config.connect_timeout).await?;
+    // In this order, so that an outage does not run a password command at each attempt.
     let mut stream = dial(config).await?;
+    let password = password::current(config.password.as_ref(), config.connect_timeout).await?;
     let mut login = RedisConnectionInfo::default()
         .set_db(config.database.into())
         .set_protocol(protocol)
