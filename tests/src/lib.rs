@@ -1,7 +1,6 @@
 //! What the system tests share.
 
 pub mod alike;
-pub mod certificate;
 pub mod chaos;
 pub mod cluster;
 pub mod fence;

@@ -140,9 +140,12 @@ on_stores! {
 
 #[tokio::test]
 async fn postgres_follows_hostaddr_foreign_options_and_a_pool_that_changes() {
-    let certificate = leasehold_tests::certificate::Certificate::of("localhost");
-    let server = PostgresServer::with_tls(certificate.folder());
-    let (port, ca) = (server.address().port(), certificate.authority());
+    let authority = servers::Authority::new();
+    let server = PostgresServer::with_tls(&authority.issue("server", "DNS:localhost", 2));
+    let (port, ca) = (
+        server.address().port(),
+        authority.ca().display().to_string(),
+    );
     let _silent = silent(([127, 0, 0, 9], port).into());
     let elsewhere = format!("postgres://postgres@127.0.0.9:{port}/postgres?hostaddr=127.0.0.1");
     lock_once(&elsewhere).await;
@@ -240,7 +243,10 @@ async fn the_hint_for_a_self_signed_certificate_leads_to_one_that_works() {
             .current_dir(&home)
             .output();
         assert!(made.unwrap().status.success());
-        let server = PostgresServer::with_tls(home.path());
+        let server = PostgresServer::with_tls(&servers::Identity {
+            cert: home.path().join("server.pem"),
+            key: home.path().join("server.key"),
+        });
         let (url, ca) = (
             server.url().replace("127.0.0.1", "localhost"),
             home.path().display(),

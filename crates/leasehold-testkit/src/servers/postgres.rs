@@ -46,21 +46,20 @@ impl PostgresServer {
         run(Command::new(require("psql")).args(["-XAtq", "-c", sql, &self.url()]))
     }
 
-    /// A server as from [`start`](Self::start) that speaks TLS too, with `server.pem` and
-    /// `server.key` of this folder.
+    /// A server as from [`start`](Self::start) that speaks TLS too, with this certificate.
     ///
     /// # Panics
     ///
-    /// They are not there.
+    /// Its files are not there.
     #[must_use]
-    pub fn with_tls(certificate: &Path) -> Self {
+    pub fn with_tls(identity: &Identity) -> Self {
         let (process, account) = Self::initialised();
         let mut settings = vec!["ssl=on".to_owned()];
-        for (name, setting) in [
-            ("server.pem", "ssl_cert_file"),
-            ("server.key", "ssl_key_file"),
+        for (file, name, setting) in [
+            (&identity.cert, "server.pem", "ssl_cert_file"),
+            (&identity.key, "server.key", "ssl_key_file"),
         ] {
-            let own = private_copy(&certificate.join(name), process.folder(), name);
+            let own = private_copy(file, process.folder(), name);
             settings.push(format!("{setting}={}", own.display()));
         }
         Self::launch(process, &account, &settings)

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use leasehold::{Client, ErrorKind};
-use leasehold_testkit::servers::{EtcdCluster, EtcdOptions, refusing_address};
-use leasehold_tests::{certificate::Certificate, cluster::LONG};
+use leasehold_testkit::servers::{Authority, EtcdCluster, EtcdOptions, refusing_address};
+use leasehold_tests::cluster::LONG;
 
 use crate::common::{connect, cycle, enqueue, patient};
 
@@ -83,14 +83,14 @@ async fn b19_a_wrong_password_or_none_is_said_so() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b19_tls_is_verified_and_never_left_out() {
-    let certificate = Certificate::of("localhost,IP:127.0.0.1");
-    let file = |name| certificate.file(name);
+    let authority = Authority::new();
+    let identity = authority.server();
     let options = EtcdOptions {
-        tls: Some([file("server.pem"), file("server.key"), file("ca.pem")]),
+        tls: Some([identity.cert, identity.key, authority.ca()]),
         ..EtcdOptions::default()
     };
     let cluster = EtcdCluster::start_with(1, &options);
-    let trusting = format!("{}?ca={}", cluster.url(), file("ca.pem").display());
+    let trusting = format!("{}?ca={}", cluster.url(), authority.ca().display());
     let client = connect(&trusting).await;
     cycle(&client.lock("a")).await;
     let builder = || Client::builder().connect_timeout(Duration::from_secs(2));

@@ -1,13 +1,12 @@
 //! TLS: with the right certificate, and never without.
 
-use std::fs;
+use std::{fs, path::Path};
 
 use leasehold::{
     Error, ErrorKind,
     backend::postgres::{Config, Postgres},
 };
 use leasehold_testkit::servers::{Authority, PostgresServer};
-use leasehold_tests::certificate::Certificate;
 use sqlx::{
     PgPool,
     postgres::{PgConnectOptions, PgSslMode},
@@ -16,8 +15,8 @@ use sqlx::{
 use crate::common::{SOON, assert_error, connect, enqueue, patient, retry};
 
 /// A URL by which the server has to prove that it is `localhost`.
-fn url(server: &PostgresServer, authority: &str) -> String {
-    let port = server.address().port();
+fn url(server: &PostgresServer, authority: &Path) -> String {
+    let (port, authority) = (server.address().port(), authority.display());
     format!(
         "postgres://postgres@localhost:{port}/postgres?sslmode=verify-full&sslrootcert={authority}"
     )
@@ -29,9 +28,9 @@ async fn refused(url: &str) -> Error {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tls_carries_locks_and_notifications() {
-    let certificate = Certificate::of("localhost");
-    let server = PostgresServer::with_tls(certificate.folder());
-    let url = url(&server, &certificate.authority());
+    let authority = Authority::new();
+    let server = PostgresServer::with_tls(&authority.server());
+    let url = url(&server, &authority.ca());
     let client = connect(&url).await;
     let guard = client.lock("job").acquire().await.unwrap();
     let waits = connect(&url).await.lock("job");
@@ -82,18 +81,17 @@ async fn the_password_and_certificates_of_a_pool_are_used() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b19_a_server_that_cannot_prove_who_it_is_is_refused() {
-    let certificate = Certificate::of("elsewhere.example");
-    let server = PostgresServer::with_tls(certificate.folder());
-    let other = Certificate::of("localhost");
+    let (own, other) = (Authority::new(), Authority::new());
+    let server = PostgresServer::with_tls(&own.issue("server", "DNS:elsewhere.example", 2));
     for (authority, words) in [
-        (other.authority(), "invalid peer certificate"),
-        (certificate.authority(), "not valid for name \"localhost\""),
+        (other.ca(), "invalid peer certificate"),
+        (own.ca(), "not valid for name \"localhost\""),
         ("/does/not/exist".into(), "/does/not/exist"),
     ] {
         let error = refused(&url(&server, &authority)).await;
         assert!(error.to_string().contains(words), "{error}");
     }
     let plain = PostgresServer::start();
-    let error = refused(&url(&plain, &other.authority())).await;
+    let error = refused(&url(&plain, &other.ca())).await;
     assert_error(&error, ErrorKind::Denied, "TLS");
 }
