@@ -235,9 +235,13 @@ impl Running {
         }
         let children = format!("/proc/{wrapper}/task/{wrapper}/children");
         let guard = fs::read_to_string(children).ok()?;
+        let is_password_helper = |pid: &str| {
+            fs::read_to_string(format!("/proc/{pid}/cmdline"))
+                .is_ok_and(|it| it.contains("__password"))
+        };
         guard
             .split_whitespace()
-            .next()?
+            .find(|pid| !is_password_helper(pid))?
             .parse()
             .ok()
             .map(Pid::from_raw)

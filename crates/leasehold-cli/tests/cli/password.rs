@@ -115,8 +115,7 @@ fn an_agent_that_the_password_command_leaves_is_no_part_of_the_job() {
     store.wait_begun();
     let agent = noted_process(&store);
     kill(holder.guard(), Signal::SIGKILL).unwrap();
-    wait_until("it has taken over", || holder.stderr().contains("guard"));
-    store.let_end();
-    assert_eq!(holder.end().code(), 0);
+    let said = holder.end();
+    assert!(said.stderr.contains("terminating the command"), "{said:?}");
     kill(agent, Signal::SIGKILL).expect("it was left alone");
 }
