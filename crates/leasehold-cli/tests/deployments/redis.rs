@@ -75,20 +75,20 @@ fn sentinel_planned_failover_with_the_acl_of_the_first_release() {
         .run(|workload| fail_over_with_a_lagging_replica(&set, workload));
 }
 
-/// The promotion hangs until the Sentinels abort it, which a TTL of 1.5 times that outlasts.
+/// The promotion hangs until the Sentinels abort it, under the longest timeout that `doctor` accepts.
 #[test]
 #[ignore = "deep: a failover takes seconds"]
 fn sentinel_promotion_that_hangs() {
     let (set, url) = sentinels("off");
-    set.tell_all(&["SENTINEL", "SET", "main", "failover-timeout", "4000"]);
+    set.tell_all(&["SENTINEL", "SET", "main", "failover-timeout", "10000"]);
     Deployment::at(url)
-        .ttl(Duration::from_secs(12))
+        .ttl(Duration::from_secs(30))
         .doctor(&WARNINGS[1..])
         .allow_errors()
         .run(|workload| {
             set.server(1).pause();
             set.tell(&["SENTINEL", "FAILOVER", "main"]);
-            workload.run_for(Duration::from_secs(6));
+            workload.run_for(Duration::from_secs(12));
             workload.progress();
             assert_eq!(set.primary(), 0);
         });

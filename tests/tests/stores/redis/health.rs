@@ -128,7 +128,7 @@ async fn a_replica_that_need_not_acknowledge_is_a_risk() {
 #[tokio::test]
 async fn a_failover_timeout_that_outlasts_a_lease_is_a_risk() {
     let set = SentinelSet::of(1, 1);
-    for (millis, expected) in [("180000", Verdict::Risk), ("20000", Verdict::Good)] {
+    for (millis, expected) in [("20000", Verdict::Risk), ("10000", Verdict::Good)] {
         set.tell(&["SENTINEL", "SET", "main", "failover-timeout", millis]);
         assert_eq!(verdict_on("failover timeout", &set.url()).await, expected);
     }

@@ -58,7 +58,7 @@ pub(super) const GROUP: Check = Check::new(
 const FAILOVER_TIMEOUT: Check = Check::new(
     "failover timeout",
     "if a promotion hangs, nothing is acquired or renewed until the Sentinels abort it",
-    "set failover-timeout to at most two thirds of the shortest TTL, or use longer TTLs",
+    "set failover-timeout to at most a third of the shortest TTL, or use longer TTLs",
 );
 pub(super) const SLOTS: Check = Check::new(
     "slots",
@@ -204,9 +204,10 @@ pub(super) fn sentinels(count: usize) -> Finding {
     SENTINELS.found(verdict(count < 3, Verdict::Risk), count.to_string())
 }
 
-/// Judges it by the default TTL. A lease has two thirds of its TTL left when a renewal is due.
+/// Judges it by the default TTL. Of the two thirds that are left when a renewal is due, reconnecting
+/// and the grace period of `run` take a part.
 pub(super) fn failover_timeout(timeout: Duration) -> Finding {
-    let shortest = timeout / 2 * 3;
+    let shortest = timeout * 3;
     let seen = format!("{timeout:?}: locks with a TTL below {shortest:?} can be lost");
     FAILOVER_TIMEOUT.found(verdict(shortest > Ttl::DEFAULT.get(), Verdict::Risk), seen)
 }
