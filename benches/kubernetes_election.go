@@ -8,8 +8,8 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"io"
 	"log"
+	"log/slog"
 	"math/rand/v2"
 	"time"
 
@@ -35,8 +35,7 @@ var (
 
 func main() {
 	flag.Parse()
-	klog.LogToStderr(false)
-	klog.SetOutput(io.Discard)
+	klog.SetSlogLogger(slog.New(slog.DiscardHandler))
 	go campaign("first")
 	resign := <-elected
 	// Candidates poll, and real ones do so at unrelated times.
