@@ -18,7 +18,7 @@ use super::{home, require};
 /// Some builds of `openssl` come without a configuration file.
 const CONFIG: &str = "\
 [req]\ndistinguished_name = policy
-[root]\nbasicConstraints = critical,CA:TRUE\nkeyUsage = keyCertSign
+[root]\nbasicConstraints = critical,CA:TRUE\nkeyUsage = keyCertSign,cRLSign
 [ca]\ndefault_ca = issuer
 [issuer]\ncertificate = ca.crt\nprivate_key = ca.key\ndatabase = index\nnew_certs_dir = .
 serial = serial\ndefault_md = sha256\nunique_subject = no\npolicy = policy
