@@ -34,7 +34,7 @@ async fn restrict(ensemble: &ZooKeeperEnsemble, password: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "deep: TLS is slow to start in Java"]
-async fn a_holder_and_a_waiter_survive_a_new_password_and_certificate() {
+async fn sessions_survive_a_new_password_and_certificate() {
     let (pki, port) = (Pki::new(), Port::reserve());
     let options = ZooKeeperOptions::tls(&port, &pki.server, &pki.trusted);
     let mut ensemble = ZooKeeperEnsemble::start_with(1, &options);
