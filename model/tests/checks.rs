@@ -83,3 +83,10 @@ fn fencing_tokens_rise_through_failovers_and_restores_within_the_skew_bound() {
 fn relying_on_the_clock_and_each_broken_rule_of_the_epoch_are_caught() {
     none_complains(epoch::found_broken(Effort::Quick));
 }
+
+#[test]
+#[ignore = "deep: one more call in each model"]
+fn the_sql_stores_hold_in_longer_runs() {
+    none_complains(claim::hold(Effort::Full));
+    none_complains(epoch::hold(Effort::Full));
+}

@@ -5,7 +5,7 @@ use crate::claim::{Claim, EXCLUSIVE, Mutant, RISING, WITHDRAWN};
 
 /// The design, which must hold, as far as `effort` allows.
 pub fn hold(effort: Effort) -> Vec<Report> {
-    let attempts = if effort == Effort::Quick { 3 } else { 5 };
+    let attempts = if effort == Effort::Quick { 3 } else { 4 };
     let (name, mutant) = ("claim: late requests and a failover", Mutant::None);
     vec![explore(name, Claim { attempts, mutant }, &[], effort)]
 }

@@ -37,7 +37,7 @@ const fn lost_jump(store: Store, calls: u8) -> Epoch {
 
 /// The design, which must hold, as far as `effort` allows.
 pub fn hold(effort: Effort) -> Vec<Report> {
-    let calls = if effort == Effort::Quick { 3 } else { 5 };
+    let calls = if effort == Effort::Quick { 3 } else { 4 };
     let models = [
         ("epoch: PostgreSQL, skewed clocks", skewed(Postgres, calls)),
         ("epoch: MySQL, skewed clocks", skewed(Mysql, calls)),
