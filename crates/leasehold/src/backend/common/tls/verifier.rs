@@ -133,7 +133,7 @@ fn public_key(certificate: &[u8]) -> Option<(&[u8], &[u8])> {
 fn element(der: &[u8]) -> Option<(&[u8], &[u8])> {
     let (&length, rest) = der.get(1..)?.split_first()?;
     let (length, rest) = match length {
-        0..0x80 => (length.into(), rest),
+        0..=0x7f => (length.into(), rest),
         0x81..=0x83 => {
             let (bytes, rest) = rest.split_at_checked(usize::from(length - 0x80))?;
             let add = |sum: usize, &byte: &u8| (sum << 8) | usize::from(byte);
