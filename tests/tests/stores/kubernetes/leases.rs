@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
 use super::Namespace;
-use crate::common::{SOON, assert_error, connect, cycle, enqueue, until};
+use crate::common::{SOON, connect, cycle, enqueue, until};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
