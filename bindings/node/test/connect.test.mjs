@@ -92,7 +92,7 @@ test('an unknown certificate authority ends the wait, and names NODE_EXTRA_CA_CE
   setVariables(t, { NODE_EXTRA_CA_CERTS: `${cwd}/cert` })
   const lock = connect(`rediss://127.0.0.1:${server.address().port}`).lock('job')
   await assert.rejects(lock.acquire({ signal: AbortSignal.timeout(30_000) }), {
-    name: 'Unavailable',
+    code: 'denied',
     hint: /NODE_EXTRA_CA_CERTS.*\?ca=/,
   })
 })

@@ -11,7 +11,7 @@ from contextlib import suppress
 from unittest import mock
 
 import leasehold
-from leasehold import Invalid, Unavailable
+from leasehold import Invalid
 from support import REDIS, TIMEOUT, WINDOWS, Case, cli, unix_only, until
 
 
@@ -143,5 +143,6 @@ class FirstConnection(Case):
             url = url.format(f"127.0.0.1:{server.getsockname()[1]}")
             with self.subTest(url), ThreadPoolExecutor() as pool, leasehold.connect(url) as locks:
                 error = pool.submit(locks.lock("job").acquire).exception(TIMEOUT)
-                self.assertIsInstance(error, Unavailable)
+                self.assertEqual((error.code, error.retryable), ("denied", False))
+                self.assertTrue(str(error).endswith("UnknownIssuer)"), error)
                 self.assertIn("CA file", error.hint)

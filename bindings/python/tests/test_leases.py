@@ -84,7 +84,8 @@ class Leases(Case, unittest.IsolatedAsyncioTestCase):
         # The signal does not end the native wait, so the hand-over finishes before it is handled.
         script = f"""
             import redis
-            server, guard = redis.from_url({REDIS!r}), locks.lock("job").acquire()
+            server = redis.from_url({REDIS!r}, socket_keepalive=False)  # Wine rejects its options
+            guard = locks.lock("job").acquire()
 
             def interrupt():
                 while not guard._released:

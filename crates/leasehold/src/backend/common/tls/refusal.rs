@@ -96,7 +96,8 @@ pub(crate) fn refusal(error: &(dyn Error + 'static)) -> Option<Failure> {
 /// The same for the text of an error.
 pub(crate) fn refusal_in(text: &str) -> Option<Failure> {
     let found = |marker, causes: &'static Causes| {
-        let text = &text[text.find(marker)?..];
+        // tonic appends the `Debug` form of the error's sources.
+        let text = text[text.find(marker)?..].split("\", source: ").next()?;
         // Host names, which are quoted or follow a semicolon, could contain any word.
         let head = text.split(['"', ';']).next().unwrap_or(text);
         let has = |word| {
