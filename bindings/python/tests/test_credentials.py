@@ -7,9 +7,24 @@ from pathlib import Path
 import redis
 
 import leasehold
-from leasehold import Error, Invalid
+from leasehold import Error, Invalid, Lost
 from leasehold.redis import Lock
 from support import REDIS, TIMEOUT, Case, unix_only, until
+
+
+def renew(guard):
+    """`extend` makes one attempt, which may meet the connection that was just dropped."""
+
+    def attempt():
+        try:
+            guard.extend(60)
+        except Error as error:
+            if isinstance(error, Lost):
+                raise
+            return False
+        return True
+
+    until(attempt)
 
 
 class Passwords(Case):
@@ -44,7 +59,7 @@ class Passwords(Case):
             until(lambda: self.locks.inspect("job").waiting == 1)
             self.rotate("second")
             self.drop_connections()
-            guard.extend(60)
+            renew(guard)
             guard.release()
             waiting.result(TIMEOUT)
 
@@ -55,7 +70,7 @@ class Passwords(Case):
         with self.connect(password=lambda: next(calls)()).lock("job") as guard:
             for _ in range(2):
                 self.drop_connections()
-                guard.extend(60)
+                renew(guard)
 
     def test_a_callback_that_never_worked_is_named(self):
         for callback, expected in [
@@ -95,4 +110,4 @@ class Passwords(Case):
         with Lock(client, f"{self.id()}{os.getpid()}", timeout=60) as lock:
             self.rotate("second")
             self.drop_connections()
-            lock.extend(60)
+            renew(lock.guard)
