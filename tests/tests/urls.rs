@@ -174,6 +174,11 @@ fn a_lazy_client_checks_the_login_and_takes_the_timeout_of_its_url() {
     ] {
         assert_eq!(lazy(url).expect_err(url).kind(), ErrorKind::Invalid);
     }
+    // The password may still come from the builder, so the URL alone is accepted.
+    let error = lazy("zookeeper://hidden@a").unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Invalid);
+    let said = format!("{error} {:?}", error.hint());
+    assert!(said.contains("login") && !said.contains("hidden"), "{said}");
     let slow = lazy("redis://h?connect_timeout=8").unwrap();
     assert_eq!(slow.connect_timeout().as_secs(), 8);
 }
