@@ -210,9 +210,15 @@ fn no_output_contains_a_piece_of_any_password() {
     // The pieces look like hosts, ports and names, and are joined by any other characters.
     let passwords = "([/?#@:,&=%]|[/?@:,]|[ -/:-@\\[-`{-~é\n]|zq|4711){1,9}";
     let seeded = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
+    // A case parses some eighty URLs, and each of MySQL's reads the option files.
+    let cases = if leasehold_tests::is_deep() {
+        1000
+    } else {
+        100
+    };
     let config = ProptestConfig {
         failure_persistence: None,
-        ..ProptestConfig::with_cases(1000)
+        ..ProptestConfig::with_cases(cases)
     };
     let checked = TestRunner::new_with_rng(config, seeded).run(&passwords, |password| {
         let encoded: String = password.bytes().map(|it| format!("%{it:02X}")).collect();

@@ -202,7 +202,11 @@ impl ClientBuilder {
         self.defaults(Ttl::DEFAULT)?;
         let url = self.with_own_password(url)?;
         // The others name their file themselves, or have no place.
-        let store = url.contains("://").then(|| without_password(&url).into());
+        let store = url.contains("://").then(|| {
+            // A password from a file or a callback is shown as any other.
+            let masked = self.password.as_ref().and(with_password(&url, "***"));
+            without_password(masked.as_ref().unwrap_or(&url)).into()
+        });
         let named = |error: Error| match error.kind() {
             ErrorKind::Invalid => error,
             _ => error.with_store(store.as_ref()),

@@ -117,6 +117,15 @@ async fn the_passwords_of_a_sentinel_and_its_primary_rotate() {
 }
 
 #[tokio::test]
+async fn an_error_masks_the_password_of_a_callback() {
+    let server = RedisServer::start();
+    let builder = patient().password_callback(|| async { Ok::<_, String>("wrong".into()) });
+    let error = builder.connect(&as_user(&server.url())).await.unwrap_err();
+    let masked = format!("redis://locks:***@{}", server.address());
+    assert_eq!(error.store(), Some(&*masked));
+}
+
+#[tokio::test]
 async fn a_callback_may_rotate_fail_or_hang() {
     let server = RedisServer::start();
     for (answer, password) in [("new", "new"), ("fail", "old"), ("hang", "old")] {
