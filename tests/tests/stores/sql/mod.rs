@@ -43,6 +43,13 @@ async fn lock_and_release(client: &Client, name: &str) -> FencingToken {
     token
 }
 
+/// The statements under "Setup" on a store's page: its schema, then its permissions.
+fn documented_setup(page: &str) -> String {
+    let (setup, _) = page.split_once("\n## Example").unwrap();
+    let blocks = setup.split("```sql\n").skip(1);
+    blocks.map(|it| it.split_once("```").unwrap().0).collect()
+}
+
 /// How a client reacts to a defect of the lock table.
 #[derive(Debug, PartialEq)]
 enum Reaction {

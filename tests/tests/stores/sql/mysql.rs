@@ -96,6 +96,19 @@ async fn conflicts_are_retried_and_unknown_errors_are_transient() {
 }
 
 #[tokio::test]
+#[ignore = "deep: a server with accounts"]
+async fn the_documented_mysql_migration_is_enough() {
+    let page = include_str!("../../../../crates/leasehold/src/backend/mysql/README.md");
+    let server = MariadbServer::start_with(&[]);
+    let mut db = Database::on(&server, "migrated").await;
+    db.run("CREATE USER app IDENTIFIED BY 'secret'").await;
+    db.run(&documented_setup(page)).await;
+    let url = db.url.replace("root@", "app:secret@");
+    lock_and_release(&connect(&url).await, "x").await;
+    assert_eq!(table_defect(&url).await, None);
+}
+
+#[tokio::test]
 async fn the_sweep_holds_no_lock_that_an_acquire_needs() {
     let mut db = Database::new("sweep").await;
     let (store, client) = (db.store().await, db.client().await);

@@ -183,6 +183,19 @@ async fn fencing_tokens_rise_after_lost_commits() {
 }
 
 #[tokio::test]
+async fn the_documented_migration_is_enough() {
+    let page = include_str!("../../../../../crates/leasehold/src/backend/postgres/README.md");
+    let mut db = Database::new("migrated").await;
+    // All databases of the server share their roles, and another test has `app`.
+    db.run("CREATE ROLE migrated LOGIN").await;
+    let setup = documented_setup(page).replace("TO app;", "TO migrated;");
+    db.run(&setup).await;
+    let url = db.url.replace("postgres@", "migrated@");
+    lock_and_release(&connect(&url).await, "x").await;
+    assert_eq!(table_defect(&url).await, None);
+}
+
+#[tokio::test]
 async fn the_table_is_created_in_an_existing_schema() {
     let mut db = Database::new("schemas").await;
     db.run("CREATE ROLE app LOGIN; CREATE SCHEMA own AUTHORIZATION app")

@@ -49,7 +49,7 @@ async fn the_documented_statement_raises_tokens_after_any_restore() {
     const PAGE: &str =
         include_str!("../../../../../crates/leasehold/src/backend/postgres/README.md");
     let statement = PAGE.split("```").find(|it| it.contains("INSERT INTO"));
-    let statement = statement.unwrap().trim_start_matches("text");
+    let statement = statement.unwrap().trim_start_matches("sql");
     let mut db = Database::new("announced").await;
     db.store().await;
     db.run("DELETE FROM leasehold.locks").await;
