@@ -157,7 +157,7 @@ pub(crate) enum Command {
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct Waiting {
     /// Timeout for connecting and acquiring; a plain number means seconds [default: 10 minutes for
-    /// an unavailable store, unlimited for the lock]
+    /// the first connection, a year for the lock]
     #[arg(short, long, value_name = "DUR", value_parser = check::wait)]
     pub(crate) wait: Option<Duration>,
     /// Fail at once if the lock has a holder or waiters

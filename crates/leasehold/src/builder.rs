@@ -19,7 +19,7 @@ use crate::{
     runtime::{self, Entered, OwnThread},
 };
 
-/// How a [`Client`] is set up. Ends with [`connect`](Self::connect) or [`build`](Self::build).
+/// Configures a [`Client`]. Finish with [`connect`](Self::connect) or [`build`](Self::build).
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until `connect` or `build` is called"]
 pub struct ClientBuilder {
@@ -61,8 +61,9 @@ impl Default for ClientBuilder {
 }
 
 impl ClientBuilder {
-    /// What is put before every name in the store. Default: what the store has (`lock:` on Redis,
-    /// nothing elsewhere). All clients of a name must use the same.
+    /// The prefix of every lock name in the store, in place of one in the URL. All clients of a
+    /// lock must use the same prefix. Default: `lock:` on Redis and Redlock, `lock/` on etcd,
+    /// `/locks` on ZooKeeper, and none on other stores. `memory:` ignores it.
     pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
         self.prefix = Some(prefix.into());
         self
@@ -104,40 +105,42 @@ impl ClientBuilder {
         self
     }
 
-    /// How long to wait for locks that say nothing of their own. Default: a year. A service that
-    /// answers requests sets it to less than its callers wait.
+    /// The acquire timeout of locks that set none with [`with_wait`](crate::Lock::with_wait).
+    /// Default: a year. In a server, keep it shorter than the timeout of its callers.
     pub const fn wait(mut self, limit: Duration) -> Self {
         self.wait = limit;
         self
     }
 
-    /// The TTL of locks that ask for none of their own: 100 ms to 24 h. Default: 30 s, or 60 s in a
-    /// bucket, where each renewal has its price.
+    /// The TTL of locks that set none with [`with_ttl`](crate::Lock::with_ttl): 100 ms to 24 h.
+    /// Default: 30 s, or 60 s in a bucket, where each renewal is a billed request.
     pub const fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
         self
     }
 
-    /// How locks are renewed that say nothing of their own. Default: until released.
+    /// The renewal policy of locks that set none with [`with_renew`](crate::Lock::with_renew).
+    /// Default: renew until released.
     pub const fn renew(mut self, renew: Renew) -> Self {
         self.renew = renew;
         self
     }
 
-    /// Words about this client for people who look at who holds what; at most 200 bytes.
+    /// The label that [`Client::inspect`] and `leasehold status` show for this client's locks; at
+    /// most 200 bytes.
     pub fn label(mut self, label: impl Into<String>) -> Self {
         self.label = label.into();
         self
     }
 
-    /// The process that people who look are told holds the locks. Default: this one. For a program
-    /// that acquires a lock for the one that called it, and ends.
+    /// The process id that inspection shows as the holder. Default: this process. Set it in a
+    /// program that acquires a lock for its caller and then exits.
     pub const fn process(mut self, id: u32) -> Self {
         self.process = Some(id);
         self
     }
 
-    /// What the clocks of this host and the store may differ by over one TTL. Default: 1 %.
+    /// How much the clock rates of this host and the store may differ. Default: 1 %.
     /// [`Drift::SLEWING`] suits hosts whose clocks chrony may slew at its default limit.
     pub const fn drift(mut self, drift: Drift) -> Self {
         self.drift = drift;
@@ -164,24 +167,24 @@ impl ClientBuilder {
         self
     }
 
-    /// What is added to the store's fencing tokens: at most 2^52. Default: nothing.
+    /// An offset that is added to the store's fencing tokens: at most 2^52. Default: 0.
     ///
-    /// For moving locks to another store, so that what is fenced goes on: pass at least the last
-    /// fencing token of the old store. All clients of a name must use the same.
+    /// After moving locks to another store, pass at least the last fencing token of the old one, so
+    /// that resources accept the new tokens. All clients of a lock must use the same base.
     pub const fn token_base(mut self, base: u64) -> Self {
         self.token_base = base;
         self
     }
 
-    /// Which series of the metrics a lock belongs to, by its name: `invoices` for `invoices/42`,
-    /// say. Default: all locks share one, for a million invoices are not to be a million series.
+    /// Maps a lock's name to the `group` label of its metrics, such as `invoices/42` to `invoices`.
+    /// Default: all locks share one group, which keeps the cardinality low.
     #[cfg(feature = "metrics")]
     pub fn metrics_group(mut self, group: impl Fn(&str) -> String + Send + Sync + 'static) -> Self {
         self.meter = Meter::new(Some(Grouping(Arc::new(group))));
         self
     }
 
-    /// Where random bits come from: for tests that replay.
+    /// The source of randomness, which deterministic tests can seed.
     pub fn random(mut self, random: Random) -> Self {
         self.random = random;
         self
@@ -197,7 +200,7 @@ impl ClientBuilder {
     ///
     /// # Cancel safety
     ///
-    /// Safe: a connection half made is dropped.
+    /// Safe: an unfinished connection is dropped.
     pub async fn connect(self, url: &str) -> Result<Client> {
         self.defaults(Ttl::DEFAULT)?;
         let url = self.with_own_password(url)?;
@@ -217,12 +220,12 @@ impl ClientBuilder {
     }
 
     /// Declares that all nodes that a `redlock://` URL names have just been started for the first
-    /// time. Without that they have no vote for `max_ttl`: a node that is empty may have forgotten
-    /// locks that are still held. To be called once, not by every program that starts.
+    /// time. Otherwise they are excluded from the quorum for `max_ttl`, because an empty node may
+    /// have forgotten locks that are still held. Call it once, not at every start of a program.
     ///
     /// # Errors
     ///
-    /// `Invalid` when one of them has given locks before, or for another URL; `Unavailable` when
+    /// `Invalid` when one of them has granted locks before, or for another URL; `Unavailable` when
     /// one does not answer. Nothing was declared.
     ///
     /// # Cancel safety
@@ -340,8 +343,8 @@ impl ClientBuilder {
 }
 
 impl AnyBackend {
-    /// Opens the store that `url` names, to be wrapped in a backend that counts, delays or writes
-    /// down what it is asked, and then passed to [`Client::new`].
+    /// Opens the store that `url` names, so that you can wrap it in a backend that counts, delays
+    /// or records calls, and pass that to [`Client::new`].
     ///
     /// # Errors
     ///
@@ -349,7 +352,7 @@ impl AnyBackend {
     ///
     /// # Cancel safety
     ///
-    /// Safe: a connection half made is dropped.
+    /// Safe: an unfinished connection is dropped.
     pub async fn connect(url: &str) -> Result<Self> {
         let options = Client::builder().options();
         runtime::boxed(|| connect::open(url, options))

@@ -50,7 +50,7 @@ impl Client {
     ///
     /// # Cancel safety
     ///
-    /// Safe: a connection half made is dropped.
+    /// Safe: an unfinished connection is dropped.
     pub async fn connect(url: &str) -> Result<Self> {
         Self::builder().connect(url).await
     }
@@ -61,12 +61,12 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// `Invalid` when the first is not set or empty, or the last is no number; else as
-    /// [`ClientBuilder::connect`].
+    /// `Invalid` when `LEASEHOLD_URL` is unset or empty, or `LEASEHOLD_TOKEN_BASE` is not a number;
+    /// otherwise as [`ClientBuilder::connect`].
     ///
     /// # Cancel safety
     ///
-    /// Safe: a connection half made is dropped.
+    /// Safe: an unfinished connection is dropped.
     pub async fn from_env() -> Result<Self> {
         let url = std::env::var("LEASEHOLD_URL").unwrap_or_default();
         if url.is_empty() {
@@ -215,8 +215,8 @@ impl Client {
     }
 
     /// Takes over a lease that another process gave out with [`Guard::into_lease`]: it is set to
-    /// its full TTL and renewed from here on. A lease is adopted once: its guard releases it at
-    /// its end, also if another has adopted it too, who then learns of it late.
+    /// its full TTL and renewed from here on. Only one process may adopt a lease. If two do, either
+    /// guard releases it, and the other notices the loss late.
     ///
     /// # Errors
     ///
@@ -249,13 +249,14 @@ impl Client {
         Ok(Guard::new(Arc::clone(&self.driver), held.map_err(named)?))
     }
 
-    /// Asks a holder to let go: from now on its guard counts as lost, and the lock stays taken
-    /// until the holder has released it or its lease is over. So nobody else holds while it stops
-    /// its work. `owner` is the [`Holder::value`](crate::Holder::value) that inspection showed.
+    /// Asks a holder to release its lock: from now on its guard counts as lost, and the lock stays
+    /// taken until the holder has released it or its lease is over. So nobody else holds while it
+    /// stops its work. `owner` is the [`Holder::value`](crate::Holder::value) that inspection
+    /// showed.
     ///
-    /// The answer is `false` if nobody was told: another holds by now, the holder does not listen,
-    /// or the store cannot tell it. A client that adopted the lease this very moment may miss the
-    /// message, so ask again while the lock stays held.
+    /// Returns `false` if nobody was notified: the lock has another owner by now, the holder is not
+    /// listening, or the store cannot notify holders. A client that adopted the lease this very
+    /// moment may miss the message, so ask again while the lock stays held.
     ///
     /// # Errors
     ///
@@ -291,9 +292,9 @@ impl Client {
         renewed.map_err(|error| error.with_lock_name(lease.name().as_str()))
     }
 
-    /// Releases a lease that another process gave out with [`Guard::into_lease`], without taking
-    /// it over: whatever comes of it, the lease is not lengthened. Tried again while the store is
-    /// away, for the client's call timeout at most.
+    /// Releases a lease that another process gave out with [`Guard::into_lease`], without adopting
+    /// it, so the lease is never extended. While the store is unavailable, it retries for at most
+    /// the client's call timeout.
     ///
     /// # Errors
     ///
@@ -309,11 +310,11 @@ impl Client {
         released.map_err(|error| error.with_lock_name(lease.name().as_str()))
     }
 
-    /// Ends a lease that is not this client's: an operator's last resort, for a holder that hangs.
-    /// `owner` is the [`Holder::value`](crate::Holder::value) that inspection showed; if another
-    /// holds by now, nothing happens and the answer is `false`.
+    /// Force-releases a lock: an operator's last resort, for a holder that hangs. `owner` is the
+    /// [`Holder::value`](crate::Holder::value) that inspection showed; if another holds by now,
+    /// nothing happens and the answer is `false`.
     ///
-    /// The victim may still be at work: only a fencing token keeps it from doing harm.
+    /// The former holder may still be running: only fencing stops its writes.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -348,7 +349,7 @@ impl Client {
         self.driver.shared.backend.capabilities()
     }
 
-    /// Asks the store for a sign of life.
+    /// Checks that the store responds.
     ///
     /// # Errors
     ///

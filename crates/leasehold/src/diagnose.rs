@@ -70,10 +70,10 @@ const SPEED: Check = Check::new(
 );
 
 impl Client {
-    /// Looks the store over for what could cost a lock, and tries one out: a lock is acquired,
-    /// renewed, defended against a wrong owner, handed over and released. Nothing else is changed.
+    /// Checks the store for unsafe settings, and exercises a test lock: it is acquired, renewed,
+    /// defended against a wrong owner, handed over and released. Nothing else is changed.
     ///
-    /// What is found is never an error: also that the store does not answer.
+    /// It never fails: even an unavailable store is reported as a finding.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

@@ -20,8 +20,8 @@ use crate::{
 /// An election by name: of all who campaign, one leads until it resigns, dies or is cut off.
 ///
 /// It is the exclusive lock of that name, with what the leader publishes about itself. The term is
-/// the lock's fencing token: strictly greater for every leader, so that whatever is led can refuse
-/// one that comes too late.
+/// the lock's fencing token: strictly greater for every leader, so that a resource can reject a
+/// former leader's writes.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -46,7 +46,7 @@ pub struct Election {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Leader {
-    /// The unique id of this leadership; none of a candidate of another program.
+    /// The unique id of this leadership; `None` if the leader is another program.
     pub owner: Option<Owner>,
     /// The term: greater than that of every leader before.
     pub term: FencingToken,
@@ -101,7 +101,7 @@ impl Election {
         Ok(Leadership { guard })
     }
 
-    /// Becomes leader if nobody leads and nobody stands; `None` if not.
+    /// Becomes leader if there is no leader and no other candidate; `None` if not.
     ///
     /// # Errors
     ///
@@ -128,8 +128,8 @@ impl Election {
         Ok(status.holders.iter().find_map(Leader::read))
     }
 
-    /// Who leads, now and whenever that changes, or what the leader publishes does. Looks twice a
-    /// second; while the store is away it keeps trying and says nothing new.
+    /// A stream of the current leader, and then of each change of the leader or its value. It polls
+    /// twice a second, and yields nothing while the store is unavailable.
     pub fn observe(&self) -> Observe {
         Observe(Box::pin(next_change(self.clone(), None)))
     }
@@ -189,7 +189,8 @@ pub struct Leadership {
 }
 
 impl Leadership {
-    /// The term: greater than that of every leader before. Pass it to what is led.
+    /// The term: greater than that of every leader before. Pass it to resources as the fencing
+    /// token.
     #[must_use]
     pub fn term(&self) -> FencingToken {
         self.guard.fencing_token()

@@ -16,9 +16,9 @@ pub enum ErrorKind {
     /// The request was sent and no answer came: the lock may or may not be taken. It is being
     /// undone in the background; at worst the name stays taken for one TTL.
     Ambiguous,
-    /// Another holds the lock, and did for all the time that was to be waited.
+    /// Another owner held the lock for the whole wait.
     Busy,
-    /// The name is held in a way that this request can never join: permits of another limit.
+    /// The name is held by a semaphore with a different limit.
     Conflict,
     /// The store refuses this user: password, permission.
     Denied,
@@ -26,7 +26,7 @@ pub enum ErrorKind {
     Invalid,
     /// The lease is over: it ran out, was taken, or was revoked.
     Lost,
-    /// The store answered something that makes no sense here.
+    /// The store sent a response that the client cannot interpret.
     Protocol,
     /// The store cannot be reached, or cannot serve at the moment.
     Unavailable,
@@ -128,7 +128,7 @@ impl Error {
         )
     }
 
-    /// What to do about it, for people.
+    /// The next step for the user, as a message.
     #[must_use]
     pub fn hint(&self) -> Option<&str> {
         self.0.hint.as_deref()
@@ -140,8 +140,8 @@ impl Error {
         self.0.lock_name.as_deref()
     }
 
-    /// Where the store is that answered, or did not: its URL without passwords. A store in a file
-    /// or in memory has none.
+    /// The URL of the store that the call went to, without passwords. A store in a file or in
+    /// memory has none.
     #[must_use]
     pub fn store(&self) -> Option<&str> {
         self.0.store.as_deref()

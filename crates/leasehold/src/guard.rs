@@ -22,8 +22,8 @@ use crate::{
 ///
 /// Dropping it releases the lock in the background, which cannot report anything; on the file and
 /// Redis stores that takes effect within milliseconds while the client's runtime lives, and after
-/// one TTL when it does not. It never panics and never blocks. [`release`](Self::release) is the
-/// documented way.
+/// one TTL when it does not. It never panics and never blocks. Call [`release`](Self::release) to
+/// learn the result.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -32,7 +32,7 @@ use crate::{
 /// # async fn step(_: u32) {}
 /// let guard = client.lock("invoices/42").acquire().await?;
 /// for part in 0..3 {
-///     guard.check()?; // by its own clock: asks nobody
+///     guard.check()?; // reads the local clock, and sends no request
 ///     step(part).await;
 /// }
 /// guard.release().await?;
@@ -119,13 +119,15 @@ impl Guard {
         run::run(self, work).await
     }
 
-    /// Whether the lock is held, by the holder's own clock. Asks no one and takes no time.
+    /// Whether the lock is held. It compares the deadline with the local clock, and sends no
+    /// request.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.check().is_ok()
     }
 
-    /// Makes sure the lock is held, by the holder's own clock. Asks no one and takes no time.
+    /// Fails if the lock is no longer held. It compares the deadline with the local clock, and
+    /// sends no request.
     ///
     /// # Errors
     ///
@@ -165,9 +167,9 @@ impl Guard {
         self.held.over(&shared.clock).await.unwrap_or(Loss::Expired)
     }
 
-    /// A signal that is given when the lock is lost, for code that takes one. Also given when the
-    /// client is shut down or its runtime ends. It is the client's runtime that gives it: while
-    /// that is blocked, only [`lost`](Self::lost) and [`check`](Self::check) notice the deadline.
+    /// A token that is cancelled when the lock is lost, the client is shut down, or its runtime
+    /// ends. The client's runtime cancels it, so while that runtime is blocked, only
+    /// [`lost`](Self::lost) and [`check`](Self::check) notice the deadline.
     #[must_use]
     pub fn lost_signal(&self) -> CancellationToken {
         let shared = &self.driver.shared;
@@ -264,8 +266,8 @@ impl Guard {
         SharedGuard::new(self)
     }
 
-    /// Lengthens the lease to `ttl` from now, once; a longer one is left as it is. Answers the new
-    /// deadline.
+    /// Extends the lease once, to `ttl` from now, and returns the new deadline. It never shortens
+    /// the lease.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -303,14 +305,14 @@ impl Guard {
         extend::publish(&self.driver, &self.held, note).await
     }
 
-    /// Releases the lock: renewal stops, then the store is told, again and again while it is away.
-    /// Waits for its answer for the client's call timeout at most.
+    /// Stops renewal and releases the lock, with retries while the store is unavailable. It waits
+    /// for the store's response for at most the client's call timeout.
     ///
     /// # Errors
     ///
-    /// `Lost` when the lock was lost before, whoever noticed first: the work may have run together
-    /// with another's. `Ambiguous` or `Unavailable` when the store did not answer: the release is
-    /// tried again in the background until the TTL has passed.
+    /// `Lost` when the lock was lost before, so the work may have overlapped with another holder's.
+    /// `Ambiguous` or `Unavailable` when the store did not answer: the release is tried again in
+    /// the background until the TTL has passed.
     ///
     /// # Cancel safety
     ///
@@ -319,8 +321,8 @@ impl Guard {
         release::release(&self.driver, &self.held).await
     }
 
-    /// Turns a writer into a reader without letting go: others may read from here on, under the
-    /// same fencing token, and no writer came in between.
+    /// Turns a write lock into a read lock atomically, so that no other writer comes in between.
+    /// Other readers can then join, with the same fencing token.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -352,8 +354,9 @@ impl Guard {
         Ok(Self::new(Arc::clone(&self.driver), reader))
     }
 
-    /// Hands the lock over to another process: the entry in the store lives by its TTL alone from
-    /// here on, and whoever [adopts](crate::Client::adopt) the lease goes on with it.
+    /// Stops renewal without releasing the lock, so that another process can
+    /// [adopt](crate::Client::adopt) it. The lease expires after its TTL unless it is adopted or
+    /// renewed.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

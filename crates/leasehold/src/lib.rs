@@ -42,6 +42,34 @@
 //! `memory:`, which is for tests. [`backend`] documents their guarantees and has the trait for a
 //! custom store.
 //!
+//! # Cargo features
+//!
+//! No feature is on by default. TLS uses rustls, and needs no OpenSSL.
+//!
+//! | Store | Feature | With TLS |
+//! |---|---|---|
+//! | `file:` | `file` | |
+//! | Redis, Valkey, Sentinel and Cluster | `redis` | `redis-tls` |
+//! | Redlock | `redlock` | also `redis-tls` |
+//! | PostgreSQL | `postgres` | included; `postgres-tls` also enables it for your own `sqlx` pools |
+//! | MySQL and MariaDB | `mysql` | `mysql-tls` |
+//! | etcd | `etcd` | `etcd-tls` |
+//! | ZooKeeper | `zookeeper` | `zookeeper-tls` |
+//! | Kubernetes | `kubernetes` | included |
+//! | S3, Google Cloud Storage and Azure | `bucket` | included |
+//!
+//! | Feature | Adds |
+//! |---|---|
+//! | `blocking` | the same API without `.await` |
+//! | `metrics` | counters and histograms through the `metrics` facade |
+//! | `serde` | serialization of `Lease` and `FencingToken` |
+//! | `fence-postgres` | fencing checks in PostgreSQL, with `tokio-postgres` |
+//! | `fence-sqlx` | fencing checks in PostgreSQL, MySQL, MariaDB and SQLite, with `sqlx` |
+//! | `fence-sqlite` | fencing checks in SQLite, with `rusqlite` |
+//! | `fence-redis` | fencing checks in Redis and Valkey |
+//! | `fence-object-store` | fencing checks in object stores, with `object_store` |
+//! | `fence-http` | a tower layer that checks the fencing token of a request |
+//!
 //! # Guarantees
 //!
 //! Until a guard's deadline, the store grants no conflicting lock. [`Guard::check`] compares the

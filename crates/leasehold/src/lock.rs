@@ -11,7 +11,7 @@ use crate::{
     terms::{Terms, terms},
 };
 
-/// A lock by name: who asks for it and how. Holding it is a [`Guard`].
+/// A named mutex and its settings. Acquiring it returns a [`Guard`].
 ///
 /// Cheap to clone and to keep. Every acquisition has an owner of its own, so one `Lock` may be used
 /// by any number of tasks at once; it is not re-entrant: a task that acquires twice waits for
@@ -70,9 +70,9 @@ impl Lock {
         self
     }
 
-    /// Acquires the lock, runs `work` under it, and releases it. This is the pattern for most work:
-    /// it is dropped when the lock is lost, and what it finished is never reported as failed
-    /// because the store did not confirm the release.
+    /// Acquires the lock, runs `work` under it, and releases it. If the lock is lost, the work is
+    /// cancelled. If the work finishes, its result is returned even when the store does not confirm
+    /// the release.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -108,7 +108,7 @@ impl Lock {
     /// Runs `work` on one host per `period`; `None` on the others.
     ///
     /// A run that fails or crashes is not repeated in its period. [`OncePer`] can retry it, and
-    /// states how much clock skew is tolerated.
+    /// explains how the hosts' calls must be timed.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -127,8 +127,8 @@ impl Lock {
     ///
     /// # Errors
     ///
-    /// As [`run`](Self::run). [`RunError::NotAcquired`] with `Busy` when the work of an earlier
-    /// period still goes on: then it is left out in this one.
+    /// As [`run`](Self::run). [`RunError::NotAcquired`] with `Busy` when the run of an earlier
+    /// period still holds the lock; this period is then skipped.
     ///
     /// # Cancel safety
     ///
@@ -153,8 +153,8 @@ impl Lock {
         OncePer::new(self.terms.clone(), period)
     }
 
-    /// Acquires the lock, waiting its turn: first come, first served where the store can. It waits
-    /// as long as [`with_wait`](Self::with_wait) says, also through outages of the store.
+    /// Acquires the lock, in FIFO order on stores that have a queue. It waits as long as
+    /// [`with_wait`](Self::with_wait) says, also through outages of the store.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -169,11 +169,12 @@ impl Lock {
     ///
     /// # Errors
     ///
-    /// `Busy`, with the [holder](crate::Error::holder), when another held the lock to the end;
-    /// `Unavailable` or `Ambiguous`, with the cause, when the store was away at the end, the client
-    /// was shut down, its runtime has ended, or this is a forked child. `Invalid` for a name or
-    /// setting that is not allowed, before anything is sent; `Denied`, `Conflict`, `Unsupported`,
-    /// `Protocol`, which waiting would not mend.
+    /// `Busy`, with the [holder](crate::Error::holder), when another owner held the lock for the
+    /// whole wait; `Unavailable` or `Ambiguous`, with the cause, when the store was unavailable
+    /// when the wait ended, the client was shut down, its runtime has ended, or this is a forked
+    /// child. `Invalid` for a name or setting that is not allowed, before anything is sent;
+    /// `Denied`, `Conflict`, `Unsupported` and `Protocol` are permanent errors, and are not
+    /// retried.
     ///
     /// # Cancel safety
     ///
@@ -183,8 +184,8 @@ impl Lock {
         self.terms.take(Mode::Exclusive).await
     }
 
-    /// Acquires the lock if it is free and nobody waits for it; `None` if not. That it is held is
-    /// no error.
+    /// Acquires the lock if it is free and nobody waits for it; `None` if not. A busy lock is not
+    /// an error.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -200,8 +201,8 @@ impl Lock {
     ///
     /// # Errors
     ///
-    /// As [`acquire`](Self::acquire); `Unavailable` or `Ambiguous` when the store is away: it is
-    /// asked once.
+    /// As [`acquire`](Self::acquire); `Unavailable` or `Ambiguous` when the store is unavailable,
+    /// without a retry.
     ///
     /// # Cancel safety
     ///

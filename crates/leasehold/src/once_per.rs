@@ -15,9 +15,10 @@ use crate::{
 /// A job that runs on one host per period. Made by [`Lock::once_per`](crate::Lock::once_per).
 ///
 /// Every host calls on the same schedule, by its own clock. The first gets the lock, and the name
-/// stays taken for half a period (at most a year), however short the job is. The manual's
-/// `docs/lock-types.md` states how much clock skew that tolerates; a TTL that leaves none is logged
-/// as a warning. For interval timers, which share no schedule, use [`unaligned`](Self::unaligned).
+/// stays taken for half a period (at most a year), however short the job is. All calls for one
+/// period must arrive within half a period, less one TTL; `docs/lock-types.md` has the details for
+/// each store. A TTL that leaves no tolerance is logged as a warning. For interval timers, which
+/// share no schedule, use [`unaligned`](Self::unaligned).
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]

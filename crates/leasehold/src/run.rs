@@ -59,7 +59,7 @@ pub(crate) async fn finish<H: Hold>(held: &H) -> Result<()> {
 
 /// Why [`Lock::run`](crate::Lock::run) did not end well.
 ///
-/// `?` makes an [`Error`] of it where that is what the caller returns.
+/// It converts into an [`Error`], so `?` works in a function that returns one.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum RunError<T> {

@@ -12,9 +12,9 @@ use crate::{
 /// A writer holds the same lock as [`Client::lock`] of that name, so readers keep plain lockers out
 /// and the other way round.
 ///
-/// First come, first served on stores that are fair: readers that stand together are let in
-/// together, a waiting writer stops readers that come after it, and neither side starves. A waiter
-/// that died in front holds up those behind it for three heartbeats, at most 9 s.
+/// Readers and writers share one FIFO queue. Adjacent readers are granted together, and a waiting
+/// writer blocks later readers, so neither side starves. A crashed waiter blocks those behind it
+/// for three heartbeats, at most 9 s.
 ///
 /// A reader that asks for the write lock waits for itself: release the read guard first. Readers of
 /// one phase share a fencing token; every new phase and every writer has a greater one.

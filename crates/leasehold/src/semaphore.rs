@@ -9,13 +9,13 @@ use crate::{
 
 /// A semaphore by name: at most so many permits are out at once.
 ///
-/// Every permit has an owner and a lease, so one that died gives its permits back after one TTL,
-/// and a late or repeated release never makes them more.
+/// Every permit has an owner and a lease, so a crashed holder's permits return after one TTL. A
+/// late or repeated release adds no permits.
 ///
-/// All who use a name must give the same number of permits: with another one a try is a
-/// `Conflict`, and a waiter waits until those that hold now are gone. Holders that overlap share a
-/// fencing token, so it does not tell a late holder from its successor: a semaphore bounds load, it
-/// does not guard data.
+/// All users of a name must give the same limit. With a different one, a non-blocking attempt fails
+/// with `Conflict`, and a waiter waits until the current holders have released. Holders that
+/// overlap share a fencing token, so it does not tell a late holder from its successor: a semaphore
+/// bounds load, it does not guard data.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -97,7 +97,7 @@ impl Semaphore {
     ///
     /// # Errors
     ///
-    /// As [`acquire`](Self::acquire); `Invalid` for none or more than there are.
+    /// As [`acquire`](Self::acquire); `Invalid` if `count` is zero or exceeds the limit.
     ///
     /// # Cancel safety
     ///

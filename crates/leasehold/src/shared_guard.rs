@@ -5,8 +5,8 @@ use crate::{error::Result, guard::Guard};
 /// A lock that several tasks of one process hold together: a [`Guard`] that can be cloned.
 ///
 /// It stands in for re-entrancy. Code that needs the lock takes a `&Guard` or a clone of this, and
-/// the types show that it is held; who the holder is does not hang on a thread, which in an async
-/// program is nobody in particular. The lock is released when the last clone is gone.
+/// the types show that it is held; ownership is not tied to a thread, because async tasks move
+/// between threads. The lock is released when the last clone is gone.
 #[derive(Clone, Debug)]
 #[must_use = "if unused, the lock is released at once"]
 pub struct SharedGuard(Arc<Guard>);

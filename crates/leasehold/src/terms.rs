@@ -90,18 +90,19 @@ macro_rules! terms {
     };
     (settings $kind:ty) => {
         impl $kind {
-            /// How long to wait for what another holds, and for a store that is away. Default: the
-            /// client's, which is a year.
+            /// How long to wait for a busy lock or an unavailable store. Default: the client's
+            /// setting, which defaults to a year.
             ///
-            /// The store is asked at least once and then has a second to answer, so with no time at
-            /// all this is a try whose error names the holder.
+            /// The client makes at least one attempt, and gives the store a second to respond. A
+            /// limit of zero is therefore a non-blocking attempt whose error names the holder.
             pub const fn with_wait(mut self, limit: std::time::Duration) -> Self {
                 self.terms.request.wait = Some(limit);
                 self
             }
 
             /// How long the lease lives in the store when nobody renews it: 100 ms to 24 h, a
-            /// fraction of a millisecond rounded up. Default: the client's, 30 s.
+            /// fraction of a millisecond rounded up. Default: the client's setting, which defaults
+            /// to 30 s, or 60 s in a bucket.
             ///
             /// It bounds how long others wait for a holder that died, and how long an outage of the
             /// store may last before the lock is lost.
@@ -116,7 +117,8 @@ macro_rules! terms {
                 self
             }
 
-            /// Words about the holder for people to read; at most 200 bytes. Default: the client's.
+            /// The label that inspection shows for the holder; at most 200 bytes. Default: the
+            /// client's.
             pub fn with_label(mut self, label: impl Into<String>) -> Self {
                 self.terms.request.label = Some(label.into());
                 self

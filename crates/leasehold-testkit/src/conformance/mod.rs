@@ -4,10 +4,27 @@
 //! written there; those that begin with `client_` hold the whole library to its promises on that
 //! store. [`conformance!`](crate::conformance!) makes a test of each.
 //!
-//! ```text
+//! ```
+//! use leasehold::backend::memory::Memory; // in place of your own backend
+//!
+//! struct MyTopology(Memory);
+//!
+//! impl leasehold_testkit::conformance::Topology for MyTopology {
+//!     type Backend = Memory;
+//!
+//!     async fn start() -> Self {
+//!         Self(Memory::new())
+//!     }
+//!
+//!     async fn connect(&self) -> Memory {
+//!         self.0.clone()
+//!     }
+//! }
+//!
 //! mod my_store {
 //!     leasehold_testkit::conformance!(crate::MyTopology);
 //! }
+//! # fn main() {}
 //! ```
 //!
 //! What a store cannot do is data ([`Backend::capabilities`]); such a case then demands the answer

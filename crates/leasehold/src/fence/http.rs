@@ -1,12 +1,16 @@
 //! HTTP services: a header, and a tower layer that claims before the handler runs.
 //!
-//! ```ignore
-//! let layer = FenceLayer::new(invoices, |request: &Request| Some(request.uri().path().into()));
-//! let service = Router::new().route("/invoices/{id}", put(charge)).layer(layer);
+//! ```
+//! use http::{Request, Response};
+//! use leasehold::fence::{self, Claim, http::FenceLayer, memory::{Claimed, Memory}};
 //!
-//! async fn charge(Extension(mut claim): Extension<Claimed>, body: Bytes) -> Response {
-//!     match claim.write(&body).await { // checks again, in the step that writes
-//!         Ok(()) => StatusCode::NO_CONTENT.into_response(),
+//! let resource = |request: &Request<String>| Some(request.uri().path().to_owned());
+//! let layer = FenceLayer::new(Memory::default(), resource); // for axum's `Router::layer`
+//!
+//! async fn charge(mut request: Request<String>) -> Response<String> {
+//!     let mut claim: Claimed = request.extensions_mut().remove().expect("the layer adds it");
+//!     match claim.write(request.body().as_bytes()).await { // checks the token again
+//!         Ok(()) => Response::default(),
 //!         Err(error) => fence::http::response(&error), // 412 when stale
 //!     }
 //! }
@@ -19,7 +23,7 @@
 //! | answer | when |
 //! |---|---|
 //! | 428 | the header is missing |
-//! | 400 | it has no fencing token, or the resource is none |
+//! | 400 | the header is not a fencing token, or the resource's name is invalid |
 //! | 412 | a larger fencing token has been seen, which `Fencing-Token-Seen` tells |
 //! | 503 | the resource failed |
 

@@ -1,12 +1,12 @@
-//! The checking side: resources that refuse a holder who comes too late.
+//! Fencing checks, with which a resource rejects a stale holder's writes.
 //!
 //! A lock cannot stop a holder that was paused past its lease and goes on. The resource can: it
 //! keeps the largest [`FencingToken`](crate::FencingToken) it has seen and refuses smaller ones, in
 //! the same step as the write. Equal ones are accepted, since a holder writes many times.
 //!
-//! Here that is one call, `claim`, and what it answers is the only way to read or write. So nobody
-//! reads before having claimed, which matters as much as the check itself: a delayed write of the
-//! holder before, arriving between a read and the write that rests on it, would be lost unseen.
+//! `claim` records your token at the resource, and returns the handle for reading and writing. So
+//! you cannot read before you have claimed. That order matters: otherwise the previous holder's
+//! delayed write could arrive between your read and your write, and you would overwrite it.
 //!
 //! | resource | module | what is claimed |
 //! |---|---|---|
