@@ -93,7 +93,7 @@ test('one of three replicas runs the scheduled job', async () => {
 
 const samples = (page) =>
   readFileSync(page, 'utf8')
-    .replace(/redis:\/\/[^']*/g, 'memory:')
+    .replace(/'redis:\/\/[^']*'/g, "'memory:'")
     .match(/(?<=```js\n).*?(?=```)/gs)
 
 async function runModule(source) {
@@ -104,7 +104,9 @@ async function runModule(source) {
 test('the examples in the docs run', async () => {
   const stubs = `const charge = () => console.log('charged')
     const db = { dialect: 'postgres', query: (_, values) => [{ fence: values?.[1] }] }\n`
-  assert.equal(await runModule(stubs + samples('README.md').join('')), 'charged\n')
+  for (const page of ['README.md', '../../README.md']) {
+    assert.equal(await runModule(stubs + samples(page).join('')), 'charged\n')
+  }
   const manual = samples('../../docs/node.md').filter((it) => !it.includes('onEvent'))
   const source = `${stubs}${manual.join('')} console.log(result, await locks.list('report/'))`
   assert.equal(await runModule(source), 'charged\ncharged\nsent []\n')

@@ -1,6 +1,6 @@
-//! What docs/cli.md tells people to write does what the page says.
+//! The shell samples of the manual do what their pages say.
 
-use std::{fs, os::unix::fs::symlink, path::Path, process::Command};
+use std::{collections::BTreeSet, fs, os::unix::fs::symlink, path::Path, process::Command};
 
 use super::kit::{Running, Store, wait_until};
 
@@ -116,4 +116,35 @@ fn the_shell_examples_of_the_readme_run() {
     let jobs = between("```sh\n", "```").replace("./", "echo ");
     let said = shell(&store, &jobs.repeat(2)).end();
     assert_eq!(said.stdout, "deploy.sh\nreport.sh\ndeploy.sh\n", "{said:?}");
+}
+
+/// The name and options of a sample's `leasehold run`, in a shell, a systemd unit or a manifest.
+fn run_arguments(line: &str) -> Option<String> {
+    let line = line.trim().replace(['"', ','], "");
+    let starts = ["leasehold ", "$ leasehold ", "ExecStart=", "command: ["];
+    if !starts.iter().any(|start| line.starts_with(start)) {
+        return None;
+    }
+    let (_, rest) = line.split_once(" run ")?;
+    Some(rest.split_once(" -- ")?.0.to_owned())
+}
+
+/// On the file store and with `true` as the command, whatever the sample names.
+#[test]
+fn every_documented_run_command_is_accepted() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let entries = |folder: &str| {
+        let entries = fs::read_dir(root.join(folder)).unwrap();
+        entries.map(|entry| entry.unwrap().path())
+    };
+    let crates = entries("crates").chain(entries("crates/leasehold/src/backend"));
+    let pages = entries("docs").chain(crates.map(|it| it.join("README.md")));
+    let text: String = pages.filter_map(|it| fs::read_to_string(it).ok()).collect();
+    let commands: BTreeSet<String> = text.lines().filter_map(run_arguments).collect();
+    assert!(commands.len() >= 8, "{commands:?}");
+    for arguments in commands {
+        let store = Store::new();
+        let said = shell(&store, &format!("leasehold run {arguments} -- true")).end();
+        assert_eq!(said.code(), 0, "{arguments}: {said:?}");
+    }
 }
