@@ -9,8 +9,10 @@ use crate::tree::Tree;
 
 mod biased;
 mod claims;
+mod copies;
 mod imports;
 mod links;
+mod pages;
 mod platform;
 mod time;
 mod uses;
@@ -76,6 +78,8 @@ const RULES: &[fn(&Tree) -> Vec<Finding>] = &[
     platform::check,
     biased::check,
     links::check,
+    pages::check,
+    copies::check,
     wire::check,
     claims::check,
     words::check,
