@@ -75,6 +75,7 @@ const MEANINGS: &[(&str, &str)] = &[
     ("downgrade", "downgrade to reader"),
     ("many", "multi-lock in one step"),
     ("fresh_owners", "waiters retry without a queue"),
+    ("reuses_keys", "clients reuse their deleted keys"),
     ("notes", "leader election"),
     ("ttl", "default TTL"),
     ("watch_every_ms", "`watch` and `serve` poll every"),

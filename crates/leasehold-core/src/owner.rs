@@ -4,8 +4,9 @@ use core::fmt::{self, Write as _};
 /// The unique id of **one acquisition**: never a thread, a session or a host.
 ///
 /// 128 random bits, then who that is, for people: `<26 characters>;<client>;<host>/<pid>;<label>;`,
-/// where host and label are percent-encoded. The random part alone makes it unique; the whole text
-/// is what stores compare.
+/// where host and label are percent-encoded. The random part makes it unique; the whole text is what
+/// stores compare. On etcd the first field names the key and can repeat that of an earlier owner.
+/// The random part then follows the client.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Owner(Arc<str>);
 
@@ -31,6 +32,22 @@ impl Owner {
         encode(&mut text, label.as_str());
         text.push(';');
         Self(text.into())
+    }
+
+    /// This owner with the first field of `earlier`. Its own random part moves behind the client.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_key_of(&self, earlier: &Self) -> Self {
+        let [key, random, client] = [earlier.field(0), self.field(0), self.field(1)];
+        let rest = &self.0[random.len() + 1 + client.len()..];
+        Self([key, ";", client, random, rest].concat().into())
+    }
+
+    /// Whether a clone of this value exists.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
     }
 
     /// Reads an owner back from a store.
@@ -61,13 +78,13 @@ impl Owner {
     /// The client that asked.
     #[must_use]
     pub fn client(&self) -> ClientId {
-        ClientId(self.field(1).into())
+        ClientId(self.client_field().into())
     }
 
     /// Whether `client` asked.
     #[must_use]
     pub fn is_of(&self, client: &ClientId) -> bool {
-        self.field(1) == client.as_str()
+        self.client_field() == client.as_str()
     }
 
     /// The host that asked, as it calls itself.
@@ -89,6 +106,11 @@ impl Owner {
     #[must_use]
     pub fn label(&self) -> String {
         decode(self.field(3))
+    }
+
+    fn client_field(&self) -> &str {
+        let field = self.field(1);
+        field.get(..ClientId::LENGTH).unwrap_or(field)
     }
 
     fn field(&self, index: usize) -> &str {
@@ -132,11 +154,13 @@ impl core::error::Error for OwnerError {}
 pub struct ClientId(Arc<str>);
 
 impl ClientId {
+    const LENGTH: usize = 13;
+
     /// The id made of 64 random bits.
     #[must_use]
     pub fn new(random: u64) -> Self {
         let mut text = String::new();
-        base32(&mut text, random.into(), 13);
+        base32(&mut text, random.into(), Self::LENGTH);
         Self(text.into())
     }
 
@@ -264,6 +288,18 @@ mod tests {
             let kept: String = host.chars().take(64).collect();
             prop_assert_eq!(read.host(), kept);
             prop_assert_eq!(read.label(), label.as_str());
+        }
+
+        #[test]
+        fn an_owner_with_an_earlier_key_stays_unique_and_readable(key: u128, a: u128, b: u128) {
+            let (client, label) = (ClientId::new(7), Label::new("x;y").expect("short enough"));
+            let new = |random| Owner::new(random, &client, "host", 3, &label);
+            let first = new(a).with_key_of(&new(key));
+            let second = Owner::parse(new(b).with_key_of(&first).as_str()).expect("its own form");
+            prop_assert!(new(key).as_str().starts_with(second.field(0)));
+            prop_assert_eq!(first == second, a == b);
+            prop_assert!(second.is_of(&client) && second.client() == client);
+            prop_assert_eq!((second.host(), second.pid(), second.label()), ("host".into(), 3, "x;y".into()));
         }
 
         #[test]

@@ -225,7 +225,7 @@ async fn remaining(client: &Client, owner: &Owner) -> Result<Option<Duration>> {
 /// Acquires, renews and releases the lock of `holder` as another owner, which must change nothing.
 async fn refuses_strangers(client: &Client, holder: &Guard) -> Result<Finding> {
     let shared = &client.driver().shared;
-    let stranger = shared.new_owner(&client.defaults().label);
+    let stranger = shared.new_owner(holder.name(), &client.defaults().label);
     let (name, mode, ttl) = (holder.name(), holder.mode(), holder.ttl());
     let request = Request::new(name.clone(), stranger.clone(), mode, ttl);
     let acquired = client

@@ -54,6 +54,12 @@ impl Guard {
         &self.held
     }
 
+    /// Keeps later acquisitions from reusing this one's key.
+    #[cfg(feature = "etcd")]
+    pub(crate) fn retire_key(&self) {
+        self.driver.shared.retire_key(self.name(), self.owner());
+    }
+
     /// The lock's name.
     #[must_use]
     pub fn name(&self) -> &Name {

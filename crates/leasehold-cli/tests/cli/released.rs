@@ -85,6 +85,28 @@ fn old_and_new_versions_exclude_each_other_on_every_store() {
     }
 }
 
+#[test]
+#[ignore = "deep: needs builds of the released CLIs"]
+fn released_versions_respect_and_adopt_a_lock_on_a_reused_etcd_key() {
+    let cluster = EtcdCluster::start(1);
+    let store = Store::at(&cluster.url());
+    let client = leasehold::blocking::Client::connect(&cluster.url()).unwrap();
+    for old in RELEASES.each_ref().map(Cli::released) {
+        let mut keys = BTreeSet::new();
+        let mut guards = std::iter::repeat_with(|| client.lock("job").acquire().unwrap());
+        let reused = guards.find(|it| !keys.insert(it.owner().as_str()[..26].to_owned()));
+        let code = |arguments: &str| old.ask(&store, arguments).code();
+        assert_eq!(code("run job -n -E 7 -- true"), 7);
+        let lease = reused.unwrap().into_lease().unwrap();
+        assert_eq!(code(&format!("renew {lease}")), 0);
+        assert_eq!(code(&format!("release {lease}")), 0);
+        // Repeating the release does not touch the next holder.
+        let next = client.lock("job").try_acquire().unwrap().unwrap();
+        assert_ne!(code(&format!("release {lease}")), 0);
+        next.release().unwrap();
+    }
+}
+
 /// Hands one lock from each version to the other, then lets both race for it.
 fn contend(store: &Store, [a, b]: [&Cli; 2]) {
     let enter = "mkdir inside || exit 9; echo $LEASEHOLD_FENCING_TOKEN >> tokens";

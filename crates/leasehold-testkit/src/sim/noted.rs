@@ -74,8 +74,9 @@ fn record(history: &History, owner: &Owner, what: What) {
     history.record(process, op, what);
 }
 
+/// On etcd the first field repeats, and the random part is in the second.
 fn unique(owner: &Owner) -> String {
-    owner.as_str()[..26].to_owned()
+    owner.as_str().split(';').take(2).collect()
 }
 
 /// Passes on what comes in, and writes it down before.

@@ -38,6 +38,9 @@ pub struct Capabilities {
     /// An owner asks once: each further attempt needs a new owner, and nothing is kept of one that
     /// was not granted.
     pub fresh_owners: bool,
+    /// The first field of an owner names its key, and deleted keys slow the store down. So a
+    /// client gives a new owner the first field of one that it no longer uses.
+    pub reuses_keys: bool,
     /// Works across machines.
     pub networked: bool,
     /// The TTL of locks that ask for none of their own.
@@ -67,6 +70,7 @@ impl Capabilities {
             asks: false,
             tells: true,
             fresh_owners: false,
+            reuses_keys: false,
             networked: false,
             ttl: Ttl::DEFAULT,
             watch_every_ms: 1000,

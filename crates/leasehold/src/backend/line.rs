@@ -176,7 +176,7 @@ pub(crate) enum Entered {
     /// Nothing was created: these are the queues.
     Out(Vec<Queue>),
     /// Nothing was created: the owner has an entry on an unknown bond, as after a move whose reply
-    /// was lost. It has to be released.
+    /// was lost, or another owner has its key. It has to be released.
     #[cfg_attr(
         not(feature = "etcd"),
         allow(dead_code, reason = "only etcd moves entries")

@@ -169,7 +169,7 @@ impl<'a> Pursuit<'a> {
         } else {
             Instant::MAX
         };
-        let owner = shared.new_owner(&ask.label);
+        let owner = shared.new_owner(&ask.name, &ask.label);
         let mailbox = waits.then(|| shared.registry.wait(&owner));
         let terms = Terms {
             ttl: ask.ttl,
@@ -323,6 +323,10 @@ impl<'a> Pursuit<'a> {
             Err(failure) => failure.sent() == Sent::No,
         };
         self.left |= !nothing_left;
+        if matches!(answer, Ok(Attempt::Ended) | Err(_)) {
+            // Its key may be what is in the way.
+            shared.retire_key(&self.ask.name, &self.owner);
+        }
         if !self.left {
             self.undo.disarm();
         }
@@ -434,7 +438,7 @@ impl<'a> Pursuit<'a> {
             let _ = Box::pin(self.undo.release(WITHDRAWAL)).await;
         }
         shared.registry.remove(&self.owner);
-        self.owner = shared.new_owner(&self.ask.label);
+        self.owner = shared.new_owner(&self.ask.name, &self.ask.label);
         self.mailbox = self
             .mailbox
             .is_some()

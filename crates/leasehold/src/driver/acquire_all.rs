@@ -22,7 +22,7 @@ pub(crate) async fn try_all(driver: &Arc<Driver>, asks: &[Ask]) -> Result<Option
     driver.check_open()?;
     let owners: Vec<Owner> = asks
         .iter()
-        .map(|ask| shared.new_owner(&ask.label))
+        .map(|ask| shared.new_owner(&ask.name, &ask.label))
         .collect();
     let requests: Vec<Request> = asks
         .iter()
@@ -53,6 +53,9 @@ pub(crate) async fn try_all(driver: &Arc<Driver>, asks: &[Ask]) -> Result<Option
     };
     if nothing_left {
         undos.iter_mut().for_each(Undo::disarm);
+    }
+    for request in requests.iter().filter(|_| answer.is_err()) {
+        shared.retire_key(&request.name, &request.owner);
     }
     let Some(grants) = answer.map_err(|it| shared.error(it))? else {
         return Ok(None);

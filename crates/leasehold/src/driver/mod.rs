@@ -28,6 +28,7 @@ pub(crate) mod adopt;
 mod backlog;
 pub(crate) mod extend;
 pub(crate) mod held;
+mod keys;
 mod latency;
 pub(crate) mod meter;
 mod progress;

@@ -121,6 +121,8 @@ pub(crate) fn release_later(driver: &Arc<Driver>, held: &Held) {
 pub(crate) async fn detach(driver: &Arc<Driver>, held: &Held) -> Result<()> {
     let ttl = held.ttl();
     let shared = &driver.shared;
+    // A released version would remove the key's next owner when it releases this lease.
+    shared.retire_key(&held.name, &held.owner);
     // First: a late push that finds nobody would be answered by a release.
     shared.registry.hand_over(&held.owner);
     let mut undo = give_up(driver, held)?;

@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use super::{
     admission::Admission,
     held::{Held, Identity},
+    keys::Keys,
     latency::Latencies,
     meter::Meter,
     progress::{Job, Progress, Unfinished},
@@ -57,6 +58,8 @@ pub(crate) struct Shared {
     pub(super) reaping: Arc<Progress>,
     /// Renewals that were decided on and that the store has not been given yet.
     pub(super) renewing: Arc<Progress>,
+    /// Only where the store gains from it.
+    keys: Option<Keys>,
     host: String,
     process: u32,
     serial: AtomicU64,
@@ -72,6 +75,7 @@ impl Shared {
         let client = ClientId::new(random.bits());
         Self {
             clock: backend.clock().unwrap_or_else(Clock::system),
+            keys: backend.capabilities().reuses_keys.then(Keys::default),
             backend,
             random,
             settings,
@@ -96,15 +100,21 @@ impl Shared {
         Failure::no_answer(format!("{what} timed out"))
     }
 
-    /// A new owner for one acquisition.
-    pub(crate) fn new_owner(&self, label: &Label) -> Owner {
-        Owner::new(
-            self.random.wide(),
-            &self.client,
-            &self.host,
-            self.settings.named_process,
-            label,
-        )
+    /// A new owner for one acquisition of `name`.
+    pub(crate) fn new_owner(&self, name: &Name, label: &Label) -> Owner {
+        let pid = self.settings.named_process;
+        let fresh = Owner::new(self.random.wide(), &self.client, &self.host, pid, label);
+        match &self.keys {
+            Some(keys) => keys.assign(name, fresh),
+            None => fresh,
+        }
+    }
+
+    /// Keeps later acquisitions from reusing the key of `owner`.
+    pub(crate) fn retire_key(&self, name: &Name, owner: &Owner) {
+        if let Some(keys) = &self.keys {
+            keys.retire(name, owner);
+        }
     }
 
     /// What a caller is told of `failure`.

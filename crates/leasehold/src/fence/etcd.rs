@@ -69,8 +69,11 @@ impl Keys {
     /// The key of the entry by which `guard` holds its lock, for locks in this etcd under this
     /// prefix. It is there until nobody is kept out by it any more, so a transaction that compares
     /// its create revision to be greater than 0 takes place while no other holds, or not at all.
+    ///
+    /// No later acquisition reuses this key, so it slows its lock down until the next compaction.
     #[must_use]
     pub fn entry(&self, guard: &Guard) -> Vec<u8> {
+        guard.retire_key();
         self.0.entry(guard.name(), guard.owner())
     }
 }

@@ -24,6 +24,7 @@ mod nested;
 mod orphan;
 mod proxies;
 mod restart;
+mod reuse;
 mod serial;
 
 fn three() -> EtcdCluster {

@@ -69,7 +69,7 @@ pub(super) enum Suffix {
 }
 
 impl Prefix {
-    /// The key of `owner` in the queue of `name`; nobody else's, for an owner is one acquisition.
+    /// The key of `owner` in the queue of `name`. An earlier owner of its client may have had it.
     pub(super) fn entry(&self, name: &Name, owner: &Owner) -> Vec<u8> {
         format!("{}{name}/{}", self.0, unique(owner)).into_bytes()
     }
@@ -117,7 +117,7 @@ fn read_suffix(text: &str) -> Option<Suffix> {
     Some(Suffix::Lease(lease))
 }
 
-/// The random part of an owner, in the form of a UUID.
+/// The first field of an owner, in the form of a UUID.
 fn unique(owner: &Owner) -> String {
     const DIGITS: &[u8] = b"0123456789abcdefghjkmnpqrstvwxyz";
     let mut bits: u128 = 0;

@@ -92,6 +92,7 @@ impl Backend for Etcd {
             many: true,
             downgrade: true,
             notes: true,
+            reuses_keys: true,
             networked: true,
             ..Capabilities::new("etcd")
         }

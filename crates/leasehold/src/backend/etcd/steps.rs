@@ -95,10 +95,16 @@ impl Steps for Keys {
                 "etcd acquires at most 127 locks atomically; redis has no such limit",
             ));
         }
+        if matches!(on, On::Since(seen) if is_key_taken(seen, new)) {
+            return Ok(Entered::Orphaned);
+        }
         let answer = self.submit(new, &self.entry_into(new, on)).await?;
         let now = revision(answer.header.as_ref())?;
         let names: Vec<Name> = new.iter().map(|new| new.name.clone()).collect();
         let mut queues = self.queues_after(new, &names, on, &answer, now)?;
+        if matches!(on, On::Any) && is_key_taken(&queues, new) {
+            return Ok(Entered::Orphaned);
+        }
         // The condition also covers the names below, which may be busy for ever.
         if let On::Since(seen) = on
             && !queues.iter().zip(seen).any(has_newcomer)
@@ -268,6 +274,15 @@ impl Steps for Keys {
 
 fn has_newcomer((now, before): (&Queue, &Queue)) -> bool {
     now.entries.iter().any(|it| it.created > before.revision)
+}
+
+/// Whether another owner has one of the keys, as a clone of this process's machine would.
+fn is_key_taken(queues: &[Queue], new: &[New<Hook>]) -> bool {
+    queues.iter().zip(new).any(|(queue, new)| {
+        let owner = &new.form.owner;
+        let is_rival = |it: &Entry| it.unique.as_deref() == Some(unique(owner)) && !it.is_of(owner);
+        queue.entries.iter().any(is_rival)
+    })
 }
 
 /// All leases that something of these may hang on.

@@ -38,7 +38,7 @@ pub(crate) async fn force<S: Steps>(
     let queue = queues.into_iter().next().unwrap_or_default();
     let holders = &queue.entries[..queue.holders()];
     match holders.iter().find(|entry| entry.is_called(observed)) {
-        // Its key is never used again: what is removed is what was observed.
+        // A removal spares a later entry with the same key, so this is what was observed.
         Some(victim) => Ok(line.steps.remove(victim).await?.was_there),
         None => Ok(false),
     }

@@ -23,7 +23,7 @@ pub(crate) struct Queue {
 pub(crate) struct Entry {
     /// What the store calls it.
     pub(crate) key: String,
-    /// The random part of the owner that it is of, if it is one of this product.
+    /// The first field of its owner, if it is one of this product.
     pub(crate) unique: Option<Box<str>>,
     pub(crate) mode: Mode,
     /// When it was created, in the store's own count; 0 while it is unread.
@@ -102,8 +102,10 @@ impl Queue {
         line::turn(&self.modes(), mode) == Turn::Now
     }
 
-    pub(crate) fn place(&self, key: &str) -> Option<usize> {
-        self.entries.iter().position(|entry| entry.key == key)
+    pub(crate) fn place(&self, entry: &Entry) -> Option<usize> {
+        // etcd's keys are reused, and ZooKeeper's entries may be unread.
+        let is_it = |it: &Entry| it.key == entry.key && [0, entry.created].contains(&it.created);
+        self.entries.iter().position(is_it)
     }
 
     /// The fencing token of the phase for the entry at `me`, which holds.
@@ -238,7 +240,10 @@ impl Entry {
 
     /// Whether it is of this owner.
     pub(crate) fn is_of(&self, owner: &Owner) -> bool {
-        self.unique.as_deref() == Some(unique(owner))
+        match self.form() {
+            Some(form) => form.owner == *owner,
+            None => self.unique.as_deref() == Some(unique(owner)),
+        }
     }
 
     /// What names it when it is to be put out.
@@ -269,7 +274,7 @@ impl Entry {
     }
 }
 
-/// The random part of an owner, which makes it unique.
+/// The first field of an owner, which names its entry.
 pub(crate) fn unique(owner: &Owner) -> &str {
     owner.as_str().split(';').next().unwrap_or_default()
 }

@@ -257,7 +257,7 @@ impl<S: Steps> Change<S> {
             let found = find(&queue, renewal).filter(|_| S::MOVES || lives);
             let Some((entry, form)) = found else {
                 // The attendant reports a deleted entry: this call's caller may have timed out.
-                let is_deleted = own.entry.is_some_and(|it| queue.place(&it.key).is_none());
+                let is_deleted = own.entry.is_some_and(|it| queue.place(&it).is_none());
                 let is_held =
                     matches!(own.stage, Stage::Held { token, .. } if token == renewal.token);
                 if is_held && !is_deleted {

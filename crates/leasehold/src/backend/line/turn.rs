@@ -32,7 +32,7 @@ pub(super) async fn look<S: Steps>(
             let state = slot.state();
             (state.entry.clone(), state.bond.clone())
         };
-        let at = entry.as_ref().and_then(|entry| queue.place(&entry.key));
+        let at = entry.as_ref().and_then(|entry| queue.place(entry));
         let (Some(entry), Some(bond), Some(at)) = (entry, bond, at) else {
             return Ok(Look::Gone);
         };
