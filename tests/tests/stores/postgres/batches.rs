@@ -1,6 +1,6 @@
 //! Set-based and prepared statements.
 
-use leasehold::{Client, Guard};
+use leasehold::{Client, Guard, Result};
 use leasehold_testkit::servers::PostgresServer;
 use sqlx::PgPool;
 use tokio::task::JoinSet;
@@ -95,4 +95,58 @@ async fn a_single_row_takes_the_same_names_as_a_batch() {
             guard.release().await.unwrap();
         }
     }
+}
+
+/// Starts to release `guard` and to acquire `name` at the same moment.
+async fn swap(client: &Client, guard: Guard, name: &str) -> (Result<()>, Result<Option<Guard>>) {
+    let lock = client.lock(name);
+    tokio::join!(guard.release(), lock.try_acquire())
+}
+
+#[tokio::test]
+async fn concurrent_acquires_and_releases_share_a_commit() {
+    const TRANSACTIONS: &str = "
+        CREATE TABLE transactions (id bigint);
+        CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            INSERT INTO transactions VALUES (txid_current());
+            RETURN NULL;
+        END $$;
+        CREATE TRIGGER note AFTER INSERT OR DELETE ON leasehold.locks
+            FOR EACH ROW EXECUTE FUNCTION note()";
+    let server = PostgresServer::start();
+    let client = on(&server, "a", LONG).await;
+    let guard = client.lock("old").acquire().await.unwrap();
+    server.sql(TRANSACTIONS);
+    let (released, acquired) = swap(&client, guard, "new").await;
+    released.unwrap();
+    assert!(acquired.as_ref().unwrap().is_some());
+    let counts = server.sql("SELECT count(*) || ' in ' || count(DISTINCT id) FROM transactions");
+    assert_eq!(counts.trim(), "2 in 1");
+}
+
+#[tokio::test]
+async fn an_acquire_that_a_row_lock_blocks_does_not_fail_a_release() {
+    let server = PostgresServer::start();
+    let (client, pool) = (on(&server, "a", LONG).await, pool(&server, 1).await);
+    let guard = client.lock("old").acquire().await.unwrap();
+    let mut blocker = pool.begin().await.unwrap();
+    let insert = sqlx::raw_sql("INSERT INTO leasehold.locks VALUES ('new', 1, now(), '')");
+    insert.execute(&mut *blocker).await.unwrap();
+    let (released, acquired) = swap(&client, guard, "new").await;
+    released.unwrap();
+    acquired.unwrap_err();
+    let left = server.sql("SELECT count(*) FROM leasehold.locks WHERE name = 'old'");
+    assert_eq!(left.trim(), "0");
+}
+
+#[tokio::test]
+async fn a_held_name_whose_row_is_being_written_is_busy() {
+    let server = PostgresServer::start();
+    let (holder, pool) = (on(&server, "a", LONG).await, pool(&server, 1).await);
+    let _guard = holder.lock("held").acquire().await.unwrap();
+    let client = on(&server, "b", LONG).await;
+    let mut blocker = pool.begin().await.unwrap();
+    let update = sqlx::raw_sql("UPDATE leasehold.locks SET entry = entry WHERE name = 'held'");
+    update.execute(&mut *blocker).await.unwrap();
+    assert!(client.lock("held").try_acquire().await.unwrap().is_none());
 }

@@ -4,6 +4,7 @@
 
 use std::{
     collections::BTreeMap,
+    fmt::Write,
     hash::{DefaultHasher, Hash, Hasher},
 };
 
@@ -106,7 +107,7 @@ impl Kind {
              AND it.name IS NOT DISTINCT FROM asked.name"
         );
         match self {
-            // Polling draws no number.
+            // Looking first, it draws no number for a row that exists, nor waits for its lock.
             Self::Insert => format!(
                 "INSERT INTO {schema}.locks (name, version, written, entry) \
                  SELECT name, {number}, now(), '' FROM {asked} \
@@ -304,21 +305,45 @@ type Values<'a> = (&'a String, i64, i64, &'a str);
 
 /// One column of `rows` as a literal: an array, unless there is only one row.
 fn argument(rows: &[Values<'_>], column: usize) -> String {
-    if let [(name, tag, version, entry)] = rows {
-        return literal([name.as_str(), &tag.to_string(), &version.to_string(), entry][column]);
+    let is_array = rows.len() > 1;
+    let mut sql = String::from(if is_array { "E'{" } else { "E'" });
+    for (at, (name, tag, version, entry)) in rows.iter().enumerate() {
+        sql += if at > 0 { "," } else { "" };
+        match column {
+            0 => escape(&mut sql, name, is_array),
+            1 => _ = write!(sql, "{tag}"),
+            2 => _ = write!(sql, "{version}"),
+            _ => escape(&mut sql, entry, is_array),
+        }
     }
-    let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
-    let element = |(name, tag, version, entry): &Values<'_>| match column {
-        0 => quoted(name),
-        1 => tag.to_string(),
-        2 => version.to_string(),
-        _ => quoted(entry),
-    };
-    let elements: Vec<_> = rows.iter().map(element).collect();
-    literal(&format!("{{{}}}", elements.join(",")))
+    sql + if is_array { "}'" } else { "'" }
 }
 
 /// `text` in SQL, whatever the server's settings say of backslashes.
 pub(super) fn literal(text: &str) -> String {
-    format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
+    let mut sql = String::from("E'");
+    escape(&mut sql, text, false);
+    sql + "'"
+}
+
+/// Appends `text` to an `E'…'` literal, with `is_element` as an element of the array in it.
+fn escape(sql: &mut String, mut text: &str, is_element: bool) {
+    let quote = if is_element { "\"" } else { "" };
+    *sql += quote;
+    while let Some(at) = text
+        .bytes()
+        .position(|it| matches!(it, b'\\' | b'\'' | b'"'))
+    {
+        *sql += &text[..at];
+        *sql += match (text.as_bytes()[at], is_element) {
+            (b'\'', _) => "''",
+            (b'"', false) => "\"",
+            (b'"', true) => r#"\\""#,
+            (_, false) => r"\\",
+            (_, true) => r"\\\\",
+        };
+        text = &text[at + 1..];
+    }
+    *sql += text;
+    *sql += quote;
 }

@@ -30,8 +30,12 @@ pub(super) struct Statement {
 }
 
 impl Statement {
-    const fn claims(&self) -> bool {
+    pub(super) const fn claims(&self) -> bool {
         matches!(self.operation, Operation::Claim { .. })
+    }
+
+    pub(super) const fn swaps(&self) -> bool {
+        matches!(self.operation, Operation::Swap { .. })
     }
 }
 
@@ -113,7 +117,7 @@ impl Executor {
         Ok(self.sequence.observe_clock(last(&rows)?, now)?)
     }
 
-    /// Executes reads or writes in one transaction, or each alone if the server refuses that.
+    /// Executes statements in one transaction, or each alone if the server refuses that.
     pub(super) async fn execute(
         &mut self,
         statements: Vec<Statement>,
@@ -143,12 +147,17 @@ impl Executor {
                 error = cause;
                 error.remedy = Remedy::Reconnect;
             }
-            // Writes wait for no row, so a lock timeout concerns all of them.
-            let is_common = error.is_any(&["55P03"]) && statements.iter().all(|it| it.writes);
-            let is_single = statements.len() == 1;
-            if matches!(error.remedy, Remedy::Retry | Remedy::Isolate) && !is_common && !is_single {
-                rest.extend(statements.into_iter().map(|it| vec![it]));
-                continue;
+            if matches!(error.remedy, Remedy::Retry | Remedy::Isolate) {
+                let is_timeout = error.is_any(&["55P03"]);
+                // Writes wait for no row: a lock timeout concerns all of them, or else none.
+                if is_timeout && statements.iter().any(|it| !it.writes) {
+                    rest.push_front(statements.extract_if(.., |it| it.writes).collect());
+                }
+                let is_common = is_timeout && statements.iter().all(|it| it.writes);
+                if !is_common && statements.len() > 1 {
+                    rest.extend(statements.into_iter().map(|it| vec![it]));
+                    continue;
+                }
             }
             let error = schema::explain(error, &self.config);
             for it in statements {
@@ -167,9 +176,7 @@ impl Executor {
         statements: &mut Vec<Statement>,
         connection: &mut Connection,
     ) -> Result<(), Error> {
-        let writes = statements.iter().any(|it| it.writes);
-        let claims = statements.iter().filter(|it| it.claims()).count();
-        let is_durable = writes || claims > 0;
+        let is_durable = statements.iter().any(|it| it.writes || it.claims());
         if is_durable && self.is_stalled {
             self.is_stalled = backlog::is_stalled(connection).await?;
             if self.is_stalled {
@@ -177,7 +184,8 @@ impl Executor {
             }
         }
         self.tune(connection).await?;
-        let reads = !writes && (claims < statements.len() || !self.expects_free);
+        let needs_read = |it: &Statement| !(it.writes || it.claims() && self.expects_free);
+        let reads = statements.iter().any(needs_read);
         let sql = self.compose(statements, is_durable, reads);
         let sent = if is_durable { Sent::Maybe } else { Sent::No };
         let rows = connection.execute(&sql, sent).await?;

@@ -199,7 +199,11 @@ impl Session {
         }
         // Notifications arrive only where the session is this client's own.
         self.executor.keeps_session = self.hearing == Hearing::Sure;
-        // Apart: who creates a row may wait for one who removes it, and never the other way round.
+        // Claims commit durably anyway, so swaps share their fsync. An insert may wait for a row
+        // that another transaction is writing, but that one has done its inserts and waits no more.
+        if reads.iter().any(Statement::claims) {
+            reads.extend(writes.extract_if(.., |it| it.swaps()));
+        }
         self.executor.execute(reads, connection).await?;
         self.executor.execute(writes, connection).await
     }
