@@ -16,9 +16,13 @@ use std::{
 
 use leasehold_core::{Name, Owner};
 use redis::Value;
-use tokio::sync::{
-    mpsc,
-    oneshot::{self, error::TryRecvError},
+use tokio::{
+    sync::{
+        mpsc,
+        oneshot::{self, error::TryRecvError},
+    },
+    task::JoinSet,
+    time::timeout,
 };
 
 use super::{
@@ -36,6 +40,13 @@ const FEW: usize = 4;
 
 /// How many locks one command is about at most: a third of a millisecond of the server's time.
 const MOST: usize = 64;
+
+/// A batch grows until the locks in flight are at most this many times as many. So a steady stream
+/// of callers makes few commands.
+const SHARE: usize = 4;
+
+/// The longest that a batch grows: a slow command delays no other by more.
+const LINGER: Duration = Duration::from_millis(1);
 
 /// Takes and gives up free locks that nobody waits for.
 #[derive(Debug)]
@@ -104,7 +115,11 @@ impl Together {
     /// Waits until nothing that was asked for `owner` can still reach the server, though its caller
     /// is gone: what is sent next must be executed after it.
     pub(super) async fn settle(&self, owner: &Owner) {
-        let answer = self.astray().remove(owner);
+        // Usually it is empty, and hashing the owner can be spared.
+        let answer = match &mut *self.astray() {
+            astray if astray.is_empty() => None,
+            astray => astray.remove(owner),
+        };
         if let Some(answer) = answer {
             let _ = self.attend(owner, answer).await;
         }
@@ -172,8 +187,25 @@ async fn gather(
     prefix: Prefix,
     mut asked: mpsc::UnboundedReceiver<(Ask, Caller)>,
 ) {
-    let mut asks = Vec::with_capacity(MOST);
+    let (mut asks, mut batches) = (Vec::with_capacity(MOST), JoinSet::new());
+    let mut in_flight = 0;
     while asked.recv_many(&mut asks, MOST).await > 0 {
+        let grow = async {
+            while let Some(answered) = batches.try_join_next() {
+                in_flight -= answered.unwrap_or(0);
+            }
+            while asks.len() < MOST && asks.len() * SHARE < in_flight {
+                let room = MOST - asks.len();
+                tokio::select! { biased;
+                    answered = batches.join_next() => match answered {
+                        Some(answered) => in_flight -= answered.unwrap_or(0),
+                        None => in_flight = 0,
+                    },
+                    count = asked.recv_many(&mut asks, room) => if count == 0 { break },
+                }
+            }
+        };
+        let _ = timeout(LINGER, grow).await;
         // Whoever can ask at this moment does so first.
         tokio::task::yield_now().await;
         while asks.len() < MOST
@@ -181,14 +213,21 @@ async fn gather(
         {
             asks.push(ask);
         }
+        in_flight += asks.len();
         let is_drop = |(ask, _): &(Ask, Caller)| ask.deed == Deed::Drop;
         let (drops, takes): (Vec<_>, Vec<_>) = asks.drain(..).partition(is_drop);
-        for asks in [drops, takes] {
-            if !asks.is_empty() {
-                tokio::spawn(answer(Arc::clone(&servers), prefix.clone(), asks));
-            }
+        for asks in [drops, takes].into_iter().filter(|it| !it.is_empty()) {
+            let (count, answer) = (
+                asks.len(),
+                answer(Arc::clone(&servers), prefix.clone(), asks),
+            );
+            batches.spawn(async move {
+                answer.await;
+                count
+            });
         }
     }
+    batches.detach_all();
 }
 
 /// Asks the server for all of them, and tells each caller its part.

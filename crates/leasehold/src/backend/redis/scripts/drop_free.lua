@@ -11,15 +11,17 @@
 
 local call, n = redis.call, #ARGV
 local is_quiet = call('EXISTS', unpack(KEYS, 2 * n + 1)) == 0
-local words = {}
+local words, ended = {}, {}
 for i = 1, n do
   local owner, value = ARGV[i], nil
   if is_quiet or call('EXISTS', KEYS[2 * n + i]) == 0 then value = redis.pcall('GET', KEYS[i]) end
   if type(value) == 'string' and string.sub(value, 1, #owner) == owner then
-    call('DEL', KEYS[i], KEYS[n + i])
+    local at = #ended
+    ended[at + 1], ended[at + 2] = KEYS[i], KEYS[n + i]
     words[i] = '1'
   else
     words[i] = '0'
   end
 end
+if ended[1] then call('DEL', unpack(ended)) end
 return words[2] and table.concat(words, ' ') or words[1]
