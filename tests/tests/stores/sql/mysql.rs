@@ -322,3 +322,40 @@ async fn a_write_that_commits_on_a_demoted_server_does_not_count() {
     assert_eq!(attempt(&store, "z").await, NOT_EXECUTED);
     assert_eq!(db.count("leasehold_locks WHERE name = 'z'").await, 0);
 }
+
+/// The server's certificate comes from a CA that stands for a public one. The test runs again in a
+/// child process, whose system roots are that CA.
+#[tokio::test]
+async fn the_ca_file_of_a_pool_is_the_only_trust_root() {
+    use leasehold_testkit::servers::Authority;
+
+    const WRONG_CA: &str = "LEASEHOLD_TEST_URL_WITH_WRONG_CA";
+    let connect = async |url: &str| {
+        let pool = sqlx::MySqlPool::connect_lazy(url).unwrap();
+        Mysql::connect(Config::from_pool(&pool)).await
+    };
+    if let Ok(url) = std::env::var(WRONG_CA) {
+        let refusal = connect(&url).await.unwrap_err().to_string();
+        return assert!(refusal.contains("not signed by a trusted CA"), "{refusal}");
+    }
+    let (public, private) = (Authority::new(), Authority::new());
+    let identity = public.server();
+    let server = MariadbServer::start_with(&[
+        &format!("--ssl-cert={}", identity.cert.display()),
+        &format!("--ssl-key={}", identity.key.display()),
+    ]);
+    server.sql("CREATE USER app IDENTIFIED BY 'p@ss' REQUIRE SSL; GRANT ALL ON test.* TO app");
+    let url = |authority: &Authority| {
+        let (address, ca) = (server.address(), authority.ca().display().to_string());
+        format!("mysql://app:p%40ss@{address}/test?ssl-mode=VERIFY_CA&ssl-ca={ca}")
+    };
+    connect(&url(&public)).await.unwrap();
+    let child = std::process::Command::new(std::env::current_exe().unwrap())
+        .arg("the_ca_file_of_a_pool_is_the_only_trust_root")
+        .env(WRONG_CA, url(&private))
+        .env("SSL_CERT_FILE", public.ca())
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&child.stdout);
+    assert!(said.contains(" 1 passed"), "{said}");
+}

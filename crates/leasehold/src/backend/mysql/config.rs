@@ -12,7 +12,7 @@ use sqlx::{
     mysql::{MySqlConnectOptions, MySqlSslMode},
 };
 
-use super::option_files;
+use super::{connection, option_files};
 use crate::backend::{
     Failure, Finding,
     common::{
@@ -97,14 +97,15 @@ impl Config {
     /// so that locks are renewed also while the pool is exhausted.
     ///
     /// It keeps a handle to the pool and reads the settings for each new connection, so it follows
-    /// `set_connect_options`. The pool's `after_connect` hook does not run. As for the pool itself,
-    /// `sqlx` trusts its built-in roots in addition to a CA file.
+    /// `set_connect_options`. The pool's `after_connect` hook does not run. With the feature
+    /// `mysql-tls`, the pool's CA file is the store's only trust root.
     #[must_use]
     pub fn from_pool(pool: &MySqlPool) -> Self {
         let mut config = Self::new((*pool.connect_options()).clone());
         config.pool = Some(Arc::new(AssertUnwindSafe(pool.clone())));
-        if matches!(config.options.get_ssl_mode(), MySqlSslMode::VerifyCa) {
-            let seen = "with a pool, VERIFY_CA also accepts any publicly trusted certificate";
+        let checks_chain_only = matches!(config.options.get_ssl_mode(), MySqlSslMode::VerifyCa);
+        if checks_chain_only && !connection::pins_ca(&config) {
+            let seen = "this pool's VERIFY_CA accepts any publicly trusted certificate";
             config.warning = Some(warnings::TLS.risk(seen));
         }
         config

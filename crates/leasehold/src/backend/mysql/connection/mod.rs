@@ -1,8 +1,8 @@
 //! One connection, which runs statements as text.
 //!
 //! `sqlx` always trusts the system's roots in addition to a CA file, and takes no TLS settings of
-//! ours. So a URL that asks for TLS gets the small client in [`native`]. `mysql_async` is no
-//! alternative: it cannot verify a chain without the host name on current rustls.
+//! ours. So a URL that asks for TLS, or a pool with a CA file, gets the small client in [`native`].
+//! `mysql_async` is no alternative: it cannot verify a chain without the host name on current rustls.
 
 use std::net::SocketAddr;
 
@@ -16,6 +16,8 @@ mod login;
 mod native;
 #[cfg(feature = "mysql-tls")]
 mod packets;
+#[cfg(feature = "mysql-tls")]
+mod pinned;
 mod with_sqlx;
 
 #[derive(Debug)]
@@ -45,7 +47,19 @@ impl Connection {
         let mode = target.options.get_ssl_mode();
         let sqlx =
             move || async move { Box::pin(with_sqlx::connect(target)).await.map(Self::Sqlx) };
-        if config.pool.is_some() || matches!(mode, Disabled) {
+        let pool = config.pool.as_ref();
+        if let Some(pinned) =
+            pool.and_then(|_| pinned::Pinned::of(target.options, config.tls.clone()))
+        {
+            let target = Target {
+                options: &pinned.options,
+                password: target.password.or(pinned.password.as_deref()),
+                ..target
+            };
+            let native = Box::pin(native::Native::connect(target, &pinned.tls)).await?;
+            return native.map(Self::Native).ok_or_else(Error::no_tls);
+        }
+        if pool.is_some() || matches!(mode, Disabled) {
             return sqlx().await;
         }
         let is_optional = matches!(mode, Preferred);
@@ -56,7 +70,7 @@ impl Connection {
                 connected => return connected,
             }
         }
-        match native::Native::connect(target).await? {
+        match native::Native::connect(target, &config.tls).await? {
             Some(native) => Ok(Self::Native(native)),
             None if is_optional => sqlx().await,
             None => Err(Error::no_tls()),
@@ -88,4 +102,15 @@ impl Connection {
         ran.map_err(|error| Error { completed, ..error })?;
         Ok(results)
     }
+}
+
+/// Whether the pool of `config` gets its CA file as the only trust root.
+#[cfg(feature = "mysql-tls")]
+pub(super) fn pins_ca(config: &Config) -> bool {
+    pinned::Pinned::of(&config.options, config.tls.clone()).is_some()
+}
+
+#[cfg(not(feature = "mysql-tls"))]
+pub(super) const fn pins_ca(_: &Config) -> bool {
+    false
 }

@@ -9,9 +9,12 @@ use super::{
     login::{Stream, log_in},
     packets::{EOF, OK, Packets, Reader},
 };
-use crate::backend::mysql::{
-    failure::Error,
-    statement::{ResultSet, Row},
+use crate::backend::{
+    common::tls::Tls,
+    mysql::{
+        failure::Error,
+        statement::{ResultSet, Row},
+    },
 };
 
 const COM_QUERY: u8 = 3;
@@ -22,9 +25,9 @@ pub(in super::super) struct Native(Packets<Box<dyn Stream>>);
 
 impl Native {
     /// `None` if the server offers no TLS.
-    pub(super) async fn connect(target: Target<'_>) -> Result<Option<Self>, Error> {
+    pub(super) async fn connect(target: Target<'_>, tls: &Tls) -> Result<Option<Self>, Error> {
         // First, because an aborted handshake counts towards the server's `max_connect_errors`.
-        let settings = target.config.tls.client_config().await?;
+        let settings = tls.client_config().await?;
         let stream: Box<dyn Stream> = match (target.address, target.options.get_socket()) {
             (Some(address), _) => {
                 let stream = TcpStream::connect(address).await?;
