@@ -166,3 +166,15 @@ pub(crate) fn on_new_machine(url: &str) -> (Command, TempDir) {
         .stdin(Stdio::null());
     (command, home)
 }
+
+/// The CLIs of the released versions, which the deep tier builds.
+pub(crate) const RELEASED: [&str; 2] = ["leasehold-be79a49", "leasehold-fe9baf5"];
+
+/// One of [`RELEASED`], with its working directory.
+pub(crate) fn released(program: &str, url: &str) -> (Command, TempDir) {
+    let mut command = Command::new(require(program));
+    let home = tempfile::tempdir().unwrap();
+    (command.env_clear().env("LEASEHOLD_URL", url)).current_dir(&home);
+    command.env("PATH", env::var_os("PATH").unwrap());
+    (command, home)
+}

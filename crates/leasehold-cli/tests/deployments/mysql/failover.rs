@@ -3,7 +3,7 @@
 use leasehold_testkit::{proxy::Proxy, servers::MariadbServer};
 
 use super::{LONG_TTL, Run, cycle, primary, replica, replicas::LOSSLESS, user};
-use crate::harness::{Deployment, proxy};
+use crate::harness::{Deployment, RELEASED, proxy, released_cli};
 
 /// An address that can move to another server, and the URL of the user `app` there.
 fn endpoint(server: &MariadbServer) -> (Proxy, String) {
@@ -38,7 +38,6 @@ fn a_switchover_leaves_no_holder_on_the_old_primary() {
         });
 }
 
-/// With `LEASEHOLD_CLI`, this has released and new clients on both sides of a failover.
 #[test]
 #[ignore = "deep: waits for a long TTL"]
 fn a_failover_to_a_semi_synchronous_replica_loses_no_lock() {
@@ -54,6 +53,49 @@ fn a_failover_to_a_semi_synchronous_replica_loses_no_lock() {
         endpoint.redirect(new.address());
         endpoint.recover();
     });
+}
+
+#[test]
+#[ignore = "deep: needs builds of the released CLIs"]
+fn released_and_new_clients_exclude_each_other_across_a_mysql_failover() {
+    for release in RELEASED {
+        let primary = primary(&[]);
+        let replica = replica(&primary, &[]);
+        user(&primary);
+        let (endpoint, url) = endpoint(&primary);
+        let new = |arguments: &str| Run::start(&url, arguments);
+        let old = |arguments: &str| Run::with(released_cli(release, &url), arguments);
+        let assert_excluded = || {
+            for mut rival in [new("a --no-wait -E 7"), old("b --no-wait -E 7")] {
+                assert_eq!(rival.token(), None);
+                assert_eq!(
+                    rival.child.wait().unwrap().code(),
+                    Some(7),
+                    "{}",
+                    rival.stderr()
+                );
+            }
+        };
+        let mut holders = [old("a --ttl=1m"), new("b --ttl=1m")];
+        let mut last = holders.each_mut().map(|it| it.token().unwrap());
+        assert_excluded();
+        endpoint.refuse();
+        replica.catch_up(&primary);
+        replica.promote();
+        endpoint.redirect(replica.address());
+        endpoint.recover();
+        assert_excluded();
+        drop(holders.map(Run::finish));
+        for swapped in [true, false] {
+            let [a, b] = if swapped { ["b", "a"] } else { ["a", "b"] };
+            let mut runs = [old(a), new(b)];
+            let mut next = runs.each_mut().map(|it| it.token().unwrap());
+            next.rotate_left(swapped.into());
+            assert!(next[0] > last[0] && next[1] > last[1], "{next:?} {last:?}");
+            drop(runs.map(Run::finish));
+            last = next;
+        }
+    }
 }
 
 /// The replica lacks the last grants, still has a shared lock, and its clock is an hour behind.

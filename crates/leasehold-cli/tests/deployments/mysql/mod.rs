@@ -3,7 +3,7 @@
 use std::{
     fs::{self, File},
     io::{BufRead, BufReader},
-    process::{Child, Stdio},
+    process::{Child, Command, Stdio},
     thread::sleep,
     time::{Duration, Instant},
 };
@@ -60,7 +60,10 @@ struct Run {
 impl Run {
     /// `arguments` are separated by spaces.
     fn start(url: &str, arguments: &str) -> Self {
-        let (mut command, home) = cli(url);
+        Self::with(cli(url), arguments)
+    }
+
+    fn with((mut command, home): (Command, TempDir), arguments: &str) -> Self {
         let job = ["--", "sh", "-c", "echo $LEASEHOLD_FENCING_TOKEN; exec cat"];
         command.arg("run").args(arguments.split(' ')).args(job);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());

@@ -1,14 +1,13 @@
 //! Fencing tokens through failovers and restores, also beside released clients.
 
-use std::process::Command;
-
-use leasehold_testkit::servers::{PostgresServer, require};
+use leasehold_testkit::servers::PostgresServer;
 
 use super::{
     await_waiters, deployment, detach,
     job::{Job, leasehold, token},
     reconfigure, server, url, with_standby,
 };
+use crate::harness::{RELEASED, released_cli};
 
 /// As a server whose clock is ahead, or a burst of connections of released clients, leaves it.
 fn put_sequence_ahead(server: &PostgresServer, seconds: u32) -> u64 {
@@ -111,19 +110,13 @@ fn a_connected_client_creates_dropped_tables_again() {
 #[test]
 #[ignore = "deep: needs builds of the released CLIs"]
 fn released_and_new_clients_exclude_each_other_across_a_failover() {
-    for release in ["leasehold-be79a49", "leasehold-fe9baf5"] {
+    for release in RELEASED {
         let (mut primary, standby) = with_standby(&[]);
         reconfigure(&primary, "synchronous_standby_names = '*'");
         let url = url(&[primary.address(), standby.address()]);
         let new = |arguments: &str| Job::start(&url, arguments);
-        let old = |arguments: &str| {
-            let (mut command, home) =
-                (Command::new(require(release)), tempfile::tempdir().unwrap());
-            (command.env_clear().env("LEASEHOLD_URL", &url)).current_dir(&home);
-            command.env("PATH", std::env::var_os("PATH").unwrap());
-            Job::with((command, home), arguments)
-        };
-        let mut holders = [old("a --ttl 1min"), new("b --ttl 1min")];
+        let old = |arguments: &str| Job::with(released_cli(release, &url), arguments);
+        let mut holders = [old("a --ttl 1m"), new("b --ttl 1m")];
         let tokens = holders.each_mut().map(Job::token);
         let early = [new("a"), old("b")];
         await_waiters(&primary, 2);
