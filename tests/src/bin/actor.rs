@@ -53,10 +53,11 @@ async fn main() {
         std::process::exit(1);
     });
     let store = loop {
-        // The test may be at its worst already.
+        // The test may be at its worst already. Only an attempt that begins after its end must succeed.
+        let is_last = over.load(Ordering::Relaxed);
         match AnyBackend::connect(url).await {
             Ok(store) => break store,
-            Err(_) if !over.load(Ordering::Relaxed) => sleep(Duration::from_millis(100)).await,
+            Err(_) if !is_last => sleep(Duration::from_millis(100)).await,
             Err(error) => panic!("{error}"),
         }
     };
