@@ -15,7 +15,7 @@ const TTL: Duration = Duration::from_secs(10);
 const WAIT: Duration = Duration::from_secs(10);
 
 const HEADER: &str = "| Store | Granted | Last grant after | Timed out | Lost |\n\
-                      |---|--:|--:|--:|--:|\n";
+                      |---|--:|--:|--:|--:|";
 
 pub(crate) async fn measure(store: &str, report: &mut Report) -> Result<()> {
     // Each server lives until the end of its arm.
@@ -28,7 +28,7 @@ pub(crate) async fn measure(store: &str, report: &mut Report) -> Result<()> {
         "file" => row("File", file::url(tempfile::tempdir()?.path()))?,
         _ => bail!("unknown store {store:?}"),
     };
-    report.capacity(HEADER, &row);
+    report.row("capacity", HEADER, &row);
     Ok(())
 }
 

@@ -45,7 +45,23 @@ pub(crate) fn table(store: &str, tasks: usize) -> Table {
 
 /// Each task has a name of its own.
 pub(crate) async fn uncontended(subject: &impl Subject, tasks: usize) -> Result<Run> {
-    run((0..tasks).map(|it| (subject.clone(), format!("bench-{it}")))).await
+    run((0..tasks).map(|it| (subject.clone(), name(it)))).await
+}
+
+/// Acquires and releases the names of [`uncontended`], each so many `times`.
+pub(crate) async fn repeat(client: &Client, tasks: usize, times: usize) -> Result<()> {
+    let task = |lock: leasehold::Lock| async move {
+        for _ in 0..times {
+            lock.acquire().await?.release().await?;
+        }
+        anyhow::Ok(())
+    };
+    let tasks: JoinSet<_> = (0..tasks).map(|it| task(client.lock(name(it)))).collect();
+    tasks.join_all().await.into_iter().collect()
+}
+
+fn name(task: usize) -> String {
+    format!("bench-{task}")
 }
 
 /// One task for each subject and name. The first cycle of each is a warm-up.

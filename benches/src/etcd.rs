@@ -1,8 +1,12 @@
 //! etcd against `concurrency.Mutex` of its Go client, which `benches/etcd_mutex.go` drives.
 
-use std::{env, path::PathBuf, process::Command};
+use std::{
+    path::PathBuf,
+    process::Command,
+    time::{Duration, Instant},
+};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use leasehold::Client;
 use leasehold_testkit::servers::{EtcdCluster, EtcdOptions};
 
@@ -10,9 +14,9 @@ use crate::{
     SPAN,
     cycles::{self, uncontended},
     figures::{self, LEASEHOLD, Metric, Run, Table},
+    go,
     hand_off::{self, GRANTS, HOLD},
     report::Report,
-    root,
 };
 
 const GO: &str = "Go `concurrency.Mutex`";
@@ -40,6 +44,32 @@ pub(crate) async fn cycles(tasks: usize, report: &mut Report) -> Result<()> {
         table.add(LEASEHOLD, uncontended(&client, tasks).await?);
     }
     report.headline(table);
+    Ok(())
+}
+
+/// One name without compaction, after at least 10 000 acquisitions and 10 s of use.
+pub(crate) async fn busy_name(report: &mut Report) -> Result<()> {
+    const USE: Duration = Duration::from_secs(10);
+    let (go, server) = (Go::build()?, server());
+    let client = Client::connect(&server.url()).await?;
+    go.run_for(USE, &server, "uncontended", 1)?;
+    let began = Instant::now();
+    cycles::repeat(&client, 1, 10_000).await?;
+    while began.elapsed() < USE {
+        uncontended(&client, 1).await?;
+    }
+    let mut against_go = Table::new("etcd, 1 task, after 10 s of use", Metric::P50);
+    let mut against_fresh = Table::new("etcd, a name acquired 10 000 times", Metric::P50);
+    for round in 0..report.rounds {
+        against_go.add(GO, go.run(&server, "uncontended", 1)?);
+        let busy = uncontended(&client, 1).await?;
+        let fresh = [(client.clone(), format!("fresh-{round}"))];
+        against_fresh.add("a fresh name", cycles::run(fresh.into_iter()).await?);
+        against_go.add(LEASEHOLD, busy);
+        against_fresh.add(LEASEHOLD, busy);
+    }
+    report.headline(against_go);
+    report.headline(against_fresh);
     Ok(())
 }
 
@@ -76,24 +106,25 @@ pub(crate) async fn contention(report: &mut Report) -> Result<()> {
 struct Go(PathBuf);
 
 impl Go {
-    /// Builds it with the dependencies that the interoperability tests pin.
     fn build() -> Result<Self> {
-        let program = env::current_exe()?.with_file_name("etcd-mutex");
-        let status = Command::new("go")
-            .current_dir(root().join("tests/interop/go"))
-            .args(["build", "-o"])
-            .args([&program, &root().join("benches/etcd_mutex.go")])
-            .status()
-            .context("the etcd baseline needs Go: install it, or select other parts")?;
-        ensure!(status.success(), "go build: {status}");
-        Ok(Self(program))
+        go::build("etcd_mutex", "go").map(Self)
     }
 
     fn run(&self, server: &EtcdCluster, workload: &str, tasks: usize) -> Result<Run> {
+        self.run_for(SPAN, server, workload, tasks)
+    }
+
+    fn run_for(
+        &self,
+        span: Duration,
+        server: &EtcdCluster,
+        workload: &str,
+        tasks: usize,
+    ) -> Result<Run> {
         let mut command = Command::new(&self.0);
         command
             .arg(format!("-endpoint={}", server.address(0)))
-            .args([format!("-tasks={tasks}"), format!("-span={SPAN:?}")])
+            .args([format!("-tasks={tasks}"), format!("-span={span:?}")])
             .args([format!("-grants={GRANTS}"), format!("-hold={HOLD:?}")])
             .arg(workload);
         let mut samples = figures::printed_by(&mut command)?;

@@ -1,18 +1,18 @@
 //! Kubernetes Leases against client-go's leader election, which `benches/kubernetes_election.go`
 //! drives.
 
-use std::{env, process::Command};
+use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use leasehold_testkit::servers::KubernetesServer;
 use serde_json::json;
 
 use crate::{
     etcd,
     figures::{self, LEASEHOLD, Run},
+    go,
     hand_off::{self, HOLD},
     report::Report,
-    root,
 };
 
 const WAITERS: usize = 8;
@@ -21,15 +21,7 @@ const WAITERS: usize = 8;
 const GO_GRANTS: usize = 8;
 
 pub(crate) async fn hand_off(report: &mut Report) -> Result<()> {
-    let program = env::current_exe()?.with_file_name("kubernetes-election");
-    let status = Command::new("go")
-        .current_dir(root().join("tests/interop/kubernetes"))
-        .args(["build", "-o"])
-        .args([&program, &root().join("benches/kubernetes_election.go")])
-        .status()
-        .context("the Kubernetes baseline needs Go: install it, or select other parts")?;
-    ensure!(status.success(), "go build: {status}");
-
+    let program = go::build("kubernetes_election", "kubernetes")?;
     let server = KubernetesServer::start_with(&etcd::options());
     let kubeconfig = server.kubeconfig(&json!({}), &json!({ "token": "tester" }));
     let mut go = Command::new(program);

@@ -2,8 +2,7 @@
 //!
 //! Usage: `leasehold-bench [ROUNDS] [PART...]`. A part is a name of [`PARTS`], or the half before
 //! or after its slash: `etcd`, `latency`, `postgres/hand-off`. A run of all parts also updates
-//! `docs/performance.md`, which describes the method. The part `packages` needs a build of its own,
-//! so it runs only alone, and updates only its section.
+//! `docs/performance.md`, which describes the method.
 
 #![allow(clippy::print_stdout, clippy::disallowed_methods)] // a report, and a stopwatch
 
@@ -17,8 +16,11 @@ mod cycles;
 mod etcd;
 mod figures;
 mod file;
+mod go;
 mod hand_off;
+mod history;
 mod kubernetes;
+mod network;
 mod packages;
 mod postgres;
 mod raw;
@@ -27,6 +29,8 @@ mod redlock;
 mod report;
 mod scale;
 
+use cycles::TASKS;
+use network::Network::{Delayed, Loopback};
 use report::Report;
 
 const DEFAULT_ROUNDS: usize = 7;
@@ -34,16 +38,19 @@ const DEFAULT_ROUNDS: usize = 7;
 /// How long one subject is measured in one round.
 const SPAN: Duration = Duration::from_millis(300);
 
-const PARTS: [&str; 22] = [
+const PARTS: [&str; 37] = [
     "redis/latency",
     "redis/throughput",
+    "redis/network",
     "redis/hand-off",
     "redis/scale",
     "postgres/latency",
     "postgres/throughput",
+    "postgres/network",
     "postgres/hand-off",
     "etcd/latency",
     "etcd/throughput",
+    "etcd/busy-name",
     "etcd/hand-off",
     "etcd/contention",
     "kubernetes/hand-off",
@@ -51,6 +58,18 @@ const PARTS: [&str; 22] = [
     "file/latency",
     "file/fairness",
     "cli/latency",
+    "packages/python",
+    "packages/node",
+    "packages/memory",
+    "redis/history",
+    "redlock/history",
+    "postgres/history",
+    "mysql/history",
+    "etcd/history",
+    "zookeeper/history",
+    "kubernetes/history",
+    "bucket/history",
+    "file/history",
     "redis/capacity",
     "postgres/capacity",
     "mysql/capacity",
@@ -76,11 +95,6 @@ async fn run(arguments: &[String]) -> Result<()> {
     };
     ensure!(rounds > 0, "the number of rounds must be at least 1");
     let mut report = Report::new(rounds);
-    if filters == ["packages"] {
-        packages::measure(&mut report)?;
-        let text = format!("{}\n\n{}", report.summary()?, packages::memory()?);
-        return report::write_section("packages", &text);
-    }
     let selects =
         |filter: &str, part: &str| part == filter || part.split('/').any(|it| it == filter);
     for filter in filters {
@@ -105,15 +119,25 @@ async fn run(arguments: &[String]) -> Result<()> {
 async fn measure(part: &str, report: &mut Report) -> Result<()> {
     match part.split_once('/').unwrap_or_default() {
         (store, "capacity") => capacity::measure(store, report).await,
-        ("redis", "latency") => redis::cycles(1, report).await,
-        ("redis", "throughput") => redis::cycles(cycles::TASKS, report).await,
+        (store, "history") => history::measure(store, report).await,
+        ("redis", "latency") => redis::cycles(1, Loopback, report).await,
+        ("redis", "throughput") => redis::cycles(TASKS, Loopback, report).await,
+        ("redis", "network") => {
+            redis::cycles(1, Delayed, report).await?;
+            redis::cycles(TASKS, Delayed, report).await
+        }
         ("redis", "hand-off") => redis::hand_off(report).await,
         ("redis", "scale") => scale::measure(report).await,
-        ("postgres", "latency") => postgres::cycles(1, report).await,
-        ("postgres", "throughput") => postgres::cycles(cycles::TASKS, report).await,
+        ("postgres", "latency") => postgres::cycles(1, Loopback, report).await,
+        ("postgres", "throughput") => postgres::cycles(TASKS, Loopback, report).await,
+        ("postgres", "network") => {
+            postgres::cycles(1, Delayed, report).await?;
+            postgres::cycles(TASKS, Delayed, report).await
+        }
         ("postgres", "hand-off") => postgres::hand_off(report).await,
         ("etcd", "latency") => etcd::cycles(1, report).await,
-        ("etcd", "throughput") => etcd::cycles(cycles::TASKS, report).await,
+        ("etcd", "throughput") => etcd::cycles(TASKS, report).await,
+        ("etcd", "busy-name") => etcd::busy_name(report).await,
         ("etcd", "hand-off") => etcd::hand_off(report).await,
         ("etcd", "contention") => etcd::contention(report).await,
         ("kubernetes", "hand-off") => kubernetes::hand_off(report).await,
@@ -121,6 +145,9 @@ async fn measure(part: &str, report: &mut Report) -> Result<()> {
         ("file", "latency") => file::latency(report).await,
         ("file", "fairness") => file::fairness(report),
         ("cli", "latency") => file::command(report),
+        ("packages", "python") => packages::measure(&packages::PYTHON, report),
+        ("packages", "node") => packages::measure(&packages::NODE, report),
+        ("packages", "memory") => packages::memory(report),
         _ => bail!("unknown part {part:?}"),
     }
 }

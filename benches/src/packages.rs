@@ -1,91 +1,115 @@
-//! The Python and Node.js packages on Redis, against each language's usual lock.
+//! The Python and Node.js packages on Redis, against other lock libraries of their languages.
 
-use std::process::Command;
+use std::{process::Command, time::Duration};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use leasehold_testkit::servers::require;
 
 use crate::{
-    SPAN,
+    cycles::TASKS,
     figures::{self, LEASEHOLD, Metric, Run, Table},
     redis,
     report::Report,
     root,
 };
 
-/// The title, the script in `bindings`, its mode, and its names for the baseline and for Leasehold.
-const WORKLOADS: [[&str; 5]; 6] = [
-    ["Python", PYTHON, "cycle", "redis-py", "leasehold"],
-    [
-        "asyncio",
-        PYTHON,
-        "cycle",
-        "redis.asyncio",
-        "leasehold-asyncio",
-    ],
-    ["Python", PYTHON, "hand-off", "redis-py", "leasehold"],
-    [
-        "asyncio",
-        PYTHON,
-        "hand-off",
-        "redis.asyncio",
-        "leasehold-asyncio",
-    ],
-    ["Node.js", NODE, "cycle", "redlock", "leasehold"],
-    ["Node.js", NODE, "hand-off", "redlock", "leasehold"],
-];
-const PYTHON: &str = "python/bench.py";
-const NODE: &str = "node/bench.mjs";
+/// How long one subject runs in one round. A hand-off includes a hold of up to a polling interval.
+const SPAN: Duration = Duration::from_secs(1);
 
 /// How many distinct locks a process takes while its memory is measured.
 const LOCKS: u128 = 1_000_000;
 
-pub(crate) fn measure(report: &mut Report) -> Result<()> {
+/// A script in `bindings`, and what it measures.
+pub(crate) struct Package {
+    script: &'static str,
+    workloads: &'static [Workload],
+}
+
+/// The title, the script's mode, the number of callers, and the subjects with the baseline first.
+type Workload = (&'static str, &'static str, usize, &'static [&'static str]);
+
+const BLOCKING: &[&str] = &["redis-py", LEASEHOLD, "python-redis-lock"];
+const ASYNCIO: &[&str] = &["redis.asyncio", LEASEHOLD];
+
+pub(crate) const PYTHON: Package = Package {
+    script: "python/bench.py",
+    workloads: &[
+        ("Python, 1 caller", "cycle", 1, BLOCKING),
+        ("asyncio, 1 task", "async-cycle", 1, ASYNCIO),
+        ("asyncio, 64 tasks", "async-cycle", TASKS, ASYNCIO),
+        ("Python, hand-off", "hand-off", 1, BLOCKING),
+    ],
+};
+
+const JAVASCRIPT: &[&str] = &[
+    "redlock",
+    LEASEHOLD,
+    "@sesamecare-oss/redlock",
+    "redis-semaphore",
+];
+
+pub(crate) const NODE: Package = Package {
+    script: "node/bench.mjs",
+    workloads: &[
+        ("Node.js, 1 caller", "cycle", 1, JAVASCRIPT),
+        ("Node.js, 64 callers", "scoped", TASKS, JAVASCRIPT),
+        ("Node.js, hand-off", "hand-off", 1, JAVASCRIPT),
+    ],
+};
+
+pub(crate) fn measure(package: &Package, report: &mut Report) -> Result<()> {
     let server = redis::server();
-    for [title, script, mode, baseline, ours] in WORKLOADS {
-        // A hand-off includes a hold of up to a polling interval.
-        let span = if mode == "cycle" { SPAN } else { 5 * SPAN };
-        let run = |subject| {
-            let mut command = command(script, &server.url(), subject, span.as_millis());
-            figures::printed_by(command.arg(mode)).map(Run::of)
-        };
-        let mut table = Table::new(format!("{title}, {mode}"), Metric::P50);
+    for &(title, mode, callers, subjects) in package.workloads {
+        let metric = [Metric::P50, Metric::Throughput][usize::from(callers > 1)];
+        let mut table = Table::new(title, metric);
         for _ in 0..report.rounds {
-            table.add(baseline, run(baseline)?);
-            table.add(LEASEHOLD, run(ours)?);
+            for subject in subjects {
+                let mut command = package.command(&server.url(), subject, mode, SPAN.as_millis());
+                let mut samples = figures::printed_by(command.arg(callers.to_string()))?;
+                let elapsed = samples.pop().context("the script printed nothing")?;
+                let run = match mode {
+                    "hand-off" => Run::of(samples),
+                    _ => Run::over(samples, elapsed),
+                };
+                table.add(subject, run);
+            }
         }
-        report.headline(table);
+        match mode {
+            "hand-off" => report.detail(table),
+            _ => report.headline(table),
+        }
     }
     Ok(())
 }
 
-/// A table of each package's peak memory as it works through [`LOCKS`] names.
-pub(crate) fn memory() -> Result<String> {
+/// Each package's peak memory as it works through [`LOCKS`] names.
+pub(crate) fn memory(report: &mut Report) -> Result<()> {
+    const HEADER: &str =
+        "| Peak RSS after | 100 000 locks | 500 000 | 1 000 000 |\n|---|--:|--:|--:|";
     let server = redis::server();
-    let mut table = String::from(
-        "| Peak RSS after | 100 000 locks | 500 000 | 1 000 000 |\n|---|--:|--:|--:|\n",
-    );
-    for (title, script, subject) in [
-        ("Python", PYTHON, "leasehold-asyncio"),
-        ("Node.js", NODE, "leasehold"),
-    ] {
-        let mut command = command(script, &server.url(), subject, LOCKS);
-        let tenths = figures::numbers_from(command.arg("memory"))?;
+    for (title, package) in [("Python", PYTHON), ("Node.js", NODE)] {
+        let mut command = package.command(&server.url(), LEASEHOLD, "memory", LOCKS);
+        let tenths = figures::numbers_from(command.arg(TASKS.to_string()))?;
         ensure!(tenths.len() == 10, "{command:?} printed {tenths:?}");
         let sizes = [0, 4, 9].map(|at| format!("{} MiB", tenths[at] / 1024));
-        table += &format!("| {title} | {} |\n", sizes.join(" | "));
+        report.row(
+            "memory",
+            HEADER,
+            &format!("| {title} | {} |", sizes.join(" | ")),
+        );
     }
-    print!("{table}");
-    Ok(table)
+    Ok(())
 }
 
-fn command(script: &str, url: &str, subject: &str, amount: u128) -> Command {
-    let mut command = Command::new(match script {
-        PYTHON => root().join("target/python/bin/python"),
-        _ => require("node"),
-    });
-    command.env("PYTHONPATH", root().join("bindings/python/python"));
-    command.arg(root().join("bindings").join(script));
-    command.args([url, subject, &amount.to_string()]);
-    command
+impl Package {
+    fn command(&self, url: &str, subject: &str, mode: &str, amount: u128) -> Command {
+        let mut command = Command::new(match self.script.starts_with("python") {
+            true => root().join("target/python/bin/python"),
+            false => require("node"),
+        });
+        command.env("PYTHONPATH", root().join("bindings/python/python"));
+        command.arg(root().join("bindings").join(self.script));
+        command.args([url, subject, mode, &amount.to_string()]);
+        command
+    }
 }

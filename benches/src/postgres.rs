@@ -12,6 +12,7 @@ use crate::{
     cycles::{self, Subject, uncontended},
     figures::{LEASEHOLD, Metric, Table},
     hand_off,
+    network::Network,
     report::Report,
 };
 
@@ -29,14 +30,15 @@ pub(crate) fn server() -> PostgresServer {
     PostgresServer::start_with(&["fsync=on"])
 }
 
-pub(crate) async fn cycles(tasks: usize, report: &mut Report) -> Result<()> {
+pub(crate) async fn cycles(tasks: usize, network: Network, report: &mut Report) -> Result<()> {
     let server = server();
+    let url = server.url_at(network.route(server.address())?);
     let mut setup = PgConnection::connect(&server.url()).await?;
     sqlx::query(CREATE).execute(&mut setup).await?;
-    let pool = Pool::connect(&server.url(), 10).await?;
+    let pool = Pool::connect(&url, 10).await?;
     let (row, advisory) = (LeaseRow(pool.clone()), Advisory(pool));
-    let client = Client::connect(&server.url()).await?;
-    let mut table = cycles::table("PostgreSQL", tasks);
+    let client = Client::connect(&url).await?;
+    let mut table = cycles::table(&network.title("PostgreSQL"), tasks);
     for _ in 0..report.rounds {
         table.add("hand-written lease row", uncontended(&row, tasks).await?);
         table.add(LEASEHOLD, uncontended(&client, tasks).await?);

@@ -12,6 +12,7 @@ use crate::{
     cycles::{self, Subject, uncontended},
     figures::LEASEHOLD,
     hand_off,
+    network::Network,
     report::Report,
 };
 
@@ -27,13 +28,14 @@ pub(crate) fn server() -> RedisServer {
     RedisServer::start_with(&["--save", "3600 1 300 100 60 10000", "--appendonly", "no"])
 }
 
-pub(crate) async fn cycles(tasks: usize, report: &mut Report) -> Result<()> {
+pub(crate) async fn cycles(tasks: usize, network: Network, report: &mut Report) -> Result<()> {
     let server = server();
-    let rslock = LockManager::new(vec![server.url()]);
-    let client = Client::connect(&server.url()).await?;
-    let plain = Plain::connect(&server.url()).await?;
+    let url = format!("redis://{}", network.route(server.address())?);
+    let rslock = LockManager::new(vec![url.clone()]);
+    let client = Client::connect(&url).await?;
+    let plain = Plain::connect(&url).await?;
     let bare = Scripts(plain.0.clone());
-    let mut table = cycles::table("Redis", tasks);
+    let mut table = cycles::table(&network.title("Redis"), tasks);
     for _ in 0..report.rounds {
         table.add(RSLOCK, uncontended(&rslock, tasks).await?);
         table.add(LEASEHOLD, uncontended(&client, tasks).await?);

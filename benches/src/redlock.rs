@@ -23,6 +23,15 @@ const WELL: &str = "all nodes healthy";
 
 const HUNG: &str = "one node hung";
 
+/// Three initialised servers, and their URL.
+pub(crate) async fn servers() -> Result<(Vec<RedisServer>, String)> {
+    let servers: Vec<RedisServer> = (0..3).map(|_| redis::server()).collect();
+    let addresses: Vec<String> = servers.iter().map(|it| it.address().to_string()).collect();
+    let url = format!("redlock://{}", addresses.join(","));
+    Client::builder().first_start(&url).await?;
+    Ok((servers, url))
+}
+
 /// Three servers and a client of them.
 struct Ensemble {
     servers: Vec<RedisServer>,
@@ -32,11 +41,7 @@ struct Ensemble {
 
 impl Ensemble {
     async fn start() -> Result<Self> {
-        let start = |_| redis::server();
-        let servers: Vec<RedisServer> = (0..3).map(start).collect();
-        let addresses: Vec<String> = servers.iter().map(|it| it.address().to_string()).collect();
-        let url = format!("redlock://{}", addresses.join(","));
-        Client::builder().first_start(&url).await?;
+        let (servers, url) = servers().await?;
         let client = Client::connect(&url).await?;
         Ok(Self {
             servers,

@@ -1,6 +1,6 @@
 //! Collects results, prints them as they come, and writes the marked sections of the docs page.
 
-use std::{fmt::Display, fs, thread};
+use std::{collections::BTreeMap, fmt::Display, fs, thread};
 
 use anyhow::{Context, Result};
 
@@ -15,7 +15,8 @@ pub(crate) struct Report {
     pub(crate) rounds: usize,
     headlines: Vec<Table>,
     details: String,
-    capacity: String,
+    /// Tables that parts add rows to, by their section of the page.
+    sections: BTreeMap<&'static str, String>,
 }
 
 impl Report {
@@ -24,7 +25,7 @@ impl Report {
             rounds,
             headlines: Vec::new(),
             details: String::new(),
-            capacity: String::new(),
+            sections: BTreeMap::new(),
         }
     }
 
@@ -41,12 +42,14 @@ impl Report {
         self.headlines.push(table);
     }
 
-    /// Adds a row to the capacity table, which begins with `header`.
-    pub(crate) fn capacity(&mut self, header: &str, row: &str) {
-        let header = if self.capacity.is_empty() { header } else { "" };
-        let text = format!("{header}{row}\n");
-        print!("{text}");
-        self.capacity.push_str(&text);
+    /// Adds a row to the table of a `section`, which begins with `header`.
+    pub(crate) fn row(&mut self, section: &'static str, header: &str, row: &str) {
+        let table = self.sections.entry(section).or_insert_with(|| {
+            println!("\n{header}");
+            header.into()
+        });
+        println!("{row}");
+        *table += &format!("\n{row}");
     }
 
     pub(crate) fn summary(&self) -> Result<String> {
@@ -80,14 +83,16 @@ impl Report {
     pub(crate) fn publish(&self) -> Result<()> {
         write_section("summary", &self.summary()?)?;
         write_section("details", &self.details)?;
-        write_section("capacity", &self.capacity)?;
+        for (name, table) in &self.sections {
+            write_section(name, table)?;
+        }
         let picture = root().join("docs/pictures/performance.svg");
         Ok(fs::write(picture, chart::svg(&self.headlines))?)
     }
 }
 
 /// Replaces one marked section of the docs page.
-pub(crate) fn write_section(name: &str, text: &str) -> Result<()> {
+fn write_section(name: &str, text: &str) -> Result<()> {
     let path = root().join("docs/performance.md");
     let mut page = fs::read_to_string(&path)?;
     let (open, close) = (format!("<!-- bench: {name} -->"), "<!-- /bench -->");

@@ -1,52 +1,94 @@
-// `node bench.mjs URL SUBJECT SPAN_MS [MODE]`: as ../python/bench.py, for leasehold and redlock.
+// `node bench.mjs URL SUBJECT MODE AMOUNT CALLERS`: as ../python/bench.py. The mode `cycle` calls
+// acquire and release; `scoped` passes a function to `run` or `using`, which watch for a loss.
 
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { Redlock as Sesame } from '@sesamecare-oss/redlock'
 import Redis from 'ioredis'
 import { connect } from 'leasehold'
+import { Mutex } from 'redis-semaphore'
 import Redlock from 'redlock'
 
-const [url, subject, span, mode = 'cycle'] = process.argv.slice(2)
+const TTL = 30_000
+/** Long enough for the JIT compiler. */
+const WARM_UP = 700
+
+const [url, subject, mode, amount, callers] = process.argv.slice(2)
 const now = process.hrtime.bigint
-const acquire = {
-  leasehold() {
+
+function redlock(Class) {
+  const locks = new Class([new Redis(url)])
+  return {
+    acquire: (name) => locks.acquire([name], TTL),
+    scoped: (name, work) => locks.using([name], TTL, work),
+  }
+}
+
+const { acquire, scoped = hold } = {
+  Leasehold() {
     const locks = connect(url)
-    return (name) => locks.lock(name).acquire()
+    return {
+      acquire: (name) => locks.lock(name).acquire(),
+      scoped: (name, work) => locks.lock(name).run(work),
+    }
   },
-  redlock() {
-    const redlock = new Redlock([new Redis(url)])
-    return (name) => redlock.acquire([name], 30_000)
+  redlock: () => redlock(Redlock),
+  '@sesamecare-oss/redlock': () => redlock(Sesame),
+  'redis-semaphore'() {
+    const redis = new Redis(url)
+    return {
+      async acquire(name) {
+        const mutex = new Mutex(redis, name, { lockTimeout: TTL })
+        await mutex.acquire()
+        return mutex
+      },
+    }
   },
 }[subject]()
 
-async function hold(work = now, name = 'bench') {
+async function hold(name, work) {
   const guard = await acquire(name)
   const result = await work()
   await guard.release()
   return result
 }
 
-const samples = []
-async function measure(step) {
-  await step()
-  for (const end = now() + BigInt(span) * 1_000_000n; now() < end; ) samples.push(await step())
+async function work() {}
+
+function concurrently(task) {
+  return Promise.all(Array.from({ length: Number(callers) }, (_, it) => task(`bench-${it}`)))
 }
 
-await {
-  async cycle() {
-    for (let warmUp = 0; warmUp < 1000; warmUp++) await hold()
-    await measure(async () => {
-      const start = now()
-      await hold()
-      return now() - start
+async function measure(step) {
+  const run = async (span) => {
+    const [samples, began] = [[], now()]
+    const end = began + BigInt(span) * 1_000_000n
+    await concurrently(async (name) => {
+      while (now() < end) samples.push(await step(name))
     })
-  },
-  async 'hand-off'() {
-    const peer = fork(process.argv[1], [url, subject, span, 'waiter'])
-    await measure(async () => {
+    return [...samples, now() - began]
+  }
+  await run(WARM_UP)
+  return run(amount)
+}
+
+function cycles(cycle) {
+  return measure(async (name) => {
+    const start = now()
+    await cycle(name, work)
+    return now() - start
+  })
+}
+
+const results = await {
+  cycle: () => cycles(hold),
+  scoped: () => cycles(scoped),
+  'hand-off'() {
+    const peer = fork(process.argv[1], [url, subject, 'waiter', amount, callers])
+    return measure(async () => {
       const acquired = once(peer, 'message')
-      const released = await hold(async () => {
+      const released = await hold('bench', async () => {
         peer.send('acquire')
         await sleep(20 + Math.random() * 200) // spans the baseline's polling interval
         return now()
@@ -55,17 +97,19 @@ await {
     })
   },
   async waiter() {
-    process.on('message', async () => process.send(`${await hold()}`))
+    process.on('message', async () => process.send(`${await hold('bench', now)}`))
     await once(process, 'disconnect')
+    return []
   },
   async memory() {
-    for (let tenth = 0; tenth < 10; tenth++) {
-      for (let first = 0; first < span / 10; first += 50) {
-        const names = Array.from({ length: 50 }, (_, it) => `bench/${tenth}/${first + it}`)
-        await Promise.all(names.map((name) => hold(now, name)))
-      }
-      samples.push(process.resourceUsage().maxRSS)
+    const sizes = []
+    for (let tenth = 1, next = 0; tenth <= 10; tenth++) {
+      await concurrently(async () => {
+        while (next < (amount * tenth) / 10) await scoped(`bench/${next++}`, work)
+      })
+      sizes.push(process.resourceUsage().maxRSS)
     }
+    return sizes
   },
 }[mode]()
-process.stdout.write(samples.map((it) => `${it}\n`).join(''), () => process.exit())
+process.stdout.write(results.map((it) => `${it}\n`).join(''), () => process.exit())

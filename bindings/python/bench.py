@@ -1,9 +1,12 @@
-"""`bench.py URL SUBJECT SPAN_MS [MODE]`: prints one measurement per line.
+"""`bench.py URL SUBJECT MODE AMOUNT CALLERS`: prints one measurement per line.
 
-SUBJECT is leasehold, redis-py, leasehold-asyncio or redis.asyncio. MODE is one of:
-  cycle     nanoseconds per uncontended acquire and release (the default)
-  hand-off  nanoseconds from a release until a waiter in another process has the lock
-  memory    peak RSS in KiB after each tenth of SPAN_MS, which then counts distinct locks
+SUBJECT is Leasehold, redis-py, redis.asyncio or python-redis-lock. MODE is one of:
+  cycle        nanoseconds per uncontended acquire and release, for AMOUNT milliseconds
+  async-cycle  the same with asyncio, in CALLERS tasks that each have a name
+  hand-off     nanoseconds from a release until a waiter in another process has the lock
+  memory       peak RSS in KiB after each tenth of AMOUNT distinct locks
+
+After latencies, the last line is the elapsed time.
 """
 
 import asyncio
@@ -11,71 +14,94 @@ import random
 import resource
 import subprocess
 import sys
+from functools import partial
 from time import monotonic_ns, sleep
 
 import redis.asyncio
+import redis_lock
 
 import leasehold
 
-url, subject, span, mode = [*sys.argv[1:], "cycle"][:4]
-if subject in ("leasehold", "leasehold-asyncio"):
-    client, options = leasehold.connect(url), {}
-else:
-    module = {"redis-py": redis, "redis.asyncio": redis.asyncio}[subject]
-    client, options = module.from_url(url), {"timeout": 30}
+WARM_UP_NS = 200_000_000
+
+url, subject, mode, amount, callers = sys.argv[1:]
+span_ns = int(amount) * 1_000_000
+lock = {
+    "Leasehold": lambda: leasehold.connect(url).lock,
+    "redis-py": lambda: partial(redis.from_url(url).lock, timeout=30),
+    "redis.asyncio": lambda: partial(redis.asyncio.from_url(url).lock, timeout=30),
+    "python-redis-lock": lambda: partial(redis_lock.Lock, redis.from_url(url), expire=30),
+}[subject]()
 
 
-async def hold(work=monotonic_ns, name="bench"):
-    if subject.endswith("asyncio"):
-        async with client.lock(name, **options):
-            return work()
-    with client.lock(name, **options):
-        return work()
+def measure(step):
+    for span in (WARM_UP_NS, span_ns):
+        samples, began = [], monotonic_ns()
+        while monotonic_ns() - began < span:
+            samples.append(step())
+    print(*samples, monotonic_ns() - began, sep="\n")
 
 
-async def cycle():
+def cycle():
     start = monotonic_ns()
-    await hold()
+    with lock("bench"):
+        pass
     return monotonic_ns() - start
 
 
-async def measure(step):
-    await step()
-    samples, end = [], monotonic_ns() + int(span) * 1_000_000
-    while monotonic_ns() < end:
-        samples.append(await step())
-    print(*samples, sep="\n")
+async def async_cycle():
+    async def task(name, end, samples):
+        while (start := monotonic_ns()) < end:
+            async with lock(name):
+                pass
+            samples.append(monotonic_ns() - start)
+
+    for span in (WARM_UP_NS, span_ns):
+        samples, began = [], monotonic_ns()
+        names = (f"bench-{it}" for it in range(int(callers)))
+        await asyncio.gather(*(task(name, began + span, samples) for name in names))
+    print(*samples, monotonic_ns() - began, sep="\n")
 
 
-async def hand_off():
-    command = [sys.executable, "-u", __file__, url, subject, span, "waiter"]
+def hand_off():
+    command = [sys.executable, "-u", __file__, url, subject, "waiter", amount, callers]
     with subprocess.Popen(
         command, bufsize=0, stdin=subprocess.PIPE, stdout=subprocess.PIPE
     ) as peer:
 
-        def work():
-            peer.stdin.write(b"\n")
-            sleep(random.uniform(0.02, 0.12))  # spans the baseline's polling interval
-            return monotonic_ns()
-
-        async def step():
-            released = await hold(work)
+        def step():
+            with lock("bench"):
+                peer.stdin.write(b"\n")
+                sleep(random.uniform(0.02, 0.12))  # spans the baseline's polling interval
+                released = monotonic_ns()
             return int(peer.stdout.readline()) - released
 
-        await measure(step)
+        measure(step)
 
 
-async def waiter():
+def waiter():
     for _ in sys.stdin:
-        print(await hold())
+        with lock("bench"):
+            acquired = monotonic_ns()
+        print(acquired)
 
 
 async def memory():
+    async def task(names):
+        for name in names:
+            async with lock(name):
+                pass
+
     for tenth in range(10):
-        for first in range(0, int(span) // 10, 50):
-            await asyncio.gather(*(hold(name=f"bench/{tenth}/{first + it}") for it in range(50)))
+        names = (f"bench/{tenth}/{it}" for it in range(int(amount) // 10))
+        await asyncio.gather(*(task(names) for _ in range(int(callers))))
         print(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss)
 
 
-modes = {"cycle": lambda: measure(cycle), "hand-off": hand_off, "waiter": waiter, "memory": memory}
-asyncio.run(modes[mode]())
+{
+    "cycle": lambda: measure(cycle),
+    "async-cycle": lambda: asyncio.run(async_cycle()),
+    "hand-off": hand_off,
+    "waiter": waiter,
+    "memory": lambda: asyncio.run(memory()),
+}[mode]()

@@ -4,12 +4,26 @@ use std::{env, process::Command};
 
 use anyhow::{Context, Result};
 
-use crate::workspace::{cargo, run as run_command};
+use crate::{
+    bindings,
+    workspace::{cargo, run as run_command},
+};
+
+/// The arguments that select a part which needs the Python and Node.js packages.
+const PACKAGE_PARTS: [&str; 4] = ["packages", "python", "node", "memory"];
+
+/// What the benchmark needs beside redis-py. With hiredis installed, redis-py uses it.
+const PYTHON_BASELINES: [&str; 2] = ["hiredis==3.5.0", "python-redis-lock==4.0.1"];
 
 /// Passes `arguments` on to the benchmark: the number of rounds, and the parts to run.
 pub(crate) fn run(arguments: &[&str]) -> Result<()> {
-    if arguments.contains(&"packages") {
-        crate::bindings::prepare(true, false)?;
+    let mut parts = arguments.iter().filter(|it| it.parse::<u32>().is_err());
+    let selects_packages = |it: &&str| PACKAGE_PARTS.iter().any(|part| it.starts_with(part));
+    if parts.clone().next().is_none() || parts.any(selects_packages) {
+        bindings::prepare(true, false)?;
+        let mut pip = bindings::python();
+        pip.args(["-m", "pip", "install", "-q", "--disable-pip-version-check"]);
+        run_command(pip.args(PYTHON_BASELINES))?;
     }
     // The CLI is measured too. One build gives both the same features, so nothing compiles twice.
     run_command(
