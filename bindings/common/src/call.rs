@@ -1,15 +1,16 @@
 //! Runs one operation on the background thread.
 
 use std::{
+    fmt,
     pin::Pin,
     sync::Mutex,
     task::{Context, Poll, Waker, ready},
 };
 
-use leasehold::blocking::block_on;
-use tokio::{sync::oneshot, task::JoinHandle};
+use tokio::sync::oneshot;
 
 use crate::{
+    background,
     failure::{Failure, Result},
     fork::{ProcessLocal, lock},
 };
@@ -26,29 +27,53 @@ pub enum Output {
     Guard(crate::guard::Guard),
 }
 
+/// As JSON. A guard is an array of its tokens, its TTL and whether it is renewed.
+impl fmt::Display for Output {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let json = match self {
+            Self::Nothing => return f.write_str("null"),
+            Self::Text(text) => serde_json::to_string(text),
+            Self::Guard(it) => serde_json::to_string(&(it.tokens(), it.ttl(), it.is_renewed())),
+        };
+        f.write_str(&json.map_err(|_| fmt::Error)?)
+    }
+}
+
 /// An operation in progress. Dropping it cancels it.
 #[derive(Debug)]
 pub struct Call {
-    task: ProcessLocal<Mutex<Option<JoinHandle<Result<Output>>>>>,
+    result: ProcessLocal<Mutex<Option<oneshot::Receiver<Result<Output>>>>>,
     receipt: ProcessLocal<Mutex<Option<oneshot::Sender<()>>>>,
-    is_cancellable: bool,
 }
 
 impl Call {
     pub(crate) fn spawn(work: impl Future<Output = Result<Output>> + Send + 'static) -> Self {
-        let work = Box::pin(work);
-        let task = block_on(async { Some(tokio::spawn(work)) });
-        Self {
-            task: ProcessLocal::new(Mutex::new(task)),
-            receipt: ProcessLocal::EMPTY,
-            is_cancellable: true,
-        }
+        Self::start(Box::pin(work), true)
     }
 
-    /// Makes the operation run to its end even if its caller gives up.
-    pub(crate) const fn uncancellable(mut self) -> Self {
-        self.is_cancellable = false;
-        self
+    /// An operation that runs to its end even if its caller gives up.
+    pub(crate) fn spawn_uncancellable(
+        work: impl Future<Output = Result<Output>> + Send + 'static,
+    ) -> Self {
+        Self::start(Box::pin(work), false)
+    }
+
+    fn start(
+        work: Pin<Box<dyn Future<Output = Result<Output>> + Send>>,
+        is_cancellable: bool,
+    ) -> Self {
+        let (mut reply, result) = oneshot::channel();
+        background::spawn(async move {
+            let output = tokio::select! { biased;
+                () = reply.closed(), if is_cancellable => return,
+                output = work => output,
+            };
+            let _ = reply.send(output);
+        });
+        Self {
+            result: ProcessLocal::new(Mutex::new(Some(result))),
+            receipt: ProcessLocal::EMPTY,
+        }
     }
 
     /// Sends `receipt` when the caller takes the output, and drops it if the caller gives up. Once
@@ -58,16 +83,32 @@ impl Call {
         self
     }
 
+    /// Wakes `waker` once the result is ready, and leaves it for [`poll`](Self::poll).
+    pub fn wake_when_ready(&self, waker: &Waker) {
+        let Some(mut slot) = self.result.get().map(lock) else {
+            return waker.wake_by_ref();
+        };
+        let poll = slot
+            .as_mut()
+            .map(|it| Pin::new(it).poll(&mut Context::from_waker(waker)));
+        if let Some(Poll::Ready(result)) = poll {
+            let (reply, ready) = oneshot::channel();
+            let _ = result.map(|it| reply.send(it));
+            *slot = Some(ready);
+            waker.wake_by_ref();
+        }
+    }
+
     /// Takes the result, or arranges for `waker` to be woken once it is ready.
     pub fn poll(&self, waker: &Waker) -> Poll<Result<Output>> {
-        let mut slot = self.task.get().map(lock);
-        let Some(task) = slot.as_mut().and_then(|it| it.as_mut()) else {
+        let mut slot = self.result.get().map(lock);
+        let Some(result) = slot.as_mut().and_then(|it| it.as_mut()) else {
             let reason = "the call has ended or belongs to another process";
             return Poll::Ready(Err(Failure::new("internal", reason)));
         };
-        let result = ready!(Pin::new(task).poll(&mut Context::from_waker(waker)));
+        let result = ready!(Pin::new(result).poll(&mut Context::from_waker(waker)));
         slot.and_then(|mut it| it.take());
-        let output = result.map_err(|panic| Failure::new("internal", panic.to_string()))??;
+        let output = result.map_err(|_| Failure::new("internal", "the operation panicked"))??;
         Poll::Ready(match self.take_receipt().map(|it| it.send(())) {
             Some(Err(())) => Err(Failure::closed()),
             _ => Ok(output),
@@ -76,10 +117,7 @@ impl Call {
 
     /// Gives up. An acquisition leaves the queue, or is released if it has just succeeded.
     pub fn cancel(&self) {
-        let task = self.task.get().and_then(|it| lock(it).take());
-        if let Some(task) = task.filter(|_| self.is_cancellable) {
-            task.abort();
-        }
+        drop(self.result.get().and_then(|it| lock(it).take()));
         drop(self.take_receipt());
     }
 

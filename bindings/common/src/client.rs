@@ -176,7 +176,7 @@ impl Client {
             }
             outcome
         };
-        Call::spawn(close).uncancellable()
+        Call::spawn_uncancellable(close)
     }
 
     /// Runs `work` unless the client is closed first.
@@ -184,18 +184,30 @@ impl Client {
     where
         F: Future<Output = Result<Output>> + Send + 'static,
     {
+        Call::spawn(self.unless_closed(work))
+    }
+
+    /// The future of [`call`](Self::call).
+    pub(crate) fn unless_closed<W, F>(
+        &self,
+        work: W,
+    ) -> impl Future<Output = Result<Output>> + Send + use<W, F>
+    where
+        W: FnOnce(Arc<Connection>) -> F + Send + 'static,
+        F: Future<Output = Result<Output>> + Send + 'static,
+    {
         let connection = if self.scheme == "file" {
             claim_sqlite().and_then(|()| self.connection())
         } else {
             self.connection()
         };
-        Call::spawn(async {
+        async {
             let connection = connection?;
             tokio::select! { biased;
                 () = connection.closed.cancelled() => Err(Failure::closed()),
                 output = Box::pin(work(Arc::clone(&connection))) => output,
             }
-        })
+        }
     }
 
     /// The connection, if this process has used or created the client.

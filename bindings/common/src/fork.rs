@@ -6,9 +6,12 @@ use std::{
     time::Duration,
 };
 
-use leasehold::blocking::{block_on, process_id};
+use leasehold::blocking::process_id;
 
-use crate::failure::{Failure, Result};
+use crate::{
+    background,
+    failure::{Failure, Result},
+};
 
 /// A value that only the process that created it may use or drop. In a forked child, its threads
 /// are gone and its mutexes may be locked forever.
@@ -63,7 +66,7 @@ pub fn before_fork() {
         drop(parked);
         let _ = is_resumed.recv_timeout(LIMIT);
     };
-    block_on(async { drop(tokio::spawn(park)) });
+    background::spawn(park);
     let _ = is_parked.recv_timeout(5 * LIMIT);
 }
 

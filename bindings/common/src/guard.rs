@@ -9,11 +9,12 @@ use std::{
     task::{Context, Waker},
 };
 
-use leasehold::{MultiGuard, OncePer, blocking::block_on};
+use leasehold::{MultiGuard, OncePer};
 use serde_json::json;
 use tokio::sync::oneshot;
 
 use crate::{
+    background,
     call::{Call, Output},
     client::Client,
     events::{Event, Timeline},
@@ -196,7 +197,7 @@ impl Guard {
             report_end(timeline, outcome.as_ref().err(), None, is_renewed);
             outcome.map(|()| Output::Nothing)
         };
-        Call::spawn(release).uncancellable()
+        Call::spawn_uncancellable(release)
     }
 
     /// Stops renewing without releasing. The call produces the lease, for another process to adopt.
@@ -258,7 +259,7 @@ impl Guard {
             }
             drop(client);
         };
-        block_on(async { drop(tokio::spawn(Box::pin(hand_over))) });
+        background::spawn(Box::pin(hand_over));
         let call = Call::spawn(async { result.await.unwrap_or_else(|_| Err(Failure::closed())) });
         Ok(call.with_receipt(receipt))
     }
@@ -275,7 +276,7 @@ impl Guard {
             }
             drop(client);
         };
-        block_on(async { drop(tokio::spawn(keeper)) });
+        background::spawn(keeper);
     }
 
     fn held(&self) -> Result<Arc<Held>> {

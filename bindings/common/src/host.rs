@@ -6,6 +6,7 @@ use leasehold::{ClientBuilder, blocking::block_on};
 use tokio::task::JoinSet;
 
 use crate::{
+    background,
     client::{Callbacks, Client, Connection},
     environment::{Environment, PREFIX, TOKEN_BASE, scheme},
     failure::Result,
@@ -109,6 +110,8 @@ impl Host {
         let own = |it: Weak<Client>| it.upgrade()?.own_connection();
         let open: Vec<_> = lock(&self.clients).drain(..).filter_map(own).collect();
         if !open.is_empty() {
+            // A release that was asked for may still have to mark its job as complete.
+            background::flush();
             let closing = open.into_iter().map(Connection::close);
             block_on(async { closing.collect::<JoinSet<_>>().join_all().await });
         }

@@ -44,11 +44,11 @@ impl Client {
 
     /// Releases a lease without taking it over.
     pub fn release(&self, lease: String) -> Call {
-        let release = self.call(|it| async move {
+        let release = self.unless_closed(|it| async move {
             let lease = lease.parse()?;
             it.lazy.get().await?.release(lease).await?;
             Ok(Output::Nothing)
         });
-        release.uncancellable()
+        Call::spawn_uncancellable(release)
     }
 }

@@ -6,6 +6,7 @@
 
 #![allow(clippy::missing_errors_doc)] // the packages document the errors
 
+mod background;
 mod call;
 mod client;
 mod environment;

@@ -158,15 +158,13 @@ impl Lock {
         }
         self.client
             .acquisition(request, move |it, request| async move {
-                if let Some(schedule) = job {
-                    let job = once_per(it.lazy.get().await?, &request, schedule);
-                    let Some(guard) = job.acquire().await? else {
-                        return Ok(Outcome::Declined("skipped"));
-                    };
-                    let (guards, job) = (guard.into(), Some(Box::new(job)));
-                    return Ok(Outcome::Granted(Grant { guards, job }));
-                }
-                match it.lazy.acquire(&request).await {
+                // The rare paths are boxed, or each call would copy room for them.
+                let acquired = match (job, it.lazy.connected()) {
+                    (Some(schedule), _) => return Box::pin(schedule.acquire(&it, &request)).await,
+                    (None, Some(client)) => client.acquire(&request).await,
+                    (None, None) => Box::pin(it.lazy.acquire(&request)).await,
+                };
+                match acquired {
                     Ok(guards) => Ok(Outcome::Granted(Grant { guards, job: None })),
                     Err(error) if !blocking && error.kind() == ErrorKind::Busy => {
                         Ok(Outcome::Declined("busy"))
@@ -174,6 +172,17 @@ impl Lock {
                     Err(error) => Err(error.into()),
                 }
             })
+    }
+}
+
+impl Schedule {
+    async fn acquire(self, connection: &Connection, request: &LockRequest) -> Result<Outcome> {
+        let job = once_per(connection.lazy.get().await?, request, self);
+        let Some(guard) = job.acquire().await? else {
+            return Ok(Outcome::Declined("skipped"));
+        };
+        let (guards, job) = (guard.into(), Some(Box::new(job)));
+        Ok(Outcome::Granted(Grant { guards, job }))
     }
 }
 

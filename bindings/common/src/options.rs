@@ -131,7 +131,9 @@ impl Options {
     }
 
     fn get(&self, name: &str) -> Option<&Value> {
-        self.1.get(&self.0.spell(name)).filter(|it| !it.is_null())
+        // Spelling allocates, and most calls have no options.
+        let given = Some(&self.1).filter(|it| !it.is_empty())?;
+        given.get(&self.0.spell(name)).filter(|it| !it.is_null())
     }
 
     /// Never quotes the value, which could be a password.

@@ -1,8 +1,8 @@
 // Awaits native calls.
 
 import { dispatcher } from './dispatcher'
-import { translated } from './errors'
-import type { Call } from './native'
+import { toError } from './errors'
+import type { Call, Completion } from './native'
 
 /** @internal Awaits a call, or cancels it when `signal` aborts. */
 export async function settle<T>(
@@ -10,23 +10,25 @@ export async function settle<T>(
   signal?: AbortSignal,
   keepsAlive = true,
 ): Promise<T> {
-  const { callbacks, host } = dispatcher
-  const key = dispatcher.nextKey()
-  const stopListening = signal && onAbort(signal, () => callbacks.get(key)?.())
+  const { callbacks } = dispatcher
+  const stopListening = signal && onAbort(signal, () => callbacks.get(call)?.([call]))
   if (keepsAlive) dispatcher.ref()
-  try {
-    while (!signal?.aborted) {
-      const result = translated(() => call.poll(host, key))
-      if (result !== undefined) return result
-      await new Promise<void>((resolve) => callbacks.set(key, resolve))
-    }
-    call.cancel()
-    throw signal.reason
-  } finally {
-    callbacks.delete(key)
-    stopListening?.()
-    if (keepsAlive) dispatcher.unref()
-  }
+  const completion = signal?.aborted
+    ? undefined
+    : await new Promise<Completion>((resolve) => callbacks.set(call, resolve))
+  callbacks.delete(call)
+  stopListening?.()
+  if (keepsAlive) dispatcher.unref()
+  cancelIfAborted(call, signal)
+  if (completion?.[2]) throw toError(completion[2])
+  return completion?.[1] as T
+}
+
+/** @internal Throws the reason of an aborted `signal`, and releases what the call has acquired. */
+export function cancelIfAborted(call: Call<unknown>, signal?: AbortSignal): void {
+  if (!signal?.aborted) return
+  dispatcher.host.remove(call)
+  throw signal.reason
 }
 
 const listeners = new WeakMap<AbortSignal, { all: Set<() => void>; notify: () => void }>()

@@ -66,19 +66,13 @@ export class Client implements AsyncDisposable {
   /** Describes a lock. Several names are acquired together, or not at all. */
   lock(names: string | readonly string[], options?: LockOptions, ...extra: never[]): Lock {
     const all = Array.isArray(names) ? Array.from(names, lockName) : [lockName(names)]
-    return new Lock(
-      this.#native,
-      translated(() => this.#native.lock(all, encode(options, extra))),
-    )
+    return new Lock(this.#native, [all, encode(options, extra)])
   }
 
   /** Describes a job that every host schedules and only one runs in each period. */
   oncePer(name: string, period: Duration, options?: JobOptions, ...extra: never[]): Job {
     const encoded = encode(options, extra)
-    return new Job(
-      this.#native,
-      translated(() => this.#native.job(lockName(name), encode({ period }), encoded)),
-    )
+    return new Job(this.#native, [[lockName(name)], encoded, undefined, encode({ period })])
   }
 
   /** Describes a leader election. */
@@ -94,7 +88,7 @@ export class Client implements AsyncDisposable {
   async adopt(lease: string, options?: AdoptOptions, ...extra: never[]): Promise<Guard> {
     const client = ready(this.#native)
     const call = translated(() => client.adopt(leaseText(lease), encode(options, extra)))
-    return new Guard(await settle(call))
+    return new Guard(call, await settle(call))
   }
 
   /** Restarts a lease's TTL, or raises it to `ttl`, without adopting it. Resolves to the new lease. */
@@ -170,10 +164,7 @@ export class Election {
   /** A lock whose holder is the leader. The fencing token is its term. */
   candidate(value: string, options?: CandidateOptions, ...extra: never[]): Lock {
     const [published, encoded] = [text(value, 'the value'), encode(options, extra)]
-    return new Lock(
-      this.#client,
-      translated(() => this.#client.candidate(this.#name, published, encoded)),
-    )
+    return new Lock(this.#client, [[this.#name], encoded, published])
   }
 
   /** The current leader, if there is one. */

@@ -1,7 +1,7 @@
 // The state that belongs to a thread: the native host, its callbacks, and the logger.
 
 import * as timers from 'node:timers' // jsdom replaces the global timers
-import { addon } from './native'
+import { addon, type Completion, type Host } from './native'
 import type { LogRecord } from './types'
 
 export function warn(message: string): void {
@@ -10,22 +10,19 @@ export function warn(message: string): void {
 
 /** @internal */
 class Dispatcher {
-  readonly callbacks = new Map<number, () => void>()
-  readonly host = new addon.Host((key) => this.callbacks.get(key)?.())
+  readonly callbacks = new Map<number, (completion: Completion) => void>()
+  readonly host: Host = new addon.Host(() => this.#dispatch())
   logger: (record: LogRecord) => void = (record) => warn(record.message)
   readonly #keepAlive = timers.setInterval(() => {}, 2 ** 30).unref()
   #active = 0
-  #lastKey = 0
 
   constructor() {
     process.once('exit', () => this.host.close())
   }
 
-  /** A key that no callback has. */
-  nextKey(): number {
-    do this.#lastKey = (this.#lastKey + 1) % 2 ** 30
-    while (this.callbacks.has(this.#lastKey))
-    return this.#lastKey
+  #dispatch(): void {
+    const completions: Completion[] = JSON.parse(this.host.drain())
+    for (const it of completions) this.callbacks.get(it[0])?.(it)
   }
 
   /** Keeps the process alive until the matching `unref`. */

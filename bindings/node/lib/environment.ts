@@ -9,8 +9,13 @@ export function environment(): string {
   return variables.map(([name, value]) => `${name}=${value}`).join('\0')
 }
 
+/** The clients that will not read the environment again. */
+const connected = new WeakSet<native.Client>()
+
 /** @internal Returns `client`, for a call to the store. */
 export function ready(client: native.Client): native.Client {
+  if (connected.has(client)) return client
   if (client.willConnect()) translated(() => client.checkEnvironment(environment()))
+  else connected.add(client)
   return client
 }

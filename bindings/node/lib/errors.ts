@@ -1,3 +1,5 @@
+import type { Failure } from './native'
+
 /** The base class of Leasehold's errors. */
 export class LeaseholdError extends Error {
   override name = 'LeaseholdError'
@@ -67,11 +69,16 @@ export function translated<T>(call: () => T): T {
   } catch (error) {
     const text = (error as Error).message
     if (!text.startsWith('{')) throw error
-    const { message, ...fields } = JSON.parse(text, (_, value) => value ?? undefined)
-    if (fields.code === 'type') throw new TypeError(message)
-    if (message.includes('UnknownIssuer') && process.env.NODE_EXTRA_CA_CERTS) {
-      fields.hint = `NODE_EXTRA_CA_CERTS does not apply to native code; ${fields.hint}`
-    }
-    throw Object.assign(new (classes[fields.code] ?? LeaseholdError)(message), fields)
+    throw toError(JSON.parse(text))
   }
+}
+
+/** @internal */
+export function toError({ message, ...all }: Failure): Error {
+  const fields = Object.fromEntries(Object.entries(all).filter(([, value]) => value !== null))
+  if (all.code === 'type') return new TypeError(message)
+  if (message.includes('UnknownIssuer') && process.env.NODE_EXTRA_CA_CERTS) {
+    fields.hint = `NODE_EXTRA_CA_CERTS does not apply to native code; ${fields.hint}`
+  }
+  return Object.assign(new (classes[all.code] ?? LeaseholdError)(message), fields)
 }

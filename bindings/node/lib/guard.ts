@@ -8,9 +8,14 @@ import type { Duration } from './types'
 /** Work under a lock. `signal` aborts when the lock is lost or the caller's signal aborts. */
 export type Work<T> = (guard: Guard, signal: AbortSignal) => T | PromiseLike<T>
 
-const unreleased = new FinalizationRegistry<native.Guard>((guard) => {
-  if (guard.remaining() === 0) return
-  const names = guard.tokens().map(([name]) => JSON.stringify(name))
+const { host, callbacks } = dispatcher
+
+const unreleased = new FinalizationRegistry<[number, native.Grant]>(([key, grant]) => {
+  const [tokens, , isRenewed] = grant
+  const isForgotten = isRenewed && host.remaining(key) > 0
+  host.remove(key)
+  if (!isForgotten) return
+  const names = tokens.map(([name]) => JSON.stringify(name))
   warn(
     `the guard of lock ${names.join(', ')} was garbage-collected without release(); ` +
       'the lock stays held until the client is closed or the process exits',
@@ -19,39 +24,47 @@ const unreleased = new FinalizationRegistry<native.Guard>((guard) => {
 
 /** A held lock, renewed in the background until it is released or lost. */
 export class Guard implements AsyncDisposable {
-  readonly #native: native.Guard
-  #controller?: AbortController
-  /** The key of the callback that hears of a loss. */
+  /** The addon's key of the guard, until the release. */
   #key?: number
-  #isReleased = false
+  readonly #grant: native.Grant
+  readonly #isScoped: boolean
+  #controller?: AbortController
 
-  /** @internal */
-  constructor(guard: native.Guard) {
-    translated(() => guard.deliver())
-    this.#native = guard
-    if (guard.isRenewed()) unreleased.register(this, guard, this)
+  /** @internal A scoped guard is about to run its work, which needs its signal and releases it. */
+  constructor(key: number, grant: native.Grant, isScoped = false) {
+    try {
+      translated(() => host.deliver(key, isScoped))
+    } catch (lost) {
+      host.remove(key)
+      throw lost
+    }
+    this.#key = key
+    this.#grant = grant
+    this.#isScoped = isScoped
+    if (isScoped) this.#listen(key)
+    else unreleased.register(this, [key, grant], this)
   }
 
   /** A number greater than that of every earlier holder, for the resource to check. */
   get fencingToken(): number {
-    const tokens = this.#native.tokens()
+    const [tokens] = this.#grant
     if (tokens.length === 1) return tokens[0][1]
     throw new Invalid('each name of a multi-lock has its own token: use fencingTokens')
   }
 
   /** The fencing token of each name. */
   get fencingTokens(): Record<string, number> {
-    return Object.fromEntries(this.#native.tokens())
+    return Object.fromEntries(this.#grant[0])
   }
 
   /** The TTL that the store granted, in milliseconds. */
   get ttl(): number {
-    return this.#native.ttl()
+    return this.#grant[1]
   }
 
   /** Milliseconds for which the lock is valid without another renewal; 0 unless it is held. */
   get remaining(): number {
-    return this.#native.remaining()
+    return this.#key === undefined ? 0 : host.remaining(this.#key)
   }
 
   /** Whether the lock is held, by the local clock. */
@@ -61,56 +74,65 @@ export class Guard implements AsyncDisposable {
 
   /** Aborts with a `Lost` error when the lock is lost. A release does not abort it. */
   get signal(): AbortSignal {
-    if (!this.#controller) {
-      this.#controller = new AbortController()
-      const key = dispatcher.nextKey()
-      this.#key = key
-      dispatcher.callbacks.set(key, () => this.#abortUnless(() => this.#native.check()))
-      this.#abortUnless(() => this.#native.wakeOnLoss(dispatcher.host, key))
-    }
-    return this.#controller.signal
+    if (this.#controller) return this.#controller.signal
+    const { signal } = this.#listen(this.#key)
+    this.#abortUnless((key) => host.wakeOnLoss(key))
+    return signal
   }
 
-  #abortUnless(isHeld: () => void): void {
+  #listen(key: number | undefined): AbortController {
+    if (key !== undefined) callbacks.set(key, () => this.#abortUnless((it) => host.check(it)))
+    this.#controller = new AbortController()
+    return this.#controller
+  }
+
+  #abortUnless(isHeld: (key: number) => void): void {
+    const key = this.#key
+    if (key === undefined) return
     try {
-      translated(isHeld)
+      translated(() => isHeld(key))
     } catch (lost) {
-      this.#stopWatching()
-      if (!this.#isReleased) this.#controller?.abort(lost)
+      callbacks.delete(key)
+      this.#controller?.abort(lost)
     }
   }
 
-  #stopWatching(): void {
-    if (this.#key !== undefined) dispatcher.callbacks.delete(this.#key)
-    this.#key = undefined
+  /** Calls the addon with the guard's key, or throws `Lost` after the release. */
+  #withKey<T>(call: (key: number) => T): T {
+    const key = this.#key
+    if (key !== undefined) return translated(() => call(key))
+    const [[lock]] = this.#grant[0]
+    const lost = new Lost(`lock ${JSON.stringify(lock)}: already released or handed over`)
+    throw Object.assign(lost, { code: 'lost', reason: 'released', lock })
   }
 
   /** Throws `Lost` unless the lock is held. Sends no request, and works in a blocked event loop. */
   check(): void {
-    translated(() => this.#native.check())
+    this.#withKey((key) => host.check(key))
   }
 
   /** Reports progress for the option `progressWithin`, and checks the lock. */
   progress(): void {
-    translated(() => this.#native.progress())
+    this.#withKey((key) => host.progress(key))
   }
 
   /** Makes the lease last at least `ttl` from now. */
   async extend(ttl: Duration): Promise<void> {
-    await settle(this.#native.extend(encode({ ttl })))
+    await settle(this.#withKey((key) => host.extend(key, encode({ ttl }))))
   }
 
   /** As the leader of an election, publishes a new value. */
   async proclaim(value: string): Promise<void> {
-    await settle(this.#native.proclaim(text(value, 'the value')))
+    const published = text(value, 'the value')
+    await settle(this.#withKey((key) => host.proclaim(key, published)))
   }
 
   /**
    * Releases the lock, and rejects with `Lost` if it had been lost. Further calls do nothing.
    * If the store does not respond within a second, the release is retried in the background.
    */
-  release(): Promise<void> {
-    return this.#release(true)
+  async release(): Promise<void> {
+    await this.#release(true)
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -122,14 +144,17 @@ export class Guard implements AsyncDisposable {
    * lock then lasts one TTL. Whoever has the lease can release it, so keep it secret.
    */
   async intoLease(): Promise<string> {
-    return this.#end(translated(() => this.#native.handOver()))
+    return this.#end(this.#withKey((key) => host.handOver(key)))
   }
 
   /** Runs `work` and releases, as `Lock.run` does. */
   async run<T>(work: Work<T>, ...extra: never[]): Promise<T> {
     checkWork(work)
     if (extra.length > 0) throw new TypeError('too many arguments: the lock is already held')
-    return this.runUnchecked(work)
+    return this.runUnchecked(() => {
+      this.check()
+      return work(this, this.signal)
+    })
   }
 
   /** @internal */
@@ -141,7 +166,6 @@ export class Guard implements AsyncDisposable {
     let outcome: { result: T } | { cause: unknown }
     dispatcher.ref()
     try {
-      this.check()
       if (outer?.aborted) throw outer.reason
       outcome = { result: await work(this, (both ?? this).signal) }
       if (tag(outcome.result).endsWith('Generator')) {
@@ -164,14 +188,14 @@ export class Guard implements AsyncDisposable {
     return outcome.result
   }
 
-  async #release(succeeded: boolean): Promise<void> {
-    await this.#end(this.#native.release(succeeded))
+  #release(succeeded: boolean): Promise<null> | undefined {
+    return this.#key === undefined ? undefined : this.#end(host.release(this.#key, succeeded))
   }
 
   async #end<T>(call: native.Call<T>): Promise<T> {
-    this.#isReleased = true
-    this.#stopWatching()
-    unreleased.unregister(this)
+    callbacks.delete(this.#key as number)
+    this.#key = undefined
+    if (!this.#isScoped) unreleased.unregister(this)
     try {
       return await settle(call)
     } catch (error) {

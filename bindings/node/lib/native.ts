@@ -6,18 +6,40 @@ export interface Host {
   /** Like `Client.events`, it returns a feed to the first caller only. */
   logs(): Feed | null
   close(): void
+  /** Empties the completion queue, as JSON. The host's callback says when it has any. */
+  drain(): string
+  /** Cancels a call, or drops its guard. That releases the lock unless it was delivered. */
+  remove(key: number): void
+  /** Called once, as a guard reaches its caller. With `watches` it includes `wakeOnLoss`. */
+  deliver(guard: number, watches: boolean): void
+  /** Queues the guard's key on a loss. Throws unless the lock is held. */
+  wakeOnLoss(guard: number): void
+  remaining(guard: number): number
+  check(guard: number): void
+  progress(guard: number): void
+  extend(guard: number, options: string): Call<null>
+  proclaim(guard: number, value: string): Call<null>
+  /** Like `release`, it ends the guard's key, unless it throws. */
+  handOver(guard: number): Call<string>
+  release(guard: number, succeeded: boolean): Call<null>
 }
 
-export interface Call<T> {
-  /** Returns `undefined` while pending, and then passes `key` to the host's callback when ready. */
-  poll(host: Host, key: number): T | undefined
-  cancel(): void
-}
+/** The key of a call, and then of the guard that it has produced. */
+export type Call<T> = number & { readonly result?: T }
+
+/** The end of a call. A key alone says that its guard may have lost the lock. */
+export type Completion = [key: number, result?: unknown, failure?: Failure]
+
+export type Failure = { code: string; message: string; hint?: string | null }
+
+export type Grant = [tokens: [name: string, token: number][], ttl: number, isRenewed: boolean]
+
+/** A lock. With a `value` it is a candidate, and with a `period` a job. */
+export type Request = [names: readonly string[], options: string, value?: string, period?: string]
 
 export interface Client {
-  lock(names: readonly string[], options: string): Lock
-  candidate(name: string, value: string, options: string): Lock
-  job(name: string, period: string, options: string): Lock
+  validate(...request: Request): void
+  acquire(blocking: boolean, ...request: Request): Call<Grant | null>
   warning(): string | null
   /** Whether the next call may connect, which is when the store reads the environment. */
   willConnect(): boolean
@@ -25,7 +47,7 @@ export interface Client {
   events(): Feed | null
   /** Has an item for each time that the client needs a password from its callback. */
   passwords(): Feed | null
-  adopt(lease: string, options: string): Call<Guard>
+  adopt(lease: string, options: string): Call<Grant>
   renew(lease: string, options: string): Call<string>
   release(lease: string): Call<null>
   list(prefix: string): Call<string>
@@ -38,26 +60,6 @@ export interface Client {
   close(): Call<null>
 }
 
-export interface Lock {
-  acquire(blocking: boolean): Call<Guard | null>
-}
-
-export interface Guard {
-  deliver(): void
-  isRenewed(): boolean
-  tokens(): [string, number][]
-  ttl(): number
-  remaining(): number
-  check(): void
-  progress(): void
-  /** Passes `key` to the host's callback on a loss. Throws unless the lock is held. */
-  wakeOnLoss(host: Host, key: number): void
-  handOver(): Call<string>
-  extend(options: string): Call<null>
-  proclaim(value: string): Call<null>
-  release(succeeded: boolean): Call<null>
-}
-
 export interface Feed {
   /** Only a client's feeds of events and of password requests end, with `null`. */
   read(): Call<string | null>
@@ -67,7 +69,7 @@ export interface Feed {
 
 export const addon = load()
 
-function load(): { Host: new (onReady: (key: number) => void) => Host } {
+function load(): { Host: new (onReady: () => void) => Host } {
   const platform = `${process.platform}-${process.arch}${isMusl() ? '-musl' : ''}`
   try {
     // File tracers, such as that of Next.js, copy what a `path.join` from `__dirname` can match.

@@ -2,7 +2,10 @@
 export type Duration = number | string
 
 export interface ClientOptions extends Pick<LockOptions, 'wait' | 'ttl' | 'label'> {
-  /** Prepended to every name. Default: `lock:` on Redis. */
+  /**
+   * Prepended to every name. Default: `lock:` on Redis and Redlock, `lock/` on etcd, `/locks` on
+   * ZooKeeper, and none elsewhere.
+   */
   prefix?: string
   /** Replaces the password in the URL. A function is called for each new connection. */
   password?: string | (() => string | PromiseLike<string>)

@@ -8,28 +8,22 @@
 )]
 #![allow(unsafe_code, unused_qualifications, clippy::use_self)] // in what `#[napi]` generates
 
-use std::{
-    sync::Arc,
-    task::{Poll, Wake, Waker},
-};
+use std::sync::Arc;
 
-use leasehold_bindings::{self as common, Failure, Language, Output};
-use napi::{
-    Env, Error, Result, Status,
-    bindgen_prelude::{Either4, Null},
-    threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode::NonBlocking},
-};
+use leasehold_bindings::{self as common, Failure, Guard, Language};
+use napi::{Env, Error, Result};
 use napi_derive::napi;
 
-/// Receives the key of a finished call. It is weak: it does not keep the event loop alive.
-type Callback = ThreadsafeFunction<u32, (), u32, Status, false, true>;
+use self::handles::{Callback, Handles, Key};
+
+mod handles;
 
 fn throw(failure: Failure) -> Error {
     Error::from_reason(failure.to_string())
 }
 
 #[napi]
-pub struct Host(Arc<common::Host>, Arc<Callback>);
+pub struct Host(Arc<common::Host>, Arc<Handles>);
 
 #[napi]
 impl Host {
@@ -38,7 +32,7 @@ impl Host {
         let host = Arc::new(common::Host::new(Language::JavaScript));
         // A worker that is terminated runs no more JavaScript.
         env.add_env_cleanup_hook(Arc::clone(&host), |host| host.close())?;
-        Ok(Self(host, Arc::new(callback)))
+        Ok(Self(host, Arc::new(Handles::new(callback))))
     }
 
     #[napi(catch_unwind)]
@@ -49,76 +43,114 @@ impl Host {
         environment: String,
     ) -> Result<Client> {
         let client = self.0.connect(url.as_deref(), &options, &environment);
-        client.map(Client).map_err(throw)
+        client
+            .map(|it| Client(it, Arc::clone(&self.1)))
+            .map_err(throw)
     }
 
     #[napi(catch_unwind)]
     pub fn logs(&self) -> Option<Feed> {
-        self.0.logs().map(Feed)
+        self.0.logs().map(|it| Feed(it, Arc::clone(&self.1)))
     }
 
     #[napi(catch_unwind)]
     pub fn close(&self) {
         self.0.close();
     }
-}
 
-impl Host {
-    fn waker(&self, key: u32) -> Waker {
-        Arc::new(Post(Arc::clone(&self.1), key)).into()
-    }
-}
-
-struct Post(Arc<Callback>, u32);
-
-impl Wake for Post {
-    fn wake(self: Arc<Self>) {
-        self.0.call(self.1, NonBlocking);
-    }
-}
-
-#[napi]
-pub struct Call(common::Call);
-
-#[napi]
-impl Call {
     #[napi(catch_unwind)]
-    pub fn poll(&self, host: &Host, key: u32) -> Result<Either4<(), Null, String, Guard>> {
-        Ok(match self.0.poll(&host.waker(key)).map_err(throw)? {
-            Poll::Pending => Either4::A(()),
-            Poll::Ready(Output::Nothing) => Either4::B(Null),
-            Poll::Ready(Output::Text(text)) => Either4::C(text),
-            Poll::Ready(Output::Guard(guard)) => Either4::D(Guard(guard)),
-        })
+    pub fn drain(&self) -> String {
+        self.1.drain()
     }
 
     #[napi(catch_unwind)]
-    pub fn cancel(&self) {
-        self.0.cancel();
-    }
-}
-
-#[napi]
-pub struct Client(Arc<common::Client>);
-
-#[napi]
-impl Client {
-    #[napi(catch_unwind)]
-    pub fn lock(&self, names: Vec<String>, options: String) -> Result<Lock> {
-        self.0.lock(names, &options).map(Lock).map_err(throw)
+    pub fn remove(&self, key: Key) {
+        self.1.remove(key);
     }
 
     #[napi(catch_unwind)]
-    pub fn candidate(&self, name: String, value: String, options: String) -> Result<Lock> {
-        self.0
-            .candidate(name, value, &options)
-            .map(Lock)
+    pub fn deliver(&self, guard: Key, watches: bool) -> Result<()> {
+        self.1.guard(guard, Guard::deliver)?.map_err(throw)?;
+        if watches {
+            self.wake_on_loss(guard)
+        } else {
+            Ok(())
+        }
+    }
+
+    #[napi(catch_unwind)]
+    pub fn wake_on_loss(&self, guard: Key) -> Result<()> {
+        let waker = self.1.waker(guard);
+        self.1
+            .guard(guard, |it| it.wake_on_loss(&waker))?
             .map_err(throw)
     }
 
     #[napi(catch_unwind)]
-    pub fn job(&self, name: String, period: String, options: String) -> Result<Lock> {
-        self.0.job(name, &period, &options).map(Lock).map_err(throw)
+    pub fn remaining(&self, guard: Key) -> Result<f64> {
+        self.1.guard(guard, Guard::remaining)
+    }
+
+    #[napi(catch_unwind)]
+    pub fn check(&self, guard: Key) -> Result<()> {
+        self.1.guard(guard, Guard::check)?.map_err(throw)
+    }
+
+    #[napi(catch_unwind)]
+    pub fn progress(&self, guard: Key) -> Result<()> {
+        self.1.guard(guard, Guard::progress)?.map_err(throw)
+    }
+
+    #[napi(catch_unwind)]
+    pub fn extend(&self, guard: Key, options: String) -> Result<Key> {
+        Ok(self.1.add(self.1.guard(guard, |it| it.extend(&options))?))
+    }
+
+    #[napi(catch_unwind)]
+    pub fn proclaim(&self, guard: Key, value: String) -> Result<Key> {
+        Ok(self.1.add(self.1.guard(guard, |it| it.proclaim(value))?))
+    }
+
+    #[napi(catch_unwind)]
+    pub fn hand_over(&self, guard: Key) -> Result<Key> {
+        let call = self.1.guard(guard, Guard::hand_over)?.map_err(throw)?;
+        Ok(self.1.add_ending(call, Some(guard)))
+    }
+
+    #[napi(catch_unwind)]
+    pub fn release(&self, guard: Key, succeeded: bool) -> Result<Key> {
+        let call = self.1.guard(guard, |it| it.release(succeeded))?;
+        Ok(self.1.add_ending(call, Some(guard)))
+    }
+}
+
+#[napi]
+pub struct Client(Arc<common::Client>, Arc<Handles>);
+
+#[napi]
+impl Client {
+    #[napi(catch_unwind)]
+    pub fn validate(
+        &self,
+        names: Vec<String>,
+        options: String,
+        value: Option<String>,
+        period: Option<String>,
+    ) -> Result<()> {
+        self.describe(names, &options, value, period).map(drop)
+    }
+
+    #[napi(catch_unwind)]
+    pub fn acquire(
+        &self,
+        blocking: bool,
+        names: Vec<String>,
+        options: String,
+        value: Option<String>,
+        period: Option<String>,
+    ) -> Result<Key> {
+        let lock = self.describe(names, &options, value, period)?;
+        Ok(self.1.add(lock.acquire(blocking)))
     }
 
     #[napi(catch_unwind)]
@@ -138,157 +170,100 @@ impl Client {
 
     #[napi(catch_unwind)]
     pub fn events(&self) -> Option<Feed> {
-        self.0.events().map(Feed)
+        self.0.events().map(|it| Feed(it, Arc::clone(&self.1)))
     }
 
     #[napi(catch_unwind)]
     pub fn passwords(&self) -> Option<Feed> {
-        self.0.passwords().map(Feed)
+        self.0.passwords().map(|it| Feed(it, Arc::clone(&self.1)))
     }
 
     #[napi(catch_unwind)]
-    pub fn adopt(&self, lease: String, options: String) -> Result<Call> {
-        self.0.adopt(&lease, &options).map(Call).map_err(throw)
+    pub fn adopt(&self, lease: String, options: String) -> Result<Key> {
+        self.0
+            .adopt(&lease, &options)
+            .map(|it| self.1.add(it))
+            .map_err(throw)
     }
 
     #[napi(catch_unwind)]
-    pub fn renew(&self, lease: String, options: String) -> Call {
-        Call(self.0.renew(lease, &options))
+    pub fn renew(&self, lease: String, options: String) -> Key {
+        self.1.add(self.0.renew(lease, &options))
     }
 
     #[napi(catch_unwind)]
-    pub fn release(&self, lease: String) -> Call {
-        Call(self.0.release(lease))
+    pub fn release(&self, lease: String) -> Key {
+        self.1.add(self.0.release(lease))
     }
 
     #[napi(catch_unwind)]
-    pub fn list(&self, prefix: String) -> Call {
-        Call(self.0.list(prefix))
+    pub fn list(&self, prefix: String) -> Key {
+        self.1.add(self.0.list(prefix))
     }
 
     #[napi(catch_unwind)]
-    pub fn force_release(&self, name: String, owner: String) -> Call {
-        Call(self.0.force_release(name, owner))
+    pub fn force_release(&self, name: String, owner: String) -> Key {
+        self.1.add(self.0.force_release(name, owner))
     }
 
     #[napi(catch_unwind)]
-    pub fn ping(&self) -> Call {
-        Call(self.0.ping())
+    pub fn ping(&self) -> Key {
+        self.1.add(self.0.ping())
     }
 
     #[napi(catch_unwind)]
-    pub fn inspect(&self, name: String) -> Call {
-        Call(self.0.inspect(name))
+    pub fn inspect(&self, name: String) -> Key {
+        self.1.add(self.0.inspect(name))
     }
 
     #[napi(catch_unwind)]
-    pub fn leader(&self, name: String) -> Call {
-        Call(self.0.leader(name))
+    pub fn leader(&self, name: String) -> Key {
+        self.1.add(self.0.leader(name))
     }
 
     #[napi(catch_unwind)]
     pub fn leaders(&self, name: String) -> Feed {
-        Feed(common::Feed::leaders(Arc::clone(&self.0), name))
+        let feed = common::Feed::leaders(Arc::clone(&self.0), name);
+        Feed(feed, Arc::clone(&self.1))
     }
 
     #[napi(catch_unwind)]
-    pub fn simulate_loss(&self, name: String) -> Call {
-        Call(self.0.simulate_loss(name))
+    pub fn simulate_loss(&self, name: String) -> Key {
+        self.1.add(self.0.simulate_loss(name))
     }
 
     #[napi(catch_unwind)]
-    pub fn close(&self) -> Call {
-        Call(self.0.close())
+    pub fn close(&self) -> Key {
+        self.1.add(self.0.close())
+    }
+}
+
+impl Client {
+    /// A candidate if it has a `value`, a job if it has a `period`, and otherwise a lock.
+    fn describe(
+        &self,
+        names: Vec<String>,
+        options: &str,
+        value: Option<String>,
+        period: Option<String>,
+    ) -> Result<common::Lock> {
+        let lock = match (value, period) {
+            (Some(value), _) => self.0.candidate(names.concat(), value, options),
+            (None, Some(period)) => self.0.job(names.concat(), &period, options),
+            (None, None) => self.0.lock(names, options),
+        };
+        lock.map_err(throw)
     }
 }
 
 #[napi]
-pub struct Lock(common::Lock);
-
-#[napi]
-impl Lock {
-    #[napi(catch_unwind)]
-    pub fn acquire(&self, blocking: bool) -> Call {
-        Call(self.0.acquire(blocking))
-    }
-}
-
-#[napi]
-pub struct Guard(common::Guard);
-
-#[napi]
-impl Guard {
-    #[napi(catch_unwind)]
-    pub fn deliver(&self) -> Result<()> {
-        self.0.deliver().map_err(throw)
-    }
-
-    #[napi(catch_unwind)]
-    pub const fn is_renewed(&self) -> bool {
-        self.0.is_renewed()
-    }
-
-    #[napi(catch_unwind)]
-    pub fn tokens(&self) -> Vec<(String, f64)> {
-        // Exact: fencing tokens are below 2^53.
-        let number = |(name, token): &(String, u64)| (name.clone(), *token as f64);
-        self.0.tokens().iter().map(number).collect()
-    }
-
-    #[napi(catch_unwind)]
-    pub const fn ttl(&self) -> f64 {
-        self.0.ttl()
-    }
-
-    #[napi(catch_unwind)]
-    pub fn remaining(&self) -> f64 {
-        self.0.remaining()
-    }
-
-    #[napi(catch_unwind)]
-    pub fn check(&self) -> Result<()> {
-        self.0.check().map_err(throw)
-    }
-
-    #[napi(catch_unwind)]
-    pub fn progress(&self) -> Result<()> {
-        self.0.progress().map_err(throw)
-    }
-
-    #[napi(catch_unwind)]
-    pub fn wake_on_loss(&self, host: &Host, key: u32) -> Result<()> {
-        self.0.wake_on_loss(&host.waker(key)).map_err(throw)
-    }
-
-    #[napi(catch_unwind)]
-    pub fn hand_over(&self) -> Result<Call> {
-        self.0.hand_over().map(Call).map_err(throw)
-    }
-
-    #[napi(catch_unwind)]
-    pub fn extend(&self, options: String) -> Call {
-        Call(self.0.extend(&options))
-    }
-
-    #[napi(catch_unwind)]
-    pub fn proclaim(&self, value: String) -> Call {
-        Call(self.0.proclaim(value))
-    }
-
-    #[napi(catch_unwind)]
-    pub fn release(&self, succeeded: bool) -> Call {
-        Call(self.0.release(succeeded))
-    }
-}
-
-#[napi]
-pub struct Feed(common::Feed);
+pub struct Feed(common::Feed, Arc<Handles>);
 
 #[napi]
 impl Feed {
     #[napi(catch_unwind)]
-    pub fn read(&self) -> Call {
-        Call(self.0.read())
+    pub fn read(&self) -> Key {
+        self.1.add(self.0.read())
     }
 
     #[napi(catch_unwind)]

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from 'leasehold'
+import { dispatcher } from '../dist/dispatcher.js'
 import { forwardEvents } from '../dist/reports.js'
 import { exec, logs, until } from './support.mjs'
 
@@ -68,7 +69,9 @@ test('a stalled async hook gets a bounded number of events, and more once it res
   })
   // A feed in place of the addon's, which needs seconds for so many events.
   const batches = [70_000, 2].map((length) => JSON.stringify(Array(length).fill({})))
-  const feed = { read: () => ({ poll: () => batches.shift() ?? null }) }
+  const key = -1
+  const complete = () => dispatcher.callbacks.get(key)([key, batches.shift() ?? null])
+  const feed = { read: () => setImmediate(complete) && key }
   const warnings = () => logs.filter((it) => it.message.includes('events were dropped'))
   await forwardEvents(feed, () => {
     if (++count === 65_536) resume()

@@ -167,6 +167,35 @@ test('import and require give the same classes', () => {
   assert.equal(require('leasehold').Busy, Busy)
 })
 
+test('a guard keeps its tokens after the release, and says that it is released', async (locks) => {
+  const guard = await locks.lock('released').acquire()
+  const token = guard.fencingToken
+  await guard.release()
+  assert.deepEqual([guard.fencingToken, guard.remaining, guard.signal.aborted], [token, 0, false])
+  const released = { name: 'Lost', code: 'lost', reason: 'released', lock: 'released' }
+  assert.throws(() => guard.check(), released)
+  await assert.rejects(guard.extend(1000), released)
+  await assert.rejects(guard.intoLease(), released)
+})
+
+test('a grant that arrives together with an abort of its call is released', async (locks) => {
+  const controller = new AbortController()
+  await locks.ping()
+  const first = locks.lock('first').run(() => controller.abort())
+  const second = locks.lock('second').acquire({ signal: controller.signal })
+  // Both grants are ready when the event loop runs again.
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 200)
+  await Promise.all([first, assert.rejects(second, { name: 'AbortError' })])
+  await locks.lock('second', { wait: '20s' }).run(() => {})
+})
+
+test('names at the edge of what needs no native validation are valid or refused at once', async (locks) => {
+  await locks.lock('azAZ09_./:-'.padEnd(512, 'x')).run(() => {})
+  for (const name of ['', 'x'.repeat(513), 'a\n', '~a']) {
+    assert.throws(() => locks.lock(name), { name: 'Invalid' })
+  }
+})
+
 test('native.ts declares exactly the methods of the addon', () => {
   const source = readFileSync('lib/native.ts', 'utf8')
   const declared = [...source.matchAll(/interface (\w+)(.*?)^}/gms)].flatMap(([, name, body]) =>

@@ -49,6 +49,8 @@ pub(crate) fn run() -> Result<()> {
     run_command(Command::new("rustup").args(["target", "add", &target]))?;
     let mut build = cargo();
     build.args(["build", "--profile", "dist", "--package", "leasehold-cli"]);
+    // Only the packages gain from a faster library.
+    build.args(["--config", "profile.dist.package.leasehold.opt-level='s'"]);
     run_command(build.args(["--all-features", "--target", &target]))?;
     let program = dist.join("leasehold");
     let built = root().join(format!("target/{target}/dist/leasehold"));

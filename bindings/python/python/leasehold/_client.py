@@ -190,7 +190,8 @@ def connect(url: str | EllipsisType = ..., **options: Unpack[ClientOptions]) -> 
     Args:
         url: The store, such as `redis://HOST`, `postgres://USER@HOST/DB`, `file:` or `memory:`.
             Without it, LEASEHOLD_URL, LEASEHOLD_PREFIX and LEASEHOLD_TOKEN_BASE are read.
-        prefix: Prepended to every name. Default: `lock:` on Redis.
+        prefix: Prepended to every name. Default: `lock:` on Redis and Redlock, `lock/` on etcd,
+            `/locks` on ZooKeeper, and none elsewhere.
         password: Replaces the password in the URL. A function is called for each new connection,
             in a thread of its own.
         password_file: A file with the password, which is read for each new connection.

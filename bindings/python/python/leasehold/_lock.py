@@ -2,7 +2,6 @@
 
 import sys
 import threading
-from contextlib import suppress
 from types import FrameType
 from typing import Any
 
@@ -116,7 +115,7 @@ class Lock:
 
 
 def _task_or_thread() -> object:
-    if current_task := getattr(sys.modules.get("asyncio"), "current_task", None):
-        with suppress(RuntimeError):
-            return current_task() or threading.get_ident()
-    return threading.get_ident()
+    # Unlike `get_running_loop`, this raises nothing outside a loop, which is slow.
+    running_loop = getattr(sys.modules.get("asyncio"), "_get_running_loop", None)
+    task = running_loop and running_loop() and sys.modules["asyncio"].current_task()
+    return task or threading.get_ident()
