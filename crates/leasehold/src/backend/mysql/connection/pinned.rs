@@ -2,13 +2,15 @@
 
 use std::path::PathBuf;
 
-use percent_encoding::percent_decode_str;
 use sqlx::{
     ConnectOptions,
     mysql::{MySqlConnectOptions, MySqlSslMode},
 };
 
-use crate::backend::common::tls::{Tls, Verify};
+use crate::backend::common::{
+    tls::{Tls, Verify},
+    url::decoded,
+};
 
 /// What our own client needs in order to log in as the pool does.
 pub(super) struct Pinned {
@@ -37,13 +39,12 @@ impl Pinned {
         let shown = format!("{options:?}");
         let server_name = shown.split_once("tls_sni_servername: Some(\"");
         let server_name = server_name.and_then(|(_, rest)| rest.split('"').next());
-        let decoded = |it| percent_decode_str(it).decode_utf8_lossy().into_owned();
         Some(Self {
             tls,
             options: options
                 .clone()
                 .host(server_name.unwrap_or(options.get_host())),
-            password: url.password().map(decoded),
+            password: url.password().and_then(|it| decoded(it).ok()),
         })
     }
 }
