@@ -2,7 +2,7 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{
     client::Client,
-    driver::{acquire::Ask, acquire_all},
+    driver::{acquire_all, ask::Ask},
     error::{Error, ErrorKind, Result},
     guard::Guard,
     multi_guard::MultiGuard,

@@ -6,7 +6,7 @@ use leasehold_core::Mode;
 
 use crate::{
     client::Client,
-    driver::acquire::{self, Ask},
+    driver::{acquire, ask::Ask},
     error::{ErrorKind, Result},
     guard::Guard,
     request::LockRequest,

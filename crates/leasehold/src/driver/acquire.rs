@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold_core::{
-    Attempt, FencingToken, Grant, Holder, Instant, Label, Mode, Name, Owner, Renewal, Request, Ttl,
+    Attempt, FencingToken, Grant, Holder, Instant, Owner, Renewal,
     acquisition::{Acquisition, Next, Stop, Terms},
     lease::Renew,
 };
@@ -13,7 +13,8 @@ use tracing::Instrument;
 use super::{
     Driver,
     admission::MIN_WINDOW,
-    held::{Held, Identity},
+    ask::Ask,
+    held::Held,
     latency::Latency,
     progress::Unfinished,
     registry::{Mailbox, Push},
@@ -21,9 +22,11 @@ use super::{
     story::Story,
 };
 use crate::{
-    backend::{Failure, Sent, common::duration::rounded},
-    error::{Error, ErrorKind, Result},
+    backend::{Failure, Sent},
+    error::{ErrorKind, Result},
 };
+
+mod report;
 
 /// The longest anyone waits: a year.
 pub(crate) const LONGEST_WAIT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
@@ -41,42 +44,6 @@ const LONG: Duration = Duration::from_secs(10);
 /// How long a waiter retries when the store denies it after it has answered before. In a rotation
 /// the server can have the new credentials before the client does.
 const ROTATION_GRACE: Duration = Duration::from_secs(30);
-
-/// What a caller asks for.
-#[derive(Clone, Debug)]
-pub(crate) struct Ask {
-    pub(crate) name: Name,
-    pub(crate) mode: Mode,
-    pub(crate) ttl: Ttl,
-    pub(crate) renew: Renew,
-    pub(crate) min_hold: Option<Duration>,
-    pub(crate) label: Label,
-}
-
-impl Ask {
-    pub(super) fn request(&self, owner: &Owner) -> Request {
-        let mut request = Request::new(self.name.clone(), owner.clone(), self.mode, self.ttl);
-        request.min_hold = self.min_hold;
-        request
-    }
-
-    pub(super) fn identity(&self, owner: Owner, grant: Grant, story: Story) -> Identity {
-        Identity {
-            name: self.name.clone(),
-            owner,
-            mode: self.mode,
-            token: grant.token,
-            min_hold: self.min_hold,
-            renew: self.renew,
-            story,
-        }
-    }
-
-    /// How long a lease can live in the store that was granted and of which no one knows.
-    pub(super) fn longest(&self) -> Duration {
-        self.ttl.get().max(self.min_hold.unwrap_or_default())
-    }
-}
 
 /// Takes the lock, waiting for `wait` at most while another has it. Without any time to wait it is
 /// a try, which leaves no trace in the queue.
@@ -360,27 +327,6 @@ impl<'a> Pursuit<'a> {
             && now - *self.denied_at.get_or_insert(now) < ROTATION_GRACE
     }
 
-    /// Tells why the lock is not had yet.
-    fn tell(&mut self, now: Instant, answer: &Attempt) {
-        let ahead = match answer {
-            Attempt::Queued(queued) => Some(queued.place),
-            Attempt::Busy(_) | Attempt::Undecided(_) => None,
-            _ => return,
-        };
-        self.story.waits(ahead, self.holder.as_ref(), now);
-        if self.is_warning_due(now) {
-            let owner = self.holder.as_ref().and_then(Holder::owner);
-            let is_own = owner.is_some_and(|owner| owner.is_of(&self.driver.shared.client));
-            self.story.waits_long(self.holder.as_ref(), is_own, now);
-        }
-    }
-
-    fn is_warning_due(&mut self, now: Instant) -> bool {
-        let next = || now.after((now - self.began) * 9);
-        let next = (now >= self.says_so_at).then(next);
-        next.map(|it| self.says_so_at = it).is_some()
-    }
-
     async fn rest(&self, until: Instant) -> Next {
         let shared = &self.driver.shared;
         tokio::select! { biased;
@@ -465,52 +411,6 @@ impl<'a> Pursuit<'a> {
         }
         held
     }
-
-    async fn stop(&mut self, stop: Stop) -> Error {
-        let elapsed = self.driver.shared.clock.now() - self.began;
-        let waited = rounded(elapsed);
-        let shared = &self.driver.shared;
-        let store = shared.settings.store.as_ref();
-        let busy = |holder| Error::busy(elapsed, holder).with_store(store);
-        if stop == Stop::Busy {
-            // A try that was answered "held" left nothing in the store.
-            self.undo.disarm();
-            return busy(self.holder.take());
-        }
-        let is_withdrawn = !self.left || Box::pin(self.undo.release(WITHDRAWAL)).await.is_ok();
-        if self.is_cut_off && !is_withdrawn {
-            // Neither the last request nor this was answered: who knows whether another holds it.
-            return shared.error(unanswered(waited, self.failure.take()));
-        }
-        match stop {
-            Stop::TimedOut | Stop::Busy => busy(self.holder.take()),
-            Stop::Conflict(limit) => Error::new(
-                ErrorKind::Conflict,
-                format!("in use as a semaphore of {limit} permits; the limits must match"),
-            ),
-            Stop::TooSlow => Error::new(
-                ErrorKind::Unavailable,
-                format!(
-                    "granted too late: {waited:?} of a TTL of {:?} had passed",
-                    self.ask.ttl
-                ),
-            )
-            .with_hint("the lock was released; increase the TTL or check network latency"),
-            Stop::Failed => {
-                let none = || unanswered(waited, None);
-                shared.error(self.failure.take().unwrap_or_else(none))
-            }
-        }
-    }
-}
-
-/// The wait ended during a request. An `earlier` failure, such as throttling, may be the reason.
-fn unanswered(waited: Duration, earlier: Option<Failure>) -> Failure {
-    let Some(earlier) = earlier else {
-        return Failure::no_answer(format!("no response within {waited:?}"));
-    };
-    let failure = Failure::no_answer(format!("gave up after {waited:?}: {earlier}"));
-    earlier.hint().into_iter().fold(failure, Failure::with_hint)
 }
 
 impl Drop for Pursuit<'_> {

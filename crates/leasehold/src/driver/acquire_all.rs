@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use leasehold_core::{Grant, Instant, Owner, Request, validity};
 
-use super::{Driver, acquire::Ask, held::Held, release::Undo, story::Story};
+use super::{Driver, ask::Ask, held::Held, release::Undo, story::Story};
 use crate::{
     backend::Sent,
     error::{Error, ErrorKind, Result},

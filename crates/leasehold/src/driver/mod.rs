@@ -25,6 +25,7 @@ pub(crate) mod acquire;
 pub(crate) mod acquire_all;
 mod admission;
 pub(crate) mod adopt;
+pub(crate) mod ask;
 mod backlog;
 pub(crate) mod extend;
 pub(crate) mod held;

@@ -18,7 +18,7 @@ use tokio::{
 use super::{
     failure,
     keys::Span,
-    members::{Reply, Trouble},
+    retry::{Reply, Trouble},
     store::{Store, get, nested, txn_of, whole},
     wire::{TxnRequest, TxnResponse},
 };

@@ -8,7 +8,8 @@ use std::{
 use tokio::{task::JoinSet, time::timeout};
 
 use super::{
-    members::{Members, Reply, Trouble},
+    members::Members,
+    retry::{Reply, Trouble},
     rpc,
     store::empty_read,
     wire::{

@@ -7,7 +7,8 @@ use tokio::{join, task::JoinSet, time::timeout};
 use super::{
     failure::is_forbidden,
     keys::Span,
-    members::{Members, Reply, Trouble},
+    members::Members,
+    retry::{Reply, Trouble},
     rpc,
     steps::Keys,
     store::{Store, empty_read, revision, status},

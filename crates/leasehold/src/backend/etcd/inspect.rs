@@ -9,8 +9,8 @@ use std::{
 use super::{
     keys::Span,
     leases::told,
-    members::Trouble,
     read,
+    retry::Trouble,
     store::{Store, get, range_of, revision, whole},
     wire::{KeyValue, RangeRequest, TxnRequest},
 };

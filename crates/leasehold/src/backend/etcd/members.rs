@@ -1,19 +1,14 @@
-//! The members of the store, one of which is in use; calls to it, and logins.
+//! The members of the store, one of which is in use, and calls to it.
 
 use std::{
     ops::ControlFlow,
-    pin::Pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
-    task::{Context, Poll},
     time::Duration,
 };
 
 use http::uri::PathAndQuery;
 use prost::Message;
-use tokio::{
-    sync::{mpsc, watch},
-    time::timeout,
-};
+use tokio::{sync::watch, time::timeout};
 use tonic::{
     Request, Status, Streaming,
     client::Grpc,
@@ -26,59 +21,20 @@ use super::{
     config::Config,
     connection::{self, Connection},
     failure::{self, Remedy},
+    retry::{Outcome, Reply, Tries, Trouble},
     rpc,
-    wire::{LoginRequest, LoginResponse, StatusRequest, StatusResponse},
+    stream::{HalfClose, Outgoing, read},
+    wire::{StatusRequest, StatusResponse},
 };
-use crate::{
-    backend::{
-        Failure, Sent,
-        common::{password, tls},
-    },
-    error::ErrorKind,
-};
+use crate::backend::Failure;
+
+mod login;
 
 /// A crowd of waiters on one name is read at once.
 const LARGEST_ANSWER: usize = 64 << 20;
 
-/// How often one call may log in again. Each change to a user or role invalidates all JWTs.
-const LOGINS: u32 = 16;
-
 /// Half of the idle timeout that is common in load balancers.
 const HEARTBEAT: Duration = Duration::from_secs(30);
-
-/// An answer, and whether an earlier try of the same call may have been executed too.
-#[derive(Debug)]
-pub(super) struct Reply<T> {
-    pub(super) value: T,
-    pub(super) repeated: bool,
-}
-
-/// Why a call has no answer.
-#[derive(Debug)]
-pub(super) enum Trouble {
-    /// The lease named in it does not exist; nothing was executed.
-    LeaseGone,
-    /// The revision named in it can no longer be read.
-    Compacted,
-    /// All else.
-    Failed(Failure),
-}
-
-impl From<Failure> for Trouble {
-    fn from(failure: Failure) -> Self {
-        Self::Failed(failure)
-    }
-}
-
-impl From<Trouble> for Failure {
-    fn from(trouble: Trouble) -> Self {
-        match trouble {
-            Trouble::Failed(failure) => failure,
-            Trouble::LeaseGone => Self::unavailable("the lease has expired"),
-            Trouble::Compacted => Self::unavailable("the revision was compacted"),
-        }
-    }
-}
 
 /// The members, one of which is in use.
 pub(super) struct Members {
@@ -106,13 +62,6 @@ pub(super) struct Route {
     pub(super) at: usize,
     /// How often the client had switched members by then.
     pub(super) moves: u64,
-}
-
-/// When the client ends its side of a stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum HalfClose {
-    AfterRequests,
-    AfterResponses,
 }
 
 impl Members {
@@ -259,7 +208,7 @@ impl Members {
         &self,
         once: impl Fn(Duration) -> F + Send,
     ) -> Result<(Reply<A>, Route), Trouble> {
-        let mut tries = self.tries();
+        let mut tries = Tries::new(&self.config);
         let all = async move {
             loop {
                 let outcome = Box::pin(once(tries.limit)).await;
@@ -319,23 +268,6 @@ impl Members {
         }
     }
 
-    fn tries(&self) -> Tries {
-        let members = u32::try_from(self.endpoints.len()).unwrap_or(1);
-        let has_login = self.config.username.is_some();
-        Tries {
-            left: members.max(2),
-            logins: if has_login { LOGINS } else { 0 },
-            // A single member has the whole limit, for there is nobody else to ask.
-            limit: self.config.call_timeout / members.clamp(1, 3),
-            repeated: false,
-        }
-    }
-
-    /// Logs in anew before the next call.
-    pub(super) fn log_out(&self) {
-        *lock(&self.ticket) = None;
-    }
-
     /// Takes the next member into use, unless that has happened since `moves`.
     pub(super) fn move_on(&self, moves: u64) {
         let mut in_use = lock(&self.in_use);
@@ -374,60 +306,6 @@ impl Members {
         }
         Ok(request)
     }
-
-    /// Asks the password's source, which may take up to the connect timeout.
-    pub(super) async fn fetch_password(&self) -> Result<String, Failure> {
-        let source = self.config.password.as_ref();
-        let password = password::current(source, self.config.connect_timeout).await?;
-        lock(&self.password).clone_from(&password);
-        Ok(password.unwrap_or_default())
-    }
-
-    /// Tokens expire while the connection lives. So that a slow source costs no lock then, it is
-    /// asked only once the last password is refused.
-    async fn log_in(&self, user: &str, limit: Duration) -> Result<Ticket, Failure> {
-        let last = lock(&self.password).clone();
-        let mut refused = None;
-        if let Some(last) = last {
-            match self.authenticate(user, &last, limit).await {
-                Err(it) if it.kind() == ErrorKind::Denied => refused = Some((last, it)),
-                done => return done,
-            }
-        }
-        let password = self.fetch_password().await?;
-        match refused {
-            Some((last, failure)) if last == password => Err(failure),
-            _ => self.authenticate(user, &password, limit).await,
-        }
-    }
-
-    async fn authenticate(
-        &self,
-        user: &str,
-        password: &str,
-        limit: Duration,
-    ) -> Result<Ticket, Failure> {
-        let request = Request::new(LoginRequest {
-            name: user.into(),
-            password: password.into(),
-        });
-        let outcome: Outcome<LoginResponse> = self.unary(rpc::AUTHENTICATE, request, limit).await;
-        let answer = match outcome.map_err(|_| Failure::unavailable("the login timed out"))? {
-            Ok((answer, _)) => answer.ticket,
-            // The store has no users: all may do everything.
-            Err(status) if status.message().contains("authentication is not enabled") => {
-                String::new()
-            }
-            // Whatever became of it, the request proper was not sent.
-            Err(status) => return Err(failure::unsent(&failure::from_status(&status).0)),
-        };
-        let mut ticket: Ticket = answer
-            .parse()
-            .map_err(|_| failure::garbage("a malformed auth token"))?;
-        ticket.set_sensitive(true);
-        *lock(&self.ticket) = Some(ticket.clone());
-        Ok(ticket)
-    }
 }
 
 /// Without the password.
@@ -435,23 +313,6 @@ impl std::fmt::Debug for Members {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Members").field(&self.config).finish()
     }
-}
-
-/// Reads `count` messages, and the final status of a stream that was half-closed.
-async fn read<A>(
-    mut answers: Streaming<A>,
-    count: usize,
-    half_close: HalfClose,
-) -> Result<Vec<A>, Status> {
-    let mut all = Vec::with_capacity(count);
-    while all.len() < count {
-        let answer = answers.message().await?;
-        all.push(answer.ok_or_else(|| Status::unavailable("the stream ended"))?);
-    }
-    if half_close == HalfClose::AfterRequests {
-        answers.message().await?;
-    }
-    Ok(all)
 }
 
 /// Keeps the connection in use alive. HTTP/2 pings cannot: etcd forbids them without a stream.
@@ -468,85 +329,6 @@ async fn heartbeat(members: Weak<Members>, mut moves: watch::Receiver<u64>) {
     }
 }
 
-/// What came of one try.
-type Outcome<A> = Result<Result<(A, Route), Status>, Failure>;
-
-/// The tries of one call.
-struct Tries {
-    left: u32,
-    logins: u32,
-    limit: Duration,
-    repeated: bool,
-}
-
-impl Tries {
-    fn take_in<A>(
-        &mut self,
-        outcome: Outcome<A>,
-    ) -> ControlFlow<Result<(Reply<A>, Route), Trouble>> {
-        let repeated = self.repeated;
-        let (failure, again) = match outcome {
-            Ok(Ok((value, route))) => {
-                return ControlFlow::Break(Ok((Reply { value, repeated }, route)));
-            }
-            Ok(Err(status)) if failure::is_lease_gone(&status) => {
-                // An earlier try may have been executed before the lease ended.
-                let trouble = if repeated {
-                    failure::no_answer().into()
-                } else {
-                    Trouble::LeaseGone
-                };
-                return ControlFlow::Break(Err(trouble));
-            }
-            Ok(Err(status)) if failure::is_compacted(&status) => {
-                return ControlFlow::Break(Err(Trouble::Compacted));
-            }
-            Ok(Err(status)) => {
-                let (failure, remedy) = failure::from_status(&status);
-                if remedy == Remedy::LogIn && self.logins > 0 {
-                    self.logins -= 1;
-                    return ControlFlow::Continue(());
-                }
-                (failure, remedy == Remedy::AnotherMember)
-            }
-            Err(failure) => {
-                let again = failure.is_passing() || tls::refusal_in(failure.message()).is_some();
-                (failure, again)
-            }
-        };
-        self.repeated |= failure.sent() == Sent::Maybe;
-        self.left -= 1;
-        if again && self.left > 0 {
-            return ControlFlow::Continue(());
-        }
-        // An earlier try may have been executed although the last one was not.
-        let failure = if self.repeated {
-            failure.maybe_sent()
-        } else {
-            failure
-        };
-        ControlFlow::Break(Err(failure.into()))
-    }
-}
-
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// The requests of a stream, which is half-closed when their sender is dropped.
-pub(super) struct Outgoing<T>(mpsc::UnboundedReceiver<T>);
-
-impl<T> Outgoing<T> {
-    pub(super) fn new() -> (mpsc::UnboundedSender<T>, Self) {
-        let (sender, receiver) = mpsc::unbounded_channel();
-        (sender, Self(receiver))
-    }
-}
-
-impl<T> futures_core::Stream for Outgoing<T> {
-    type Item = T;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {
-        self.0.poll_recv(context)
-    }
 }

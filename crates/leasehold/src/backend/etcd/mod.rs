@@ -28,9 +28,11 @@ mod keyspace;
 mod leases;
 mod members;
 mod read;
+mod retry;
 mod rpc;
 mod steps;
 mod store;
+mod stream;
 mod watch;
 mod wire;
 

@@ -8,8 +8,8 @@ use super::{
     batch::Batcher,
     inspect,
     leases::{Hook, Lease, Leases},
-    members::{Reply, Trouble},
     read,
+    retry::{Reply, Trouble},
     store::{
         Store, created_at, delete, first, get, nested, nothing_after, put, range_of, revision,
         single, txn_of, unchanged, whole,

@@ -12,8 +12,10 @@ use super::{
     config::Config,
     failure::{garbage, no_answer},
     keys::{Prefix, Span},
-    members::{HalfClose, Members, Reply, Trouble},
+    members::Members,
+    retry::{Reply, Trouble},
     rpc,
+    stream::HalfClose,
     wire::{
         Compare, DeleteRequest, Done, GrantRequest, GrantResponse, Header, KeepAliveRequest,
         KeepAliveResponse, Op, Operand, PutRequest, RangeRequest, RangeResponse, Relation,

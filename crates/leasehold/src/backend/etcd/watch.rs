@@ -18,9 +18,9 @@ use tonic::Streaming;
 use super::{
     failure::{self, Remedy},
     keys::Span,
-    members::Outgoing,
     rpc,
     store::Store,
+    stream::Outgoing,
     wire::{WatchCall, WatchCancel, WatchCreate, WatchFilter, WatchRequest, WatchResponse},
 };
 use crate::backend::{Event, common::listeners::Listeners};

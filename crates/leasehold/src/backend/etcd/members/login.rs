@@ -1,0 +1,81 @@
+//! Exchanges the password for an auth token.
+
+use std::time::Duration;
+
+use tonic::Request;
+
+use super::{Members, Ticket, lock};
+use crate::{
+    backend::{
+        Failure,
+        common::password,
+        etcd::{
+            failure,
+            retry::Outcome,
+            rpc,
+            wire::{LoginRequest, LoginResponse},
+        },
+    },
+    error::ErrorKind,
+};
+
+impl Members {
+    /// Logs in anew before the next call.
+    pub(in crate::backend::etcd) fn log_out(&self) {
+        *lock(&self.ticket) = None;
+    }
+
+    /// Asks the password's source, which may take up to the connect timeout.
+    pub(in crate::backend::etcd) async fn fetch_password(&self) -> Result<String, Failure> {
+        let source = self.config.password.as_ref();
+        let password = password::current(source, self.config.connect_timeout).await?;
+        lock(&self.password).clone_from(&password);
+        Ok(password.unwrap_or_default())
+    }
+
+    /// Tokens expire while the connection lives. So that a slow source costs no lock then, it is
+    /// asked only once the last password is refused.
+    pub(super) async fn log_in(&self, user: &str, limit: Duration) -> Result<Ticket, Failure> {
+        let last = lock(&self.password).clone();
+        let mut refused = None;
+        if let Some(last) = last {
+            match self.authenticate(user, &last, limit).await {
+                Err(it) if it.kind() == ErrorKind::Denied => refused = Some((last, it)),
+                done => return done,
+            }
+        }
+        let password = self.fetch_password().await?;
+        match refused {
+            Some((last, failure)) if last == password => Err(failure),
+            _ => self.authenticate(user, &password, limit).await,
+        }
+    }
+
+    async fn authenticate(
+        &self,
+        user: &str,
+        password: &str,
+        limit: Duration,
+    ) -> Result<Ticket, Failure> {
+        let request = Request::new(LoginRequest {
+            name: user.into(),
+            password: password.into(),
+        });
+        let outcome: Outcome<LoginResponse> = self.unary(rpc::AUTHENTICATE, request, limit).await;
+        let answer = match outcome.map_err(|_| Failure::unavailable("the login timed out"))? {
+            Ok((answer, _)) => answer.ticket,
+            // The store has no users: all may do everything.
+            Err(status) if status.message().contains("authentication is not enabled") => {
+                String::new()
+            }
+            // Whatever became of it, the request proper was not sent.
+            Err(status) => return Err(failure::unsent(&failure::from_status(&status).0)),
+        };
+        let mut ticket: Ticket = answer
+            .parse()
+            .map_err(|_| failure::garbage("a malformed auth token"))?;
+        ticket.set_sensitive(true);
+        *lock(&self.ticket) = Some(ticket.clone());
+        Ok(ticket)
+    }
+}

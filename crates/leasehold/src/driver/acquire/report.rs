@@ -1,0 +1,80 @@
+//! Reports why a lock was not acquired: to the log while waiting, and to the caller at the end.
+
+use std::time::Duration;
+
+use leasehold_core::{Attempt, Holder, Instant, acquisition::Stop};
+
+use super::{Pursuit, WITHDRAWAL};
+use crate::{
+    backend::{Failure, common::duration::rounded},
+    error::{Error, ErrorKind},
+};
+
+impl Pursuit<'_> {
+    /// Tells why the lock is not had yet.
+    pub(super) fn tell(&mut self, now: Instant, answer: &Attempt) {
+        let ahead = match answer {
+            Attempt::Queued(queued) => Some(queued.place),
+            Attempt::Busy(_) | Attempt::Undecided(_) => None,
+            _ => return,
+        };
+        self.story.waits(ahead, self.holder.as_ref(), now);
+        if self.is_warning_due(now) {
+            let owner = self.holder.as_ref().and_then(Holder::owner);
+            let is_own = owner.is_some_and(|owner| owner.is_of(&self.driver.shared.client));
+            self.story.waits_long(self.holder.as_ref(), is_own, now);
+        }
+    }
+
+    pub(super) fn is_warning_due(&mut self, now: Instant) -> bool {
+        let next = || now.after((now - self.began) * 9);
+        let next = (now >= self.says_so_at).then(next);
+        next.map(|it| self.says_so_at = it).is_some()
+    }
+
+    pub(super) async fn stop(&mut self, stop: Stop) -> Error {
+        let elapsed = self.driver.shared.clock.now() - self.began;
+        let waited = rounded(elapsed);
+        let shared = &self.driver.shared;
+        let store = shared.settings.store.as_ref();
+        let busy = |holder| Error::busy(elapsed, holder).with_store(store);
+        if stop == Stop::Busy {
+            // A try that was answered "held" left nothing in the store.
+            self.undo.disarm();
+            return busy(self.holder.take());
+        }
+        let is_withdrawn = !self.left || Box::pin(self.undo.release(WITHDRAWAL)).await.is_ok();
+        if self.is_cut_off && !is_withdrawn {
+            // Neither the last request nor this was answered: who knows whether another holds it.
+            return shared.error(unanswered(waited, self.failure.take()));
+        }
+        match stop {
+            Stop::TimedOut | Stop::Busy => busy(self.holder.take()),
+            Stop::Conflict(limit) => Error::new(
+                ErrorKind::Conflict,
+                format!("in use as a semaphore of {limit} permits; the limits must match"),
+            ),
+            Stop::TooSlow => Error::new(
+                ErrorKind::Unavailable,
+                format!(
+                    "granted too late: {waited:?} of a TTL of {:?} had passed",
+                    self.ask.ttl
+                ),
+            )
+            .with_hint("the lock was released; increase the TTL or check network latency"),
+            Stop::Failed => {
+                let none = || unanswered(waited, None);
+                shared.error(self.failure.take().unwrap_or_else(none))
+            }
+        }
+    }
+}
+
+/// The wait ended during a request. An `earlier` failure, such as throttling, may be the reason.
+fn unanswered(waited: Duration, earlier: Option<Failure>) -> Failure {
+    let Some(earlier) = earlier else {
+        return Failure::no_answer(format!("no response within {waited:?}"));
+    };
+    let failure = Failure::no_answer(format!("gave up after {waited:?}: {earlier}"));
+    earlier.hint().into_iter().fold(failure, Failure::with_hint)
+}
