@@ -99,6 +99,7 @@ fn client(options: &ClientOptions) -> Result<reqwest::Client, Box<dyn Error + Se
     for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
         Arc::make_mut(&mut trusted).add(certificate?)?;
     }
+    #[allow(deprecated, reason = "aws-lc needs more build tools than ring")]
     let tls = ClientConfig::builder_with_provider(ring::default_provider().into())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(trusted)

@@ -87,6 +87,7 @@ impl Tls {
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         }
         // Not the process's default provider: rustls panics if two are compiled in and none is set.
+        #[allow(deprecated, reason = "aws-lc needs more build tools than ring")]
         let provider = Arc::new(ring::default_provider());
         let verifier = Verifier {
             level: self.verify,

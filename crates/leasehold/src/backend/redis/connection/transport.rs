@@ -197,6 +197,7 @@ async fn dial_tls(
     use crate::backend::common::tls::{Alerting, handshake};
     // Not for this connection. This feature compiles ring in, and a program that also has aws-lc
     // relies on a default: without one its own use of rustls would panic.
+    #[allow(deprecated, reason = "aws-lc needs more build tools than ring")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let settings = config.tls.client_config().await?;
     let stream = async { handshake(settings, host, dial_tcp(config, host, port).await?).await };
