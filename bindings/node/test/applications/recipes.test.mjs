@@ -87,19 +87,28 @@ const post = (address, path = '/accounts/7/deposit') =>
       .end(),
   )
 
-/** SIGTERM lets a deposit that is stuck at its UPDATE finish under its lock. */
-async function checkShutdown(server, deposit, isStopping) {
-  const [before, blocker] = [await balance(), await pool.connect()]
+/** Starts a deposit, and calls `interrupt` while it is stuck at its UPDATE. */
+async function interruptDeposit(deposit, interrupt) {
+  const blocker = await pool.connect()
   await blocker.query('BEGIN; SELECT FROM accounts FOR UPDATE')
   const outcome = deposit()
   try {
     await until(async () => (await pool.query('SELECT FROM pg_locks WHERE NOT granted')).rowCount)
-    server.child.kill()
-    await until(isStopping)
-    assert(await isHeld(), server.output)
+    await interrupt()
   } finally {
     blocker.release(true)
   }
+  return outcome
+}
+
+/** SIGTERM lets a running deposit finish under its lock. */
+async function checkShutdown(server, deposit, isStopping) {
+  const before = await balance()
+  const outcome = await interruptDeposit(deposit, async () => {
+    server.child.kill()
+    await until(isStopping)
+    assert(await isHeld(), server.output)
+  })
   await until(() => server.child.exitCode !== null || server.child.signalCode)
   assert.deepEqual([await balance(), await isHeld()], [before + 1, false], server.output)
   return outcome
@@ -186,6 +195,14 @@ test('BullMQ', async (t) => {
   await queue.resume()
   await until(async () => (await queue.getCompletedCount()) === 41)
   assert.deepEqual([await balance(), await isHeld()], [41, false])
+
+  // A deposit that commits although its lock was lost is not repeated.
+  await interruptDeposit(add, async () => {
+    const { holders } = await locks.inspect('accounts/7')
+    assert(await locks.forceRelease('accounts/7', holders[0].owner))
+  })
+  await until(async () => (await queue.getCompletedCount()) === 42)
+  assert.equal(await balance(), 42)
 
   // A closing worker drops the connection on which it waits for jobs.
   const job = await checkShutdown(worker, add, async () => (await queue.getWorkersCount()) === 0)

@@ -40,15 +40,15 @@ fn with_jwt() -> (EtcdCluster, String) {
         ..defaults()
     };
     let cluster = EtcdCluster::start_with(1, &options);
-    for command in [
+    let root = [
         "user add root:secret",
         "role add root",
         "user grant-role root root",
-        "user add app:secret",
-        "role add locks",
-        "role grant-permission locks readwrite --prefix=true lock/",
-        "user grant-role app locks",
-    ] {
+    ];
+    let page = include_str!("../../../leasehold/src/backend/etcd/README.md");
+    let documented = page.lines().filter_map(|it| it.strip_prefix("etcdctl "));
+    for command in root.into_iter().chain(documented) {
+        let command = command.replace("PASSWORD", "secret");
         cluster.ctl(&command.split(' ').collect::<Vec<_>>());
     }
     let url = format!("etcd://app:secret@{}", cluster.address(0));

@@ -1,8 +1,11 @@
 //! MariaDB.
 
-use leasehold::backend::{
-    mysql::{Config, Mysql},
-    register::Register,
+use leasehold::{
+    backend::{
+        mysql::{Config, Mysql},
+        register::Register,
+    },
+    fence,
 };
 use leasehold_testkit::{proxy::Proxy, servers::MariadbServer};
 use leasehold_tests::topology::shared::mariadb;
@@ -11,6 +14,8 @@ use tokio::task::JoinSet;
 
 use super::*;
 use crate::common::connect_with_defaults;
+
+const PAGE: &str = include_str!("../../../../crates/leasehold/src/backend/mysql/README.md");
 
 /// One test's database, with an administrator's session.
 struct Database {
@@ -98,14 +103,27 @@ async fn conflicts_are_retried_and_unknown_errors_are_transient() {
 #[tokio::test]
 #[ignore = "deep: a server with accounts"]
 async fn the_documented_mysql_migration_is_enough() {
-    let page = include_str!("../../../../crates/leasehold/src/backend/mysql/README.md");
     let server = MariadbServer::start_with(&[]);
     let mut db = Database::on(&server, "migrated").await;
     db.run("CREATE USER app IDENTIFIED BY 'secret'").await;
-    db.run(&documented_setup(page)).await;
+    db.run(&documented_setup(PAGE)).await;
     let url = db.url.replace("root@", "app:secret@");
-    lock_and_release(&connect(&url).await, "x").await;
+    let token = lock_and_release(&connect(&url).await, "x").await;
     assert_eq!(table_defect(&url).await, None);
+    assert!(PAGE.contains(fence::sql::MYSQL.table));
+    let mut session = MySqlConnection::connect(&url).await.unwrap();
+    let claimed = fence::sqlx::claim(&mut session, "x", token).await;
+    claimed.unwrap().commit().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_documented_statement_makes_tokens_jump() {
+    let (_, statement) = PAGE.rsplit_once("```sql").unwrap();
+    let mut db = Database::new("announced").await;
+    let before = lock_and_release(&db.client().await, "x").await.get();
+    db.run(statement.split_once("```").unwrap().0.trim()).await;
+    let after = lock_and_release(&db.client().await, "x").await.get();
+    assert_eq!((after - before) >> 32, 1);
 }
 
 #[tokio::test]

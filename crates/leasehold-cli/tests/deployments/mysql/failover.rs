@@ -2,7 +2,7 @@
 
 use leasehold_testkit::{proxy::Proxy, servers::MariadbServer};
 
-use super::{LONG_TTL, Run, cycle, primary, replica, replicas::LOSSLESS, user};
+use super::{LONG_TTL, Run, cycle, primary, replica, replicas::lossless_primary, user};
 use crate::harness::{Deployment, RELEASED, proxy, released_cli};
 
 /// An address that can move to another server, and the URL of the user `app` there.
@@ -41,7 +41,7 @@ fn a_switchover_leaves_no_holder_on_the_old_primary() {
 #[test]
 #[ignore = "deep: waits for a long TTL"]
 fn a_failover_to_a_semi_synchronous_replica_loses_no_lock() {
-    let old = primary(LOSSLESS);
+    let old = lossless_primary();
     let new = replica(&old, &["--rpl-semi-sync-slave-enabled"]);
     old.sql("SET GLOBAL rpl_semi_sync_master_timeout = 4294967295");
     user(&old);

@@ -7,12 +7,18 @@ use leasehold_testkit::servers::{MariadbServer, require};
 use super::{Run, cycle, primary, refusal, replica, until, user};
 use crate::harness::doctor;
 
-/// Commits are invisible until a replica has them. The short timeout lets the server start alone.
-pub(super) const LOSSLESS: &[&str] = &[
-    "--rpl-semi-sync-master-enabled",
-    "--rpl-semi-sync-master-timeout=500",
-    "--rpl-semi-sync-master-wait-point=AFTER_SYNC",
-];
+/// A primary with the documented settings, so commits are invisible until a replica has them.
+pub(super) fn lossless_primary() -> MariadbServer {
+    let page = include_str!("../../../../leasehold/src/backend/mysql/README.md");
+    let settings = page.lines().filter(|it| it.starts_with("rpl_semi_sync"));
+    let options: Vec<_> = settings
+        .map(|it| format!("--{}", it.replace(' ', "")))
+        .collect();
+    let mut options: Vec<&str> = options.iter().map(String::as_str).collect();
+    // The short timeout lets the server start alone.
+    options.push("--rpl-semi-sync-master-timeout=500");
+    primary(&options)
+}
 
 const WAITING: &str = "FROM information_schema.processlist WHERE state LIKE '%semi-sync ACK%'";
 
@@ -87,7 +93,7 @@ fn mysql_a_cancelled_wait_for_the_replica_is_no_grant() {
 #[test]
 #[ignore = "deep: two servers"]
 fn a_fallback_to_asynchronous_replication_is_reported_or_refused() {
-    let server = primary(LOSSLESS);
+    let server = lossless_primary();
     let url = user(&server);
     let strict = format!("{url}?semi_sync=require");
     let logged = Run::holding(&url, "x").0.finish();

@@ -191,8 +191,12 @@ async fn the_documented_migration_is_enough() {
     let setup = documented_setup(page).replace("TO app;", "TO migrated;");
     db.run(&setup).await;
     let url = db.url.replace("postgres@", "migrated@");
-    lock_and_release(&connect(&url).await, "x").await;
+    let token = lock_and_release(&connect(&url).await, "x").await;
     assert_eq!(table_defect(&url).await, None);
+    assert!(page.contains(leasehold::fence::sql::POSTGRES.table));
+    let mut session = PgConnection::connect(&url).await.unwrap();
+    let claimed = leasehold::fence::sqlx::claim(&mut session, "x", token).await;
+    claimed.unwrap().commit().await.unwrap();
 }
 
 #[tokio::test]
