@@ -17,7 +17,10 @@ use leasehold_testkit::{
     proxy::Proxy,
     servers::{MariadbServer, RedisServer},
 };
-use leasehold_tests::topology::{Redlock, shared};
+use leasehold_tests::{
+    is_deep,
+    topology::{Redlock, shared},
+};
 use sqlx::{AssertSqlSafe, MySqlPool};
 use tokio::{
     runtime,
@@ -116,9 +119,9 @@ impl Store {
             self.run_here(spawn);
             done.send(())
         });
-        result
-            .recv_timeout(SOON * 10)
-            .expect("cases failed or hung");
+        // The deep tier repeats the mixed workload 20 times.
+        let limit = SOON * if is_deep() { 30 } else { 10 };
+        result.recv_timeout(limit).expect("cases failed or hung");
     }
 
     fn run_here(self, spawn: impl FnOnce(&Site, &mut JoinSet<()>)) {

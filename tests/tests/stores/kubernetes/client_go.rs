@@ -59,11 +59,11 @@ fn client_go_and_leasehold_exclude_each_other_through_crashes() {
             Holder::spawn(command.args([&namespace.name, "leader", &format!("{TTL:?}")]))
         }
     };
-    let mut leader = start(&Go);
+    let (mut leader_kind, mut leader) = (Go, start(&Go));
     leader.expect("held");
     let mut candidates = Vec::new();
     for (round, (joining, ttls, end)) in ROUNDS.into_iter().enumerate() {
-        candidates.extend(joining.iter().map(start));
+        candidates.extend(joining.iter().map(|kind| (*kind, start(kind))));
         // A fault of a duration: nothing may happen in it.
         sleep(TTL * ttls + Duration::from_secs(1));
         assert_eq!(leader.ask("check"), "ok", "round {round}");
@@ -75,8 +75,8 @@ fn client_go_and_leasehold_exclude_each_other_through_crashes() {
         } else {
             assert_eq!(leader.ask("release"), "ok");
         }
-        let begun = Instant::now();
-        leader = loop {
+        let (begun, previous_kind) = (Instant::now(), leader_kind);
+        (leader_kind, leader) = loop {
             if let Some(at) = elected(&candidates) {
                 break candidates.remove(at);
             }
@@ -85,7 +85,11 @@ fn client_go_and_leasehold_exclude_each_other_through_crashes() {
         };
         if let Some(renewed) = renewed {
             let elapsed = since(renewed.as_str().unwrap());
-            assert!(elapsed > TTL * 99 / 100, "round {round}: after {elapsed:?}");
+            // client-go compares whole seconds, so it can miss the last renewal of its own kind.
+            let kinds = (previous_kind, leader_kind);
+            let least = TTL * 99 / 100 - Duration::from_secs((kinds == (Go, Go)).into());
+            eprintln!("round {round}: {kinds:?} after {elapsed:?}");
+            assert!(elapsed > least, "round {round} took less than {least:?}");
         }
     }
 }
@@ -99,8 +103,8 @@ fn since(timestamp: &str) -> Duration {
 }
 
 /// The first candidate that has reported its election.
-fn elected(candidates: &[Holder]) -> Option<usize> {
-    let line = |(at, it): (usize, &Holder)| Some((at, it.try_line()?));
+fn elected(candidates: &[(Kind, Holder)]) -> Option<usize> {
+    let line = |(at, (_, it)): (usize, &(Kind, Holder))| Some((at, it.try_line()?));
     let (at, line) = candidates.iter().enumerate().find_map(line)?;
     assert!(line.starts_with("held"), "{line}");
     Some(at)
