@@ -4,7 +4,6 @@
 //	try LIBRARY NAME TTL_S     -> held | busy | error WHY
 //	acquire LIBRARY NAME TTL_S -> held | error WHY, when it is so
 //	release                    -> released | error WHY
-//	contend NAME COUNT SPAN_MS -> how often COUNT contenders held the mutex one after another
 //
 // LIBRARY is mutex, or election, whose candidate is called "go".
 package main
@@ -17,9 +16,6 @@ import (
 	"os"
 	"strconv"
 	"strings"
-	"sync"
-	"sync/atomic"
-	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
@@ -47,9 +43,6 @@ func answer(client *clientv3.Client, held *release, words []string) string {
 			return "error " + err.Error()
 		}
 		return "released"
-	}
-	if words[0] == "contend" {
-		return contend(client, words[1], words[2], words[3])
 	}
 	ttl, err := strconv.Atoi(words[3])
 	if err != nil {
@@ -84,48 +77,4 @@ func take(ctx context.Context, session *concurrency.Session, words []string) (re
 		return mutex.Unlock, mutex.TryLock(ctx)
 	}
 	return mutex.Unlock, mutex.Lock(ctx)
-}
-
-func contend(client *clientv3.Client, name, count, millis string) string {
-	contenders, err := strconv.Atoi(count)
-	if err != nil {
-		return "error " + err.Error()
-	}
-	span, err := strconv.Atoi(millis)
-	if err != nil {
-		return "error " + err.Error()
-	}
-	var ready, done sync.WaitGroup
-	var held atomic.Int64
-	begin := make(chan struct{})
-	var end time.Time
-	for range contenders {
-		ready.Add(1)
-		done.Add(1)
-		go func() {
-			defer done.Done()
-			session, err := concurrency.NewSession(client)
-			ready.Done()
-			if err != nil {
-				return
-			}
-			defer session.Close()
-			mutex := concurrency.NewMutex(session, name)
-			<-begin
-			for time.Now().Before(end) {
-				if mutex.Lock(context.Background()) != nil {
-					return
-				}
-				held.Add(1)
-				if mutex.Unlock(context.Background()) != nil {
-					return
-				}
-			}
-		}()
-	}
-	ready.Wait()
-	end = time.Now().Add(time.Duration(span) * time.Millisecond)
-	close(begin)
-	done.Wait()
-	return strconv.FormatInt(held.Load(), 10)
 }

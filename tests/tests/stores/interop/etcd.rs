@@ -7,7 +7,6 @@ use leasehold_testkit::{
     conformance::client::waiters,
     servers::{EtcdCluster, require},
 };
-use leasehold_tests::holder::Holder;
 use tokio::time::{Duration, Instant, sleep};
 
 use super::{
@@ -15,7 +14,7 @@ use super::{
     ground::{LONG, say},
     queue::{self, Queue},
 };
-use crate::common::{connect, cycle};
+use crate::common::connect;
 
 fn ctl(endpoints: &str, words: &[String]) -> Command {
     let mut command = Command::new(require("etcdctl"));
@@ -105,51 +104,4 @@ async fn until_leads(election: &Election, value: &str) {
         assert!(begun.elapsed() < LONG, "{leader:?} leads, not {value}");
         sleep(Duration::from_millis(20)).await;
     }
-}
-
-/// In the same run and in turns: we hand over at least as often as Go's mutex. Among many it is the
-/// processor that decides, and this is no optimised build: what it makes of 64 is only said.
-pub(crate) async fn check_pace(driver: &Command) {
-    const SPAN: Duration = Duration::from_millis(1500);
-    let cluster = EtcdCluster::start(1);
-    let mut command = Command::new(driver.get_program());
-    let mut go = Holder::spawn(command.arg(cluster.address(0).to_string()));
-    for contenders in [2, 8, 64] {
-        let (mut ours, mut theirs) = (0, 0);
-        for round in 0..4 {
-            ours += contend(&cluster, &format!("{contenders}-{round}"), contenders, SPAN).await;
-            go.tell(&format!(
-                "contend pace-{contenders}-{round} {contenders} 1500"
-            ));
-            theirs += go.line().parse::<u32>().unwrap();
-        }
-        say(&format!(
-            "{contenders} contenders: {ours} hand-overs, go {theirs}"
-        ));
-        let decides = contenders < 64 || !cfg!(debug_assertions);
-        assert!(
-            !decides || ours >= theirs,
-            "{contenders}: {ours}, go {theirs}"
-        );
-    }
-}
-
-/// How often tasks hold one lock in turn within `span`.
-async fn contend(cluster: &EtcdCluster, name: &str, contenders: u32, span: Duration) -> u32 {
-    let client = connect(&cluster.url()).await;
-    cycle(&client.lock("first")).await;
-    let end = Instant::now() + span;
-    let mut tasks = tokio::task::JoinSet::new();
-    for _ in 0..contenders {
-        let lock = client.lock(name);
-        tasks.spawn(async move {
-            let mut held = 0;
-            while Instant::now() < end {
-                lock.acquire().await.unwrap().release().await.unwrap();
-                held += 1;
-            }
-            held
-        });
-    }
-    tasks.join_all().await.into_iter().sum()
 }

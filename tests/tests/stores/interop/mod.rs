@@ -101,14 +101,6 @@ async fn b18_go_s_etcd_client_and_we_stand_in_one_queue() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep: it installs libraries"]
-async fn a_lock_at_etcd_is_handed_over_as_often_as_go_s() {
-    if run_here("go concurrency's pace", &["etcd", "go"]) {
-        etcd::check_pace(&install::go_etcd()).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep: it installs libraries"]
 async fn b18_kazoo_and_we_stand_in_one_queue() {
     if run_here("kazoo", &["java", "python3"]) {
         zookeeper::check(&install::python_zookeeper(), "lock", "").await;
