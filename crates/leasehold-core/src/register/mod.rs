@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 
 use crate::{
     Attempt, Busy, Counter, Instant, Owner, Queued,
-    entry::{Entry, Notice, Turn},
+    entry::{Entry, News, Notice, Turn},
 };
 
 mod age;
@@ -174,8 +174,10 @@ impl<V: Clone + PartialEq> Desk<V> {
         let mut answers: Vec<Answer> = commands.iter().map(run).collect();
         let notices = turn.notices;
         let pairs = commands.iter().zip(&answers);
+        let is_grant = |it: &&Notice| matches!(it.news, News::Granted { .. });
         let promised: Vec<&Owner> = pairs
             .filter_map(|(it, answer)| it.promised(answer))
+            .chain(notices.iter().filter(is_grant).map(|it| &it.owner))
             .collect();
         // An earlier write that expects this version may still arrive. Only one of the two can win.
         self.doubt = self.doubt.take().filter(|doubt| *doubt == version);

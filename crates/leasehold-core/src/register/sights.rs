@@ -23,12 +23,14 @@ impl Sights {
     /// What `value` says, on this process's clock. It had arrived before `now`, and was written at
     /// least `age` earlier.
     ///
-    /// A line whose end nobody has set since it was first seen keeps the end that it had then.
+    /// A line whose end nobody has set since it was first seen keeps the end that it had then. A
+    /// waiter that became a holder is a new line, although version 0.1.0 may leave it its stamp.
     pub(super) fn observe(&self, value: &Value, now: Instant, age: Age) -> Entry {
         let mut entry = value.entry.clone();
-        let end = |owner: &Owner, end: Instant, age: Age| {
+        let end = |owner: &Owner, token: u64, end: Instant, age: Age| {
             let write = value.stamps.get(owner).map(|it| it.write);
-            let sight = self.0.get(owner).filter(|it| Some(it.write) == write);
+            let is_same = |it: &&Sight| Some(it.write) == write && it.token == token;
+            let sight = self.0.get(owner).filter(is_same);
             let known = sight.map_or(Instant::MAX, |it| it.until);
             now.after((end - WRITTEN).saturating_sub(age.certain))
                 .min(known)
@@ -45,7 +47,7 @@ impl Sights {
             {
                 it.expires = it.expires.min(WRITTEN.after(promise.get()));
             }
-            it.expires = end(&it.owner, it.expires, age);
+            it.expires = end(&it.owner, it.token.get(), it.expires, age);
             it.granted = now.before(WRITTEN - it.granted).before(age.certain);
             let sight = self.0.get(&it.owner);
             if let Some(sight) = sight.filter(|sight| sight.token == it.token.get()) {
@@ -55,7 +57,7 @@ impl Sights {
         }
         for it in &mut entry.queue {
             // One that is passed over wrongly comes back with its ticket.
-            it.alive_until = end(&it.owner, it.alive_until, age.taken_at_its_word());
+            it.alive_until = end(&it.owner, 0, it.alive_until, age.taken_at_its_word());
         }
         entry
     }

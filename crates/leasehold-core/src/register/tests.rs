@@ -2,7 +2,11 @@ use core::time::Duration;
 use std::string::ToString;
 
 use super::*;
-use crate::{Attempt, ClientId, Label, Mode, Name, Renewal, Renewed, Request, Ttl, entry::News};
+use crate::{
+    Attempt, ClientId, Label, Mode, Name, Renewal, Renewed, Request, Ttl,
+    acquisition::{handed_over, patience},
+    entry::News,
+};
 
 const TTL: Duration = Duration::from_secs(30);
 
@@ -345,4 +349,40 @@ fn a_restored_grant_is_claimed_under_a_new_token() {
     };
     assert_eq!(grant.token.get(), 101);
     assert_eq!(tokens(&after_failover(&claimed, claim())), [101]);
+}
+
+/// A release that hands the lock to a waiter, and a third process that saw that waiter at
+/// [`THERE`]. The releaser reads the waiter's line for the first time, so by its clock the line and
+/// the new lease end together.
+fn hand_off() -> (Draft<u64>, Desk<u64>) {
+    let mut waits = request(2);
+    waits.wait = Some(crate::Wait::new(0, None, patience(Ttl::DEFAULT)));
+    let (wait, release) = (Command::Acquire(waits), Command::Release(owner(1), None));
+    let queued = Desk::default().draft(read(&taken().1, seconds(0)), &[wait], at(HERE, 2));
+    let mut third = Desk::default();
+    third.observe(&read(&queued, seconds(0)), THERE);
+    let released = Desk::default().draft(read(&queued, seconds(0)), &[release], at(HERE, 3));
+    let (waiter, holder) = (&released.before.queue[0], &released.entry.members[0]);
+    assert_eq!(waiter.alive_until, holder.expires);
+    (released, third)
+}
+
+#[test]
+fn a_hand_off_gives_the_lease_a_new_stamp() {
+    assert_eq!(hand_off().0.value.stamps[&owner(2)].write, 3);
+}
+
+#[test]
+fn a_waiters_deadline_does_not_end_the_lease_that_it_is_handed() {
+    let (mut released, mut third) = hand_off();
+    // Version 0.1.0 leaves the waiter's stamp on the lease.
+    released.value.stamps.get_mut(&owner(2)).unwrap().write = 2;
+    let (seen, ttl) = (THERE.after(seconds(2)), handed_over(Ttl::DEFAULT).get());
+    let mut is_free = |now| {
+        let attempt = [Command::Acquire(request(3))];
+        is_granted(&third.draft(read(&released, seconds(0)), &attempt, at(now, 4)))
+    };
+    assert!(!is_free(seen));
+    assert!(!is_free(seen.after(ttl - seconds(1))));
+    assert!(is_free(seen.after(ttl)));
 }

@@ -41,8 +41,9 @@ pub struct Stamp {
 impl Value {
     /// The value after this one: on this process's clock, `before` has become `after` at `now`.
     ///
-    /// `promised` are those who are told that they have a full TTL left. Their ends are always set
-    /// anew: that this process believes in as much is no proof, others may expect an earlier end.
+    /// `promised` are those who are told that they have a full TTL left, or are handed the lock.
+    /// Their ends are always set anew: that this process believes in as much is no proof, others
+    /// may expect an earlier end.
     pub(super) fn next(
         &self,
         (before, after): (&Entry, &Entry),
