@@ -74,7 +74,7 @@ impl Entry {
             end = self.settle(expected, None, turn);
         }
         if let Some(at) = self.member_of(owner) {
-            return Attempt::Granted(self.granted(at, request));
+            return self.promise(at, request, turn.now);
         }
         match self.place_of(owner).filter(|_| request.wait.is_some()) {
             Some(place) => self.wait_at(place, end, turn),
@@ -229,9 +229,17 @@ impl Entry {
         self.members.iter().position(|it| it.owner == *owner)
     }
 
-    fn granted(&self, at: usize, request: &Request) -> Grant {
+    /// Answers `request` with the lease at `at`, and makes that lease last as long as it says.
+    ///
+    /// The caller counts a full TTL from when it sent this attempt. Its lease may be older, or on
+    /// the terms of its place in the queue: a waiter asks for its minimum hold only now.
+    fn promise(&mut self, at: usize, request: &Request, now: Instant) -> Attempt {
         let first = request.ttl.covering(request.min_hold);
-        Grant::new(self.members[at].token, request.ttl).with_first(first)
+        let member = &mut self.members[at];
+        member.lengthen(now, first);
+        let until = end_of_hold(member.granted, request.min_hold);
+        member.hold_until = member.hold_until.max(until);
+        Attempt::Granted(Grant::new(member.token, request.ttl).with_first(first))
     }
 
     /// An attempt of one that holds already, most often the repetition of one whose answer was
@@ -243,22 +251,17 @@ impl Entry {
         expected: Instant,
         turn: &mut Turn<'_>,
     ) -> Attempt {
-        let member = &mut self.members[at];
+        let member = &self.members[at];
         let answer = if member.kept {
             Attempt::Ended
         } else if member.mode != request.mode {
             let limit = member.mode.limit();
             Attempt::Conflict { limit }
         } else {
-            // A full TTL from now, so that the caller may count from when it sent this attempt.
-            member.lengthen(turn.now, request.ttl.covering(request.min_hold));
-            // A waiter asks for its minimum hold only now.
-            let until = end_of_hold(member.granted, request.min_hold);
-            member.hold_until = member.hold_until.max(until);
             if !turn.counter.is_current(member.token) {
                 self.members[at].token = self.next_token(turn);
             }
-            Attempt::Granted(self.granted(at, request))
+            self.promise(at, request, turn.now)
         };
         self.queue.retain(|waiter| waiter.owner != request.owner);
         self.settle(expected, None, turn);
@@ -295,7 +298,7 @@ impl Entry {
                 session,
             };
             self.grant(terms, turn);
-            return Attempt::Granted(self.granted(self.members.len() - 1, request));
+            return self.promise(self.members.len() - 1, request, turn.now);
         }
         let apart = |phase: &Mode| phase.is_shared() && !mode.joins(*phase);
         if let Some(phase) = self.phase().filter(apart)

@@ -213,3 +213,24 @@ fn who_is_the_first_after_a_withdrawal_is_told_that_something_changes_soon() {
     world.release(2);
     assert_eq!(world.again(), [owner(3)]);
 }
+
+/// A waiter queues without its minimum hold, and adds it in an attempt that does not wait.
+#[test]
+fn a_queued_caller_is_granted_the_terms_of_its_request() {
+    for (ttl, min_hold) in [(10_000, Some(ms(60_000))), (60_000, None)] {
+        let mut world = World::new();
+        world.take(1, Mode::Exclusive);
+        world.pass(9_000);
+        world.wait(2, Mode::Exclusive, 0);
+        world.pass(1_000);
+        let mut request = world.request(2, Mode::Exclusive);
+        (request.ttl, request.min_hold) = (Ttl::from_millis(ttl).unwrap(), min_hold);
+        let Attempt::Granted(grant) = world.ask(&request, None) else {
+            panic!("{:?}", world.entry)
+        };
+        let member = &world.entry.members[0];
+        assert_eq!(grant.first.get(), ms(60_000));
+        assert_eq!(member.expires - world.now, grant.first.get());
+        assert_eq!(member.hold_until - world.now, min_hold.unwrap_or_default());
+    }
+}
