@@ -7,7 +7,7 @@ use leasehold::{
     backend::{Attempt, Backend, Released, Renewed},
 };
 
-use super::{BRIEF, LONG, Lease, Peer, SOON, Store, peer::request};
+use super::{BRIEF, LONG, Lease, Peer, SOON, Store, peer::request, renew::remaining};
 
 /// Whether the store can; if not, it must say so.
 async fn supported(peer: &Peer) -> bool {
@@ -61,6 +61,21 @@ pub async fn a_detached_lease_ends_with_its_ttl(store: &Store) {
     other
         .granted_within(&request("ends", &other.owner()), SOON)
         .await;
+}
+
+/// Detaching for less than what is left keeps the rest, whichever client does it.
+pub async fn detaching_never_shortens(store: &Store) {
+    let (peer, other) = (Peer::join(store).await, Peer::join(store).await);
+    if !supported(&peer).await {
+        return;
+    }
+    let lease = peer.take("shorter").await;
+    for client in [&peer, &other] {
+        let answer = detach(client, &lease, BRIEF).await;
+        assert!(matches!(answer, Renewed::Renewed(_)), "{answer:?}");
+        let left = remaining(client, "shorter").await;
+        assert!(left > LONG - SOON, "{left:?}");
+    }
 }
 
 /// Detaching compares owner and fencing token as a renewal does, and creates nothing.

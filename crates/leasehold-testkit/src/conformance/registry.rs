@@ -92,6 +92,7 @@ register! {
     detach {
         a_detached_lease_outlives_its_client
         a_detached_lease_ends_with_its_ttl
+        detaching_never_shortens
         detaching_compares_as_a_renewal_does
         a_gone_holder_s_lock_passes_on
     }

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{LONG, Lease, Peer, SHORT, SOON, Store, peer::request};
 
-async fn remaining(peer: &Peer, text: &str) -> Duration {
+pub(super) async fn remaining(peer: &Peer, text: &str) -> Duration {
     peer.status(text).await.holders[0].remaining.unwrap()
 }
 

@@ -223,10 +223,10 @@ impl<S: Steps> Asking<S> {
         }
     }
 
-    /// Whether `bond` is too short for a request with a minimum hold.
+    /// Whether `bond` is too short for the request's first lease, or for its minimum hold.
     fn needs_cover(&self, bond: &S::Bond) -> bool {
         let Request { ttl, min_hold, .. } = self.request;
-        min_hold.is_some() && !bond.serves(ttl.covering(min_hold))
+        !bond.serves(min_hold.map_or(handed_over(ttl), |_| ttl.covering(min_hold)))
     }
 
     async fn granted(
@@ -237,7 +237,7 @@ impl<S: Steps> Asking<S> {
         Ok(self.grant(bond, token).await?.map(Attempt::Granted))
     }
 
-    /// Grants the lock on a bond that covers the minimum hold; `None` if the entry is gone.
+    /// Grants the lock on a bond that covers the request; `None` if the entry is gone.
     async fn grant(&self, bond: &S::Bond, token: FencingToken) -> Result<Option<Grant>, Failure> {
         if !self.needs_cover(bond) {
             return Ok(Some(self.hold(bond, token)));

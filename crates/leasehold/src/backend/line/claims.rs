@@ -50,6 +50,9 @@ pub(super) struct State<B> {
     /// Set while the bond is sized for a minimum hold: it lasts until then without a keepalive. A
     /// keepalive would start the whole hold again, and a crashed holder would block the next period.
     pub(super) hold_until: Option<Instant>,
+    /// A write that moves it to another bond may be in flight. Until a write has succeeded, a
+    /// keepalive of this bond renews nothing: the move could still arrive and undo it.
+    pub(super) is_moving: bool,
     /// It is being removed: it is used up.
     pub(super) is_ending: bool,
     /// The TTL that was asked for last.
@@ -88,6 +91,7 @@ impl<B> Default for State<B> {
             is_uncertain: false,
             until: Instant::ORIGIN,
             hold_until: None,
+            is_moving: false,
             is_ending: false,
             asked: Ttl::DEFAULT,
             seq: 0,

@@ -71,7 +71,8 @@ fn known_here<B: super::Bond>(
     renewal: &Renewal,
 ) -> Option<Known<B>> {
     let state = slot.state();
-    let bond = state.bond.clone().filter(|_| state.hold_until.is_none())?;
+    let stays = state.hold_until.is_none() && !state.is_moving;
+    let bond = state.bond.clone().filter(|_| stays)?;
     let is_ours = matches!(state.stage, Stage::Held { token, .. } if token == renewal.token);
     (is_ours && !state.is_ending && !bond.is_over() && bond.serves(renewal.ttl)).then_some(())?;
     Some(Known {
@@ -162,8 +163,8 @@ pub(crate) async fn annotate<S: Steps>(
     Change::new(line, renewal, false).await_with(edit).await
 }
 
-/// Moves a holder's entry to a bond that covers the minimum hold of `request`; `None` if the entry
-/// is gone. The caller has the owner's turn.
+/// Moves a holder's entry to a bond that covers the TTL and minimum hold of `request`; `None` if
+/// the entry is gone. The caller has the owner's turn.
 pub(super) async fn cover<S: Steps>(
     line: &Arc<Line<S>>,
     slot: &Arc<Slot<S::Bond>>,
@@ -273,17 +274,20 @@ impl<S: Steps> Change<S> {
                 return Ok(Renewed::Renewed(renewal.ttl));
             }
             let moves = self.is_alone || hold_left.is_some();
-            let ttl = if moves {
-                renewal.ttl.covering(hold_left)
-            } else {
-                renewal.ttl.max(form.ttl)
-            };
+            // The new bond must outlast all that the old one has promised.
+            let ttl = renewal.ttl.covering(hold_left.or(Some(form.ttl.get())));
             let fits = |bond: &S::Bond| !moves && !bond.is_over() && bond.serves(ttl);
-            let (bond, is_new) = match own.bond.clone().filter(fits) {
-                Some(bond) => (bond, false),
-                None => (line.steps.bond(ttl, None).await?, true),
+            let current = own.bond.clone().filter(fits);
+            let is_new = current.is_none();
+            let (bond, since) = if let Some(bond) = current {
+                (bond, self.sent)
+            } else {
+                // Renewals may have overtaken this one up to now.
+                slot.state().is_moving = true;
+                let now = line.clock.now();
+                (line.steps.bond(ttl, None).await?, now)
             };
-            if !line.keeps(&bond, self.sent).await? {
+            if !line.keeps(&bond, since).await? {
                 continue;
             }
             edited.ttl = ttl;
@@ -297,6 +301,7 @@ impl<S: Steps> Change<S> {
                         let mut state = slot.state();
                         (state.entry, state.bond) = (Some(entry), Some(bond));
                         state.hold_until = own.hold_until.filter(|_| is_covered);
+                        state.is_moving = false;
                     }
                     hold(line, slot, renewal.token, ttl);
                     attend::attend(line, slot);

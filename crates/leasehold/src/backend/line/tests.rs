@@ -60,6 +60,10 @@ struct World {
     sent: Option<Sent>,
     /// The step that panics.
     panics: &'static str,
+    /// How long the next read of a queue takes.
+    read_latency: Duration,
+    /// From when on the last keepalive had to count.
+    kept_since: Option<Instant>,
 }
 
 /// What entries hang on.
@@ -139,9 +143,10 @@ impl<const MOVES: bool> Steps for Fake<MOVES> {
         Ok(thing)
     }
 
-    async fn keep(&self, bonds: &[Arc<Thing>], _: Instant) -> Result<Vec<bool>, Failure> {
+    async fn keep(&self, bonds: &[Arc<Thing>], since: Instant) -> Result<Vec<bool>, Failure> {
         bonds.iter().try_for_each(|_| self.answer())?;
         let mut world = self.world();
+        world.kept_since = Some(since);
         let ends = std::mem::take(&mut world.ends);
         let keep = |bond: &Arc<Thing>| !bond.is_over.fetch_or(ends, Ordering::Relaxed) && !ends;
         Ok(bonds.iter().map(keep).collect())
@@ -153,6 +158,10 @@ impl<const MOVES: bool> Steps for Fake<MOVES> {
 
     async fn read(&self, names: &[Name], _: bool) -> Result<Vec<Queue>, Failure> {
         self.answer()?;
+        let latency = std::mem::take(&mut self.world().read_latency);
+        if !latency.is_zero() {
+            tokio::time::sleep(latency).await;
+        }
         Ok(names.iter().map(|_| self.world().queue()).collect())
     }
 
@@ -287,6 +296,62 @@ async fn a_lease_is_renewed_only_on_what_was_kept_alive() {
         "{answers:?}"
     );
     assert_eq!(bond(&line), 1, "it was moved");
+}
+
+/// Renews for a second more than the entry's bond serves, which moves it to another.
+async fn extend(line: &Arc<Line<Fake<true>>>, lease: &Renewal) -> Result<Renewed, Failure> {
+    let mut longer = lease.clone();
+    longer.ttl = Ttl::clamped(lease.ttl.get() + Duration::from_secs(1));
+    renew(line, &[longer]).await.remove(0)
+}
+
+/// Nobody keeps the other bond alive, so the move would undo the renewal.
+#[tokio::test(start_paused = true)]
+async fn an_unanswered_move_cannot_arrive_after_a_later_renewal() {
+    let line = line::<true>();
+    let lease = take(&line, &request(1, Mode::Exclusive)).await;
+    let entry = line.steps.world().entries[0].clone();
+    // `read`, `bond` and `keep` succeed, `write` fails.
+    line.steps.world().faults = 0b1000;
+    extend(&line, &lease).await.unwrap_err();
+    let answer = renew(&line, std::slice::from_ref(&lease)).await.remove(0);
+    assert_eq!(answer.unwrap(), Renewed::Renewed(lease.ttl));
+    let other = Arc::clone(&line.steps.world().bonds[1]);
+    let late = line
+        .steps
+        .write(&entry, entry.form().unwrap(), &other, None);
+    assert_eq!(late.await.unwrap(), None);
+    // Later renewals write nothing again.
+    let writes = line.steps.world().count;
+    renew(&line, &[lease]).await.remove(0).unwrap();
+    assert_eq!(line.steps.world().count, writes);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_move_covers_a_renewal_that_overtook_it() {
+    let line = line::<true>();
+    let lease = take(&line, &request(1, Mode::Exclusive)).await;
+    line.steps.world().read_latency = Duration::from_secs(10);
+    let overtake = async {
+        tokio::time::sleep(Duration::from_secs(9)).await;
+        let (sent, leases) = (line.clock.now(), [lease.clone()]);
+        renew(&line, &leases).await.remove(0).map(|_| sent)
+    };
+    let (moved, sent) = tokio::join!(extend(&line, &lease), overtake);
+    assert!(matches!(moved, Ok(Renewed::Renewed(_))), "{moved:?}");
+    assert_eq!(bond(&line), 1);
+    assert!(line.steps.world().kept_since >= Some(sent.unwrap()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeated_attempt_with_a_longer_ttl_gets_a_longer_bond() {
+    let (line, mut request) = (line::<true>(), request(1, Mode::Exclusive));
+    request.ttl = Ttl::from_millis(2000).unwrap();
+    take(&line, &request).await;
+    request.ttl = Ttl::DEFAULT;
+    take(&line, &request).await;
+    let at = usize::try_from(bond(&line)).unwrap();
+    assert_eq!(line.steps.world().bonds[at].ttl, Ttl::DEFAULT);
 }
 
 /// The store may show what hung on a session for a while after its end.
