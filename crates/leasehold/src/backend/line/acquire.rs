@@ -218,15 +218,17 @@ impl<S: Steps> Asking<S> {
         if let Some(wait) = self.request.wait {
             let until = self.line.clock.now().after(wait.patience);
             let mut state = self.slot().state();
-            state.seq = wait.seq;
+            (state.seq, state.asked) = (wait.seq, self.request.ttl);
             state.until = state.until.max(until);
         }
     }
 
-    /// Whether `bond` is too short for the request's first lease, or for its minimum hold.
+    /// Whether `bond` is too short for the request's first lease or its minimum hold, or a move
+    /// in flight could take the entry off it.
     fn needs_cover(&self, bond: &S::Bond) -> bool {
         let Request { ttl, min_hold, .. } = self.request;
-        !bond.serves(min_hold.map_or(handed_over(ttl), |_| ttl.covering(min_hold)))
+        let needed = min_hold.map_or(handed_over(ttl), |_| ttl.covering(min_hold));
+        !bond.serves(needed) || self.slot().state().is_moving
     }
 
     async fn granted(

@@ -3,7 +3,7 @@
 
 use std::{future::pending, sync::Arc, time::Duration};
 
-use leasehold_core::{FencingToken, Mode, Name};
+use leasehold_core::{FencingToken, Mode, Name, acquisition::handed_over};
 use tokio::join;
 
 use super::{
@@ -208,7 +208,7 @@ impl<S: Steps> Attendant<S> {
         let (line, slot) = (&self.line, &self.slot);
         let asked = slot.state().asked;
         hold(line, slot, token, first(bond, asked, None));
-        if bond.in_effect(asked) < asked {
+        if bond.in_effect(asked) < asked || !bond.serves(handed_over(asked)) {
             // The event has no room for a TTL that is shorter than was asked for; an answer has.
             return self.ask_again();
         }

@@ -275,7 +275,8 @@ impl<S: Steps> Change<S> {
             }
             let moves = self.is_alone || hold_left.is_some();
             // The new bond must outlast all that the old one has promised.
-            let ttl = renewal.ttl.covering(hold_left.or(Some(form.ttl.get())));
+            let promised = hold_left.map_or(form.ttl.get(), |it| it.max(own.until - self.sent));
+            let ttl = renewal.ttl.covering(Some(promised));
             let fits = |bond: &S::Bond| !moves && !bond.is_over() && bond.serves(ttl);
             let current = own.bond.clone().filter(fits);
             let is_new = current.is_none();

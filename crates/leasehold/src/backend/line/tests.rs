@@ -273,6 +273,11 @@ fn bond<const MOVES: bool>(line: &Line<Fake<MOVES>>) -> i64 {
     world.entries[0].bond
 }
 
+fn bond_ttl(line: &Line<Fake<true>>) -> Duration {
+    let at = usize::try_from(bond(line)).unwrap();
+    line.steps.world().bonds[at].ttl.get()
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_lock_is_granted_only_on_what_was_kept_alive() {
     for wait in [None, Some(Wait::new(0, None, Ttl::DEFAULT.get()))] {
@@ -305,26 +310,31 @@ async fn extend(line: &Arc<Line<Fake<true>>>, lease: &Renewal) -> Result<Renewed
     renew(line, &[longer]).await.remove(0)
 }
 
-/// Nobody keeps the other bond alive, so the move would undo the renewal.
+/// Nobody keeps the other bond alive, so the move would undo the renewal or the repeated grant.
 #[tokio::test(start_paused = true)]
 async fn an_unanswered_move_cannot_arrive_after_a_later_renewal() {
-    let line = line::<true>();
-    let lease = take(&line, &request(1, Mode::Exclusive)).await;
-    let entry = line.steps.world().entries[0].clone();
-    // `read`, `bond` and `keep` succeed, `write` fails.
-    line.steps.world().faults = 0b1000;
-    extend(&line, &lease).await.unwrap_err();
-    let answer = renew(&line, std::slice::from_ref(&lease)).await.remove(0);
-    assert_eq!(answer.unwrap(), Renewed::Renewed(lease.ttl));
-    let other = Arc::clone(&line.steps.world().bonds[1]);
-    let late = line
-        .steps
-        .write(&entry, entry.form().unwrap(), &other, None);
-    assert_eq!(late.await.unwrap(), None);
-    // Later renewals write nothing again.
-    let writes = line.steps.world().count;
-    renew(&line, &[lease]).await.remove(0).unwrap();
-    assert_eq!(line.steps.world().count, writes);
+    for is_attempt in [false, true] {
+        let (line, request) = (line::<true>(), request(1, Mode::Exclusive));
+        let lease = take(&line, &request).await;
+        let entry = line.steps.world().entries[0].clone();
+        // `read`, `bond` and `keep` succeed, `write` fails.
+        line.steps.world().faults = 0b1000;
+        extend(&line, &lease).await.unwrap_err();
+        if is_attempt {
+            take(&line, &request).await;
+        } else {
+            let answer = renew(&line, std::slice::from_ref(&lease)).await.remove(0);
+            assert_eq!(answer.unwrap(), Renewed::Renewed(lease.ttl));
+        }
+        let other = Arc::clone(&line.steps.world().bonds[1]);
+        let form = entry.form().unwrap();
+        let late = line.steps.write(&entry, form, &other, None).await;
+        assert_eq!(late.unwrap(), None, "{is_attempt}");
+        // Later renewals write nothing again.
+        let writes = line.steps.world().count;
+        renew(&line, &[lease]).await.remove(0).unwrap();
+        assert_eq!(line.steps.world().count, writes);
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -350,8 +360,39 @@ async fn a_repeated_attempt_with_a_longer_ttl_gets_a_longer_bond() {
     take(&line, &request).await;
     request.ttl = Ttl::DEFAULT;
     take(&line, &request).await;
-    let at = usize::try_from(bond(&line)).unwrap();
-    assert_eq!(line.steps.world().bonds[at].ttl, Ttl::DEFAULT);
+    assert_eq!(bond_ttl(&line), Ttl::DEFAULT.get());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_during_a_min_hold_covers_a_longer_grant() {
+    let (line, mut request) = (line::<true>(), request(1, Mode::Exclusive));
+    let hold = Ttl::DEFAULT.get() * 4;
+    request.min_hold = Some(hold);
+    let lease = take(&line, &request).await;
+    tokio::time::sleep(hold * 9 / 10).await;
+    (request.ttl, request.min_hold) = (Ttl::clamped(hold), None);
+    take(&line, &request).await;
+    renew(&line, &[lease]).await.remove(0).unwrap();
+    assert_eq!(bond_ttl(&line), hold);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_grant_is_pushed_on_a_bond_that_is_too_short_for_the_last_attempt() {
+    let line = line::<true>();
+    *line.steps.world() = World {
+        entries: vec![entry(1, Mode::Exclusive)],
+        count: 1,
+        ..World::default()
+    };
+    let mut request = request(2, Mode::Exclusive);
+    let mut events = line.listeners.attach(&request.owner.client());
+    for (seq, ttl) in [(0, Ttl::from_millis(2000).unwrap()), (1, Ttl::DEFAULT)] {
+        (request.ttl, request.wait) = (ttl, Some(Wait::new(seq, None, ttl.get())));
+        acquire(&line, &request).await.unwrap();
+    }
+    line.steps.world().entries.remove(0);
+    let owner = request.owner;
+    assert_eq!(events.recv().await, Some(Event::Again { owner }));
 }
 
 /// The store may show what hung on a session for a while after its end.
@@ -438,8 +479,7 @@ async fn assert_min_hold_is_covered(line: &Arc<Line<Fake<true>>>, mut request: R
     let hold = Ttl::DEFAULT.get() * 100;
     (request.wait, request.min_hold) = (None, Some(hold));
     take(line, &request).await;
-    let at = usize::try_from(bond(line)).unwrap();
-    assert_eq!(line.steps.world().bonds[at].ttl.get(), hold);
+    assert_eq!(bond_ttl(line), hold);
 }
 
 #[tokio::test(start_paused = true)]
