@@ -236,5 +236,5 @@ impl Task {
 }
 
 fn report(error: &leasehold::Error) {
-    println!("error {:?}", error.kind());
+    println!("error {:?}: {error}", error.kind());
 }

@@ -116,17 +116,19 @@ impl Driver {
     }
 
     /// Releases `owner`'s lock, or withdraws it from the queue, without anyone waiting for it.
-    pub(crate) fn reap(
+    fn reap(
         &self,
         name: &Name,
         owner: &Owner,
         min_hold: Option<Duration>,
         ttl: Duration,
+        releasing: Option<registry::Releasing>,
     ) {
         if self.shared.is_forked() {
             return;
         }
-        let job = self.shared.job(name.clone(), owner.clone(), min_hold, ttl);
+        let mut job = self.shared.job(name.clone(), owner.clone(), min_hold, ttl);
+        job.releasing = releasing;
         if self.reaper.send(job).is_err() {
             tracing::warn!(
                 target: "leasehold", %name,
@@ -148,8 +150,14 @@ impl Driver {
         for lease in shared.registry.held() {
             if lease.release(shared.clock.now()).is_held() {
                 lease.give_signal();
-                shared.forget(&lease);
-                self.reap(&lease.name, &lease.owner, lease.min_hold(), lease.longest());
+                let (min_hold, releasing) = (lease.min_hold(), shared.forget(&lease));
+                self.reap(
+                    &lease.name,
+                    &lease.owner,
+                    min_hold,
+                    lease.longest(),
+                    releasing,
+                );
             }
         }
         let until = shared.clock.now().after(limit);

@@ -11,6 +11,8 @@ use std::{
 use leasehold_core::{Instant, Name, Owner};
 use tokio::sync::Notify;
 
+use super::registry::Releasing;
+
 /// One release to finish.
 #[derive(Debug)]
 pub(super) struct Job {
@@ -19,6 +21,7 @@ pub(super) struct Job {
     pub(super) min_hold: Option<Duration>,
     /// When the lease is surely over: after that there is nothing to release.
     pub(super) until: Instant,
+    pub(super) releasing: Option<Releasing>,
     pub(super) unfinished: Unfinished,
 }
 

@@ -30,8 +30,11 @@ pub(super) async fn run(shared: Arc<Shared>, mut events: Events, reaper: WeakUnb
                     shared.hand_to(&reaper, &name, &owner, Ttl::MAX.get());
                 }
                 Found::Holder(_) | Found::HandedOver => {}
+                Found::Releasing(released) if token <= released => {}
                 // Its caller is gone, and nobody else would ever release this.
-                Found::Nobody => shared.hand_to(&reaper, &name, &owner, Ttl::MAX.get()),
+                Found::Releasing(_) | Found::Nobody => {
+                    shared.hand_to(&reaper, &name, &owner, Ttl::MAX.get());
+                }
             },
             Event::Again { owner } => {
                 if let Found::Waiter(mailbox) = shared.registry.find(&owner) {
@@ -41,7 +44,7 @@ pub(super) async fn run(shared: Arc<Shared>, mut events: Events, reaper: WeakUnb
             Event::Revoked { owner } => match shared.registry.find(&owner) {
                 Found::Holder(held) => held.lose(Loss::Revoked),
                 Found::Waiter(mailbox) => mailbox.put(Push::Again),
-                Found::HandedOver | Found::Nobody => {}
+                Found::HandedOver | Found::Releasing(_) | Found::Nobody => {}
             },
             Event::Reconnected => shared.verify_all(),
             Event::SessionLost => {

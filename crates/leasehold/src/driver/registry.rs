@@ -29,6 +29,23 @@ struct Routes {
 enum Route {
     Waits(Arc<Mailbox>),
     Holds(Weak<Held>),
+    /// Its lease with this fencing token has ended here, and the store may not know yet.
+    Releases(FencingToken),
+}
+
+/// Marks a release as in progress until it is dropped, so that a late push of the grant starts no
+/// second one. That could overtake the first, and would drop the minimum hold.
+#[derive(Debug)]
+pub(super) struct Releasing(Arc<Registry>, Owner);
+
+impl Drop for Releasing {
+    fn drop(&mut self) {
+        let mut routes = self.0.routes();
+        // After a downgrade, the owner holds again.
+        if matches!(routes.by_owner.get(&self.1), Some(Route::Releases(_))) {
+            routes.by_owner.remove(&self.1);
+        }
+    }
 }
 
 /// Who was found for an owner.
@@ -37,6 +54,8 @@ pub(super) enum Found {
     Holder(Arc<Held>),
     /// Its lease lives on in other hands, or is on its way here.
     HandedOver,
+    /// Its lease with this fencing token is being released.
+    Releasing(FencingToken),
     Nobody,
 }
 
@@ -73,14 +92,15 @@ impl Registry {
         self.routes().by_owner.remove(owner);
     }
 
-    /// Removes `held`, and no other lease of the same owner that goes on from it.
-    pub(super) fn remove_held(&self, held: &Held) {
+    /// Begins to remove `held`, and no other lease of the same owner that goes on from it.
+    pub(super) fn release(self: &Arc<Self>, held: &Held) -> Option<Releasing> {
         let mut routes = self.routes();
-        if let Some(Route::Holds(route)) = routes.by_owner.get(&held.owner)
-            && std::ptr::eq(route.as_ptr(), held)
-        {
-            routes.by_owner.remove(&held.owner);
+        let route = routes.by_owner.get_mut(&held.owner)?;
+        if !matches!(route, Route::Holds(it) if std::ptr::eq(it.as_ptr(), held)) {
+            return None;
         }
+        *route = Route::Releases(held.token);
+        Some(Releasing(Arc::clone(self), held.owner.clone()))
     }
 
     /// From here on the lease of `owner` may be in other hands.
@@ -97,7 +117,8 @@ impl Registry {
         match routes.by_owner.get(owner) {
             Some(Route::Waits(mailbox)) => Found::Waiter(Arc::clone(mailbox)),
             Some(Route::Holds(held)) => held.upgrade().map_or(Found::HandedOver, Found::Holder),
-            None if routes.handed_over.contains(owner) => Found::HandedOver,
+            _ if routes.handed_over.contains(owner) => Found::HandedOver,
+            Some(Route::Releases(token)) => Found::Releasing(*token),
             None => Found::Nobody,
         }
     }
@@ -105,7 +126,7 @@ impl Registry {
     pub(super) fn held(&self) -> Vec<Arc<Held>> {
         let held = |route: &Route| match route {
             Route::Holds(held) => held.upgrade(),
-            Route::Waits(_) => None,
+            Route::Waits(_) | Route::Releases(_) => None,
         };
         self.routes().by_owner.values().filter_map(held).collect()
     }
@@ -114,7 +135,7 @@ impl Registry {
     pub(super) fn wake_all(&self) {
         let waits = |route: &Route| match route {
             Route::Waits(mailbox) => Some(Arc::clone(mailbox)),
-            Route::Holds(_) => None,
+            Route::Holds(_) | Route::Releases(_) => None,
         };
         let waiting: Vec<_> = self.routes().by_owner.values().filter_map(waits).collect();
         // Not under the lock: waking runs code of the waiter's executor.

@@ -7,7 +7,7 @@ use leasehold_core::{
     lease::{Loss, Renew, State},
 };
 
-use super::{Driver, held::Held, progress::Unfinished, reaper::Attempts};
+use super::{Driver, held::Held, progress::Unfinished, reaper::Attempts, registry::Releasing};
 use crate::{
     backend::Failure,
     error::{Error, ErrorKind, Result},
@@ -21,6 +21,7 @@ pub(crate) struct Undo {
     owner: Owner,
     min_hold: Option<Duration>,
     ttl: Duration,
+    releasing: Option<Releasing>,
     /// There while armed: a shutdown waits for what is to be undone.
     armed: Option<Unfinished>,
 }
@@ -40,6 +41,7 @@ impl Undo {
             owner: owner.clone(),
             min_hold,
             ttl,
+            releasing: None,
             armed: None,
         }
     }
@@ -83,8 +85,9 @@ impl Undo {
 impl Drop for Undo {
     fn drop(&mut self) {
         if self.armed.is_some() {
+            let releasing = self.releasing.take();
             self.driver
-                .reap(&self.name, &self.owner, self.min_hold, self.ttl);
+                .reap(&self.name, &self.owner, self.min_hold, self.ttl, releasing);
         }
     }
 }
@@ -208,9 +211,9 @@ fn end(driver: &Arc<Driver>, held: &Held) -> Result<(Undo, State)> {
             .unwrap_or_else(|| lost(held, Loss::Expired)));
     }
     let before = held.release(shared.clock.now());
-    shared.forget(held);
     let ttl = held.longest();
     let mut undo = Undo::new(driver, &held.name, &held.owner, held.min_hold(), ttl);
+    undo.releasing = shared.forget(held);
     if before != State::Released {
         undo.arm();
     }

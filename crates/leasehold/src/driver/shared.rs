@@ -18,7 +18,7 @@ use super::{
     latency::Latencies,
     meter::Meter,
     progress::{Job, Progress, Unfinished},
-    registry::Registry,
+    registry::{Registry, Releasing},
     schedule::Schedule,
 };
 use crate::{
@@ -51,7 +51,7 @@ pub(crate) struct Shared {
     pub(crate) random: Random,
     pub(crate) settings: Settings,
     pub(crate) client: ClientId,
-    pub(super) registry: Registry,
+    pub(super) registry: Arc<Registry>,
     pub(super) schedule: Schedule,
     pub(super) admission: Admission,
     pub(super) latencies: Latencies,
@@ -80,7 +80,7 @@ impl Shared {
             random,
             settings,
             client,
-            registry: Registry::default(),
+            registry: Arc::default(),
             schedule: Schedule::default(),
             admission: Admission::default(),
             latencies: Latencies::default(),
@@ -160,6 +160,7 @@ impl Shared {
             owner,
             min_hold,
             until,
+            releasing: None,
             unfinished: Unfinished::new(&self.reaping),
         }
     }
@@ -190,8 +191,9 @@ impl Shared {
     }
 
     /// Takes a lease that is over out of the watchdog's and the pump's hands.
-    pub(crate) fn forget(&self, lease: &Held) {
+    /// The result is to be kept until the store has answered the release.
+    pub(super) fn forget(&self, lease: &Held) -> Option<Releasing> {
         self.schedule.remove(lease);
-        self.registry.remove_held(lease);
+        self.registry.release(lease)
     }
 }

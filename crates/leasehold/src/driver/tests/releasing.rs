@@ -8,7 +8,10 @@ use super::{
     client,
     shaky::{Call, Fate, Shaky},
 };
-use crate::{Client, ErrorKind, Lease, backend::memory::Memory};
+use crate::{
+    Client, ErrorKind, FencingToken, Guard, Lease,
+    backend::{Event, memory::Memory},
+};
 
 /// How long a release tries by default.
 const LIMIT: Duration = Duration::from_secs(5);
@@ -47,6 +50,60 @@ async fn a_release_whose_answer_was_lost_is_a_release() {
     shaky.plan(Call::Release, Fate::Cut);
     client.release(lease).await.expect("here too");
     assert_eq!(shaky.released(), 4);
+}
+
+/// The push of a grant to the owner of `guard`, with a fencing token that is `newer` by so much.
+fn push(guard: &Guard, newer: u64) -> Event {
+    Event::Granted {
+        name: guard.name().clone(),
+        owner: guard.owner().clone(),
+        token: FencingToken::new(guard.fencing_token().get() + newer).expect("not zero"),
+        seq: 0,
+    }
+}
+
+/// A second release would drop the minimum hold, and make the first one report a loss.
+#[tokio::test(start_paused = true)]
+async fn a_late_push_does_not_overtake_a_release() {
+    for way in ["release", "drop", "shutdown"] {
+        let memory = Memory::new();
+        let (shaky, holder) = on_a_bad_line(&memory);
+        let lock = holder.lock("job").with_min_hold(LIMIT * 10);
+        let guard = lock.acquire().await.expect("free");
+        let push = push(&guard, 0);
+        shaky.plan(Call::Release, Fate::Unsent);
+        let release = async {
+            match way {
+                "release" => guard.release().await.expect("not lost"),
+                "drop" => drop(guard),
+                _ => holder.shutdown(LIMIT).await.expect("confirmed"),
+            }
+        };
+        let late = async {
+            tokio::task::yield_now().await;
+            shaky.tell(push);
+        };
+        tokio::join!(biased; release, late);
+        sleep(LIMIT).await;
+        assert_eq!(shaky.released(), 1, "{way}");
+        let other = client(&memory).lock("job").try_acquire().await;
+        assert!(other.expect("answered").is_none(), "{way}");
+        assert_eq!(holder.driver().shared.registry.len(), 0, "{way}");
+    }
+}
+
+/// A delayed heartbeat can queue the owner again after its release.
+#[tokio::test(start_paused = true)]
+async fn a_newer_grant_during_a_release_is_released_too() {
+    let (shaky, client) = on_a_bad_line(&Memory::new());
+    let guard = client.lock("job").acquire().await.expect("free");
+    let push = push(&guard, 1);
+    shaky.plan(Call::Release, Fate::Late(LIMIT / 2));
+    drop(guard);
+    sleep(LIMIT / 4).await;
+    shaky.tell(push);
+    sleep(LIMIT).await;
+    assert_eq!(shaky.released(), 2);
 }
 
 #[tokio::test(start_paused = true)]
