@@ -12,6 +12,7 @@ use super::{
     Driver,
     held::{Held, Identity},
     progress::Unfinished,
+    registry::Occupied,
     release::Undo,
     shared::Shared,
     story::Story,
@@ -28,7 +29,7 @@ pub(crate) async fn adopt(driver: &Arc<Driver>, lease: &Lease, renew: Renew) -> 
     driver.check_usable()?;
     let shared = &driver.shared;
     let _unfinished = Unfinished::new(&shared.reaping);
-    let place = Place::of(shared, &lease.owner).ok_or_else(already_here)?;
+    let place = Place::of(shared, &lease.owner).map_err(refusal)?;
     let sent = shared.clock.now();
     let until = sent.after(shared.settings.call_limit);
     let renewal = lease.renewal();
@@ -66,7 +67,7 @@ pub(crate) async fn adopt(driver: &Arc<Driver>, lease: &Lease, renew: Renew) -> 
 pub(crate) async fn renew(driver: &Arc<Driver>, lease: &Lease, ttl: Ttl) -> Result<Lease> {
     driver.check_usable()?;
     let shared = &driver.shared;
-    let _place = Place::of(shared, &lease.owner).ok_or_else(already_here)?;
+    let _place = Place::of(shared, &lease.owner).map_err(refusal)?;
     let until = shared.clock.now().after(shared.settings.call_limit);
     let mut lease = lease.clone();
     lease.ttl = lease.ttl.max(ttl);
@@ -84,7 +85,10 @@ pub(crate) async fn release(driver: &Arc<Driver>, lease: &Lease) -> Result<()> {
     driver.check_usable()?;
     let shared = &driver.shared;
     // A guard that this client has of it would go on renewing.
-    let _place = Place::of(shared, &lease.owner).ok_or_else(already_here)?;
+    let _place = match Place::of(shared, &lease.owner) {
+        Err(Occupied::Releasing) => None,
+        place => Some(place.map_err(refusal)?),
+    };
     let Lease {
         name,
         owner,
@@ -105,11 +109,9 @@ pub(crate) async fn release(driver: &Arc<Driver>, lease: &Lease) -> Result<()> {
 struct Place<'a>(Option<(&'a Shared, &'a Owner)>);
 
 impl<'a> Place<'a> {
-    fn of(shared: &'a Shared, owner: &'a Owner) -> Option<Self> {
-        shared
-            .registry
-            .reserve(owner)
-            .then_some(Self(Some((shared, owner))))
+    fn of(shared: &'a Shared, owner: &'a Owner) -> Result<Self, Occupied> {
+        shared.registry.reserve(owner)?;
+        Ok(Self(Some((shared, owner))))
     }
 
     fn keep(mut self) {
@@ -137,10 +139,13 @@ fn lost(loss: Loss) -> Error {
     Error::new(ErrorKind::Lost, format!("lost: {loss}")).with_loss(loss)
 }
 
-fn already_here() -> Error {
-    Error::new(
-        ErrorKind::Conflict,
-        "this client has adopted the lease already",
-    )
-    .with_hint("use the existing guard, or call into_lease() on it again")
+fn refusal(occupied: Occupied) -> Error {
+    match occupied {
+        Occupied::InUse => Error::new(
+            ErrorKind::Conflict,
+            "this client has adopted the lease already",
+        )
+        .with_hint("use the existing guard, or call into_lease() on it again"),
+        Occupied::Releasing => Error::new(ErrorKind::Lost, "already released"),
+    }
 }

@@ -125,7 +125,8 @@ impl Driver {
         releasing: Option<registry::Releasing>,
     ) {
         if self.shared.is_forked() {
-            return;
+            // Dropping it takes a mutex that a thread of the parent may have held.
+            return std::mem::forget(releasing);
         }
         let mut job = self.shared.job(name.clone(), owner.clone(), min_hold, ttl);
         job.releasing = releasing;

@@ -40,11 +40,7 @@ pub(super) struct Releasing(Arc<Registry>, Owner);
 
 impl Drop for Releasing {
     fn drop(&mut self) {
-        let mut routes = self.0.routes();
-        // After a downgrade, the owner holds again.
-        if matches!(routes.by_owner.get(&self.1), Some(Route::Releases(_))) {
-            routes.by_owner.remove(&self.1);
-        }
+        self.0.remove(&self.1);
     }
 }
 
@@ -57,6 +53,13 @@ pub(super) enum Found {
     /// Its lease with this fencing token is being released.
     Releasing(FencingToken),
     Nobody,
+}
+
+/// Why an owner's place cannot be reserved.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Occupied {
+    InUse,
+    Releasing,
 }
 
 impl Registry {
@@ -77,15 +80,17 @@ impl Registry {
         routes.by_owner.insert(held.owner.clone(), route);
     }
 
-    /// Keeps `owner`'s place for a lease that is about to be held; `false` when it is taken.
-    pub(super) fn reserve(&self, owner: &Owner) -> bool {
+    /// Keeps `owner`'s place for a lease that is about to be held; an error says what has it.
+    pub(super) fn reserve(&self, owner: &Owner) -> Result<(), Occupied> {
         let mut routes = self.routes();
-        let is_free = !routes.by_owner.contains_key(owner);
-        if is_free {
-            let route = Route::Holds(Weak::new());
-            routes.by_owner.insert(owner.clone(), route);
+        match routes.by_owner.get(owner) {
+            Some(Route::Releases(_)) => return Err(Occupied::Releasing),
+            Some(_) => return Err(Occupied::InUse),
+            None => {}
         }
-        is_free
+        let route = Route::Holds(Weak::new());
+        routes.by_owner.insert(owner.clone(), route);
+        Ok(())
     }
 
     pub(super) fn remove(&self, owner: &Owner) {

@@ -174,6 +174,8 @@ pub(crate) async fn downgrade(driver: &Arc<Driver>, held: &Held) -> Result<Arc<H
         }
         Ok(Renewed::Renewed(ttl)) => {
             let grant = Grant::new(held.token, ttl);
+            // The reader takes over the owner's route.
+            undo.releasing = None;
             let reader = shared.begin_holding(identity, sent, grant);
             reader.inherit(held);
             undo.disarm();
@@ -213,8 +215,8 @@ fn end(driver: &Arc<Driver>, held: &Held) -> Result<(Undo, State)> {
     let before = held.release(shared.clock.now());
     let ttl = held.longest();
     let mut undo = Undo::new(driver, &held.name, &held.owner, held.min_hold(), ttl);
-    undo.releasing = shared.forget(held);
     if before != State::Released {
+        undo.releasing = shared.forget(held);
         undo.arm();
     }
     Ok((undo, before))

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use super::{client, shaky::Shaky};
+use super::{
+    client,
+    shaky::{Call, Fate, Shaky},
+};
 use crate::{
     Client, ErrorKind,
     backend::{Event, memory::Memory},
@@ -42,10 +45,24 @@ async fn a_lease_is_adopted_once() {
     let text = guard.into_lease().await.expect("handed over").to_string();
     let first = client.adopt(text.parse().expect("a lease")).await;
     let first = first.expect("still there");
-    let second = client.adopt(text.parse().expect("a lease")).await;
-    assert_eq!(
-        second.expect_err("already here").kind(),
-        ErrorKind::Conflict
-    );
+    // A refusal must not make the client forget the first guard.
+    for _ in 0..2 {
+        let again = client.adopt(text.parse().expect("a lease")).await;
+        assert_eq!(again.expect_err("already here").kind(), ErrorKind::Conflict);
+    }
     first.release().await.expect("held");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lease_whose_release_is_pending_can_be_released_but_not_adopted() {
+    let shaky = Shaky::new(&Memory::new());
+    let client = Client::new(shaky.clone()).expect("a runtime is there");
+    let guard = client.lock("job").acquire().await.expect("free");
+    let lease = guard.into_lease().await.expect("handed over");
+    shaky.plan(Call::Release, Fate::Swallowed);
+    drop(client.adopt(lease.clone()).await.expect("still there"));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let again = client.adopt(lease.clone()).await;
+    assert_eq!(again.expect_err("released").kind(), ErrorKind::Lost);
+    client.release(lease).await.expect("still in the store");
 }
