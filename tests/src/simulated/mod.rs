@@ -20,7 +20,7 @@ use mlua::{Function, Lua, MultiValue, Value as LuaValue};
 
 pub use self::{
     rules::{Breakage, HEARS_OF_EARLIER_CHANGE, LEAST_BUDGET},
-    stage::{Setup, Shore, calm_server},
+    stage::{Setup, Shore, calm_server, evicting_server},
     turns::Turn,
 };
 

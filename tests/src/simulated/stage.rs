@@ -230,10 +230,17 @@ impl fmt::Debug for Shore {
 /// How to reach a server on which all goes well, unless it is broken on purpose.
 #[must_use]
 pub fn calm_server(breakage: Option<Breakage>) -> Config {
+    evicting_server(breakage).0
+}
+
+/// The same, with a function that deletes a key.
+pub fn evicting_server(breakage: Option<Breakage>) -> (Config, impl Fn(&str) -> bool) {
     let host = Host::new(Clock::virtual_time(), breakage, Turns::default());
-    let net = Net::calm();
+    let (net, dialled) = (Net::calm(), host.clone());
     let config = Config::from_url("redis://simulated").unwrap();
-    config.with_dialer(move || dial(0, host.clone(), Arc::clone(&net)))
+    let config = config.with_dialer(move || dial(0, dialled.clone(), Arc::clone(&net)));
+    let evict = move |key: &str| host.process().server().store().remove(key.as_bytes());
+    (config, evict)
 }
 
 /// A connection, as the client library would make one.

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, sync::Mutex, time::Duration};
 
+use leasehold::backend::{Attempt, Backend as _, redis};
+use leasehold_core::{ClientId, Label, Mode, Name, Owner, Request, Ttl};
 use leasehold_testkit::{
     checker::Check,
     sim::{self, Event, Faults, Mutant, Outcome, Plan},
@@ -11,7 +13,7 @@ use leasehold_tests::{
     schedules::Simulated::Redis,
     simulated::{
         Breakage::{self, Lacks},
-        HEARS_OF_EARLIER_CHANGE, LEAST_BUDGET, Setup, Turn, calm_server, rules,
+        HEARS_OF_EARLIER_CHANGE, LEAST_BUDGET, Setup, Turn, calm_server, evicting_server, rules,
     },
 };
 
@@ -237,6 +239,27 @@ fn differs(breakage: Option<Breakage>, seed: u64) -> bool {
     std::thread::spawn(run).join().is_err()
 }
 
+const FORGETS_HOLDERS: &str = "a new phase forgets the holders of the last";
+
+/// Random schedules rarely delete the key of a semaphore that is in use.
+#[tokio::test(start_paused = true)]
+async fn permits_of_a_deleted_lock_do_not_count_in_the_next_phase() {
+    for breakage in [None, Some(Lacks(FORGETS_HOLDERS))] {
+        let (config, evict) = evicting_server(breakage);
+        let store = redis::Redis::connect(config).await.unwrap();
+        let is_granted = async |number| {
+            let owner = Owner::new(number, &ClientId::new(1), "host", 1, &Label::default());
+            let (name, mode) = (Name::new("pool").unwrap(), Mode::permits(2, 1).unwrap());
+            let request = Request::new(name, owner, mode, Ttl::DEFAULT);
+            matches!(store.acquire(&request).await.unwrap(), Attempt::Granted(_))
+        };
+        assert!(is_granted(1).await);
+        assert!(evict("lock:pool"));
+        assert!(is_granted(2).await);
+        assert_eq!(is_granted(3).await, breakage.is_none());
+    }
+}
+
 #[test]
 #[ignore = "deep: it takes minutes"]
 fn every_rule_of_the_scripts_is_missed() {
@@ -246,7 +269,7 @@ fn every_rule_of_the_scripts_is_missed() {
         let play = |seed| server(Lacks(rule)).play(Plan::new(seed));
         (1..40).any(|seed| differs(breakage, seed)) || sim::find(0..300, play, fails).is_some()
     };
-    let own_schedules = [HEARS_OF_EARLIER_CHANGE, LEAST_BUDGET];
+    let own_schedules = [HEARS_OF_EARLIER_CHANGE, LEAST_BUDGET, FORGETS_HOLDERS];
     let names = rules::all().map(|(name, _)| name);
     let names = names.filter(|name| !own_schedules.contains(name));
     let unnoticed: Vec<&str> = names.filter(|name| !is_missed(name)).collect();
