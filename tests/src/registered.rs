@@ -76,7 +76,6 @@ struct Server {
 #[derive(Clone, Debug)]
 pub struct Archive {
     shelf: Arc<Shelf>,
-    weather: Arc<Weather>,
     setting: Setting,
 }
 
@@ -129,7 +128,6 @@ impl Archive {
                 values: Mutex::default(),
                 listeners: Mutex::default(),
             }),
-            weather: Arc::new(Weather::new(setting.plan.faults.clone())),
             setting: setting.clone(),
         }
     }
@@ -138,7 +136,7 @@ impl Archive {
         Way {
             client,
             shelf: Arc::clone(&self.shelf),
-            weather: Arc::clone(&self.weather),
+            weather: Arc::clone(&self.setting.weather),
             lives: Arc::clone(&self.setting.lives),
             dice: Dice::new(self.setting.plan.seed.rotate_left(17) ^ client as u64),
             patience: self.setting.plan.call_timeout,
@@ -202,7 +200,7 @@ impl Stage for Archive {
     }
 
     fn clear(&self) {
-        self.weather.clear();
+        self.setting.weather.clear();
     }
 
     /// What is left of locks, judged by one that saw them for long enough.

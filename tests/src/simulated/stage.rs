@@ -92,10 +92,9 @@ pub struct Shore {
 
 /// What becomes of the bytes on their way.
 pub(super) struct Net {
-    pub(super) weather: Weather,
+    pub(super) weather: Arc<Weather>,
     pub(super) lives: Arc<Lives>,
     pub(super) dice: Dice,
-    began: Instant,
     /// All clients are there: from now on things go wrong.
     is_open: AtomicBool,
 }
@@ -104,10 +103,9 @@ impl Net {
     /// Nothing happens to anything on its way.
     fn calm() -> Arc<Self> {
         Arc::new(Self {
-            weather: Weather::new(Faults::default()),
+            weather: Arc::new(Weather::new(Faults::default())),
             lives: Arc::default(),
             dice: Dice::new(0),
-            began: Instant::now(),
             is_open: AtomicBool::new(false),
         })
     }
@@ -145,11 +143,8 @@ impl Net {
 
     /// When what the client sends now arrives.
     pub(super) fn due(&self, client: usize) -> Instant {
-        let Faults { outages, late, .. } = self.weather.faults();
-        let soon = Instant::now() + self.latency() + self.late(*late);
-        let own = outages.iter().filter(|(who, ..)| *who == client);
-        let until = own.map(|(.., to)| self.began + *to).max();
-        match until.filter(|_| self.is_open() && self.weather.is_cut_off(client)) {
+        let soon = Instant::now() + self.latency() + self.late(self.weather.faults().late);
+        match self.weather.outage_end(client).filter(|_| self.is_open()) {
             Some(until) => soon.max(until),
             None => soon,
         }
@@ -173,10 +168,9 @@ impl Shore {
         Self {
             host: Host::new(setting.clocks[0].clone(), breakage, turns),
             net: Arc::new(Net {
-                weather: Weather::new(setting.plan.faults.clone()),
+                weather: Arc::clone(&setting.weather),
                 lives: Arc::clone(&setting.lives),
                 dice: Dice::new(setting.plan.seed.rotate_left(17) ^ 0x0cea),
-                began: Instant::now(),
                 is_open: AtomicBool::new(false),
             }),
             setting: setting.clone(),

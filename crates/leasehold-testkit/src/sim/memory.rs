@@ -1,20 +1,16 @@
 //! The memory store behind a faulty wire.
 
-use std::sync::Arc;
-
 use leasehold::backend::{Backend, memory::Memory};
 
 use super::{
     plan::Event,
     stage::{Setting, Stage},
-    weather::Weather,
     wire::Wire,
 };
 
 /// The memory store, and a way to it for each client that loses, delays and repeats messages.
 pub(super) struct Ether {
     store: Memory,
-    weather: Arc<Weather>,
     setting: Setting,
 }
 
@@ -22,7 +18,6 @@ impl Ether {
     pub(super) fn new(setting: &Setting) -> Self {
         Self {
             store: Memory::with_clock(setting.clocks[0].clone()),
-            weather: Arc::new(Weather::new(setting.plan.faults.clone())),
             setting: setting.clone(),
         }
     }
@@ -32,7 +27,7 @@ impl Stage for Ether {
     type Way = Wire;
 
     async fn enter(&self, client: usize) -> Wire {
-        Wire::new(client, &self.store, &self.weather, &self.setting)
+        Wire::new(client, &self.store, &self.setting)
     }
 
     async fn befall(&self, event: &Event) -> Vec<String> {
@@ -53,7 +48,7 @@ impl Stage for Ether {
     async fn trouble(&self) {}
 
     fn clear(&self) {
-        self.weather.clear();
+        self.setting.weather.clear();
     }
 
     async fn left(&self) -> Vec<(String, String)> {

@@ -8,7 +8,10 @@ use std::{
 use leasehold::{backend::Backend, clock::Clock};
 use tokio::sync::Notify;
 
-use super::plan::{Event, Plan};
+use super::{
+    plan::{Event, Plan},
+    weather::Weather,
+};
 use crate::history::{History, What};
 
 /// A store, the ways of the clients to it, and what befalls them.
@@ -44,6 +47,8 @@ pub struct Setting {
     pub history: History,
     /// Which clients there still are.
     pub lives: Arc<Lives>,
+    /// The faults between the clients and the store.
+    pub weather: Arc<Weather>,
 }
 
 impl Setting {
@@ -55,13 +60,14 @@ impl Setting {
         self.history.record("-", 0, What::Freed { name, until });
     }
 
-    pub(super) fn new(plan: &Plan) -> Self {
+    pub(crate) fn new(plan: &Plan) -> Self {
         let clocks: Vec<Clock> = (0..=plan.clients).map(|_| Clock::virtual_time()).collect();
         Self {
             plan: Arc::new(plan.clone()),
             history: History::new(clocks[0].clone()),
             clocks,
             lives: Arc::default(),
+            weather: Arc::new(Weather::new(plan.faults.clone())),
         }
     }
 }
@@ -76,7 +82,7 @@ pub struct Lives {
 
 impl Lives {
     /// A client's process is no more.
-    pub(super) fn kill(&self, client: usize, is_noticed: bool) {
+    pub(crate) fn kill(&self, client: usize, is_noticed: bool) {
         self.killed.lock().unwrap().insert(client, is_noticed);
         self.kills.notify_waiters();
     }

@@ -1,6 +1,9 @@
 //! What goes wrong on the way to the store, and when.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::{
+    sync::{Mutex, MutexGuard},
+    time::Duration,
+};
 
 use tokio::time::Instant;
 
@@ -10,24 +13,47 @@ use super::plan::Faults;
 #[derive(Debug)]
 pub struct Weather {
     faults: Faults,
-    clear: AtomicBool,
-    began: Instant,
+    schedule: Mutex<Schedule>,
+}
+
+#[derive(Debug)]
+struct Schedule {
+    /// When the random faults end; `None` until that is decided.
+    faults_end: Option<Instant>,
+    outages: Vec<(usize, Instant, Instant)>,
 }
 
 impl Weather {
     /// Such weather from now on.
     #[must_use]
     pub fn new(faults: Faults) -> Self {
-        Self {
-            faults,
-            clear: AtomicBool::new(false),
-            began: Instant::now(),
-        }
+        let now = Instant::now();
+        let outages = faults.outages.iter();
+        let outages = outages.map(|&(client, from, to)| (client, now + from, now + to));
+        let schedule = Mutex::new(Schedule {
+            faults_end: None,
+            outages: outages.collect(),
+        });
+        Self { faults, schedule }
     }
 
     /// Nothing goes wrong from now on.
     pub fn clear(&self) {
-        self.clear.store(true, Ordering::Relaxed);
+        let mut schedule = self.schedule();
+        schedule.faults_end = Some(Instant::now());
+        schedule.outages.clear();
+    }
+
+    /// Turns the random faults on for `span`.
+    pub(crate) fn inject_faults(&self, span: Duration) {
+        let end = &mut self.schedule().faults_end;
+        *end = (*end).max(Some(Instant::now() + span));
+    }
+
+    /// Disconnects `client` for `span`.
+    pub(crate) fn cut_off(&self, client: usize, span: Duration) {
+        let now = Instant::now();
+        self.schedule().outages.push((client, now, now + span));
     }
 
     /// What goes wrong.
@@ -39,19 +65,29 @@ impl Weather {
     /// The odds as they are now.
     #[must_use]
     pub fn odds(&self, odds: u32) -> u32 {
-        if self.clear.load(Ordering::Relaxed) {
-            0
-        } else {
-            odds
+        match self.schedule().faults_end {
+            Some(end) if end <= Instant::now() => 0,
+            _ => odds,
         }
     }
 
     /// Whether this client cannot reach the store now.
     #[must_use]
     pub fn is_cut_off(&self, client: usize) -> bool {
-        let now = self.began.elapsed();
-        let mut outages = self.faults.outages.iter();
-        !self.clear.load(Ordering::Relaxed)
-            && outages.any(|(who, from, to)| *who == client && (*from..*to).contains(&now))
+        self.outage_end(client).is_some()
+    }
+
+    /// When this client can reach the store again; `None` if it can now.
+    #[must_use]
+    pub fn outage_end(&self, client: usize) -> Option<Instant> {
+        let (now, schedule) = (Instant::now(), self.schedule());
+        let outages = schedule.outages.iter();
+        let current =
+            outages.filter(|(who, from, to)| *who == client && (*from..*to).contains(&now));
+        current.map(|(.., to)| *to).max()
+    }
+
+    fn schedule(&self) -> MutexGuard<'_, Schedule> {
+        self.schedule.lock().unwrap()
     }
 }

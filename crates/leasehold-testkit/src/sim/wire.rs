@@ -55,17 +55,12 @@ struct Fate {
 
 impl Wire {
     /// The way of client number `client`.
-    pub(super) fn new(
-        client: usize,
-        store: &Memory,
-        weather: &Arc<Weather>,
-        setting: &Setting,
-    ) -> Self {
+    pub(super) fn new(client: usize, store: &Memory, setting: &Setting) -> Self {
         Self {
             client,
             store: store.clone(),
             clock: setting.clocks[client].clone(),
-            weather: Arc::clone(weather),
+            weather: Arc::clone(&setting.weather),
             lives: Arc::clone(&setting.lives),
             dice: Dice::new(setting.plan.seed.rotate_left(17) ^ client as u64),
             order: Arc::default(),
