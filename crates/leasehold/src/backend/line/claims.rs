@@ -125,6 +125,11 @@ pub(super) struct Access<B> {
     _turn: OwnedMutexGuard<()>,
 }
 
+/// Makes `async move` capture the guard too, and not only the field that it names.
+impl<B> Drop for Access<B> {
+    fn drop(&mut self) {}
+}
+
 impl<B> Claims<B> {
     /// Waits until nothing else of this owner is under way.
     pub(super) async fn access(&self, name: &Name, owner: &Owner) -> Access<B> {

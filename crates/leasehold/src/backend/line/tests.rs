@@ -354,6 +354,18 @@ async fn a_slow_move_covers_a_renewal_that_overtook_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_cancelled_extension_does_not_reclaim_a_detached_lease() {
+    let line = line::<true>();
+    let lease = take(&line, &request(1, Mode::Exclusive)).await;
+    line.steps.world().read_latency = Duration::from_secs(2);
+    let cancelled = tokio::time::timeout(Duration::from_secs(1), extend(&line, &lease));
+    cancelled.await.unwrap_err();
+    super::detach(&line, &lease).await.unwrap();
+    tokio::time::sleep(lease.ttl.get() * 2).await;
+    assert!(has_entry(&line, &lease.owner), "its sender deleted it");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_repeated_attempt_with_a_longer_ttl_gets_a_longer_bond() {
     let (line, mut request) = (line::<true>(), request(1, Mode::Exclusive));
     request.ttl = Ttl::from_millis(2000).unwrap();
