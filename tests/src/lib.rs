@@ -5,6 +5,7 @@ pub mod chaos;
 pub mod cluster;
 pub mod fence;
 pub mod holder;
+pub mod line;
 pub mod registered;
 pub mod schedules;
 pub mod simulated;

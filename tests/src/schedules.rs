@@ -7,6 +7,7 @@ use std::{fmt, ops::Range};
 use leasehold_testkit::sim::{self, Outcome, Plan};
 
 use crate::{
+    line::{self, Etcd, ZooKeeper},
     registered::{self, Scenario},
     simulated::Setup,
 };
@@ -23,11 +24,15 @@ pub enum Simulated {
     Redis,
     /// The register store, over a connection that batches like PostgreSQL's.
     Batched(Scenario),
+    /// The queue algorithm of etcd and ZooKeeper, over a simulated etcd.
+    Line,
+    /// The same over a simulated ZooKeeper.
+    LineSessions,
 }
 
 impl Simulated {
     /// All of them.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 9] = [
         Self::Memory,
         Self::Register,
         Self::Redis,
@@ -35,6 +40,8 @@ impl Simulated {
         Self::Batched(Scenario::Failover),
         Self::Batched(Scenario::Overflow),
         Self::Batched(Scenario::Overload),
+        Self::Line,
+        Self::LineSessions,
     ];
 
     /// How many schedules make one batch.
@@ -43,7 +50,8 @@ impl Simulated {
         match self {
             Self::Memory => 2_000,
             Self::Register => 1_000,
-            Self::Redis => 200,
+            Self::Line => 400,
+            Self::Redis | Self::LineSessions => 200,
             Self::Batched(Scenario::Batches | Scenario::Failover) => 30,
             Self::Batched(Scenario::Overflow) => 6,
             Self::Batched(Scenario::Overload) => 2,
@@ -67,6 +75,8 @@ impl Simulated {
             Self::Register => registered::play(plan, None),
             Self::Redis => Setup::default().play(plan),
             Self::Batched(scenario) => scenario.play(plan),
+            Self::Line => line::play::<Etcd>(plan),
+            Self::LineSessions => line::play::<ZooKeeper>(plan),
         }
     }
 
@@ -114,6 +124,8 @@ impl fmt::Display for Simulated {
             Self::Batched(Scenario::Failover) => "failover",
             Self::Batched(Scenario::Overflow) => "overflow",
             Self::Batched(Scenario::Overload) => "overload",
+            Self::Line => "line",
+            Self::LineSessions => "line-sessions",
         })
     }
 }

@@ -33,6 +33,18 @@ mod kubernetes {
     );
 }
 
+/// The simulated etcd passes the same cases as the real one.
+mod line {
+    leasehold_testkit::conformance!(leasehold_tests::line::Cluster<leasehold_tests::line::Etcd>);
+}
+
+/// And so does the simulated ZooKeeper.
+mod line_sessions {
+    leasehold_testkit::conformance!(
+        leasehold_tests::line::Cluster<leasehold_tests::line::ZooKeeper>
+    );
+}
+
 mod memory {
     leasehold_testkit::conformance!(leasehold_tests::topology::Memory);
 }

@@ -15,7 +15,7 @@ use leasehold_core::{Instant, Name, Ttl};
 use tokio_util::sync::CancellationToken;
 
 use self::claims::Claims;
-pub(crate) use self::{
+pub use self::{
     acquire::{acquire, acquire_all},
     delegate::delegate,
     inspect::{force, inspect, list},
@@ -24,7 +24,7 @@ pub(crate) use self::{
     renew::{annotate, detach, downgrade, renew},
     wire::Form,
 };
-use super::{Failure, Sent, common::listeners::Listeners};
+use super::{ClientId, Event, Events, Failure, Sent, common::listeners::Listeners};
 use crate::{clock::Clock, error::ErrorKind};
 
 mod acquire;
@@ -48,7 +48,7 @@ const ROUNDS: usize = 16;
 ///
 /// Its calls run to their end, also when whoever asked is gone, and those of one owner come one
 /// after another.
-pub(crate) trait Steps: fmt::Debug + Send + Sync + Sized + 'static {
+pub trait Steps: fmt::Debug + Send + Sync + Sized + 'static {
     /// What an entry hangs on, and ends with.
     type Bond: Bond;
 
@@ -135,7 +135,7 @@ pub(crate) trait Steps: fmt::Debug + Send + Sync + Sized + 'static {
 }
 
 /// What entries hang on: a lease, a session.
-pub(crate) trait Bond: Clone + fmt::Debug + Send + Sync + 'static {
+pub trait Bond: Clone + fmt::Debug + Send + Sync + 'static {
     /// The TTL of an entry that hangs on it and is to have `ttl`.
     fn in_effect(&self, ttl: Ttl) -> Ttl;
 
@@ -148,17 +148,17 @@ pub(crate) trait Bond: Clone + fmt::Debug + Send + Sync + 'static {
 
 /// An entry to be created.
 #[derive(Clone, Debug)]
-pub(crate) struct New<B> {
-    pub(crate) name: Name,
-    pub(crate) form: Form,
-    pub(crate) bond: B,
+pub struct New<B> {
+    pub name: Name,
+    pub form: Form,
+    pub bond: B,
     /// An earlier attempt to create it had no answer.
-    pub(crate) again: bool,
+    pub again: bool,
 }
 
 /// On what condition entries are created.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum On<'a> {
+pub enum On<'a> {
     /// That the queues are empty.
     Free,
     /// That nobody came since these were read. A store that cannot make that a condition creates
@@ -170,7 +170,7 @@ pub(crate) enum On<'a> {
 
 /// What came of it.
 #[derive(Debug)]
-pub(crate) enum Entered {
+pub enum Entered {
     /// The entries are there, in these queues.
     In(Vec<(Entry, Queue)>),
     /// Nothing was created: these are the queues.
@@ -186,32 +186,40 @@ pub(crate) enum Entered {
 
 /// What came of a removal.
 #[derive(Debug)]
-pub(crate) struct Removed {
-    pub(crate) was_there: bool,
+pub struct Removed {
+    pub was_there: bool,
     /// The head of the queue afterwards, where it comes with the answer.
-    pub(crate) then: Option<Queue>,
+    pub then: Option<Queue>,
 }
 
 /// A store's handle: its steps, and what this client has there.
 #[derive(Debug)]
-pub(crate) struct Line<S: Steps> {
-    pub(crate) steps: S,
+pub struct Line<S: Steps> {
+    pub steps: S,
     pub(crate) listeners: Arc<Listeners>,
-    pub(crate) clock: Clock,
+    pub clock: Clock,
     claims: Claims<S::Bond>,
     /// Ends the tasks.
-    pub(crate) stop: CancellationToken,
+    pub stop: CancellationToken,
 }
 
 impl<S: Steps> Line<S> {
-    pub(crate) fn new(steps: S, listeners: Arc<Listeners>, clock: Clock) -> Arc<Self> {
+    pub fn new(steps: S, clock: Clock) -> Arc<Self> {
         Arc::new(Self {
             steps,
-            listeners,
+            listeners: Arc::default(),
             clock,
             claims: Claims::default(),
             stop: CancellationToken::new(),
         })
+    }
+
+    pub fn attach(&self, client: &ClientId) -> Events {
+        self.listeners.attach(client)
+    }
+
+    pub fn notify(&self, event: Event) {
+        self.listeners.tell(event);
     }
 
     /// The queue of one name.

@@ -51,7 +51,9 @@ pub mod kubernetes;
     not(all(feature = "etcd", feature = "zookeeper")),
     allow(dead_code, unused_imports) // neither store needs all of it
 )]
-pub(crate) mod line;
+#[doc(hidden)] // public only for the simulated stores of this project's tests
+#[allow(clippy::exhaustive_enums, clippy::exhaustive_structs)]
+pub mod line;
 pub mod memory;
 #[cfg(feature = "mysql")]
 pub mod mysql;

@@ -7,6 +7,7 @@ use tokio::{join, task::JoinSet, time::timeout};
 use super::{
     failure::is_forbidden,
     keys::Span,
+    leases::LeaseApi as _,
     members::Members,
     retry::{Reply, Trouble},
     rpc,

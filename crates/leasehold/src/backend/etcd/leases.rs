@@ -18,7 +18,6 @@ use std::{
 use leasehold_core::{Instant, Ttl};
 use tokio::try_join;
 
-use super::store::Store;
 use crate::{
     backend::{Failure, Sent, line::Bond},
     clock::Clock,
@@ -34,9 +33,22 @@ const SLACK: Duration = Duration::from_millis(500);
 /// How many of one length are kept for later.
 const SPARE: usize = 1024;
 
+/// etcd's lease service.
+pub trait LeaseApi: Sync {
+    /// A new lease of at least `seconds`: its id and what it has.
+    fn grant(&self, seconds: i64) -> impl Future<Output = Result<(i64, i64), Failure>> + Send;
+
+    /// Renews leases. Returns the seconds that each has at least, from the start of this call; not
+    /// above zero when it is over.
+    fn keep_alive(&self, ids: &[i64]) -> impl Future<Output = Result<Vec<i64>, Failure>> + Send;
+
+    /// Ends a lease and deletes its keys; also if it is over already.
+    fn revoke(&self, id: i64) -> impl Future<Output = Result<(), Failure>> + Send;
+}
+
 /// A lease in the store.
 #[derive(Clone, Debug)]
-pub(super) struct Lease(Arc<Inner>);
+pub struct Lease(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -61,16 +73,16 @@ impl Lease {
         }))
     }
 
-    pub(super) fn id(&self) -> i64 {
+    pub fn id(&self) -> i64 {
         self.0.id
     }
 
     /// Known to be over.
-    pub(super) fn end(&self) {
+    pub fn end(&self) {
         *self.kept() = None;
     }
 
-    pub(super) fn taint(&self) {
+    pub fn taint(&self) {
         self.0.is_tainted.store(true, Ordering::Relaxed);
     }
 
@@ -91,8 +103,8 @@ impl Lease {
 
 /// What an entry hangs on, or will once it is there.
 #[derive(Clone, Debug)]
-pub(super) struct Hook {
-    pub(super) whole: Lease,
+pub struct Hook {
+    pub whole: Lease,
     /// For one that has to wait.
     waiting: Option<Lease>,
     /// Whether it had to; unset until the entry is seen.
@@ -101,7 +113,7 @@ pub(super) struct Hook {
 
 impl Hook {
     /// The lease that it hangs on, as far as is known.
-    pub(super) fn lease(&self) -> &Lease {
+    pub fn lease(&self) -> &Lease {
         match (&self.waiting, self.waits.get()) {
             (Some(waiting), Some(true)) => waiting,
             _ => &self.whole,
@@ -109,12 +121,12 @@ impl Hook {
     }
 
     /// The lease for one that has to wait.
-    pub(super) fn waiting(&self) -> &Lease {
+    pub fn waiting(&self) -> &Lease {
         self.waiting.as_ref().unwrap_or(&self.whole)
     }
 
     /// Those that something hangs on, or may.
-    pub(super) fn leases(&self) -> impl Iterator<Item = &Lease> {
+    pub fn leases(&self) -> impl Iterator<Item = &Lease> {
         let (whole, waiting) = match self.waits.get() {
             None => (Some(&self.whole), self.waiting.as_ref()),
             Some(_) => (Some(self.lease()), None),
@@ -124,7 +136,7 @@ impl Hook {
 
     /// The entry was seen on the lease `id`. The other one, if there was a choice; `Err` if it is
     /// on neither.
-    pub(super) fn settle(&self, id: i64) -> Result<Option<Lease>, ()> {
+    pub fn settle(&self, id: i64) -> Result<Option<Lease>, ()> {
         let waits = id != self.whole.id();
         if waits && id != self.waiting().id() {
             return Err(());
@@ -156,13 +168,13 @@ impl Bond for Hook {
 
 /// Leases that nothing hangs on, by their seconds.
 #[derive(Debug, Default)]
-pub(super) struct Leases(Mutex<HashMap<u64, Vec<Lease>>>);
+pub struct Leases(Mutex<HashMap<u64, Vec<Lease>>>);
 
 impl Leases {
     /// What an entry for `ttl` can hang on, or one for `waiting` if it has to wait.
-    pub(super) async fn hook(
+    pub async fn hook(
         &self,
-        store: &Store,
+        store: &impl LeaseApi,
         clock: &Clock,
         ttl: Ttl,
         waiting: Option<Ttl>,
@@ -183,7 +195,12 @@ impl Leases {
     }
 
     /// A lease for `ttl`: the last that was let go, or a new one.
-    async fn lease(&self, store: &Store, clock: &Clock, ttl: Ttl) -> Result<Lease, Failure> {
+    async fn lease(
+        &self,
+        store: &impl LeaseApi,
+        clock: &Clock,
+        ttl: Ttl,
+    ) -> Result<Lease, Failure> {
         let seconds = seconds(ttl);
         if let Some(spare) = self.spare().get_mut(&seconds).and_then(Vec::pop)
             && spare.left() > SLACK
@@ -202,9 +219,9 @@ impl Leases {
 
     /// Sends a keepalive for those that may not last for their locks' TTL from `since` on, or for
     /// all if there is no `since`; which of them live.
-    pub(super) async fn keep(
+    pub async fn keep(
         &self,
-        store: &Store,
+        store: &impl LeaseApi,
         clock: &Clock,
         hooks: &[Hook],
         since: Option<Instant>,
@@ -235,7 +252,7 @@ impl Leases {
     }
 
     /// Nothing known hangs on the lease: it is for the next, unless something may still come.
-    pub(super) async fn let_go(&self, store: &Store, lease: Lease) -> Result<(), Failure> {
+    pub async fn let_go(&self, store: &impl LeaseApi, lease: Lease) -> Result<(), Failure> {
         if lease.0.is_tainted.load(Ordering::Relaxed) {
             store.revoke(lease.id()).await?;
             lease.end();
@@ -259,7 +276,7 @@ impl Leases {
 
 /// What an entry with this TTL has, whose lease has so much left. The tenth more that its lease was
 /// asked for is not worth telling; what the server added is.
-pub(super) fn told(left: Duration, ttl: Ttl) -> Duration {
+pub fn told(left: Duration, ttl: Ttl) -> Duration {
     if left.as_secs() > longer(seconds(ttl)) {
         left
     } else {
@@ -309,7 +326,7 @@ mod tests {
     /// In an outage, the failure of a transaction would hide that of a lease request.
     #[tokio::test]
     async fn a_lease_request_that_fails_confirms_nothing() {
-        use crate::backend::etcd::Config;
+        use crate::backend::etcd::{Config, store::Store};
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let config = Config::from_url(&format!("etcd://{}", socket.local_addr().unwrap())).unwrap();

@@ -10,7 +10,6 @@ use self::{leases::Leases, steps::Keys, store::Store, watch::Watcher};
 use crate::{
     backend::{
         self, Backend, Capabilities, Failure, Finding,
-        common::listeners::Listeners,
         line::{self, Line},
     },
     clock::Clock,
@@ -25,7 +24,8 @@ mod health;
 mod inspect;
 mod keys;
 mod keyspace;
-mod leases;
+#[doc(hidden)] // public only for the simulated etcd of this project's tests
+pub mod leases;
 mod members;
 mod read;
 mod retry;
@@ -64,16 +64,16 @@ impl Etcd {
         let answer = tokio::time::timeout(limit, Box::pin(health::check(&store))).await;
         answer.map_err(|_| Failure::unavailable("connecting timed out"))??;
         let (watcher, hearing) = Watcher::new();
-        let (listeners, clock) = (Arc::new(Listeners::default()), Clock::system());
-        tokio::spawn(hearing.run(Arc::clone(&store), Arc::clone(&listeners)));
+        let clock = Clock::system();
         let keys = Keys {
             batcher: batch::Batcher::new(Arc::clone(&store)),
-            store,
+            store: Arc::clone(&store),
             leases: Leases::default(),
             watcher,
             clock: clock.clone(),
         };
-        let line = Line::new(keys, listeners, clock);
+        let line = Line::new(keys, clock);
+        tokio::spawn(hearing.run(store, Arc::clone(&line.listeners)));
         Ok(Self {
             _stop: line.stop.clone().drop_guard(),
             config,

@@ -51,22 +51,22 @@ impl Steps for Keys {
 
     async fn bond(&self, ttl: Ttl, waiting: Option<Ttl>) -> Result<Hook, Failure> {
         let Self { store, clock, .. } = self;
-        self.leases.hook(store, clock, ttl, waiting).await
+        self.leases.hook(&**store, clock, ttl, waiting).await
     }
 
     async fn keep(&self, bonds: &[Hook], since: Instant) -> Result<Vec<bool>, Failure> {
         let Self { store, clock, .. } = self;
-        self.leases.keep(store, clock, bonds, Some(since)).await
+        self.leases.keep(&**store, clock, bonds, Some(since)).await
     }
 
     async fn renew(&self, bonds: &[Hook], _: Instant) -> Result<Vec<bool>, Failure> {
         let Self { store, clock, .. } = self;
-        self.leases.keep(store, clock, bonds, None).await
+        self.leases.keep(&**store, clock, bonds, None).await
     }
 
     async fn let_go(&self, bond: Hook) -> Result<(), Failure> {
         for lease in bond.leases() {
-            self.leases.let_go(&self.store, lease.clone()).await?;
+            self.leases.let_go(&*self.store, lease.clone()).await?;
         }
         Ok(())
     }
@@ -120,7 +120,7 @@ impl Steps for Keys {
             match new.bond.settle(own.bond) {
                 Ok(None) => {}
                 Ok(Some(other)) => {
-                    let left = self.leases.let_go(&self.store, other).await;
+                    let left = self.leases.let_go(&*self.store, other).await;
                     left.map_err(Failure::maybe_sent)?;
                 }
                 Err(()) => return Ok(Entered::Orphaned),

@@ -12,6 +12,7 @@ use super::{
     config::Config,
     failure::{garbage, no_answer},
     keys::{Prefix, Span},
+    leases::LeaseApi,
     members::Members,
     retry::{Reply, Trouble},
     rpc,
@@ -68,35 +69,6 @@ impl Store {
         Ok(reply.value)
     }
 
-    /// A new lease of at least `seconds`: its id and what it has.
-    pub(super) async fn grant(&self, seconds: i64) -> Result<(i64, i64), Failure> {
-        let request = GrantRequest { ttl: seconds };
-        let answer: Reply<GrantResponse> = self.members.call(rpc::GRANT, &request).await?;
-        let GrantResponse { id, ttl } = answer.value;
-        if id == 0 || ttl < seconds {
-            return Err(garbage("a lease shorter than requested"));
-        }
-        Ok((id, ttl))
-    }
-
-    /// Renews leases. Returns the seconds that each has at least, from the start of this call; not
-    /// above zero when it is over.
-    pub(super) async fn keep_alive(&self, ids: &[i64]) -> Result<Vec<i64>, Failure> {
-        if !self.is_proxied() {
-            match self.send_keepalives(ids, HalfClose::AfterRequests).await? {
-                Some(answers) => return Ok(answers.iter().map(|it| it.ttl).collect()),
-                None => self.is_proxied.store(true, Ordering::Relaxed),
-            }
-        }
-        if !ids.is_empty() {
-            self.send_keepalives(ids, HalfClose::AfterResponses).await?;
-        }
-        // The gRPC proxy answers with the result of a keepalive of its own, which may be older than
-        // this call. Only the leader knows what is left.
-        let leases = self.times_to_live(ids).await?;
-        Ok(leases.iter().map(|it| it.ttl.min(it.granted)).collect())
-    }
-
     async fn send_keepalives(
         &self,
         ids: &[i64],
@@ -106,18 +78,6 @@ impl Store {
         self.members
             .exchange(rpc::KEEP_ALIVE, &requests, half_close)
             .await
-    }
-
-    /// Ends a lease, and with it what hangs on it; also if it is over already. Without that RPC
-    /// the lease is left to expire.
-    pub(super) async fn revoke(&self, id: i64) -> Result<(), Failure> {
-        let answer: Result<Reply<RevokeResponse>, _> =
-            self.members.call(rpc::REVOKE, &RevokeRequest { id }).await;
-        match answer {
-            Ok(_) | Err(Trouble::LeaseGone) => Ok(()),
-            Err(Trouble::Failed(it)) if it.kind() == ErrorKind::Unsupported => Ok(()),
-            Err(trouble) => Err(trouble.into()),
-        }
     }
 
     /// What each lease has left, in whole seconds; not above zero when it is over.
@@ -137,6 +97,45 @@ impl Store {
             };
             let (at, answer): (usize, Result<Reply<_>, Trouble>) = done.map_err(|_| no_answer())?;
             answers[at] = answer?.value;
+        }
+    }
+}
+
+impl LeaseApi for Store {
+    async fn grant(&self, seconds: i64) -> Result<(i64, i64), Failure> {
+        let request = GrantRequest { ttl: seconds };
+        let answer: Reply<GrantResponse> = self.members.call(rpc::GRANT, &request).await?;
+        let GrantResponse { id, ttl } = answer.value;
+        if id == 0 || ttl < seconds {
+            return Err(garbage("a lease shorter than requested"));
+        }
+        Ok((id, ttl))
+    }
+
+    async fn keep_alive(&self, ids: &[i64]) -> Result<Vec<i64>, Failure> {
+        if !self.is_proxied() {
+            match self.send_keepalives(ids, HalfClose::AfterRequests).await? {
+                Some(answers) => return Ok(answers.iter().map(|it| it.ttl).collect()),
+                None => self.is_proxied.store(true, Ordering::Relaxed),
+            }
+        }
+        if !ids.is_empty() {
+            self.send_keepalives(ids, HalfClose::AfterResponses).await?;
+        }
+        // The gRPC proxy answers with the result of a keepalive of its own, which may be older than
+        // this call. Only the leader knows what is left.
+        let leases = self.times_to_live(ids).await?;
+        Ok(leases.iter().map(|it| it.ttl.min(it.granted)).collect())
+    }
+
+    /// Without that RPC the lease is left to expire.
+    async fn revoke(&self, id: i64) -> Result<(), Failure> {
+        let answer: Result<Reply<RevokeResponse>, _> =
+            self.members.call(rpc::REVOKE, &RevokeRequest { id }).await;
+        match answer {
+            Ok(_) | Err(Trouble::LeaseGone) => Ok(()),
+            Err(Trouble::Failed(it)) if it.kind() == ErrorKind::Unsupported => Ok(()),
+            Err(trouble) => Err(trouble.into()),
         }
     }
 }

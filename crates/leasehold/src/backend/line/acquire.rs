@@ -22,10 +22,7 @@ use crate::backend::{Failure, Sent};
 const FRESH: Duration = Duration::from_secs(20);
 
 /// Takes the lock for `request.owner`, or says who has it.
-pub(crate) async fn acquire<S: Steps>(
-    line: &Arc<Line<S>>,
-    request: &Request,
-) -> Result<Attempt, Failure> {
+pub async fn acquire<S: Steps>(line: &Arc<Line<S>>, request: &Request) -> Result<Attempt, Failure> {
     check::<S>(request)?;
     let sent = line.clock.now();
     let asking = Asking {
@@ -38,7 +35,7 @@ pub(crate) async fn acquire<S: Steps>(
 }
 
 /// Takes all of these locks or none.
-pub(crate) async fn acquire_all<S: Steps>(
+pub async fn acquire_all<S: Steps>(
     line: &Arc<Line<S>>,
     requests: &[Request],
 ) -> Result<Option<Vec<Grant>>, Failure> {

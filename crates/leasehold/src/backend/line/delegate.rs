@@ -1,13 +1,15 @@
 //! The methods of `Backend` that are the same for every store with ordered queues.
 //!
-//! A macro, because the stores are public types, while `Line` and `Steps` are private.
+//! A macro, because the stores are public types, while `Line` and `Steps` are no part of the API.
 
 /// Expands inside `impl Backend` for a type with a field `line`, where `backend`, `line` and
 /// `Failure` are in scope.
-macro_rules! delegate {
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __delegate_to_line {
     () => {
         fn attach(&self, client: &backend::ClientId) -> backend::Events {
-            self.line.listeners.attach(client)
+            self.line.attach(client)
         }
 
         async fn acquire(&self, request: &backend::Request) -> Result<backend::Attempt, Failure> {
@@ -64,4 +66,4 @@ macro_rules! delegate {
     };
 }
 
-pub(crate) use delegate;
+pub use __delegate_to_line as delegate;

@@ -8,14 +8,14 @@ use super::{Line, Queue, Steps};
 use crate::backend::{Failure, Page};
 
 /// Who holds `name` and who waits for it.
-pub(crate) async fn inspect<S: Steps>(line: &Line<S>, name: &Name) -> Result<Status, Failure> {
+pub async fn inspect<S: Steps>(line: &Line<S>, name: &Name) -> Result<Status, Failure> {
     let queues = line.steps.read(std::slice::from_ref(name), true).await?;
     let queue = queues.into_iter().next().unwrap_or_default();
     Ok(status(line, &queue))
 }
 
 /// A page of the names that begin with `prefix`.
-pub(crate) async fn list<S: Steps>(
+pub async fn list<S: Steps>(
     line: &Line<S>,
     prefix: &str,
     after: Option<&str>,
@@ -29,11 +29,7 @@ pub(crate) async fn list<S: Steps>(
 }
 
 /// Ends the lease of a holder that is called `observed`.
-pub(crate) async fn force<S: Steps>(
-    line: &Line<S>,
-    name: &Name,
-    observed: &str,
-) -> Result<bool, Failure> {
+pub async fn force<S: Steps>(line: &Line<S>, name: &Name, observed: &str) -> Result<bool, Failure> {
     let queues = line.steps.read(std::slice::from_ref(name), true).await?;
     let queue = queues.into_iter().next().unwrap_or_default();
     let holders = &queue.entries[..queue.holders()];

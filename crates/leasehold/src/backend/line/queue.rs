@@ -11,34 +11,34 @@ use super::wire::Form;
 
 /// Those that hold a name or wait for it, first come, first served.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Queue {
-    pub(crate) name: String,
+pub struct Queue {
+    pub name: String,
     /// The store's own count at that moment, if it has one for all names.
-    pub(crate) revision: i64,
-    pub(crate) entries: Vec<Entry>,
+    pub revision: i64,
+    pub entries: Vec<Entry>,
 }
 
 /// One that holds or waits.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Entry {
+pub struct Entry {
     /// What the store calls it.
-    pub(crate) key: String,
+    pub key: String,
     /// The first field of its owner, if it is one of this product.
-    pub(crate) unique: Option<Box<str>>,
-    pub(crate) mode: Mode,
+    pub unique: Option<Box<str>>,
+    pub mode: Mode,
     /// When it was created, in the store's own count; 0 while it is unread.
-    pub(crate) created: i64,
+    pub created: i64,
     /// Changes whenever it is written.
-    pub(crate) version: i64,
+    pub version: i64,
     /// What it hangs on.
-    pub(crate) bond: i64,
-    pub(crate) who: Who,
+    pub bond: i64,
+    pub who: Who,
     /// How long it is kept if nothing more is heard, where that was asked for.
-    pub(crate) left: Option<Duration>,
+    pub left: Option<Duration>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Who {
+pub enum Who {
     /// Known by its key alone.
     Unread,
     Ours(Form),
@@ -51,27 +51,27 @@ pub(crate) enum Who {
 
 /// What one waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Behind {
+pub(super) struct Behind {
     /// How many wait in front.
-    pub(crate) place: u32,
+    pub(super) place: u32,
     /// When something can change without anybody being told.
-    pub(crate) change_in: Duration,
+    pub(super) change_in: Duration,
     /// One of those that hold.
-    pub(crate) holder: Option<Holder>,
+    pub(super) holder: Option<Holder>,
     /// It would share, but those that hold take permits of this other limit.
-    pub(crate) conflict: Option<u32>,
-    pub(crate) blocker: Blocker,
+    pub(super) conflict: Option<u32>,
+    pub(super) blocker: Blocker,
 }
 
 /// What is to be watched.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Blocker {
+pub struct Blocker {
     /// One that is to leave or to change, or several of which any is to leave.
-    pub(crate) entries: Vec<Entry>,
+    pub entries: Vec<Entry>,
     /// The store's count when they were there.
-    pub(crate) revision: i64,
+    pub revision: i64,
     /// Whether it matters what they write: a writer may become a reader, a permit come in.
-    pub(crate) writes: bool,
+    pub writes: bool,
 }
 
 /// The fencing token of one that holds, and on whose entry it depends that it is that.
@@ -88,7 +88,7 @@ impl Queue {
     }
 
     /// How many hold.
-    pub(crate) fn holders(&self) -> usize {
+    pub fn holders(&self) -> usize {
         line::holders(&self.modes())
     }
 
@@ -102,7 +102,7 @@ impl Queue {
         line::turn(&self.modes(), mode) == Turn::Now
     }
 
-    pub(crate) fn place(&self, entry: &Entry) -> Option<usize> {
+    pub fn place(&self, entry: &Entry) -> Option<usize> {
         // etcd's keys are reused, and ZooKeeper's entries may be unread.
         let is_it = |it: &Entry| it.key == entry.key && [0, entry.created].contains(&it.created);
         self.entries.iter().position(is_it)
@@ -231,7 +231,7 @@ impl Blocker {
 }
 
 impl Entry {
-    pub(crate) const fn form(&self) -> Option<&Form> {
+    pub const fn form(&self) -> Option<&Form> {
         match &self.who {
             Who::Ours(form) => Some(form),
             Who::Unread | Who::Foreign { .. } => None,
@@ -239,7 +239,7 @@ impl Entry {
     }
 
     /// Whether it is of this owner.
-    pub(crate) fn is_of(&self, owner: &Owner) -> bool {
+    pub fn is_of(&self, owner: &Owner) -> bool {
         match self.form() {
             Some(form) => form.owner == *owner,
             None => self.unique.as_deref() == Some(unique(owner)),
@@ -275,12 +275,12 @@ impl Entry {
 }
 
 /// The first field of an owner, which names its entry.
-pub(crate) fn unique(owner: &Owner) -> &str {
+pub fn unique(owner: &Owner) -> &str {
     owner.as_str().split(';').next().unwrap_or_default()
 }
 
 /// The store's count as a fencing token. Stores do not come near the largest.
-pub(crate) fn fencing(count: i64) -> FencingToken {
+fn fencing(count: i64) -> FencingToken {
     let count = u64::try_from(count).unwrap_or(0).max(1);
     FencingToken::new(count).unwrap_or(FencingToken::MAX)
 }

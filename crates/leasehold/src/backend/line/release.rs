@@ -19,7 +19,7 @@ const AGAIN: Duration = Duration::from_millis(500);
 const AGAIN_IF_DENIED: Duration = Duration::from_secs(2);
 
 /// Gives up whatever `owner` has of `name`.
-pub(crate) async fn release<S: Steps>(
+pub async fn release<S: Steps>(
     line: &Arc<Line<S>>,
     name: &Name,
     owner: &Owner,

@@ -28,7 +28,7 @@ struct Known<B> {
 
 /// Lengthens leases: one sign of life for what they hang on, and one question whether their entries
 /// are there, unchanged.
-pub(crate) async fn renew<S: Steps>(
+pub async fn renew<S: Steps>(
     line: &Arc<Line<S>>,
     renewals: &[Renewal],
 ) -> Vec<Result<Renewed, Failure>> {
@@ -131,16 +131,13 @@ async fn look_into<S: Steps>(
 }
 
 /// Binds a lease to nothing but its TTL.
-pub(crate) async fn detach<S: Steps>(
-    line: &Arc<Line<S>>,
-    renewal: &Renewal,
-) -> Result<Renewed, Failure> {
+pub async fn detach<S: Steps>(line: &Arc<Line<S>>, renewal: &Renewal) -> Result<Renewed, Failure> {
     super::outliving::<S>("detached leases")?;
     Change::new(line, renewal, true).await_with(|_| ()).await
 }
 
 /// A writer goes on as a reader: its entry stays where it is, and says so.
-pub(crate) async fn downgrade<S: Steps>(
+pub async fn downgrade<S: Steps>(
     line: &Arc<Line<S>>,
     renewal: &Renewal,
 ) -> Result<Renewed, Failure> {
@@ -153,7 +150,7 @@ pub(crate) async fn downgrade<S: Steps>(
 }
 
 /// Publishes a note about a holder, or takes it back.
-pub(crate) async fn annotate<S: Steps>(
+pub async fn annotate<S: Steps>(
     line: &Arc<Line<S>>,
     renewal: &Renewal,
     note: Option<&str>,

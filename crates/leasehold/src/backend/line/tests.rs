@@ -248,7 +248,7 @@ impl<const MOVES: bool> Steps for Fake<MOVES> {
 }
 
 fn line<const MOVES: bool>() -> Arc<Line<Fake<MOVES>>> {
-    Line::new(Fake::default(), Arc::default(), Clock::virtual_time())
+    Line::new(Fake::default(), Clock::virtual_time())
 }
 
 fn request(number: u128, mode: Mode) -> Request {

@@ -6,24 +6,24 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode
 
 /// What one that holds or waits has written.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Form {
-    pub(crate) owner: Owner,
-    pub(crate) mode: Mode,
+pub struct Form {
+    pub owner: Owner,
+    pub mode: Mode,
     /// What it asks for, so that others know how soon something can change.
-    pub(crate) ttl: Ttl,
+    pub ttl: Ttl,
     /// How long the store keeps it when its process dies, where that is not its TTL.
-    pub(crate) session: Option<Ttl>,
+    pub session: Option<Ttl>,
     /// When it was granted, by its own wall clock in microseconds since 1970: for people.
-    pub(crate) since: Option<u64>,
+    pub since: Option<u64>,
     /// The fencing token of the phase it joined; none when its own revision is the phase's.
-    pub(crate) phase: Option<FencingToken>,
+    pub phase: Option<FencingToken>,
     /// Released, and the minimum hold runs.
-    pub(crate) kept: bool,
-    pub(crate) note: Option<String>,
+    pub kept: bool,
+    pub note: Option<String>,
 }
 
 impl Form {
-    pub(crate) const fn new(owner: Owner, mode: Mode, ttl: Ttl) -> Self {
+    pub const fn new(owner: Owner, mode: Mode, ttl: Ttl) -> Self {
         Self {
             owner,
             mode,
@@ -36,7 +36,7 @@ impl Form {
         }
     }
 
-    pub(crate) fn write(&self) -> Vec<u8> {
+    pub fn write(&self) -> Vec<u8> {
         let mut text = format!("{}", self.owner);
         match self.mode {
             Mode::Read => text.push('r'),
@@ -65,7 +65,7 @@ impl Form {
     }
 
     /// `None` for what others wrote.
-    pub(crate) fn read(value: &[u8]) -> Option<Self> {
+    pub fn read(value: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(value).ok()?;
         let (end, _) = text.match_indices(';').nth(3)?;
         let owner = Owner::parse(&text[..=end]).ok()?;

@@ -13,7 +13,6 @@ use self::{
 };
 use super::{
     Backend, Capabilities, Event, Failure, Finding,
-    common::listeners::Listeners,
     line::{self, Line},
 };
 use crate::backend;
@@ -52,13 +51,12 @@ impl ZooKeeper {
         let tree = config.tree()?;
         let clock = config.clock.clone();
         let sessions = Arc::new(Sessions::open(config).await?);
-        let listeners = Arc::new(Listeners::default());
         let nodes = Nodes {
             sessions: Arc::clone(&sessions),
             tree,
         };
-        let line = Line::new(nodes, Arc::clone(&listeners), clock);
-        let stop = line.stop.clone();
+        let line = Line::new(nodes, clock);
+        let (listeners, stop) = (Arc::clone(&line.listeners), line.stop.clone());
         tokio::spawn(async move {
             let tell = |change| match change {
                 Change::Over => listeners.tell(Event::SessionLost),

@@ -1,0 +1,284 @@
+//! One client's connection to the simulated store, with random and scripted faults.
+
+use std::{
+    fmt,
+    future::pending,
+    sync::{Arc, Mutex, OnceLock, PoisonError},
+    time::Duration,
+};
+
+use leasehold::{
+    backend::{Event, Failure},
+    clock::Clock,
+};
+use leasehold_testkit::sim::{Faults, Lives, Weather, dice::Dice};
+use tokio::{sync::oneshot, time};
+use tokio_util::sync::CancellationToken;
+
+use super::server::{Change, Server, State};
+
+/// The kinds of request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, missing_docs)] // tests name them
+pub enum Rpc {
+    Grant,
+    KeepAlive,
+    Revoke,
+    Read,
+    Create,
+    Write,
+    Delete,
+    Check,
+    Watch,
+}
+
+/// What happens to one request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums)] // tests name them
+pub enum Fault {
+    /// It fails without being sent.
+    Refused,
+    /// It never arrives.
+    RequestLost,
+    /// It is executed, and its caller times out.
+    ReplyLost,
+    /// It arrives this late, even if its caller has timed out.
+    Delayed(Duration),
+}
+
+/// What all links of a store share.
+#[derive(Clone, Debug)]
+pub(super) struct Network {
+    pub(super) weather: Arc<Weather>,
+    pub(super) lives: Arc<Lives>,
+    pub(super) seed: u64,
+    pub(super) timeout: Duration,
+}
+
+type Script = Box<dyn FnMut(Rpc) -> Option<Fault> + Send>;
+type Notifier = Box<dyn Fn(Event) + Send + Sync>;
+
+/// One client's connection.
+pub struct Link {
+    client: usize,
+    pub(super) clock: Clock,
+    server: Arc<Server>,
+    network: Network,
+    dice: Dice,
+    script: Mutex<Option<Script>>,
+    /// Closes when the last ordered request has been executed or lost.
+    last: Mutex<Option<oneshot::Receiver<()>>>,
+    handle: OnceLock<(CancellationToken, Notifier)>,
+}
+
+impl Link {
+    /// Lets `script` decide the fault of every request from now on.
+    pub fn script(&self, script: impl FnMut(Rpc) -> Option<Fault> + Send + 'static) {
+        *self.script.lock().unwrap_or_else(PoisonError::into_inner) = Some(Box::new(script));
+    }
+
+    /// Applies `fault` to the next request of this kind.
+    pub fn fail_next(&self, rpc: Rpc, fault: Fault) {
+        let mut fault = Some(fault);
+        self.script(move |it| fault.take_if(|_| it == rpc));
+    }
+
+    pub(super) fn new(
+        client: usize,
+        clock: Clock,
+        server: Arc<Server>,
+        mut network: Network,
+    ) -> Self {
+        if client == 0 {
+            network.weather = Arc::new(Weather::new(Faults::default()));
+        }
+        Self {
+            client,
+            clock,
+            server,
+            dice: Dice::new(network.seed.rotate_left(17) ^ client as u64),
+            network,
+            script: Mutex::default(),
+            last: Mutex::default(),
+            handle: OnceLock::new(),
+        }
+    }
+
+    pub(super) fn attach(
+        &self,
+        stop: CancellationToken,
+        notify: impl Fn(Event) + Send + Sync + 'static,
+    ) {
+        self.handle.get_or_init(|| (stop, Box::new(notify)));
+    }
+
+    pub(super) fn notify(&self, event: Event) {
+        (self.handle.get().unwrap().1)(event);
+    }
+
+    /// Waits until the handle is dropped.
+    pub(super) async fn closed(&self) {
+        self.handle.get().unwrap().0.cancelled().await;
+    }
+
+    /// Sends a request, which later ones may overtake.
+    pub(super) async fn call<T: Send + 'static>(
+        &self,
+        rpc: Rpc,
+        request: impl FnOnce(&mut State) -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        self.send(rpc, false, request).await
+    }
+
+    /// Sends a request that is executed after all earlier ordered ones.
+    pub(super) async fn call_in_order<T: Send + 'static>(
+        &self,
+        rpc: Rpc,
+        request: impl FnOnce(&mut State) -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        self.send(rpc, true, request).await
+    }
+
+    /// As [`call`](Self::call), sometimes after a first try whose connection broke; whether so.
+    pub(super) async fn call_with_retry<T: Send + 'static>(
+        &self,
+        rpc: Rpc,
+        request: impl FnOnce(&mut State) -> T + Clone + Send + 'static,
+    ) -> Result<(T, bool), Failure> {
+        if !self.roll(self.network.weather.faults().repeated) {
+            return Ok((self.call(rpc, request).await?, false));
+        }
+        let _ = time::timeout(self.latency(), self.call(rpc, request.clone())).await;
+        let second = self.call(rpc, request).await;
+        Ok((second.map_err(Failure::maybe_sent)?, true))
+    }
+
+    /// Waits for the event of a change after `revision`. `false` if the connection broke instead,
+    /// and is back.
+    pub(super) async fn event(
+        &self,
+        revision: i64,
+        matches: impl Fn(&Change) -> bool + Send + Sync,
+    ) -> bool {
+        self.server.change(revision, matches).await;
+        let faults = self.network.weather.faults();
+        time::sleep(self.latency() + self.lateness(faults.event_late)).await;
+        self.freeze_if_killed().await;
+        let is_lost = self.roll(faults.event_lost) || self.network.weather.is_cut_off(self.client);
+        if is_lost {
+            self.reconnect().await;
+        }
+        !is_lost
+    }
+
+    /// Waits until a broken connection is back, and tells the client.
+    pub(super) async fn reconnect(&self) {
+        time::sleep(Duration::from_millis(100)).await;
+        while let Some(end) = self.network.weather.outage_end(self.client) {
+            // The outage may be cleared early.
+            tokio::select! { biased;
+                () = time::sleep_until(end) => {}
+                () = time::sleep(Duration::from_secs(1)) => {}
+            }
+        }
+        self.freeze_if_killed().await;
+        self.notify(Event::Reconnected);
+    }
+
+    async fn send<T: Send + 'static>(
+        &self,
+        rpc: Rpc,
+        is_ordered: bool,
+        request: impl FnOnce(&mut State) -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        self.freeze_if_killed().await;
+        let fault = self.fault(rpc, is_ordered);
+        let (there, back) = match fault {
+            Some(Fault::Refused) => return Err(Failure::unavailable("refused by the simulation")),
+            Some(Fault::Delayed(delay)) => (self.latency() + delay, self.latency()),
+            _ => (self.latency(), self.latency()),
+        };
+        let (done, next) = oneshot::channel();
+        let previous = is_ordered.then(|| self.last.lock().unwrap().replace(next));
+        let (sender, reply) = oneshot::channel();
+        let (server, weather) = (Arc::clone(&self.server), Arc::clone(&self.network.weather));
+        let client = self.client;
+        tokio::spawn(async move {
+            pause(there).await;
+            if let Some(previous) = previous.flatten() {
+                let _ = previous.await;
+            }
+            if fault == Some(Fault::RequestLost) {
+                return;
+            }
+            let result = server.with(request);
+            drop(done);
+            pause(back).await;
+            if fault != Some(Fault::ReplyLost) && !weather.is_cut_off(client) {
+                let _ = sender.send(result);
+            }
+        });
+        let result = tokio::select! { biased;
+            Ok(result) = reply => Ok(result),
+            () = time::sleep(self.network.timeout) => Err(Failure::no_answer("lost by the simulation")),
+        };
+        self.freeze_if_killed().await;
+        result
+    }
+
+    fn fault(&self, rpc: Rpc, is_ordered: bool) -> Option<Fault> {
+        if let Some(script) = &mut *self.script.lock().unwrap_or_else(PoisonError::into_inner) {
+            return script(rpc);
+        }
+        let faults = self.network.weather.faults();
+        if self.roll(faults.refused) {
+            Some(Fault::Refused)
+        } else if self.network.weather.is_cut_off(self.client) {
+            Some(Fault::RequestLost)
+        } else if self.roll(faults.request_lost) {
+            // Half of them only seem lost, and arrive after their caller has timed out.
+            let delayed = Fault::Delayed(self.network.timeout + self.dice.millis(1000));
+            let is_delayed = !is_ordered && self.dice.chance(500);
+            Some(if is_delayed {
+                delayed
+            } else {
+                Fault::RequestLost
+            })
+        } else if self.roll(faults.reply_lost) {
+            Some(Fault::ReplyLost)
+        } else {
+            Some(Fault::Delayed(self.lateness(faults.late)))
+        }
+    }
+
+    async fn freeze_if_killed(&self) {
+        if self.network.lives.is_killed(self.client) {
+            pending::<()>().await;
+        }
+    }
+
+    fn roll(&self, odds: u32) -> bool {
+        self.dice.chance(self.network.weather.odds(odds))
+    }
+
+    fn latency(&self) -> Duration {
+        self.dice.millis(self.network.weather.faults().latency)
+    }
+
+    fn lateness(&self, (odds, most): (u32, u64)) -> Duration {
+        self.dice.millis(if self.roll(odds) { most } else { 0 })
+    }
+}
+
+/// A sleep of zero could still wait for the timer's next millisecond.
+async fn pause(span: Duration) {
+    if !span.is_zero() {
+        time::sleep(span).await;
+    }
+}
+
+impl fmt::Debug for Link {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Link").field(&self.client).finish()
+    }
+}

@@ -1,0 +1,21 @@
+//! The driver over the queue algorithm of etcd and ZooKeeper.
+
+use leasehold_tests::schedules::Simulated::{Line, LineSessions};
+
+use super::seeds;
+
+#[test]
+fn schedules_pass() {
+    Line.passes(seeds(Line));
+}
+
+#[test]
+fn schedules_pass_on_sessions() {
+    LineSessions.passes(seeds(LineSessions));
+}
+
+#[test]
+fn a_seed_replays() {
+    Line.replays();
+    LineSessions.replays();
+}
