@@ -2,7 +2,8 @@
 //!
 //! | command | what it does |
 //! |---|---|
-//! | `test [--deep]` | servers, build, `tidy`, every test; with `--deep` longer runs of them |
+//! | `test` | servers, build, `tidy`, the short tier |
+//! | `test --deep [--resume] [--part PART...]` | the deep tier in parts, which `--list` names |
 //! | `test --quick` | the tests that need no server and answer within a minute or two |
 //! | `test [--deep] NAME...` | the tests of a store, or of `cli`, `python` or `node` |
 //! | `test --posix [NAME...]` | the CLI, file store and package tests on the portable code that macOS uses |
@@ -110,7 +111,8 @@ fn simulate(arguments: &[&str]) -> anyhow::Result<()> {
 }
 
 const USAGE: &str = "\
-usage: cargo xtask test [--deep] [--posix] [STORE|cli|python|node]...
+usage: cargo xtask test [--deep] [--posix] [--skip=TEXT] [STORE|cli|python|node]...
+       cargo xtask test --deep [--list] [--resume] [--part PART...]
        cargo xtask test --quick
        cargo xtask lint
        cargo xtask ci

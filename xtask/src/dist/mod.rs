@@ -42,6 +42,13 @@ const MAX_SIZE: u64 = 20_000_000;
 
 /// Makes and tries the packages of this machine in `target/packages`.
 pub(crate) fn run() -> Result<()> {
+    let program = static_cli()?;
+    bindings::prepare(true, false)?;
+    bindings::pack(&program)
+}
+
+/// Makes the static binary and the Debian package, and returns the binary's path.
+pub(crate) fn static_cli() -> Result<PathBuf> {
     servers::install_interpreters();
     prerequisites::check(&[], false)?;
     let dist = emptied(root().join("target/packages"))?;
@@ -62,8 +69,7 @@ pub(crate) fn run() -> Result<()> {
     build::check_static(&program)?;
     let package = debian::make(&dist, &program, ARCH, &|it| Command::new(it))?;
     println!("{}\n{}", program.display(), package.display());
-    bindings::prepare(true, false)?;
-    bindings::pack(&program)
+    Ok(program)
 }
 
 /// Makes the packages of each `--target` in `target/packages/TARGET`, installs them, and has all

@@ -42,23 +42,30 @@ impl Program {
         command.current_dir(&self.folder);
         command
     }
+
+    #[cfg(test)]
+    pub(super) fn named(name: &str) -> Self {
+        Self {
+            name: name.into(),
+            path: PathBuf::new(),
+            folder: PathBuf::new(),
+        }
+    }
 }
 
 /// Builds the tests of `scope`, and the programs and examples that tests need.
-///
-/// The deep tier's simulation is CPU-bound, so it gets an optimised build.
 pub(super) fn all(scope: &Scope) -> Result<Built> {
-    let mut built = build(&[vec!["--workspace", "--all-features"], scope.targets()].concat())?;
-    if scope.deep && scope.is_whole() {
+    let (mut built, targets) = (Built::default(), scope.targets());
+    if scope.is_whole() || !targets.is_empty() {
+        built = build(&[vec!["--workspace", "--all-features"], targets].concat())?;
+    }
+    if scope.needs_optimised_simulation() {
         let simulation = [
             "--profile=simulation",
             "--package=leasehold-tests",
             "--test=simulation",
         ];
-        for optimised in build(&simulation)?.tests {
-            built.tests.retain(|test| test.name != optimised.name);
-            built.tests.push(optimised);
-        }
+        built.tests.extend(build(&simulation)?.tests);
     }
     Ok(built)
 }

@@ -6,47 +6,50 @@ use anyhow::{Result, anyhow, bail};
 
 use self::{build::Built, plan::plan, scope::Scope, side_by_side::run_all};
 use crate::{
-    bindings, dist, generate, released,
+    bindings, generate, released,
     servers::{self, Missing},
     tidy,
     workspace::run as run_command,
 };
 
 mod build;
+mod deep;
 mod plan;
 mod scope;
 mod side_by_side;
 mod tally;
 
-/// Runs the tests that `arguments` select, and ends with a line `N passed, N failed, N skipped`.
+/// Runs the tests that `arguments` select.
 pub(crate) fn run(arguments: &[&str]) -> Result<()> {
+    if arguments.iter().any(|it| deep::OPTIONS.contains(it)) {
+        return deep::run(arguments);
+    }
     if arguments.contains(&"--posix") {
         return on_posix(arguments);
     }
-    let begun = Instant::now();
     let scope = Scope::parse(arguments)?;
     if scope.deep && scope.is_whole() {
-        // First, so that what stays built is the usual implementation.
-        on_posix(&[])?;
+        return deep::run(arguments);
     }
+    run_scope(&scope)
+}
+
+/// Ends with a line `N passed, N failed, N skipped`.
+fn run_scope(scope: &Scope) -> Result<()> {
+    let begun = Instant::now();
     // Work in progress on one store need not be tidy yet.
     if scope.is_whole() || scope.quick {
         tidy::run(false)?;
     }
     let (built, missing) = thread::scope(|threads| {
         // Servers and tools come over the network while the build keeps the cores busy.
-        let servers = (!scope.quick).then(|| threads.spawn(|| install(&scope)));
-        let built = build::all(&scope)?;
+        let servers = (!scope.quick).then(|| threads.spawn(|| install(scope)));
+        let built = build::all(scope)?;
         let missing = servers.map(|it| it.join()).transpose();
         let missing = missing.map_err(|_| anyhow!("the installation of servers panicked"))?;
         anyhow::Ok((built, missing.unwrap_or_default()))
     })?;
-    if env::var("CI").is_ok_and(|it| it == "true") {
-        missing.deny()?;
-    }
-    if scope.is_whole() && scope.deep {
-        check_packaging(&missing)?;
-    }
+    deny_in_ci(&missing)?;
     if scope.needs_releases() {
         released::build_clis()?;
     }
@@ -61,7 +64,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
         checked.map_err(|_| anyhow!("a check of the artifacts panicked"))?
     })?;
     println!("ready after {} s", begun.elapsed().as_secs());
-    let tally = run_all(plan(&built.tests, &scope)?, &missing);
+    let tally = run_all(plan(&built.tests, scope)?, &missing);
     println!("{} s altogether", begun.elapsed().as_secs());
     if !missing.is_empty() {
         let count = tally.without_server;
@@ -113,10 +116,9 @@ fn check_artifacts(built: &Built, missing: &Missing) -> Result<()> {
     Ok(())
 }
 
-fn check_packaging(missing: &Missing) -> Result<()> {
-    if missing.prevents_packaging() {
-        println!("skipped: `cargo xtask dist`, which needs musl-gcc, dpkg-deb, Python and Node.js");
-        return Ok(());
+fn deny_in_ci(missing: &Missing) -> Result<()> {
+    if env::var("CI").is_ok_and(|it| it == "true") {
+        missing.deny()?;
     }
-    dist::run()
+    Ok(())
 }

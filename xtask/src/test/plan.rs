@@ -23,6 +23,10 @@ pub(super) struct Run {
     variables: String,
     /// What cargo's options choose it.
     name: String,
+    /// Its name filters.
+    filters: Vec<String>,
+    /// Its `--skip` options, which the name of its log leaves out.
+    skips: Vec<String>,
     pub(super) command: Command,
 }
 
@@ -32,22 +36,28 @@ pub(super) fn plan(tests: &[Program], scope: &Scope) -> Result<Plan> {
     for Selection { program, filters } in &scope.selections {
         let found = tests.iter().find(|it| it.name.ends_with(program));
         let found = found.with_context(|| format!("no test program matches `{program}`"))?;
-        let filters: Vec<&str> = filters.iter().map(String::as_str).collect();
-        runs.push(run(found, &filters));
+        runs.push(Run::new(found.name.clone(), filters, found.command()));
     }
     if scope.is_whole() {
         runs = everything(tests, scope.deep);
     }
+    runs.retain(|run| scope.runs(&run.name));
     let cores = thread::available_parallelism().map_or(1, NonZero::get);
     for run in &mut runs {
         if env::var_os(THREADS).is_none() {
             run.command.env(THREADS, (2 * cores).to_string());
         }
+        if let Some((variable, value)) = scope.variable {
+            run.set(variable, value);
+        }
         if scope.deep {
             run.command.env("LEASEHOLD_DEEP", DEEP);
-            if !run.is_of_documents() {
-                run.command.arg("--include-ignored");
-            }
+        }
+        if run.name != DOCUMENTS {
+            let skips = scope.skipped(&run.name).map(|it| format!("--skip={it}"));
+            run.skips = skips.collect();
+            run.command.args(&run.filters).args(&run.skips);
+            run.command.args(scope.deep.then_some("--include-ignored"));
         }
     }
     // Most tests wait for servers and leases far longer than they compute. The deep ones also
@@ -56,70 +66,47 @@ pub(super) fn plan(tests: &[Program], scope: &Scope) -> Result<Plan> {
     Ok(Plan { runs, at_a_time })
 }
 
-/// Everything once, and the scripts on each other server that speaks Redis's protocol. When deep,
-/// also all about Redis on those servers, and the conformance suite on three members of the
-/// consensus stores.
+/// Everything once. The short tier also runs the scripts on each other server that speaks Redis's
+/// protocol; the deep tier has parts for those.
 fn everything(tests: &[Program], deep: bool) -> Vec<Run> {
+    let run = |it: &Program, filters: &[String]| Run::new(it.name.clone(), filters, it.command());
     let mut runs: Vec<Run> = tests.iter().map(|program| run(program, &[])).collect();
     runs.push(documents());
     runs.sort_by_key(|run| {
         let place = LONGEST.iter().position(|name| run.name.ends_with(name));
         place.unwrap_or(LONGEST.len())
     });
-    let some = |name: &str, parts: &[&str]| {
-        let program = tests.iter().filter(|it| it.name.ends_with(name));
-        program.map(|it| run(it, parts)).collect::<Vec<_>>()
-    };
-    for server in OTHER_SERVERS {
-        let mut about_redis = if deep {
-            let mut all = some("stores", &["redis::", "faults::"]);
-            all.extend(some("conformance", &["redis", "redlock::"]));
-            all
-        } else {
-            some("stores", &["redis::scripts::"])
-        };
-        about_redis
-            .iter_mut()
-            .for_each(|run| run.set("LEASEHOLD_REDIS", server));
-        runs.append(&mut about_redis);
-    }
-    if deep {
-        let mut of_three = some("conformance", &["etcd::", "zookeeper::"]);
-        of_three
-            .iter_mut()
-            .for_each(|run| run.set("LEASEHOLD_MEMBERS", "3"));
-        runs.append(&mut of_three);
+    for stores in tests
+        .iter()
+        .filter(|it| !deep && it.name.ends_with("stores"))
+    {
+        for server in OTHER_SERVERS {
+            let mut scripts = run(stores, &["redis::scripts::".into()]);
+            scripts.set("LEASEHOLD_REDIS", server);
+            runs.push(scripts);
+        }
     }
     runs
-}
-
-/// The tests of a program whose names have one of these `parts`; all of them without any.
-fn run(program: &Program, parts: &[&str]) -> Run {
-    let mut command = program.command();
-    command.args(parts);
-    let mut name = program.name.clone();
-    if !parts.is_empty() {
-        name = format!("{name} -- {}", parts.join(" "));
-    }
-    Run {
-        variables: String::new(),
-        name,
-        command,
-    }
 }
 
 /// The examples in the documentation, which cargo builds as it runs them.
 fn documents() -> Run {
     let mut command = cargo();
     command.args(["test", "--quiet", "--doc", "--workspace", "--all-features"]);
-    Run {
-        variables: String::new(),
-        name: DOCUMENTS.into(),
-        command,
-    }
+    Run::new(DOCUMENTS.into(), &[], command)
 }
 
 impl Run {
+    fn new(name: String, filters: &[String], command: Command) -> Self {
+        Self {
+            variables: String::new(),
+            name,
+            filters: filters.into(),
+            skips: Vec::new(),
+            command,
+        }
+    }
+
     fn set(&mut self, variable: &str, value: &str) {
         self.command.env(variable, value);
         self.variables += &format!("{variable}={value} ");
@@ -127,25 +114,23 @@ impl Run {
 
     /// What one types to run it by hand.
     pub(super) fn typed(&self) -> String {
-        let Self {
-            variables, name, ..
-        } = self;
-        format!("{variables}cargo test --all-features {name}")
+        let typed = format!("{}cargo test --all-features {}", self.variables, self.name);
+        match [&self.filters[..], &self.skips].concat().join(" ") {
+            arguments if arguments.is_empty() => typed,
+            arguments => format!("{typed} -- {arguments}"),
+        }
     }
 
     /// The name of its log, such as `leasehold-tests-stores-redis-scripts-valkey-server.log`.
     pub(super) fn log_name(&self) -> String {
         let values = self.variables.split(' ');
         let values = values.filter_map(|it| Some(it.split_once('=')?.1));
-        let words = self.name.split([' ', ':']).chain(values);
+        let filters = self.filters.iter().flat_map(|it| it.split(':'));
+        let words = self.name.split(' ').chain(filters).chain(values);
         let words = words.filter(|it| !["--package", "--test"].contains(it));
         let words = words.map(|it| it.trim_matches('-'));
         let words: Vec<&str> = words.filter(|it| !it.is_empty()).collect();
         format!("{}.log", words.join("-"))
-    }
-
-    fn is_of_documents(&self) -> bool {
-        self.name == DOCUMENTS
     }
 }
 
@@ -177,7 +162,8 @@ mod tests {
         assert_eq!(run.log_name(), "doc.log");
         run.name = "--package leasehold --lib".into();
         assert_eq!(run.log_name(), "leasehold-lib.log");
-        run.name = "--package leasehold-tests --test stores -- redis::scripts::".into();
+        run.name = "--package leasehold-tests --test stores".into();
+        run.filters = vec!["redis::scripts::".into()];
         run.set("LEASEHOLD_REDIS", "valkey-server");
         assert_eq!(
             run.log_name(),

@@ -13,7 +13,23 @@ pub(super) struct Scope {
     pub(super) quick: bool,
     /// The selected tests. Empty selects all of them.
     pub(super) selections: Vec<Selection>,
+    /// Tests to leave out: the end of their program's name, and a part of theirs. Either may be
+    /// empty, and then matches all.
+    pub(super) skips: Vec<(&'static str, String)>,
+    /// A variable that is set for the selected tests, and its value.
+    pub(super) variable: Option<(&'static str, &'static str)>,
 }
+
+/// The fields of a [`Selection`], with spaces between the filters.
+pub(super) type Tests = (&'static str, &'static str);
+
+pub(super) const SIMULATION: &str = "--test simulation";
+
+/// The tests that run the CLIs of earlier releases.
+pub(super) const RELEASED: [Tests; 2] = [
+    ("--test cli", "released::"),
+    ("--test deployments", "released_and_new_"),
+];
 
 /// Some tests of one test program.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,9 +53,9 @@ const STORES: [&str; 10] = [
     "zookeeper",
 ];
 
-const QUICK: [(&str, &str); 9] = [
+const QUICK: [Tests; 9] = [
     ("leasehold --lib", ""),
-    ("--test simulation", "memory:: once_per:: a_seed_replays"),
+    (SIMULATION, "memory:: once_per:: a_seed_replays"),
     ("--test conformance", "memory:: file::"),
     ("leasehold-core --lib", ""),
     ("leasehold-testkit --lib", "--skip servers::"),
@@ -53,7 +69,7 @@ impl Scope {
     /// Parses the arguments after `test`.
     pub(super) fn parse(arguments: &[&str]) -> Result<Self> {
         let (deep, quick) = (arguments.contains(&"--deep"), arguments == ["--quick"]);
-        let mut selections = Vec::new();
+        let (mut selections, mut skips) = (Vec::new(), Vec::new());
         for &argument in arguments {
             match argument {
                 "--deep" => {}
@@ -63,6 +79,9 @@ impl Scope {
                     selections.extend(PACKAGES.map(|it| Selection::new((it, argument))));
                 }
                 "cli" => selections.extend(CLI.map(|it| Selection::new((it, "")))),
+                skip if skip.starts_with("--skip=") => {
+                    skips.push(("", skip["--skip=".len()..].into()));
+                }
                 store if STORES.contains(&store) => selections.extend(of_store(store)),
                 other => bail!(
                     "there is no store or package `{other}`; choose from {}, cli, python and node",
@@ -74,6 +93,8 @@ impl Scope {
             deep,
             quick,
             selections,
+            skips,
+            variable: None,
         })
     }
 
@@ -84,25 +105,42 @@ impl Scope {
 
     /// Whether the Python and Node.js packages must be built.
     pub(super) fn needs_packages(&self) -> bool {
-        self.is_whole() || self.has_any(&PACKAGES)
+        PACKAGES.iter().any(|it| self.runs(it))
     }
 
     /// Whether the CLIs of earlier releases must be built.
     pub(super) fn needs_releases(&self) -> bool {
-        self.deep && (self.is_whole() || self.has_any(&["--test cli", "--test deployments"]))
+        let runs = |&(program, filter): &Tests| {
+            self.runs(program) && self.skipped(program).all(|it| it != filter)
+        };
+        self.deep && RELEASED.iter().any(runs)
     }
 
-    fn has_any(&self, programs: &[&str]) -> bool {
+    /// The deep tier's simulation is CPU-bound, so it gets an optimised build.
+    pub(super) fn needs_optimised_simulation(&self) -> bool {
+        self.deep && self.runs(SIMULATION)
+    }
+
+    /// Whether any test of `program` may run.
+    pub(super) fn runs(&self, program: &str) -> bool {
         let mut selections = self.selections.iter();
-        selections.any(|it| programs.contains(&it.program))
+        let is_selected = self.is_whole() || selections.any(|it| program.ends_with(it.program));
+        is_selected && !self.skipped(program).any(str::is_empty)
     }
 
-    /// Cargo's options that build the selected programs.
+    /// The filters of the tests of `program` that are left out.
+    pub(super) fn skipped(&self, program: &str) -> impl Iterator<Item = &str> {
+        let skips = self.skips.iter().filter(|it| program.ends_with(it.0));
+        skips.map(|it| it.1.as_str())
+    }
+
+    /// Cargo's options that build the selected programs, except an optimised one.
     ///
     /// They name targets and no packages: one package alone has other features, so every
     /// dependency would be compiled again.
     pub(super) fn targets(&self) -> Vec<&'static str> {
         let programs = self.selections.iter().map(|it| it.program);
+        let programs = programs.filter(|it| !(self.deep && *it == SIMULATION));
         let targets = programs.map(|it| &it[it.find("--").unwrap_or(0)..]);
         let targets: BTreeSet<&str> = targets.collect();
         targets.iter().flat_map(|it| it.split(' ')).collect()
@@ -125,7 +163,7 @@ fn of_store(store: &str) -> [Selection; 4] {
 }
 
 impl Selection {
-    fn new((program, filters): (&'static str, &str)) -> Self {
+    pub(super) fn new((program, filters): (&'static str, &str)) -> Self {
         let filters = filters.split_whitespace().map(Into::into).collect();
         Self { program, filters }
     }
@@ -152,7 +190,6 @@ mod tests {
             (scope.needs_packages(), scope.needs_releases())
         };
         assert_eq!(needs(&[]), (true, false));
-        assert_eq!(needs(&["--deep"]), (true, true));
         assert_eq!(needs(&["etcd"]), (false, false));
         assert_eq!(needs(&["node", "--deep"]), (true, false));
         assert_eq!(needs(&["--deep", "cli"]), (false, true));
