@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        task: [ci, test --deep]
+        task: [ci, test --deep --resume]
     runs-on: ubuntu-latest
     timeout-minutes: 300
     container:
@@ -43,6 +43,21 @@ jobs:
           cache: false
       - if: matrix.task != 'ci'
         run: apt-get update && apt-get install -y --no-install-recommends default-jdk-headless maven
+      # The released CLIs never change. They are saved before any test can fail.
+      - if: matrix.task != 'ci'
+        id: clis
+        uses: actions/cache/restore@v4
+        with:
+          path: target/servers/bin/leasehold-*
+          key: released-clis-bookworm-${{ hashFiles('xtask/src/released.rs') }}
+          restore-keys: released-clis-bookworm-
+      - if: matrix.task != 'ci'
+        run: cargo xtask test --deep --part released-clis
+      - if: matrix.task != 'ci' && steps.clis.outputs.cache-hit != 'true'
+        uses: actions/cache/save@v4
+        with:
+          path: target/servers/bin/leasehold-*
+          key: ${{ steps.clis.outputs.cache-primary-key }}
       - run: cargo xtask ${{ matrix.task }}
       - if: failure()
         uses: actions/upload-artifact@v4

@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// The released commits, oldest first.
-pub(crate) const COMMITS: [&str; 2] = ["be79a49", "fe9baf5"];
+pub(crate) const COMMITS: [&str; 3] = ["be79a49", "fe9baf5", "0b86c38"];
 
 /// Builds each released CLI with all stores, once, and puts it where tests look for programs.
 pub(crate) fn build_clis() -> Result<()> {
@@ -41,8 +41,15 @@ pub(crate) fn build_clis() -> Result<()> {
             "--all-features",
             "--target-dir=../target",
         ];
-        run(cargo().current_dir(&tree).args(build))?;
-        fs::copy(folder.join("target/debug/leasehold"), bin.join(name))?;
+        // `test --posix` sets the variable, and the cached CLI must not depend on who built it.
+        run(cargo()
+            .current_dir(&tree)
+            .env_remove("LEASEHOLD_POSIX")
+            .args(build))?;
+        // An interrupted copy must not pass for a cached CLI.
+        let partial = bin.join("leasehold.partial");
+        fs::copy(folder.join("target/debug/leasehold"), &partial)?;
+        fs::rename(partial, bin.join(name))?;
     }
     if folder.exists() {
         fs::remove_dir_all(folder)?;
