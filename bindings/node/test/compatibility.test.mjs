@@ -1,9 +1,13 @@
-// A program written against fe9baf5, with each public call. Never edit it to make it pass.
+// A program written against each release, with each public call. Never edit it to make it pass.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { test } from 'node:test'
 import * as leasehold from 'leasehold'
+import { claim, createTable, Stale } from 'leasehold/fence'
 
 const { Busy, Client, Election, Guard, Invalid, Job, LeaseholdError, Lock, Lost } = leasehold
 const { signal } = new AbortController()
@@ -23,6 +27,8 @@ function client(t) {
   t.after(() => locks[Symbol.asyncDispose]())
   return locks
 }
+
+// Commit fe9baf5.
 
 test('a mutex', async (t) => {
   const locks = client(t)
@@ -106,4 +112,85 @@ test('errors', async (t) => {
   assert(leasehold.Unavailable.prototype instanceof LeaseholdError)
   await locks.close()
   await assert.rejects(locks.ping(), { code: 'closed' })
+})
+
+// What commit 0b86c38 added.
+
+test('leases', async (t) => {
+  const locks = client(t)
+  const guard = await locks.lock('job').acquire()
+  assert.equal(guard.ttl, 600_000)
+  const lease = await locks.renew(await locks.renew(await guard.intoLease()), '20m')
+  let adopted = await locks.adopt(lease, { atMost: '1h' })
+  for (const options of [{ progressWithin: '10m' }, { renew: false }])
+    adopted = await locks.adopt(await adopted.intoLease(), options)
+  const work = (held, aborts) => aborts instanceof AbortSignal && held.fencingToken
+  assert.equal(await adopted.run(work), guard.fencingToken)
+  await assert.rejects(locks.adopt(lease), Lost)
+  await locks.release(await (await locks.lock('job').acquire()).intoLease())
+  assert.deepEqual(await locks.list(), [])
+})
+
+test('list and forceRelease', async (t) => {
+  const locks = client(t)
+  const guard = await locks.lock('job').acquire()
+  const [{ name, holders }] = await locks.list('j', { signal })
+  assert.equal(await locks.forceRelease(name, holders[0].owner), true)
+  await assert.rejects(guard.release(), Lost)
+})
+
+test('an unaligned job', async (t) => {
+  const job = client(t).oncePer('report', '1h', { unaligned: true })
+  assert.deepEqual([await job.run(() => 7), await job.run(() => 7)], [7, null])
+})
+
+test('the environment and events', async (t) => {
+  const variables = { URL: 'memory:', PREFIX: t.name, TOKEN_BASE: '1000' }
+  for (const [key, value] of Object.entries(variables)) {
+    process.env[`LEASEHOLD_${key}`] = value
+    t.after(() => delete process.env[`LEASEHOLD_${key}`])
+  }
+  await new Client().close()
+  const events = []
+  const locks = leasehold.connect({ onEvent: (event) => events.push(event) })
+  const token = await locks.lock('job').run((guard) => guard.fencingToken)
+  await locks.close()
+  const [{ kind, lock, duration, fencingToken, reason, message }, last] = events
+  assert.deepEqual(
+    [kind, lock, fencingToken, reason, message],
+    ['acquired', 'job', token, null, null],
+  )
+  assert(duration >= 0 && last.kind === 'released')
+})
+
+test('passwords', async (t) => {
+  const folder = mkdtempSync(join(tmpdir(), 'leasehold-'))
+  t.after(() => rmSync(folder, { recursive: true }))
+  const passwordFile = join(folder, 'password')
+  writeFileSync(passwordFile, 'wrong')
+  const url = process.env.LEASEHOLD_TEST_URL.replace('//', '//nobody@')
+  for (const options of [{ password: async () => 'wrong' }, { passwordFile }]) {
+    const locks = leasehold.connect(url, options)
+    await assert.rejects(locks.ping(), { code: 'denied' })
+    await locks.close()
+  }
+})
+
+test('a fence', async (t) => {
+  let fence = 0
+  function query(sql, [, token]) {
+    if (token) fence = Math.max(fence, token)
+    return sql.includes('fence') ? [{ fence }] : []
+  }
+  const db = { dialect: 'postgres', query }
+  await createTable(db)
+  await client(t)
+    .lock('job')
+    .run((guard) => claim(db, guard, { checkIsolation: false }))
+  const stale = await claim(db, { job: 1 }).catch((error) => error)
+  assert(stale instanceof Stale && stale instanceof Lost)
+  assert.deepEqual(
+    [stale.lock, stale.reason, stale.fencingToken, stale.seen],
+    ['job', 'taken', 1, fence],
+  )
 })

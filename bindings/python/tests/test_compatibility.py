@@ -1,18 +1,31 @@
-"""A program written against fe9baf5, with each public call. Never edit it to make it pass."""
+"""A program written against each release, with each public call. Never edit it to make it pass."""
 
 import asyncio
+import inspect
+import os
 import pickle
+import sqlite3
+import subprocess
+import sys
+import tempfile
 import unittest
+from contextlib import closing
 from datetime import timedelta
+from importlib.util import find_spec
+from pathlib import Path
+from unittest.mock import patch
 
 import redis
 
 import leasehold
+import leasehold.fence
 import leasehold.redis
-from support import REDIS
+from support import REDIS, TIMEOUT, until
 
 
 class Released(unittest.TestCase):
+    """Commit fe9baf5."""
+
     def setUp(self):
         self.locks = self.enterContext(
             leasehold.connect(
@@ -138,3 +151,128 @@ class Released(unittest.TestCase):
         self.assertTrue(lock.acquire(sleep=1, blocking=True, blocking_timeout=30))
         lock.release()
         self.assertRaises(redis.exceptions.LockError, lock.release)
+
+
+class Released011(unittest.TestCase):
+    """What commit 0b86c38 added."""
+
+    def setUp(self) -> None:
+        self.locks = self.enterContext(leasehold.connect("memory:", prefix=self.id(), ttl=600))
+
+    def test_leases(self) -> None:
+        guard = self.locks.lock("job").acquire()
+        self.assertEqual(guard.ttl, 600)
+        lease = self.locks.renew(lease=self.locks.renew(guard.into_lease()), ttl=1200)
+        adopted = self.locks.adopt(lease=lease, at_most="1h")
+        adopted = self.locks.adopt(adopted.into_lease(), progress_within=600)
+        self.assertEqual(adopted.fencing_token, guard.fencing_token)
+        self.assertIsNone(self.locks.release(lease=adopted.into_lease()))
+        self.assertRaises(leasehold.Lost, self.locks.adopt, lease)
+
+    def test_list_and_force_release(self) -> None:
+        guard = self.locks.lock("job").acquire()
+        [(name, [holder], _)] = self.locks.list()
+        self.assertEqual(self.locks.list(prefix="other"), [])
+        self.assertIs(self.locks.force_release(name=name, owner=holder.owner), True)
+        self.assertRaises(leasehold.Lost, guard.release)
+
+    def test_asyncio(self) -> None:
+        async def main() -> None:
+            guard = await self.locks.lock("job").acquire_async()
+            lease = await self.locks.renew_async(lease=await guard.into_lease_async(), ttl=1200)
+            guard = await self.locks.adopt_async(lease=lease, renew=False)
+            [(name, [holder], _)] = await self.locks.list_async(prefix="j")
+            await self.locks.release_async(lease=await guard.into_lease_async())
+            self.assertFalse(await self.locks.force_release_async(name=name, owner=holder.owner))
+
+        asyncio.run(main())
+
+    def test_unaligned_job(self) -> None:
+        job = self.locks.once_per("report", "1h", unaligned=True)
+        self.assertEqual([job.run(abs, -7), job.run(abs, -7)], [7, None])
+
+    def test_environment_and_events(self) -> None:
+        events: list[leasehold.Event] = []
+        variables = {"URL": "memory:", "PREFIX": self.id(), "TOKEN_BASE": "1000"}
+        with (
+            patch.dict(os.environ, {f"LEASEHOLD_{key}": it for key, it in variables.items()}),
+            leasehold.connect(on_event=events.append) as locks,
+            locks.lock("job") as guard,
+        ):
+            leasehold.Client().close()
+        until(lambda: len(events) == 2)
+        expected = [(kind, "job", guard.fencing_token) for kind in ("acquired", "released")]
+        self.assertEqual([(it.kind, it.lock, it.fencing_token) for it in events], expected)
+        fields = "kind lock duration fencing_token reason message"
+        self.assertEqual(leasehold.Event._fields, tuple(fields.split()))
+
+    def test_passwords(self) -> None:
+        server = self.enterContext(redis.Redis.from_url(REDIS))
+        server.execute_command("ACL SETUSER released on >secret ~* &* +@all")
+        self.addCleanup(server.acl_deluser, "released")
+        file = Path(self.enterContext(tempfile.TemporaryDirectory()), "password")
+        file.write_text("secret")
+        url = REDIS.replace("//", "//released@")
+        self.enterContext(leasehold.connect(url, password=lambda: "secret")).ping()
+        self.enterContext(leasehold.connect(url, password_file=file)).ping()
+
+        class Provider(redis.CredentialProvider):
+            def get_credentials(self) -> tuple[str, str]:
+                return "released", "secret"
+
+        client = self.enterContext(redis.Redis.from_url(REDIS, credential_provider=Provider()))
+        with leasehold.redis.Lock(client, self.id()) as lock:
+            self.assertTrue(lock.owned())
+
+    def test_redis_py_lock_class(self) -> None:
+        server = self.enterContext(redis.Redis.from_url(REDIS))
+        giver, taker = (leasehold.redis.Lock(server, self.id(), 600) for _ in range(2))
+        giver.acquire()
+        taker.adopt(lease=giver.into_lease())
+        self.assertEqual((giver.owned(), taker.owned()), (False, True))
+        taker.release()
+
+    def test_fence(self) -> None:
+        db = self.enterContext(closing(sqlite3.connect(":memory:")))
+        leasehold.fence.create_table(connection=db)
+        db.execute("BEGIN")
+        with self.locks.lock("job") as guard:
+            leasehold.fence.claim(connection=db, guard=guard, check_isolation=False)
+        with self.assertRaises(leasehold.fence.Stale) as raised:
+            leasehold.fence.claim(db, {"job": 1})
+        stale = raised.exception
+        self.assertIsInstance(stale, leasehold.Lost)
+        self.assertEqual((stale.lock, stale.reason, stale.fencing_token), ("job", "taken", 1))
+        self.assertEqual(stale.seen, guard.fencing_token)
+
+    def test_async_fence(self) -> None:
+        """Only the signatures: each async driver needs a database server."""
+        claim, create_table = leasehold.fence.claim_async, leasehold.fence.create_table_async
+        self.assertTrue(all(map(inspect.iscoroutinefunction, [claim, create_table])))
+        inspect.signature(claim).bind(connection=None, guard={"job": 1}, check_isolation=False)
+        inspect.signature(create_table).bind(connection=None)
+
+    @unittest.skipUnless(find_spec("django"), "the deep tier installs Django")
+    def test_django(self) -> None:
+        program = """if True:
+            import django
+            from django.conf import settings
+            from django.db import connection, transaction
+            from leasehold.django import Stale, claim, create_table, locks
+
+            settings.configure(
+                DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}},
+                LEASEHOLD={"URL": "memory:", "TTL": 600},
+            )
+            django.setup()
+            with connection.schema_editor() as editor:
+                create_table(None, editor)
+            with locks.lock("job") as guard, transaction.atomic():
+                claim(guard, using="default", check_isolation=False)
+                try:
+                    claim({"job": 1})
+                except Stale:
+                    print(int(guard.ttl))
+        """
+        output = subprocess.check_output([sys.executable, "-c", program], timeout=TIMEOUT)
+        self.assertEqual(output.strip(), b"600")

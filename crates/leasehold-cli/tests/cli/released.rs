@@ -3,9 +3,13 @@
 
 use std::{collections::BTreeSet, fs, path::PathBuf, process::Command};
 
-use leasehold_testkit::servers::{
-    EtcdCluster, MariadbServer, PostgresServer, RedisCluster, RedisServer, S3Server, SentinelSet,
-    ZooKeeperEnsemble, refusing_address, require,
+use leasehold::{Lease, blocking::Client};
+use leasehold_testkit::{
+    conformance::client::patient,
+    servers::{
+        EtcdCluster, KubernetesServer, MariadbServer, PostgresServer, RedisCluster, RedisServer,
+        S3Server, SentinelSet, ZooKeeperEnsemble, refusing_address, require,
+    },
 };
 use serde_json::Value;
 
@@ -18,14 +22,16 @@ struct Release {
     calls: &'static [&'static str],
     /// The lines that it added to [`interface`].
     snapshot: &'static str,
+    has_kubernetes: bool,
 }
 
 /// Oldest first.
-const RELEASES: [Release; 2] = [
+const RELEASES: [Release; 3] = [
     Release {
         commit: "be79a49",
         calls: &CALLS,
         snapshot: include_str!("released/be79a49.txt"),
+        has_kubernetes: false,
     },
     Release {
         commit: "fe9baf5",
@@ -39,6 +45,18 @@ const RELEASES: [Release; 2] = [
             "run weekly --retry-failed -- true",
         ],
         snapshot: include_str!("released/fe9baf5.txt"),
+        has_kubernetes: false,
+    },
+    Release {
+        commit: "0b86c38",
+        calls: &[
+            "run timer --once-per 1h --unaligned -- false",
+            "run timer --once-per 60m --unaligned -- false",
+            "run timer --unaligned -- true",
+            "run free -n --url DOWN --password-command hostname -- true",
+        ],
+        snapshot: include_str!("released/0b86c38.txt"),
+        has_kubernetes: true,
     },
 ];
 
@@ -68,21 +86,56 @@ fn the_snapshots_describe_the_released_clis() {
 #[test]
 #[ignore = "deep: needs builds of the released CLIs"]
 fn old_and_new_versions_exclude_each_other_on_every_store() {
-    let (released, new) = (RELEASES.each_ref().map(Cli::released), Cli::current());
-    // Each version gets to be the one that initialises the store.
-    for versions in released.iter().flat_map(|old| [[old, &new], [&new, old]]) {
-        let at = |url: String| contend(&Store::at(&url), versions);
-        contend(&Store::new(), versions);
-        at(RedisServer::start().url());
-        at(SentinelSet::start().url());
-        at(RedisCluster::start().url());
-        at(redlock(versions[0]).0.url());
-        at(PostgresServer::start().url());
-        at(MariadbServer::start().url());
-        at(S3Server::start().url("upgrade"));
-        at(EtcdCluster::start(1).url());
-        at(ZooKeeperEnsemble::start(1).url());
+    for release in &RELEASES {
+        let (old, new) = (&Cli::released(release), &Cli::current());
+        // Each version gets to be the one that initialises the store.
+        for versions in [[old, new], [new, old]] {
+            on_every_store(release, versions[0], |store| contend(store, versions));
+        }
     }
+}
+
+#[test]
+#[ignore = "deep: needs builds of the released CLIs"]
+fn leases_pass_between_the_last_release_and_this_version_on_every_store() {
+    let [.., release] = &RELEASES;
+    let (old, new) = (&Cli::released(release), &Cli::current());
+    on_every_store(release, old, |store| {
+        let client = Client::connect_with(patient(), &store.url()).unwrap();
+        if !client.capabilities().detach {
+            return assert!(store.url().starts_with("zookeeper:"));
+        }
+        let expect = |code: i32, cli: &Cli, arguments: &str| {
+            let said = cli.ask(store, arguments);
+            assert_eq!(
+                said.code(),
+                code,
+                "{arguments} at {}: {said:?}",
+                store.url()
+            );
+            said.stdout.trim().to_owned()
+        };
+        let acquire = |cli| expect(0, cli, "acquire job --ttl 30s --wait 20s");
+        let renew_and_release = |cli, lease: &str| {
+            expect(7, cli, "run job -n -E 7 -- true");
+            let renewed = expect(0, cli, &format!("renew {lease} --ttl 1m"));
+            let left = &store.status("job")["holders"][0]["remaining_ms"];
+            assert!(left.as_u64() > Some(30_000), "{}: {left}", store.url());
+            expect(0, cli, &format!("release {renewed}"));
+            expect(0, cli, "run job --wait 20s -- true");
+        };
+        for (giver, taker) in [(old, new), (new, old)] {
+            let lease = acquire(giver);
+            renew_and_release(taker, &lease);
+            expect(1, giver, &format!("renew {lease}"));
+        }
+        // Only the library adopts.
+        let lease: Lease = acquire(old).parse().unwrap();
+        let token = lease.fencing_token();
+        let guard = client.adopt(lease).unwrap();
+        assert_eq!(guard.fencing_token(), token);
+        renew_and_release(old, &guard.into_lease().unwrap().to_string());
+    });
 }
 
 #[test]
@@ -90,7 +143,7 @@ fn old_and_new_versions_exclude_each_other_on_every_store() {
 fn released_versions_respect_and_adopt_a_lock_on_a_reused_etcd_key() {
     let cluster = EtcdCluster::start(1);
     let store = Store::at(&cluster.url());
-    let client = leasehold::blocking::Client::connect(&cluster.url()).unwrap();
+    let client = Client::connect(&cluster.url()).unwrap();
     for old in RELEASES.each_ref().map(Cli::released) {
         let mut keys = BTreeSet::new();
         let mut guards = std::iter::repeat_with(|| client.lock("job").acquire().unwrap());
@@ -104,6 +157,24 @@ fn released_versions_respect_and_adopt_a_lock_on_a_reused_etcd_key() {
         let next = client.lock("job").try_acquire().unwrap().unwrap();
         assert_ne!(code(&format!("release {lease}")), 0);
         next.release().unwrap();
+    }
+}
+
+/// Runs `check` on a new server of each store that `release` has. `first` initialises Redlock.
+fn on_every_store(release: &Release, first: &Cli, check: impl Fn(&Store)) {
+    let at = |url: String| check(&Store::at(&url));
+    check(&Store::new());
+    at(RedisServer::start().url());
+    at(SentinelSet::start().url());
+    at(RedisCluster::start().url());
+    at(redlock(first).0.url());
+    at(PostgresServer::start().url());
+    at(MariadbServer::start().url());
+    at(S3Server::start().url("upgrade"));
+    at(EtcdCluster::start(1).url());
+    at(ZooKeeperEnsemble::start(1).url());
+    if release.has_kubernetes {
+        at(KubernetesServer::start().url());
     }
 }
 

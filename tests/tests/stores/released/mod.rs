@@ -48,31 +48,34 @@ async fn redlock() {
 #[tokio::test]
 async fn postgres() {
     let server = PostgresServer::start();
-    restore::postgres(&server.url(), "postgres").await;
-    check_locks(&server.url(), "postgres").await;
-    check_mark(&server.url()).await;
-}
-
-#[tokio::test]
-async fn postgres_of_the_second_release() {
-    let server = PostgresServer::start();
-    restore::postgres(&server.url(), "fe9baf5/postgres").await;
-    check_locks(&server.url(), "fe9baf5/postgres").await;
+    let url = |at| format!("postgres://postgres@{}/release_{at}", server.address());
+    let formats = ["postgres", "fe9baf5/postgres", "0b86c38/postgres"];
+    for (at, format) in formats.into_iter().enumerate() {
+        server.sql(&format!("CREATE DATABASE release_{at}"));
+        restore::postgres(&url(at), format).await;
+        check_locks(&url(at), format).await;
+    }
+    check_mark(&url(0)).await;
 }
 
 #[tokio::test]
 async fn mysql() {
     let server = MariadbServer::start();
-    restore::mysql(&server.url(), "mysql").await;
-    check_locks(&server.url(), "mysql").await;
-    check_mark(&server.url()).await;
+    let url = |at| format!("mysql://root@{}/release_{at}", server.address());
+    let formats = ["mysql", "fe9baf5/mysql", "0b86c38/mysql"];
+    for (at, format) in formats.into_iter().enumerate() {
+        server.sql(&format!("CREATE DATABASE release_{at}"));
+        restore::mysql(&url(at), format).await;
+        check_locks(&url(at), format).await;
+    }
+    check_mark(&url(0)).await;
 }
 
 #[tokio::test]
-async fn mysql_of_the_second_release() {
-    let server = MariadbServer::start();
-    restore::mysql(&server.url(), "fe9baf5/mysql").await;
-    check_locks(&server.url(), "fe9baf5/mysql").await;
+async fn kubernetes() {
+    let ((server, namespace), format) = (shared::kubernetes(), "0b86c38/kubernetes");
+    restore::kubernetes(server, &namespace, format);
+    check_locks(&server.url_at(server.address(), &namespace), format).await;
 }
 
 #[tokio::test]
@@ -88,8 +91,9 @@ async fn bucket() {
 #[tokio::test]
 async fn etcd() {
     let server = EtcdCluster::start(1);
-    restore::etcd(&server);
+    restore::etcd(&server, &["etcd", "0b86c38/etcd"]);
     check_locks(&server.url(), "etcd").await;
+    check_locks(&format!("{}?prefix=0b86c38/", server.url()), "0b86c38/etcd").await;
     check_mark(&server.url()).await;
 }
 
@@ -117,7 +121,7 @@ async fn check_locks(url: &str, format: &str) {
     let client = connect(url).await;
     let locks = client.list("").await.unwrap();
     let summaries: Value = locks.iter().map(summary).collect();
-    assert_eq!(summaries, fixture["locks"]);
+    assert_eq!(summaries, fixture["locks"], "{format}");
     for lock in &locks {
         let guard = client.lock(&lock.name).try_acquire().await.unwrap();
         assert!(guard.is_none(), "{} is taken", lock.name);
@@ -134,7 +138,10 @@ async fn check_locks(url: &str, format: &str) {
     client.release(renewed).await.unwrap();
     let lock = client.lock(lease.name().as_str());
     let next = lock.with_wait(Duration::from_secs(60)).acquire().await;
-    assert!(next.unwrap().fencing_token() > lease.fencing_token());
+    let (last, next) = (lease.fencing_token(), next.unwrap().fencing_token());
+    // A SQL store that does not recognise its epoch jumps by 2^32.
+    let is_next = last < next && next.get() - last.get() < 1 << 32;
+    assert!(is_next, "{format}: {next} follows {last}");
 }
 
 /// The fields of `leasehold list --json` that do not change with time.

@@ -3,7 +3,7 @@
 use std::{fs, path::Path, time::UNIX_EPOCH};
 
 use leasehold::{backend::bucket, clock::Clock};
-use leasehold_testkit::servers::{EtcdCluster, RedisServer, ZooKeeperEnsemble};
+use leasehold_testkit::servers::{EtcdCluster, KubernetesServer, RedisServer, ZooKeeperEnsemble};
 use object_store::ObjectStoreExt;
 use serde_json::Value;
 use sqlx::{AssertSqlSafe, Connection, Executor, MySqlConnection, PgConnection};
@@ -74,10 +74,17 @@ pub(super) async fn bucket(url: &str, format: &str) {
     }
 }
 
+pub(super) fn kubernetes(server: &KubernetesServer, namespace: &str, format: &str) {
+    let path = format!("/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases");
+    for lease in fixture(format)["data"].as_array().unwrap() {
+        server.admin("POST", &path, lease);
+    }
+}
+
 /// Creates each key at its recorded revision, which is its fencing token.
-pub(super) fn etcd(server: &EtcdCluster) {
+pub(super) fn etcd(server: &EtcdCluster, formats: &[&str]) {
     let mut revision = 1;
-    for record in records("etcd") {
+    for record in formats.iter().flat_map(|it| records(it)) {
         let [key, value, created, lease] = record.try_into().unwrap();
         let created: u64 = created.parse().unwrap();
         for _ in revision + 1..created {
