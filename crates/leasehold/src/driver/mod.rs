@@ -86,7 +86,7 @@ impl Driver {
         let (sender, jobs) = mpsc::unbounded_channel();
         let reaper = reaper::run(Arc::clone(shared), jobs);
         let watchdog = watchdog::run(Arc::clone(shared), sender.downgrade());
-        let pump = pump::run(Arc::clone(shared), events, sender.downgrade());
+        let pump = pump::run(Arc::clone(shared), events);
         let ending = || Ending(Arc::clone(shared), stop.clone());
         runtime.spawn(reaper);
         runtime.spawn(ending().supervise(watchdog));

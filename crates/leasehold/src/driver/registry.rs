@@ -1,7 +1,7 @@
 //! Whom an event of the store is about: waiters and holders of this client, by owner.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
 };
 
@@ -9,10 +9,6 @@ use leasehold_core::{FencingToken, Owner};
 use tokio::sync::Notify;
 
 use super::held::Held;
-
-/// How many owners are remembered whose lease was handed over: a late push for one of them must
-/// not be answered by a release.
-const HANDED_OVER: usize = 1024;
 
 /// The acquisitions that wait and the leases that are held.
 #[derive(Debug, Default)]
@@ -22,19 +18,17 @@ pub(super) struct Registry(Mutex<Routes>);
 struct Routes {
     /// In order, so that a simulation is the same at every run.
     by_owner: BTreeMap<Owner, Route>,
-    handed_over: VecDeque<Owner>,
 }
 
 #[derive(Debug)]
 enum Route {
     Waits(Arc<Mailbox>),
     Holds(Weak<Held>),
-    /// Its lease with this fencing token has ended here, and the store may not know yet.
-    Releases(FencingToken),
+    /// Its lease has ended here, and the store may not know yet.
+    Releases,
 }
 
-/// Marks a release as in progress until it is dropped, so that a late push of the grant starts no
-/// second one. That could overtake the first, and would drop the minimum hold.
+/// Marks a release as in progress until it is dropped, so that its lease is not adopted meanwhile.
 #[derive(Debug)]
 pub(super) struct Releasing(Arc<Registry>, Owner);
 
@@ -48,10 +42,6 @@ impl Drop for Releasing {
 pub(super) enum Found {
     Waiter(Arc<Mailbox>),
     Holder(Arc<Held>),
-    /// Its lease lives on in other hands, or is on its way here.
-    HandedOver,
-    /// Its lease with this fencing token is being released.
-    Releasing(FencingToken),
     Nobody,
 }
 
@@ -75,7 +65,6 @@ impl Registry {
 
     pub(super) fn hold(&self, held: &Arc<Held>) {
         let mut routes = self.routes();
-        routes.handed_over.retain(|owner| *owner != held.owner);
         let route = Route::Holds(Arc::downgrade(held));
         routes.by_owner.insert(held.owner.clone(), route);
     }
@@ -84,7 +73,7 @@ impl Registry {
     pub(super) fn reserve(&self, owner: &Owner) -> Result<(), Occupied> {
         let mut routes = self.routes();
         match routes.by_owner.get(owner) {
-            Some(Route::Releases(_)) => return Err(Occupied::Releasing),
+            Some(Route::Releases) => return Err(Occupied::Releasing),
             Some(_) => return Err(Occupied::InUse),
             None => {}
         }
@@ -104,34 +93,23 @@ impl Registry {
         if !matches!(route, Route::Holds(it) if std::ptr::eq(it.as_ptr(), held)) {
             return None;
         }
-        *route = Route::Releases(held.token);
+        *route = Route::Releases;
         Some(Releasing(Arc::clone(self), held.owner.clone()))
-    }
-
-    /// From here on the lease of `owner` may be in other hands.
-    pub(super) fn hand_over(&self, owner: &Owner) {
-        let mut routes = self.routes();
-        if routes.handed_over.len() == HANDED_OVER {
-            routes.handed_over.pop_front();
-        }
-        routes.handed_over.push_back(owner.clone());
     }
 
     pub(super) fn find(&self, owner: &Owner) -> Found {
         let routes = self.routes();
         match routes.by_owner.get(owner) {
             Some(Route::Waits(mailbox)) => Found::Waiter(Arc::clone(mailbox)),
-            Some(Route::Holds(held)) => held.upgrade().map_or(Found::HandedOver, Found::Holder),
-            _ if routes.handed_over.contains(owner) => Found::HandedOver,
-            Some(Route::Releases(token)) => Found::Releasing(*token),
-            None => Found::Nobody,
+            Some(Route::Holds(held)) => held.upgrade().map_or(Found::Nobody, Found::Holder),
+            Some(Route::Releases) | None => Found::Nobody,
         }
     }
 
     pub(super) fn held(&self) -> Vec<Arc<Held>> {
         let held = |route: &Route| match route {
             Route::Holds(held) => held.upgrade(),
-            Route::Waits(_) | Route::Releases(_) => None,
+            Route::Waits(_) | Route::Releases => None,
         };
         self.routes().by_owner.values().filter_map(held).collect()
     }
@@ -140,7 +118,7 @@ impl Registry {
     pub(super) fn wake_all(&self) {
         let waits = |route: &Route| match route {
             Route::Waits(mailbox) => Some(Arc::clone(mailbox)),
-            Route::Holds(_) | Route::Releases(_) => None,
+            Route::Holds(_) | Route::Releases => None,
         };
         let waiting: Vec<_> = self.routes().by_owner.values().filter_map(waits).collect();
         // Not under the lock: waking runs code of the waiter's executor.

@@ -126,8 +126,6 @@ pub(crate) async fn detach(driver: &Arc<Driver>, held: &Held) -> Result<()> {
     let shared = &driver.shared;
     // A released version would remove the key's next owner when it releases this lease.
     shared.retire_key(&held.name, &held.owner);
-    // First: a late push that finds nobody would be answered by a release.
-    shared.registry.hand_over(&held.owner);
     let mut undo = give_up(driver, held)?;
     let until = shared.clock.now().after(shared.settings.call_limit);
     let renewal = held.renewal(ttl);
@@ -153,8 +151,6 @@ pub(crate) async fn downgrade(driver: &Arc<Driver>, held: &Held) -> Result<Arc<H
     let ttl = held.ttl();
     let cap = held.cap();
     let shared = &driver.shared;
-    // First: a late push that finds nobody would be answered by a release.
-    shared.registry.hand_over(&held.owner);
     let mut undo = give_up(driver, held)?;
     let sent = shared.clock.now();
     let mut identity = held.identity(Mode::Read, sent);

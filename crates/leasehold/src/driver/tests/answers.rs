@@ -101,7 +101,7 @@ async fn confirming_a_push_keeps_to_the_time_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_newer_grant_of_the_same_owner_is_released_with_the_loss() {
+async fn a_newer_grant_of_the_same_owner_ends_its_guard() {
     let memory = Memory::new();
     let (shaky, bad, good) = both(&memory);
     let guard = bad.lock("job").acquire().await.expect("free");
@@ -113,11 +113,12 @@ async fn a_newer_grant_of_the_same_owner_is_released_with_the_loss() {
         seq: 0,
     });
     assert_eq!(guard.lost().await, Loss::Taken);
-    // The guard is kept, as by a caller that is stuck: the store is told all the same.
+    bad.driver().shared.reaping.idle().await;
+    assert_eq!(shaky.released(), 0, "a push never starts a release");
+    drop(guard);
     bad.driver().shared.reaping.idle().await;
     let next = good.lock("job").try_acquire().await;
     assert!(next.expect("answered").is_some());
-    drop(guard);
 }
 
 #[tokio::test(start_paused = true)]

@@ -24,6 +24,11 @@ async fn a_late_push_does_not_release_a_lease_that_was_handed_over() {
     );
     let lease = guard.into_lease().await.expect("handed over");
     let taken = client(&memory).adopt(lease).await.expect("still there");
+    // However many others follow.
+    for number in 0..2000 {
+        let other = giver.lock(number.to_string()).acquire().await;
+        other.expect("free").into_lease().await.expect("held");
+    }
     shaky.tell(Event::Granted {
         name,
         owner,

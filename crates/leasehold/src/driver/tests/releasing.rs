@@ -9,8 +9,8 @@ use super::{
     shaky::{Call, Fate, Shaky},
 };
 use crate::{
-    Client, ErrorKind, FencingToken, Guard, Lease,
-    backend::{Event, memory::Memory},
+    Client, ErrorKind, Guard, Lease,
+    backend::{Backend, Event, Request, Wait, memory::Memory},
 };
 
 /// How long a release tries by default.
@@ -52,12 +52,12 @@ async fn a_release_whose_answer_was_lost_is_a_release() {
     assert_eq!(shaky.released(), 4);
 }
 
-/// The push of a grant to the owner of `guard`, with a fencing token that is `newer` by so much.
-fn push(guard: &Guard, newer: u64) -> Event {
+/// The push of the grant of `guard`.
+fn push(guard: &Guard) -> Event {
     Event::Granted {
         name: guard.name().clone(),
         owner: guard.owner().clone(),
-        token: FencingToken::new(guard.fencing_token().get() + newer).expect("not zero"),
+        token: guard.fencing_token(),
         seq: 0,
     }
 }
@@ -70,7 +70,7 @@ async fn a_late_push_does_not_overtake_a_release() {
         let (shaky, holder) = on_a_bad_line(&memory);
         let lock = holder.lock("job").with_min_hold(LIMIT * 10);
         let guard = lock.acquire().await.expect("free");
-        let push = push(&guard, 0);
+        let push = push(&guard);
         shaky.plan(Call::Release, Fate::Unsent);
         let release = async {
             match way {
@@ -94,16 +94,24 @@ async fn a_late_push_does_not_overtake_a_release() {
 
 /// A delayed heartbeat can queue the owner again after its release.
 #[tokio::test(start_paused = true)]
-async fn a_newer_grant_during_a_release_is_released_too() {
-    let (shaky, client) = on_a_bad_line(&Memory::new());
-    let guard = client.lock("job").acquire().await.expect("free");
-    let push = push(&guard, 1);
-    shaky.plan(Call::Release, Fate::Late(LIMIT / 2));
-    drop(guard);
-    sleep(LIMIT / 4).await;
-    shaky.tell(push);
-    sleep(LIMIT).await;
-    assert_eq!(shaky.released(), 2);
+async fn an_unclaimed_grant_expires_without_a_release() {
+    let memory = Memory::new();
+    let (shaky, waiter) = on_a_bad_line(&memory);
+    let lock = waiter.lock("job").with_ttl(LIMIT * 100);
+    let guard = lock.acquire().await.expect("free");
+    let (name, owner) = (guard.name().clone(), guard.owner().clone());
+    let mut heartbeat = Request::new(name, owner, guard.mode(), guard.ttl());
+    heartbeat.wait = Some(Wait::new(1, None, LIMIT));
+    guard.release().await.expect("held");
+    let other = client(&memory).lock("job");
+    let holder = other.acquire().await.expect("free");
+    memory.acquire(&heartbeat).await.expect("queued");
+    holder.release().await.expect("held");
+    sleep(Duration::from_secs(8)).await;
+    assert!(!other.inspect().await.expect("answered").is_free());
+    sleep(Duration::from_secs(1)).await;
+    assert!(other.inspect().await.expect("answered").is_free());
+    assert_eq!(shaky.released(), 1);
 }
 
 #[tokio::test(start_paused = true)]
