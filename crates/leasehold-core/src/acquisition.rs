@@ -41,7 +41,7 @@ pub enum Next {
         /// From when its validity counts.
         sent: Instant,
     },
-    /// Maybe had, but little of its validity may be left: renew this fencing token before anything.
+    /// Maybe had, but not for its full TTL: renew this fencing token before anything.
     Confirm(FencingToken),
     /// Give up this owner and start over with a new one, after a pause until this instant.
     StartOver(Instant),
@@ -176,15 +176,16 @@ impl Acquisition {
 
     /// A push: the lock was granted to attempt number `seq` under `token`.
     pub fn pushed(&self, now: Instant, token: FencingToken, seq: u32) -> Next {
-        let first = handed_over(self.terms.ttl);
+        let ttl = self.terms.ttl;
+        let is_enough = self.terms.renews && handed_over(ttl) == ttl;
         let sent = self
             .sent
             .iter()
             .find(|(number, _)| *number == seq)
             .map(|&(_, sent)| sent);
         match sent {
-            Some(sent) if self.terms.renews && self.left(now, sent, first) > first.get() / 2 => {
-                let grant = Grant::new(token, self.terms.ttl).with_first(first);
+            Some(sent) if is_enough && self.left(now, sent, ttl) > ttl.get() / 2 => {
+                let grant = Grant::new(token, ttl);
                 Next::Hold { grant, sent }
             }
             _ => Next::Confirm(token),
@@ -233,7 +234,7 @@ impl Acquisition {
     }
 
     fn judge(&mut self, now: Instant, grant: Grant, sent: Instant, dice: u64) -> Next {
-        if !self.terms.renews && grant.first < grant.ttl {
+        if grant.first < grant.ttl {
             return Next::Confirm(grant.token);
         }
         if self.left(now, sent, grant.first) >= validity::minimum(grant.first) {

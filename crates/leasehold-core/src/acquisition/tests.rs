@@ -113,27 +113,26 @@ fn a_push_counts_from_the_attempt_it_names() {
 }
 
 #[test]
-fn what_is_handed_over_is_had_for_a_few_seconds_at_first() {
+fn a_hand_off_that_is_shorter_than_the_ttl_is_confirmed() {
     let mut waiter = acquisition(true, 600_000, 900_000);
     waiter.call(at(0));
-    let next = waiter.pushed(at(2_000), fencing(9), 0);
-    let Next::Hold { grant, .. } = next else {
-        panic!("{next:?}")
-    };
-    let millis = (grant.first.as_millis(), grant.ttl.as_millis());
-    assert_eq!(millis, (9_000, 600_000));
-    let answer = Attempt::Granted(grant);
-    assert!(matches!(
-        waiter.answered(at(2_000), &answer, 0),
-        Next::Hold { .. }
-    ));
+    let ttl = waiter.terms.ttl;
+    assert_eq!(handed_over(ttl).as_millis(), 9_000);
+    let short = Grant::new(fencing(9), ttl).with_first(handed_over(ttl));
+    let confirm = Next::Confirm(fencing(9));
+    assert_eq!(waiter.pushed(at(1), fencing(9), 0), confirm);
+    assert_eq!(waiter.answered(at(1), &Attempt::Granted(short), 0), confirm);
+}
+
+#[test]
+fn a_holder_that_does_not_renew_confirms_every_hand_off() {
+    let mut waiter = acquisition(true, 3_000, 60_000);
     waiter.terms.renews = false;
-    for whole in [
-        waiter.pushed(at(2_000), fencing(9), 0),
-        waiter.answered(at(2_000), &answer, 0),
-    ] {
-        assert_eq!(whole, Next::Confirm(fencing(9)), "nobody would lengthen it");
-    }
+    waiter.call(at(0));
+    assert_eq!(
+        waiter.pushed(at(1_000), fencing(9), 0),
+        Next::Confirm(fencing(9))
+    );
 }
 
 #[test]

@@ -45,7 +45,7 @@ async fn a_release_hands_the_lock_to_the_waiter() {
     guard.release().await.expect("held");
     let next = waiter.await.expect("no panic").expect("its turn");
     assert!(next.fencing_token() > token);
-    next.check().expect("held");
+    assert!(next.remaining() > Duration::from_secs(29), "its full TTL");
 }
 
 #[tokio::test(start_paused = true)]
