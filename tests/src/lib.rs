@@ -8,6 +8,7 @@ pub mod holder;
 pub mod line;
 pub mod registered;
 pub mod schedules;
+pub mod sequences;
 pub mod simulated;
 pub mod topology;
 pub mod waits;

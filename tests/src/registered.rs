@@ -40,9 +40,7 @@ const LONGEST_PATIENCE: Duration = Duration::from_secs(9);
 #[must_use]
 pub fn play(mut plan: Plan, mutant: Option<Mutant>) -> Outcome {
     let expect = adapt(&mut plan);
-    sim::run_on(plan, &expect, mutant, |it| {
-        Archive::new(it, Server::default())
-    })
+    sim::run_on(plan, &expect, mutant, Archive::plain)
 }
 
 /// Fits `plan` to a register, and returns what the checker may expect.
@@ -114,6 +112,12 @@ pub struct Way {
 }
 
 impl Archive {
+    /// A plain register.
+    #[must_use]
+    pub fn plain(setting: &Setting) -> Self {
+        Self::new(setting, Server::default())
+    }
+
     fn new(setting: &Setting, server: Server) -> Self {
         let dice = Dice::new(setting.plan.seed ^ 0xa6c4);
         for clock in &setting.clocks[1..] {

@@ -59,6 +59,35 @@ fn node_consumers() {
     on_redis(node().args(["--test", "test/consumers.test.mjs"]));
 }
 
+/// The same random sequences as in Rust, against the same reference model.
+mod sequences {
+    use leasehold_testkit::spec::{Differences, Suite, seeds};
+
+    use super::*;
+
+    fn check(package: &str, interpreter: fn() -> Command, adapter: &str) {
+        let (server, mut differences) = (RedisServer::start(), Differences::default());
+        differences.values_expire = true;
+        let suite = Suite::new(package, seeds(4, 80)).with_differences(differences);
+        let suite = suite.with_known_failures(include_str!("../../../tests/known-failures.txt"));
+        suite.run_package(&server.url(), || {
+            let mut command = interpreter();
+            command.arg(adapter);
+            command
+        });
+    }
+
+    #[test]
+    fn python_follows_the_model() {
+        check("python", python, "tests/sequences.py");
+    }
+
+    #[test]
+    fn node_follows_the_model() {
+        check("node", node, "test/sequences.mjs");
+    }
+}
+
 #[test]
 fn four_languages_share_a_counter_on_redis_and_in_a_file() {
     count(&RedisServer::start().url());

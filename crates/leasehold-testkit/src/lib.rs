@@ -3,6 +3,7 @@
 //! - [`mod@conformance`]: what every backend must do, as ordinary functions over a topology
 //! - [`history`] and [`checker`]: what happened, written down, and whether it may have happened
 //! - [`sim`]: the real driver on a faulty store and a virtual clock, by seed
+//! - [`spec`]: a reference model of the public API, and random sequences of calls checked against it
 //! - [`proxy`]: a TCP proxy that cuts, delays, swallows and stays silent
 //! - [`pushes`]: a proxy before Redis that loses pushes
 //! - [`servers`]: real servers for the time of a test
@@ -21,3 +22,4 @@ pub mod proxy;
 pub mod pushes;
 pub mod servers;
 pub mod sim;
+pub mod spec;

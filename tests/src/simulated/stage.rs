@@ -163,6 +163,14 @@ impl Net {
 }
 
 impl Shore {
+    /// A server that never fails, behind connections with the faults of `setting`.
+    #[must_use]
+    pub fn plain(setting: &Setting) -> Self {
+        let shore = Self::new(setting, None, Turns::default());
+        shore.net.is_open.store(true, Ordering::Relaxed);
+        shore
+    }
+
     /// The server of a schedule.
     fn new(setting: &Setting, breakage: Option<Breakage>, turns: Turns) -> Self {
         Self {

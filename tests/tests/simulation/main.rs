@@ -13,6 +13,7 @@ mod once_per;
 mod redis;
 mod register;
 mod scenarios;
+mod sequences;
 
 /// The short tier plays half a batch of schedules; `LEASEHOLD_DEEP` adds batches to a whole one.
 fn seeds(store: Simulated) -> Range<u64> {

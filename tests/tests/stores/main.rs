@@ -21,6 +21,7 @@ mod postgres;
 mod redis;
 mod redlock;
 mod released;
+mod sequences;
 mod servers;
 mod sql;
 mod zookeeper;

@@ -79,14 +79,14 @@ pub trait Topology: Sized + Send + Sync + 'static {
 /// A store under test, empty at first. Without its type, so that each case is compiled once and not
 /// once per store.
 pub struct Store {
-    is_virtual: bool,
+    pub(crate) is_virtual: bool,
     connect: Box<dyn Fn() -> Connecting + Send + Sync>,
 }
 
 type Connecting = Pin<Box<dyn Future<Output = AnyBackend> + Send>>;
 
 impl Store {
-    async fn start<T: Topology>() -> Self {
+    pub(crate) async fn start<T: Topology>() -> Self {
         let store = Arc::new(T::start().await);
         let connect = move || -> Connecting {
             let store = Arc::clone(&store);

@@ -9,13 +9,13 @@ use super::{
 };
 
 /// The memory store, and a way to it for each client that loses, delays and repeats messages.
-pub(super) struct Ether {
+pub(crate) struct Ether {
     store: Memory,
     setting: Setting,
 }
 
 impl Ether {
-    pub(super) fn new(setting: &Setting) -> Self {
+    pub(crate) fn new(setting: &Setting) -> Self {
         Self {
             store: Memory::with_clock(setting.clocks[0].clone()),
             setting: setting.clone(),

@@ -68,7 +68,7 @@ pub mod noted;
 
 mod call;
 mod claim;
-mod memory;
+pub(crate) mod memory;
 mod mutant;
 mod plan;
 mod play;
@@ -136,25 +136,35 @@ pub fn find(
     run: impl Fn(u64) -> Outcome + Sync,
     wanted: impl Fn(&Outcome) -> bool + Sync,
 ) -> Option<Outcome> {
-    let threads = thread::available_parallelism().map_or(1, NonZero::get);
-    let next = AtomicU64::new(seeds.start);
     let found = Mutex::new(None);
-    let search = || {
-        loop {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= seeds.end || found.lock().unwrap().is_some() {
-                return;
-            }
-            let outcome = run(seed);
-            if wanted(&outcome) {
-                found.lock().unwrap().get_or_insert(outcome);
-            }
+    each_seed(seeds, cores(), |seed| {
+        let outcome = run(seed);
+        let is_wanted = wanted(&outcome);
+        let mut found = found.lock().unwrap();
+        if is_wanted {
+            found.get_or_insert(outcome);
+        }
+        found.is_none()
+    });
+    found.into_inner().unwrap()
+}
+
+/// Calls `play` with each of `seeds` on so many threads. A thread stops when it returns `false`.
+pub(crate) fn each_seed(seeds: Range<u64>, threads: usize, play: impl Fn(u64) -> bool + Sync) {
+    let next = AtomicU64::new(seeds.start);
+    let work = || loop {
+        let seed = next.fetch_add(1, Ordering::Relaxed);
+        if seed >= seeds.end || !play(seed) {
+            return;
         }
     };
     thread::scope(|scope| {
         for _ in 0..threads {
-            scope.spawn(search);
+            scope.spawn(work);
         }
     });
-    found.into_inner().unwrap()
+}
+
+pub(crate) fn cores() -> usize {
+    thread::available_parallelism().map_or(1, NonZero::get)
 }

@@ -30,7 +30,7 @@ use super::{
 
 /// One client's way to the store.
 #[derive(Clone, Debug)]
-pub(super) struct Wire {
+pub(crate) struct Wire {
     client: usize,
     store: Memory,
     clock: Clock,
