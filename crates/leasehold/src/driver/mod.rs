@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold_core::{Name, Owner};
+use leasehold_core::{Name, Owner, lease::State};
 use tokio::{runtime::Handle, sync::mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -149,16 +149,13 @@ impl Driver {
         shared.closing.store(true, Ordering::Release);
         shared.registry.wake_all();
         for lease in shared.registry.held() {
-            if lease.release(shared.clock.now()).is_held() {
+            // Also a lost one: its holder may have been asked to release, or its deadline may have
+            // passed while the store keeps it.
+            if lease.release(shared.clock.now()) != State::Released {
                 lease.give_signal();
                 let (min_hold, releasing) = (lease.min_hold(), shared.forget(&lease));
-                self.reap(
-                    &lease.name,
-                    &lease.owner,
-                    min_hold,
-                    lease.longest(),
-                    releasing,
-                );
+                let (name, owner) = (&lease.name, &lease.owner);
+                self.reap(name, owner, min_hold, lease.longest(), releasing);
             }
         }
         let until = shared.clock.now().after(limit);
