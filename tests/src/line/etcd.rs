@@ -60,27 +60,29 @@ impl LeaseApi for Etcd {
 }
 
 impl Steps for Etcd {
-    type Bond = Hook;
+    type Session = Hook;
 
     const MOVES: bool = true;
 
-    async fn bond(&self, ttl: Ttl, waiting: Option<Ttl>) -> Result<Hook, Failure> {
+    async fn session(&self, ttl: Ttl, waiting: Option<Ttl>) -> Result<Hook, Failure> {
         self.leases.hook(self, &self.link.clock, ttl, waiting).await
     }
 
-    async fn keep(&self, bonds: &[Hook], since: Instant) -> Result<Vec<bool>, Failure> {
+    async fn keep(&self, sessions: &[Hook], since: Instant) -> Result<Vec<bool>, Failure> {
         self.leases
-            .keep(self, &self.link.clock, bonds, Some(since))
+            .keep(self, &self.link.clock, sessions, Some(since))
             .await
     }
 
-    async fn renew(&self, bonds: &[Hook], _: Instant) -> Result<Vec<bool>, Failure> {
-        self.leases.keep(self, &self.link.clock, bonds, None).await
+    async fn renew(&self, sessions: &[Hook], _: Instant) -> Result<Vec<bool>, Failure> {
+        self.leases
+            .keep(self, &self.link.clock, sessions, None)
+            .await
     }
 
-    async fn let_go(&self, bond: Hook) -> Result<(), Failure> {
-        for lease in bond.leases() {
-            self.leases.let_go(self, lease.clone()).await?;
+    async fn retire(&self, session: Hook) -> Result<(), Failure> {
+        for lease in session.leases() {
+            self.leases.retire(self, lease.clone()).await?;
         }
         Ok(())
     }
@@ -120,10 +122,10 @@ impl Steps for Etcd {
         };
         let own: Option<Vec<Entry>> = queues.iter().zip(new).map(own).collect();
         for (own, new) in own.iter().flatten().zip(new) {
-            match new.bond.settle(own.bond) {
+            match new.session.settle(own.session) {
                 Ok(None) => {}
                 Ok(Some(other)) => {
-                    let freed = self.leases.let_go(self, other).await;
+                    let freed = self.leases.retire(self, other).await;
                     freed.map_err(Failure::maybe_sent)?;
                 }
                 Err(()) => return Ok(Entered::Orphaned),
@@ -139,55 +141,48 @@ impl Steps for Etcd {
         &self,
         entry: &Entry,
         form: &Form,
-        bond: &Hook,
+        session: Option<&Hook>,
         source: Option<&Entry>,
     ) -> Result<Option<Entry>, Failure> {
         let (old, value, source) = (entry.clone(), form.clone(), source.cloned());
-        let lease = bond.lease().id();
-        // Returns the new version, and whether this try wrote it.
+        let lease = session.map_or(entry.session, |it| it.lease().id());
         let request = move |state: &mut State| {
-            if state.is_unchanged(&old) && source.is_none_or(|it| state.is_unchanged(&it)) {
-                state.lease(lease).ok_or(LeaseGone)?;
-                state.put(&[(name_of(&old.key), &old.key, &value, lease)]);
-                return Ok(Some((state.revision, true)));
+            if !state.is_unchanged(&old) || source.is_some_and(|it| !state.is_unchanged(&it)) {
+                return Ok(None);
             }
-            let is_same =
-                |it: &&Entry| it.bond == lease && it.form().map(Form::write) == Some(value.write());
-            Ok(state
-                .get(&old.key)
-                .filter(is_same)
-                .map(|it| (it.version, false)))
+            state.lease(lease).ok_or(LeaseGone)?;
+            state.put(&[(name_of(&old.key), &old.key, &value, lease)]);
+            Ok(Some(state.revision))
         };
         match self.link.call_with_retry(Rpc::Write, request).await? {
             (Err(LeaseGone), true) => Err(Failure::no_answer("etcd did not answer")),
             (Err(LeaseGone), false) => {
-                bond.lease().end();
+                session.inspect(|it| it.lease().end());
                 Ok(None)
             }
-            (Ok(Some((version, wrote))), repeated) if wrote || repeated => Ok(Some(Entry {
+            (Ok(version), _) => Ok(version.map(|version| Entry {
                 mode: form.mode,
                 version,
-                bond: lease,
+                session: lease,
                 who: Who::Ours(form.clone()),
                 left: None,
                 ..entry.clone()
             })),
-            (Ok(_), _) => Ok(None),
         }
     }
 
-    async fn remove(&self, entry: &Entry) -> Result<Removed, Failure> {
+    async fn remove(&self, entry: &Entry, if_unchanged: bool) -> Result<Removed, Failure> {
         let waited = entry.form().is_some_and(|form| form.since.is_none());
         let entry = entry.clone();
         let request = move |state: &mut State| {
-            let was_there = state.delete(&entry);
+            let was_there = (!if_unchanged || state.is_unchanged(&entry)) && state.delete(&entry);
             let mut head = state.queue(name_of(&entry.key));
             head.entries.truncate(1);
             (was_there, (was_there && waited).then_some(head))
         };
         let ((was_there, then), repeated) = self.link.call_with_retry(Rpc::Delete, request).await?;
         Ok(Removed {
-            was_there: was_there || repeated,
+            was_there: was_there || (repeated && !if_unchanged),
             then,
         })
     }
@@ -226,7 +221,7 @@ impl Steps for Etcd {
                     return;
                 }
             }
-            if self.link.event(began, matches).await {
+            if self.link.event(name.as_str(), began, matches).await {
                 return;
             }
         }
@@ -262,14 +257,14 @@ impl Etcd {
                     since,
                     ..new.form.clone()
                 },
-                new.bond.whole.id(),
+                new.session.whole.id(),
             ),
-            waiting: matches!(on, On::Any).then(|| (new.form.clone(), new.bond.waiting().id())),
+            waiting: matches!(on, On::Any).then(|| (new.form.clone(), new.session.waiting().id())),
         };
         let puts: Vec<Put> = new.iter().enumerate().map(put).collect();
         let request = move |state: &mut State| create(state, &puts);
         let answer = self.link.call_with_retry(Rpc::Create, request).await;
-        let leases = || new.iter().flat_map(|new| new.bond.leases());
+        let leases = || new.iter().flat_map(|new| new.session.leases());
         if answer
             .as_ref()
             .map_or_else(|it| it.sent() == Sent::Maybe, |it| it.1)
@@ -342,7 +337,7 @@ fn is_key_taken(queues: &[Queue], new: &[New<Hook>]) -> bool {
 /// Adds each lease's remaining time, which etcd tells in whole seconds.
 fn with_left(state: &State, mut queue: Queue) -> Queue {
     for entry in &mut queue.entries {
-        let (ttl, left) = state.lease(entry.bond).unwrap();
+        let (ttl, left) = state.lease(entry.session).unwrap();
         let left = Duration::from_secs(left.as_secs() + 1).min(ttl);
         entry.left = entry.form().map(|form| told(left, form.ttl));
     }

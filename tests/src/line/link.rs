@@ -157,10 +157,11 @@ impl Link {
     /// and is back.
     pub(super) async fn event(
         &self,
+        name: &str,
         revision: i64,
         matches: impl Fn(&Change) -> bool + Send + Sync,
     ) -> bool {
-        self.server.change(revision, matches).await;
+        self.server.change(name, revision, matches).await;
         let faults = self.network.weather.faults();
         time::sleep(self.latency() + self.lateness(faults.event_late)).await;
         self.freeze_if_killed().await;

@@ -1,6 +1,11 @@
 //! The data of a simulated store: keys with revisions, on leases that expire.
 
-use std::{collections::BTreeMap, future::pending, sync::Mutex, time::Duration};
+use std::{
+    collections::BTreeMap,
+    future::pending,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use leasehold::{
     backend::line::{Entry, Form, Queue, Who, unique},
@@ -14,7 +19,6 @@ use tokio::sync::Notify;
 pub struct Server {
     clock: Clock,
     state: Mutex<State>,
-    changed: Notify,
 }
 
 /// What a [`Server`] holds at one moment.
@@ -30,6 +34,8 @@ pub struct State {
     last_lease: i64,
     /// The history that watches read.
     log: Vec<Change>,
+    /// Wakes the watches of each name.
+    watches: BTreeMap<String, Arc<Notify>>,
 }
 
 /// A put or a deletion.
@@ -50,41 +56,43 @@ impl Server {
             leases: BTreeMap::new(),
             last_lease: 0,
             log: Vec::new(),
+            watches: BTreeMap::new(),
         };
         Self {
             clock,
             state: Mutex::new(state),
-            changed: Notify::new(),
         }
     }
 
     /// Expires leases, then runs `transaction` atomically.
     pub fn with<T>(&self, transaction: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state.lock().unwrap();
-        let before = state.revision;
         state.now = self.clock.now();
         let expired = state.leases.iter().filter(|(_, it)| it.1 <= state.now);
         for id in expired.map(|(id, _)| *id).collect::<Vec<_>>() {
             state.revoke(id);
         }
-        let result = transaction(&mut state);
-        if state.revision != before {
-            self.changed.notify_waiters();
-        }
-        result
+        transaction(&mut state)
     }
 
-    /// Waits for a change after `revision` that `matches`.
-    pub(super) async fn change(&self, revision: i64, matches: impl Fn(&Change) -> bool + Sync) {
+    /// Waits for a change of `name` after `revision` that `matches`.
+    pub(super) async fn change(
+        &self,
+        name: &str,
+        revision: i64,
+        matches: impl Fn(&Change) -> bool + Sync,
+    ) {
+        let notify = self.with(|it| Arc::clone(it.watches.entry(name.into()).or_default()));
         loop {
-            let changed = self.changed.notified();
+            let changed = notify.notified();
             let (is_found, expiry) = self.with(|state| {
                 let mut new = state
                     .log
                     .iter()
                     .rev()
                     .take_while(|it| it.revision > revision);
-                let expiries = state.keys.iter().map(|(_, it)| state.leases[&it.bond].1);
+                let keys = state.keys.iter().filter(|(of, _)| of == name);
+                let expiries = keys.filter_map(|(_, it)| Some(state.leases.get(&it.session)?.1));
                 (new.any(&matches), expiries.min())
             });
             if is_found {
@@ -142,7 +150,7 @@ impl State {
                 mode: form.mode,
                 created: self.get(key).map_or(self.revision, |old| old.created),
                 version: self.revision,
-                bond: lease,
+                session: lease,
                 who: Who::Ours(Form::read(&form.write()).unwrap()),
                 left: None,
             };
@@ -190,13 +198,21 @@ impl State {
     /// Ends a lease and deletes its keys.
     pub fn revoke(&mut self, id: i64) {
         self.leases.remove(&id);
-        let attached = self.keys.iter().filter(|(_, it)| it.bond == id);
+        let attached = self.keys.iter().filter(|(_, it)| it.session == id);
         for entry in attached.map(|it| it.1.clone()).collect::<Vec<_>>() {
             self.delete(&entry);
         }
     }
 
+    /// Ends a session, while a lagging server still shows its nodes.
+    pub fn end_but_show(&mut self, id: i64) {
+        self.leases.remove(&id);
+    }
+
     fn record(&mut self, name: String, key: String, is_put: bool) {
+        if let Some(watches) = self.watches.get(&name) {
+            watches.notify_waiters();
+        }
         self.log.push(Change {
             revision: self.revision,
             name,

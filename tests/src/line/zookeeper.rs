@@ -11,7 +11,9 @@ use std::{
 
 use leasehold::backend::{
     Capabilities, Event, Failure,
-    line::{Blocker, Bond, Entered, Entry, Form, New, On, Queue, Removed, Steps, Who},
+    line::{
+        self, Blocker, Entered, Entry, Form, New, On, Queue, Removed, Session as _, Steps, Who,
+    },
 };
 use leasehold_core::{Instant, Mode, Name, Ttl};
 use tokio::{sync::Mutex, time::sleep};
@@ -52,7 +54,11 @@ impl Protocol for ZooKeeper {
     }
 }
 
-impl Bond for Session {
+impl line::Session for Session {
+    fn id(&self) -> i64 {
+        self.id
+    }
+
     fn in_effect(&self, ttl: Ttl) -> Ttl {
         ttl.min(self.timeout)
     }
@@ -123,16 +129,16 @@ impl ZooKeeper {
 }
 
 impl Steps for ZooKeeper {
-    type Bond = Session;
+    type Session = Session;
 
     const MOVES: bool = false;
 
-    async fn bond(&self, _: Ttl, _: Option<Ttl>) -> Result<Session, Failure> {
+    async fn session(&self, _: Ttl, _: Option<Ttl>) -> Result<Session, Failure> {
         self.session().await
     }
 
-    async fn keep(&self, bonds: &[Session], _: Instant) -> Result<Vec<bool>, Failure> {
-        for same in bonds.chunk_by(|a, b| a.id == b.id) {
+    async fn keep(&self, sessions: &[Session], _: Instant) -> Result<Vec<bool>, Failure> {
+        for same in sessions.chunk_by(|a, b| a.id == b.id) {
             if !same[0].is_over()
                 && let Err(failure) = same[0].call(Rpc::KeepAlive, |_| ()).await
                 && !same[0].is_over()
@@ -140,10 +146,10 @@ impl Steps for ZooKeeper {
                 return Err(failure);
             }
         }
-        Ok(bonds.iter().map(|it| !it.is_over()).collect())
+        Ok(sessions.iter().map(|it| !it.is_over()).collect())
     }
 
-    async fn let_go(&self, _: Session) -> Result<(), Failure> {
+    async fn retire(&self, _: Session) -> Result<(), Failure> {
         Ok(())
     }
 
@@ -157,14 +163,14 @@ impl Steps for ZooKeeper {
     }
 
     async fn enter(&self, new: &[New<Session>], on: On<'_>) -> Result<Entered, Failure> {
-        let session = &new[0].bond;
+        let session = &new[0].session;
         if let [new] = new
             && new.again
         {
             let name = new.name.clone();
             let queue = session.call(Rpc::Read, move |it| it.queue(name.as_str()));
             let queue = listed(queue.await?, |_| true);
-            let is_own = |it: &&Entry| it.is_of(&new.form.owner) && it.bond == session.id;
+            let is_own = |it: &&Entry| it.is_of(&new.form.owner) && it.session == session.id;
             if let Some(own) = queue.entries.iter().find(is_own).cloned() {
                 return Ok(Entered::In(vec![(own, queue)]));
             }
@@ -199,7 +205,7 @@ impl Steps for ZooKeeper {
         &self,
         entry: &Entry,
         form: &Form,
-        bond: &Session,
+        session: Option<&Session>,
         source: Option<&Entry>,
     ) -> Result<Option<Entry>, Failure> {
         let (old, form, source) = (entry.clone(), form.clone(), source.cloned());
@@ -207,14 +213,14 @@ impl Steps for ZooKeeper {
             let is_same =
                 state.is_unchanged(&old) && source.is_none_or(|it| state.is_unchanged(&it));
             is_same.then(|| {
-                state.put(&[(name_of(&old.key), &old.key, &form, old.bond)]);
+                state.put(&[(name_of(&old.key), &old.key, &form, old.session)]);
                 state.get(&old.key).unwrap().clone()
             })
         };
-        bond.call(Rpc::Write, request).await
+        session.unwrap().call(Rpc::Write, request).await
     }
 
-    async fn remove(&self, entry: &Entry) -> Result<Removed, Failure> {
+    async fn remove(&self, entry: &Entry, _: bool) -> Result<Removed, Failure> {
         let entry = entry.clone();
         let request = move |state: &mut State| Removed {
             was_there: state.delete(&entry),
@@ -254,7 +260,7 @@ impl Steps for ZooKeeper {
             _ => change.name == name.as_str(),
         };
         match async { self.session().await?.call(Rpc::Watch, request).await }.await {
-            Ok(Some(began)) => drop(self.link.event(began, matches).await),
+            Ok(Some(began)) => drop(self.link.event(name.as_str(), began, matches).await),
             Ok(None) => {}
             Err(_) => sleep(Duration::from_millis(200)).await,
         }
@@ -281,7 +287,7 @@ fn listed(mut queue: Queue, wanted: impl Fn(&Entry) -> bool) -> Queue {
         if at < holders || wanted(entry) {
             entry.left = entry.form().and_then(|form| Some(form.session?.get()));
         } else {
-            (entry.created, entry.version, entry.bond) = (0, 0, 0);
+            (entry.created, entry.version, entry.session) = (0, 0, 0);
             entry.who = Who::Unread;
         }
     }

@@ -4,6 +4,11 @@ use leasehold_tests::schedules::Simulated::{Line, LineSessions};
 
 use super::seeds;
 
+mod failures;
+mod fixture;
+mod sessions;
+mod takeover;
+
 #[test]
 fn schedules_pass() {
     Line.passes(seeds(Line));

@@ -1,20 +1,18 @@
-//! The recipe of those who stand in an ordered queue, for stores that have one.
+//! The queue algorithm of etcd and ZooKeeper.
 //!
-//! Whoever wants a lock creates an entry at the end of the name's queue. The leading entries that
-//! can share hold; `leasehold_core::store::line` says which. The others watch the one in front that
-//! has to go, and look again when it has. Giving up is removing one's entry.
+//! A contender appends an entry to the name's queue. The leading compatible entries hold the lock
+//! (`leasehold_core::store::line`). Each of the others watches the entry that blocks it.
 //!
-//! What a store does about it is [`Steps`]: it reads a queue, creates, rewrites and removes an
-//! entry under a condition, watches one, and keeps alive what they hang on. All else is here, once:
-//! what a lost answer means, who ends an entry that fell silent, how those that hold together come
-//! to one fencing token.
+//! A store implements [`Steps`]. In a client, one task owns each entry and makes all of its writes,
+//! so a cancelled caller cannot interrupt or overlap one. Start with `task.rs`.
 
 use std::{fmt, future::Future, sync::Arc};
 
 use leasehold_core::{Instant, Name, Ttl};
+use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-use self::claims::Claims;
+use self::registry::Registry;
 pub use self::{
     acquire::{acquire, acquire_all},
     delegate::delegate,
@@ -24,20 +22,20 @@ pub use self::{
     renew::{annotate, detach, downgrade, renew},
     wire::Form,
 };
-use super::{ClientId, Event, Events, Failure, Sent, common::listeners::Listeners};
-use crate::{clock::Clock, error::ErrorKind};
+use super::{ClientId, Event, Events, Failure, common::listeners::Listeners};
+use crate::clock::Clock;
 
 mod acquire;
-mod attend;
-mod claims;
 mod delegate;
 mod inspect;
 mod queue;
+mod registry;
 mod release;
 mod renew;
-#[cfg(test)]
-mod tests;
+mod task;
 mod turn;
+mod update;
+mod watch;
 mod wire;
 
 /// How often a queue may change between a look at it and what follows from that.
@@ -49,26 +47,24 @@ const ROUNDS: usize = 16;
 /// Its calls run to their end, also when whoever asked is gone, and those of one owner come one
 /// after another.
 pub trait Steps: fmt::Debug + Send + Sync + Sized + 'static {
-    /// What an entry hangs on, and ends with.
-    type Bond: Bond;
+    /// What an entry is attached to, and ends with.
+    type Session: Session;
 
-    /// Whether an entry can be moved to another bond, and so outlive its process.
+    /// Whether an entry can be moved to another session, and so outlive its process.
     const MOVES: bool;
 
-    /// What an entry for `ttl` can hang on. If it has to wait, it is to last only for `waiting`
-    /// after its last sign of life, where the store can do that: it may be gone when its turn
-    /// comes.
-    fn bond(
+    /// A session for an entry with `ttl`. If the entry has to wait, the session lasts only
+    /// `waiting` after its last keepalive, where the store can do that.
+    fn session(
         &self,
         ttl: Ttl,
         waiting: Option<Ttl>,
-    ) -> impl Future<Output = Result<Self::Bond, Failure>> + Send;
+    ) -> impl Future<Output = Result<Self::Session, Failure>> + Send;
 
-    /// Which of these the store keeps for their whole TTL from `since` on, at least. It is asked by
-    /// a sign of life that is sent after `since`, if need be.
+    /// Which of these last for their whole TTL from `since` on. Sends a keepalive if necessary.
     fn keep(
         &self,
-        bonds: &[Self::Bond],
+        sessions: &[Self::Session],
         since: Instant,
     ) -> impl Future<Output = Result<Vec<bool>, Failure>> + Send;
 
@@ -76,15 +72,15 @@ pub trait Steps: fmt::Debug + Send + Sync + Sized + 'static {
     /// renewal, such as that of `doctor`, shows whether keepalives work.
     fn renew(
         &self,
-        bonds: &[Self::Bond],
+        sessions: &[Self::Session],
         since: Instant,
     ) -> impl Future<Output = Result<Vec<bool>, Failure>> + Send {
-        self.keep(bonds, since)
+        self.keep(sessions, since)
     }
 
-    /// Nothing is known to hang on it any more. If a request that was never answered could still
-    /// create something, the store sees to it that it cannot, or does not stay.
-    fn let_go(&self, bond: Self::Bond) -> impl Future<Output = Result<(), Failure>> + Send;
+    /// Gives back a session without a known entry. The store ensures that an unanswered request
+    /// leaves no entry on it.
+    fn retire(&self, session: Self::Session) -> impl Future<Output = Result<(), Failure>> + Send;
 
     /// The queues of these names, not older than this call. Where that is dear, entries that only
     /// wait may be unread, unless the queues are wanted `in_full`.
@@ -99,22 +95,28 @@ pub trait Steps: fmt::Debug + Send + Sync + Sized + 'static {
     /// Where an owner's last attempt had no answer, its entry may be there: then that is the one.
     fn enter(
         &self,
-        new: &[New<Self::Bond>],
+        new: &[New<Self::Session>],
         on: On<'_>,
     ) -> impl Future<Output = Result<Entered, Failure>> + Send;
 
-    /// Rewrites an entry, and hangs it on `bond` where the store [moves](Self::MOVES) them, if it
-    /// is unchanged and `source` is too. None if not.
+    /// Rewrites an entry if it and `source` are unchanged, and attaches it to `session` where the
+    /// store [moves](Self::MOVES) entries. Without one it stays on its own. `None` if a comparison
+    /// failed, perhaps because an earlier try of this very write succeeded.
     fn write(
         &self,
         entry: &Entry,
         form: &Form,
-        bond: &Self::Bond,
+        session: Option<&Self::Session>,
         source: Option<&Entry>,
     ) -> impl Future<Output = Result<Option<Entry>, Failure>> + Send;
 
-    /// Removes an entry.
-    fn remove(&self, entry: &Entry) -> impl Future<Output = Result<Removed, Failure>> + Send;
+    /// Removes an entry, but no later one with its key. With `if_unchanged` it also compares the
+    /// version, where another process could have taken the entry over.
+    fn remove(
+        &self,
+        entry: &Entry,
+        if_unchanged: bool,
+    ) -> impl Future<Output = Result<Removed, Failure>> + Send;
 
     /// Which of these are there as they were.
     fn check(&self, entries: &[Entry]) -> impl Future<Output = Result<Vec<bool>, Failure>> + Send;
@@ -134,15 +136,18 @@ pub trait Steps: fmt::Debug + Send + Sync + Sized + 'static {
     ) -> impl Future<Output = Result<(Vec<Queue>, Option<String>), Failure>> + Send;
 }
 
-/// What entries hang on: a lease, a session.
-pub trait Bond: Clone + fmt::Debug + Send + Sync + 'static {
-    /// The TTL of an entry that hangs on it and is to have `ttl`.
+/// What keeps entries alive: an etcd lease or a ZooKeeper session.
+pub trait Session: Clone + fmt::Debug + Send + Sync + 'static {
+    /// As in [`Entry::session`].
+    fn id(&self) -> i64;
+
+    /// The effective TTL of an entry that asks for `ttl`.
     fn in_effect(&self, ttl: Ttl) -> Ttl;
 
-    /// Whether an entry with this TTL can hang on it.
+    /// Whether it is long enough for this TTL.
     fn serves(&self, ttl: Ttl) -> bool;
 
-    /// Whether it is known to be over, and with it all that hung on it.
+    /// Whether it may have ended, and its entries with it.
     fn is_over(&self) -> bool;
 }
 
@@ -151,7 +156,7 @@ pub trait Bond: Clone + fmt::Debug + Send + Sync + 'static {
 pub struct New<B> {
     pub name: Name,
     pub form: Form,
-    pub bond: B,
+    pub session: B,
     /// An earlier attempt to create it had no answer.
     pub again: bool,
 }
@@ -175,12 +180,8 @@ pub enum Entered {
     In(Vec<(Entry, Queue)>),
     /// Nothing was created: these are the queues.
     Out(Vec<Queue>),
-    /// Nothing was created: the owner has an entry on an unknown bond, as after a move whose reply
+    /// Nothing was created: the owner has an entry on an unknown session, as after a move whose reply
     /// was lost, or another owner has its key. It has to be released.
-    #[cfg_attr(
-        not(feature = "etcd"),
-        allow(dead_code, reason = "only etcd moves entries")
-    )]
     Orphaned,
 }
 
@@ -198,7 +199,9 @@ pub struct Line<S: Steps> {
     pub steps: S,
     pub(crate) listeners: Arc<Listeners>,
     pub clock: Clock,
-    claims: Claims<S::Bond>,
+    registry: Registry<S>,
+    /// Runs the tasks: a caller's runtime may be blocked, or end.
+    runtime: Handle,
     /// Ends the tasks.
     pub stop: CancellationToken,
 }
@@ -209,7 +212,8 @@ impl<S: Steps> Line<S> {
             steps,
             listeners: Arc::default(),
             clock,
-            claims: Claims::default(),
+            registry: Registry::default(),
+            runtime: Handle::current(),
             stop: CancellationToken::new(),
         })
     }
@@ -228,29 +232,20 @@ impl<S: Steps> Line<S> {
         Ok(queues.into_iter().next().unwrap_or_default())
     }
 
+    /// The current state of `entry`; `None` if its key is gone or was created anew.
+    async fn reread(&self, name: &Name, entry: &Entry) -> Result<Option<Entry>, Failure> {
+        let mut queue = self.queue(name).await?;
+        Ok(queue.place(entry).map(|at| queue.entries.swap_remove(at)))
+    }
+
     /// Whether the store keeps this one for its whole TTL from `since` on.
-    async fn keeps(&self, bond: &S::Bond, since: Instant) -> Result<bool, Failure> {
-        let kept = self.steps.keep(std::slice::from_ref(bond), since).await?;
+    async fn keeps(&self, session: &S::Session, since: Instant) -> Result<bool, Failure> {
+        let kept = self
+            .steps
+            .keep(std::slice::from_ref(session), since)
+            .await?;
         Ok(kept == [true])
     }
-}
-
-/// Runs `work` to its end, also when whoever waits for it no longer does.
-async fn to_the_end<T: Send + 'static>(
-    work: impl Future<Output = Result<T, Failure>> + Send + 'static,
-) -> Result<T, Failure> {
-    tokio::spawn(work).await.map_err(|error| {
-        if error.is_panic() {
-            Failure::new(
-                ErrorKind::Protocol,
-                Sent::Maybe,
-                format!("internal error: {error}"),
-            )
-            .with_hint("this is a bug in Leasehold: please report it")
-        } else {
-            Failure::no_answer("the client's runtime has ended")
-        }
-    })?
 }
 
 /// Refuses a feature that needs an entry to outlive its session, where none can.
@@ -265,4 +260,8 @@ fn outliving<S: Steps>(feature: &str) -> Result<(), Failure> {
 
 fn changes_too_fast() -> Failure {
     Failure::no_answer("the queue changes faster than it is read")
+}
+
+fn runtime_ended() -> Failure {
+    Failure::no_answer("the client's runtime has ended")
 }

@@ -18,5 +18,11 @@ mod work;
 pub use interface::{Change, Claim, Claimed, Found, Pace, Register, TOKENS_A_WRITE, Written};
 pub use listener::Listener;
 pub use store::{RegisterStore, Settings};
-#[cfg(any(feature = "kubernetes", feature = "mysql", feature = "postgres"))]
+#[cfg(any(
+    feature = "etcd",
+    feature = "kubernetes",
+    feature = "mysql",
+    feature = "postgres",
+    feature = "zookeeper"
+))]
 pub(crate) use unwind::catch_panic;

@@ -174,7 +174,7 @@ pub(super) async fn ask_what_is_left(
 ) -> Result<(), Failure> {
     let entries = queues.iter().flat_map(|queue| &queue.entries);
     let leases: BTreeSet<i64> = entries
-        .map(|entry| entry.bond)
+        .map(|entry| entry.session)
         .filter(|&it| it != 0)
         .collect();
     let leases = Vec::from_iter(leases);
@@ -189,7 +189,7 @@ pub(super) async fn ask_what_is_left(
     });
     let left: HashMap<i64, Duration> = leases.into_iter().zip(left).collect();
     for entry in queues.iter_mut().flat_map(|queue| &mut queue.entries) {
-        let left = left.get(&entry.bond).copied();
+        let left = left.get(&entry.session).copied();
         entry.left = match entry.form() {
             Some(form) => left.map(|left| told(left, form.ttl)),
             None => left,

@@ -19,7 +19,7 @@ use leasehold_core::{Instant, Ttl};
 use tokio::try_join;
 
 use crate::{
-    backend::{Failure, Sent, line::Bond},
+    backend::{Failure, Sent, line::Session},
     clock::Clock,
     error::ErrorKind,
 };
@@ -151,7 +151,11 @@ impl Hook {
     }
 }
 
-impl Bond for Hook {
+impl Session for Hook {
+    fn id(&self) -> i64 {
+        self.lease().id()
+    }
+
     /// Whole seconds, rounded up: never less than what was asked for.
     fn in_effect(&self, ttl: Ttl) -> Ttl {
         ttl.covering(Some(Duration::from_secs(seconds(ttl))))
@@ -252,7 +256,7 @@ impl Leases {
     }
 
     /// Nothing known hangs on the lease: it is for the next, unless something may still come.
-    pub async fn let_go(&self, store: &impl LeaseApi, lease: Lease) -> Result<(), Failure> {
+    pub async fn retire(&self, store: &impl LeaseApi, lease: Lease) -> Result<(), Failure> {
         if lease.0.is_tainted.load(Ordering::Relaxed) {
             store.revoke(lease.id()).await?;
             lease.end();
@@ -333,7 +337,7 @@ mod tests {
         let store = Store::new(&config).unwrap();
         let (all, clock) = (Leases::default(), Clock::system());
         let lease = Lease::new(1, 600, 660, &clock, clock.now());
-        all.let_go(&store, lease.clone()).await.unwrap();
+        all.retire(&store, lease.clone()).await.unwrap();
         let hook = || all.hook(&store, &clock, Ttl::clamped(lease.0.ttl), None);
         let hooks = [hook().await.unwrap()];
         let (kept, later) = (*lease.kept(), clock.now().after(Duration::from_secs(61)));
@@ -342,7 +346,7 @@ mod tests {
             .unwrap_err();
         store.times_to_live(&[1]).await.unwrap_err();
         lease.taint();
-        all.let_go(&store, lease.clone()).await.unwrap_err();
+        all.retire(&store, lease.clone()).await.unwrap_err();
         hook().await.unwrap_err();
         assert_eq!(*lease.kept(), kept);
     }

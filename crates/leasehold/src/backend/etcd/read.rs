@@ -53,7 +53,7 @@ fn entry(suffix: Suffix, kv: KeyValue) -> Option<Entry> {
         key: String::from_utf8(kv.key).ok()?,
         created: kv.created,
         version: kv.modified,
-        bond: kv.lease,
+        session: kv.lease,
         who,
         left: None,
     })

@@ -45,28 +45,30 @@ pub(super) struct Keys {
 }
 
 impl Steps for Keys {
-    type Bond = Hook;
+    type Session = Hook;
 
     const MOVES: bool = true;
 
-    async fn bond(&self, ttl: Ttl, waiting: Option<Ttl>) -> Result<Hook, Failure> {
+    async fn session(&self, ttl: Ttl, waiting: Option<Ttl>) -> Result<Hook, Failure> {
         let Self { store, clock, .. } = self;
         self.leases.hook(&**store, clock, ttl, waiting).await
     }
 
-    async fn keep(&self, bonds: &[Hook], since: Instant) -> Result<Vec<bool>, Failure> {
+    async fn keep(&self, sessions: &[Hook], since: Instant) -> Result<Vec<bool>, Failure> {
         let Self { store, clock, .. } = self;
-        self.leases.keep(&**store, clock, bonds, Some(since)).await
+        self.leases
+            .keep(&**store, clock, sessions, Some(since))
+            .await
     }
 
-    async fn renew(&self, bonds: &[Hook], _: Instant) -> Result<Vec<bool>, Failure> {
+    async fn renew(&self, sessions: &[Hook], _: Instant) -> Result<Vec<bool>, Failure> {
         let Self { store, clock, .. } = self;
-        self.leases.keep(&**store, clock, bonds, None).await
+        self.leases.keep(&**store, clock, sessions, None).await
     }
 
-    async fn let_go(&self, bond: Hook) -> Result<(), Failure> {
-        for lease in bond.leases() {
-            self.leases.let_go(&*self.store, lease.clone()).await?;
+    async fn retire(&self, session: Hook) -> Result<(), Failure> {
+        for lease in session.leases() {
+            self.leases.retire(&*self.store, lease.clone()).await?;
         }
         Ok(())
     }
@@ -117,10 +119,10 @@ impl Steps for Keys {
         };
         let own: Option<Vec<Entry>> = queues.iter().zip(new).map(own).collect();
         for (own, new) in own.iter().flatten().zip(new) {
-            match new.bond.settle(own.bond) {
+            match new.session.settle(own.session) {
                 Ok(None) => {}
                 Ok(Some(other)) => {
-                    let left = self.leases.let_go(&*self.store, other).await;
+                    let left = self.leases.retire(&*self.store, other).await;
                     left.map_err(Failure::maybe_sent)?;
                 }
                 Err(()) => return Ok(Entered::Orphaned),
@@ -136,59 +138,47 @@ impl Steps for Keys {
         &self,
         entry: &Entry,
         form: &Form,
-        bond: &Hook,
+        session: Option<&Hook>,
         source: Option<&Entry>,
     ) -> Result<Option<Entry>, Failure> {
-        let key = entry.key.as_bytes();
-        let value = form.write();
-        let mut txn = TxnRequest {
-            compare: vec![unchanged(key, entry.version)],
-            success: vec![put(key, value.clone(), bond.lease().id())],
-            failure: vec![get(single(key))],
+        let lease = session.map_or(entry.session, |it| it.lease().id());
+        let same = |entry: &Entry| unchanged(entry.key.as_bytes(), entry.version);
+        let txn = TxnRequest {
+            compare: [entry].into_iter().chain(source).map(same).collect(),
+            success: vec![put(entry.key.as_bytes(), form.write(), lease)],
+            failure: Vec::new(),
         };
-        if let Some(source) = source {
-            txn.compare
-                .push(unchanged(source.key.as_bytes(), source.version));
-        }
         let answer = match self.store.txn(&txn).await {
             Err(Trouble::LeaseGone) => {
-                bond.lease().end();
+                session.inspect(|it| it.lease().end());
                 return Ok(None);
             }
-            answer => answer?,
+            answer => answer?.value,
         };
-        let Reply {
-            value: answer,
-            repeated,
-        } = answer;
-        let version = if answer.succeeded {
-            revision(answer.header.as_ref())?
-        } else {
-            // The first try of a repeated one may have written it.
-            let kv = range_of(&answer.responses, 0)?.kvs.first();
-            match kv.filter(|kv| repeated && kv.value == value && kv.lease == bond.lease().id()) {
-                Some(kv) => kv.modified,
-                None => return Ok(None),
-            }
-        };
-        Ok(Some(Entry {
+        let version = revision(answer.header.as_ref())?;
+        Ok(answer.succeeded.then(|| Entry {
             mode: form.mode,
             version,
-            bond: bond.lease().id(),
+            session: lease,
             who: Who::Ours(form.clone()),
             left: None,
             ..entry.clone()
         }))
     }
 
-    async fn remove(&self, entry: &Entry) -> Result<Removed, Failure> {
+    async fn remove(&self, entry: &Entry, if_unchanged: bool) -> Result<Removed, Failure> {
         let (key, prefix) = (entry.key.as_bytes(), &self.store.prefix);
         let name = prefix.split(key).map_or("", |(name, _)| name);
         // Reading who is next pays only under contention: if this entry had to wait itself.
         let waited = entry.form().is_some_and(|form| form.since.is_none());
         let next = waited.then(|| get(first(prefix.queue(name), 1)));
+        let compare = if if_unchanged {
+            unchanged(key, entry.version)
+        } else {
+            created_at(key, entry.created)
+        };
         let txn = TxnRequest {
-            compare: vec![created_at(key, entry.created)],
+            compare: vec![compare],
             success: [delete(key)].into_iter().chain(next).collect(),
             failure: Vec::new(),
         };
@@ -201,7 +191,7 @@ impl Steps for Keys {
         }
         Ok(Removed {
             // The first try of a repeated one may have removed it.
-            was_there: value.succeeded || repeated,
+            was_there: value.succeeded || (repeated && !if_unchanged),
             then,
         })
     }
@@ -287,7 +277,7 @@ fn is_key_taken(queues: &[Queue], new: &[New<Hook>]) -> bool {
 
 /// All leases that something of these may hang on.
 fn leases(new: &[New<Hook>]) -> impl Iterator<Item = &Lease> {
-    new.iter().flat_map(|new| new.bond.leases())
+    new.iter().flat_map(|new| new.session.leases())
 }
 
 impl Keys {
@@ -321,7 +311,7 @@ impl Keys {
             let key = self.store.prefix.entry(&new.name, &new.form.owner);
             let value = self.holding(&new.form).write();
             txn.compare.push(created_at(&key, 0));
-            txn.success.push(put(&key, value, new.bond.whole.id()));
+            txn.success.push(put(&key, value, new.session.whole.id()));
         }
         self.submit(new, &txn).await?;
         let queues = self.read(names, false).await.map_err(Failure::maybe_sent)?;
@@ -348,13 +338,13 @@ impl Keys {
             txn.success.push(put(
                 &key,
                 self.holding(&new.form).write(),
-                new.bond.whole.id(),
+                new.session.whole.id(),
             ));
             txn.failure.push(match on {
                 On::Any => nested(TxnRequest {
                     compare: vec![created_at(&key, 0)],
                     success: vec![
-                        put(&key, new.form.write(), new.bond.waiting().id()),
+                        put(&key, new.form.write(), new.session.waiting().id()),
                         get(whole(span.clone())),
                     ],
                     failure: vec![get(whole(span))],
@@ -410,7 +400,7 @@ impl Keys {
             mode: new.form.mode,
             created: now,
             version: now,
-            bond: new.bond.whole.id(),
+            session: new.session.whole.id(),
             who: Who::Ours(self.holding(&new.form)),
             left: None,
         }

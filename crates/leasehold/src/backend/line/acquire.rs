@@ -1,37 +1,32 @@
 //! One attempt: at one name, or at several in one step.
 
-use std::{sync::Arc, time::Duration};
+use std::{slice, sync::Arc, time::Duration};
 
 use leasehold_core::{
-    Attempt, Busy, FencingToken, Grant, Instant, Queued, Request, Wait, acquisition::handed_over,
+    Attempt, Busy, FencingToken, Grant, Instant, Queued, Renewal, Renewed, Request,
+    acquisition::handed_over,
 };
 use tokio::join;
 
 use super::{
-    Bond, Entered, Line, New, On, ROUNDS, Steps, attend,
-    claims::{Access, Slot, Stage},
+    Entered, Line, New, On, ROUNDS, Session, Steps,
     queue::{Behind, Queue},
-    renew, to_the_end,
-    turn::{Look, first, hold, look},
+    task::{Holder, Message, Stage, Task, Waiter},
+    turn::{Position, first},
+    update::Edit,
     wire::Form,
 };
-use crate::backend::{Failure, Sent};
+use crate::backend::{Failure, Sent, register::catch_panic};
 
-/// For how long a waiter that asks again is not told anew how the queue stands, as long as what it
-/// waits for is still there. Otherwise the heartbeats of N waiters would read N² entries.
+/// For how long a waiter's heartbeat only checks that its blocker is still there. Otherwise the
+/// heartbeats of N waiters would read N² entries.
 const FRESH: Duration = Duration::from_secs(20);
 
 /// Takes the lock for `request.owner`, or says who has it.
 pub async fn acquire<S: Steps>(line: &Arc<Line<S>>, request: &Request) -> Result<Attempt, Failure> {
     check::<S>(request)?;
-    let sent = line.clock.now();
-    let asking = Asking {
-        access: line.claims.access(&request.name, &request.owner).await,
-        line: Arc::clone(line),
-        request: request.clone(),
-        sent,
-    };
-    to_the_end(asking.run()).await
+    let message = |reply| Message::Acquire(request.clone(), line.clock.now(), reply);
+    line.call(&request.name, &request.owner, message).await
 }
 
 /// Takes all of these locks or none.
@@ -40,25 +35,19 @@ pub async fn acquire_all<S: Steps>(
     requests: &[Request],
 ) -> Result<Option<Vec<Grant>>, Failure> {
     requests.iter().try_for_each(check::<S>)?;
-    let sent = line.clock.now();
-    let mut all = Vec::with_capacity(requests.len());
-    for request in requests {
-        all.push(Asking {
-            access: line.claims.access(&request.name, &request.owner).await,
-            line: Arc::clone(line),
-            request: request.clone(),
-            sent,
-        });
-    }
-    let line = Arc::clone(line);
-    to_the_end(async move {
-        let answer = take(&line, &all).await;
-        for asking in &all {
-            line.claims.close_empty(asking.slot());
+    let (sent, requests) = (line.clock.now(), requests.to_vec());
+    let borrow = |it: &Request| line.call(&it.name, &it.owner, Message::Lend);
+    let loans: Vec<_> = requests.iter().map(borrow).collect();
+    let transaction = line.runtime.spawn(async move {
+        let mut tasks = Vec::with_capacity(loans.len());
+        for loan in loans {
+            tasks.push(loan.await?);
         }
-        Ok(answer?.ok())
-    })
-    .await
+        let taken = catch_panic(take(&mut tasks, &requests, sent)).await;
+        tasks.into_iter().for_each(Task::spawn);
+        Ok(taken??.ok())
+    });
+    transaction.await.map_err(|_| super::runtime_ended())?
 }
 
 fn check<S: Steps>(request: &Request) -> Result<(), Failure> {
@@ -67,290 +56,227 @@ fn check<S: Steps>(request: &Request) -> Result<(), Failure> {
         .map_or(Ok(()), |_| super::outliving::<S>("minimum hold"))
 }
 
-/// One attempt, once nothing else of its owner is under way.
-struct Asking<S: Steps> {
-    line: Arc<Line<S>>,
-    access: Access<S::Bond>,
-    request: Request,
-    /// What it hangs on has to be kept from here on.
-    sent: Instant,
-}
-
-impl<S: Steps> Asking<S> {
-    const fn slot(&self) -> &Arc<Slot<S::Bond>> {
-        &self.access.slot
-    }
-
-    async fn run(self) -> Result<Attempt, Failure> {
-        let answer = self.pursue().await;
-        self.line.claims.close_empty(self.slot());
-        answer
-    }
-
-    async fn pursue(&self) -> Result<Attempt, Failure> {
-        let (stage, is_ending) = {
-            let state = self.slot().state();
-            (state.stage, state.is_ending)
+impl<S: Steps> Task<S> {
+    /// Makes one attempt, whose grant counts from `sent`.
+    pub(super) async fn acquire(
+        &mut self,
+        request: &Request,
+        sent: Instant,
+    ) -> Result<Attempt, Failure> {
+        let repeated = match &self.stage {
+            Stage::Absent | Stage::Creating(_) => None,
+            Stage::Kept(..) | Stage::Removing(_) => return Ok(Attempt::Ended),
+            Stage::Waiting(Waiter { entry, .. }) | Stage::Held(Holder { entry, .. })
+                if entry.mode != request.mode =>
+            {
+                let limit = entry.mode.limit();
+                return Ok(Attempt::Conflict { limit });
+            }
+            Stage::Waiting(_) => Box::pin(self.heartbeat(request, sent)).await?,
+            &Stage::Held(Holder { token, .. }) => self
+                .grant(request, token, sent)
+                .await?
+                .map(Attempt::Granted),
         };
-        if is_ending || stage == Stage::Kept {
-            return Ok(Attempt::Ended);
+        if let Some(attempt) = repeated {
+            return Ok(attempt);
         }
-        if stage != Stage::Asking
-            && let Some(answer) = self.again().await?
+        if request.wait.is_some() {
+            return self.enqueue(request, sent).await;
+        }
+        Ok(
+            match take(slice::from_mut(self), slice::from_ref(request), sent).await? {
+                Ok(grants) => Attempt::Granted(grants[0]),
+                Err(Behind {
+                    conflict: Some(limit),
+                    ..
+                }) => Attempt::Conflict { limit },
+                Err(behind) => Attempt::Busy(Busy::new(behind.change_in, behind.holder)),
+            },
+        )
+    }
+
+    /// A waiter's repeated attempt; `None` if its entry is gone.
+    async fn heartbeat(
+        &mut self,
+        request: &Request,
+        sent: Instant,
+    ) -> Result<Option<Attempt>, Failure> {
+        if let (Stage::Waiting(waiter), Some(wait)) = (&mut self.stage, request.wait) {
+            (waiter.seq, waiter.ttl) = (wait.seq, request.ttl);
+            self.prolong(wait.patience);
+        }
+        if let Stage::Waiting(waiter) = &self.stage
+            && let Some((at, behind, _)) = &waiter.blocked
+            && let [blocker] = &behind.blocker.entries[..]
+            && sent - *at < FRESH
         {
-            return Ok(answer);
+            let (line, entries) = (&self.line, [waiter.entry.clone(), blocker.clone()]);
+            let (kept, same) = join!(
+                line.keeps(&waiter.session, sent),
+                line.steps.check(&entries)
+            );
+            if kept? & (same? == [true, true]) {
+                return Ok(Some(self.queued(request, behind.clone().aged(sent - *at))));
+            }
         }
-        if let Some(wait) = self.request.wait {
-            return self.stand_in_line(wait).await;
-        }
-        Ok(match take(&self.line, std::slice::from_ref(self)).await? {
-            Ok(grants) => Attempt::Granted(grants[0]),
-            Err(Behind {
-                conflict: Some(limit),
-                ..
-            }) => Attempt::Conflict { limit },
-            Err(behind) => Attempt::Busy(Busy::new(behind.change_in, behind.holder)),
-        })
+        let position = self.refresh(None, sent).await?;
+        self.attempt(request, position, sent).await
     }
 
-    /// The attempt of one that has an entry; none if that is gone.
-    async fn again(&self) -> Result<Option<Attempt>, Failure> {
-        let (line, slot) = (&self.line, self.slot());
-        let state = slot.state().clone();
-        let (Some(entry), Some(bond)) = (state.entry, state.bond) else {
-            slot.reset();
-            return Ok(None);
-        };
-        let mode = entry.form().map_or(entry.mode, |form| form.mode);
-        if mode != self.request.mode {
-            let limit = mode.limit();
-            return Ok(Some(Attempt::Conflict { limit }));
-        }
-        self.heard();
-        let token = match state.stage {
-            Stage::Held { token, .. } => Some(token),
-            _ => None,
-        };
-        if let Some(token) = token.filter(|_| self.needs_cover(&bond)) {
-            // A waiter asks for its minimum hold only now.
-            return self.granted(&bond, token).await;
-        }
-        // Also that its lease ended, which the store may have noticed and not told yet.
-        let told = state.told.filter(|(at, _)| self.sent - *at < FRESH);
-        let told = told.filter(|(_, behind)| behind.blocker.entries.len() == 1);
-        if token.is_some() || told.is_some() {
-            let mut entries = vec![entry.clone()];
-            if let (None, Some((_, behind))) = (token, &told) {
-                entries.extend_from_slice(&behind.blocker.entries);
-            }
-            let (kept, there) = join!(line.keeps(&bond, self.sent), line.steps.check(&entries));
-            let there = there?;
-            if !kept? || !there[0] {
-                slot.reset();
-                return Ok(None);
-            }
-            match (token, told) {
-                (Some(token), _) => return self.granted(&bond, token).await,
-                (None, Some((at, behind))) if there[1] => {
-                    return Ok(Some(self.queued(behind.aged(self.sent - at))));
-                }
-                _ => {}
-            }
-        }
-        let queue = line.steps.find(&self.request.name);
-        let (kept, queue) = join!(line.keeps(&bond, self.sent), queue);
-        if !kept? {
-            slot.reset();
-            return Ok(None);
-        }
-        self.stand(&bond, queue?).await
-    }
-
-    /// Goes to the end of the queue.
-    async fn stand_in_line(&self, wait: Wait) -> Result<Attempt, Failure> {
-        let patience = self.line.clock.now().after(wait.patience);
+    /// Appends an entry to the queue.
+    async fn enqueue(&mut self, request: &Request, sent: Instant) -> Result<Attempt, Failure> {
         for _ in 0..ROUNDS {
-            let new = [self.to_create().await?];
-            let all = std::slice::from_ref(self);
-            let mut entered = match enter(&self.line, all, &new, On::Any).await? {
-                Some(Entered::In(entered)) => entered,
+            let entered = enter(
+                slice::from_mut(self),
+                slice::from_ref(request),
+                On::Any,
+                sent,
+            );
+            let queue = match entered.await? {
+                Some(Entered::In(mut entered)) => entered.swap_remove(0).1,
                 Some(Entered::Orphaned) => return Ok(Attempt::Ended),
                 Some(Entered::Out(_)) | None => continue,
             };
-            let Some((_, queue)) = entered.pop() else {
-                continue;
-            };
-            {
-                let mut state = self.slot().state();
-                (state.seq, state.until, state.asked) = (wait.seq, patience, self.request.ttl);
-            }
-            let answer = self.stand(&new[0].bond, queue).await;
-            match answer.map_err(Failure::maybe_sent)? {
-                Some(answer) => return Ok(answer),
-                None => return Err(Failure::no_answer("the new entry was deleted")),
-            }
+            let position = self.locate(queue).await.map_err(Failure::maybe_sent)?;
+            let attempt = self.attempt(request, position, sent).await;
+            return attempt.map_err(Failure::maybe_sent)?.ok_or_else(deleted);
         }
         Err(Failure::unavailable("the lease or session keeps expiring"))
     }
 
-    /// The answer to one that stands in this queue.
-    async fn stand(&self, bond: &S::Bond, queue: Queue) -> Result<Option<Attempt>, Failure> {
-        let slot = self.slot();
-        Ok(match look(&self.line, slot, queue).await? {
-            Look::Holds(token) => self.granted(bond, token).await?,
-            Look::Waits(behind) => {
-                slot.state().told = Some((self.sent, behind.clone()));
-                attend::attend(&self.line, slot);
-                Some(self.queued(behind))
+    /// The answer to a waiter at `position`; `None` if its entry is gone.
+    async fn attempt(
+        &mut self,
+        request: &Request,
+        position: Position,
+        sent: Instant,
+    ) -> Result<Option<Attempt>, Failure> {
+        Ok(match position {
+            Position::Holds(token) => self
+                .grant(request, token, sent)
+                .await?
+                .map(Attempt::Granted),
+            Position::Waits(behind) => {
+                self.block(sent, behind.clone(), Duration::ZERO);
+                Some(self.queued(request, behind))
             }
-            Look::Gone => {
-                slot.reset();
+            Position::Gone => {
+                self.forget();
                 None
             }
         })
     }
 
-    /// Notes a sign of life.
-    fn heard(&self) {
-        if let Some(wait) = self.request.wait {
-            let until = self.line.clock.now().after(wait.patience);
-            let mut state = self.slot().state();
-            (state.seq, state.asked) = (wait.seq, self.request.ttl);
-            state.until = state.until.max(until);
-        }
-    }
-
-    /// Whether `bond` is too short for the request's first lease or its minimum hold, or a move
-    /// in flight could take the entry off it.
-    fn needs_cover(&self, bond: &S::Bond) -> bool {
-        let Request { ttl, min_hold, .. } = self.request;
-        let needed = min_hold.map_or(handed_over(ttl), |_| ttl.covering(min_hold));
-        !bond.serves(needed) || self.slot().state().is_moving
-    }
-
-    async fn granted(
-        &self,
-        bond: &S::Bond,
+    /// Grants the lock on a session that covers the request; `None` if the entry is gone.
+    async fn grant(
+        &mut self,
+        request: &Request,
         token: FencingToken,
-    ) -> Result<Option<Attempt>, Failure> {
-        Ok(self.grant(bond, token).await?.map(Attempt::Granted))
-    }
-
-    /// Grants the lock on a bond that covers the request; `None` if the entry is gone.
-    async fn grant(&self, bond: &S::Bond, token: FencingToken) -> Result<Option<Grant>, Failure> {
-        if !self.needs_cover(bond) {
-            return Ok(Some(self.hold(bond, token)));
-        }
-        let bond = renew::cover(&self.line, self.slot(), &self.request, token, self.sent).await?;
-        if bond.is_none() {
-            self.slot().reset();
-        }
-        Ok(bond.map(|bond| self.hold(&bond, token)))
-    }
-
-    fn hold(&self, bond: &S::Bond, token: FencingToken) -> Grant {
-        let Request { ttl, min_hold, .. } = self.request;
-        let first = first(bond, ttl, min_hold);
-        hold(&self.line, self.slot(), token, first);
-        if first > bond.in_effect(ttl) {
-            self.slot().state().hold_until = Some(self.sent.after(first.get()));
-        }
-        attend::attend(&self.line, self.slot());
-        Grant::new(token, bond.in_effect(ttl)).with_first(first)
-    }
-
-    fn queued(&self, behind: Behind) -> Attempt {
-        let Behind {
-            place,
-            change_in,
-            holder,
-            ..
-        } = behind;
-        if self.request.wait.is_none() {
-            return Attempt::Busy(Busy::new(change_in, holder));
-        }
-        let state = self.slot().state();
-        let created = state.entry.as_ref().map_or(0, |entry| entry.created);
-        let ticket = u64::try_from(created).unwrap_or(0);
-        Attempt::Queued(Queued::new(place, ticket, change_in, holder))
-    }
-
-    /// The entry to be created.
-    async fn to_create(&self) -> Result<New<S::Bond>, Failure> {
-        let (again, old) = {
-            let state = self.slot().state();
-            (state.is_uncertain, state.bond.clone())
-        };
-        let Request { ttl, min_hold, .. } = self.request;
-        let (whole, wait) = (ttl.covering(min_hold), self.request.wait);
-        let bond = match old.filter(|old| again && !old.is_over()) {
-            Some(old) => old,
-            None => {
-                let waiting = wait.map(|_| handed_over(ttl).covering(min_hold));
-                self.line.steps.bond(whole, waiting).await?
-            }
-        };
+        sent: Instant,
+    ) -> Result<Option<Grant>, Failure> {
         let Request {
-            name, owner, mode, ..
-        } = &self.request;
+            mode,
+            ttl,
+            min_hold,
+            ..
+        } = *request;
+        let whole = ttl.covering(min_hold);
+        let needed = min_hold.map_or(handed_over(ttl), |_| whole);
+        // A waiter's session has been kept alive from `sent` on, a holder's not yet.
+        let is_covered = matches!(&self.stage, Stage::Waiting(it) if it.session.serves(needed));
+        self.promote(token, handed_over(ttl));
+        if !is_covered {
+            let renewal = Renewal::new(self.name.clone(), self.owner.clone(), mode, token, whole);
+            let renewed = Box::pin(self.renew(&renewal, &Edit::None, sent)).await?;
+            if !matches!(renewed, Renewed::Renewed(_)) {
+                self.forget();
+            }
+        }
+        let Stage::Held(holder) = &mut self.stage else {
+            return Ok(None);
+        };
+        let (first, ttl) = (
+            first(&holder.session, ttl, min_hold),
+            holder.session.in_effect(ttl),
+        );
+        if first > ttl {
+            holder.hold_until = holder.hold_until.max(Some(sent.after(first.get())));
+            self.publish();
+        }
+        self.prolong(first.get());
+        Ok(Some(Grant::new(token, ttl).with_first(first)))
+    }
+
+    fn queued(&self, request: &Request, behind: Behind) -> Attempt {
+        if request.wait.is_none() {
+            return Attempt::Busy(Busy::new(behind.change_in, behind.holder));
+        }
+        let ticket = self.stage.entry().map_or(0, |it| it.created.unsigned_abs());
+        Attempt::Queued(Queued::new(
+            behind.place,
+            ticket,
+            behind.change_in,
+            behind.holder,
+        ))
+    }
+
+    /// The entry to create. After an unanswered attempt it names the same session.
+    async fn new_entry(&self, request: &Request) -> Result<New<S::Session>, Failure> {
+        let Request { ttl, min_hold, .. } = *request;
+        let whole = ttl.covering(min_hold);
+        let (session, again) = match &self.stage {
+            Stage::Creating(session) if !session.is_over() => (session.clone(), true),
+            Stage::Absent | Stage::Creating(_) => {
+                let waiting = request.wait.map(|_| handed_over(ttl).covering(min_hold));
+                (self.line.steps.session(whole, waiting).await?, false)
+            }
+            _ => return Err(orphaned()),
+        };
         Ok(New {
-            name: name.clone(),
-            form: Form::new(owner.clone(), *mode, bond.in_effect(whole)),
-            again: again && !bond.is_over(),
-            bond,
+            name: self.name.clone(),
+            form: Form::new(self.owner.clone(), request.mode, session.in_effect(whole)),
+            session,
+            again,
         })
     }
 }
 
-/// Takes all or none, without waiting; what is in the way of the first that is not to be had.
+/// Takes all or none, without waiting. The inner error is what blocks the first that is taken.
 async fn take<S: Steps>(
-    line: &Arc<Line<S>>,
-    all: &[Asking<S>],
+    tasks: &mut [Task<S>],
+    requests: &[Request],
+    sent: Instant,
 ) -> Result<Result<Vec<Grant>, Behind>, Failure> {
     let mut seen: Option<Vec<Queue>> = None;
     for _ in 0..ROUNDS {
-        let mut new = Vec::with_capacity(all.len());
-        for asking in all {
-            new.push(asking.to_create().await?);
-        }
         let on = seen.as_deref().map_or(On::Free, On::Since);
-        let entered = match enter(line, all, &new, on).await? {
+        let entered = match enter(tasks, requests, on, sent).await? {
             None => continue,
-            Some(Entered::Orphaned) => {
-                // A waiter retries in `stand_in_line`, and starts over from there.
-                return Err(Failure::unavailable(
-                    "this owner has an entry on another lease",
-                ));
-            }
+            Some(Entered::Orphaned) => return Err(orphaned()),
             Some(Entered::Out(queues)) => {
-                let modes = all.iter().map(|asking| asking.request.mode);
-                let mut hindered = queues.iter().zip(modes);
-                if let Some((queue, mode)) = hindered.find(|(queue, mode)| !queue.is_free(*mode)) {
-                    return Ok(Err(queue.behind(queue.entries.len(), mode)));
+                let mut all = queues.iter().zip(requests);
+                if let Some((queue, it)) = all.find(|(queue, it)| !queue.is_free(it.mode)) {
+                    return Ok(Err(queue.behind(queue.entries.len(), it.mode)));
                 }
                 seen = Some(queues);
                 continue;
             }
             Some(Entered::In(entered)) => entered,
         };
-        let mut tokens = Vec::with_capacity(all.len());
-        for (asking, (_, queue)) in all.iter().zip(entered) {
-            let looked = look(line, asking.slot(), queue).await;
-            match looked.map_err(Failure::maybe_sent)? {
-                Look::Holds(token) => tokens.push(token),
-                Look::Waits(behind) => {
-                    // Somebody came in between.
-                    give_back(line, all).await?;
-                    return Ok(Err(behind));
-                }
-                Look::Gone => return Err(Failure::no_answer("the new entry was deleted")),
+        let mut tokens = Vec::with_capacity(tasks.len());
+        for (at, (_, queue)) in entered.into_iter().enumerate() {
+            match tasks[at].locate(queue).await.map_err(Failure::maybe_sent)? {
+                Position::Holds(token) => tokens.push(token),
+                // Somebody came in between.
+                Position::Waits(behind) => return withdraw(tasks).await.map(|()| Err(behind)),
+                Position::Gone => return Err(deleted()),
             }
         }
-        let mut grants = Vec::with_capacity(all.len());
-        for ((asking, new), token) in all.iter().zip(&new).zip(tokens) {
-            let grant = asking.grant(&new.bond, token).await;
-            let grant = grant.map_err(Failure::maybe_sent)?;
-            grants.push(grant.ok_or_else(|| Failure::no_answer("the new entry was deleted"))?);
+        let mut grants = Vec::with_capacity(tasks.len());
+        for ((task, request), token) in tasks.iter_mut().zip(requests).zip(tokens) {
+            let grant = task.grant(request, token, sent).await;
+            grants.push(grant.map_err(Failure::maybe_sent)?.ok_or_else(deleted)?);
         }
         return Ok(Ok(grants));
     }
@@ -359,76 +285,80 @@ async fn take<S: Steps>(
     ))
 }
 
-/// Creates entries, while the store is made to keep what they hang on; none if that was over.
+/// Creates entries, and keeps their sessions alive from `sent` on; `None` if one had ended.
 async fn enter<S: Steps>(
-    line: &Arc<Line<S>>,
-    all: &[Asking<S>],
-    new: &[New<S::Bond>],
+    tasks: &mut [Task<S>],
+    requests: &[Request],
     on: On<'_>,
+    sent: Instant,
 ) -> Result<Option<Entered>, Failure> {
-    for (asking, new) in all.iter().zip(new) {
-        let mut state = asking.slot().state();
-        (state.bond, state.is_uncertain) = (Some(new.bond.clone()), true);
+    let line = Arc::clone(&tasks[0].line);
+    let mut new = Vec::with_capacity(tasks.len());
+    for (task, request) in tasks.iter().zip(requests) {
+        new.push(task.new_entry(request).await?);
     }
-    let bonds: Vec<S::Bond> = new.iter().map(|new| new.bond.clone()).collect();
-    let (kept, entered) = join!(
-        line.steps.keep(&bonds, all[0].sent),
-        line.steps.enter(new, on)
-    );
-    let is_over = bonds.iter().any(|bond| bond.is_over());
+    let sessions: Vec<S::Session> = new.iter().map(|new| new.session.clone()).collect();
+    for (task, session) in tasks.iter_mut().zip(&sessions) {
+        task.stage = Stage::Creating(session.clone());
+    }
+    let (kept, entered) = join!(line.steps.keep(&sessions, sent), line.steps.enter(&new, on));
     match entered {
-        Err(_) if is_over => {
-            all.iter().for_each(|asking| asking.slot().reset());
+        Err(_) if sessions.iter().any(Session::is_over) => {
+            tasks.iter_mut().for_each(Task::forget);
             Ok(None)
         }
         Err(failure) => {
-            if failure.sent() == Sent::No {
-                for (asking, new) in all.iter().zip(new) {
-                    asking.slot().state().is_uncertain = new.again;
+            for (task, new) in tasks.iter_mut().zip(&new) {
+                if failure.sent() == Sent::No && !new.again {
+                    task.forget();
                 }
             }
             Err(failure)
         }
         Ok(out @ (Entered::Out(_) | Entered::Orphaned)) => {
-            for (asking, bond) in all.iter().zip(bonds) {
-                asking.slot().reset();
-                line.steps.let_go(bond).await?;
+            for (task, session) in tasks.iter_mut().zip(sessions) {
+                line.steps
+                    .retire(session)
+                    .await
+                    .map_err(Failure::maybe_sent)?;
+                task.forget();
             }
             Ok(Some(out))
         }
         Ok(Entered::In(entered)) => {
-            for (asking, (entry, _)) in all.iter().zip(&entered) {
-                let mut state = asking.slot().state();
-                (state.stage, state.is_uncertain) = (Stage::Waiting, false);
-                state.until = line.clock.now().after(asking.request.ttl.get());
-                state.entry = Some(entry.clone());
+            for (at, (session, request)) in sessions.into_iter().zip(requests).enumerate() {
+                let waiter = Waiter {
+                    entry: entered[at].0.clone(),
+                    session,
+                    ttl: request.ttl,
+                    seq: request.wait.map_or(0, |wait| wait.seq),
+                    blocked: None,
+                };
+                let patience = request.wait.map_or(request.ttl.get(), |wait| wait.patience);
+                tasks[at].set(Stage::Waiting(waiter), line.clock.now().after(patience));
             }
-            if kept
-                .map_err(Failure::maybe_sent)?
-                .into_iter()
-                .all(|kept| kept)
-            {
-                return Ok(Some(Entered::In(entered)));
+            if kept.map_err(Failure::maybe_sent)?.contains(&false) {
+                // The new entries are gone already, or will be in a moment.
+                return withdraw(tasks).await.map(|()| None);
             }
-            // What was created is gone already, or will be in a moment.
-            give_back(line, all).await?;
-            Ok(None)
+            Ok(Some(Entered::In(entered)))
         }
     }
 }
 
-/// Removes what was created and is not to stay.
-async fn give_back<S: Steps>(line: &Arc<Line<S>>, all: &[Asking<S>]) -> Result<(), Failure> {
-    for asking in all {
-        let state = asking.slot().state().clone();
-        if let Some(entry) = state.entry {
-            let removed = line.steps.remove(&entry).await;
-            removed.map_err(Failure::maybe_sent)?;
-        }
-        if let Some(bond) = state.bond {
-            line.steps.let_go(bond).await.map_err(Failure::maybe_sent)?;
-        }
-        asking.slot().reset();
+async fn withdraw<S: Steps>(tasks: &mut [Task<S>]) -> Result<(), Failure> {
+    for task in tasks {
+        Box::pin(task.release(None))
+            .await
+            .map_err(Failure::maybe_sent)?;
     }
     Ok(())
+}
+
+fn deleted() -> Failure {
+    Failure::no_answer("the new entry was deleted")
+}
+
+fn orphaned() -> Failure {
+    Failure::unavailable("this owner has an entry on another lease")
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use leasehold_core::{Name, Owner, Status};
+use leasehold_core::{Name, Status};
 
-use super::{Line, Queue, Steps};
+use super::{Entry, Line, Queue, Steps};
 use crate::backend::{Failure, Page};
 
 /// Who holds `name` and who waits for it.
@@ -35,26 +35,26 @@ pub async fn force<S: Steps>(line: &Line<S>, name: &Name, observed: &str) -> Res
     let holders = &queue.entries[..queue.holders()];
     match holders.iter().find(|entry| entry.is_called(observed)) {
         // A removal spares a later entry with the same key, so this is what was observed.
-        Some(victim) => Ok(line.steps.remove(victim).await?.was_there),
+        Some(victim) => Ok(line.steps.remove(victim, false).await?.was_there),
         None => Ok(false),
     }
 }
 
-/// What is left of an entry of this client is known exactly: it sees to its end itself.
+/// The remaining time of this client's entries is known exactly: their tasks end them.
 fn status<S: Steps>(line: &Line<S>, queue: &Queue) -> Status {
     let mut status = queue.status(line.clock.wall_micros());
     let name = Name::new(queue.name.clone()).ok();
-    let left = |owner: Option<Owner>| -> Option<Duration> {
-        let slot = line.claims.find(name.as_ref()?, &owner?)?;
-        let until = slot.state().until;
-        Some(until - line.clock.now())
+    let left = |entry: &Entry| -> Option<Duration> {
+        let handle = line.registry.find(name.as_ref()?, &entry.form()?.owner)?;
+        let shared = handle.shared();
+        (shared.session == Some(entry.session)).then(|| shared.deadline - line.clock.now())
     };
-    for holder in &mut status.holders {
-        holder.remaining = left(holder.owner()).or(holder.remaining);
+    let (holders, waiters) = queue.entries.split_at(status.holders.len());
+    for (holder, entry) in status.holders.iter_mut().zip(holders) {
+        holder.remaining = left(entry).or(holder.remaining);
     }
-    for waiting in &mut status.waiters {
-        let owner = Owner::parse(&waiting.value).ok();
-        waiting.alive_for = left(owner).unwrap_or(waiting.alive_for);
+    for (waiter, entry) in status.waiters.iter_mut().zip(waiters) {
+        waiter.alive_for = left(entry).unwrap_or(waiter.alive_for);
     }
     status
 }

@@ -30,8 +30,8 @@ pub struct Entry {
     pub created: i64,
     /// Changes whenever it is written.
     pub version: i64,
-    /// What it hangs on.
-    pub bond: i64,
+    /// The ID of its lease or session.
+    pub session: i64,
     pub who: Who,
     /// How long it is kept if nothing more is heard, where that was asked for.
     pub left: Option<Duration>,
@@ -287,7 +287,23 @@ fn fencing(count: i64) -> FencingToken {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::tests::entry, *};
+    use leasehold_core::{ClientId, Label, Ttl};
+
+    use super::*;
+
+    fn entry(created: i64, mode: Mode) -> Entry {
+        let owner = Owner::new(1, &ClientId::new(1), "h", 1, &Label::default());
+        Entry {
+            key: created.to_string(),
+            unique: None,
+            mode,
+            created,
+            version: created,
+            session: 1,
+            who: Who::Ours(Form::new(owner, mode, Ttl::DEFAULT)),
+            left: None,
+        }
+    }
 
     /// A queue of these, created at 10, 11, ...; each with the fencing token it wrote down.
     fn queue(entries: &[(Mode, Option<u64>)]) -> Queue {

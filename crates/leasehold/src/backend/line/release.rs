@@ -1,22 +1,21 @@
-//! Giving up a lock or a place in the queue.
+//! Removes an entry, on request or at its deadline, or keeps it for a minimum hold.
 
 use std::{sync::Arc, time::Duration};
 
-use leasehold_core::{Name, Owner, Released, Ttl};
+use leasehold_core::{Mode, Name, Owner, Released, Ttl};
 
 use super::{
-    Bond as _, Line, Steps, attend,
-    claims::{Slot, Stage},
-    queue::Entry,
-    to_the_end,
+    Entry, Line, Queue, ROUNDS, Session as _, Steps,
+    task::{Cause, Message, Removal, Stage, Task},
 };
 use crate::{backend::Failure, error::ErrorKind};
 
-/// How soon a removal that failed is tried again.
-const AGAIN: Duration = Duration::from_millis(500);
+/// How soon a failed removal is repeated.
+const RETRY: Duration = Duration::from_millis(500);
 
-/// The same if it was denied. Each try may ask the source of the password.
-const AGAIN_IF_DENIED: Duration = Duration::from_secs(2);
+/// The same after a denial, which ends with the rotation of a password or certificate. Each try may
+/// ask the source of the password.
+const RETRY_IF_DENIED: Duration = Duration::from_secs(2);
 
 /// Gives up whatever `owner` has of `name`.
 pub async fn release<S: Steps>(
@@ -26,183 +25,193 @@ pub async fn release<S: Steps>(
     min_hold: Option<Duration>,
 ) -> Result<Released, Failure> {
     let min_hold = min_hold.filter(|_| S::MOVES);
-    let access = line.claims.access(name, owner).await;
-    let line = Arc::clone(line);
-    to_the_end(async move {
-        let slot = &access.slot;
-        let answer = give_up(&line, slot, min_hold).await;
-        let mut state = slot.state();
-        let must_stay = match state.stage {
-            Stage::Held { since, .. } => min_hold.is_some_and(|it| line.clock.now() - since < it),
-            stage => stage == Stage::Kept,
+    line.call(name, owner, |reply| Message::Release(min_hold, reply))
+        .await
+}
+
+impl<S: Steps> Task<S> {
+    pub(super) async fn release(
+        &mut self,
+        min_hold: Option<Duration>,
+    ) -> Result<Released, Failure> {
+        let cause = match &self.stage {
+            Stage::Absent => return self.release_unknown(min_hold).await,
+            Stage::Kept(entry, _) => {
+                if self.line.reread(&self.name, entry).await?.is_none() {
+                    self.forget();
+                }
+                return Ok(Released::NotOurs);
+            }
+            Stage::Held(holder) => match left(min_hold, holder.held_for(self.line.clock.now())) {
+                // A failure leaves it held: a removal would cut the minimum hold short.
+                Some(left) => return Box::pin(self.keep(holder.entry.clone(), left)).await,
+                None => Cause::Released,
+            },
+            Stage::Removing(removal) if removal.cause == Cause::Released => Cause::Released,
+            Stage::Creating(_) | Stage::Waiting(_) | Stage::Removing(_) => Cause::Withdrawn,
         };
-        if answer.is_err() && must_stay {
-            // Removing it would cut the minimum hold short. The driver retries, or it expires.
-            return answer;
+        self.remove(cause).await
+    }
+
+    /// Removes an entry whose owner fell silent, or repeats a failed removal.
+    pub(super) async fn on_deadline(&mut self) {
+        {
+            // Atomically, so that a batched renewal either comes first or is refused.
+            let mut shared = self.handle.shared();
+            if shared.deadline > self.line.clock.now() {
+                return;
+            }
+            shared.renewable = None;
         }
-        let is_left = state.entry.is_some() || state.bond.is_some();
-        if answer.as_ref().err().and_then(retry_after).is_some() && is_left {
-            // What it hangs on may live on for as long as this process.
-            if !std::mem::replace(&mut state.is_ending, true) {
-                let (line, slot) = (Arc::clone(&line), Arc::clone(slot));
-                let stop = line.stop.clone();
-                tokio::spawn(async move {
-                    tokio::select! { biased;
-                        () = stop.cancelled() => {}
-                        () = see_to_it(&line, &slot) => {}
-                    }
+        let cause = match &self.stage {
+            Stage::Removing(removal) => removal.cause,
+            _ => Cause::Expired,
+        };
+        let _ = self.remove(cause).await;
+    }
+
+    /// Tries to remove the entry, and schedules the next try if that fails.
+    async fn remove(&mut self, cause: Cause) -> Result<Released, Failure> {
+        let Some(session) = self.stage.session().cloned() else {
+            return Ok(Released::NotOurs);
+        };
+        let entry = self.stage.entry().cloned();
+        let removal = Removal {
+            entry,
+            session,
+            cause,
+        };
+        self.set(Stage::Removing(removal.clone()), self.line.clock.now());
+        let result = self.try_remove(&removal).await;
+        // An unanswered move may have left a released entry on a longer session.
+        let may_remain = !removal.session.is_over() || cause == Cause::Released;
+        match result {
+            Err(it) if may_remain && (it.is_passing() || it.kind() == ErrorKind::Denied) => {
+                self.prolong(if it.is_passing() {
+                    RETRY
+                } else {
+                    RETRY_IF_DENIED
                 });
+                // That try may come before the caller's, which must not take it for a loss.
+                Err(it.maybe_sent())
             }
-            // The background retry may come first. The caller's own then finds no entry, which it
-            // must not take for a loss.
-            return answer.map_err(Failure::maybe_sent);
+            result => {
+                self.forget();
+                result
+            }
         }
-        let is_kept = state.stage == Stage::Kept;
-        drop(state);
-        if !is_kept {
-            line.claims.close(slot);
-        }
-        answer
-    })
-    .await
-}
+    }
 
-/// Removes what the owner has, again and again until it is gone, with what it hangs on if need be.
-pub(super) async fn see_to_it<S: Steps>(line: &Arc<Line<S>>, slot: &Arc<Slot<S::Bond>>) {
-    while let Some(access) = line.claims.access_of(Arc::clone(slot)).await {
-        let failure = give_up(line, slot, None).await.err();
-        let is_over = slot.state().bond.as_ref().is_some_and(|it| it.is_over());
-        let Some(pause) = failure.as_ref().and_then(retry_after).filter(|_| !is_over) else {
-            line.claims.close(slot);
-            return;
+    async fn try_remove(&mut self, removal: &Removal<S::Session>) -> Result<Released, Failure> {
+        let released = match removal.entry.clone() {
+            None => Box::pin(self.release_unknown(None)).await?,
+            Some(entry) if removal.cause == Cause::Expired => {
+                Box::pin(self.expire(entry, removal.session.id())).await?;
+                Released::NotOurs
+            }
+            Some(entry) => match (self.delete(&entry, false).await?, removal.cause) {
+                (true, Cause::Released) => Released::Released,
+                _ => Released::NotOurs,
+            },
         };
-        drop(access);
-        let until = line.clock.now().after(pause);
-        line.clock.sleep_until(until).await;
+        self.line.steps.retire(removal.session.clone()).await?;
+        Ok(released)
     }
-}
 
-/// When to repeat a removal. A denial ends with the rotation of a password or certificate, and a
-/// session would keep the entry beyond that.
-fn retry_after(failure: &Failure) -> Option<Duration> {
-    match failure.kind() {
-        ErrorKind::Denied => Some(AGAIN_IF_DENIED),
-        _ => failure.is_passing().then_some(AGAIN),
-    }
-}
-
-async fn give_up<S: Steps>(
-    line: &Arc<Line<S>>,
-    slot: &Arc<Slot<S::Bond>>,
-    min_hold: Option<Duration>,
-) -> Result<Released, Failure> {
-    let state = slot.state().clone();
-    if state.stage == Stage::Kept && !state.is_ending {
-        let queue = line.queue(&slot.name).await?;
-        if !queue.entries.iter().any(|entry| entry.is_of(&slot.owner)) {
-            // Over, or freed by force.
-            slot.reset();
-        }
-        return Ok(Released::NotOurs);
-    }
-    let Some(entry) = state.entry else {
-        return give_up_unknown(line, slot, min_hold).await;
-    };
-    let held = match state.stage {
-        Stage::Held { since, .. } => Some(line.clock.now() - since),
-        _ => None,
-    };
-    if let Some(left) = held.and_then(|held| left(min_hold?, held)) {
-        return keep(line, slot, &entry, left).await;
-    }
-    let removed = line.steps.remove(&entry).await?;
-    if let Some(queue) = removed.then {
-        attend::pass_on(line, &slot.name, queue);
-    }
-    slot.state().entry = None;
-    let_go(line, slot).await?;
-    Ok(match (held, removed.was_there) {
-        (Some(_), true) => Released::Released,
-        _ => Released::NotOurs,
-    })
-}
-
-/// Removes the entries of an owner of which little is known here.
-async fn give_up_unknown<S: Steps>(
-    line: &Arc<Line<S>>,
-    slot: &Arc<Slot<S::Bond>>,
-    min_hold: Option<Duration>,
-) -> Result<Released, Failure> {
-    let queue = line.queue(&slot.name).await?;
-    let holders = queue.holders();
-    let mut released = Released::NotOurs;
-    for (at, entry) in queue.entries.iter().enumerate() {
-        let form = entry.form();
-        if !entry.is_of(&slot.owner) || form.is_some_and(|form| form.kept) {
-            continue;
-        }
-        let holds = at < holders;
-        if let (true, Some(hold), Some(form)) = (holds, min_hold, form) {
-            let now = line.clock.wall_micros();
-            let held = Duration::from_micros(now.saturating_sub(form.since.unwrap_or(now)));
-            if let Some(left) = left(hold, held) {
-                return keep(line, slot, entry, left).await;
+    /// Removes the entry while it is on `session`. Whoever takes an entry over moves it.
+    async fn expire(&self, mut entry: Entry, session: i64) -> Result<(), Failure> {
+        for _ in 0..ROUNDS {
+            if self.delete(&entry, true).await? {
+                return Ok(());
+            }
+            match self.line.reread(&self.name, &entry).await? {
+                Some(current) if current.session == session => entry = current,
+                _ => return Ok(()),
             }
         }
-        if line.steps.remove(entry).await?.was_there && holds {
-            released = Released::Released;
-        }
+        Err(super::changes_too_fast())
     }
-    let_go(line, slot).await?;
-    Ok(released)
+
+    /// Releases the owner's entries by a read: a detached lease, or one of an unanswered attempt.
+    async fn release_unknown(&mut self, min_hold: Option<Duration>) -> Result<Released, Failure> {
+        let queue = self.line.queue(&self.name).await?;
+        let mut released = Released::NotOurs;
+        for (at, entry) in queue.entries.iter().enumerate() {
+            if !entry.is_of(&self.owner) || is_kept(entry) {
+                continue;
+            }
+            let holds = at < queue.holders();
+            let age = entry.form().filter(|_| holds).map(|form| self.age(form));
+            if let Some(left) = age.and_then(|age| left(min_hold, age)) {
+                return Box::pin(self.keep(entry.clone(), left)).await;
+            }
+            if self.delete(entry, false).await? && holds {
+                released = Released::Released;
+            }
+        }
+        Ok(released)
+    }
+
+    async fn delete(&self, entry: &Entry, if_unchanged: bool) -> Result<bool, Failure> {
+        let removed = self.line.steps.remove(entry, if_unchanged).await?;
+        removed.then.and_then(|head| self.pass_on(head));
+        Ok(removed.was_there)
+    }
+
+    /// Gives the head of the queue to its waiter, if that is of this client, and saves it a read.
+    /// A waiter that shares needs the whole queue.
+    fn pass_on(&self, head: Queue) -> Option<()> {
+        let next = head
+            .entries
+            .first()
+            .filter(|it| it.mode == Mode::Exclusive)?;
+        let handle = self.line.registry.find(&self.name, &next.form()?.owner)?;
+        handle.send(Message::Changed(Some(head)));
+        Some(())
+    }
+
+    /// Leaves the name taken for `left` more, whatever becomes of this process.
+    async fn keep(&mut self, mut entry: Entry, left: Duration) -> Result<Released, Failure> {
+        let until = self.line.clock.now().after(left);
+        let was_in_doubt = matches!(&self.stage, Stage::Held(it) if it.in_doubt);
+        let session = self.new_session(Ttl::MIN.covering(Some(left))).await?;
+        self.begin_write();
+        for _ in 0..ROUNDS {
+            let Some(mut form) = entry.form().cloned() else {
+                return Ok(Released::NotOurs);
+            };
+            (form.kept, form.note, form.ttl) = (true, None, Ttl::clamped(left));
+            if let Some(entry) = self
+                .line
+                .steps
+                .write(&entry, &form, Some(&session), None)
+                .await?
+            {
+                let old = self.stage.session().cloned();
+                self.set(Stage::Kept(entry, session), until);
+                if let Some(old) = old {
+                    let _ = self.line.steps.retire(old).await;
+                }
+                return Ok(Released::Kept);
+            }
+            // Unless this task wrote it, a kept entry was released by another process.
+            let is_ours = |it: &Entry| !is_kept(it) || was_in_doubt || it.session == session.id();
+            let Some(current) = self.line.reread(&self.name, &entry).await?.filter(is_ours) else {
+                self.forget();
+                return Ok(Released::NotOurs);
+            };
+            entry = current;
+        }
+        Err(super::changes_too_fast())
+    }
 }
 
-async fn let_go<S: Steps>(line: &Line<S>, slot: &Slot<S::Bond>) -> Result<(), Failure> {
-    let bond = slot.state().bond.clone();
-    if let Some(bond) = bond {
-        line.steps.let_go(bond).await?;
-        slot.state().bond = None;
-    }
-    Ok(())
+fn is_kept(entry: &Entry) -> bool {
+    entry.form().is_some_and(|form| form.kept)
 }
 
 /// What is left of a minimum hold.
-fn left(hold: Duration, held: Duration) -> Option<Duration> {
-    let hold = hold.min(Ttl::MAX_HOLD);
+fn left(min_hold: Option<Duration>, held: Duration) -> Option<Duration> {
+    let hold = min_hold?.min(Ttl::MAX_HOLD);
     hold.checked_sub(held).filter(|left| !left.is_zero())
-}
-
-/// Leaves the name taken for `left` more, whatever becomes of this process.
-async fn keep<S: Steps>(
-    line: &Arc<Line<S>>,
-    slot: &Arc<Slot<S::Bond>>,
-    entry: &Entry,
-    left: Duration,
-) -> Result<Released, Failure> {
-    let Some(mut form) = entry.form().cloned() else {
-        return Ok(Released::NotOurs);
-    };
-    let now = line.clock.now();
-    let bond = line.steps.bond(Ttl::MIN.covering(Some(left)), None).await?;
-    if !line.keeps(&bond, now).await? {
-        return Err(Failure::unavailable(
-            "the lease for the minimum hold has expired",
-        ));
-    }
-    (form.kept, form.note, form.ttl) = (true, None, Ttl::clamped(left));
-    let Some(entry) = line.steps.write(entry, &form, &bond, None).await? else {
-        return Ok(Released::NotOurs);
-    };
-    let old = {
-        let mut state = slot.state();
-        state.stage = Stage::Kept;
-        state.until = now.after(left);
-        state.entry = Some(entry);
-        state.bond.replace(bond)
-    };
-    attend::attend(line, slot);
-    if let Some(old) = old {
-        line.steps.let_go(old).await.map_err(Failure::maybe_sent)?;
-    }
-    Ok(Released::Kept)
 }

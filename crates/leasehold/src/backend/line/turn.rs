@@ -1,95 +1,172 @@
-//! Decides whether an entry holds the lock, and records that it does.
+//! Decides whether a waiter's turn has come, and makes it a holder.
 
 use std::time::Duration;
 
-use leasehold_core::{FencingToken, Mode, Ttl, acquisition::handed_over, store::line::Turn};
+use leasehold_core::{
+    FencingToken, Instant, Mode, Ttl, acquisition::handed_over, store::line::Turn,
+};
+use tokio::join;
 
 use super::{
-    Bond, Line, ROUNDS, Steps,
-    claims::{Slot, Stage},
+    Entry, ROUNDS, Session, Steps,
     queue::{Behind, Queue, Who},
+    task::{Holder, Stage, Task},
+    watch::RETRY,
 };
-use crate::backend::Failure;
+use crate::backend::{Event, Failure};
 
 /// Where an entry stands.
-pub(super) enum Look {
-    /// It holds, under this fencing token.
+pub(super) enum Position {
     Holds(FencingToken),
     Waits(Behind),
-    /// It is not there any more.
     Gone,
 }
 
-/// Looks where the owner's entry stands in this queue. If it comes to hold beside others, it takes
-/// over their fencing token and writes that down.
-pub(super) async fn look<S: Steps>(
-    line: &Line<S>,
-    slot: &Slot<S::Bond>,
-    mut queue: Queue,
-) -> Result<Look, Failure> {
-    for _ in 0..ROUNDS {
-        let (entry, bond) = {
-            let state = slot.state();
-            (state.entry.clone(), state.bond.clone())
+impl<S: Steps> Task<S> {
+    /// Finds the waiter in `queue`. If it joins other holders, it writes down their fencing token.
+    pub(super) async fn locate(&mut self, mut queue: Queue) -> Result<Position, Failure> {
+        let (line, Stage::Waiting(waiter)) = (&self.line, &mut self.stage) else {
+            return Ok(Position::Gone);
         };
-        let at = entry.as_ref().and_then(|entry| queue.place(entry));
-        let (Some(entry), Some(bond), Some(at)) = (entry, bond, at) else {
-            return Ok(Look::Gone);
-        };
-        let mode = queue.entries[at].mode;
-        if queue.turn(at) != Turn::Now {
-            return Ok(Look::Waits(queue.behind(at, mode)));
+        for _ in 0..ROUNDS {
+            let Some(at) = queue.place(&waiter.entry) else {
+                return Ok(Position::Gone);
+            };
+            let mode = queue.entries[at].mode;
+            if queue.turn(at) != Turn::Now {
+                return Ok(Position::Waits(queue.behind(at, mode)));
+            }
+            if queue.entries[at].who != Who::Unread {
+                waiter.entry = queue.entries[at].clone();
+            }
+            let Some(mut form) = waiter.entry.form().cloned() else {
+                return Ok(Position::Gone);
+            };
+            let phase = queue.phase(at);
+            // Those behind a permit learn from its write that it came in.
+            let is_watched = waiter.blocked.is_some() && matches!(mode, Mode::Permit { .. });
+            if phase.source.is_none() && (!is_watched || form.phase.is_some()) {
+                return Ok(Position::Holds(phase.token));
+            }
+            form.phase = Some(phase.token);
+            form.since = form.since.or(Some(line.clock.wall_micros()));
+            let source = phase.source.map(|at| &queue.entries[at]);
+            let written = line
+                .steps
+                .write(&waiter.entry, &form, Some(&waiter.session), source);
+            if let Some(entry) = written.await? {
+                waiter.entry = entry;
+                return Ok(Position::Holds(phase.token));
+            }
+            // The source of the token has left or changed.
+            queue = line.queue(&self.name).await?;
         }
-        let phase = queue.phase(at);
-        // Those behind a permit learn from this that it came in.
-        let waited = slot.state().told.is_some();
-        let own = match queue.entries[at].who {
-            Who::Unread => entry,
-            _ => queue.entries[at].clone(),
-        };
-        let Some(mut form) = own.form().cloned() else {
-            return Ok(Look::Gone);
-        };
-        let is_news = waited && matches!(mode, Mode::Permit { .. }) && form.phase.is_none();
-        if phase.source.is_none() && !is_news {
-            slot.state().entry = Some(own);
-            return Ok(Look::Holds(phase.token));
-        }
-        form.phase = Some(phase.token);
-        form.since = form.since.or(Some(line.clock.wall_micros()));
-        let source = phase.source.map(|at| &queue.entries[at]);
-        let written = line.steps.write(&own, &form, &bond, source);
-        if let Some(entry) = written.await? {
-            slot.state().entry = Some(entry);
-            return Ok(Look::Holds(phase.token));
-        }
-        // The one it had the fencing token from has left since, or says something else.
-        queue = line.queue(&slot.name).await?;
+        Err(super::changes_too_fast())
     }
-    Err(super::changes_too_fast())
+
+    /// Keeps the waiter's session alive from `sent` on, and finds its position.
+    pub(super) async fn refresh(
+        &mut self,
+        seen: Option<Queue>,
+        sent: Instant,
+    ) -> Result<Position, Failure> {
+        let (line, Stage::Waiting(waiter)) = (&self.line, &self.stage) else {
+            return Ok(Position::Gone);
+        };
+        let queue = async {
+            match seen.filter(|queue| queue.place(&waiter.entry).is_some()) {
+                Some(queue) => Ok(queue),
+                None => line.steps.find(&self.name).await,
+            }
+        };
+        let (kept, queue) = join!(line.keeps(&waiter.session, sent), queue);
+        if !kept? {
+            return Ok(Position::Gone);
+        }
+        self.locate(queue?).await
+    }
+
+    /// Handles a hint that the queue has changed, and notifies the waiter of the outcome.
+    pub(super) async fn on_change(&mut self, seen: Option<Queue>) {
+        let Stage::Waiting(waiter) = &self.stage else {
+            return;
+        };
+        let (session, ttl, seq) = (waiter.session.clone(), waiter.ttl, waiter.seq);
+        let blocked = waiter.blocked.as_ref().map(|it| (it.0, it.1.clone()));
+        let (name, owner, sent) = (self.name.clone(), self.owner.clone(), self.line.clock.now());
+        match (self.refresh(seen, sent).await, blocked) {
+            (Ok(Position::Holds(token)), _) => {
+                self.promote(token, first(&session, ttl, None));
+                // The event has no room for a TTL that is shorter than requested; an answer has.
+                let is_short = session.in_effect(ttl) < ttl || !session.serves(handed_over(ttl));
+                self.line.notify(if is_short {
+                    Event::Again { owner }
+                } else {
+                    Event::Granted {
+                        name,
+                        owner,
+                        token,
+                        seq,
+                    }
+                });
+            }
+            (Ok(Position::Waits(behind)), _) => self.block(sent, behind, Duration::ZERO),
+            (Ok(Position::Gone), _) => {
+                self.forget();
+                self.line.notify(Event::Again { owner });
+            }
+            (Err(_), Some((at, behind))) => self.block(at, behind, RETRY),
+            (Err(_), None) => {}
+        }
+    }
+
+    /// Records what blocked the waiter at `at`, and watches it after `pause`.
+    pub(super) fn block(&mut self, at: Instant, behind: Behind, pause: Duration) {
+        let watch = self.watch_blocker(behind.blocker.clone(), pause);
+        if let Stage::Waiting(waiter) = &mut self.stage {
+            waiter.blocked = Some((at, behind, watch));
+        }
+    }
+
+    /// Makes the waiter a holder for `ttl`.
+    pub(super) fn promote(&mut self, token: FencingToken, ttl: Ttl) {
+        if let Stage::Waiting(waiter) = &self.stage {
+            self.hold(
+                waiter.entry.clone(),
+                waiter.session.clone(),
+                token,
+                Duration::ZERO,
+            );
+            self.prolong(ttl.get());
+        }
+    }
+
+    /// Begins to hold an entry that was granted `age` ago. The caller sets the deadline.
+    pub(super) fn hold(
+        &mut self,
+        entry: Entry,
+        session: S::Session,
+        token: FencingToken,
+        age: Duration,
+    ) {
+        let now = self.line.clock.now();
+        let holder = Holder {
+            _watch: self.watch_own(entry.clone()),
+            entry,
+            session,
+            token,
+            since: (now, age),
+            hold_until: None,
+            in_doubt: false,
+        };
+        self.set(Stage::Held(holder), now);
+    }
 }
 
-/// How long one that asked for `ttl` has what hangs on `bond` until it is renewed.
-pub(super) fn first(bond: &impl Bond, ttl: Ttl, min_hold: Option<Duration>) -> Ttl {
-    let whole = Some(ttl).filter(|ttl| bond.serves(*ttl));
+/// How long a grant of `ttl` on `session` lasts until it is renewed.
+pub(super) fn first(session: &impl Session, ttl: Ttl, min_hold: Option<Duration>) -> Ttl {
+    let whole = Some(ttl).filter(|ttl| session.serves(*ttl));
     let first = whole.unwrap_or_else(|| handed_over(ttl));
-    let covering = Some(first.covering(min_hold)).filter(|ttl| bond.serves(*ttl));
-    bond.in_effect(covering.unwrap_or(first))
-}
-
-/// Notes that the owner holds, with `ttl` from now on.
-pub(super) fn hold<S: Steps>(line: &Line<S>, slot: &Slot<S::Bond>, token: FencingToken, ttl: Ttl) {
-    let now = line.clock.now();
-    let until = now.after(ttl.get());
-    let mut state = slot.state();
-    state.until = match state.stage {
-        Stage::Held { .. } => state.until.max(until),
-        _ => until,
-    };
-    let since = match state.stage {
-        Stage::Held { since, .. } => since,
-        _ => now,
-    };
-    state.stage = Stage::Held { since, token };
-    state.told = None;
+    let covering = Some(first.covering(min_hold)).filter(|ttl| session.serves(*ttl));
+    session.in_effect(covering.unwrap_or(first))
 }

@@ -50,7 +50,7 @@ impl Seen {
         let Self { stat, form, note } = self;
         entry.created = stat.czxid;
         entry.version = i64::from(stat.version);
-        entry.bond = stat.ephemeral_owner;
+        entry.session = stat.ephemeral_owner;
         entry.left = form.as_ref().and_then(|form| Some(form.session?.get()));
         entry.who = match form {
             Some(form) => {
@@ -76,7 +76,7 @@ pub(super) fn own(path: String, form: Form, stat: &Stat) -> Entry {
         mode: form.mode,
         created: stat.czxid,
         version: i64::from(stat.version),
-        bond: stat.ephemeral_owner,
+        session: stat.ephemeral_owner,
         left: None,
         who: Who::Ours(form),
     }
@@ -157,7 +157,7 @@ fn unread(key: String, child: &Child) -> Entry {
         mode: child.mode,
         created: 0,
         version: 0,
-        bond: 0,
+        session: 0,
         who: Who::Unread,
         left: None,
     }

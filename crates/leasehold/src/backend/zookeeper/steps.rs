@@ -14,7 +14,9 @@ use super::{
 };
 use crate::backend::{
     Failure,
-    line::{Blocker, Bond, Entered, Entry, Form, New, On, Queue, Removed, Steps, Who},
+    line::{
+        self, Blocker, Entered, Entry, Form, New, On, Queue, Removed, Session as _, Steps, Who,
+    },
 };
 
 /// How often a name's node may vanish between being made and being used: containers are removed
@@ -32,7 +34,11 @@ pub(super) struct Nodes {
 }
 
 /// Entries are ephemeral: they end with the session that created them.
-impl Bond for Arc<Session> {
+impl line::Session for Arc<Session> {
+    fn id(&self) -> i64 {
+        self.id
+    }
+
     fn in_effect(&self, ttl: Ttl) -> Ttl {
         self.effective(ttl)
     }
@@ -47,28 +53,28 @@ impl Bond for Arc<Session> {
 }
 
 impl Steps for Nodes {
-    type Bond = Arc<Session>;
+    type Session = Arc<Session>;
 
     const MOVES: bool = false;
 
-    async fn bond(&self, _: Ttl, _: Option<Ttl>) -> Result<Arc<Session>, Failure> {
+    async fn session(&self, _: Ttl, _: Option<Ttl>) -> Result<Arc<Session>, Failure> {
         self.sessions.current().await
     }
 
     /// The client keeps its session alive by itself. That it lived when it was asked shows in an
     /// answer on that very session.
-    async fn keep(&self, bonds: &[Arc<Session>], _: Instant) -> Result<Vec<bool>, Failure> {
-        let mut kept: Vec<bool> = Vec::with_capacity(bonds.len());
-        for (at, bond) in bonds.iter().enumerate() {
-            bond.check_usable()?;
-            let before = bonds[..at].last().filter(|last| last.id == bond.id);
+    async fn keep(&self, sessions: &[Arc<Session>], _: Instant) -> Result<Vec<bool>, Failure> {
+        let mut kept: Vec<bool> = Vec::with_capacity(sessions.len());
+        for (at, session) in sessions.iter().enumerate() {
+            session.check_usable()?;
+            let before = sessions[..at].last().filter(|last| last.id == session.id);
             kept.push(match before {
                 Some(_) => kept[at - 1],
-                None if bond.is_over() => false,
-                None => match bond.client.check_stat("/").await {
+                None if session.is_over() => false,
+                None => match session.client.check_stat("/").await {
                     Ok(_) => {
-                        bond.recheck_standalone(&self.tree).await?;
-                        bond.check_usable()?;
+                        session.recheck_standalone(&self.tree).await?;
+                        session.check_usable()?;
                         true
                     }
                     Err(Error::SessionExpired) => false,
@@ -80,7 +86,7 @@ impl Steps for Nodes {
     }
 
     /// Requests of a session are carried out in their order, so nothing comes late.
-    async fn let_go(&self, _: Arc<Session>) -> Result<(), Failure> {
+    async fn retire(&self, _: Arc<Session>) -> Result<(), Failure> {
         Ok(())
     }
 
@@ -105,7 +111,7 @@ impl Steps for Nodes {
 
     async fn enter(&self, new: &[New<Arc<Session>>], on: On<'_>) -> Result<Entered, Failure> {
         self.authorized(|| async move {
-            let session = &new[0].bond;
+            let session = &new[0].session;
             let names: Vec<Name> = new.iter().map(|new| new.name.clone()).collect();
             if let [new] = new
                 && new.again
@@ -146,7 +152,9 @@ impl Steps for Nodes {
                 && !failure.is_passing()
             {
                 for (entry, _) in &created {
-                    self.remove(entry).await.map_err(Failure::maybe_sent)?;
+                    self.remove(entry, false)
+                        .await
+                        .map_err(Failure::maybe_sent)?;
                 }
             }
             entered.map(Entered::In).map_err(Failure::maybe_sent)
@@ -158,11 +166,12 @@ impl Steps for Nodes {
         &self,
         entry: &Entry,
         form: &Form,
-        bond: &Arc<Session>,
+        session: Option<&Arc<Session>>,
         source: Option<&Entry>,
     ) -> Result<Option<Entry>, Failure> {
         self.authorized(|| async move {
-            let mut writer = bond.client.new_multi_writer();
+            let session = session.ok_or_else(|| protocol("a node of another session"))?;
+            let mut writer = session.client.new_multi_writer();
             // A server may lag: what it said is checked where writes are put in order.
             if let Some(source) = source {
                 let checked = writer.add_check_version(&source.key, version(source));
@@ -190,7 +199,7 @@ impl Steps for Nodes {
         .await
     }
 
-    async fn remove(&self, entry: &Entry) -> Result<Removed, Failure> {
+    async fn remove(&self, entry: &Entry, _: bool) -> Result<Removed, Failure> {
         self.authorized(|| async move {
             let session = self.sessions.current().await?;
             let was_there = match session.client.delete(&entry.key, None).await {
@@ -310,7 +319,7 @@ impl Nodes {
         &self,
         new: &New<Arc<Session>>,
     ) -> Result<Option<(Entry, Queue)>, Failure> {
-        let client = &new.bond.client;
+        let client = &new.session.client;
         let parent = self.tree.node(new.name.as_str());
         // Another server may have taken the request than answers now.
         let sync = client.sync(&parent);
@@ -319,13 +328,14 @@ impl Nodes {
         sync.map_err(from_error)?;
         let queue = read::queue(client, &parent, children?, None, true).await?;
         let mut entries = queue.entries.iter();
-        let own = entries.find(|entry| entry.is_of(&new.form.owner) && entry.bond == new.bond.id);
+        let own =
+            entries.find(|entry| entry.is_of(&new.form.owner) && entry.session == new.session.id);
         Ok(own.cloned().map(|own| (own, named(&new.name, queue))))
     }
 
     /// Creates the node, and lists its siblings in the same breath.
     async fn create(&self, new: &New<Arc<Session>>) -> Result<(Entry, Vec<String>), Failure> {
-        let session = &new.bond;
+        let session = &new.session;
         let parent = self.tree.node(new.name.as_str());
         let stem = format!("{parent}/{}", self.stem(new));
         let form = session.sign(&new.form);
@@ -353,7 +363,7 @@ impl Nodes {
         &self,
         new: &[New<Arc<Session>>],
     ) -> Result<Vec<(Entry, Vec<String>)>, Failure> {
-        let session = &new[0].bond;
+        let session = &new[0].session;
         let options = CreateMode::EphemeralSequential.with_acls(session.acls());
         for _ in 0..TRIES {
             let mut writer = session.client.new_multi_writer();

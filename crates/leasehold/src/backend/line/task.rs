@@ -1,0 +1,238 @@
+//! The task that owns one owner's entry: its stages, its messages and its loop.
+
+use std::{future::pending, mem, sync::Arc, time::Duration};
+
+use leasehold_core::{
+    Attempt, FencingToken, Instant, Name, Owner, Released, Renewed, Request, Ttl,
+};
+use tokio::sync::{mpsc, oneshot};
+
+use super::{
+    Entry, Line, Queue, Session, Steps, queue::Behind, registry::Handle, update::Update,
+    watch::Watch,
+};
+use crate::backend::{Event, Failure, register::catch_panic};
+
+/// Serves one message at a time, each to its end. It ends when it has no entry and no message.
+pub(super) struct Task<S: Steps> {
+    pub(super) line: Arc<Line<S>>,
+    pub(super) name: Name,
+    pub(super) owner: Owner,
+    pub(super) stage: Stage<S::Session>,
+    pub(super) handle: Arc<Handle<S>>,
+    pub(super) mailbox: mpsc::UnboundedReceiver<Box<Message<S>>>,
+}
+
+/// What the store has of an owner, on a session of type `L`.
+pub(super) enum Stage<L> {
+    /// Nothing that this client is responsible for.
+    Absent,
+    /// A request that creates the entry has had no answer.
+    Creating(L),
+    Waiting(Waiter<L>),
+    Held(Holder<L>),
+    /// Released, and the minimum hold runs.
+    Kept(Entry, L),
+    /// The removal is retried until the store confirms it.
+    Removing(Removal<L>),
+}
+
+pub(super) struct Waiter<L> {
+    pub(super) entry: Entry,
+    pub(super) session: L,
+    /// The TTL and number of the last attempt.
+    pub(super) ttl: Ttl,
+    pub(super) seq: u32,
+    /// When the queue was last read, what blocked the entry then, and the watch on that.
+    pub(super) blocked: Option<(Instant, Behind, Watch)>,
+}
+
+pub(super) struct Holder<L> {
+    /// As this task last wrote it.
+    pub(super) entry: Entry,
+    pub(super) session: L,
+    pub(super) token: FencingToken,
+    /// When this task began to hold, and how long others had held before a hand-over.
+    pub(super) since: (Instant, Duration),
+    /// Set while the session is sized for a minimum hold: it lasts until then without a keepalive.
+    /// A keepalive would restart the whole hold, and a crashed holder would block the next period.
+    pub(super) hold_until: Option<Instant>,
+    /// A write may still land and move the entry. Only a successful write rules that out, so
+    /// nothing is promised before one.
+    pub(super) in_doubt: bool,
+    pub(super) _watch: Watch,
+}
+
+#[derive(Clone)]
+pub(super) struct Removal<L> {
+    /// `None` if it is unknown whether the entry was created.
+    pub(super) entry: Option<Entry>,
+    pub(super) session: L,
+    pub(super) cause: Cause,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    Released,
+    Withdrawn,
+    /// The deadline passed. Nobody asked, so an entry that another process took over is spared.
+    Expired,
+}
+
+pub(super) type Reply<T> = oneshot::Sender<Result<T, Failure>>;
+
+/// The requests of callers, with the time of the call, and the hints of watches.
+pub(super) enum Message<S: Steps> {
+    Acquire(Request, Instant, Reply<Attempt>),
+    Update(Update, Reply<Renewed>),
+    Release(Option<Duration>, Reply<Released>),
+    /// Hands the task to a transaction over several entries, which spawns it again.
+    Lend(Reply<Task<S>>),
+    /// The queue may have changed in front of a waiter. It comes along if it was just read.
+    Changed(Option<Queue>),
+    /// The holder's entry with this create revision is gone.
+    Deleted(i64),
+    Deadline,
+}
+
+impl<L> Stage<L> {
+    pub(super) const fn session(&self) -> Option<&L> {
+        match self {
+            Self::Absent => None,
+            Self::Creating(session)
+            | Self::Waiting(Waiter { session, .. })
+            | Self::Held(Holder { session, .. })
+            | Self::Kept(_, session)
+            | Self::Removing(Removal { session, .. }) => Some(session),
+        }
+    }
+
+    pub(super) const fn entry(&self) -> Option<&Entry> {
+        match self {
+            Self::Absent | Self::Creating(_) => None,
+            Self::Waiting(Waiter { entry, .. })
+            | Self::Held(Holder { entry, .. })
+            | Self::Kept(entry, _) => Some(entry),
+            Self::Removing(removal) => removal.entry.as_ref(),
+        }
+    }
+}
+
+impl<L> Holder<L> {
+    /// The time since the original grant.
+    pub(super) fn held_for(&self, now: Instant) -> Duration {
+        (now - self.since.0).saturating_add(self.since.1)
+    }
+}
+
+impl<S: Steps> Task<S> {
+    pub(super) fn spawn(self) {
+        self.line.runtime.clone().spawn(self.run());
+    }
+
+    async fn run(mut self) {
+        while let Some(message) = self.next().await {
+            // A request whose caller has gone is not begun, except for a first release.
+            match *message {
+                Message::Acquire(.., reply) if reply.is_closed() => {}
+                Message::Update(_, reply) if reply.is_closed() => {}
+                Message::Release(_, reply)
+                    if reply.is_closed() && matches!(self.stage, Stage::Removing(_)) => {}
+                Message::Acquire(request, sent, reply) => {
+                    answer(reply, catch_panic(self.acquire(&request, sent)).await);
+                }
+                Message::Update(update, reply) => {
+                    answer(reply, catch_panic(self.update(&update)).await);
+                }
+                Message::Release(min_hold, reply) => {
+                    answer(reply, catch_panic(self.release(min_hold)).await);
+                }
+                Message::Lend(reply) => match reply.send(Ok(self)) {
+                    Err(Ok(task)) => self = task,
+                    _ => return,
+                },
+                Message::Changed(queue) => Box::pin(self.on_change(queue)).await,
+                Message::Deleted(created) => {
+                    if matches!(&self.stage, Stage::Held(it) if it.entry.created == created) {
+                        self.forget();
+                        let owner = self.owner.clone();
+                        self.line.notify(Event::Revoked { owner });
+                    }
+                }
+                Message::Deadline => Box::pin(self.on_deadline()).await,
+            }
+        }
+    }
+
+    async fn next(&mut self) -> Option<Box<Message<S>>> {
+        let (line, is_idle) = (&self.line, || self.mailbox.is_empty());
+        if matches!(self.stage, Stage::Absent) && line.registry.remove_if(self, is_idle) {
+            return None;
+        }
+        let has_deadline = !matches!(self.stage, Stage::Absent | Stage::Creating(_));
+        let deadline = self.handle.shared().deadline;
+        let timer = async {
+            if has_deadline {
+                line.clock.sleep_until(deadline).await
+            } else {
+                pending().await
+            }
+        };
+        tokio::select! { biased;
+            message = self.mailbox.recv() => message,
+            () = line.stop.cancelled() => None,
+            () = timer => Some(Box::new(Message::Deadline)),
+        }
+    }
+
+    /// Moves to `stage`, which lasts until `deadline`.
+    pub(super) fn set(&mut self, stage: Stage<S::Session>, deadline: Instant) {
+        self.stage = stage;
+        self.handle.shared().deadline = deadline;
+        self.publish();
+    }
+
+    /// Ends this client's responsibility for the entry.
+    pub(super) fn forget(&mut self) {
+        if self.stage.session().is_some() {
+            self.set(Stage::Absent, Instant::ORIGIN);
+            let gone = mem::take(&mut self.handle.shared().gone);
+            gone.cancel();
+        }
+    }
+
+    /// Postpones the deadline to at least `span` from now.
+    pub(super) fn prolong(&self, span: Duration) {
+        let mut shared = self.handle.shared();
+        shared.deadline = shared.deadline.max(self.line.clock.now().after(span));
+    }
+
+    /// Suspends batched renewals: one that overtook the write could be undone by it.
+    pub(super) fn begin_write(&mut self) {
+        if let Stage::Held(holder) = &mut self.stage {
+            holder.in_doubt = true;
+            self.publish();
+        }
+    }
+
+    pub(super) fn publish(&self) {
+        let mut shared = self.handle.shared();
+        shared.session = self.stage.session().map(Session::id);
+        shared.renewable = match &self.stage {
+            Stage::Held(it) if !it.in_doubt && it.hold_until.is_none() => {
+                Some((it.token, it.entry.clone(), it.session.clone()))
+            }
+            _ => None,
+        };
+    }
+}
+
+impl<S: Steps> Drop for Task<S> {
+    fn drop(&mut self) {
+        self.line.registry.remove_if(self, || true);
+    }
+}
+
+fn answer<T>(reply: Reply<T>, result: Result<Result<T, Failure>, Failure>) {
+    let _ = reply.send(result.unwrap_or_else(Err));
+}

@@ -1,0 +1,232 @@
+//! A renewal in the entry's task: it may rewrite the entry, move it, or take it over.
+//!
+//! Whichever delayed write lands, the entry's session outlasts every promised deadline:
+//!
+//! - Every write compares the version, and a task promises only on a version that it wrote itself,
+//!   with no later write of its own unanswered.
+//! - A move names a session that was kept alive after the last promise on the compared version.
+//!   For an entry on a foreign session, that takes a first write which only changes the version.
+
+use std::{slice, sync::Arc, time::Duration};
+
+use leasehold_core::{Instant, Mode, Renewal, Renewed, Ttl};
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    Entry, Form, Queue, ROUNDS, Session as _, Steps,
+    task::{Cause, Stage, Task},
+};
+use crate::backend::Failure;
+
+/// A request to renew.
+pub(super) struct Update {
+    pub(super) renewal: Renewal,
+    pub(super) edit: Edit,
+    pub(super) sent: Instant,
+    /// Cancelled if the entry was given up after the call. It must not be taken back then.
+    pub(super) gone: Option<CancellationToken>,
+    /// Limits the concurrency of a batch.
+    pub(super) permits: Option<Arc<Semaphore>>,
+}
+
+/// What a renewal changes besides.
+#[derive(PartialEq, Eq)]
+pub(super) enum Edit {
+    None,
+    Detach,
+    Downgrade,
+    Note(Option<String>),
+}
+
+impl<S: Steps> Task<S> {
+    pub(super) async fn update(&mut self, update: &Update) -> Result<Renewed, Failure> {
+        let _permit = match &update.permits {
+            Some(permits) => Some(permits.acquire().await),
+            None => None,
+        };
+        let is_late = update.gone.as_ref().is_some_and(|it| it.is_cancelled());
+        let is_released = matches!(&self.stage, Stage::Removing(it) if it.cause != Cause::Expired);
+        if is_released || (is_late && update.edit != Edit::Detach) {
+            return Ok(lost(&self.line.queue(&self.name).await?));
+        }
+        self.renew(&update.renewal, &update.edit, update.sent).await
+    }
+
+    /// Renews from `sent` on. After a version mismatch it rereads the entry and attaches it again.
+    pub(super) async fn renew(
+        &mut self,
+        renewal: &Renewal,
+        edit: &Edit,
+        sent: Instant,
+    ) -> Result<Renewed, Failure> {
+        let mut cached = match &self.stage {
+            Stage::Held(it) if it.token == renewal.token && !it.in_doubt => Some(it.entry.clone()),
+            _ => None,
+        };
+        for _ in 0..ROUNDS {
+            // Where entries cannot move, one on another session, or on an ended one, is not ours.
+            let is_ours = S::MOVES || self.stage.session().is_some_and(|it| !it.is_over());
+            let entry = match cached.take().filter(|_| is_ours) {
+                Some(entry) => entry,
+                None => {
+                    let queue = self.line.queue(&self.name).await?;
+                    match find(&queue, renewal).filter(|_| is_ours) {
+                        Some(entry) => entry.clone(),
+                        None => return Ok(lost(&queue)),
+                    }
+                }
+            };
+            if let Some(ttl) = self.try_renew(entry, renewal, edit, sent).await? {
+                return Ok(Renewed::Renewed(ttl));
+            }
+        }
+        Err(super::changes_too_fast())
+    }
+
+    /// Returns the effective TTL, or `None` if `entry` is out of date or a session has ended.
+    async fn try_renew(
+        &mut self,
+        entry: Entry,
+        renewal: &Renewal,
+        edit: &Edit,
+        sent: Instant,
+    ) -> Result<Option<Ttl>, Failure> {
+        let (line, Some(stored)) = (Arc::clone(&self.line), entry.form()) else {
+            return Ok(None);
+        };
+        let mut form = self.edited(stored, edit);
+        let own = self
+            .stage
+            .session()
+            .filter(|it| it.id() == entry.session)
+            .cloned();
+        let (is_current, hold_until) = match &self.stage {
+            Stage::Held(it) if own.is_some() => (
+                !it.in_doubt && it.entry.version == entry.version,
+                it.hold_until,
+            ),
+            _ => (false, None),
+        };
+        let is_covered = hold_until.is_some_and(|until| until - sent >= renewal.ttl.get());
+        // The session must outlast all that was promised before.
+        let deadline = self.handle.shared().deadline;
+        let promised = hold_until.map_or(stored.ttl.get(), |until| until.max(deadline) - sent);
+        let ttl = renewal.ttl.covering(Some(promised));
+        let fits = |it: &S::Session| is_covered || (hold_until.is_none() && it.serves(ttl));
+        let stays = |it: &S::Session| *edit != Edit::Detach && !it.is_over() && fits(it);
+        let is_foreign = own.is_none();
+        let (session, written) = if let Some(session) = own.filter(stays) {
+            if !is_covered && !line.keeps(&session, sent).await? {
+                return Ok(None);
+            }
+            if is_current && form == *stored {
+                let is_same = line.steps.check(slice::from_ref(&entry)).await? == [true];
+                let ttl = session.in_effect(renewal.ttl);
+                return Ok(is_same
+                    .then_some(ttl)
+                    .inspect(|ttl| self.prolong(ttl.get())));
+            }
+            self.begin_write();
+            form.ttl = ttl;
+            let written = line
+                .steps
+                .write(&entry, &form, Some(&session), None)
+                .await?;
+            (session, written)
+        } else if S::MOVES {
+            self.begin_write();
+            form.ttl = ttl;
+            let fenced = if is_foreign {
+                line.steps.write(&entry, stored, None, None).await?
+            } else {
+                Some(entry.clone())
+            };
+            let Some(fenced) = fenced else {
+                return Ok(None);
+            };
+            let session = self.new_session(ttl).await?;
+            let written = line
+                .steps
+                .write(&fenced, &form, Some(&session), None)
+                .await?;
+            (session, written)
+        } else {
+            return Ok(None);
+        };
+        let Some(entry) = written else {
+            return Ok(None);
+        };
+        let effective = session.in_effect(renewal.ttl);
+        let old = self
+            .stage
+            .session()
+            .filter(|it| it.id() != session.id())
+            .cloned();
+        match &mut self.stage {
+            _ if *edit == Edit::Detach => self.forget(),
+            Stage::Held(it) if it.token == renewal.token => {
+                (it.entry, it.session, it.in_doubt) = (entry, session, false);
+                it.hold_until = hold_until.filter(|_| is_covered && old.is_none());
+                self.publish();
+            }
+            _ => self.hold(entry, session, renewal.token, self.age(&form)),
+        }
+        // Another process may have been promised the whole stored TTL.
+        self.prolong(effective.covering(is_foreign.then_some(promised)).get());
+        if let Some(old) = old {
+            // If this fails, the old session expires.
+            let _ = line.steps.retire(old).await;
+        }
+        Ok(Some(effective))
+    }
+
+    fn edited(&self, stored: &Form, edit: &Edit) -> Form {
+        let (mut form, clock) = (stored.clone(), &self.line.clock);
+        match (edit, &self.stage) {
+            (Edit::Downgrade, _) if form.mode == Mode::Exclusive => form.mode = Mode::Read,
+            (Edit::Note(note), _) => form.note.clone_from(note),
+            // The next process counts the minimum hold from this.
+            (Edit::Detach, Stage::Held(holder)) => {
+                let held = u64::try_from(holder.held_for(clock.now()).as_micros());
+                form.since = held.ok().map(|it| clock.wall_micros().saturating_sub(it));
+            }
+            _ => {}
+        }
+        form
+    }
+
+    /// A session that lasts for `ttl` from now on.
+    pub(super) async fn new_session(&self, ttl: Ttl) -> Result<S::Session, Failure> {
+        let now = self.line.clock.now();
+        for _ in 0..ROUNDS {
+            let session = self.line.steps.session(ttl, None).await?;
+            if self.line.keeps(&session, now).await? {
+                return Ok(session);
+            }
+        }
+        Err(Failure::unavailable("the lease or session keeps expiring"))
+    }
+
+    /// How long ago another process's entry was granted, by the wall clock.
+    pub(super) fn age(&self, form: &Form) -> Duration {
+        let now = self.line.clock.wall_micros();
+        Duration::from_micros(now.saturating_sub(form.since.unwrap_or(now)))
+    }
+}
+
+/// What became of a lease that is not in this queue.
+fn lost(queue: &Queue) -> Renewed {
+    if queue.entries.is_empty() {
+        Renewed::Missing
+    } else {
+        Renewed::NotOurs
+    }
+}
+
+/// The entry to renew: it holds, under that fencing token, and was not released.
+fn find<'a>(queue: &'a Queue, renewal: &Renewal) -> Option<&'a Entry> {
+    let mut holders = queue.entries.iter().take(queue.holders()).enumerate();
+    let (at, entry) = holders.find(|(_, entry)| entry.is_of(&renewal.owner))?;
+    (!entry.form()?.kept && queue.phase(at).token == renewal.token).then_some(entry)
+}

@@ -1,0 +1,155 @@
+//! Requests that fail or panic.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
+use leasehold::backend::{Backend, Failure, Sent};
+use leasehold_core::{Attempt, Mode, Renewal, Request, Ttl, Wait};
+use leasehold_tests::line::{Cluster, Etcd, Fault, Handle, Protocol, Rpc, ZooKeeper};
+use tokio::time::sleep;
+
+use super::fixture::*;
+
+fn panic_in(wanted: Rpc) -> impl FnMut(Rpc) -> Option<Fault> {
+    move |rpc| {
+        assert_ne!(rpc, wanted, "on purpose");
+        None
+    }
+}
+
+/// A transient failure would be retried for as long as the caller waits.
+#[tokio::test(start_paused = true)]
+async fn a_panic_in_a_call_fails_its_caller_and_no_later_one() {
+    let (_, store) = etcd();
+    store.link.script(panic_in(Rpc::Create));
+    let failure = store.acquire(&writer(1)).await.unwrap_err();
+    assert!(!failure.is_passing(), "{failure:?}");
+    assert_eq!(failure.sent(), Sent::Maybe);
+    store.link.script(|_| None);
+    take(&store, &writer(1)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_whose_watch_panicked_gets_the_lock_at_its_next_attempt() {
+    let (_, store) = start::<ZooKeeper>();
+    store.link.script(panic_in(Rpc::Watch));
+    let first = take(&store, &writer(1)).await;
+    store.acquire(&waiter(2)).await.unwrap();
+    sleep(secs(1)).await;
+    store
+        .release(&first.name, &first.owner, None)
+        .await
+        .unwrap();
+    assert!(take(&store, &waiter(2)).await.token > first.token);
+}
+
+/// ZooKeeper creates the node whoever came in between.
+#[tokio::test(start_paused = true)]
+async fn a_try_that_lost_a_race_leaves_or_fails() {
+    for fault in [None, Some(Fault::Refused)] {
+        let (cluster, store) = start::<ZooKeeper>();
+        let delay = Fault::Delayed(secs(1) / 2);
+        store.link.script(move |rpc| match rpc {
+            Rpc::Create => Some(delay),
+            Rpc::Delete => fault,
+            _ => None,
+        });
+        let (rival, request) = (cluster.handle(2), writer(1));
+        let overtake = async {
+            sleep(secs(1) / 4).await;
+            take(&rival, &writer(2)).await
+        };
+        match tokio::join!(store.acquire(&request), overtake).0 {
+            Ok(Attempt::Busy(_)) => assert!(fault.is_none() && !has_entry(&cluster, &request)),
+            other => assert_eq!(other.unwrap_err().sent(), Sent::Maybe),
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_withdrawal_is_retried_until_it_is_confirmed() {
+    let ((cluster, store), request) = (start::<ZooKeeper>(), waiter(2));
+    store.acquire(&request).await.unwrap();
+    store
+        .link
+        .script(|rpc| (rpc == Rpc::Delete).then_some(Fault::RequestLost));
+    store
+        .release(&request.name, &request.owner, None)
+        .await
+        .unwrap_err();
+    sleep(TTL * 20).await;
+    assert!(has_entry(&cluster, &request));
+    store.link.script(|_| None);
+    sleep(secs(2)).await;
+    assert!(!has_entry(&cluster, &request));
+}
+
+/// Every call of one owner, up to the first failure.
+async fn calls(cluster: &Cluster, store: &Handle<Etcd>, request: &Request) -> Result<(), Failure> {
+    let (name, owner) = (&request.name, &request.owner);
+    let first = store.acquire(request).await;
+    if let Ok(Attempt::Busy(_)) | Err(Sent::No) = first.as_ref().map_err(Failure::sent) {
+        assert!(!has_entry(cluster, request), "nobody withdraws {first:?}");
+    }
+    first?;
+    if let Attempt::Granted(it) = store.acquire(request).await? {
+        let mut lease = Renewal::new(name.clone(), owner.clone(), request.mode, it.token, it.ttl);
+        for _ in 0..2 {
+            renew(store, &lease).await?;
+            lease.ttl = Ttl::clamped(it.ttl.get() * 2);
+        }
+        store.downgrade(&lease).await?;
+    }
+    let before = entries(cluster);
+    let released = store.release(name, owner, request.min_hold).await;
+    if released.as_ref().is_err_and(|it| it.sent() == Sent::No) {
+        sleep(secs(2)).await;
+        assert_eq!(entries(cluster), before, "a retry reports a loss");
+    }
+    released?;
+    store.force(name, owner.as_str()).await.map(drop)
+}
+
+fn has_entry<P: Protocol>(cluster: &Cluster<P>, request: &Request) -> bool {
+    entries(cluster).iter().any(|it| it.is_of(&request.owner))
+}
+
+/// On a real server, steps that share a connection usually fail together.
+#[tokio::test(start_paused = true)]
+async fn a_call_fails_if_any_of_its_steps_does_and_leaves_nothing() {
+    let patterns = (0..20).flat_map(|step| [0b1_u64, 0b111, 0b101].map(|it| it << step));
+    for (pattern, case) in patterns.flat_map(|it| (0..36).map(move |case| (it, case))) {
+        let fault = [Fault::Refused, Fault::RequestLost, Fault::ReplyLost][case / 4 % 3];
+        let rival = [None, Some(Mode::Read), Some(Mode::Exclusive)][case / 12];
+        let (cluster, store) = etcd();
+        let other = cluster.handle(2);
+        if let Some(mode) = rival {
+            take(&other, &request(1, mode)).await;
+        }
+        let mut request = request(2, rival.unwrap_or(Mode::Exclusive));
+        request.wait = (case & 1 > 0).then(|| Wait::new(0, None, TTL));
+        request.min_hold = (case & 2 > 0).then(|| TTL * 3);
+        let was_hit = Arc::new(AtomicBool::new(false));
+        let (hit, mut bits) = (Arc::clone(&was_hit), pattern);
+        store.link.script(move |rpc| {
+            // A watch belongs to no call.
+            let fails = rpc != Rpc::Watch && bits & 1 == 1;
+            bits >>= u8::from(rpc != Rpc::Watch);
+            hit.fetch_or(fails, Ordering::Relaxed);
+            fails.then_some(fault)
+        });
+        let outcome = Box::pin(calls(&cluster, &store, &request)).await;
+        assert_eq!(
+            outcome.is_err(),
+            was_hit.load(Ordering::Relaxed),
+            "{case}, {pattern:b}"
+        );
+        // A removal that fails is retried in the background.
+        let _ = store.release(&request.name, &request.owner, None).await;
+        sleep(secs(5)).await;
+        let is_left = request.min_hold.is_none() && has_entry(&cluster, &request);
+        assert!(!is_left, "{case}, {pattern:b}");
+    }
+}
