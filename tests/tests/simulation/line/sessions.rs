@@ -37,10 +37,11 @@ async fn a_lock_is_granted_only_on_what_was_kept_alive() {
 async fn a_lease_is_renewed_only_on_what_was_kept_alive() {
     let (cluster, store) = etcd();
     let lease = take(&store, &writer(1)).await;
-    let delay = Fault::Delayed(Duration::from_millis(500));
+    // Before the holder's watch begins, which would notice it too.
+    let delay = Fault::Delayed(Duration::from_millis(100));
     store.link.fail_next(Rpc::KeepAlive, delay);
     let revoke = async {
-        sleep(Duration::from_millis(100)).await;
+        sleep(Duration::from_millis(50)).await;
         let id = entries(&cluster)[0].session;
         cluster.server.with(|it| it.revoke(id));
     };
@@ -238,4 +239,17 @@ async fn a_min_hold_is_not_granted_on_the_lease_of_an_unanswered_attempt() {
     request.min_hold = Some(TTL * 100);
     take(&store, &request).await;
     assert!(remaining(&cluster) >= TTL * 100);
+}
+
+/// The answer is rounded up to two seconds, which the rest of the minimum hold does not cover.
+#[tokio::test(start_paused = true)]
+async fn a_short_renewal_at_the_end_of_a_min_hold_is_backed() {
+    let ((cluster, store), mut request) = (etcd(), writer(1));
+    (request.ttl, request.min_hold) = (Ttl::clamped(secs(2)), Some(secs(10)));
+    let mut lease = take(&store, &request).await;
+    sleep(Duration::from_millis(9_800)).await;
+    lease.ttl = Ttl::MIN;
+    let answer = renew(&store, &lease).await.unwrap();
+    assert_eq!(answer, Renewed::Renewed(request.ttl));
+    assert!(remaining(&cluster) >= secs(2));
 }

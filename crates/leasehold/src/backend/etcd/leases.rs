@@ -136,6 +136,7 @@ impl Hook {
 
     /// The entry was seen on the lease `id`. The other one, if there was a choice; `Err` if it is
     /// on neither.
+    #[allow(clippy::result_unit_err)] // public only for the simulation
     pub fn settle(&self, id: i64) -> Result<Option<Lease>, ()> {
         let waits = id != self.whole.id();
         if waits && id != self.waiting().id() {

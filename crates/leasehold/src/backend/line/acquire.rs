@@ -269,7 +269,10 @@ async fn take<S: Steps>(
             match tasks[at].locate(queue).await.map_err(Failure::maybe_sent)? {
                 Position::Holds(token) => tokens.push(token),
                 // Somebody came in between.
-                Position::Waits(behind) => return withdraw(tasks).await.map(|()| Err(behind)),
+                Position::Waits(behind) => {
+                    withdraw(tasks).await?;
+                    return Ok(Err(behind));
+                }
                 Position::Gone => return Err(deleted()),
             }
         }
@@ -316,12 +319,11 @@ async fn enter<S: Steps>(
             Err(failure)
         }
         Ok(out @ (Entered::Out(_) | Entered::Orphaned)) => {
-            for (task, session) in tasks.iter_mut().zip(sessions) {
-                line.steps
-                    .retire(session)
-                    .await
-                    .map_err(Failure::maybe_sent)?;
-                task.forget();
+            // First, so that no later attempt uses a session whose revocation is in flight.
+            tasks.iter_mut().for_each(Task::forget);
+            for session in sessions {
+                let retired = line.steps.retire(session).await;
+                retired.map_err(Failure::maybe_sent)?;
             }
             Ok(Some(out))
         }

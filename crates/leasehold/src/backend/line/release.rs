@@ -76,15 +76,20 @@ impl<S: Steps> Task<S> {
             return Ok(Released::NotOurs);
         };
         let entry = self.stage.entry().cloned();
+        let may_have_moved = match &self.stage {
+            Stage::Held(holder) => S::MOVES && holder.in_doubt,
+            Stage::Removing(removal) => removal.may_have_moved,
+            _ => false,
+        };
         let removal = Removal {
             entry,
             session,
             cause,
+            may_have_moved,
         };
         self.set(Stage::Removing(removal.clone()), self.line.clock.now());
         let result = self.try_remove(&removal).await;
-        // An unanswered move may have left a released entry on a longer session.
-        let may_remain = !removal.session.is_over() || cause == Cause::Released;
+        let may_remain = !removal.session.is_over() || (may_have_moved && cause == Cause::Released);
         match result {
             Err(it) if may_remain && (it.is_passing() || it.kind() == ErrorKind::Denied) => {
                 self.prolong(if it.is_passing() {

@@ -69,6 +69,8 @@ pub(super) struct Removal<L> {
     pub(super) entry: Option<Entry>,
     pub(super) session: L,
     pub(super) cause: Cause,
+    /// An unanswered move may have left the entry on a longer session.
+    pub(super) may_have_moved: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -141,7 +143,14 @@ impl<S: Steps> Task<S> {
                 Message::Acquire(request, sent, reply) => {
                     answer(reply, catch_panic(self.acquire(&request, sent)).await);
                 }
-                Message::Update(update, reply) => {
+                Message::Update(update, mut reply) => {
+                    let _permit = match &update.permits {
+                        Some(permits) => tokio::select! { biased;
+                            () = reply.closed() => continue,
+                            permit = permits.acquire() => Some(permit),
+                        },
+                        None => None,
+                    };
                     answer(reply, catch_panic(self.update(&update)).await);
                 }
                 Message::Release(min_hold, reply) => {

@@ -41,10 +41,6 @@ pub(super) enum Edit {
 
 impl<S: Steps> Task<S> {
     pub(super) async fn update(&mut self, update: &Update) -> Result<Renewed, Failure> {
-        let _permit = match &update.permits {
-            Some(permits) => Some(permits.acquire().await),
-            None => None,
-        };
         let is_late = update.gone.as_ref().is_some_and(|it| it.is_cancelled());
         let is_released = matches!(&self.stage, Stage::Removing(it) if it.cause != Cause::Expired);
         if is_released || (is_late && update.edit != Edit::Detach) {
@@ -108,7 +104,9 @@ impl<S: Steps> Task<S> {
             ),
             _ => (false, None),
         };
-        let is_covered = hold_until.is_some_and(|until| until - sent >= renewal.ttl.get());
+        let asked = renewal.ttl;
+        let needed = own.as_ref().map_or(asked, |it| it.in_effect(asked));
+        let is_covered = hold_until.is_some_and(|until| until - sent >= needed.get());
         // The session must outlast all that was promised before.
         let deadline = self.handle.shared().deadline;
         let promised = hold_until.map_or(stored.ttl.get(), |until| until.max(deadline) - sent);
@@ -116,45 +114,24 @@ impl<S: Steps> Task<S> {
         let fits = |it: &S::Session| is_covered || (hold_until.is_none() && it.serves(ttl));
         let stays = |it: &S::Session| *edit != Edit::Detach && !it.is_over() && fits(it);
         let is_foreign = own.is_none();
-        let (session, written) = if let Some(session) = own.filter(stays) {
+        let written = if let Some(session) = own.filter(stays) {
             if !is_covered && !line.keeps(&session, sent).await? {
                 return Ok(None);
             }
             if is_current && form == *stored {
                 let is_same = line.steps.check(slice::from_ref(&entry)).await? == [true];
-                let ttl = session.in_effect(renewal.ttl);
-                return Ok(is_same
-                    .then_some(ttl)
-                    .inspect(|ttl| self.prolong(ttl.get())));
+                let renewed = is_same.then_some(needed);
+                return Ok(renewed.inspect(|ttl| self.prolong(ttl.get())));
             }
             self.begin_write();
             form.ttl = ttl;
-            let written = line
-                .steps
-                .write(&entry, &form, Some(&session), None)
-                .await?;
-            (session, written)
-        } else if S::MOVES {
-            self.begin_write();
-            form.ttl = ttl;
-            let fenced = if is_foreign {
-                line.steps.write(&entry, stored, None, None).await?
-            } else {
-                Some(entry.clone())
-            };
-            let Some(fenced) = fenced else {
-                return Ok(None);
-            };
-            let session = self.new_session(ttl).await?;
-            let written = line
-                .steps
-                .write(&fenced, &form, Some(&session), None)
-                .await?;
-            (session, written)
+            let write = line.steps.write(&entry, &form, Some(&session), None);
+            write.await?.map(|entry| (entry, session))
         } else {
-            return Ok(None);
+            form.ttl = ttl;
+            self.move_entry(&entry, &form, is_foreign).await?
         };
-        let Some(entry) = written else {
+        let Some((entry, session)) = written else {
             return Ok(None);
         };
         let effective = session.in_effect(renewal.ttl);
@@ -179,6 +156,30 @@ impl<S: Steps> Task<S> {
             let _ = line.steps.retire(old).await;
         }
         Ok(Some(effective))
+    }
+
+    /// Writes `form` on a new session; `None` if `entry` is out of date or cannot move.
+    async fn move_entry(
+        &mut self,
+        entry: &Entry,
+        form: &Form,
+        is_foreign: bool,
+    ) -> Result<Option<(Entry, S::Session)>, Failure> {
+        let (line, Some(stored), true) = (Arc::clone(&self.line), entry.form(), S::MOVES) else {
+            return Ok(None);
+        };
+        self.begin_write();
+        let fenced = if is_foreign {
+            line.steps.write(entry, stored, None, None).await?
+        } else {
+            Some(entry.clone())
+        };
+        let Some(fenced) = fenced else {
+            return Ok(None);
+        };
+        let session = self.new_session(form.ttl).await?;
+        let write = line.steps.write(&fenced, form, Some(&session), None);
+        Ok(write.await?.map(|entry| (entry, session)))
     }
 
     fn edited(&self, stored: &Form, edit: &Edit) -> Form {

@@ -62,9 +62,9 @@ impl<S: Steps> Task<S> {
                     Err(failure) => Err(failure),
                 };
                 match current {
-                    Ok(Some(current)) => entry = current,
+                    Ok(Some(current)) if current.form().is_some() => entry = current,
                     Ok(None) => return Message::Deleted(entry.created),
-                    Err(_) => resume = line.clock.now().after(RETRY),
+                    Ok(Some(_)) | Err(_) => resume = line.clock.now().after(RETRY),
                 }
             }
         })
