@@ -328,7 +328,7 @@ impl Guard {
     }
 
     /// Turns a write lock into a read lock atomically, so that no other writer comes in between.
-    /// Other readers can then join, with the same fencing token.
+    /// Other readers can then join, with the same fencing token. A reader or a permit stays as it is.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -353,7 +353,7 @@ impl Guard {
     ///
     /// Safe: the lock is released in the background.
     pub async fn downgrade(self) -> Result<Self> {
-        if self.held.mode == Mode::Read {
+        if self.held.mode.is_shared() {
             return Ok(self);
         }
         let reader = release::downgrade(&self.driver, &self.held).await?;

@@ -351,13 +351,13 @@ impl<'a> Pursuit<'a> {
             token,
             *ttl,
         )];
-        let limit = sent
-            .after(shared.settings.call_limit)
-            .min(self.machine.give_up());
+        // A grant to the first request can need a confirmation too.
+        let give_up = self.machine.give_up().max(self.began.after(FIRST_ANSWER));
+        let limit = sent.after(shared.settings.call_limit).min(give_up);
         let answer = tokio::select! { biased;
             mut answers = shared.backend.renew(&renewal) => answers.pop(),
             () = shared.clock.sleep_until(limit) => {
-                if limit == self.machine.give_up() {
+                if limit == give_up {
                     return self.cut_off();
                 }
                 None

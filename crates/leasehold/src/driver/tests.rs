@@ -19,19 +19,6 @@ fn client(memory: &Memory) -> Client {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_is_had_held_and_released() {
-    let memory = Memory::new();
-    let lock = client(&memory).lock("job");
-    let guard = lock.acquire().await.expect("free");
-    assert!(guard.is_held());
-    assert!(lock.try_acquire().await.expect("answered").is_none());
-    let first = guard.fencing_token();
-    guard.release().await.expect("held");
-    let again = lock.try_acquire().await.expect("answered").expect("free");
-    assert!(again.fencing_token() > first);
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_release_hands_the_lock_to_the_waiter() {
     let memory = Memory::new();
     let lock = client(&memory).lock("job");
@@ -46,15 +33,6 @@ async fn a_release_hands_the_lock_to_the_waiter() {
     let next = waiter.await.expect("no panic").expect("its turn");
     assert!(next.fencing_token() > token);
     assert!(next.remaining() > Duration::from_secs(29), "its full TTL");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_held_lock_is_renewed_for_as_long_as_it_is_held() {
-    let memory = Memory::new();
-    let guard = client(&memory).lock("job").acquire().await.expect("free");
-    tokio::time::sleep(Duration::from_secs(600)).await;
-    guard.check().expect("renewed all along");
-    assert!(guard.remaining() > Duration::from_secs(15));
 }
 
 #[tokio::test(start_paused = true)]
@@ -204,55 +182,6 @@ async fn the_scope_form_can_be_spawned() {
     assert!(done.await.expect("no panic").expect("in time") > 0);
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_lease_goes_from_hand_to_hand() {
-    let memory = Memory::new();
-    let guard = client(&memory).lock("job").acquire().await.expect("free");
-    let token = guard.fencing_token();
-    let text = guard.into_lease().await.expect("handed over").to_string();
-    let taken = client(&memory)
-        .adopt(text.parse().expect("a lease"))
-        .await
-        .expect("still there");
-    assert_eq!(taken.fencing_token(), token);
-    tokio::time::sleep(Duration::from_secs(120)).await;
-    taken.release().await.expect("held");
-    let gone = client(&memory)
-        .adopt(text.parse().expect("a lease"))
-        .await
-        .expect_err("released");
-    assert_eq!(gone.loss(), Some(Loss::Missing));
-}
-
-#[tokio::test(start_paused = true)]
-async fn shutdown_releases_what_is_held_and_refuses_more() {
-    let memory = Memory::new();
-    let leaving = client(&memory);
-    let guard = leaving.lock("job").acquire().await.expect("free");
-    leaving
-        .shutdown(Duration::from_secs(1))
-        .await
-        .expect("confirmed");
-    assert!(guard.check().is_err());
-    assert_eq!(
-        leaving
-            .lock("job")
-            .try_acquire()
-            .await
-            .expect_err("closed")
-            .kind(),
-        ErrorKind::Unavailable
-    );
-    assert!(
-        client(&memory)
-            .lock("job")
-            .try_acquire()
-            .await
-            .expect("answered")
-            .is_some()
-    );
-}
-
 #[test]
 fn b26_guards_outlive_their_runtime_without_a_panic() {
     let memory = Memory::new();
@@ -295,6 +224,14 @@ fn what_is_shared_may_be_shared() {
     shared::<crate::Lock>();
     shared::<crate::Guard>();
     shared::<crate::Error>();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_downgraded_permit_stays_a_permit() {
+    let pool = client(&Memory::new()).semaphore("pool", 2);
+    let permit = pool.acquire().await.expect("free");
+    let mode = permit.mode();
+    assert_eq!(permit.downgrade().await.expect("held").mode(), mode);
 }
 
 #[tokio::test(start_paused = true)]

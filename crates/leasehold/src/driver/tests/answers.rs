@@ -70,6 +70,17 @@ async fn a_wait_shorter_than_the_way_to_the_store_has_an_answer() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_short_wait_has_time_to_confirm_its_grant() {
+    let (shaky, bad, good) = both(&Memory::new());
+    let guard = good.lock("job").acquire().await.expect("free");
+    shaky.plan(Call::Renew, Fate::Late(Duration::from_millis(400)));
+    let lock = bad.lock("job").with_wait(Duration::from_millis(50));
+    let (next, released) = tokio::join!(biased; lock.acquire(), guard.release());
+    released.expect("held");
+    drop(next.expect("confirmed"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_store_away_at_the_end_is_not_called_held_by_another() {
     let memory = Memory::new();
     let (shaky, bad, good) = both(&memory);
