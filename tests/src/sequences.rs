@@ -32,7 +32,7 @@ pub fn suite(store: &str, seeds: Range<u64>) -> Suite<'_> {
             let seconds = if store == "zookeeper" {
                 [100, 300]
             } else {
-                [5, 20]
+                [20, 25]
             };
             differences.session = Some(seconds.map(Duration::from_secs).into());
         }

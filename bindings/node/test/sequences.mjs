@@ -38,7 +38,7 @@ async function acquire(step, signal, reply) {
   const lock =
     kind === 'leader'
       ? client.election(name).candidate(step.value, options)
-      : client.lock(name.split(','), { atLeast: hold, ...type, ...options })
+      : client.lock(name.split(','), { atLeast: hold || undefined, ...type, ...options })
   return granted(step, await (wait ? lock.acquire({ signal }) : lock.tryAcquire({ signal })))
 }
 

@@ -41,7 +41,9 @@ async def acquire(step, reply):
         lock = client.election(name).candidate(step["value"], **options)
     else:
         kinds = {"read": {"shared": True}, "permit": {"permits": step["limit"]}}
-        lock = client.lock(*name.split(","), at_least=hold, **kinds.get(kind, {}), **options)
+        lock = client.lock(
+            *name.split(","), at_least=hold or None, **kinds.get(kind, {}), **options
+        )
     return granted(step, await (lock.acquire_async() if step["wait"] else lock.try_acquire_async()))
 
 

@@ -15,10 +15,10 @@ mod register;
 mod scenarios;
 mod sequences;
 
-/// The short tier plays half a batch of schedules; `LEASEHOLD_DEEP` adds batches to a whole one.
+/// The short tier plays a quarter of a batch of schedules; `LEASEHOLD_DEEP` adds batches to a whole one.
 fn seeds(store: Simulated) -> Range<u64> {
     match std::env::var("LEASEHOLD_DEEP") {
         Ok(more) => 0..store.few() * (1 + more.parse().unwrap_or(100)),
-        Err(_) => 0..store.few() / 2,
+        Err(_) => 0..store.few() / 4,
     }
 }

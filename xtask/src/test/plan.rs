@@ -56,6 +56,10 @@ pub(super) fn plan(tests: &[Program], scope: &Scope) -> Result<Plan> {
         if run.name != DOCUMENTS {
             let skips = scope.skipped(&run.name).map(|it| format!("--skip={it}"));
             run.skips = skips.collect();
+            if scope.is_whole() && !scope.deep && run.name.ends_with("--test conformance") {
+                let cases = SEQUENCES_COVER.map(|store| format!("--skip={store}::client_"));
+                run.skips.extend(cases);
+            }
             run.command.args(&run.filters).args(&run.skips);
             run.command.args(scope.deep.then_some("--include-ignored"));
         }
@@ -133,6 +137,10 @@ impl Run {
         format!("{}.log", words.join("-"))
     }
 }
+
+/// On these stores, random sequences replace the conformance suite's cases for the public API in the
+/// short tier. Those still run in virtual time, with `--deep`, and for a single store.
+const SEQUENCES_COVER: [&str; 6] = ["etcd", "file", "postgres", "redis", "redlock", "zookeeper"];
 
 const DOCUMENTS: &str = "--doc";
 

@@ -29,7 +29,14 @@ pub(super) struct Adapter {
 impl Adapter {
     pub(super) fn start(mut command: Command) -> Self {
         let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = piped.spawn().unwrap();
+        let mut child = piped.stderr(Stdio::piped()).spawn().unwrap();
+        let log = BufReader::new(child.stderr.take().unwrap()).lines();
+        // Through the test harness, which shows it only after a failure.
+        #[allow(clippy::print_stderr)]
+        thread::spawn(|| {
+            log.map_while(Result::ok)
+                .for_each(|line| eprintln!("{line}"))
+        });
         let (output, calls) = (child.stdout.take().unwrap(), Calls::default());
         let waiting = Arc::clone(&calls);
         thread::spawn(move || {

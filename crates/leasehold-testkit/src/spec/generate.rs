@@ -1,5 +1,7 @@
 //! Chooses each next step at random, among those that the model's state allows.
 
+use std::iter::{repeat_n, repeat_with};
+
 use super::{
     model::{CLIENTS, Model},
     sequence::{Call, Kind, Ms, Policy, Step},
@@ -7,7 +9,7 @@ use super::{
 use crate::sim::dice::Dice;
 
 /// Each call with its weight.
-const CALLS: [(Call, u64); 27] = [
+const CALLS: [(Call, usize); 27] = [
     (Call::Acquire, 14),
     (Call::Abort, 4),
     (Call::Extend, 14),
@@ -64,7 +66,7 @@ const REAL: Durations = Durations {
     spans: &[100, 300, 1_000, 2_500],
 };
 
-/// Each sequence leaves out some calls and lock types, so that the others meet more often.
+/// Each sequence leaves out some calls and lock types and favours others, so that they meet often.
 pub(super) struct Generator {
     dice: Dice,
     calls: Vec<Call>,
@@ -81,12 +83,13 @@ impl Generator {
     pub(super) fn new(seed: u64) -> Self {
         let dice = Dice::new(seed);
         let has_faults = dice.chance(600);
-        let is_used = |call: Call| match call {
-            Call::Acquire | Call::Release | Call::Sleep => true,
-            _ => dice.chance(700) && (has_faults || !call.is_fault()),
+        let factor = |call: Call| match call {
+            Call::Acquire | Call::Release | Call::Sleep => 1,
+            _ if call.is_fault() && !has_faults => 0,
+            _ => dice.pick(&[0, 1, 1, 4]),
         };
-        let used = CALLS.into_iter().filter(|(call, _)| is_used(*call));
-        let calls = used.flat_map(|(call, weight)| (0..weight).map(move |_| call));
+        let calls = CALLS.into_iter();
+        let calls = calls.flat_map(|(call, weight)| repeat_n(call, weight * factor(call)));
         let shared = [Kind::Read, Kind::Permit];
         let others = [Kind::Leader, Kind::Job, Kind::RetriedJob];
         let mut kinds = vec![Kind::Mutex; 2];
@@ -105,7 +108,7 @@ impl Generator {
 
     pub(super) fn next(&mut self, model: &Model) -> Option<Step> {
         self.left = self.left.checked_sub(1)?;
-        let mut candidates = std::iter::repeat_with(|| self.any(model));
+        let mut candidates = repeat_with(|| self.any(model));
         let step = candidates.find(|it| model.allows(it) && self.is_worthwhile(it, model))?;
         self.last_lock = if step.lock > 0 {
             step.lock
@@ -199,9 +202,9 @@ impl Generator {
     fn policy(&self, durations: &Durations) -> (Policy, Ms) {
         let span = self.dice.pick(&durations.spans[1..]);
         match self.dice.below(10) {
-            0 | 1 => (Policy::Never, 0),
-            2 => (Policy::AtMost, span),
-            3 => (Policy::WhileProgress, span),
+            0..=2 => (Policy::Never, 0),
+            3 => (Policy::AtMost, span),
+            4 => (Policy::WhileProgress, span),
             _ => (Policy::UntilReleased, 0),
         }
     }

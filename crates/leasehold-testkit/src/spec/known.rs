@@ -30,10 +30,4 @@ impl Known {
         };
         list.split("\n\n").filter_map(entry).collect()
     }
-
-    /// Whether `other` has made every call of this entry.
-    pub(super) fn is_part_of(&self, other: &Sequence) -> bool {
-        let was_made = |call| other.steps.iter().any(|it| it.call == call);
-        self.sequence.steps.iter().all(|it| was_made(it.call))
-    }
 }

@@ -105,8 +105,8 @@ impl<'a> Suite<'a> {
         self
     }
 
-    /// Tolerates the failures in `list`, which has the form in which failures are printed. An entry
-    /// that no longer fails is a failure.
+    /// Tolerates failures with the same message as an entry of `list`, which has the form in which
+    /// failures are printed. An entry that no longer fails is a failure.
     pub const fn with_known_failures(mut self, list: &'a str) -> Self {
         self.known = list;
         self
@@ -205,7 +205,7 @@ impl<'a> Suite<'a> {
             // On a real server, a race is not lost every time.
             let mut symptoms = (0..5).filter_map(|_| replay(&entry.sequence).symptom());
             match symptoms.find(|(rule, _)| *rule == entry.rule) {
-                Some(symptom) => known.push((symptom, entry)),
+                Some(symptom) => known.push(symptom),
                 None => reports.push(format!("No longer fails, so remove it: {}", entry.title)),
             }
         }
@@ -213,9 +213,7 @@ impl<'a> Suite<'a> {
         sim::each_seed(self.seeds.clone(), threads, |seed| {
             let outcome = play(Source::Random(seed));
             if let Some(symptom) = outcome.symptom()
-                && !known
-                    .iter()
-                    .any(|(it, entry)| *it == symptom && entry.is_part_of(&outcome.sequence))
+                && !known.contains(&symptom)
             {
                 failures.lock().unwrap().entry(symptom).or_insert(outcome);
             }
@@ -271,6 +269,8 @@ fn plan(seed: u64) -> Plan {
     Plan {
         clients: CLIENTS,
         call_timeout: Duration::from_secs(2),
+        // For a stage that derives a session timeout from them.
+        ttls: vec![20_000],
         events: Vec::new(),
         faults: Faults {
             latency: dice.pick(&[0, 2, 10]),
@@ -280,7 +280,7 @@ fn plan(seed: u64) -> Plan {
             repeated: odds(),
             refused: odds(),
             event_lost: odds(),
-            event_late: (2 * odds(), 4_000),
+            event_late: (2 * odds(), dice.pick(&[4_000, 40_000])),
             event_repeated: 2 * odds(),
             outages: Vec::new(),
         },

@@ -16,7 +16,7 @@ use super::{
     rust::{Rust, millis},
     sequence::{Call, Ms, Reply, Sequence, Step},
 };
-use crate::sim::Setting;
+use crate::{conformance::SOON, sim::Setting};
 
 pub(super) type Pending = Pin<Box<dyn Future<Output = Reply> + Send>>;
 
@@ -63,6 +63,7 @@ pub(super) struct Runner {
     tasks: JoinSet<()>,
     sender: mpsc::UnboundedSender<(usize, Ms, Reply)>,
     replies: mpsc::UnboundedReceiver<(usize, Ms, Reply)>,
+    is_replay: bool,
     steps: Vec<Step>,
     trace: Vec<String>,
     /// The last line of the trace about each name.
@@ -89,6 +90,7 @@ impl Runner {
             tasks: JoinSet::new(),
             sender,
             replies,
+            is_replay: false,
             steps: Vec::new(),
             trace: Vec::new(),
             shown: BTreeMap::new(),
@@ -96,6 +98,7 @@ impl Runner {
     }
 
     pub(super) async fn play(mut self, source: Source<'_>) -> Outcome {
+        self.is_replay = matches!(source, Source::Replay(_));
         let violation = self.take_steps(source).await.err();
         let (seed, steps) = (source.seed(), self.steps);
         Outcome {
@@ -192,7 +195,11 @@ impl Runner {
     async fn query(&mut self, step: Step) -> Checked {
         self.receive()?;
         let before = self.now();
-        let limit = Duration::from_millis(self.model.patience());
+        let limit = if self.model.is_virtual() {
+            Duration::from_secs(4)
+        } else {
+            SOON
+        };
         let reply = timeout(limit, self.send(step.clone())).await;
         let reply = reply.unwrap_or(Reply::Cancelled);
         let checked = self.model.see_store(&step, before, self.now(), &reply);
@@ -247,7 +254,7 @@ impl Runner {
             since.retain(|key, _| expected.iter().any(|it| (it.rule, it.lock) == *key));
             for violation in expected {
                 let since = since.entry((violation.rule, violation.lock)).or_insert(now);
-                if now > self.model.deadline(*since) {
+                if now > self.model.deadline(*since, self.is_replay) {
                     return Err(violation);
                 }
             }

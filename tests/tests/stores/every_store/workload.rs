@@ -39,8 +39,11 @@ pub(super) fn run(site: &Site, cases: &mut JoinSet<()>) {
     let seed = std::env::var("LEASEHOLD_SEED").map_or(1, |seed| seed.parse().unwrap());
     let own = site.clone();
     cases.spawn(async move {
-        rounds(own.clone(), Dice::new(seed)).await;
         let store = own.witness.capabilities().name;
+        // These stores batch the calls of a crowd. For the others, the random sequences suffice.
+        if matches!(store, "etcd" | "file" | "postgres" | "redis") {
+            rounds(own.clone(), Dice::new(seed)).await;
+        }
         if matches!(store, "mysql" | "postgres" | "zookeeper") {
             super::batch::partly_denied(own.clone()).await;
         }
@@ -62,13 +65,7 @@ async fn rounds(site: Site, dice: Dice) {
     for _ in 0..CLIENTS {
         clients.push(connect(&site.url, SOON).await);
     }
-    // A bucket batches nothing across names, and contention there costs seconds.
-    let tasks = CLIENTS
-        * if site.url.starts_with("s3:") {
-            2
-        } else {
-            TASKS
-        };
+    let tasks = CLIENTS * TASKS;
     let repeats = std::env::var_os("LEASEHOLD_DEEP").map_or(1, |_| 20);
     for round in [
         Round::Apart,
@@ -181,12 +178,7 @@ impl Task {
         }
         for guard in guards {
             let stored = self.site.assert_backed(guard).await;
-            // ZooKeeper keeps every lease for the session timeout.
-            let has_sessions = self.site.witness.capabilities().name == "zookeeper";
-            assert!(
-                stored < ttl * 11 / 10 || has_sessions,
-                "{guard:?}: stored for {stored:?}"
-            );
+            assert!(stored < ttl * 11 / 10, "{guard:?}: stored for {stored:?}");
         }
         if self.round != Round::Queue {
             self.barrier.wait().await;

@@ -3,8 +3,8 @@
 use leasehold::Mode;
 
 use super::{
-    super::sequence::{Call, Kind, Ms, Policy, Reply, Step},
-    Begun, Checked, Model, SLOW,
+    super::sequence::{Call, Kind, Ms, Reply, Step},
+    Begun, Checked, Environment, Model, SLOW,
     lock::{Guard, Lock, are_compatible, at_least},
 };
 
@@ -94,8 +94,10 @@ impl Model {
                     _ => {
                         let is_excused = match code.as_str() {
                             "unsupported" => !is_supported,
-                            "unavailable" | "ambiguous" => self.may_fail(call, now),
-                            // The first lock of a multi-lock ended while it waited for the second.
+                            "unavailable" | "ambiguous" | "closed" => self.may_fail(call, now),
+                            // A lock ended before a leader's value was published, or while a
+                            // multi-lock waited for the next.
+                            "lost" if step.kind == Kind::Leader => self.may_fail(call, now),
                             "lost" => step.is_multi() && now >= call.began + step.wait,
                             _ => false,
                         };
@@ -135,9 +137,13 @@ impl Model {
             _ if was_refused => return,
             Call::ForceRelease => return lock.is_forced = true,
             Call::AskToRelease => return lock.is_asked = true,
+            // The packages release a guard that does not reach its caller.
+            Call::Adopt => lock.is_undermined |= self.environment == Environment::Package,
             Call::ReleaseLease => {
                 lock.is_undermined = true;
-                return lock.releases.push((step.client, now));
+                // A shutdown that overlaps it may have refused it.
+                let is_open = self.clients[step.client].shut_down.is_none();
+                return lock.releases.extend(is_open.then_some((step.client, now)));
             }
             verb if verb.converts_guard() && call.was_open => {
                 lock.guards[call.guard].invalid.get_or_insert(now);
@@ -155,6 +161,7 @@ impl Model {
             return Ok(());
         }
         self.check_success(call, now)?;
+        let is_faulty = self.was_faulty(step.client, began, now);
         self.may_renew(id, step.client, now, step.ttl.max(step.hold));
         let lock = self.lock(id);
         match (step.call, reply) {
@@ -184,8 +191,6 @@ impl Model {
                 if now < guard.progress + at_least(guard.span) {
                     guard.progress = began;
                 }
-                let span = guard.span;
-                self.may_renew(id, step.client, now + span, 0);
             }
             (Call::ForceRelease, Reply::Answer(true)) => {
                 (lock.is_forced, lock.notified) = (true, Some(began));
@@ -204,11 +209,7 @@ impl Model {
                 }
             }
             // A retry may have found the effect of its own first attempt.
-            (Call::ForceRelease | Call::AskToRelease, _) => {
-                if self.was_faulty(step.client, began, now) {
-                    self.abandon(call, now);
-                }
-            }
+            (_, Reply::Answer(false)) if is_faulty => self.abandon(call, now),
             (Call::ReleaseLease, _) => {
                 lock.ended.get_or_insert(now);
                 self.abandon(call, now);
@@ -300,6 +301,7 @@ impl Model {
             guard = Guard {
                 is_open: call.was_open,
                 is_moved: false,
+                is_downgraded: true,
                 ..writer
             };
             lock.downgraded = lock.downgraded.or(lock.may_be_reader.then_some(now));
@@ -323,9 +325,8 @@ impl Model {
         lock.ttl = lock.ttl.max(ttl);
         lock.is_undermined |= !lock.releases.is_empty();
         lock.promised = lock.promised.max(guard.floor);
-        let span = (guard.policy == Policy::WhileProgress).then_some(guard.span);
         lock.guards.push(guard);
-        self.may_renew(id, step.client, now + span.unwrap_or(0), 0);
+        self.may_renew(id, step.client, now, 0);
         if is_closed {
             self.close_guards(step.client, now);
         }

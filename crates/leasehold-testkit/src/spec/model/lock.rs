@@ -7,7 +7,7 @@ use super::{
         rust::millis,
         sequence::{Call, Ms, Policy, Step},
     },
-    Checked, Model, RECOVERY,
+    Checked, Environment, Model, RECOVERY,
 };
 
 #[derive(Debug, Default)]
@@ -68,6 +68,7 @@ pub(super) struct Guard {
     pub(super) last_valid: Ms,
     /// No release, conversion or shutdown has begun.
     pub(super) is_open: bool,
+    pub(super) is_downgraded: bool,
     /// The program no longer has it.
     pub(super) is_moved: bool,
     /// Since when it must say that it is not held.
@@ -89,6 +90,17 @@ pub(super) fn are_compatible(modes: &[Mode]) -> bool {
 impl Guard {
     pub(super) fn is_live(&self) -> bool {
         self.is_open && self.invalid.is_none()
+    }
+
+    pub(super) fn check_floor(&self, id: usize, deadline: Ms) -> Checked {
+        let which = if self.is_downgraded {
+            "downgraded guard"
+        } else {
+            "guard"
+        };
+        let early = self.floor.saturating_sub(deadline);
+        require!(early == 0, FullTtl, id, "its {which} ends {early} ms early");
+        Ok(())
     }
 
     /// Raises the floor to `ttl` after `began`, within the policy's cap.
@@ -134,9 +146,11 @@ impl Lock {
 
     pub(super) fn is_renewed(&self) -> bool {
         let renews = |it: &Guard| matches!(it.policy, Policy::UntilReleased | Policy::AtMost);
+        // The other names of a multi-lock are renewed after one is lost.
+        let is_live = |it: &Guard| it.is_live() || it.is_open && self.terms.is_multi();
         self.guards
             .last()
-            .is_some_and(|it| it.is_live() && renews(it))
+            .is_some_and(|it| is_live(it) && renews(it))
     }
 }
 
@@ -146,7 +160,9 @@ impl Model {
     }
 
     fn may_be_undermined(&self, id: usize) -> bool {
-        self.locks[&id].is_undermined || self.is_in_flight(id, Call::ReleaseLease)
+        self.locks[&id].is_undermined
+            || self.is_in_flight(id, Call::ReleaseLease)
+            || self.is_in_flight(id, Call::Adopt) && self.environment == Environment::Package
     }
 
     /// Whether the store must have the lease at `now`.
@@ -193,6 +209,12 @@ impl Model {
             lock.ttl
         });
         let is_late = self.was_faulty(client, now, now);
+        // A guard goes on renewing for a while after each report of progress.
+        let guard = lock
+            .guards
+            .last()
+            .filter(|it| it.policy == Policy::WhileProgress);
+        let now = now + guard.filter(|it| it.is_live()).map_or(0, |it| it.span);
         let end = now + self.grace() + self.at_most(ttl) + if is_late { RECOVERY } else { 0 };
         let lock = self.lock(id);
         lock.expires = lock.expires.max(end);
@@ -243,7 +265,8 @@ impl Model {
                 // A holder tolerates an outage of about two thirds of its TTL.
                 let from = now.saturating_sub(lock.terms.ttl / 2).max(guard.began);
                 let was_cut_off = self.was_always_faulty(guard.client, from, guard.last_valid);
-                now >= guard.floor && (now >= policy_ends || was_cut_off)
+                guard.check_floor(id, now)?;
+                now >= policy_ends || was_cut_off
             }
             "session_ended" => self.was_faulty(guard.client, guard.began, now),
             _ => false,

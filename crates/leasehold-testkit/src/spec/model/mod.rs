@@ -1,8 +1,8 @@
 //! The reference model: what is known of each acquisition, and which steps are possible.
 //!
 //! Calls overlap and outcomes can be unknown, so the model keeps bounds: until when the store must
-//! keep a lease, and by when it must have forgotten it. [`calls`] judges replies, and [`sights`]
-//! judges guards and the store.
+//! keep a lease, and by when it must have forgotten it. [`calls`] judges replies, and
+//! [`observations`] judges guards and the store.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 
@@ -24,7 +24,7 @@ macro_rules! require {
 
 mod calls;
 mod lock;
-mod sights;
+mod observations;
 
 pub(super) const CLIENTS: usize = 3;
 
@@ -304,14 +304,17 @@ impl Model {
         ends.max().filter(|_| self.is_virtual()).unwrap_or(0)
     }
 
-    /// By when something must have happened that has been expected `since`.
-    pub(super) fn deadline(&self, since: Ms) -> Ms {
-        since.max(self.calm_from()) + self.patience()
-    }
-
-    /// In virtual time, a little more than a waiter's heartbeat.
-    pub(super) const fn patience(&self) -> Ms {
-        if self.is_virtual() { 4_000 } else { 30_000 }
+    /// By when something must have happened that has been expected `since`. Faults delay that.
+    /// A replay is impatient, because it is expected to fail.
+    pub(super) fn deadline(&self, since: Ms, is_replay: bool) -> Ms {
+        // More than a waiter's heartbeat.
+        let patience = if self.is_virtual() || is_replay {
+            4_000
+        } else {
+            30_000
+        };
+        let ends = self.faults.iter().map(|(_, span)| *span.end());
+        ends.fold(since, Ms::max).min(since + 120_000) + patience
     }
 
     /// How long a request can still take effect after its call has ended, without a fault.

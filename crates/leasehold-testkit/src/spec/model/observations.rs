@@ -54,12 +54,7 @@ impl Model {
             "its guard is valid again"
         );
         let (earliest, latest) = (before + remaining, now + remaining + 2);
-        require!(
-            latest >= guard.floor,
-            FullTtl,
-            id,
-            "its guard has only {remaining} ms left"
-        );
+        guard.check_floor(id, latest)?;
         let is_capped = guard.policy != Policy::AtMost
             || earliest <= guard.delivered + self.at_most(guard.span);
         require!(is_capped, Expiry, id, "its guard outlasts its maximum hold");
@@ -287,7 +282,7 @@ impl Model {
         // Where each client times expiries, only a removal is the same for all of them.
         let was_removed = match lock.tokens[..] {
             [] => !self.was_faulty(client, lock.began, now),
-            _ => lock.ended.is_some() && lock.terms.hold == 0 || now < lock.promised,
+            _ => lock.terms.hold == 0 && (lock.ended.is_some() || now < lock.promised),
         };
         let is_gone = is_at_rest
             && (was_removed || !self.differences.clients_time_expiry)
