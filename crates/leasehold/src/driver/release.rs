@@ -165,7 +165,7 @@ pub(crate) async fn downgrade(driver: &Arc<Driver>, held: &Held) -> Result<Arc<H
         () = shared.clock.sleep_until(until) => Err(shared.no_answer("the downgrade")),
     };
     match answer {
-        Ok(Renewed::Renewed(_)) if shared.clock.now() >= held.deadline() => {
+        Ok(Renewed::Renewed(_)) | Err(_) if shared.clock.now() >= held.deadline() => {
             Err(lost(held, Loss::Expired))
         }
         Ok(Renewed::Renewed(ttl)) => {
