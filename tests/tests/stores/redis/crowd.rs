@@ -48,8 +48,18 @@ fn client_calls(server: &RedisServer) -> u64 {
 
 #[test]
 fn everybody_gets_its_turn_and_a_hand_off_costs_two_calls() {
+    assert_calls_per_grant(9, 2);
+}
+
+/// The third call renews the hand-off's nine seconds to the full TTL.
+#[test]
+fn a_hand_off_with_a_longer_ttl_costs_three_calls() {
+    assert_calls_per_grant(30, 3);
+}
+
+fn assert_calls_per_grant(ttl_seconds: u64, expected: u64) {
     let server = RedisServer::start();
-    let records = check(start(&server.url(), 32, 30).without_errors());
+    let records = check(start(&server.url(), 32, ttl_seconds).without_errors());
     let holds = grants(&records);
     assert_eq!(holds.len(), WAITERS * 32);
     let waited = Duration::from_nanos(holds[holds.len() - 1].2 - records[0].at).as_secs();
@@ -60,7 +70,7 @@ fn everybody_gets_its_turn_and_a_hand_off_costs_two_calls() {
     // On a machine so slow that a turn takes seconds, each waiter shows every three that it lives.
     let alive = waited / 2 * WAITERS as u64;
     assert!(
-        calls * 10 <= grants * 21 + alive * 10,
+        calls * 10 <= grants * (expected * 10 + 1) + alive * 10,
         "{calls} calls for {grants} grants"
     );
 }
