@@ -208,14 +208,16 @@ impl Model {
         } else {
             lock.ttl
         });
-        let is_late = self.was_faulty(client, now, now);
+        // A request can wait in a buffer for as long as a fault lasts.
+        let faults = self.faults_of(client).filter(|it| it.contains(&now));
+        let delay = faults.map(|it| RECOVERY.max(it.end() - now)).max();
         // A guard goes on renewing for a while after each report of progress.
         let guard = lock
             .guards
             .last()
             .filter(|it| it.policy == Policy::WhileProgress);
         let now = now + guard.filter(|it| it.is_live()).map_or(0, |it| it.span);
-        let end = now + self.grace() + self.at_most(ttl) + if is_late { RECOVERY } else { 0 };
+        let end = now + self.grace() + self.at_most(ttl) + delay.unwrap_or(0);
         let lock = self.lock(id);
         lock.expires = lock.expires.max(end);
     }
