@@ -1,10 +1,12 @@
-//! Exhaustive checks of the state machines that hold locks on several nodes, or in a store that
-//! only keeps values.
+//! Exhaustive checks of the state machines that decide who holds a lock: in a client, on several
+//! nodes, or in a store that only keeps values.
 //!
 //! The machines in the models are those of `leasehold_core` themselves, not copies. Around them the
 //! models have what the machines cannot see: nodes, the network, and a demon that reorders, delays,
 //! loses and forgets.
 //!
+//! - [`lifecycle`] has one client's calls, replies and notifications about one owner, in any order.
+//!   There is one guard or one release at a time, and no grant is left behind.
 //! - [`tokens`] has no clock at all. Keys vanish at any time, and still fencing tokens are unique
 //!   and in order.
 //! - [`losses`] has clocks that are set. Nodes lose their counters, and still fencing tokens rise.
@@ -28,6 +30,7 @@ pub mod checks;
 
 pub mod claim;
 pub mod epoch;
+pub mod lifecycle;
 pub mod losses;
 pub mod register;
 pub mod sequence;

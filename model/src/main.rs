@@ -3,7 +3,9 @@
 #![allow(clippy::print_stdout)] // talking to people is this program's work
 
 use anyhow::{Result, bail};
-use leasehold_model::checks::{Effort, claim, epoch, losses, register, sequence, timed, tokens};
+use leasehold_model::checks::{
+    Effort, claim, epoch, lifecycle, losses, register, sequence, timed, tokens,
+};
 
 fn main() -> Result<()> {
     let effort = match std::env::args().nth(1).as_deref() {
@@ -14,6 +16,7 @@ fn main() -> Result<()> {
     };
     let mut failed = 0;
     for check in [
+        lifecycle::hold,
         timed::hold,
         timed::found_broken,
         tokens::hold,

@@ -1,7 +1,8 @@
 //! The quick form of what `cargo xtask model` does at length.
 
-use leasehold_model::checks::{
-    Effort, Report, claim, epoch, losses, register, sequence, timed, tokens,
+use leasehold_model::{
+    checks::{Effort, Report, claim, epoch, explore, losses, register, sequence, timed, tokens},
+    lifecycle::Lifecycles,
 };
 
 fn none_complains(reports: Vec<Report>) {
@@ -9,6 +10,16 @@ fn none_complains(reports: Vec<Report>) {
     for report in reports {
         assert!(report.complaints.is_empty(), "{report}");
     }
+}
+
+#[test]
+fn the_lifecycle_keeps_its_rules_and_matches_its_diagram() {
+    let model = Lifecycles::new(2);
+    let report = explore("lifecycle", model.clone(), &[], Effort::Full);
+    assert!(report.exhausted && report.complaints.is_empty(), "{report}");
+    let diagram = format!("```mermaid\n{}```", model.diagram());
+    let page = include_str!("../../ARCHITECTURE.md");
+    assert!(page.contains(&diagram), "ARCHITECTURE.md needs:\n{diagram}");
 }
 
 #[test]

@@ -250,7 +250,7 @@ impl Connection {
     fn new(client: &Client, is_open: bool) -> Result<Arc<Self>> {
         let queue = || events::queue(client.language);
         let (sink, source) = (is_open && client.callbacks.on_event).then(queue).unzip();
-        let (builder, passwords) = match client.builder.clone() {
+        let (builder, passwords) = match client.builder.clone().defer_delivery() {
             builder if client.callbacks.password => {
                 let (builder, requests) = password::ask_host(builder);
                 (builder, is_open.then_some(requests))

@@ -2,10 +2,7 @@
 
 use std::{
     pin::Pin,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Mutex},
     task::{Context, Waker},
 };
 
@@ -23,8 +20,9 @@ use crate::{
     options::Options,
 };
 
-/// One or more held locks. Dropping it releases them until it is [delivered](Self::deliver).
-/// From then on they outlive it: the work may go on after the host has collected the guard.
+/// One or more held locks. Until it is [delivered](Self::deliver), dropping it cancels their
+/// acquisition or adoption. From then on they outlive it: the work may go on after the host has
+/// collected the guard.
 pub struct Guard {
     client: Arc<Client>,
     /// Empty after the release.
@@ -32,8 +30,6 @@ pub struct Guard {
     tokens: Vec<(String, u64)>,
     ttl: f64,
     is_renewed: bool,
-    needs_keeper: AtomicBool,
-    is_released: AtomicBool,
 }
 
 /// What the store granted.
@@ -68,8 +64,6 @@ impl Guard {
                 listeners: Mutex::default(),
             })))),
             is_renewed,
-            needs_keeper: AtomicBool::new(false),
-            is_released: AtomicBool::new(false),
         }
     }
 
@@ -84,12 +78,12 @@ impl Guard {
             }
             return Err(lost);
         }
+        held.each().for_each(leasehold::Guard::deliver);
         let reported = lock(&held.timeline)
             .as_mut()
             .map(|it| it.acquired(&self.tokens));
-        match reported {
-            Some(()) => self.keep(held),
-            None => self.needs_keeper.store(true, Ordering::Release),
+        if reported.is_some() {
+            self.keep(held);
         }
         Ok(())
     }
@@ -182,10 +176,9 @@ impl Guard {
     /// Releases, and fails if the lock had been lost. Later calls do nothing. A job's run is
     /// recorded as complete if it `succeeded`.
     pub fn release(&self, succeeded: bool) -> Call {
-        let is_first = !self.is_released.swap(true, Ordering::AcqRel);
-        let (held, is_renewed) = (is_first.then(|| self.take()), self.is_renewed);
+        let (held, is_renewed) = (self.slot(Option::take), self.is_renewed);
         let release = async move {
-            let Some(held) = held.transpose()? else {
+            let Some(held) = held? else {
                 return Ok(Output::Nothing);
             };
             let Grant { guards, job } = &held.grant;
@@ -211,7 +204,6 @@ impl Guard {
         }
         self.check()?;
         let connection = self.client.own_connection().ok_or_else(Failure::closed)?;
-        self.is_released.store(true, Ordering::Release);
         let (held, is_renewed) = (self.take()?, self.is_renewed);
         // The client must stay registered for the cleanup at exit.
         let (client, undecided) = (Arc::clone(&self.client), connection.hand_overs.subscribe());
@@ -287,23 +279,31 @@ impl Guard {
         self.read(Option::take)
     }
 
-    fn read(&self, read: fn(&mut Option<Arc<Held>>) -> Option<Arc<Held>>) -> Result<Arc<Held>> {
-        let (reason, message) = match self.held.get().map(|it| read(&mut lock(it))) {
-            None => ("forked", "belongs to the parent process"),
-            Some(None) => ("released", "already released or handed over"),
-            Some(Some(held)) => return Ok(held),
-        };
+    fn read(&self, read: Access) -> Result<Arc<Held>> {
+        let released = || self.lost("released", "already released or handed over");
+        self.slot(read)?.ok_or_else(released)
+    }
+
+    fn slot(&self, read: Access) -> Result<Option<Arc<Held>>> {
+        let held = self.held.get().map(|it| read(&mut lock(it)));
+        held.ok_or_else(|| self.lost("forked", "belongs to the parent process"))
+    }
+
+    fn lost(&self, reason: &str, message: &str) -> Failure {
         let name = self.tokens.first().map_or("", |(name, _)| name);
         let lost = Failure::new("lost", format!("lock {name:?}: {message}"));
-        Err(lost.with("reason", reason).with("lock", name))
+        lost.with("reason", reason).with("lock", name)
     }
 }
 
+type Access = fn(&mut Option<Arc<Held>>) -> Option<Arc<Held>>;
+
 impl Drop for Guard {
     fn drop(&mut self) {
-        if *self.needs_keeper.get_mut()
-            && !*self.is_released.get_mut()
-            && let Ok(held) = self.take()
+        // With a hook, the keeper has been running since the delivery.
+        if let Ok(Some(held)) = self.slot(Option::take)
+            && lock(&held.timeline).is_none()
+            && held.each().all(leasehold::Guard::is_in_use)
         {
             self.keep(held);
         }

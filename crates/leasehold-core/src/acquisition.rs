@@ -164,6 +164,17 @@ impl Acquisition {
         }
     }
 
+    /// Whether the store certainly keeps nothing of an attempt that got `answer`.
+    #[must_use]
+    pub const fn is_rejected(&self, answer: &Attempt) -> bool {
+        match answer {
+            Attempt::Granted(_) => false,
+            Attempt::Queued(_) => self.terms.fresh_owners,
+            Attempt::Busy(_) => self.terms.fresh_owners || !self.terms.waits,
+            Attempt::Conflict { .. } | Attempt::Ended | Attempt::Undecided(_) => true,
+        }
+    }
+
     /// The last attempt failed; `passing` when another may succeed.
     pub fn failed(&mut self, now: Instant, passing: bool, dice: u64) -> Next {
         self.last = Last::Failed;

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Whether and for how long a lease is renewed in the background.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Renew {
     /// Until it is released or lost.
@@ -160,6 +160,28 @@ impl Lease {
         lease
     }
 
+    /// A lease that is only asked for, and never valid.
+    pub(crate) fn ungranted(ttl: Ttl, min_hold: Option<Duration>) -> Self {
+        Self {
+            ttl,
+            longest: ttl.covering(min_hold),
+            drift: Drift::DEFAULT,
+            deadline: Instant::ORIGIN,
+            cap: Instant::MAX,
+            state: State::Released,
+            due: None,
+            renews: false,
+            progress: None,
+            stalled: false,
+        }
+    }
+
+    /// Where the lease stood when it was last observed.
+    #[must_use]
+    pub const fn state(&self) -> State {
+        self.state
+    }
+
     /// The TTL in effect.
     #[must_use]
     pub const fn ttl(&self) -> Ttl {
@@ -289,6 +311,11 @@ impl Lease {
         if self.due.is_some() {
             self.plan(now);
         }
+    }
+
+    /// Makes one renewal due at once, even for a lease that is otherwise never renewed.
+    pub(crate) const fn renew_once(&mut self, now: Instant) {
+        self.due = Some(now);
     }
 
     /// Ends the lease: the store said so.

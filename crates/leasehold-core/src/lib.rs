@@ -7,7 +7,7 @@
 //!
 //! Reading order: the values first ([`Name`], [`Owner`], [`Mode`], [`Ttl`], [`Instant`],
 //! [`FencingToken`]), then how long a lease may be trusted ([`validity`]), then the two sides of a
-//! lock: the client's ([`acquisition`], [`lease`]) and the store's ([`entry`]); then the store's
+//! lock: the client's (`lifecycle`, [`acquisition`], [`lease`]) and the store's ([`entry`]); then the store's
 //! where clients carry it out themselves ([`register`]), and the client's on several independent
 //! nodes ([`quorum`]).
 
@@ -21,6 +21,9 @@ pub mod acquisition;
 pub mod backoff;
 pub mod entry;
 pub mod lease;
+#[doc(hidden)] // public only for the driver and the model checker
+#[allow(clippy::exhaustive_enums, clippy::exhaustive_structs)]
+pub mod lifecycle;
 pub mod quorum;
 pub mod register;
 pub mod store;

@@ -34,6 +34,7 @@ pub struct ClientBuilder {
     pub(crate) connect_timeout: Duration,
     call_timeout: Duration,
     own_thread: bool,
+    defers_delivery: bool,
     token_base: u64,
     meter: Meter,
     random: Random,
@@ -53,6 +54,7 @@ impl Default for ClientBuilder {
             connect_timeout: Duration::from_secs(5),
             call_timeout: Duration::from_secs(5),
             own_thread: false,
+            defers_delivery: false,
             token_base: 0,
             meter: Meter::default(),
             random: Random::system(),
@@ -66,6 +68,14 @@ impl ClientBuilder {
     /// `/locks` on ZooKeeper, and none on other stores. `memory:` ignores it.
     pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
         self.prefix = Some(prefix.into());
+        self
+    }
+
+    /// For language bindings: a guard has reached its caller only after
+    /// [`Guard::deliver`](crate::Guard::deliver). Until then, dropping it is a cancellation.
+    #[doc(hidden)]
+    pub const fn defer_delivery(mut self) -> Self {
+        self.defers_delivery = true;
         self
     }
 
@@ -305,6 +315,7 @@ impl ClientBuilder {
             random: self.random,
             meter: self.meter,
             call_limit: self.call_timeout,
+            defers_delivery: self.defers_delivery,
         };
         let _context = runtime.enter();
         let backend = match self.token_base {

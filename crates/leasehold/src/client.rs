@@ -246,7 +246,7 @@ impl Client {
         request.validate()?;
         let named = |error: Error| error.with_lock_name(lease.name().as_str());
         let held = adopt::adopt(&self.driver, &lease, renew).await;
-        Ok(Guard::new(Arc::clone(&self.driver), held.map_err(named)?))
+        Ok(Guard::new(held.map_err(named)?))
     }
 
     /// Asks a holder to release its lock: from now on its guard counts as lost, and the lock stays

@@ -1,11 +1,15 @@
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, time::Duration};
 
-use leasehold_core::{FencingToken, Instant, Mode, Name, Owner, Ttl, lease::Loss};
+use leasehold_core::{
+    FencingToken, Instant, Mode, Name, Owner, Ttl,
+    lease::Loss,
+    lifecycle::{Event, Phase},
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
     clock::Clock,
-    driver::{Driver, extend, held::Held, release},
+    driver::{caller::Caller, convert, extend, release},
     error::Result,
     lease::Lease,
     run::{self, Hold, RunError},
@@ -41,69 +45,81 @@ use crate::{
 /// ```
 #[must_use = "if unused, the lock is released at once"]
 pub struct Guard {
-    driver: Arc<Driver>,
-    held: Arc<Held>,
+    pub(crate) caller: Caller,
 }
 
 impl Guard {
-    pub(crate) const fn new(driver: Arc<Driver>, held: Arc<Held>) -> Self {
-        Self { driver, held }
+    pub(crate) fn new(caller: Caller) -> Self {
+        if !caller.driver.shared.settings.defers_delivery {
+            caller.report(Event::Deliver);
+        }
+        Self { caller }
     }
 
-    pub(crate) fn held(&self) -> &Held {
-        &self.held
+    /// For language bindings: see [`ClientBuilder::defer_delivery`](crate::ClientBuilder).
+    #[doc(hidden)]
+    pub fn deliver(&self) {
+        self.caller.report(Event::Deliver);
+    }
+
+    /// For language bindings: whether it has been delivered, and is still valid.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_in_use(&self) -> bool {
+        self.is_held() && self.caller.lock().lifecycle.phase() == Phase::Held
     }
 
     /// Keeps later acquisitions from reusing this one's key.
     #[cfg(feature = "etcd")]
     pub(crate) fn retire_key(&self) {
-        self.driver.shared.retire_key(self.name(), self.owner());
+        self.caller
+            .driver
+            .shared
+            .retire_key(self.name(), self.owner());
     }
 
     /// The lock's name.
     #[must_use]
     pub fn name(&self) -> &Name {
-        &self.held.name
+        &self.caller.name
     }
 
     /// The unique id of this acquisition.
     #[must_use]
     pub fn owner(&self) -> &Owner {
-        &self.held.owner
+        &self.caller.owner
     }
 
     /// How the lock is held.
     #[must_use]
     pub fn mode(&self) -> Mode {
-        self.held.mode
+        self.caller.lock().lifecycle.terms().mode
     }
 
     /// The TTL in effect, which a store may have rounded up.
     #[must_use]
     pub fn ttl(&self) -> Ttl {
-        self.held.ttl()
+        self.caller.ttl()
     }
 
     /// The number for the protected resource to check: greater than that of every holder before.
     #[must_use]
     pub fn fencing_token(&self) -> FencingToken {
-        self.held.token
+        self.caller.lock().lifecycle.token()
     }
 
     /// The instant at which validity ends unless a renewal moves it, on the clock of
     /// [`Client::clock`](crate::Client::clock).
     #[must_use]
     pub fn deadline(&self) -> Instant {
-        self.held.deadline()
+        self.caller.deadline()
     }
 
     /// How much validity is left; zero once the lock is lost.
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        let shared = &self.driver.shared;
-        let now = shared.clock.now();
-        if !shared.is_forked() && self.held.observe(now).is_held() {
-            self.held.deadline() - now
+        if self.is_held() {
+            self.deadline() - self.caller.driver.shared.clock.now()
         } else {
             Duration::ZERO
         }
@@ -139,7 +155,7 @@ impl Guard {
     ///
     /// `Lost`, with the reason in [`Error::loss`](crate::Error::loss).
     pub fn check(&self) -> Result<()> {
-        extend::check(&self.driver, &self.held)
+        self.caller.apply(Event::Check)
     }
 
     /// Waits until the lock is lost, and says why. It fires at the deadline at the latest, without
@@ -166,11 +182,7 @@ impl Guard {
     ///
     /// Safe; it may be called any number of times.
     pub async fn lost(&self) -> Loss {
-        let shared = &self.driver.shared;
-        if shared.is_forked() {
-            return Loss::Expired;
-        }
-        self.held.over(&shared.clock).await.unwrap_or(Loss::Expired)
+        self.caller.ended().await.loss().unwrap_or(Loss::Expired)
     }
 
     /// A token that is cancelled when the lock is lost, the client is shut down, or its runtime
@@ -178,12 +190,7 @@ impl Guard {
     /// [`lost`](Self::lost) and [`check`](Self::check) notice the deadline.
     #[must_use]
     pub fn lost_signal(&self) -> CancellationToken {
-        let shared = &self.driver.shared;
-        let signal = self.held.signal(shared.clock.now());
-        if shared.has_ended() {
-            signal.cancel();
-        }
-        signal
+        self.caller.loss_signal()
     }
 
     /// Waits until less than `span` of validity is left, because renewals fail or none are made; at
@@ -211,18 +218,18 @@ impl Guard {
     pub async fn remaining_below(&self, span: Duration) {
         // After a suspend a timer is late by as long as the machine slept, at most this much.
         const LONGEST_NAP: Duration = Duration::from_secs(1);
-        let clock = &self.driver.shared.clock;
+        let clock = &self.caller.driver.shared.clock;
         loop {
             let left = self.remaining();
             if left < span || left.is_zero() {
                 return;
             }
-            let at = self.held.deadline().before(span);
+            let at = self.caller.deadline().before(span);
             let at = at
                 .after(Duration::from_nanos(1))
                 .min(clock.now().after(LONGEST_NAP));
             // The deadline may move before then: look again rather than trust the first answer.
-            let told = self.held.over(clock);
+            let told = self.caller.ended();
             tokio::select! { biased;
                 _ = told => return,
                 () = clock.sleep_until(at) => {}
@@ -249,8 +256,7 @@ impl Guard {
     /// # }
     /// ```
     pub fn progress(&self) {
-        self.held.progressed(self.driver.shared.clock.now());
-        self.driver.shared.replan(&self.held);
+        self.caller.report(Event::Progress);
     }
 
     /// The same lock for several tasks: released when the last clone is dropped, or by
@@ -300,15 +306,13 @@ impl Guard {
     ///
     /// Safe: the store may have lengthened the lease, the deadline here is then the earlier one.
     pub async fn extend(&self, ttl: Duration) -> Result<Instant> {
-        let ttl = Ttl::new(ttl)?;
-        self.check()?;
-        extend::extend(&self.driver, &self.held, ttl).await
+        extend::extend(&self.caller, Ttl::new(ttl)?).await
     }
 
     /// Publishes `note` about this holder, now and with every renewal.
     pub(crate) async fn publish(&self, note: String) -> Result<()> {
         crate::request::check_value(&note)?;
-        extend::publish(&self.driver, &self.held, note).await
+        extend::publish(&self.caller, note).await
     }
 
     /// Stops renewal and releases the lock, with retries while the store is unavailable. It waits
@@ -324,11 +328,12 @@ impl Guard {
     ///
     /// Safe: the release goes on in the background.
     pub async fn release(self) -> Result<()> {
-        release::release(&self.driver, &self.held).await
+        release::release(&self.caller).await
     }
 
     /// Turns a write lock into a read lock atomically, so that no other writer comes in between.
-    /// Other readers can then join, with the same fencing token. A reader or a permit stays as it is.
+    /// Other readers can then join, with the same fencing token. The lease keeps its extension and
+    /// its minimum hold. A reader or a permit stays as it is.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -353,11 +358,11 @@ impl Guard {
     ///
     /// Safe: the lock is released in the background.
     pub async fn downgrade(self) -> Result<Self> {
-        if self.held.mode.is_shared() {
+        if self.mode().is_shared() {
             return Ok(self);
         }
-        let reader = release::downgrade(&self.driver, &self.held).await?;
-        Ok(Self::new(Arc::clone(&self.driver), reader))
+        let caller = convert::downgrade(self.caller).await?;
+        Ok(Self { caller })
     }
 
     /// Stops renewal without releasing the lock, so that another process can
@@ -399,23 +404,13 @@ impl Guard {
     ///
     /// Safe: once polled, the lock is released in the background.
     pub async fn hand_over(&self) -> Result<Lease> {
-        let held = &self.held;
-        let lease = Lease {
-            name: held.name.clone(),
-            owner: held.owner.clone(),
-            mode: held.mode,
-            token: held.token,
-            ttl: held.ttl(),
-            min_hold: held.min_hold(),
-        };
-        release::detach(&self.driver, held).await?;
-        Ok(lease)
+        convert::hand_over(&self.caller).await
     }
 }
 
 impl Hold for Guard {
     fn clock(&self) -> Clock {
-        self.driver.shared.clock.clone()
+        self.caller.driver.shared.clock.clone()
     }
 
     fn check(&self) -> Result<()> {
@@ -427,21 +422,15 @@ impl Hold for Guard {
     }
 
     async fn give_back(&self) -> Result<()> {
-        release::release(&self.driver, &self.held).await
-    }
-}
-
-impl Drop for Guard {
-    fn drop(&mut self) {
-        release::release_later(&self.driver, &self.held);
+        release::release(&self.caller).await
     }
 }
 
 impl fmt::Debug for Guard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Guard")
-            .field("name", &self.held.name)
-            .field("fencing_token", &self.held.token)
+            .field("name", &self.caller.name)
+            .field("fencing_token", &self.fencing_token())
             .field("remaining", &self.remaining())
             .finish_non_exhaustive()
     }

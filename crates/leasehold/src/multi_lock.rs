@@ -1,8 +1,8 @@
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use crate::{
     client::Client,
-    driver::{acquire_all, ask::Ask},
+    driver::{acquire_all, spec::LockSpec},
     error::{Error, ErrorKind, Result},
     guard::Guard,
     multi_guard::MultiGuard,
@@ -118,7 +118,7 @@ impl MultiLock {
 terms!(settings MultiLock);
 
 /// Acquires all locks atomically if they are free, and otherwise queues for each.
-async fn take_all(client: &Client, asks: &[Ask], wait: Duration) -> Result<MultiGuard> {
+async fn take_all(client: &Client, asks: &[LockSpec], wait: Duration) -> Result<MultiGuard> {
     let give_up = client.clock().now().after(wait);
     let taken = take_at_once(client, asks).await;
     let left = give_up - client.clock().now();
@@ -133,19 +133,18 @@ async fn take_all(client: &Client, asks: &[Ask], wait: Duration) -> Result<Multi
 }
 
 /// `None` if one is held; `Unsupported` if the store cannot acquire so many atomically.
-async fn take_at_once(client: &Client, asks: &[Ask]) -> Result<Option<MultiGuard>> {
+async fn take_at_once(client: &Client, asks: &[LockSpec]) -> Result<Option<MultiGuard>> {
     if !client.capabilities().many {
         return Err(Error::new(ErrorKind::Unsupported, "no atomic multi-lock"));
     }
-    let guard = |held| Guard::new(Arc::clone(client.driver()), held);
     let held = acquire_all::try_all(client.driver(), asks).await?;
     Ok(held.map(|held| MultiGuard {
-        guards: held.into_iter().map(guard).collect(),
+        guards: held.into_iter().map(Guard::new).collect(),
     }))
 }
 
 /// Takes one after another, within `wait` for all of them.
-async fn take_in_turn(client: &Client, asks: &[Ask], wait: Duration) -> Result<MultiGuard> {
+async fn take_in_turn(client: &Client, asks: &[LockSpec], wait: Duration) -> Result<MultiGuard> {
     let clock = client.clock();
     let give_up = clock.now().after(wait);
     loop {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::{Holder, HolderKind, Mode, Ttl};
+use leasehold_core::{Holder, HolderKind, Mode, Ttl, lifecycle::Event};
 
 use crate::{
     backend::common::warnings,
@@ -148,7 +148,7 @@ impl OncePer {
             let looked = clock.now();
             let busy = match terms::take(client, &ask, Duration::ZERO).await {
                 Ok(guard) => {
-                    guard.held().hold_on_completion(hold);
+                    let _ = guard.caller.completion_hold.set(hold);
                     return Ok(Some(guard));
                 }
                 Err(error) if error.kind() == ErrorKind::Busy => error,
@@ -191,7 +191,9 @@ impl OncePer {
     /// Marks the run under `guard` as successful, so that its release uses up the period. Only
     /// needed after [`with_retry_failed`](Self::with_retry_failed).
     pub fn complete(&self, guard: &Guard) {
-        guard.held().complete();
+        if let Some(&hold) = guard.caller.completion_hold.get() {
+            guard.caller.report(Event::Complete(hold));
+        }
     }
 
     /// Rejects a period that no store can hold, and warns of a TTL that is too long for it.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_core::{Label, Mode, Name, NameError, Ttl, lease::Renew};
 
 use crate::{
-    driver::ask::Ask,
+    driver::spec::LockSpec,
     error::{Error, ErrorKind, Result},
 };
 
@@ -76,7 +76,7 @@ impl LockRequest {
     }
 
     /// One validated request per name.
-    pub(crate) fn asks(&self, defaults: Option<&Defaults>) -> Result<Vec<Ask>> {
+    pub(crate) fn asks(&self, defaults: Option<&Defaults>) -> Result<Vec<LockSpec>> {
         let count = self.names.len();
         if !(1..=MAX_NAMES).contains(&count) {
             return invalid(format!("expected 1 to {MAX_NAMES} lock names, got {count}"));
@@ -99,13 +99,13 @@ impl LockRequest {
     }
 
     /// The validated request for the name at `index`.
-    pub(crate) fn ask(&self, index: usize, defaults: Option<&Defaults>) -> Result<Ask> {
+    pub(crate) fn ask(&self, index: usize, defaults: Option<&Defaults>) -> Result<LockSpec> {
         let name = self.names[index].clone()?;
         let ask = self.resolve(name, defaults);
         ask.map_err(|error| error.with_lock_name(text(&self.names[index])))
     }
 
-    fn resolve(&self, name: Name, defaults: Option<&Defaults>) -> Result<Ask> {
+    fn resolve(&self, name: Name, defaults: Option<&Defaults>) -> Result<LockSpec> {
         if self.min_hold.is_some_and(|span| span > Ttl::MAX.get()) {
             return invalid("the minimum hold must be at most 24 h");
         }
@@ -114,7 +114,7 @@ impl LockRequest {
             return invalid("the maximum hold must be at least 100 ms");
         }
         let ttl = defaults.map_or(Ttl::DEFAULT, |it| it.ttl);
-        Ok(Ask {
+        Ok(LockSpec {
             name,
             mode: self.mode,
             ttl: self.ttl.map_or(Ok(ttl), Ttl::new)?,

@@ -1,12 +1,12 @@
 //! What every way of holding has in common: the name, and how the lease is to live.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use leasehold_core::Mode;
 
 use crate::{
     client::Client,
-    driver::{acquire, ask::Ask},
+    driver::{acquire, spec::LockSpec},
     error::{ErrorKind, Result},
     guard::Guard,
     request::LockRequest,
@@ -42,16 +42,17 @@ impl Terms {
     }
 
     /// Checks what was asked for, before anything is sent.
-    pub(crate) fn ask(&self, mode: Mode) -> Result<Ask> {
+    pub(crate) fn ask(&self, mode: Mode) -> Result<LockSpec> {
         let ask = self.request.ask(0, Some(self.client.defaults()))?;
-        Ok(Ask { mode, ..ask })
+        Ok(LockSpec { mode, ..ask })
     }
 }
 
 /// Acquires one lock, waiting up to `wait`.
-pub(crate) async fn take(client: &Client, ask: &Ask, wait: Duration) -> Result<Guard> {
-    let held = acquire::acquire(client.driver(), ask, wait).await?;
-    Ok(Guard::new(Arc::clone(client.driver()), held))
+pub(crate) async fn take(client: &Client, ask: &LockSpec, wait: Duration) -> Result<Guard> {
+    Ok(Guard::new(
+        acquire::acquire(client.driver(), ask, wait).await?,
+    ))
 }
 
 /// That another holds what was only tried is no error.

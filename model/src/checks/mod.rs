@@ -11,6 +11,7 @@ use stateright::{Checker, Expectation, HasDiscoveries, Model};
 
 pub mod claim;
 pub mod epoch;
+pub mod lifecycle;
 pub mod losses;
 pub mod register;
 pub mod sequence;

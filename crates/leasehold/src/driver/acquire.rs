@@ -1,24 +1,18 @@
 //! Takes a lock: runs the core's acquisition against the backend, in the caller's task.
 
-use std::{sync::Arc, time::Duration};
+use std::{mem, sync::Arc, time::Duration};
 
 use leasehold_core::{
-    Attempt, FencingToken, Grant, Holder, Instant, Owner, Renewal,
+    Attempt, FencingToken, Holder, Instant, Renewal,
     acquisition::{Acquisition, Next, Stop, Terms},
     lease::Renew,
+    lifecycle::Event,
 };
 use tokio::sync::SemaphorePermit;
 use tracing::Instrument;
 
 use super::{
-    Driver,
-    admission::MIN_WINDOW,
-    ask::Ask,
-    held::Held,
-    latency::Latency,
-    progress::Unfinished,
-    registry::{Mailbox, Push},
-    release::Undo,
+    Driver, admission::MIN_WINDOW, caller::Caller, latency::Latency, release, spec::LockSpec,
     story::Story,
 };
 use crate::{
@@ -50,68 +44,71 @@ const ROTATION_GRACE: Duration = Duration::from_secs(30);
 ///
 /// Dropping the future withdraws from the queue and undoes a grant that may have been made, in the
 /// background.
-pub(crate) async fn acquire(driver: &Arc<Driver>, ask: &Ask, wait: Duration) -> Result<Arc<Held>> {
+pub(crate) async fn acquire(
+    driver: &Arc<Driver>,
+    spec: &LockSpec,
+    wait: Duration,
+) -> Result<Caller> {
     let shared = &driver.shared;
-    let story = Story::begin(&ask.name, &shared.settings.meter, shared.clock.now());
-    let pursued = pursue(driver, ask, wait, &story).instrument(story.span.clone());
-    pursued.await.map_err(|error| {
-        let error = error.with_lock_name(ask.name.as_str());
+    let story = Story::begin(&spec.name, &shared.settings.meter, shared.clock.now());
+    let acquired = run(driver, spec, wait, &story).instrument(story.span.clone());
+    acquired.await.map_err(|error| {
+        let error = error.with_lock_name(spec.name.as_str());
         story.not_acquired(&error, shared.clock.now());
         error
     })
 }
 
-async fn pursue(
+async fn run(
     driver: &Arc<Driver>,
-    ask: &Ask,
+    spec: &LockSpec,
     wait: Duration,
     story: &Story,
-) -> Result<Arc<Held>> {
-    driver.check_usable()?;
-    let mut pursuit = Pursuit::new(driver, ask, wait, story);
+) -> Result<Caller> {
+    let mut acquiring = Acquiring::new(driver, spec, wait, story)?;
     let mut next = Next::Call;
     loop {
         next = match next {
-            Next::Call => match pursuit.admit().await {
+            Next::Call => match acquiring.admit().await {
                 Ok(permit) => {
                     driver.check_open()?;
-                    pursuit.call(permit, false).await
+                    acquiring.call(permit, false).await
                 }
                 Err(next) => next,
             },
-            Next::Hold { .. } | Next::Confirm(_) if pursuit.owes_min_hold => {
-                pursuit.start_min_hold().await
+            Next::Hold { .. } | Next::Confirm(_) if acquiring.owes_min_hold => {
+                acquiring.start_min_hold().await
             }
-            Next::Sleep(until) => pursuit.rest(until).await,
-            Next::Confirm(token) => pursuit.confirm(token).await,
-            Next::StartOver(pause) => pursuit.start_over(pause).await,
-            Next::Hold { grant, sent } => return driver.hand_out(pursuit.hold(grant, sent)),
-            Next::Stop(stop) => return Err(pursuit.stop(stop).await),
+            Next::Sleep(until) => acquiring.rest(until).await,
+            Next::Confirm(token) => acquiring.confirm(token).await,
+            Next::StartOver(pause) => acquiring.start_over(pause).await?,
+            Next::Hold { grant, sent } => {
+                let dice = driver.shared.random.dice();
+                acquiring
+                    .caller
+                    .apply(Event::Granted { grant, sent, dice })?;
+                return Ok(acquiring.caller);
+            }
+            Next::Stop(stop) => return Err(acquiring.stop(stop).await),
         };
         driver.check_usable()?;
     }
 }
 
-/// One acquisition with what it needs from outside.
-struct Pursuit<'a> {
+/// The pacing and the diagnostics of one acquisition. What it may have left in the store is known
+/// to the lifecycle of its current owner.
+struct Acquiring<'a> {
     driver: &'a Arc<Driver>,
-    ask: &'a Ask,
+    spec: &'a LockSpec,
     story: &'a Story,
     machine: Acquisition,
     began: Instant,
-    owner: Owner,
-    mailbox: Option<Arc<Mailbox>>,
-    undo: Undo,
-    /// Dropped last: a shutdown waits until what this left behind is in the reaper's hands.
-    _unfinished: Unfinished,
+    caller: Caller,
+    waits: bool,
     /// Nothing was asked yet.
     is_first: bool,
     /// It has had a place in the store's queue.
     is_queued: bool,
-    /// Something of this owner may be in the store.
-    left: bool,
-    /// Told to ask again while the last request was under way.
-    has_news: bool,
     /// The time was up while a request was under way.
     is_cut_off: bool,
     /// The minimum hold was left out of the last request.
@@ -126,8 +123,13 @@ struct Pursuit<'a> {
     says_so_at: Instant,
 }
 
-impl<'a> Pursuit<'a> {
-    fn new(driver: &'a Arc<Driver>, ask: &'a Ask, wait: Duration, story: &'a Story) -> Self {
+impl<'a> Acquiring<'a> {
+    fn new(
+        driver: &'a Arc<Driver>,
+        spec: &'a LockSpec,
+        wait: Duration,
+        story: &'a Story,
+    ) -> Result<Self> {
         let shared = &driver.shared;
         let began = shared.clock.now();
         let waits = !wait.is_zero();
@@ -136,30 +138,24 @@ impl<'a> Pursuit<'a> {
         } else {
             Instant::MAX
         };
-        let owner = shared.new_owner(&ask.name, &ask.label);
-        let mailbox = waits.then(|| shared.registry.wait(&owner));
         let terms = Terms {
-            ttl: ask.ttl,
+            ttl: spec.ttl,
             drift: shared.settings.drift,
             waits,
             give_up,
-            renews: ask.renew != Renew::Never,
+            renews: spec.renew != Renew::Never,
             fresh_owners: shared.backend.capabilities().fresh_owners,
         };
-        Self {
-            undo: Undo::new(driver, &ask.name, &owner, None, ask.longest()),
+        Ok(Self {
             driver,
-            ask,
+            spec,
             story,
             machine: Acquisition::new(terms),
             began,
-            owner,
-            mailbox,
-            _unfinished: Unfinished::new(&shared.reaping),
+            caller: spec.begin(driver, story)?,
+            waits,
             is_first: true,
             is_queued: false,
-            left: false,
-            has_news: false,
             is_cut_off: false,
             owes_min_hold: false,
             was_answered: false,
@@ -167,26 +163,27 @@ impl<'a> Pursuit<'a> {
             failure: None,
             holder: None,
             says_so_at: began.after(LONG),
-        }
+        })
     }
 
     /// Waits until the client has capacity for an attempt. A waiter's heartbeat is never held back:
     /// it would lose its place.
     async fn admit(&mut self) -> Result<Option<SemaphorePermit<'a>>, Next> {
         let shared = &self.driver.shared;
-        let until = match self.mailbox {
+        let until = match self.waits {
             _ if self.is_queued => return Ok(None),
-            Some(_) if self.is_first => self.machine.give_up().max(self.began.after(FIRST_ANSWER)),
-            Some(_) => self.machine.give_up(),
-            None => self.began.after(shared.settings.call_limit),
+            true if self.is_first => self.machine.give_up().max(self.began.after(FIRST_ANSWER)),
+            true => self.machine.give_up(),
+            false => self.began.after(shared.settings.call_limit),
         };
         let permit = shared.admission.admit(&shared.clock, until).await;
         permit.map(Some).map_err(|overloaded| {
             // What the store said to an earlier attempt tells the caller more.
             self.failure.get_or_insert(overloaded);
-            match self.mailbox {
-                Some(_) => self.machine.woke(until),
-                None => Next::Stop(Stop::Failed),
+            if self.waits {
+                self.machine.woke(until)
+            } else {
+                Next::Stop(Stop::Failed)
             }
         })
     }
@@ -194,7 +191,7 @@ impl<'a> Pursuit<'a> {
     /// Repeats a granted request with its minimum hold. A waiter queues without it: otherwise a
     /// hand-off to a paused or dead process would block the name for the whole hold.
     async fn start_min_hold(&mut self) -> Next {
-        (self.is_first, self.left) = (true, true);
+        self.is_first = true;
         let next = self.call(None, true).await;
         self.owes_min_hold = !matches!(next, Next::Hold { .. } | Next::Confirm(_));
         next
@@ -204,25 +201,23 @@ impl<'a> Pursuit<'a> {
         let shared = &self.driver.shared;
         // Read before anything is sent: the validity of what is granted counts from here.
         let sent = shared.clock.now();
-        let mut request = self.ask.request(&self.owner);
+        let mut request = self.spec.request(&self.caller.owner);
         request.wait = self.machine.call(sent).filter(|_| !is_granted);
         let can_defer =
             |_: &mut _| request.wait.is_some() && shared.backend.capabilities().min_hold;
         self.owes_min_hold = request.min_hold.take_if(can_defer).is_some();
-        self.undo.arm();
+        self.caller.report(Event::Send);
         let mut limit = self.machine.give_up();
         if self.is_first {
             limit = limit.max(sent.after(FIRST_ANSWER));
         }
         self.is_first = false;
         let limit = limit.min(sent.after(shared.settings.call_limit));
-        let mailbox = self.mailbox.clone().filter(|_| !is_granted);
-        self.has_news = false;
         let is_admitted = permit.is_some();
         // A few attempts cannot fill the window, and an early timer costs tokio a system call.
         let mut wake = limit;
-        if shared.reaping.left() > MIN_WINDOW / 8 {
-            wake = limit.min(sent.after(shared.latencies.threshold(self.ask.ttl)));
+        if shared.pending.left() > MIN_WINDOW / 8 {
+            wake = limit.min(sent.after(shared.latencies.threshold(self.spec.ttl)));
         }
         let answer = {
             let call = shared.backend.acquire(&request);
@@ -230,13 +225,10 @@ impl<'a> Pursuit<'a> {
             loop {
                 tokio::select! { biased;
                     answer = &mut call => break answer,
-                    push = next_push(mailbox.as_deref()) => match push {
-                        Push::Granted { token, seq } => {
-                            self.left = true;
-                            return self.machine.pushed(shared.clock.now(), token, seq);
-                        }
-                        Push::Again => self.has_news = true,
-                    },
+                    (token, seq) = self.caller.wait_for(|it| it.lifecycle.inbox().grant.take()),
+                        if request.wait.is_some() => {
+                        return self.machine.pushed(shared.clock.now(), token, seq);
+                    }
                     () = shared.clock.sleep_until(wake) => {
                         if wake < limit {
                             // A hung attempt must not starve those for other shards.
@@ -257,22 +249,17 @@ impl<'a> Pursuit<'a> {
         if let (true, Ok(answer)) = (is_admitted, &answer) {
             let latency = shared
                 .latencies
-                .answered(sent, shared.clock.now(), self.ask.ttl);
+                .answered(sent, shared.clock.now(), self.spec.ttl);
             if let Some(permit) = permit {
                 shared.admission.answered(permit, latency);
             }
             self.is_queued = matches!(answer, Attempt::Queued(_));
         }
-        match (self.take_in(answer), self.has_news) {
-            // Told to ask again while the answer was on its way: it may be older than the news.
-            (Next::Sleep(_), true) => self.machine.woke(shared.clock.now()),
-            (next, _) => next,
-        }
+        self.take_in(answer)
     }
 
     /// The time is up while a request is under way.
     fn cut_off(&mut self) -> Next {
-        self.left = true;
         self.is_cut_off = true;
         self.machine.woke(self.driver.shared.clock.now())
     }
@@ -280,22 +267,16 @@ impl<'a> Pursuit<'a> {
     fn take_in(&mut self, answer: Result<Attempt, Failure>) -> Next {
         let shared = &self.driver.shared;
         let (now, dice) = (shared.clock.now(), shared.random.dice());
-        let nothing_left = match &answer {
-            // Where an owner asks once, a store keeps nothing of one that lost.
-            Ok(Attempt::Busy(_) | Attempt::Queued(_)) => shared.backend.capabilities().fresh_owners,
-            Ok(answer) => matches!(
-                answer,
-                Attempt::Conflict { .. } | Attempt::Ended | Attempt::Undecided(_)
-            ),
+        let is_rejected = match &answer {
+            Ok(answer) => self.machine.is_rejected(answer),
             Err(failure) => failure.sent() == Sent::No,
         };
-        self.left |= !nothing_left;
+        if is_rejected {
+            self.caller.report(Event::Rejected);
+        }
         if matches!(answer, Ok(Attempt::Ended) | Err(_)) {
             // Its key may be what is in the way.
-            shared.retire_key(&self.ask.name, &self.owner);
-        }
-        if !self.left {
-            self.undo.disarm();
+            shared.retire_key(&self.spec.name, &self.caller.owner);
         }
         match answer {
             Ok(answer) => {
@@ -329,28 +310,36 @@ impl<'a> Pursuit<'a> {
 
     async fn rest(&self, until: Instant) -> Next {
         let shared = &self.driver.shared;
-        tokio::select! { biased;
-            push = next_push(self.mailbox.as_deref()) => match push {
-                Push::Granted { token, seq } => self.machine.pushed(shared.clock.now(), token, seq),
-                Push::Again => self.machine.woke(shared.clock.now()),
-            },
-            () = shared.clock.sleep_until(until) => self.machine.woke(shared.clock.now()),
+        let notified = self.caller.wait_for(|it| {
+            let inbox = mem::take(it.lifecycle.inbox());
+            // A grant leaves the other notifications unread: they may be about that grant.
+            it.lifecycle.inbox().recheck = inbox.recheck && inbox.grant.is_some();
+            (inbox.grant.is_some() || inbox.recheck).then_some(inbox.grant)
+        });
+        let grant = tokio::select! { biased;
+            grant = notified => grant,
+            () = shared.clock.sleep_until(until) => None,
+        };
+        match grant {
+            Some((token, seq)) => self.machine.pushed(shared.clock.now(), token, seq),
+            None => self.machine.woke(shared.clock.now()),
         }
     }
 
     async fn confirm(&mut self, token: FencingToken) -> Next {
         let shared = &self.driver.shared;
         let sent = shared.clock.now();
-        let Ask {
+        let LockSpec {
             name, mode, ttl, ..
-        } = self.ask;
+        } = self.spec;
         let renewal = [Renewal::new(
             name.clone(),
-            self.owner.clone(),
+            self.caller.owner.clone(),
             *mode,
             token,
             *ttl,
         )];
+        self.caller.report(Event::Send);
         // A grant to the first request can need a confirmation too.
         let give_up = self.machine.give_up().max(self.began.after(FIRST_ANSWER));
         let limit = sent.after(shared.settings.call_limit).min(give_up);
@@ -375,57 +364,26 @@ impl<'a> Pursuit<'a> {
         self.machine.confirmed(now, sent, token, answer, dice)
     }
 
-    /// Gives back what this owner may have and goes on under a new one.
-    async fn start_over(&mut self, pause: Instant) -> Next {
-        let shared = &self.driver.shared;
-        if self.left {
+    /// Withdraws this owner, and goes on under a new one.
+    async fn start_over(&mut self, pause: Instant) -> Result<Next> {
+        let clock = &self.driver.shared.clock;
+        if self.withdraw().await.is_some() {
             self.story.starts_over();
-            // Unanswered, it goes on in the background; either way this owner is used up.
-            let _ = Box::pin(self.undo.release(WITHDRAWAL)).await;
         }
-        shared.registry.remove(&self.owner);
-        self.owner = shared.new_owner(&self.ask.name, &self.ask.label);
-        self.mailbox = self
-            .mailbox
-            .is_some()
-            .then(|| shared.registry.wait(&self.owner));
-        let Ask { name, .. } = self.ask;
-        self.undo = Undo::new(self.driver, name, &self.owner, None, self.ask.longest());
-        self.left = false;
+        self.caller = self.spec.begin(self.driver, self.story)?;
         self.machine.renew_owner();
-        shared.clock.sleep_until(pause).await;
-        self.machine.woke(shared.clock.now())
+        clock.sleep_until(pause).await;
+        Ok(self.machine.woke(clock.now()))
     }
 
-    fn hold(&mut self, grant: Grant, sent: Instant) -> Arc<Held> {
-        let shared = &self.driver.shared;
-        let (owner, story) = (self.owner.clone(), self.story.clone());
-        let identity = self.ask.identity(owner, grant, story);
-        let held = shared.begin_holding(identity, sent, grant);
-        self.undo.disarm();
-        let unread = self.mailbox.take().is_some_and(|it| it.take().is_some());
-        if unread || self.has_news {
-            // Told something while the grant was on its way: it may be over already.
-            held.verify(shared.clock.now());
-            shared.replan(&held);
-        }
-        held
-    }
-}
-
-impl Drop for Pursuit<'_> {
-    fn drop(&mut self) {
-        // Taken out of the mailbox's hands unless it became the holder's.
-        if self.mailbox.is_some() {
-            self.driver.shared.registry.remove(&self.owner);
-        }
-    }
-}
-
-/// The next push; never, for a caller that does not wait.
-async fn next_push(mailbox: Option<&Mailbox>) -> Push {
-    match mailbox {
-        Some(mailbox) => mailbox.next().await,
-        None => std::future::pending().await,
+    /// Releases what this owner may have in the store, if anything, and says whether the store has
+    /// confirmed that. Otherwise the release goes on in the background.
+    async fn withdraw(&self) -> Option<bool> {
+        self.caller.apply(Event::Release).ok()?;
+        Some(
+            Box::pin(release::send(&self.caller, WITHDRAWAL))
+                .await
+                .is_ok(),
+        )
     }
 }

@@ -2,49 +2,46 @@
 
 use std::sync::Arc;
 
-use leasehold_core::{Grant, Instant, Owner, Request, validity};
+use leasehold_core::{Grant, Instant, Request, lifecycle::Event, validity};
 
-use super::{Driver, ask::Ask, held::Held, release::Undo, story::Story};
+use super::{Driver, caller::Caller, spec::LockSpec, story::Story};
 use crate::{
     backend::Sent,
     error::{Error, ErrorKind, Result},
 };
 
-/// Takes all of `asks` now, or answers `None` when one is not to be had.
+/// Takes all of `specs` now, or returns `None` if one is busy.
 ///
 /// Dropping the future undoes grants that may have been made, in the background.
-pub(crate) async fn try_all(driver: &Arc<Driver>, asks: &[Ask]) -> Result<Option<Vec<Arc<Held>>>> {
+pub(crate) async fn try_all(
+    driver: &Arc<Driver>,
+    specs: &[LockSpec],
+) -> Result<Option<Vec<Caller>>> {
     driver.check_usable()?;
     let shared = &driver.shared;
     let until = shared.clock.now().after(shared.settings.call_limit);
     let permit = shared.admission.admit(&shared.clock, until).await;
     let permit = permit.map_err(|it| shared.error(it))?;
-    driver.check_open()?;
-    let owners: Vec<Owner> = asks
-        .iter()
-        .map(|ask| shared.new_owner(&ask.name, &ask.label))
-        .collect();
-    let requests: Vec<Request> = asks
-        .iter()
-        .zip(&owners)
-        .map(|(ask, owner)| ask.request(owner))
-        .collect();
-    let mut undos: Vec<Undo> = asks
-        .iter()
-        .zip(&owners)
-        .map(|it| undo(driver, it))
-        .collect();
-    undos.iter_mut().for_each(Undo::arm);
     // Read before anything is sent: the validity of what is granted counts from here.
     let sent = shared.clock.now();
-    let answer = tokio::select! { biased;
-        answer = shared.backend.acquire_all(&requests) => answer,
-        () = shared.clock.sleep_until(sent.after(shared.settings.call_limit)) => {
-            Err(shared.no_answer("the request"))
-        }
-    };
-    if let (Ok(_), Some(ask)) = (&answer, asks.first()) {
-        let latency = shared.latencies.answered(sent, shared.clock.now(), ask.ttl);
+    let (mut callers, mut requests) = (Vec::new(), Vec::<Request>::new());
+    for spec in specs {
+        let caller = spec.begin(
+            driver,
+            &Story::begin(&spec.name, &shared.settings.meter, sent),
+        )?;
+        requests.push(spec.request(&caller.owner));
+        callers.push(caller);
+    }
+    callers.iter().for_each(|it| it.report(Event::Send));
+    let until = sent.after(shared.settings.call_limit);
+    let answer = shared
+        .timeout(until, "the request", shared.backend.acquire_all(&requests))
+        .await;
+    if let (Ok(_), Some(spec)) = (&answer, specs.first()) {
+        let latency = shared
+            .latencies
+            .answered(sent, shared.clock.now(), spec.ttl);
         shared.admission.answered(permit, latency);
     }
     let nothing_left = match &answer {
@@ -52,7 +49,7 @@ pub(crate) async fn try_all(driver: &Arc<Driver>, asks: &[Ask]) -> Result<Option
         Err(failure) => failure.sent() == Sent::No,
     };
     if nothing_left {
-        undos.iter_mut().for_each(Undo::disarm);
+        callers.iter().for_each(|it| it.report(Event::Rejected));
     }
     for request in requests.iter().filter(|_| answer.is_err()) {
         shared.retire_key(&request.name, &request.owner);
@@ -60,21 +57,17 @@ pub(crate) async fn try_all(driver: &Arc<Driver>, asks: &[Ask]) -> Result<Option
     let Some(grants) = answer.map_err(|it| shared.error(it))? else {
         return Ok(None);
     };
-    if grants.len() != asks.len() || !are_fresh(driver, sent, &grants) {
+    if grants.len() != specs.len() || !are_fresh(driver, sent, &grants) {
         let reason = "granted too late: too little of the TTL was left";
         return Err(Error::new(ErrorKind::Unavailable, reason)
             .with_hint("the locks were released; increase the TTL or check network latency"));
     }
     driver.check_usable()?;
-    undos.iter_mut().for_each(Undo::disarm);
-    let hold = |((ask, owner), grant): ((&Ask, Owner), Grant)| {
-        let story = Story::begin(&ask.name, &shared.settings.meter, sent);
-        shared.begin_holding(ask.identity(owner, grant, story), sent, grant)
-    };
-    // All are among those held before the first is asked for: a shutdown in between ends all.
-    let held: Vec<_> = asks.iter().zip(owners).zip(grants).map(hold).collect();
-    let handed: Vec<_> = held.into_iter().map(|held| driver.hand_out(held)).collect();
-    handed.into_iter().collect::<Result<_>>().map(Some)
+    for (caller, grant) in callers.iter().zip(grants) {
+        let dice = shared.random.dice();
+        caller.apply(Event::Granted { grant, sent, dice })?;
+    }
+    Ok(Some(callers))
 }
 
 /// Whether enough validity is left of each.
@@ -84,8 +77,4 @@ fn are_fresh(driver: &Driver, sent: Instant, grants: &[Grant]) -> bool {
         let deadline = validity::deadline(sent, grant.first, driver.shared.settings.drift);
         deadline - now >= validity::minimum(grant.first)
     })
-}
-
-fn undo(driver: &Arc<Driver>, (ask, owner): (&Ask, &Owner)) -> Undo {
-    Undo::new(driver, &ask.name, owner, None, ask.longest())
 }

@@ -10,7 +10,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{
     latency::Latency,
-    progress::{Progress, Unfinished},
+    progress::{InFlightGuard, Progress},
 };
 use crate::{backend::Failure, clock::Clock};
 
@@ -48,8 +48,8 @@ impl Default for Admission {
 
 impl Admission {
     /// Admits nothing until the result is dropped.
-    pub(super) fn pause(&self) -> Unfinished {
-        Unfinished::new(&self.pauses)
+    pub(super) fn pause(&self) -> InFlightGuard {
+        InFlightGuard::new(&self.pauses)
     }
 
     /// Halves the window: a renewal was slow, perhaps for a shorter TTL than the attempts have.

@@ -1,151 +1,88 @@
-//! What is done to a lease that another process gave out: taken over, renewed, released.
+//! Adopts, renews and releases a lease that was handed over.
 
 use std::sync::Arc;
 
 use leasehold_core::{
-    Grant, Owner, Released, Renewed, Ttl,
+    Grant, Instant, Renewed, Ttl,
     lease::{Loss, Renew},
+    lifecycle::{Event, Terms},
     validity,
 };
 
 use super::{
     Driver,
-    held::{Held, Identity},
-    progress::Unfinished,
-    registry::Occupied,
-    release::Undo,
-    shared::Shared,
+    caller::{Caller, lost},
+    release,
+    state::{Inner, LockState},
     story::Story,
 };
-use crate::{
-    backend::Failure,
-    error::{Error, ErrorKind, Result},
-    lease::Lease,
-};
+use crate::{backend::Failure, error::Result, lease::Lease};
 
-/// Renews `lease` and goes on with it. Dropping the future leaves the lease as it was, or
-/// lengthened once.
-pub(crate) async fn adopt(driver: &Arc<Driver>, lease: &Lease, renew: Renew) -> Result<Arc<Held>> {
-    driver.check_usable()?;
+/// Renews `lease` and takes it over. Dropping the future leaves the lease as it was, or extended
+/// once.
+pub(crate) async fn adopt(driver: &Arc<Driver>, lease: &Lease, renew: Renew) -> Result<Caller> {
     let shared = &driver.shared;
-    let _unfinished = Unfinished::new(&shared.reaping);
-    let place = Place::of(shared, &lease.owner).map_err(refusal)?;
+    let caller = Caller::new(driver, begin(driver, lease, renew, Event::Reserve)?);
     let sent = shared.clock.now();
-    let until = sent.after(shared.settings.call_limit);
-    let renewal = lease.renewal();
-    let answer = tokio::select! { biased;
-        answer = shared.backend.detach(&renewal) => answer,
-        () = shared.clock.sleep_until(until) => Err(shared.no_answer("the adoption")),
-    };
-    let ttl = granted(answer.map_err(|it| shared.error(it))?)?;
-    // Refused before it is held: whatever was refused is not released.
-    driver.check_usable()?;
+    let ttl = detach(driver, lease, sent, "the adoption").await?;
     let left = validity::deadline(sent, ttl, shared.settings.drift) - shared.clock.now();
     if left < validity::minimum(ttl) {
         let reason = "the store responded too slowly: the lease had almost expired";
         return Err(shared.error(Failure::unavailable(reason)));
     }
-    let identity = Identity {
-        name: lease.name.clone(),
-        owner: lease.owner.clone(),
-        mode: lease.mode,
-        token: lease.token,
-        min_hold: lease.min_hold,
-        renew,
-        story: Story::begin(&lease.name, &shared.settings.meter, sent),
-    };
-    let held = shared.begin_holding(identity, sent, Grant::new(lease.token, ttl));
-    place.keep();
-    // The first renewal makes it this client's; before, nobody would know what became of it if this
-    // were dropped.
-    held.verify(shared.clock.now());
-    shared.replan(&held);
-    driver.hand_out(held)
+    driver.check_usable()?;
+    let (grant, dice) = (Grant::new(lease.token, ttl), shared.random.dice());
+    caller.apply(Event::Granted { grant, sent, dice })?;
+    Ok(caller)
 }
 
-/// Renews `lease` in the store, where it goes on living by its TTL alone.
+/// Renews `lease` without taking it over.
 pub(crate) async fn renew(driver: &Arc<Driver>, lease: &Lease, ttl: Ttl) -> Result<Lease> {
-    driver.check_usable()?;
-    let shared = &driver.shared;
-    let _place = Place::of(shared, &lease.owner).map_err(refusal)?;
-    let until = shared.clock.now().after(shared.settings.call_limit);
+    let _caller = Caller::new(driver, begin(driver, lease, Renew::Never, Event::Reserve)?);
     let mut lease = lease.clone();
     lease.ttl = lease.ttl.max(ttl);
-    let renewal = lease.renewal();
-    let answer = tokio::select! { biased;
-        answer = shared.backend.detach(&renewal) => answer,
-        () = shared.clock.sleep_until(until) => Err(shared.no_answer("the renewal")),
-    };
-    lease.ttl = granted(answer.map_err(|it| shared.error(it))?)?;
+    lease.ttl = detach(driver, &lease, driver.shared.clock.now(), "the renewal").await?;
     Ok(lease)
 }
 
-/// Releases `lease` as it is: it is not renewed before, so a release that fails lengthens nothing.
-pub(crate) async fn release(driver: &Arc<Driver>, lease: &Lease) -> Result<()> {
-    driver.check_usable()?;
+/// Releases `lease` in the background, and waits for the result. It is not renewed first, so a
+/// release that fails extends nothing.
+pub(crate) async fn release(driver: &Driver, lease: &Lease) -> Result<()> {
     let shared = &driver.shared;
-    // A guard that this client has of it would go on renewing.
-    let _place = match Place::of(shared, &lease.owner) {
-        Err(Occupied::Releasing) => None,
-        place => Some(place.map_err(refusal)?),
-    };
-    let Lease {
-        name,
-        owner,
-        min_hold,
-        ttl,
-        ..
-    } = lease;
-    let mut undo = Undo::new(driver, name, owner, *min_hold, ttl.get());
-    match undo.release(shared.settings.call_limit).await {
-        Ok(Released::Released | Released::Kept) => Ok(()),
-        Ok(Released::NotOurs) => Err(lost(Loss::Missing)),
-        Err(failure) => Err(shared.error(failure)),
-    }
-}
-
-/// The owner's place among those this client holds, taken before the store is asked: two guards of
-/// one owner would release each other's lock.
-struct Place<'a>(Option<(&'a Shared, &'a Owner)>);
-
-impl<'a> Place<'a> {
-    fn of(shared: &'a Shared, owner: &'a Owner) -> Result<Self, Occupied> {
-        shared.registry.reserve(owner)?;
-        Ok(Self(Some((shared, owner))))
-    }
-
-    fn keep(mut self) {
-        self.0 = None;
-    }
-}
-
-impl Drop for Place<'_> {
-    fn drop(&mut self) {
-        if let Some((shared, owner)) = self.0 {
-            shared.registry.remove(owner);
+    let state = begin(driver, lease, Renew::Never, Event::ReleaseLease)?;
+    let is_final = |it: &_| !Result::is_err_and(Result::as_ref(it), Failure::is_passing);
+    let answer = state.wait_for(|it: &mut Inner| it.release.clone().filter(is_final));
+    let answer = tokio::select! { biased;
+        answer = answer => answer,
+        () = shared.clock.sleep_until(shared.clock.now().after(shared.settings.call_limit)) => {
+            let last = state.lock().release.clone();
+            last.unwrap_or_else(|| Err(shared.no_answer("the release")))
         }
-    }
+    };
+    release::outcome(shared, &state, answer)
 }
 
-fn granted(answer: Renewed) -> Result<Ttl> {
-    match answer {
+fn begin(driver: &Driver, lease: &Lease, renew: Renew, event: Event) -> Result<Arc<LockState>> {
+    let shared = &driver.shared;
+    let terms = Terms {
+        mode: lease.mode,
+        ttl: lease.ttl,
+        renew,
+        min_hold: lease.min_hold,
+        drift: shared.settings.drift,
+    };
+    let story = Story::begin(&lease.name, &shared.settings.meter, shared.clock.now());
+    driver.begin((&lease.name, &lease.owner), terms, &story, event)
+}
+
+/// Renews `lease` without binding it to this process.
+async fn detach(driver: &Driver, lease: &Lease, now: Instant, what: &str) -> Result<Ttl> {
+    let (shared, renewal) = (&driver.shared, lease.renewal());
+    let until = now.after(shared.settings.call_limit);
+    let answer = shared.timeout(until, what, shared.backend.detach(&renewal));
+    match answer.await.map_err(|it| shared.error(it))? {
         Renewed::Renewed(ttl) => Ok(ttl),
-        Renewed::NotOurs => Err(lost(Loss::Taken)),
-        Renewed::Missing => Err(lost(Loss::Missing)),
-    }
-}
-
-fn lost(loss: Loss) -> Error {
-    Error::new(ErrorKind::Lost, format!("lost: {loss}")).with_loss(loss)
-}
-
-fn refusal(occupied: Occupied) -> Error {
-    match occupied {
-        Occupied::InUse => Error::new(
-            ErrorKind::Conflict,
-            "this client has adopted the lease already",
-        )
-        .with_hint("use the existing guard, or call into_lease() on it again"),
-        Occupied::Releasing => Error::new(ErrorKind::Lost, "already released"),
+        Renewed::NotOurs => Err(lost(&lease.name, Loss::Taken)),
+        Renewed::Missing => Err(lost(&lease.name, Loss::Missing)),
     }
 }

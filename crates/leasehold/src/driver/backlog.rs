@@ -14,14 +14,14 @@ use leasehold_core::{Instant, Renewal};
 
 use super::{
     admission::{Admission, MAX_WINDOW, MIN_WINDOW},
-    held::Held,
     latency::Latency,
-    progress::Unfinished,
+    progress::InFlightGuard,
+    state::LockState,
 };
 
 /// A renewal to be sent.
 pub(super) struct Due {
-    pub(super) held: Arc<Held>,
+    pub(super) held: Arc<LockState>,
     pub(super) renewal: Renewal,
     /// Its timeout, counted from when it is sent.
     pub(super) limit: Duration,
@@ -32,7 +32,7 @@ pub(super) struct Backlog {
     /// By when each is sent even if the window is full: it may be full of requests that hang.
     waiting: BTreeMap<(Instant, u64), Due>,
     window: Arc<Mutex<Window>>,
-    pause: Option<Unfinished>,
+    pause: Option<InFlightGuard>,
 }
 
 struct Window {

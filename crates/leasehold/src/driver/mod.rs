@@ -1,8 +1,9 @@
 //! What happens between a caller and a store: waiting, renewing, releasing, noticing loss.
 //!
-//! The algorithms are in `leasehold-core`; here they meet a backend, a clock and a runtime. Three
-//! tasks run for each client: the *watchdog* renews, the *reaper* finishes releases nobody waits
-//! for, and the *pump* hands the store's events to those they are about. Acquiring itself runs in
+//! The decisions are made in `leasehold-core`; here they meet a backend, a clock and a runtime.
+//! Everything that happens to an owner is an event of its lifecycle, and `state.rs` performs the
+//! actions that follow. Three tasks run for each client: the *watchdog* renews, the *reaper* sends
+//! the releases that no caller sends, and the *pump* routes the store's events. Acquiring runs in
 //! the caller's task.
 
 use std::{
@@ -10,13 +11,13 @@ use std::{
     time::Duration,
 };
 
-use leasehold_core::{Name, Owner, lease::State};
+use leasehold_core::lifecycle::{Event, Notification};
 use tokio::{runtime::Handle, sync::mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use self::{progress::Job, shared::Shared};
+use self::{reaper::Job, shared::Shared};
 use crate::{
-    backend::{ErasedBackend, Events},
+    backend::ErasedBackend,
     error::{Error, ErrorKind, Result},
     runtime::OwnThread,
 };
@@ -25,10 +26,10 @@ pub(crate) mod acquire;
 pub(crate) mod acquire_all;
 mod admission;
 pub(crate) mod adopt;
-pub(crate) mod ask;
 mod backlog;
+pub(crate) mod caller;
+pub(crate) mod convert;
 pub(crate) mod extend;
-pub(crate) mod held;
 mod keys;
 mod latency;
 pub(crate) mod meter;
@@ -39,6 +40,8 @@ mod registry;
 pub(crate) mod release;
 mod schedule;
 mod shared;
+pub(crate) mod spec;
+mod state;
 mod story;
 mod watchdog;
 
@@ -47,12 +50,15 @@ pub(crate) use self::{shared::Settings, story::millis};
 #[cfg(test)]
 mod tests;
 
+const SHUT_DOWN: &str = "this client was shut down";
+
 /// One client's machinery. Clients and guards share it; when the last is gone, its tasks finish
 /// what is queued and end.
 #[derive(Debug)]
 pub(crate) struct Driver {
     pub(crate) shared: Arc<Shared>,
-    reaper: mpsc::UnboundedSender<Job>,
+    /// Keeps the reaper running.
+    _reaper: mpsc::UnboundedSender<Job>,
     /// Ends the watchdog and the pump.
     _stop: DropGuard,
     _thread: Option<OwnThread>,
@@ -66,32 +72,20 @@ impl Driver {
         runtime: &Handle,
         thread: Option<OwnThread>,
     ) -> Arc<Self> {
-        let shared = Arc::new(Shared::new(backend, settings));
+        let (reaper, jobs) = mpsc::unbounded_channel();
+        let shared = Arc::new(Shared::new(backend, settings, reaper.downgrade()));
         let events = shared.backend.attach(&shared.client);
-        let (reaper, stop) = Self::spawn_tasks(&shared, events, runtime);
+        let stop = CancellationToken::new();
+        let ending = || Ending(Arc::clone(&shared), stop.clone());
+        runtime.spawn(reaper::run(jobs));
+        runtime.spawn(ending().supervise(watchdog::run(Arc::clone(&shared))));
+        runtime.spawn(ending().supervise(pump::run(Arc::clone(&shared), events)));
         Arc::new(Self {
             shared,
-            reaper,
+            _reaper: reaper,
             _stop: stop.drop_guard(),
             _thread: thread,
         })
-    }
-
-    fn spawn_tasks(
-        shared: &Arc<Shared>,
-        events: Events,
-        runtime: &Handle,
-    ) -> (mpsc::UnboundedSender<Job>, CancellationToken) {
-        let stop = CancellationToken::new();
-        let (sender, jobs) = mpsc::unbounded_channel();
-        let reaper = reaper::run(Arc::clone(shared), jobs);
-        let watchdog = watchdog::run(Arc::clone(shared), sender.downgrade());
-        let pump = pump::run(Arc::clone(shared), events);
-        let ending = || Ending(Arc::clone(shared), stop.clone());
-        runtime.spawn(reaper);
-        runtime.spawn(ending().supervise(watchdog));
-        runtime.spawn(ending().supervise(pump));
-        (sender, stop)
     }
 
     /// Refuses what cannot be served: in a forked child, after `shutdown`, without a runtime.
@@ -106,36 +100,13 @@ impl Driver {
     fn check_open(&self) -> Result<()> {
         let shared = &self.shared;
         let refused = if shared.closing.load(Ordering::Acquire) {
-            "this client was shut down"
+            SHUT_DOWN
         } else if shared.has_ended() {
             "this client's runtime has shut down or its background task panicked: reconnect"
         } else {
             return Ok(());
         };
         Err(Error::new(ErrorKind::Unavailable, refused))
-    }
-
-    /// Releases `owner`'s lock, or withdraws it from the queue, without anyone waiting for it.
-    fn reap(
-        &self,
-        name: &Name,
-        owner: &Owner,
-        min_hold: Option<Duration>,
-        ttl: Duration,
-        releasing: Option<registry::Releasing>,
-    ) {
-        if self.shared.is_forked() {
-            // Dropping it takes a mutex that a thread of the parent may have held.
-            return std::mem::forget(releasing);
-        }
-        let mut job = self.shared.job(name.clone(), owner.clone(), min_hold, ttl);
-        job.releasing = releasing;
-        if self.reaper.send(job).is_err() {
-            tracing::warn!(
-                target: "leasehold", %name,
-                "not released: the runtime has shut down; the lock expires with its TTL"
-            );
-        }
     }
 
     /// Stops giving locks, releases what is held, and waits for the queued releases and for those
@@ -145,22 +116,13 @@ impl Driver {
         if shared.is_forked() {
             self.check_usable()?;
         }
-        let before = shared.reaping.unconfirmed();
+        let unconfirmed = || shared.unconfirmed.load(Ordering::Acquire);
+        let before = unconfirmed();
         shared.closing.store(true, Ordering::Release);
-        shared.registry.wake_all();
-        for lease in shared.registry.held() {
-            // Also a lost one: its holder may have been asked to release, or its deadline may have
-            // passed while the store keeps it.
-            if lease.release(shared.clock.now()) != State::Released {
-                lease.give_signal();
-                let (min_hold, releasing) = (lease.min_hold(), shared.forget(&lease));
-                let (name, owner) = (&lease.name, &lease.owner);
-                self.reap(name, owner, min_hold, lease.longest(), releasing);
-            }
-        }
+        shared.broadcast(Event::Shutdown);
         let until = shared.clock.now().after(limit);
         Ok(tokio::select! { biased;
-            () = shared.reaping.idle() => shared.reaping.unconfirmed() == before,
+            () = shared.pending.idle() => unconfirmed() == before,
             () = shared.clock.sleep_until(until) => false,
         })
     }
@@ -181,9 +143,8 @@ impl Drop for Ending {
     fn drop(&mut self) {
         if !self.1.is_cancelled() {
             self.0.ended.store(true, Ordering::Release);
-            self.0.registry.wake_all();
-            let held = self.0.registry.held();
-            held.iter().for_each(|held| held.give_signal());
+            self.0.broadcast(Event::Notified(Notification::Retry));
+            self.0.registry.all().iter().for_each(|it| it.signal_loss());
         }
     }
 }

@@ -1,242 +1,133 @@
-//! Giving a lock back.
+//! Sends releases, in the caller's task or in the background.
 
 use std::{sync::Arc, time::Duration};
 
 use leasehold_core::{
-    Grant, Mode, Name, Owner, Released, Renewed,
-    lease::{Loss, Renew, State},
+    Instant, Released,
+    backoff::Backoff,
+    lease::{Loss, State},
+    lifecycle::Event,
 };
 
-use super::{Driver, held::Held, progress::Unfinished, reaper::Attempts, registry::Releasing};
+use super::{
+    caller::{Caller, lost},
+    shared::Shared,
+    state::LockState,
+};
 use crate::{
-    backend::Failure,
-    error::{Error, ErrorKind, Result},
+    backend::{Failure, Sent},
+    error::Result,
 };
 
-/// Releases a lock in the background if it is dropped while armed.
-#[derive(Debug)]
-pub(crate) struct Undo {
-    driver: Arc<Driver>,
-    name: Name,
-    owner: Owner,
-    min_hold: Option<Duration>,
-    ttl: Duration,
-    releasing: Option<Releasing>,
-    /// There while armed: a shutdown waits for what is to be undone.
-    armed: Option<Unfinished>,
+/// Releases a guard's lock, and waits for the store's reply.
+pub(crate) async fn release(guard: &Caller) -> Result<()> {
+    let call = guard.call(Event::Release)?;
+    let answer = send(&call, guard.driver.shared.settings.call_limit).await;
+    if let State::Lost(loss) = guard.lock().lifecycle.lease().state() {
+        return Err(lost(&guard.name, loss));
+    }
+    outcome(&guard.driver.shared, guard, answer)
 }
 
-impl Undo {
-    pub(super) fn new(
-        driver: &Arc<Driver>,
-        name: &Name,
-        owner: &Owner,
-        min_hold: Option<Duration>,
-        ttl: Duration,
-    ) -> Self {
-        let driver = Arc::clone(driver);
+/// What a caller is told of the store's reply to its release.
+pub(super) fn outcome(
+    shared: &Shared,
+    state: &LockState,
+    answer: Result<Released, Failure>,
+) -> Result<()> {
+    match answer {
+        Ok(Released::Released | Released::Kept) => Ok(()),
+        Ok(Released::NotOurs) => Err(lost(&state.name, Loss::Missing)),
+        Err(failure) if failure.is_passing() => Err(shared
+            .error(failure)
+            .with_lock_name(state.name.as_str())
+            .with_hint("the release is retried in the background until the TTL expires")),
+        Err(failure) => Err(shared.error(failure).with_lock_name(state.name.as_str())),
+    }
+}
+
+/// Sends the release that `call` has begun, and retries transient failures for at most `limit`.
+/// An unconfirmed release goes on in the background once `call` is dropped.
+pub(super) async fn send(call: &Caller, limit: Duration) -> Result<Released, Failure> {
+    let shared = &call.driver.shared;
+    let begun = shared.clock.now();
+    let until = begun.after(limit);
+    let mut attempts = Attempts::new(shared, call.state());
+    let last_try = until.min(begun.after(attempts.lifetime));
+    loop {
+        let answer = attempts.next(until).await;
+        if !answer.as_ref().is_err_and(Failure::is_passing) {
+            return answer;
+        }
+        attempts.pause(last_try).await;
+        if shared.clock.now() >= last_try {
+            return answer;
+        }
+    }
+}
+
+/// The attempts of one release.
+pub(super) struct Attempts<'a> {
+    shared: &'a Arc<Shared>,
+    state: &'a Arc<LockState>,
+    min_hold: Option<Duration>,
+    /// How long the store keeps the lease at most if nobody releases it.
+    pub(super) lifetime: Duration,
+    backoff: Backoff,
+}
+
+impl<'a> Attempts<'a> {
+    pub(super) fn new(shared: &'a Arc<Shared>, state: &'a Arc<LockState>) -> Self {
+        const BASE: Duration = Duration::from_millis(50);
+        const CAP: Duration = Duration::from_secs(1);
+        let lifecycle = &state.lock().lifecycle;
         Self {
-            driver,
-            name: name.clone(),
-            owner: owner.clone(),
-            min_hold,
-            ttl,
-            releasing: None,
-            armed: None,
+            shared,
+            state,
+            min_hold: lifecycle.terms().min_hold,
+            lifetime: lifecycle.lease().longest().get(),
+            backoff: Backoff::new(BASE, CAP),
         }
     }
 
-    pub(super) fn arm(&mut self) {
-        let progress = &self.driver.shared.reaping;
-        self.armed.get_or_insert_with(|| Unfinished::new(progress));
-    }
-
-    pub(super) fn disarm(&mut self) {
-        self.armed = None;
-    }
-
-    /// Releases now, and again while the store is away, for `limit` at most; what is not answered
-    /// by then goes on in the background.
-    pub(super) async fn release(&mut self, limit: Duration) -> Result<Released, Failure> {
-        self.arm();
-        let shared = &self.driver.shared;
-        let begun = shared.clock.now();
-        let until = begun.after(limit);
-        // After that the lease is over, and there is nothing to repeat.
-        let last_try = until.min(begun.after(self.ttl));
-        let mut attempts = Attempts::new(shared, &self.name, &self.owner, self.min_hold);
-        let answer = loop {
-            let answer = attempts.next(until).await;
-            if !answer.as_ref().is_err_and(Failure::is_passing) {
-                break answer;
-            }
-            attempts.pause(last_try).await;
-            if shared.clock.now() >= last_try {
-                break answer;
-            }
+    /// Makes one attempt, which may take until `limit`.
+    pub(super) async fn next(&mut self, limit: Instant) -> Result<Released, Failure> {
+        let Self { shared, state, .. } = *self;
+        // A renewal that was decided on before the lease ended goes first.
+        shared.renewing.idle().await;
+        let answer = tokio::select! { biased;
+            answer = shared.backend.release(&state.name, &state.owner, self.min_hold) => Some(answer),
+            () = shared.clock.sleep_until(limit) => None,
+        };
+        let answer = {
+            let last = &mut state.lock().release;
+            let earlier = last.take().and_then(std::result::Result::err);
+            let may_be_done = earlier.as_ref().is_some_and(|it| it.sent() == Sent::Maybe);
+            last.insert(match answer {
+                // An earlier attempt has released it.
+                Some(Ok(Released::NotOurs)) if may_be_done => Ok(Released::Released),
+                Some(Err(failure)) if may_be_done => Err(failure.maybe_sent()),
+                Some(answer) => answer,
+                // An earlier failure tells the caller more than a timeout.
+                None => Err(earlier
+                    .unwrap_or_else(|| shared.no_answer("the release"))
+                    .maybe_sent()),
+            })
+            .clone()
         };
         if answer.is_ok() {
-            self.disarm();
+            shared.report(state, Event::Released);
         }
+        state.changed.notify_waiters();
         answer
     }
-}
 
-impl Drop for Undo {
-    fn drop(&mut self) {
-        if self.armed.is_some() {
-            let releasing = self.releasing.take();
-            self.driver
-                .reap(&self.name, &self.owner, self.min_hold, self.ttl, releasing);
-        }
-    }
-}
-
-/// Gives up `held` and tells the store.
-pub(crate) async fn release(driver: &Arc<Driver>, held: &Held) -> Result<()> {
-    let (mut undo, before) = end(driver, held)?;
-    // Who was asked to let go keeps the others out until the store knows that it has.
-    let revoked = matches!(before, State::Lost(Loss::Revoked));
-    if !revoked {
-        check(held, before)?;
-    }
-    let answer = undo.release(driver.shared.settings.call_limit).await;
-    match answer {
-        _ if revoked => Err(lost(held, Loss::Revoked)),
-        Ok(Released::Released | Released::Kept) => Ok(()),
-        Ok(Released::NotOurs) => Err(lost(held, Loss::Missing)),
-        Err(failure) => Err(driver
-            .shared
-            .error(failure)
-            .with_lock_name(held.name.as_str())
-            .with_hint("the release is retried in the background until the TTL expires")),
-    }
-}
-
-/// Gives up `held`, unless that is done, and leaves telling the store to the reaper.
-pub(crate) fn release_later(driver: &Arc<Driver>, held: &Held) {
-    if !held.is_given_up() && !driver.shared.is_forked() {
-        drop(give_up(driver, held));
-    }
-}
-
-/// Gives up `held` for this process and binds its entry to nothing but its TTL.
-pub(crate) async fn detach(driver: &Arc<Driver>, held: &Held) -> Result<()> {
-    let ttl = held.ttl();
-    let shared = &driver.shared;
-    // A released version would remove the key's next owner when it releases this lease.
-    shared.retire_key(&held.name, &held.owner);
-    let mut undo = give_up(driver, held)?;
-    let until = shared.clock.now().after(shared.settings.call_limit);
-    let renewal = held.renewal(ttl);
-    shared.renewing.idle().await;
-    let answer = tokio::select! { biased;
-        answer = shared.backend.detach(&renewal) => answer,
-        () = shared.clock.sleep_until(until) => Err(shared.no_answer("the hand-over")),
-    };
-    match answer {
-        Ok(Renewed::Renewed(_)) => {
-            undo.disarm();
-            Ok(())
-        }
-        Ok(Renewed::NotOurs) => Err(lost(held, Loss::Taken)),
-        Ok(Renewed::Missing) => Err(lost(held, Loss::Missing)),
-        Err(failure) => Err(shared.error(failure).with_lock_name(held.name.as_str())),
-    }
-}
-
-/// Goes on as a reader under the same fencing token. The exclusive lease ends here before anything
-/// is sent, so that a renewal of it that is still under way can say nothing about the reader's.
-pub(crate) async fn downgrade(driver: &Arc<Driver>, held: &Held) -> Result<Arc<Held>> {
-    let ttl = held.ttl();
-    let cap = held.cap();
-    let shared = &driver.shared;
-    let mut undo = give_up(driver, held)?;
-    let sent = shared.clock.now();
-    let mut identity = held.identity(Mode::Read, sent);
-    if let Renew::AtMost(_) = identity.renew {
-        identity.renew = Renew::AtMost(cap - sent);
-    }
-    let until = sent.after(shared.settings.call_limit).min(held.deadline());
-    let renewal = held.renewal(ttl);
-    shared.renewing.idle().await;
-    let answer = tokio::select! { biased;
-        answer = shared.backend.downgrade(&renewal) => answer,
-        () = shared.clock.sleep_until(until) => Err(shared.no_answer("the downgrade")),
-    };
-    match answer {
-        Ok(Renewed::Renewed(_)) | Err(_) if shared.clock.now() >= held.deadline() => {
-            Err(lost(held, Loss::Expired))
-        }
-        Ok(Renewed::Renewed(ttl)) => {
-            let grant = Grant::new(held.token, ttl);
-            // The reader takes over the owner's route.
-            undo.releasing = None;
-            let reader = shared.begin_holding(identity, sent, grant);
-            reader.inherit(held);
-            undo.disarm();
-            driver.hand_out(reader)
-        }
-        Ok(Renewed::NotOurs) => Err(lost(held, Loss::Taken)),
-        Ok(Renewed::Missing) => Err(lost(held, Loss::Missing)),
-        Err(failure) => Err(shared.error(failure).with_lock_name(held.name.as_str())),
-    }
-}
-
-/// Ends `held` for its holder, who must still have it.
-fn give_up(driver: &Arc<Driver>, held: &Held) -> Result<Undo> {
-    let (undo, before) = end(driver, held)?;
-    check(held, before)?;
-    Ok(undo)
-}
-
-fn check(held: &Held, before: State) -> Result<()> {
-    match before {
-        State::Released => Err(given_up(held)),
-        State::Lost(loss) => Err(lost(held, loss)),
-        _ => Ok(()),
-    }
-}
-
-/// Ends `held`. Renewal stops here, before any release starts. A lease that was lost is released
-/// all the same, so that nothing of its owner stays in the store. Answers how things were before.
-fn end(driver: &Arc<Driver>, held: &Held) -> Result<(Undo, State)> {
-    let shared = &driver.shared;
-    if shared.is_forked() {
-        return Err(driver
-            .check_usable()
-            .err()
-            .unwrap_or_else(|| lost(held, Loss::Expired)));
-    }
-    let before = held.release(shared.clock.now());
-    let ttl = held.longest();
-    let mut undo = Undo::new(driver, &held.name, &held.owner, held.min_hold(), ttl);
-    if before != State::Released {
-        undo.releasing = shared.forget(held);
-        undo.arm();
-    }
-    Ok((undo, before))
-}
-
-/// The error of a holder that may no longer claim its lock.
-pub(crate) fn lost(held: &Held, loss: Loss) -> Error {
-    Error::new(ErrorKind::Lost, format!("lost: {loss}"))
-        .with_lock_name(held.name.as_str())
-        .with_loss(loss)
-}
-
-/// The error of a holder that gave its lock up.
-pub(crate) fn given_up(held: &Held) -> Error {
-    Error::new(ErrorKind::Lost, "already released").with_lock_name(held.name.as_str())
-}
-
-impl Driver {
-    /// Gives a lease to its caller, unless a shutdown went by before it was among those held.
-    pub(super) fn hand_out(self: &Arc<Self>, held: Arc<Held>) -> Result<Arc<Held>> {
-        if let Err(refused) = self.check_open() {
-            release_later(self, &held);
-            return Err(refused);
-        }
-        Ok(held)
+    /// Backs off, but not beyond `limit` or a reconnect.
+    pub(super) async fn pause(&mut self, limit: Instant) {
+        let shared = self.shared;
+        let reconnected = shared.reconnected.notified();
+        let pause = self.backoff.next(shared.random.dice());
+        let until = shared.clock.now().after(pause).min(limit);
+        tokio::select! { biased; () = reconnected => {} () = shared.clock.sleep_until(until) => {} }
     }
 }

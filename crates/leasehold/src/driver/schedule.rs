@@ -10,7 +10,7 @@ use std::{
 use leasehold_core::{Instant, lease::Renew};
 use tokio::sync::Notify;
 
-use super::held::Held;
+use super::state::LockState;
 
 /// The longest the watchdog sleeps while leases are held: after a suspend its timer is late by as
 /// long as the machine slept, at most this much.
@@ -23,7 +23,7 @@ pub(super) struct Schedule {
     pub(super) sooner: Notify,
 }
 
-type ByTime = BTreeMap<(Instant, u64), Arc<Held>>;
+type ByTime = BTreeMap<(Instant, u64), Arc<LockState>>;
 
 #[derive(Debug, Default)]
 struct Plan {
@@ -38,10 +38,12 @@ struct Plan {
 
 impl Schedule {
     /// Plans the next thing to do about `held`, or drops it if nothing is.
-    pub(super) fn plan(&self, held: &Arc<Held>) {
+    pub(super) fn plan(&self, held: &Arc<LockState>) {
         let mut plan = self.lock();
         plan.take_out(held);
-        let Some(at) = held.wake_at() else { return };
+        let Some(at) = held.lock().lifecycle.wake_at() else {
+            return;
+        };
         held.set_scheduled_at(Some(at));
         plan.of(held).insert((at, held.serial), Arc::clone(held));
         plan.is_idle = false;
@@ -54,13 +56,9 @@ impl Schedule {
         }
     }
 
-    pub(super) fn remove(&self, held: &Held) {
-        self.lock().take_out(held);
-    }
-
     /// The leases for which something is due at `now`, and with them those that are due soon, so
     /// that they share a batch.
-    pub(super) fn due(&self, now: Instant) -> Vec<Arc<Held>> {
+    pub(super) fn due(&self, now: Instant) -> Vec<Arc<LockState>> {
         const SOON: Duration = Duration::from_secs(1);
         let mut plan = self.lock();
         let mut due = take_until(&mut plan.unrenewed, now);
@@ -100,14 +98,14 @@ impl Schedule {
 }
 
 impl Plan {
-    fn of(&mut self, held: &Held) -> &mut ByTime {
+    fn of(&mut self, held: &LockState) -> &mut ByTime {
         match held.renew {
             Renew::Never => &mut self.unrenewed,
             _ => &mut self.renewed,
         }
     }
 
-    fn take_out(&mut self, held: &Held) {
+    fn take_out(&mut self, held: &LockState) {
         if let Some(at) = held.scheduled_at() {
             self.of(held).remove(&(at, held.serial));
             held.set_scheduled_at(None);

@@ -3,23 +3,17 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
-use leasehold_core::{ClientId, Grant, Instant, Label, Name, Owner, lease::Lease, validity::Drift};
-use tokio::sync::mpsc;
+use leasehold_core::{ClientId, Instant, Label, Name, Owner, validity::Drift};
+use tokio::sync::{Notify, mpsc::WeakUnboundedSender};
 
 use super::{
-    admission::Admission,
-    held::{Held, Identity},
-    keys::Keys,
-    latency::Latencies,
-    meter::Meter,
-    progress::{Job, Progress, Unfinished},
-    registry::{Registry, Releasing},
-    schedule::Schedule,
+    admission::Admission, keys::Keys, latency::Latencies, meter::Meter, progress::Progress,
+    reaper::Job, registry::Registry, schedule::Schedule,
 };
 use crate::{
     backend::{ErasedBackend, Failure},
@@ -41,6 +35,8 @@ pub(crate) struct Settings {
     pub(crate) meter: Meter,
     /// How long one request may take that has no tighter limit of its own.
     pub(crate) call_limit: Duration,
+    /// A guard has not reached its caller until [`Guard::deliver`](crate::Guard::deliver).
+    pub(crate) defers_delivery: bool,
 }
 
 /// What the tasks need too.
@@ -51,18 +47,24 @@ pub(crate) struct Shared {
     pub(crate) random: Random,
     pub(crate) settings: Settings,
     pub(crate) client: ClientId,
-    pub(super) registry: Arc<Registry>,
+    pub(super) registry: Registry,
     pub(super) schedule: Schedule,
     pub(super) admission: Admission,
     pub(super) latencies: Latencies,
-    pub(super) reaping: Arc<Progress>,
+    /// Weak, so that the reaper ends with the client.
+    pub(super) reaper: WeakUnboundedSender<Job>,
+    /// The owners whose calls or releases a shutdown waits for.
+    pub(super) pending: Arc<Progress>,
+    /// How many releases were given up, over all time.
+    pub(super) unconfirmed: AtomicUsize,
+    /// Ends the backoff of releases.
+    pub(super) reconnected: Notify,
     /// Renewals that were decided on and that the store has not been given yet.
     pub(super) renewing: Arc<Progress>,
     /// Only where the store gains from it.
     keys: Option<Keys>,
     host: String,
     process: u32,
-    serial: AtomicU64,
     /// `shutdown` was called: no new locks.
     pub(super) closing: AtomicBool,
     /// The runtime of the tasks is gone: nothing is renewed any more.
@@ -70,7 +72,11 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new(backend: Arc<dyn ErasedBackend>, settings: Settings) -> Self {
+    pub(super) fn new(
+        backend: Arc<dyn ErasedBackend>,
+        settings: Settings,
+        reaper: WeakUnboundedSender<Job>,
+    ) -> Self {
         let random = settings.random.clone();
         let client = ClientId::new(random.bits());
         Self {
@@ -80,15 +86,17 @@ impl Shared {
             random,
             settings,
             client,
-            registry: Arc::default(),
+            registry: Registry::default(),
             schedule: Schedule::default(),
             admission: Admission::default(),
             latencies: Latencies::default(),
-            reaping: Arc::default(),
+            reaper,
+            pending: Arc::default(),
+            unconfirmed: AtomicUsize::new(0),
+            reconnected: Notify::new(),
             renewing: Arc::default(),
             host: crate::os::host_name(),
             process: process::id(),
-            serial: AtomicU64::new(0),
             closing: AtomicBool::new(false),
             ended: AtomicBool::new(false),
         }
@@ -98,6 +106,19 @@ impl Shared {
     pub(crate) fn no_answer(&self, what: &str) -> Failure {
         // Without the limit: a renewal's, and that of a call near the end of a wait, is shorter.
         Failure::no_answer(format!("{what} timed out"))
+    }
+
+    /// The reply to `request`, or a failure if there is none by `until`.
+    pub(super) async fn timeout<T>(
+        &self,
+        until: Instant,
+        what: &str,
+        request: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        tokio::select! { biased;
+            answer = request => answer,
+            () = self.clock.sleep_until(until) => Err(self.no_answer(what)),
+        }
     }
 
     /// A new owner for one acquisition of `name`.
@@ -130,70 +151,5 @@ impl Shared {
     /// Whether this code runs in a child forked from the process that connected.
     pub(crate) fn is_forked(&self) -> bool {
         process::id() != self.process
-    }
-
-    /// Has the reaper release what nobody here holds, or no longer; without a minimum hold.
-    pub(super) fn hand_to(
-        &self,
-        reaper: &mpsc::WeakUnboundedSender<Job>,
-        name: &Name,
-        owner: &Owner,
-        ttl: Duration,
-    ) {
-        if let Some(reaper) = reaper.upgrade() {
-            let _ = reaper.send(self.job(name.clone(), owner.clone(), None, ttl));
-        }
-    }
-
-    pub(super) fn job(
-        &self,
-        name: Name,
-        owner: Owner,
-        min_hold: Option<Duration>,
-        ttl: Duration,
-    ) -> Job {
-        // By then the lease is over whatever was sent, and so is a place in the queue.
-        const LONGEST_PATIENCE: Duration = Duration::from_secs(9);
-        let until = self.clock.now().after(ttl).after(LONGEST_PATIENCE);
-        Job {
-            name,
-            owner,
-            min_hold,
-            until,
-            releasing: None,
-            unfinished: Unfinished::new(&self.reaping),
-        }
-    }
-
-    fn next_serial(&self) -> u64 {
-        self.serial.fetch_add(1, Ordering::Relaxed)
-    }
-
-    /// Puts a lease that was just granted to a request sent at `sent` under the watchdog's care.
-    pub(super) fn begin_holding(
-        &self,
-        identity: Identity,
-        sent: Instant,
-        grant: Grant,
-    ) -> Arc<Held> {
-        let (drift, dice) = (self.settings.drift, self.random.dice());
-        let now = self.clock.now();
-        let lease = Lease::granted(sent, now, grant, drift, identity.renew, dice);
-        let held = Arc::new(Held::new(identity, lease, self.next_serial(), now));
-        self.registry.hold(&held);
-        self.schedule.plan(&held);
-        held
-    }
-
-    /// Plans anew what is to be done about a lease whose deadline moved.
-    pub(crate) fn replan(&self, held: &Arc<Held>) {
-        self.schedule.plan(held);
-    }
-
-    /// Takes a lease that is over out of the watchdog's and the pump's hands.
-    /// The result is to be kept until the store has answered the release.
-    pub(super) fn forget(&self, lease: &Held) -> Option<Releasing> {
-        self.schedule.remove(lease);
-        self.registry.release(lease)
     }
 }

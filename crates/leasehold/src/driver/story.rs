@@ -29,14 +29,6 @@ impl Story {
         Self { span, meter, began }
     }
 
-    /// The same lock, held in another way from `now` on.
-    pub(super) fn goes_on(&self, now: Instant) -> Self {
-        Self {
-            began: now,
-            ..self.clone()
-        }
-    }
-
     /// It stands in the queue, `ahead` others in front of it.
     pub(super) fn waits(&self, ahead: Option<u32>, holder: Option<&Holder>, now: Instant) {
         let (holder, waited_ms) = (holder.map(tracing::field::display), self.waited_ms(now));

@@ -105,7 +105,7 @@ async fn b25_a_dropped_acquire_leaves_nothing() {
             .await
             .is_err()
     );
-    client.driver().shared.reaping.idle().await;
+    client.driver().shared.pending.idle().await;
     assert!(
         client
             .inspect("job")
@@ -115,7 +115,7 @@ async fn b25_a_dropped_acquire_leaves_nothing() {
             .is_empty()
     );
     drop(guard);
-    client.driver().shared.reaping.idle().await;
+    client.driver().shared.pending.idle().await;
     assert!(client.inspect("job").await.expect("answered").is_free());
 }
 

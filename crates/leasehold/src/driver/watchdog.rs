@@ -11,38 +11,26 @@ use std::{
 };
 
 use leasehold_core::{
-    Instant, Renewal, Renewed,
+    Instant, Renewal,
     lease::{Outcome, State},
+    lifecycle::Event,
 };
-use tokio::{sync::mpsc::WeakUnboundedSender, task::JoinSet};
+use tokio::task::JoinSet;
 
 use super::{
     backlog::{Backlog, Due, InFlight},
-    held::Held,
     latency::Latency,
-    progress::{Job, Unfinished},
+    progress::InFlightGuard,
     shared::Shared,
+    state::LockState,
 };
 use crate::backend::Reply;
 
 /// The most leases in one call to the backend, which cuts them to its own size.
 const BATCH: usize = 1024;
 
-impl Shared {
-    /// Checks every lease against the store now: the connection was lost and is back.
-    pub(super) fn verify_all(&self) {
-        let now = self.clock.now();
-        for held in self.registry.held() {
-            held.verify(now);
-            self.schedule.plan(&held);
-        }
-        self.registry.wake_all();
-        self.reaping.retry_now();
-    }
-}
-
 /// Runs for ever; the driver drops it with the client.
-pub(super) async fn run(shared: Arc<Shared>, reaper: WeakUnboundedSender<Job>) {
+pub(super) async fn run(shared: Arc<Shared>) {
     let mut calls = JoinSet::new();
     let mut backlog = Backlog::default();
     loop {
@@ -50,7 +38,7 @@ pub(super) async fn run(shared: Arc<Shared>, reaper: WeakUnboundedSender<Job>) {
         begin_renewals(&shared, now, &mut backlog);
         for batch in batches(backlog.take(now, &shared.admission)) {
             let in_flight = backlog.send(batch.held.len());
-            calls.spawn(renew(Arc::clone(&shared), reaper.clone(), batch, in_flight));
+            calls.spawn(renew(Arc::clone(&shared), batch, in_flight));
         }
         let sooner = shared.schedule.sooner.notified();
         let look = shared
@@ -68,44 +56,46 @@ pub(super) async fn run(shared: Arc<Shared>, reaper: WeakUnboundedSender<Job>) {
 
 /// Leases that are renewed in one call.
 struct Batch {
-    held: Vec<Arc<Held>>,
+    held: Vec<Arc<LockState>>,
     renewals: Vec<Renewal>,
     /// The tightest limit of its leases.
     limit: Duration,
 }
 
 impl Batch {
-    /// Takes out what was released or lost since the batch was put together, so that no renewal is
-    /// sent after a release.
-    fn drop_ended(&mut self, now: Instant) {
+    /// Removes what was released, lost or downgraded since the batch was made, so that no renewal
+    /// is sent after a release.
+    fn drop_ended(&mut self, shared: &Arc<Shared>) {
         let (held, renewals) = (mem::take(&mut self.held), mem::take(&mut self.renewals));
         (self.held, self.renewals) = held
             .into_iter()
             .zip(renewals)
-            .filter(|(held, _)| held.observe(now).is_held())
+            .filter(|(held, renewal)| {
+                shared.apply(held, Event::Check).is_ok()
+                    && held.lock().lifecycle.terms().mode == renewal.mode
+            })
             .unzip();
     }
 }
 
 /// Begins the renewals that are due.
-fn begin_renewals(shared: &Shared, now: Instant, backlog: &mut Backlog) {
+fn begin_renewals(shared: &Arc<Shared>, now: Instant, backlog: &mut Backlog) {
     for held in shared.schedule.due(now) {
-        let renewal = held
-            .observe(now)
-            .is_held()
-            .then(|| held.begin_renewal(now))
-            .flatten();
+        shared.report(&held, Event::Check);
+        let begun = {
+            let lifecycle = &mut held.lock().lifecycle;
+            let limit = lifecycle.lease().renewal_limit(now);
+            lifecycle.begin_renewal(now).map(|ttl| (ttl, limit))
+        };
         // A lease under renewal is still to be looked at when its deadline passes.
         shared.schedule.plan(&held);
-        if let Some((renewal, limit)) = renewal {
-            backlog.push(
-                Due {
-                    held,
-                    renewal,
-                    limit,
-                },
-                now,
-            );
+        if let Some((ttl, limit)) = begun {
+            let due = Due {
+                renewal: held.renewal(ttl),
+                held,
+                limit,
+            };
+            backlog.push(due, now);
         }
     }
 }
@@ -134,7 +124,7 @@ fn batches(due: Vec<Due>) -> Vec<Batch> {
 
 /// `call`, which the store has been given once it was polled: from then on a release of the same
 /// leases may follow it. `None` if the backend panics, which counts as a failed call.
-async fn given<T>(mut call: Reply<'_, T>, decided: Unfinished) -> Option<T> {
+async fn given<T>(mut call: Reply<'_, T>, decided: InFlightGuard) -> Option<T> {
     let mut decided = Some(decided);
     poll_fn(|context| {
         let answer = catch_unwind(AssertUnwindSafe(|| call.as_mut().poll(context)));
@@ -144,16 +134,11 @@ async fn given<T>(mut call: Reply<'_, T>, decided: Unfinished) -> Option<T> {
     .await
 }
 
-async fn renew(
-    shared: Arc<Shared>,
-    reaper: WeakUnboundedSender<Job>,
-    mut batch: Batch,
-    in_flight: InFlight,
-) {
-    let decided = Unfinished::new(&shared.renewing);
+async fn renew(shared: Arc<Shared>, mut batch: Batch, in_flight: InFlight) {
+    let decided = InFlightGuard::new(&shared.renewing);
     // Read before the call: what the store grants counts from here at the earliest.
     let sent = shared.clock.now();
-    batch.drop_ended(sent);
+    batch.drop_ended(&shared);
     if batch.held.is_empty() {
         return;
     }
@@ -176,7 +161,7 @@ async fn renew(
         shared.admission.back_off();
     }
     let mut answers = answers.into_iter().flatten();
-    for held in &batch.held {
+    for (held, renewal) in batch.held.iter().zip(&batch.renewals) {
         let answer = answers
             .next()
             .unwrap_or_else(|| Err(shared.no_answer("the renewal")));
@@ -185,17 +170,20 @@ async fn renew(
             Err(_) => Outcome::Failed,
         };
         held.story.renewal(&answer);
-        let was_suspect = matches!(held.observe(now), State::Suspect { .. });
-        let state = held.renewed(now, sent, outcome, shared.random.dice());
-        if let (Err(failure), State::Suspect { .. }, false) = (&answer, state, was_suspect) {
+        let state = || held.lock().lifecycle.lease().state();
+        let (before, mode, dice) = (state(), renewal.mode, shared.random.dice());
+        shared.report(
+            held,
+            Event::Renewed {
+                mode,
+                sent,
+                outcome,
+                dice,
+            },
+        );
+        if let (Err(failure), State::Held, State::Suspect { .. }) = (&answer, before, state()) {
             held.story.renewals_fail(failure, held.deadline() - now);
         }
-        if matches!(answer, Ok(Renewed::NotOurs | Renewed::Missing)) && state != State::Released {
-            // What the store no longer has may still wait in its queue, or leave one asleep: a
-            // release settles it, whatever the guard's owner does.
-            shared.hand_to(&reaper, &held.name, &held.owner, held.longest());
-        }
-        shared.schedule.plan(held);
     }
     for held in &batch.held {
         republish(&shared, held).await;
@@ -204,11 +192,13 @@ async fn renew(
 
 /// Keeps what a holder published alive with its lease. That it fails changes nothing for the lease:
 /// it is done again with the next renewal.
-async fn republish(shared: &Shared, held: &Held) {
-    let Some(note) = held.note() else { return };
-    let decided = Unfinished::new(&shared.renewing);
+async fn republish(shared: &Arc<Shared>, held: &Arc<LockState>) {
+    let Some(note) = held.lock().note.clone() else {
+        return;
+    };
+    let decided = InFlightGuard::new(&shared.renewing);
     let now = shared.clock.now();
-    if !held.observe(now).is_held() {
+    if shared.apply(held, Event::Check).is_err() {
         return;
     }
     let renewal = held.renewal(held.ttl());

@@ -4,7 +4,7 @@ use leasehold::Mode;
 
 use super::{
     super::sequence::{Call, Kind, Ms, Reply, Step},
-    Begun, Checked, Environment, Model, SLOW,
+    Begun, Checked, Model, SLOW,
     lock::{Guard, Lock, are_compatible, at_least},
 };
 
@@ -55,6 +55,7 @@ impl Model {
             began: now,
             guard,
             was_open,
+            has_write_lease: self.locks.get(&id).is_some_and(|it| !it.is_read_lease),
         };
         self.calls.insert(self.last_call, begun);
         (self.last_call, step)
@@ -137,8 +138,6 @@ impl Model {
             _ if was_refused => return,
             Call::ForceRelease => return lock.is_forced = true,
             Call::AskToRelease => return lock.is_asked = true,
-            // The packages release a guard that does not reach its caller.
-            Call::Adopt => lock.is_undermined |= self.environment == Environment::Package,
             Call::ReleaseLease => {
                 lock.is_undermined = true;
                 // A shutdown that overlaps it may have refused it.
@@ -172,6 +171,7 @@ impl Model {
                 lock.promised = lock.promised.max(began + at_least(step.ttl.max(ttl)));
                 lock.lease = Some(text.clone());
                 if step.call.converts_guard() {
+                    lock.is_read_lease = lock.downgraded.is_some();
                     lock.guards[call.guard].invalid.get_or_insert(now);
                 }
             }
@@ -260,6 +260,13 @@ impl Model {
             EndIsFinal,
             id,
             "{verb:?} succeeds on a lease that had ended"
+        );
+        let is_outdated = call.has_write_lease && is_before(lock.downgraded);
+        require!(
+            !is_outdated || !matches!(verb, Call::Adopt | Call::Renew),
+            Exclusion,
+            id,
+            "{verb:?} succeeds on a writer's lease after its downgrade"
         );
         if verb == Call::Adopt {
             let own = |&(by, at): &(usize, Ms)| by == step.client && at < call.began;
@@ -411,7 +418,8 @@ impl Model {
             return Ok(());
         }
         let has_lost = own.is_some_and(|it| it.is_open && it.invalid.is_some());
-        let may_be_over = has_lost || !self.is_promised(id, now);
+        let is_outdated = call.has_write_lease && lock.may_be_reader;
+        let may_be_over = has_lost || is_outdated || !self.is_promised(id, now);
         require!(
             may_be_over,
             LossHasCause,

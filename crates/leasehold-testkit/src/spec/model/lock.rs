@@ -7,7 +7,7 @@ use super::{
         rust::millis,
         sequence::{Call, Ms, Policy, Step},
     },
-    Checked, Environment, Model, RECOVERY,
+    Checked, Model, RECOVERY,
 };
 
 #[derive(Debug, Default)]
@@ -27,6 +27,8 @@ pub(super) struct Lock {
     /// As inspection showed it.
     pub(super) owner: Option<String>,
     pub(super) lease: Option<String>,
+    /// That text was made by a guard that had been downgraded.
+    pub(super) is_read_lease: bool,
     /// The TTL of its guard or its lease, and the longest that was ever asked for.
     pub(super) ttl: Ms,
     pub(super) longest: Ms,
@@ -160,9 +162,7 @@ impl Model {
     }
 
     fn may_be_undermined(&self, id: usize) -> bool {
-        self.locks[&id].is_undermined
-            || self.is_in_flight(id, Call::ReleaseLease)
-            || self.is_in_flight(id, Call::Adopt) && self.environment == Environment::Package
+        self.locks[&id].is_undermined || self.is_in_flight(id, Call::ReleaseLease)
     }
 
     /// Whether the store must have the lease at `now`.

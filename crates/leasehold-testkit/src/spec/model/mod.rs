@@ -130,6 +130,8 @@ pub(super) struct Begun {
     guard: usize,
     /// That guard was neither released nor converted, and its client was not shut down.
     was_open: bool,
+    /// The text of the lease that it was given names a writer.
+    has_write_lease: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]

@@ -288,7 +288,8 @@ impl Model {
             && (was_removed || !self.differences.clients_time_expiry)
             && lock.terms.names().last() == Some(name)
             && self.shown(id).next().is_none();
-        let is_dead = waits && is_at_rest && self.has_crashed(client);
+        // A multi-lock may hold its other names for their TTL.
+        let is_dead = waits && is_at_rest && self.has_crashed(client) && !lock.terms.is_multi();
         let limit = now + self.at_most(DEAD_WAITER);
         let lock = self.lock(id);
         lock.owner = lock.owner.take().or(owner);

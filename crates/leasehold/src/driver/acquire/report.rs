@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use leasehold_core::{Attempt, Holder, Instant, acquisition::Stop};
 
-use super::{Pursuit, WITHDRAWAL};
+use super::Acquiring;
 use crate::{
     backend::{Failure, common::duration::rounded},
     error::{Error, ErrorKind},
 };
 
-impl Pursuit<'_> {
+impl Acquiring<'_> {
     /// Tells why the lock is not had yet.
     pub(super) fn tell(&mut self, now: Instant, answer: &Attempt) {
         let ahead = match answer {
@@ -38,18 +38,21 @@ impl Pursuit<'_> {
         let shared = &self.driver.shared;
         let store = shared.settings.store.as_ref();
         let busy = |holder| Error::busy(elapsed, holder).with_store(store);
-        if stop == Stop::Busy {
-            // A try that was answered "held" left nothing in the store.
-            self.undo.disarm();
-            return busy(self.holder.take());
-        }
-        let is_withdrawn = !self.left || Box::pin(self.undo.release(WITHDRAWAL)).await.is_ok();
+        let is_withdrawn = self.withdraw().await.unwrap_or(true);
         if self.is_cut_off && !is_withdrawn {
             // Neither the last request nor this was answered: who knows whether another holds it.
             return shared.error(unanswered(waited, self.failure.take()));
         }
         match stop {
             Stop::TimedOut | Stop::Busy => busy(self.holder.take()),
+            Stop::Conflict(0) => Error::new(
+                ErrorKind::Conflict,
+                "in use as a read lock, which cannot be shared with a semaphore",
+            ),
+            Stop::Conflict(limit) if self.spec.mode.limit() == 0 => Error::new(
+                ErrorKind::Conflict,
+                format!("in use as a semaphore of {limit} permits, which admits no readers"),
+            ),
             Stop::Conflict(limit) => Error::new(
                 ErrorKind::Conflict,
                 format!("in use as a semaphore of {limit} permits; the limits must match"),
@@ -58,7 +61,7 @@ impl Pursuit<'_> {
                 ErrorKind::Unavailable,
                 format!(
                     "granted too late: {waited:?} of a TTL of {:?} had passed",
-                    self.ask.ttl
+                    self.spec.ttl
                 ),
             )
             .with_hint("the lock was released; increase the TTL or check network latency"),

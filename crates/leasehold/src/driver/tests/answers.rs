@@ -36,7 +36,7 @@ async fn b05_a_grant_known_by_its_push_alone_is_given_back() {
     tokio::time::sleep(Duration::from_millis(1_600)).await;
     guard.release().await.expect("held");
     waiter.await.expect("no panic").expect_err("out of reach");
-    bad.driver().shared.reaping.idle().await;
+    bad.driver().shared.pending.idle().await;
     assert_eq!(shaky.released(), 1, "the grant stays with nobody");
 }
 
@@ -124,10 +124,10 @@ async fn a_newer_grant_of_the_same_owner_ends_its_guard() {
         seq: 0,
     });
     assert_eq!(guard.lost().await, Loss::Taken);
-    bad.driver().shared.reaping.idle().await;
+    bad.driver().shared.pending.idle().await;
     assert_eq!(shaky.released(), 0, "a push never starts a release");
     drop(guard);
-    bad.driver().shared.reaping.idle().await;
+    bad.driver().shared.pending.idle().await;
     let next = good.lock("job").try_acquire().await;
     assert!(next.expect("answered").is_some());
 }
@@ -158,7 +158,7 @@ async fn an_adoption_answered_too_late_is_no_guard() {
     shaky.plan(Call::Detach, Fate::Late(Duration::from_millis(950)));
     let told = bad.adopt(lease).await.expect_err("too late");
     assert_eq!(told.kind(), ErrorKind::Unavailable);
-    bad.driver().shared.reaping.idle().await;
+    bad.driver().shared.pending.idle().await;
     assert_eq!(shaky.released(), 0, "it can be adopted again");
 }
 

@@ -104,7 +104,7 @@ async fn a_release_that_is_denied_during_a_rotation_is_retried() {
     (0..3).for_each(|_| shaky.plan(Call::Release, Fate::Denied));
     let told = guard.release().await;
     assert_eq!(told.expect_err("denied").kind(), ErrorKind::Denied);
-    client.driver().shared.reaping.idle().await;
+    client.driver().shared.pending.idle().await;
     assert_eq!(shaky.released(), 1);
 }
 
@@ -225,7 +225,7 @@ async fn b08_no_lease_drops_out_of_renewal_among_many_threads() {
     while let Some(ended) = tasks.join_next().await {
         ended.expect("no panic");
     }
-    assert_eq!(client.driver().shared.registry.len(), 0);
+    assert_eq!(client.driver().shared.registry.all().len(), 0);
     assert_eq!(client.driver().shared.schedule.len(), 0);
 }
 

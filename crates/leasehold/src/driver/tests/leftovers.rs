@@ -34,8 +34,8 @@ async fn failed_and_cancelled_calls_leave_no_state_in_the_client() {
             drop(permit.extend(ttl * 60).await);
             drop(permit);
             let shared = &client.driver().shared;
-            shared.reaping.idle().await;
-            let left = (shared.registry.len(), shared.schedule.len());
+            shared.pending.idle().await;
+            let left = (shared.registry.all().len(), shared.schedule.len());
             assert_eq!(left, (0, 0), "{call:?}: {fate:?}");
         }
     }

@@ -88,7 +88,7 @@ async fn a_late_push_does_not_overtake_a_release() {
         assert_eq!(shaky.released(), 1, "{way}");
         let other = client(&memory).lock("job").try_acquire().await;
         assert!(other.expect("answered").is_none(), "{way}");
-        assert_eq!(holder.driver().shared.registry.len(), 0, "{way}");
+        assert_eq!(holder.driver().shared.registry.all().len(), 0, "{way}");
     }
 }
 
@@ -204,6 +204,6 @@ async fn a_release_is_tried_for_as_long_as_an_unanswered_extension_may_last() {
     drop(guard);
     sleep(Duration::from_secs(120)).await;
     shaky.memory.unavailable(false);
-    client.driver().shared.reaping.idle().await;
+    client.driver().shared.pending.idle().await;
     assert!(client.inspect("job").await.expect("answered").is_free());
 }

@@ -189,7 +189,7 @@ async fn finished_work_does_not_wait_for_a_store_that_hangs() {
     assert_eq!(work.expect("done"), 7);
     assert!(clock.now() - begun <= Duration::from_secs(1));
     // The release goes on by itself.
-    client.driver().shared.reaping.idle().await;
+    client.driver().shared.pending.idle().await;
     assert!(client.inspect("job").await.expect("answered").is_free());
 }
 

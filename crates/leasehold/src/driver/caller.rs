@@ -1,0 +1,139 @@
+//! A caller's handle on one owner: an acquisition, a guard or a call in flight.
+
+use std::{
+    ops::Deref,
+    sync::{Arc, atomic::Ordering},
+};
+
+use leasehold_core::{
+    Name, Owner,
+    lease::Loss,
+    lifecycle::{Event, Refusal, Terms},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{Driver, state::LockState, story::Story};
+use crate::error::{Error, ErrorKind, Result};
+
+/// Reports [`Event::CallerGone`] when it is dropped, which is all that cancellation takes.
+#[derive(Debug)]
+pub(crate) struct Caller {
+    pub(crate) driver: Arc<Driver>,
+    state: Arc<LockState>,
+}
+
+impl Driver {
+    /// Begins a call on `owner` with `event`, which the owner's lifecycle may refuse.
+    pub(super) fn begin(
+        &self,
+        (name, owner): (&Name, &Owner),
+        terms: Terms,
+        story: &Story,
+        event: Event,
+    ) -> Result<Arc<LockState>> {
+        self.check_usable()?;
+        let state = loop {
+            let state = self.shared.registry.get_or_insert(owner, |serial| {
+                LockState::new(name.clone(), owner.clone(), terms, story.clone(), serial)
+            });
+            match self.shared.apply(&state, event) {
+                Ok(()) => break state,
+                Err(Refusal::Forgotten) => self.shared.registry.remove(&state),
+                Err(refusal) => return Err(refused(name, refusal)),
+            }
+        };
+        if self.shared.closing.load(Ordering::Acquire) {
+            // It may have been registered after the shutdown's broadcast.
+            self.shared.report(&state, Event::Shutdown);
+        }
+        Ok(state)
+    }
+}
+
+impl Caller {
+    pub(super) fn new(driver: &Arc<Driver>, state: Arc<LockState>) -> Self {
+        let driver = Arc::clone(driver);
+        Self { driver, state }
+    }
+
+    /// Begins a call with `event`. The guard may outlive that call, so it gets a handle of its own.
+    pub(super) fn call(&self, event: Event) -> Result<Self> {
+        self.apply(event)?;
+        Ok(Self::new(&self.driver, Arc::clone(&self.state)))
+    }
+
+    pub(crate) fn apply(&self, event: Event) -> Result<()> {
+        if self.driver.shared.is_forked() {
+            // A thread of the parent may have held the mutex.
+            return self.driver.check_usable();
+        }
+        let outcome = self.driver.shared.apply(&self.state, event);
+        outcome.map_err(|refusal| refused(&self.name, refusal))
+    }
+
+    /// [`apply`](Self::apply) for an event that cannot be refused.
+    pub(crate) fn report(&self, event: Event) {
+        let _ = self.apply(event);
+    }
+
+    /// Waits until the guard is no longer valid, and returns the error that says why.
+    ///
+    /// It has its own timer, because the watchdog's runtime may be gone or blocked.
+    pub(crate) async fn ended(&self) -> Error {
+        loop {
+            let changed = self.changed.notified();
+            if let Err(error) = self.apply(Event::Check) {
+                return error;
+            }
+            let deadline = self.driver.shared.clock.sleep_until(self.deadline());
+            tokio::select! { biased; () = changed => {} () = deadline => {} }
+        }
+    }
+
+    pub(crate) fn loss_signal(&self) -> CancellationToken {
+        let signal = self.loss_signal.get_or_init(CancellationToken::new);
+        if self.apply(Event::Check).is_err() || self.driver.shared.has_ended() {
+            signal.cancel();
+        }
+        signal.clone()
+    }
+
+    pub(super) const fn state(&self) -> &Arc<LockState> {
+        &self.state
+    }
+}
+
+impl Deref for Caller {
+    type Target = LockState;
+
+    fn deref(&self) -> &LockState {
+        &self.state
+    }
+}
+
+impl Drop for Caller {
+    fn drop(&mut self) {
+        self.report(Event::CallerGone);
+    }
+}
+
+fn refused(name: &Name, refusal: Refusal) -> Error {
+    let error = match refusal {
+        Refusal::Lost(loss) => return lost(name, loss),
+        Refusal::Released | Refusal::Forgotten => Error::new(ErrorKind::Lost, "already released"),
+        Refusal::Closed => Error::new(ErrorKind::Unavailable, super::SHUT_DOWN),
+        Refusal::InUse => Error::new(
+            ErrorKind::Conflict,
+            "this client has adopted the lease already",
+        )
+        .with_hint("use the existing guard, or call into_lease() on it again"),
+    };
+    error.with_lock_name(name.as_str())
+}
+
+/// The error of a holder that may no longer claim its lock.
+pub(super) fn lost(name: &Name, loss: Loss) -> Error {
+    Error::new(ErrorKind::Lost, format!("lost: {loss}"))
+        .with_lock_name(name.as_str())
+        .with_loss(loss)
+}

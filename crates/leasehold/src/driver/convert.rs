@@ -1,0 +1,54 @@
+//! Hands a lock over, or downgrades it.
+
+use leasehold_core::{
+    lease::Outcome,
+    lifecycle::{Conversion, Event},
+};
+
+use super::caller::Caller;
+use crate::{error::Result, lease::Lease};
+
+/// Detaches the lease from this process, and returns it for another to adopt.
+pub(crate) async fn hand_over(guard: &Caller) -> Result<Lease> {
+    let call = guard.call(Event::Convert(Conversion::HandOver))?;
+    // A released version would remove the key's next owner when it releases this lease.
+    guard.driver.shared.retire_key(&guard.name, &guard.owner);
+    send(&call, Conversion::HandOver).await?;
+    let lifecycle = &guard.lock().lifecycle;
+    Ok(Lease {
+        name: guard.name.clone(),
+        owner: guard.owner.clone(),
+        mode: lifecycle.terms().mode,
+        token: lifecycle.token(),
+        ttl: lifecycle.lease().ttl(),
+        min_hold: lifecycle.terms().min_hold,
+    })
+}
+
+/// Turns a writer into a reader. The guard is dropped if this fails or is cancelled.
+pub(crate) async fn downgrade(guard: Caller) -> Result<Caller> {
+    guard.apply(Event::Convert(Conversion::Downgrade))?;
+    send(&guard, Conversion::Downgrade).await?;
+    Ok(guard)
+}
+
+async fn send(call: &Caller, conversion: Conversion) -> Result<()> {
+    let shared = &call.driver.shared;
+    let renewal = call.renewal(call.ttl());
+    let sent = shared.clock.now();
+    let until = sent.after(shared.settings.call_limit).min(call.deadline());
+    // A renewal that was decided on before goes first.
+    shared.renewing.idle().await;
+    let (request, what) = match conversion {
+        Conversion::HandOver => (shared.backend.detach(&renewal), "the hand-over"),
+        Conversion::Downgrade => (shared.backend.downgrade(&renewal), "the downgrade"),
+    };
+    let answer = shared.timeout(until, what, request).await;
+    call.apply(Event::Converted {
+        sent,
+        outcome: (answer.as_ref()).map_or(Outcome::Failed, |it| Outcome::Answered(*it)),
+        dice: shared.random.dice(),
+    })?;
+    answer.map_err(|it| shared.error(it).with_lock_name(call.name.as_str()))?;
+    Ok(())
+}

@@ -1,0 +1,47 @@
+//! The parameters of one acquisition.
+
+use std::{sync::Arc, time::Duration};
+
+use leasehold_core::{
+    Label, Mode, Name, Owner, Request, Ttl,
+    lease::Renew,
+    lifecycle::{Event, Terms},
+};
+
+use super::{Driver, caller::Caller, story::Story};
+use crate::error::Result;
+
+/// What a caller asks for.
+#[derive(Clone, Debug)]
+pub(crate) struct LockSpec {
+    pub(crate) name: Name,
+    pub(crate) mode: Mode,
+    pub(crate) ttl: Ttl,
+    pub(crate) renew: Renew,
+    pub(crate) min_hold: Option<Duration>,
+    pub(crate) label: Label,
+}
+
+impl LockSpec {
+    /// Registers a new owner before its first request, because a push can overtake the reply.
+    pub(super) fn begin(&self, driver: &Arc<Driver>, story: &Story) -> Result<Caller> {
+        // In a forked child, before the first mutex.
+        driver.check_usable()?;
+        let terms = Terms {
+            mode: self.mode,
+            ttl: self.ttl,
+            renew: self.renew,
+            min_hold: self.min_hold,
+            drift: driver.shared.settings.drift,
+        };
+        let owner = driver.shared.new_owner(&self.name, &self.label);
+        let state = driver.begin((&self.name, &owner), terms, story, Event::Acquire)?;
+        Ok(Caller::new(driver, state))
+    }
+
+    pub(super) fn request(&self, owner: &Owner) -> Request {
+        let mut request = Request::new(self.name.clone(), owner.clone(), self.mode, self.ttl);
+        request.min_hold = self.min_hold;
+        request
+    }
+}

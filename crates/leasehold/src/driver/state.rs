@@ -1,0 +1,212 @@
+//! One owner's [`Lifecycle`], shared by its caller and the client's background tasks.
+
+use std::{
+    fmt,
+    sync::{
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use leasehold_core::{
+    Instant, Name, Owner, Released, Renewal, Ttl,
+    lease::{Renew, State},
+    lifecycle::{Actions, Event, Lifecycle, Refusal, Terms},
+};
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use super::{progress::InFlightGuard, reaper::Job, shared::Shared, story::Story};
+use crate::backend::Failure;
+
+/// The state of one owner, and the means to wake those who wait on it.
+pub(crate) struct LockState {
+    pub(crate) name: Name,
+    pub(crate) owner: Owner,
+    pub(super) renew: Renew,
+    pub(super) story: Story,
+    /// Orders leases that are due at the same instant.
+    pub(super) serial: u64,
+    /// Its key in the schedule, or zero. Only touched under the schedule's lock.
+    scheduled: AtomicU64,
+    inner: Mutex<Inner>,
+    pub(super) changed: Notify,
+    pub(super) loss_signal: OnceLock<CancellationToken>,
+    /// The minimum hold that a periodic job earns when it completes.
+    pub(crate) completion_hold: OnceLock<Duration>,
+}
+
+pub(crate) struct Inner {
+    pub(crate) lifecycle: Lifecycle,
+    /// A leader's value, which is published again with each renewal.
+    pub(super) note: Option<String>,
+    /// The result of the last attempt to release.
+    pub(super) release: Option<Result<Released, Failure>>,
+    /// Makes a shutdown wait while the phase is pending.
+    pending: Option<InFlightGuard>,
+    /// When it was granted, until the end of the hold has been reported.
+    held_since: Option<Instant>,
+}
+
+impl LockState {
+    pub(super) fn new(name: Name, owner: Owner, terms: Terms, story: Story, serial: u64) -> Self {
+        Self {
+            name,
+            owner,
+            renew: terms.renew,
+            story,
+            serial,
+            scheduled: AtomicU64::new(0),
+            inner: Mutex::new(Inner {
+                lifecycle: Lifecycle::new(terms),
+                note: None,
+                release: None,
+                pending: None,
+                held_since: None,
+            }),
+            changed: Notify::new(),
+            loss_signal: OnceLock::new(),
+            completion_hold: OnceLock::new(),
+        }
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn ttl(&self) -> Ttl {
+        self.lock().lifecycle.lease().ttl()
+    }
+
+    pub(crate) fn deadline(&self) -> Instant {
+        self.lock().lifecycle.lease().deadline()
+    }
+
+    /// The request that renews the lease in its current mode.
+    pub(super) fn renewal(&self, ttl: Ttl) -> Renewal {
+        let lifecycle = &self.lock().lifecycle;
+        let (name, owner) = (self.name.clone(), self.owner.clone());
+        Renewal::new(name, owner, lifecycle.terms().mode, lifecycle.token(), ttl)
+    }
+
+    /// Waits until `read` finds something. Dropping the future loses nothing.
+    pub(super) async fn wait_for<T>(&self, read: impl Fn(&mut Inner) -> Option<T>) -> T {
+        loop {
+            let changed = self.changed.notified();
+            if let Some(found) = read(&mut self.lock()) {
+                return found;
+            }
+            changed.await;
+        }
+    }
+
+    pub(super) fn signal_loss(&self) {
+        if let Some(signal) = self.loss_signal.get() {
+            signal.cancel();
+        }
+    }
+
+    pub(super) fn scheduled_at(&self) -> Option<Instant> {
+        match self.scheduled.load(Ordering::Relaxed) {
+            0 => None,
+            nanos => Some(Instant::from_nanos(nanos)),
+        }
+    }
+
+    pub(super) fn set_scheduled_at(&self, at: Option<Instant>) {
+        self.scheduled
+            .store(at.map_or(0, Instant::as_nanos), Ordering::Relaxed);
+    }
+}
+
+impl Shared {
+    /// Reports `event` to the lifecycle of `state`, and performs the actions that it returns.
+    pub(super) fn apply(
+        self: &Arc<Self>,
+        state: &Arc<LockState>,
+        event: Event,
+    ) -> Result<(), Refusal> {
+        let (now, mut inner) = (self.clock.now(), state.lock());
+        let before = inner.lifecycle.lease().state();
+        let actions = inner.lifecycle.apply(now, event);
+        let after = inner.lifecycle.lease().state();
+        // Dropped last, so that a shutdown returns only after the owner is forgotten.
+        let _finished = if inner.lifecycle.phase().is_pending() {
+            let begin = || InFlightGuard::new(&self.pending);
+            inner.pending.get_or_insert_with(begin);
+            None
+        } else {
+            inner.pending.take()
+        };
+        if let Event::Granted { .. } = event {
+            inner.held_since = Some(now);
+        }
+        let gives_up = matches!(event, Event::Release | Event::CallerGone | Event::Shutdown);
+        let is_over = |_: &mut _| after == State::Released || gives_up && !after.is_held();
+        let held_since = inner.held_since.take_if(is_over);
+        // What follows runs the user's code: loggers, recorders and wakers.
+        drop(inner);
+        if let Event::Granted { grant, .. } = event {
+            state.story.acquired(grant.token, now);
+        }
+        match (before, after) {
+            (State::Held | State::Suspect { .. }, State::Lost(loss)) => {
+                state.story.lost(loss, state.renew);
+            }
+            (State::Suspect { .. }, State::Held) => state.story.renewals_recovered(),
+            _ => {}
+        }
+        if let Some(since) = held_since {
+            state.story.given_up(now - since, after != State::Released);
+        }
+        self.perform(state, actions)
+    }
+
+    fn perform(self: &Arc<Self>, state: &Arc<LockState>, actions: Actions) -> Result<(), Refusal> {
+        let Actions {
+            refusal,
+            release,
+            reschedule,
+            wake,
+            signal_loss,
+            forget,
+        } = actions;
+        if reschedule {
+            self.schedule.plan(state);
+        }
+        if forget {
+            self.registry.remove(state);
+        }
+        if release {
+            Job::start(self, state);
+        }
+        if wake {
+            state.changed.notify_waiters();
+        }
+        if signal_loss {
+            state.signal_loss();
+        }
+        refusal.map_or(Ok(()), Err)
+    }
+
+    /// [`apply`](Self::apply) for an event that no caller waits on.
+    pub(super) fn report(self: &Arc<Self>, state: &Arc<LockState>, event: Event) {
+        let _ = self.apply(state, event);
+    }
+
+    /// Reports `event` for every owner of this client.
+    pub(super) fn broadcast(self: &Arc<Self>, event: Event) {
+        for state in self.registry.all() {
+            self.report(&state, event);
+        }
+    }
+}
+
+impl fmt::Debug for LockState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LockState")
+            .field("name", &self.name)
+            .finish_non_exhaustive()
+    }
+}

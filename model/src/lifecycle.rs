@@ -1,0 +1,455 @@
+//! One owner in one client, under every order of calls, replies, cancellations and notifications.
+//!
+//! The model does what the driver does: it reports events to the shipped [`Lifecycle`], and performs
+//! the actions. Around it are the callers, and a store that may execute a request whose reply is
+//! lost. A lease that is handed over can be adopted again while earlier guards still exist.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::{Debug, Write},
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use leasehold_core::{
+    FencingToken, Grant, Instant, Mode, Renewed, Ttl,
+    lease::{self, Outcome, Renew},
+    lifecycle::{Conversion, Event, Lifecycle, Notification, Phase, Terms},
+    validity::Drift,
+};
+use stateright::{Model, Property};
+
+const MIN_HOLD: Option<Duration> = Some(Duration::from_secs(5));
+
+/// What must hold, in the order of [`Rule`].
+const RULES: [&str; 10] = [
+    "one guard per owner",
+    "one release in flight",
+    "no guard or request while a release is pending",
+    "the minimum hold survives, if the guard reached its caller",
+    "every possible grant is released or handed over",
+    "a lease that was handed over is only released on request",
+    "a notification never starts a release",
+    "the end of a guard is final, and announced",
+    "a revoked lease gives no guard",
+    "no guard is valid after a shutdown",
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Rule {
+    OneGuard,
+    OneRelease,
+    ReleaseIsLast,
+    MinimumHold,
+    NoLeak,
+    HandOverStays,
+    NotificationIsHint,
+    EndIsFinal,
+    Revoked,
+    Shutdown,
+}
+
+/// The model. It records the transitions between phases that it comes across.
+#[derive(Clone, Debug, Default)]
+pub struct Lifecycles {
+    /// How many calls may begin on the lease after its hand-over.
+    pub lease_calls: u8,
+    transitions: Arc<Mutex<BTreeMap<(String, String), BTreeSet<String>>>>,
+}
+
+/// Everything.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct State {
+    /// Time passes once, beyond every deadline so far.
+    is_late: bool,
+    is_closed: bool,
+    /// The store may have the owner's lease or its place in the queue.
+    is_stored: bool,
+    /// A hand-over has returned the lease's text.
+    has_text: bool,
+    /// Nobody here has claimed the lease since then.
+    is_handed_over: bool,
+    lease_calls: u8,
+    /// Which of `owners` the registry has.
+    registered: Option<usize>,
+    owners: Vec<Owner>,
+    broken: Option<Rule>,
+}
+
+/// One lifecycle, and what works on it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Owner {
+    lifecycle: Lifecycle,
+    caller: Option<Caller>,
+    /// The mode of the renewal in flight.
+    renewal: Option<Mode>,
+    has_background_release: bool,
+    was_delivered: bool,
+    was_revoked: bool,
+}
+
+/// What a caller is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Caller {
+    Waits,
+    /// Whether the store may have had the owner before this request.
+    Attempts(bool),
+    Adopts,
+    HasGuard,
+    Converts(Conversion),
+    Releases,
+}
+
+/// One step of anybody.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// The deadlines pass.
+    Tick,
+    /// The client shuts down.
+    Shutdown,
+    /// A call begins on the text of the lease.
+    Begin(Event),
+    /// The watchdog sends the renewal that is due.
+    Renew(usize),
+    /// The store answers the background release.
+    Reaped(usize),
+    /// Anything else happens to an owner.
+    Event(usize, Event),
+}
+
+fn token(number: u64) -> FencingToken {
+    FencingToken::new(number).expect("not zero")
+}
+
+/// The name of an enum's variant.
+fn variant(value: impl Debug) -> String {
+    let text = format!("{value:?}");
+    text.chars().take_while(char::is_ascii_alphabetic).collect()
+}
+
+impl Owner {
+    fn new() -> Self {
+        Self {
+            lifecycle: Lifecycle::new(Terms {
+                mode: Mode::Exclusive,
+                ttl: Ttl::DEFAULT,
+                renew: Renew::UntilReleased,
+                min_hold: MIN_HOLD,
+                drift: Drift::DEFAULT,
+            }),
+            caller: None,
+            renewal: None,
+            has_background_release: false,
+            was_delivered: false,
+            was_revoked: false,
+        }
+    }
+
+    fn releases(&self) -> usize {
+        usize::from(self.has_background_release)
+            + usize::from(self.caller == Some(Caller::Releases))
+    }
+
+    /// The events that its caller can cause or receive.
+    fn caller_events(&self, sent: Instant) -> Vec<Event> {
+        let (grant, dice) = (Grant::new(token(2), Ttl::DEFAULT), 0);
+        let granted = Event::Granted { grant, sent, dice };
+        let converted = |outcome| Event::Converted {
+            sent,
+            outcome,
+            dice,
+        };
+        let answer = Renewed::Missing;
+        let mut events = match self.caller {
+            None => return Vec::new(),
+            Some(Caller::Waits) => vec![Event::Send, Event::Release],
+            Some(Caller::Attempts(_)) => {
+                vec![Event::Send, Event::Release, Event::Rejected, granted]
+            }
+            Some(Caller::Adopts) => vec![granted],
+            Some(Caller::HasGuard) if !self.was_delivered => vec![Event::Deliver, Event::Release],
+            Some(Caller::HasGuard) => vec![
+                Event::Release,
+                Event::Extended { sent, answer },
+                Event::Convert(Conversion::HandOver),
+                Event::Convert(Conversion::Downgrade),
+            ],
+            Some(Caller::Converts(_)) => OUTCOMES.map(converted).into(),
+            Some(Caller::Releases) => vec![Event::Released],
+        };
+        events.extend([Event::CallerGone, Event::Check]);
+        events
+    }
+}
+
+const OUTCOMES: [Outcome; 3] = [
+    Outcome::Answered(Renewed::Renewed(Ttl::DEFAULT)),
+    Outcome::Answered(Renewed::Missing),
+    Outcome::Failed,
+];
+
+impl State {
+    fn now(&self) -> Instant {
+        Instant::ORIGIN.after(Duration::from_secs(if self.is_late { 100 } else { 1 }))
+    }
+
+    fn require(&mut self, holds: bool, rule: Rule) {
+        self.broken = self.broken.or((!holds).then_some(rule));
+    }
+
+    /// What `event` means for the caller and the store. `is_accepted` unless it was refused.
+    fn follow(&mut self, at: usize, event: Event, is_accepted: bool) {
+        let owner = &mut self.owners[at];
+        owner.caller = match (event, owner.caller, is_accepted) {
+            (Event::Acquire, _, true) => Some(Caller::Waits),
+            (Event::Reserve, _, true) => Some(Caller::Adopts),
+            (Event::Send, ..) => Some(Caller::Attempts(std::mem::replace(
+                &mut self.is_stored,
+                true,
+            ))),
+            (Event::Rejected, Some(Caller::Attempts(was_stored)), _) => {
+                self.is_stored = was_stored;
+                Some(Caller::Waits)
+            }
+            (Event::Granted { .. }, ..) => Some(Caller::HasGuard),
+            (Event::Convert(conversion), _, true) => Some(Caller::Converts(conversion)),
+            (Event::Converted { outcome, .. }, Some(Caller::Converts(conversion)), _) => {
+                if is_accepted && outcome != Outcome::Failed && conversion == Conversion::HandOver {
+                    (self.has_text, self.is_handed_over) = (true, true);
+                }
+                Some(Caller::HasGuard)
+            }
+            (Event::Release, _, true) => Some(Caller::Releases),
+            (Event::Released, Some(Caller::Releases), _) | (Event::CallerGone, ..) => None,
+            (_, caller, _) => caller,
+        };
+        match event {
+            Event::Deliver => {
+                owner.was_delivered = true;
+                self.is_handed_over &= !owner.lifecycle.phase().has_guard();
+            }
+            Event::ReleaseLease if is_accepted => {
+                (owner.was_delivered, self.is_handed_over) = (true, false);
+            }
+            Event::Granted { .. } => self.is_stored = true,
+            Event::Released => self.is_stored = false,
+            _ => {}
+        }
+    }
+
+    /// The rules about all owners together.
+    fn check(&mut self) {
+        let count = |is: fn(&Owner) -> bool| self.owners.iter().filter(|it| is(it)).count();
+        let guards = count(|it| it.lifecycle.is_held());
+        let releases: usize = self.owners.iter().map(Owner::releases).sum();
+        let requests = count(|it| matches!(it.caller, Some(Caller::Adopts | Caller::Converts(_))));
+        let is_idle = count(|it| it.caller.is_some()) + releases == 0;
+        let is_clean = self.registered.is_none() && (!self.is_stored || self.is_handed_over);
+        let revoked = count(|it| it.was_revoked && it.lifecycle.is_held());
+        self.require(guards <= 1, Rule::OneGuard);
+        self.require(releases <= 1, Rule::OneRelease);
+        self.require(releases == 0 || guards + requests == 0, Rule::ReleaseIsLast);
+        self.require(releases == 0 || !self.is_handed_over, Rule::HandOverStays);
+        self.require(!is_idle || is_clean, Rule::NoLeak);
+        self.require(revoked == 0, Rule::Revoked);
+        self.require(!self.is_closed || guards == 0, Rule::Shutdown);
+    }
+}
+
+impl Lifecycles {
+    /// The model with so many calls on the lease's text.
+    pub fn new(lease_calls: u8) -> Self {
+        Self {
+            lease_calls,
+            ..Self::default()
+        }
+    }
+
+    /// The transitions that have been explored, as a Mermaid state diagram.
+    pub fn diagram(&self) -> String {
+        let mut diagram = String::from("stateDiagram-v2\n");
+        let name = |phase: &String| match phase.as_str() {
+            "New" | "Done" => "[*]".to_owned(),
+            _ => phase.clone(),
+        };
+        for ((from, to), events) in &*self.transitions.lock().expect("no panic") {
+            let events = events.iter().cloned().collect::<Vec<_>>().join(", ");
+            let _ = writeln!(diagram, "    {} --> {}: {events}", name(from), name(to));
+        }
+        diagram
+    }
+
+    fn apply(&self, state: &mut State, at: usize, event: Event) {
+        let now = state.now();
+        let owner = &mut state.owners[at];
+        let (before, releases) = (owner.lifecycle.clone(), owner.releases());
+        let actions = owner.lifecycle.apply(now, event);
+        let after = owner.lifecycle.clone();
+        let was_valid = before.lease().state().is_held();
+        owner.was_revoked |= was_valid && event == Event::Notified(Notification::Revoked);
+        let is_duplicate = actions.release && owner.has_background_release;
+        owner.has_background_release |= actions.release;
+        if actions.forget && state.registered == Some(at) {
+            state.registered = None;
+        }
+        state.require(!is_duplicate, Rule::OneRelease);
+        state.follow(at, event, actions.refusal.is_none());
+        if state.owners[at].releases() > releases {
+            let is_missing = matches!(event, Event::Renewed { .. } | Event::Extended { .. });
+            let earned = MIN_HOLD.filter(|_| state.owners[at].was_delivered && !is_missing);
+            state.require(after.terms().min_hold == earned, Rule::MinimumHold);
+            let is_hint = matches!(event, Event::Notified(_) | Event::Check);
+            state.require(!is_hint, Rule::NotificationIsHint);
+        }
+        let (was, is) = (before.lease().state(), after.lease().state());
+        let is_final = was_valid || was == is || matches!(event, Event::Granted { .. });
+        let is_announced = (actions.wake || !before.is_held() || after.is_held())
+            && (actions.signal_loss || !was_valid || !matches!(is, lease::State::Lost(_)));
+        state.require(is_final && is_announced, Rule::EndIsFinal);
+        // A deadline or an earlier shutdown can take effect with any event.
+        let is_late = was_valid && now >= before.lease().deadline();
+        if event == Event::Check || event == Event::Shutdown || !is_late && !state.is_closed {
+            self.record(before.phase(), event, after.phase());
+        }
+    }
+
+    fn record(&self, from: Phase, event: Event, to: Phase) {
+        if std::mem::discriminant(&from) != std::mem::discriminant(&to) {
+            let event = variant(event).replace("Check", "deadline");
+            let mut transitions = self.transitions.lock().expect("no panic");
+            let events = transitions.entry((variant(from), variant(to)));
+            events.or_default().insert(event);
+        }
+    }
+
+    /// As the driver's registry does.
+    fn begin(&self, state: &mut State, event: Event) {
+        let at = *state.registered.get_or_insert(state.owners.len());
+        if at == state.owners.len() {
+            state.owners.push(Owner::new());
+        }
+        self.apply(state, at, event);
+    }
+}
+
+impl Model for Lifecycles {
+    type State = State;
+    type Action = Step;
+
+    fn init_states(&self) -> Vec<State> {
+        let mut state = State::default();
+        self.begin(&mut state, Event::Acquire);
+        vec![state]
+    }
+
+    fn actions(&self, state: &State, steps: &mut Vec<Step>) {
+        let (sent, dice, seq) = (state.now(), 0, 0);
+        steps.extend([Step::Tick, Step::Shutdown]);
+        if state.has_text && !state.is_closed && state.lease_calls < self.lease_calls {
+            steps.extend([Event::Reserve, Event::ReleaseLease].map(Step::Begin));
+        }
+        for (at, owner) in state.owners.iter().enumerate() {
+            let mut events = owner.caller_events(sent);
+            if let Some(mode) = owner.renewal {
+                events.extend(OUTCOMES.map(|outcome| Event::Renewed {
+                    mode,
+                    sent,
+                    outcome,
+                    dice,
+                }));
+            } else {
+                steps.push(Step::Renew(at));
+            }
+            if state.registered == Some(at) {
+                let granted = |number| Notification::Granted {
+                    token: token(number),
+                    seq,
+                };
+                let others = [
+                    Notification::Revoked,
+                    Notification::SessionLost,
+                    Notification::Reconnected,
+                ];
+                events.extend(
+                    [2, 3]
+                        .map(granted)
+                        .into_iter()
+                        .chain(others)
+                        .map(Event::Notified),
+                );
+            }
+            steps.extend(owner.has_background_release.then_some(Step::Reaped(at)));
+            steps.extend(events.into_iter().map(|it| Step::Event(at, it)));
+        }
+    }
+
+    fn next_state(&self, state: &State, step: Step) -> Option<State> {
+        let mut next = state.clone();
+        match step {
+            Step::Tick => next.is_late = true,
+            Step::Shutdown => {
+                next.is_closed = true;
+                if let Some(at) = next.registered {
+                    self.apply(&mut next, at, Event::Shutdown);
+                }
+            }
+            Step::Begin(event) => {
+                next.lease_calls += 1;
+                self.begin(&mut next, event);
+            }
+            Step::Renew(at) => {
+                let owner = &mut next.owners[at];
+                owner.lifecycle.begin_renewal(state.now())?;
+                owner.renewal = Some(owner.lifecycle.terms().mode);
+            }
+            Step::Reaped(at) => {
+                next.owners[at].has_background_release = false;
+                self.apply(&mut next, at, Event::Released);
+            }
+            Step::Event(at, event) => {
+                if let Event::Renewed { .. } = event {
+                    next.owners[at].renewal = None;
+                }
+                self.apply(&mut next, at, event);
+            }
+        }
+        next.check();
+        // An owner that nothing refers to cannot act any more.
+        while let Some(at) = (0..next.owners.len()).find(|&at| {
+            let it = &next.owners[at];
+            next.registered != Some(at)
+                && it.caller.is_none()
+                && it.renewal.is_none()
+                && it.releases() == 0
+        }) {
+            next.owners.remove(at);
+            next.registered = next.registered.map(|it| it - usize::from(it > at));
+        }
+        Some(next)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        fn rule<const AT: usize>() -> Property<Lifecycles> {
+            Property::always(RULES[AT], |_, state: &State| {
+                state.broken.is_none_or(|rule| rule as usize != AT)
+            })
+        }
+        vec![
+            rule::<0>(),
+            rule::<1>(),
+            rule::<2>(),
+            rule::<3>(),
+            rule::<4>(),
+            rule::<5>(),
+            rule::<6>(),
+            rule::<7>(),
+            rule::<8>(),
+            rule::<9>(),
+            Property::sometimes("an adopted lease is downgraded", |_, state: &State| {
+                let is_reader =
+                    |it: &Owner| it.lifecycle.is_held() && it.lifecycle.terms().mode == Mode::Read;
+                state.lease_calls > 0 && state.owners.iter().any(is_reader)
+            }),
+        ]
+    }
+}
