@@ -7,14 +7,14 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::{Debug, Write},
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
 use leasehold_core::{
     FencingToken, Grant, Instant, Mode, Renewed, Ttl,
     lease::{self, Outcome, Renew},
-    lifecycle::{Conversion, Event, Lifecycle, Notification, Phase, Terms},
+    lifecycle::{Actions, Conversion, Event, Lifecycle, Notification, Phase, Terms},
     validity::Drift,
 };
 use stateright::{Model, Property};
@@ -22,17 +22,18 @@ use stateright::{Model, Property};
 const MIN_HOLD: Option<Duration> = Some(Duration::from_secs(5));
 
 /// What must hold, in the order of [`Rule`].
-const RULES: [&str; 10] = [
+const RULES: [&str; 11] = [
     "one guard per owner",
     "one release in flight",
     "no guard or request while a release is pending",
     "the minimum hold survives, if the guard reached its caller",
     "every possible grant is released or handed over",
     "a lease that was handed over is only released on request",
-    "a notification never starts a release",
+    "only a caller, a shutdown or the store's reply starts a release",
     "the end of a guard is final, and announced",
-    "a revoked lease gives no guard",
+    "a guard ends at its deadline, and when the store says so",
     "no guard is valid after a shutdown",
+    "a notification wakes a waiter, and has its grant renewed at once",
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -43,10 +44,11 @@ enum Rule {
     MinimumHold,
     NoLeak,
     HandOverStays,
-    NotificationIsHint,
+    ReleaseHasCause,
     EndIsFinal,
-    Revoked,
+    Loss,
     Shutdown,
+    Wake,
 }
 
 /// The model. It records the transitions between phases that it comes across.
@@ -54,11 +56,15 @@ enum Rule {
 pub struct Lifecycles {
     /// How many calls may begin on the lease after its hand-over.
     pub lease_calls: u8,
-    transitions: Arc<Mutex<BTreeMap<(String, String), BTreeSet<String>>>>,
+    transitions: Arc<Mutex<Transitions>>,
 }
+
+/// The events that lead from one phase to another.
+type Transitions = BTreeMap<(String, String), BTreeSet<String>>;
 
 /// Everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[allow(clippy::struct_excessive_bools)] // independent facts
 pub struct State {
     /// Time passes once, beyond every deadline so far.
     is_late: bool,
@@ -78,6 +84,7 @@ pub struct State {
 
 /// One lifecycle, and what works on it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[allow(clippy::struct_excessive_bools)] // independent facts
 struct Owner {
     lifecycle: Lifecycle,
     caller: Option<Caller>,
@@ -85,7 +92,11 @@ struct Owner {
     renewal: Option<Mode>,
     has_background_release: bool,
     was_delivered: bool,
+    /// The store has said that the lease is over, in a notification or in a reply.
     was_revoked: bool,
+    was_missing: bool,
+    /// It was notified after its last attempt was sent.
+    was_overtaken: bool,
 }
 
 /// What a caller is doing.
@@ -142,12 +153,38 @@ impl Owner {
             has_background_release: false,
             was_delivered: false,
             was_revoked: false,
+            was_missing: false,
+            was_overtaken: false,
         }
     }
 
     fn releases(&self) -> usize {
         usize::from(self.has_background_release)
             + usize::from(self.caller == Some(Caller::Releases))
+    }
+
+    /// Notes what `event` says about the lease, which was as in `before`.
+    fn hear(&mut self, event: Event, before: &Lifecycle) {
+        const MISSING: Outcome = Outcome::Answered(Renewed::Missing);
+        match event {
+            Event::Notified(Notification::Granted { token: it, .. }) if it == token(2) => {}
+            Event::Notified(_) if matches!(before.phase(), Phase::Acquiring(_)) => {
+                self.was_overtaken = true
+            }
+            Event::Notified(Notification::Reconnected) => {}
+            Event::Notified(_) => self.was_revoked |= before.lease().state().is_held(),
+            Event::Renewed { mode, .. } if mode != before.terms().mode => {}
+            Event::Renewed {
+                outcome: MISSING, ..
+            }
+            | Event::Extended { .. } => {
+                self.was_missing |= before.phase().has_guard();
+            }
+            Event::Converted {
+                outcome: MISSING, ..
+            } => self.was_revoked = true,
+            _ => {}
+        }
     }
 
     /// The events that its caller can cause or receive.
@@ -159,7 +196,7 @@ impl Owner {
             outcome,
             dice,
         };
-        let answer = Renewed::Missing;
+        let answer = Renewed::NotOurs;
         let mut events = match self.caller {
             None => return Vec::new(),
             Some(Caller::Waits) => vec![Event::Send, Event::Release],
@@ -177,6 +214,10 @@ impl Owner {
             Some(Caller::Converts(_)) => OUTCOMES.map(converted).into(),
             Some(Caller::Releases) => vec![Event::Released],
         };
+        if self.was_delivered && self.caller != Some(Caller::HasGuard) {
+            // Another task shares the guard.
+            events.extend([Event::Release, Event::Convert(Conversion::HandOver)]);
+        }
         events.extend([Event::CallerGone, Event::Check]);
         events
     }
@@ -224,6 +265,7 @@ impl State {
             (_, caller, _) => caller,
         };
         match event {
+            Event::Send => owner.was_overtaken = false,
             Event::Deliver => {
                 owner.was_delivered = true;
                 self.is_handed_over &= !owner.lifecycle.phase().has_guard();
@@ -237,6 +279,53 @@ impl State {
         }
     }
 
+    /// The rules about one event, which found its owner as in `before`.
+    fn check_step(&mut self, at: usize, before: &Owner, event: Event, actions: Actions) {
+        let (owner, now) = (self.owners[at].clone(), self.now());
+        let (old, new) = (&before.lifecycle, &owner.lifecycle);
+        self.require(
+            !(actions.release && before.has_background_release),
+            Rule::OneRelease,
+        );
+        if owner.releases() > 0 || matches!(new.phase(), Phase::Converting(_)) {
+            let earned = MIN_HOLD.filter(|_| owner.was_delivered && !owner.was_missing);
+            self.require(new.terms().min_hold == earned, Rule::MinimumHold);
+        }
+        let has_cause = match event {
+            Event::Release | Event::ReleaseLease | Event::CallerGone | Event::Shutdown => true,
+            Event::Convert(_) | Event::Converted { .. } => !new.is_held(),
+            Event::Granted { .. } => self.is_closed,
+            _ => owner.was_missing && !before.was_missing,
+        };
+        self.require(
+            has_cause || owner.releases() <= before.releases(),
+            Rule::ReleaseHasCause,
+        );
+        let (was, is) = (old.lease().state(), new.lease().state());
+        let is_granted = matches!(event, Event::Granted { .. });
+        self.require(was.is_held() || was == is || is_granted, Rule::EndIsFinal);
+        let is_lost = was.is_held() && matches!(is, lease::State::Lost(_));
+        self.require(actions.signal_loss || !is_lost, Rule::EndIsFinal);
+        self.require(
+            actions.wake || !old.is_held() || new.is_held(),
+            Rule::EndIsFinal,
+        );
+        self.require(!new.is_held() || now < new.lease().deadline(), Rule::Loss);
+        self.require(
+            actions.reschedule || old.wake_at() == new.wake_at(),
+            Rule::Wake,
+        );
+        self.require(
+            actions.wake
+                || before.was_overtaken
+                || !owner.was_overtaken
+                || old.clone().inbox() == new.clone().inbox(),
+            Rule::Wake,
+        );
+        let needs_renewal = is_granted && owner.was_overtaken && new.is_held();
+        self.require(!needs_renewal || new.wake_at() == Some(now), Rule::Wake);
+    }
+
     /// The rules about all owners together.
     fn check(&mut self) {
         let count = |is: fn(&Owner) -> bool| self.owners.iter().filter(|it| is(it)).count();
@@ -245,13 +334,13 @@ impl State {
         let requests = count(|it| matches!(it.caller, Some(Caller::Adopts | Caller::Converts(_))));
         let is_idle = count(|it| it.caller.is_some()) + releases == 0;
         let is_clean = self.registered.is_none() && (!self.is_stored || self.is_handed_over);
-        let revoked = count(|it| it.was_revoked && it.lifecycle.is_held());
+        let revoked = count(|it| (it.was_revoked || it.was_missing) && it.lifecycle.is_held());
         self.require(guards <= 1, Rule::OneGuard);
         self.require(releases <= 1, Rule::OneRelease);
         self.require(releases == 0 || guards + requests == 0, Rule::ReleaseIsLast);
         self.require(releases == 0 || !self.is_handed_over, Rule::HandOverStays);
         self.require(!is_idle || is_clean, Rule::NoLeak);
-        self.require(revoked == 0, Rule::Revoked);
+        self.require(revoked == 0, Rule::Loss);
         self.require(!self.is_closed || guards == 0, Rule::Shutdown);
     }
 }
@@ -272,7 +361,11 @@ impl Lifecycles {
             "New" | "Done" => "[*]".to_owned(),
             _ => phase.clone(),
         };
-        for ((from, to), events) in &*self.transitions.lock().expect("no panic") {
+        for ((from, to), events) in &*self
+            .transitions
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+        {
             let events = events.iter().cloned().collect::<Vec<_>>().join(", ");
             let _ = writeln!(diagram, "    {} --> {}: {events}", name(from), name(to));
         }
@@ -281,33 +374,18 @@ impl Lifecycles {
 
     fn apply(&self, state: &mut State, at: usize, event: Event) {
         let now = state.now();
-        let owner = &mut state.owners[at];
-        let (before, releases) = (owner.lifecycle.clone(), owner.releases());
-        let actions = owner.lifecycle.apply(now, event);
-        let after = owner.lifecycle.clone();
-        let was_valid = before.lease().state().is_held();
-        owner.was_revoked |= was_valid && event == Event::Notified(Notification::Revoked);
-        let is_duplicate = actions.release && owner.has_background_release;
-        owner.has_background_release |= actions.release;
+        let before = state.owners[at].clone();
+        let actions = state.owners[at].lifecycle.apply(now, event);
+        state.owners[at].hear(event, &before.lifecycle);
+        state.owners[at].has_background_release |= actions.release;
         if actions.forget && state.registered == Some(at) {
             state.registered = None;
         }
-        state.require(!is_duplicate, Rule::OneRelease);
         state.follow(at, event, actions.refusal.is_none());
-        if state.owners[at].releases() > releases {
-            let is_missing = matches!(event, Event::Renewed { .. } | Event::Extended { .. });
-            let earned = MIN_HOLD.filter(|_| state.owners[at].was_delivered && !is_missing);
-            state.require(after.terms().min_hold == earned, Rule::MinimumHold);
-            let is_hint = matches!(event, Event::Notified(_) | Event::Check);
-            state.require(!is_hint, Rule::NotificationIsHint);
-        }
-        let (was, is) = (before.lease().state(), after.lease().state());
-        let is_final = was_valid || was == is || matches!(event, Event::Granted { .. });
-        let is_announced = (actions.wake || !before.is_held() || after.is_held())
-            && (actions.signal_loss || !was_valid || !matches!(is, lease::State::Lost(_)));
-        state.require(is_final && is_announced, Rule::EndIsFinal);
+        state.check_step(at, &before, event, actions);
+        let (before, after) = (&before.lifecycle, &state.owners[at].lifecycle);
         // A deadline or an earlier shutdown can take effect with any event.
-        let is_late = was_valid && now >= before.lease().deadline();
+        let is_late = before.lease().state().is_held() && now >= before.lease().deadline();
         if event == Event::Check || event == Event::Shutdown || !is_late && !state.is_closed {
             self.record(before.phase(), event, after.phase());
         }
@@ -316,7 +394,10 @@ impl Lifecycles {
     fn record(&self, from: Phase, event: Event, to: Phase) {
         if std::mem::discriminant(&from) != std::mem::discriminant(&to) {
             let event = variant(event).replace("Check", "deadline");
-            let mut transitions = self.transitions.lock().expect("no panic");
+            let mut transitions = self
+                .transitions
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
             let events = transitions.entry((variant(from), variant(to)));
             events.or_default().insert(event);
         }
@@ -445,6 +526,7 @@ impl Model for Lifecycles {
             rule::<7>(),
             rule::<8>(),
             rule::<9>(),
+            rule::<10>(),
             Property::sometimes("an adopted lease is downgraded", |_, state: &State| {
                 let is_reader =
                     |it: &Owner| it.lifecycle.is_held() && it.lifecycle.terms().mode == Mode::Read;

@@ -115,7 +115,8 @@ impl Call {
         })
     }
 
-    /// Gives up. An acquisition leaves the queue, or is released if it has just succeeded.
+    /// Gives up. An acquisition leaves the queue, or is released if it has just succeeded. An
+    /// adoption leaves the lease.
     pub fn cancel(&self) {
         drop(self.result.get().and_then(|it| lock(it).take()));
         drop(self.take_receipt());

@@ -173,8 +173,8 @@ impl Guard {
         })
     }
 
-    /// Releases, and fails if the lock had been lost. Later calls do nothing. A job's run is
-    /// recorded as complete if it `succeeded`.
+    /// Releases, and fails if the lock had been lost. Later calls in the same process do nothing. A
+    /// job's run is recorded as complete if it `succeeded`.
     pub fn release(&self, succeeded: bool) -> Call {
         let (held, is_renewed) = (self.slot(Option::take), self.is_renewed);
         let release = async move {

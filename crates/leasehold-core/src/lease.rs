@@ -114,6 +114,8 @@ pub struct Lease {
     /// When the next renewal is due; none while one is under way, or when none are wanted.
     due: Option<Instant>,
     renews: bool,
+    /// One renewal is wanted until the store answers it, whatever the policy.
+    needs_renewal: bool,
     /// With [`Renew::WhileProgress`], how often progress is to be reported, and when it last was.
     progress: Option<(Duration, Instant)>,
     /// No renewal is planned because no progress was reported.
@@ -153,6 +155,7 @@ impl Lease {
             state: State::Held,
             due: None,
             renews: renew != Renew::Never,
+            needs_renewal: false,
             progress,
             stalled: false,
         };
@@ -171,6 +174,7 @@ impl Lease {
             state: State::Released,
             due: None,
             renews: false,
+            needs_renewal: false,
             progress: None,
             stalled: false,
         }
@@ -244,8 +248,9 @@ impl Lease {
             self.stalled = true;
             return None;
         }
-        // The store need not keep the lease for longer than the cap lets the holder claim it.
-        Some(self.ttl.min(Ttl::clamped(self.cap - now)))
+        // The store need not keep the lease for longer than the policy lets the holder claim it.
+        let end = if self.renews { self.cap } else { self.deadline };
+        Some(self.ttl.min(Ttl::clamped(end - now)))
     }
 
     /// How long a renewal may take before it counts as failed: always less than what is left.
@@ -266,7 +271,7 @@ impl Lease {
         match outcome {
             Outcome::Answered(Renewed::Renewed(ttl)) => {
                 self.prolong(sent, ttl);
-                self.state = State::Held;
+                (self.state, self.needs_renewal) = (State::Held, false);
                 self.plan(sent.after(jittered(self.ttl.get() / 3, dice)).max(now));
             }
             Outcome::Answered(Renewed::NotOurs) => self.lose(Loss::Taken),
@@ -315,7 +320,7 @@ impl Lease {
 
     /// Makes one renewal due at once, even for a lease that is otherwise never renewed.
     pub(crate) const fn renew_once(&mut self, now: Instant) {
-        self.due = Some(now);
+        (self.due, self.needs_renewal) = (Some(now), true);
     }
 
     /// Ends the lease: the store said so.
@@ -343,7 +348,7 @@ impl Lease {
 
     fn plan(&mut self, due: Instant) {
         let due = due.min(self.deadline);
-        self.due = (self.renews && due < self.cap).then_some(due);
+        self.due = ((self.renews || self.needs_renewal) && due < self.cap).then_some(due);
     }
 }
 

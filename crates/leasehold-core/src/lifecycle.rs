@@ -76,11 +76,8 @@ impl Lifecycle {
         match event {
             Event::Acquire => self.begin(Phase::Acquiring(Stored::No))?,
             Event::Reserve => self.begin(Phase::Reserved)?,
-            Event::ReleaseLease => match self.phase {
-                Phase::Lost => self.abandon(now),
-                Phase::Releasing(_) => {}
-                _ => self.begin(Phase::Releasing(Sender::Background))?,
-            },
+            Event::ReleaseLease if matches!(self.phase, Phase::Releasing(_)) => {}
+            Event::ReleaseLease => self.begin(Phase::Releasing(Sender::Background))?,
             Event::Send => {
                 // The reply will be newer than any notification so far.
                 self.inbox.recheck = false;
@@ -251,9 +248,6 @@ impl Lifecycle {
             (Outcome::Answered(_), Conversion::Downgrade) => {
                 (self.phase, self.terms.mode) = (Phase::Held, Mode::Read);
                 self.lease.progressed(now);
-                if self.is_closing {
-                    return Err(Refusal::Closed);
-                }
             }
         }
         Ok(())

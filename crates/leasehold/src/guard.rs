@@ -46,6 +46,9 @@ use crate::{
 #[must_use = "if unused, the lock is released at once"]
 pub struct Guard {
     pub(crate) caller: Caller,
+    /// Copies, which a forked child can read without a mutex.
+    token: FencingToken,
+    mode: Mode,
 }
 
 impl Guard {
@@ -53,7 +56,15 @@ impl Guard {
         if !caller.driver.shared.settings.defers_delivery {
             caller.report(Event::Deliver);
         }
-        Self { caller }
+        let (token, mode) = {
+            let lifecycle = &caller.lock().lifecycle;
+            (lifecycle.token(), lifecycle.terms().mode)
+        };
+        Self {
+            caller,
+            token,
+            mode,
+        }
     }
 
     /// For language bindings: see [`ClientBuilder::defer_delivery`](crate::ClientBuilder).
@@ -93,7 +104,7 @@ impl Guard {
     /// How the lock is held.
     #[must_use]
     pub fn mode(&self) -> Mode {
-        self.caller.lock().lifecycle.terms().mode
+        self.mode
     }
 
     /// The TTL in effect, which a store may have rounded up.
@@ -105,7 +116,7 @@ impl Guard {
     /// The number for the protected resource to check: greater than that of every holder before.
     #[must_use]
     pub fn fencing_token(&self) -> FencingToken {
-        self.caller.lock().lifecycle.token()
+        self.token
     }
 
     /// The instant at which validity ends unless a renewal moves it, on the clock of
@@ -361,8 +372,7 @@ impl Guard {
         if self.mode().is_shared() {
             return Ok(self);
         }
-        let caller = convert::downgrade(self.caller).await?;
-        Ok(Self { caller })
+        Ok(Self::new(convert::downgrade(self.caller).await?))
     }
 
     /// Stops renewal without releasing the lock, so that another process can

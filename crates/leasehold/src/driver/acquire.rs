@@ -13,7 +13,7 @@ use tracing::Instrument;
 
 use super::{
     Driver, admission::MIN_WINDOW, caller::Caller, latency::Latency, release, spec::LockSpec,
-    story::Story,
+    telemetry::Telemetry,
 };
 use crate::{
     backend::{Failure, Sent},
@@ -50,11 +50,11 @@ pub(crate) async fn acquire(
     wait: Duration,
 ) -> Result<Caller> {
     let shared = &driver.shared;
-    let story = Story::begin(&spec.name, &shared.settings.meter, shared.clock.now());
-    let acquired = run(driver, spec, wait, &story).instrument(story.span.clone());
+    let telemetry = Telemetry::begin(&spec.name, &shared.settings.meter, shared.clock.now());
+    let acquired = run(driver, spec, wait, &telemetry).instrument(telemetry.span.clone());
     acquired.await.map_err(|error| {
         let error = error.with_lock_name(spec.name.as_str());
-        story.not_acquired(&error, shared.clock.now());
+        telemetry.not_acquired(&error, shared.clock.now());
         error
     })
 }
@@ -63,9 +63,9 @@ async fn run(
     driver: &Arc<Driver>,
     spec: &LockSpec,
     wait: Duration,
-    story: &Story,
+    telemetry: &Telemetry,
 ) -> Result<Caller> {
-    let mut acquiring = Acquiring::new(driver, spec, wait, story)?;
+    let mut acquiring = Acquiring::new(driver, spec, wait, telemetry)?;
     let mut next = Next::Call;
     loop {
         next = match next {
@@ -100,7 +100,7 @@ async fn run(
 struct Acquiring<'a> {
     driver: &'a Arc<Driver>,
     spec: &'a LockSpec,
-    story: &'a Story,
+    telemetry: &'a Telemetry,
     machine: Acquisition,
     began: Instant,
     caller: Caller,
@@ -128,7 +128,7 @@ impl<'a> Acquiring<'a> {
         driver: &'a Arc<Driver>,
         spec: &'a LockSpec,
         wait: Duration,
-        story: &'a Story,
+        telemetry: &'a Telemetry,
     ) -> Result<Self> {
         let shared = &driver.shared;
         let began = shared.clock.now();
@@ -149,10 +149,10 @@ impl<'a> Acquiring<'a> {
         Ok(Self {
             driver,
             spec,
-            story,
+            telemetry,
             machine: Acquisition::new(terms),
             began,
-            caller: spec.begin(driver, story)?,
+            caller: spec.begin(driver, telemetry)?,
             waits,
             is_first: true,
             is_queued: false,
@@ -292,9 +292,9 @@ impl<'a> Acquiring<'a> {
             Err(failure) => {
                 let is_transient = failure.is_passing() || self.may_be_rotation(&failure, now);
                 let next = self.machine.failed(now, is_transient, dice);
-                self.story.failed(&failure);
+                self.telemetry.failed(&failure);
                 if is_transient && self.is_warning_due(now) {
-                    self.story.fails_long(&failure, now);
+                    self.telemetry.fails_long(&failure, now);
                 }
                 self.failure = Some(failure);
                 next
@@ -368,9 +368,9 @@ impl<'a> Acquiring<'a> {
     async fn start_over(&mut self, pause: Instant) -> Result<Next> {
         let clock = &self.driver.shared.clock;
         if self.withdraw().await.is_some() {
-            self.story.starts_over();
+            self.telemetry.starts_over();
         }
-        self.caller = self.spec.begin(self.driver, self.story)?;
+        self.caller = self.spec.begin(self.driver, self.telemetry)?;
         self.machine.renew_owner();
         clock.sleep_until(pause).await;
         Ok(self.machine.woke(clock.now()))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use leasehold_core::{Grant, Instant, Request, lifecycle::Event, validity};
 
-use super::{Driver, caller::Caller, spec::LockSpec, story::Story};
+use super::{Driver, caller::Caller, spec::LockSpec, telemetry::Telemetry};
 use crate::{
     backend::Sent,
     error::{Error, ErrorKind, Result},
@@ -28,7 +28,7 @@ pub(crate) async fn try_all(
     for spec in specs {
         let caller = spec.begin(
             driver,
-            &Story::begin(&spec.name, &shared.settings.meter, sent),
+            &Telemetry::begin(&spec.name, &shared.settings.meter, sent),
         )?;
         requests.push(spec.request(&caller.owner));
         callers.push(caller);

@@ -13,8 +13,8 @@ use super::{
     Driver,
     caller::{Caller, lost},
     release,
-    state::{Inner, LockState},
-    story::Story,
+    state::LockState,
+    telemetry::Telemetry,
 };
 use crate::{backend::Failure, error::Result, lease::Lease};
 
@@ -49,16 +49,20 @@ pub(crate) async fn renew(driver: &Arc<Driver>, lease: &Lease, ttl: Ttl) -> Resu
 /// release that fails extends nothing.
 pub(crate) async fn release(driver: &Driver, lease: &Lease) -> Result<()> {
     let shared = &driver.shared;
+    driver.check_usable()?;
+    // The failures of a release that this call joins may be out of date.
+    let pending = shared.registry.get(&lease.owner);
+    let earlier = pending.map_or(0, |it| it.lock().release_attempts);
     let state = begin(driver, lease, Renew::Never, Event::ReleaseLease)?;
-    let is_final = |it: &_| !Result::is_err_and(Result::as_ref(it), Failure::is_passing);
-    let answer = state.wait_for(|it: &mut Inner| it.release.clone().filter(is_final));
-    let answer = tokio::select! { biased;
-        answer = answer => answer,
-        () = shared.clock.sleep_until(shared.clock.now().after(shared.settings.call_limit)) => {
-            let last = state.lock().release.clone();
-            last.unwrap_or_else(|| Err(shared.no_answer("the release")))
-        }
-    };
+    let finished = state.wait_for(|it| {
+        let is_refused = matches!(&it.release, Some(Err(failure)) if !failure.is_passing());
+        let is_done = !it.lifecycle.phase().is_pending();
+        (is_done || is_refused && it.release_attempts > earlier).then_some(())
+    });
+    let until = shared.clock.now().after(shared.settings.call_limit);
+    tokio::select! { biased; () = finished => {} () = shared.clock.sleep_until(until) => {} }
+    let answer = state.lock().release.clone();
+    let answer = answer.unwrap_or_else(|| Err(shared.no_answer("the release")));
     release::outcome(shared, &state, answer)
 }
 
@@ -71,8 +75,8 @@ fn begin(driver: &Driver, lease: &Lease, renew: Renew, event: Event) -> Result<A
         min_hold: lease.min_hold,
         drift: shared.settings.drift,
     };
-    let story = Story::begin(&lease.name, &shared.settings.meter, shared.clock.now());
-    driver.begin((&lease.name, &lease.owner), terms, &story, event)
+    let telemetry = Telemetry::begin(&lease.name, &shared.settings.meter, shared.clock.now());
+    driver.begin((&lease.name, &lease.owner), terms, &telemetry, event)
 }
 
 /// Renews `lease` without binding it to this process.

@@ -12,7 +12,7 @@ use leasehold_core::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Driver, state::LockState, story::Story};
+use super::{Driver, state::LockState, telemetry::Telemetry};
 use crate::error::{Error, ErrorKind, Result};
 
 /// Reports [`Event::CallerGone`] when it is dropped, which is all that cancellation takes.
@@ -28,17 +28,23 @@ impl Driver {
         &self,
         (name, owner): (&Name, &Owner),
         terms: Terms,
-        story: &Story,
+        telemetry: &Telemetry,
         event: Event,
     ) -> Result<Arc<LockState>> {
         self.check_usable()?;
         let state = loop {
-            let state = self.shared.registry.get_or_insert(owner, |serial| {
-                LockState::new(name.clone(), owner.clone(), terms, story.clone(), serial)
-            });
+            let (registry, telemetry) = (&self.shared.registry, telemetry.clone());
+            let state = LockState::new(
+                name.clone(),
+                owner.clone(),
+                terms,
+                telemetry,
+                registry.next_serial(),
+            );
+            let state = registry.get_or_insert(&Arc::new(state));
             match self.shared.apply(&state, event) {
                 Ok(()) => break state,
-                Err(Refusal::Forgotten) => self.shared.registry.remove(&state),
+                Err(Refusal::Forgotten) => registry.remove(&state),
                 Err(refusal) => return Err(refused(name, refusal)),
             }
         };

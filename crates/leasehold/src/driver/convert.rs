@@ -29,6 +29,7 @@ pub(crate) async fn hand_over(guard: &Caller) -> Result<Lease> {
 pub(crate) async fn downgrade(guard: Caller) -> Result<Caller> {
     guard.apply(Event::Convert(Conversion::Downgrade))?;
     send(&guard, Conversion::Downgrade).await?;
+    guard.driver.check_usable()?;
     Ok(guard)
 }
 

@@ -42,10 +42,10 @@ mod schedule;
 mod shared;
 pub(crate) mod spec;
 mod state;
-mod story;
+mod telemetry;
 mod watchdog;
 
-pub(crate) use self::{shared::Settings, story::millis};
+pub(crate) use self::{shared::Settings, telemetry::millis};
 
 #[cfg(test)]
 mod tests;

@@ -70,6 +70,7 @@ impl Drop for Job {
         if state.lock().lifecycle.phase().is_pending() {
             shared.unconfirmed.fetch_add(1, Ordering::AcqRel);
             shared.report(state, Event::Released);
+            state.changed.notify_waiters();
         }
     }
 }

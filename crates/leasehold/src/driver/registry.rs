@@ -2,7 +2,10 @@
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use leasehold_core::Owner;
@@ -10,36 +13,36 @@ use leasehold_core::Owner;
 use super::state::LockState;
 
 #[derive(Debug, Default)]
-pub(super) struct Registry(Mutex<Owners>);
-
-#[derive(Debug, Default)]
-struct Owners {
+pub(super) struct Registry {
     /// Ordered, so that a simulation is deterministic.
-    states: BTreeMap<Owner, Arc<LockState>>,
-    last_serial: u64,
+    states: Mutex<States>,
+    serial: AtomicU64,
 }
 
+type States = BTreeMap<Owner, Arc<LockState>>;
+
 impl Registry {
-    /// The state of `owner`. A missing one is made by `create` from a unique serial number.
-    pub(super) fn get_or_insert(
-        &self,
-        owner: &Owner,
-        create: impl FnOnce(u64) -> LockState,
-    ) -> Arc<LockState> {
-        let mut owners = self.lock();
-        owners.last_serial += 1;
-        let serial = owners.last_serial;
-        let entry = owners.states.entry(owner.clone());
-        Arc::clone(entry.or_insert_with(|| Arc::new(create(serial))))
+    pub(super) fn next_serial(&self) -> u64 {
+        self.serial.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// The registered state of the owner of `new`, which is `new` if there was none.
+    pub(super) fn get_or_insert(&self, new: &Arc<LockState>) -> Arc<LockState> {
+        let mut states = self.lock();
+        Arc::clone(
+            states
+                .entry(new.owner.clone())
+                .or_insert_with(|| Arc::clone(new)),
+        )
     }
 
     pub(super) fn get(&self, owner: &Owner) -> Option<Arc<LockState>> {
-        self.lock().states.get(owner).cloned()
+        self.lock().get(owner).cloned()
     }
 
     /// Removes `state`, but not a later state of the same owner.
     pub(super) fn remove(&self, state: &Arc<LockState>) {
-        if let Entry::Occupied(entry) = self.lock().states.entry(state.owner.clone())
+        if let Entry::Occupied(entry) = self.lock().entry(state.owner.clone())
             && Arc::ptr_eq(entry.get(), state)
         {
             entry.remove();
@@ -47,10 +50,10 @@ impl Registry {
     }
 
     pub(super) fn all(&self) -> Vec<Arc<LockState>> {
-        self.lock().states.values().cloned().collect()
+        self.lock().values().cloned().collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Owners> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, States> {
+        self.states.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

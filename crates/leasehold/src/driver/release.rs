@@ -38,11 +38,15 @@ pub(super) fn outcome(
     match answer {
         Ok(Released::Released | Released::Kept) => Ok(()),
         Ok(Released::NotOurs) => Err(lost(&state.name, Loss::Missing)),
-        Err(failure) if failure.is_passing() => Err(shared
-            .error(failure)
-            .with_lock_name(state.name.as_str())
-            .with_hint("the release is retried in the background until the TTL expires")),
-        Err(failure) => Err(shared.error(failure).with_lock_name(state.name.as_str())),
+        Err(failure) => {
+            let is_retried = failure.is_passing() && state.lock().lifecycle.phase().is_pending();
+            let mut error = shared.error(failure).with_lock_name(state.name.as_str());
+            if is_retried {
+                error = error
+                    .with_hint("the release is retried in the background until the TTL expires");
+            }
+            Err(error)
+        }
     }
 }
 
@@ -100,7 +104,9 @@ impl<'a> Attempts<'a> {
             () = shared.clock.sleep_until(limit) => None,
         };
         let answer = {
-            let last = &mut state.lock().release;
+            let mut inner = state.lock();
+            inner.release_attempts += 1;
+            let last = &mut inner.release;
             let earlier = last.take().and_then(std::result::Result::err);
             let may_be_done = earlier.as_ref().is_some_and(|it| it.sent() == Sent::Maybe);
             last.insert(match answer {

@@ -8,7 +8,7 @@ use leasehold_core::{
     lifecycle::{Event, Terms},
 };
 
-use super::{Driver, caller::Caller, story::Story};
+use super::{Driver, caller::Caller, telemetry::Telemetry};
 use crate::error::Result;
 
 /// What a caller asks for.
@@ -24,7 +24,7 @@ pub(crate) struct LockSpec {
 
 impl LockSpec {
     /// Registers a new owner before its first request, because a push can overtake the reply.
-    pub(super) fn begin(&self, driver: &Arc<Driver>, story: &Story) -> Result<Caller> {
+    pub(super) fn begin(&self, driver: &Arc<Driver>, telemetry: &Telemetry) -> Result<Caller> {
         // In a forked child, before the first mutex.
         driver.check_usable()?;
         let terms = Terms {
@@ -35,7 +35,7 @@ impl LockSpec {
             drift: driver.shared.settings.drift,
         };
         let owner = driver.shared.new_owner(&self.name, &self.label);
-        let state = driver.begin((&self.name, &owner), terms, story, Event::Acquire)?;
+        let state = driver.begin((&self.name, &owner), terms, telemetry, Event::Acquire)?;
         Ok(Caller::new(driver, state))
     }
 

@@ -17,7 +17,7 @@ use leasehold_core::{
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::{progress::InFlightGuard, reaper::Job, shared::Shared, story::Story};
+use super::{progress::InFlightGuard, reaper::Job, shared::Shared, telemetry::Telemetry};
 use crate::backend::Failure;
 
 /// The state of one owner, and the means to wake those who wait on it.
@@ -25,7 +25,7 @@ pub(crate) struct LockState {
     pub(crate) name: Name,
     pub(crate) owner: Owner,
     pub(super) renew: Renew,
-    pub(super) story: Story,
+    pub(super) telemetry: Telemetry,
     /// Orders leases that are due at the same instant.
     pub(super) serial: u64,
     /// Its key in the schedule, or zero. Only touched under the schedule's lock.
@@ -43,6 +43,7 @@ pub(crate) struct Inner {
     pub(super) note: Option<String>,
     /// The result of the last attempt to release.
     pub(super) release: Option<Result<Released, Failure>>,
+    pub(super) release_attempts: u64,
     /// Makes a shutdown wait while the phase is pending.
     pending: Option<InFlightGuard>,
     /// When it was granted, until the end of the hold has been reported.
@@ -50,18 +51,25 @@ pub(crate) struct Inner {
 }
 
 impl LockState {
-    pub(super) fn new(name: Name, owner: Owner, terms: Terms, story: Story, serial: u64) -> Self {
+    pub(super) fn new(
+        name: Name,
+        owner: Owner,
+        terms: Terms,
+        telemetry: Telemetry,
+        serial: u64,
+    ) -> Self {
         Self {
             name,
             owner,
             renew: terms.renew,
-            story,
+            telemetry,
             serial,
             scheduled: AtomicU64::new(0),
             inner: Mutex::new(Inner {
                 lifecycle: Lifecycle::new(terms),
                 note: None,
                 release: None,
+                release_attempts: 0,
                 pending: None,
                 held_since: None,
             }),
@@ -145,25 +153,7 @@ impl Shared {
         let gives_up = matches!(event, Event::Release | Event::CallerGone | Event::Shutdown);
         let is_over = |_: &mut _| after == State::Released || gives_up && !after.is_held();
         let held_since = inner.held_since.take_if(is_over);
-        // What follows runs the user's code: loggers, recorders and wakers.
         drop(inner);
-        if let Event::Granted { grant, .. } = event {
-            state.story.acquired(grant.token, now);
-        }
-        match (before, after) {
-            (State::Held | State::Suspect { .. }, State::Lost(loss)) => {
-                state.story.lost(loss, state.renew);
-            }
-            (State::Suspect { .. }, State::Held) => state.story.renewals_recovered(),
-            _ => {}
-        }
-        if let Some(since) = held_since {
-            state.story.given_up(now - since, after != State::Released);
-        }
-        self.perform(state, actions)
-    }
-
-    fn perform(self: &Arc<Self>, state: &Arc<LockState>, actions: Actions) -> Result<(), Refusal> {
         let Actions {
             refusal,
             release,
@@ -180,6 +170,22 @@ impl Shared {
         }
         if release {
             Job::start(self, state);
+        }
+        // Loggers and recorders come after the release, because they may panic, and before the
+        // wakers, because a program may exit once it learns of a loss.
+        let telemetry = &state.telemetry;
+        if let Event::Granted { grant, .. } = event {
+            telemetry.acquired(grant.token, now);
+        }
+        match (before, after) {
+            (State::Held | State::Suspect { .. }, State::Lost(loss)) => {
+                telemetry.lost(loss, state.renew)
+            }
+            (State::Suspect { .. }, State::Held) => telemetry.renewals_recovered(),
+            _ => {}
+        }
+        if let Some(since) = held_since {
+            telemetry.given_up(now - since, after != State::Released);
         }
         if wake {
             state.changed.notify_waiters();

@@ -6,13 +6,14 @@ mod answers;
 mod ending;
 mod hand_over;
 mod leftovers;
+mod lifecycle;
 mod limits;
 mod overload;
 mod panics;
 mod releasing;
 mod requests;
 mod shaky;
-mod story;
+mod telemetry;
 
 fn client(memory: &Memory) -> Client {
     Client::new(memory.clone()).expect("a runtime is there")

@@ -169,7 +169,7 @@ async fn renew(shared: Arc<Shared>, mut batch: Batch, in_flight: InFlight) {
             Ok(answer) => Outcome::Answered(*answer),
             Err(_) => Outcome::Failed,
         };
-        held.story.renewal(&answer);
+        held.telemetry.renewal(&answer);
         let state = || held.lock().lifecycle.lease().state();
         let (before, mode, dice) = (state(), renewal.mode, shared.random.dice());
         shared.report(
@@ -182,7 +182,7 @@ async fn renew(shared: Arc<Shared>, mut batch: Batch, in_flight: InFlight) {
             },
         );
         if let (Err(failure), State::Held, State::Suspect { .. }) = (&answer, before, state()) {
-            held.story.renewals_fail(failure, held.deadline() - now);
+            held.telemetry.renewals_fail(failure, held.deadline() - now);
         }
     }
     for held in &batch.held {

@@ -18,11 +18,11 @@ impl Acquiring<'_> {
             Attempt::Busy(_) | Attempt::Undecided(_) => None,
             _ => return,
         };
-        self.story.waits(ahead, self.holder.as_ref(), now);
+        self.telemetry.waits(ahead, self.holder.as_ref(), now);
         if self.is_warning_due(now) {
             let owner = self.holder.as_ref().and_then(Holder::owner);
             let is_own = owner.is_some_and(|owner| owner.is_of(&self.driver.shared.client));
-            self.story.waits_long(self.holder.as_ref(), is_own, now);
+            self.telemetry.waits_long(self.holder.as_ref(), is_own, now);
         }
     }
 

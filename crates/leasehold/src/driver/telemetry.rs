@@ -16,13 +16,13 @@ use crate::{backend::Failure, error::Error};
 ///
 /// The span has the level of errors, so that it is there for whatever is logged, under any filter.
 #[derive(Clone, Debug)]
-pub(crate) struct Story {
+pub(crate) struct Telemetry {
     pub(super) span: Span,
     meter: Meter,
     began: Instant,
 }
 
-impl Story {
+impl Telemetry {
     pub(super) fn begin(name: &Name, meter: &Meter, began: Instant) -> Self {
         let span = tracing::error_span!(target: "leasehold", "lock", %name, fencing_token = Empty);
         let meter = meter.of(name);
