@@ -95,8 +95,15 @@ impl Entry {
         })
     }
 
-    /// As [`Entry::renew`], but unbinds the lease from its session.
+    /// As [`Entry::renew`], but unbinds the lease from its session. A writer's lease is refused after
+    /// its downgrade, because it would give an exclusive guard beside readers.
     pub fn detach(&mut self, renewal: &Renewal, turn: &mut Turn<'_>) -> Renewed {
+        let is_downgraded = |at: usize| self.members[at].mode == Mode::Read;
+        if renewal.mode == Mode::Exclusive
+            && self.member_of(&renewal.owner).is_some_and(is_downgraded)
+        {
+            return Renewed::NotOurs;
+        }
         self.change_lease(renewal, turn, |member| member.session = None)
     }
 

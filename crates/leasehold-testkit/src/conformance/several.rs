@@ -111,6 +111,10 @@ pub async fn a_writer_becomes_a_reader(store: &Store) {
         peer.renew(&reader, LONG).await,
         Renewed::Renewed(_)
     ));
+    if peer.backend.capabilities().detach {
+        let as_writer = other.backend.detach(&lease.renewal(LONG)).await;
+        assert_eq!(as_writer.unwrap(), Renewed::NotOurs);
+    }
     peer.release("downgraded", &reader.owner).await;
     assert_eq!(other.holders("downgraded").await, [read.owner.as_str()]);
 }

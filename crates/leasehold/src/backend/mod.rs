@@ -131,7 +131,7 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// Binds a lease to nothing but its TTL, which is set anew, so that it survives this process.
     ///
     /// Behaviour: as a renewal of one; afterwards the end of this process or session changes
-    /// nothing.
+    /// nothing. An exclusive lease that has been downgraded since is not ours.
     fn detach(&self, renewal: &Renewal) -> impl Future<Output = Result<Renewed, Failure>> + Send;
 
     /// Takes all of these locks or none, without waiting; `None` when one is not to be had.

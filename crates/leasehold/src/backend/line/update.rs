@@ -73,6 +73,10 @@ impl<S: Steps> Task<S> {
                     }
                 }
             };
+            // A writer's lease would give an exclusive guard beside readers.
+            if *edit == Edit::Detach && entry.form().is_some_and(|it| it.mode != renewal.mode) {
+                return Ok(Renewed::NotOurs);
+            }
             if let Some(ttl) = self.try_renew(entry, renewal, edit, sent).await? {
                 return Ok(Renewed::Renewed(ttl));
             }
