@@ -27,6 +27,10 @@ pub(crate) async fn run(args: &Acquire, global: &Global, talk: &Talk) -> Result<
         Ended::Done(client) => client?,
         Ended::Signal(signal) => return Err(wait::stopped(signal)),
     };
+    if !client.capabilities().detach {
+        let message = "this store cannot keep a lock after its process has exited";
+        return Err(Problem::usage(message).hint("use leasehold run NAME -- COMMAND"));
+    }
     let label = args.label.as_ref().unwrap_or(&caller.program);
     let mut lock = client.lock(&args.name).with_ttl(args.ttl).with_label(label);
     if let Some(span) = args.at_least {
@@ -35,6 +39,10 @@ pub(crate) async fn run(args: &Acquire, global: &Global, talk: &Talk) -> Result<
     let lock = lock.with_wait(args.waiting.less(CLOCK.now() - begun));
     let (names, taking) = ([args.name.clone()], lock.acquire());
     let guard = wait::acquire(&client, &names, taking, args.waiting, &mut signals, talk).await?;
-    lease::hand_out(&client, guard, global.json, talk).await?;
-    Ok(Exit::YES)
+    let printed = lease::hand_out(&client, guard, global.json, talk).await;
+    if printed.is_err() {
+        // A failed hand-over releases the lock in the background.
+        wait::leave(&client, &mut signals, talk).await;
+    }
+    printed.map(|()| Exit::YES)
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::{Client, Error, Holder};
+use leasehold::{Client, Error, Holder, HolderKind};
 
 use crate::{
     duration,
@@ -36,8 +36,13 @@ pub(super) async fn evict(
             CLOCK.sleep_until(CLOCK.now().after(pause)).await;
             pause = (pause * 2).min(Duration::from_millis(200));
             let holders = client.inspect(name).await?.holders;
-            if !holders.iter().any(|other| other.value == holder.value) {
-                return Ok(true);
+            match holders.iter().find(|it| it.value == holder.value) {
+                None => return Ok(true),
+                // It has released the lock, and only its minimum hold is left.
+                Some(it) if it.kind == HolderKind::Kept => {
+                    return client.force_release(name, &it.value).await.map(|_| true);
+                }
+                Some(_) => {}
             }
             if CLOCK.now() - begun >= SILENCE && !std::mem::replace(&mut said, true) {
                 let most = duration::show(PATIENCE);
@@ -46,7 +51,7 @@ pub(super) async fn evict(
             }
         }
         let text = format!(
-            "{}: the holder did not release and may still be running",
+            "{}: the holder did not release and may still be running, unless it has handed its lease over",
             lock(name)
         );
         say(Level::Warning, text);

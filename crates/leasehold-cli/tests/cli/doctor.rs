@@ -277,4 +277,13 @@ mod elsewhere {
         let unusable = url("?session_timeout=3s&sync_window=22s");
         finds(&unusable, "connection", "longer sessions");
     }
+
+    #[test]
+    fn an_unsupported_acquire_leaves_the_lock_free() {
+        let zookeeper = ZooKeeperEnsemble::start(1);
+        let store = Store::at(&zookeeper.url());
+        let said = store.ask(["acquire", "j", "--ttl", "1m"]);
+        assert!(said.stderr.contains("use leasehold run"), "{said:?}");
+        assert_eq!((said.code(), store.is_held("j")), (2, false));
+    }
 }

@@ -173,3 +173,15 @@ fn host(store: &Store) -> String {
         .unwrap()
         .into()
 }
+
+#[test]
+fn a_force_release_does_not_wait_for_a_minimum_hold() {
+    let (store, marker) = (Store::new(), Marker::new());
+    let script = marker.script("");
+    let running = store.start(["run", "j", "--once-per", "1h", "--", "sh", "-c", &script]);
+    marker.wait_alive(2);
+    let forced = store.ask(["release", "--force", "j", "--yes"]);
+    assert!(!forced.stderr.contains("warning"), "{forced:?}");
+    assert_eq!((forced.code(), running.end().code()), (0, 123));
+    assert!(!store.is_held("j"));
+}

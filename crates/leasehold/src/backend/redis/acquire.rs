@@ -22,6 +22,7 @@ impl Redis {
     pub(super) async fn take(&self, request: &Request) -> Result<Attempt, Failure> {
         self.together.settle(&request.owner).await;
         let giver = self.giver(&request.name).await?;
+        self.listen(&request.owner);
         let attempt = match self.take_free(request).await? {
             Some(attempt) => attempt,
             None => {
@@ -34,7 +35,6 @@ impl Redis {
         };
         if matches!(attempt, Attempt::Granted(_)) {
             self.spread(giver, &request.name).await?;
-            self.listen(&request.owner);
         }
         Ok(attempt)
     }
@@ -92,13 +92,10 @@ impl Redis {
         let call = Call::new(&ACQUIRE_ALL, &all);
         let call = requests.iter().fold(call, with_demand);
         let giver = self.giver(&requests[0].name).await?;
+        self.listen(&requests[0].owner);
         let tokens = reply::tokens(&self.servers.run(&call).await?, requests.len())?;
         if tokens.is_some() {
             self.spread(giver, &requests[0].name).await?;
-            requests
-                .iter()
-                .take(1)
-                .for_each(|it| self.listen(&it.owner));
         }
         let grants = |tokens: Vec<_>| tokens.into_iter().zip(requests);
         Ok(tokens.map(|tokens| grants(tokens).map(|(token, it)| grant(token, it)).collect()))
@@ -107,7 +104,6 @@ impl Redis {
     /// Sees to it that the client of `owner` hears of hand-offs by the server that has the lock,
     /// before anything can be handed to it. The channel, or nothing when it cannot listen.
     async fn channel(&self, owner: &Owner, keys: &Keys) -> Result<String, Failure> {
-        self.listen(owner);
         let channel = self.prefix().channel(&owner.client());
         let connection = self.servers.connection(keys.lock()).await?;
         let heard = connection.subscribe(&channel).await?;
@@ -116,8 +112,8 @@ impl Redis {
         Ok(if heard { channel } else { String::new() })
     }
 
-    /// A holder that never waited is told of a forced release too, but need not wait for that. And
-    /// a lock may move to any of the servers.
+    /// Subscribes beside a client's first request, so that a force-release right after the grant
+    /// reaches it. A lock may move to any of the servers.
     fn listen(&self, owner: &Owner) {
         if let Some(channel) = self.router.unheard(owner) {
             for connection in self.servers.current() {

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use leasehold_core::{Name, Owner, Released};
+use leasehold_core::{HolderKind, Name, Owner, Released};
 
 use super::{
     Redis, failure, reply,
@@ -125,7 +125,9 @@ impl Redis {
     /// Tells the holder whose value is `observed` to let go.
     pub(super) async fn tell(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
         let holders = self.look(name).await?.holders;
-        let holder = holders.iter().find(|holder| holder.value == observed);
+        let holder = holders
+            .iter()
+            .find(|it| it.value == observed && it.kind != HolderKind::Kept);
         let Some(owner) = holder.and_then(|holder| Owner::parse(&holder.value).ok()) else {
             return Ok(false);
         };
