@@ -207,6 +207,7 @@ impl Owner {
             Some(Caller::HasGuard) if !self.was_delivered => vec![Event::Deliver, Event::Release],
             Some(Caller::HasGuard) => vec![
                 Event::Release,
+                Event::Extend(Ttl::DEFAULT),
                 Event::Extended { sent, answer },
                 Event::Convert(Conversion::HandOver),
                 Event::Convert(Conversion::Downgrade),
@@ -261,14 +262,17 @@ impl State {
                 Some(Caller::HasGuard)
             }
             (Event::Release, _, true) => Some(Caller::Releases),
-            (Event::Released, Some(Caller::Releases), _) | (Event::CallerGone, ..) => None,
+            (Event::Release, Some(Caller::Waits), false)
+            | (Event::Released, Some(Caller::Releases), _)
+            | (Event::CallerGone, ..) => None,
             (_, caller, _) => caller,
         };
         match event {
-            Event::Send => owner.was_overtaken = false,
+            // A pushed grant that is still unread can be taken instead of the reply.
+            Event::Send => owner.was_overtaken &= owner.lifecycle.inbox().grant.is_some(),
             Event::Deliver => {
-                owner.was_delivered = true;
-                self.is_handed_over &= !owner.lifecycle.phase().has_guard();
+                owner.was_delivered = owner.lifecycle.phase().has_guard();
+                self.is_handed_over &= !owner.was_delivered;
             }
             Event::ReleaseLease if is_accepted => {
                 (owner.was_delivered, self.is_handed_over) = (true, false);

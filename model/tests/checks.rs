@@ -13,10 +13,15 @@ fn none_complains(reports: Vec<Report>) {
 }
 
 #[test]
-fn the_lifecycle_keeps_its_rules_and_matches_its_diagram() {
-    let model = Lifecycles::new(2);
-    let report = explore("lifecycle", model.clone(), &[], Effort::Full);
+fn the_lifecycle_keeps_its_rules() {
+    let report = explore("lifecycle", Lifecycles::new(2), &[], Effort::Full);
     assert!(report.exhausted && report.complaints.is_empty(), "{report}");
+}
+
+#[test]
+fn the_lifecycle_matches_its_diagram() {
+    let model = Lifecycles::new(1);
+    explore("lifecycle", model.clone(), &[], Effort::Full);
     let diagram = format!("```mermaid\n{}```", model.diagram());
     let page = include_str!("../../ARCHITECTURE.md");
     assert!(page.contains(&diagram), "ARCHITECTURE.md needs:\n{diagram}");

@@ -79,8 +79,8 @@ impl Lifecycle {
             Event::ReleaseLease if matches!(self.phase, Phase::Releasing(_)) => {}
             Event::ReleaseLease => self.begin(Phase::Releasing(Sender::Background))?,
             Event::Send => {
-                // The reply will be newer than any notification so far.
-                self.inbox.recheck = false;
+                // The reply will be newer than any notification so far, but an unread grant is not.
+                self.inbox.recheck &= self.inbox.grant.is_some();
                 match self.phase {
                     Phase::Acquiring(Stored::No) => self.phase = Phase::Acquiring(Stored::ByLast),
                     Phase::Acquiring(_) => self.phase = Phase::Acquiring(Stored::Maybe),

@@ -2,7 +2,7 @@
 
 use leasehold_core::{Instant, Renewed, Ttl, lifecycle::Event};
 
-use super::caller::Caller;
+use super::{caller::Caller, progress::InFlightGuard};
 use crate::{backend::Failure, error::Result};
 
 /// Extends the lease once, and returns the new deadline.
@@ -34,8 +34,10 @@ async fn send(
     let shared = &guard.driver.shared;
     let sent = shared.clock.now();
     let until = sent.after(shared.settings.call_limit);
+    let decided = InFlightGuard::new(&shared.renewing);
+    guard.apply(Event::Check)?;
     let answer = tokio::select! { biased;
-        answer = shared.timeout(until, what, request) => answer,
+        answer = shared.timeout(until, what, decided.until_polled(request)) => answer,
         // Also by a shutdown: a caller that waits here goes on as if it held the lock.
         error = guard.ended() => return Err(error),
     };

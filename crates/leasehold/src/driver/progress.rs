@@ -1,8 +1,12 @@
 //! Counts the operations in flight, so that a shutdown or a release can wait for them.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicUsize, Ordering},
+use std::{
+    future::poll_fn,
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
 };
 
 use tokio::sync::Notify;
@@ -43,6 +47,17 @@ impl InFlightGuard {
     pub(super) fn new(progress: &Arc<Progress>) -> Self {
         progress.left.fetch_add(1, Ordering::AcqRel);
         Self(Arc::clone(progress))
+    }
+
+    /// Counts until `request` has been polled once. The backend has it then, and keeps it ahead of
+    /// later requests of its owner.
+    pub(super) async fn until_polled<T>(self, request: impl Future<Output = T>) -> T {
+        let (mut guard, mut request) = (Some(self), pin!(request));
+        poll_fn(|context| {
+            let _counted = guard.take();
+            request.as_mut().poll(context)
+        })
+        .await
     }
 }
 

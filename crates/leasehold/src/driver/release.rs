@@ -99,6 +99,13 @@ impl<'a> Attempts<'a> {
         let Self { shared, state, .. } = *self;
         // A renewal that was decided on before the lease ended goes first.
         shared.renewing.idle().await;
+        let earlier = {
+            let last = &mut state.lock().release;
+            let earlier = last.take().and_then(std::result::Result::err);
+            // What a caller is told who stops waiting during this attempt.
+            *last = earlier.clone().map(|it| Err(it.maybe_sent()));
+            earlier
+        };
         let answer = tokio::select! { biased;
             answer = shared.backend.release(&state.name, &state.owner, self.min_hold) => Some(answer),
             () = shared.clock.sleep_until(limit) => None,
@@ -106,20 +113,20 @@ impl<'a> Attempts<'a> {
         let answer = {
             let mut inner = state.lock();
             inner.release_attempts += 1;
-            let last = &mut inner.release;
-            let earlier = last.take().and_then(std::result::Result::err);
             let may_be_done = earlier.as_ref().is_some_and(|it| it.sent() == Sent::Maybe);
-            last.insert(match answer {
-                // An earlier attempt has released it.
-                Some(Ok(Released::NotOurs)) if may_be_done => Ok(Released::Released),
-                Some(Err(failure)) if may_be_done => Err(failure.maybe_sent()),
-                Some(answer) => answer,
-                // An earlier failure tells the caller more than a timeout.
-                None => Err(earlier
-                    .unwrap_or_else(|| shared.no_answer("the release"))
-                    .maybe_sent()),
-            })
-            .clone()
+            inner
+                .release
+                .insert(match answer {
+                    // An earlier attempt has released it.
+                    Some(Ok(Released::NotOurs)) if may_be_done => Ok(Released::Released),
+                    Some(Err(failure)) if may_be_done => Err(failure.maybe_sent()),
+                    Some(answer) => answer,
+                    // An earlier failure tells the caller more than a timeout.
+                    None => Err(earlier
+                        .unwrap_or_else(|| shared.no_answer("the release"))
+                        .maybe_sent()),
+                })
+                .clone()
         };
         if answer.is_ok() {
             shared.report(state, Event::Released);

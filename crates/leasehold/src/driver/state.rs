@@ -12,7 +12,7 @@ use std::{
 use leasehold_core::{
     Instant, Name, Owner, Released, Renewal, Ttl,
     lease::{Renew, State},
-    lifecycle::{Actions, Event, Lifecycle, Refusal, Terms},
+    lifecycle::{Actions, Event, Lifecycle, Phase, Refusal, Terms},
 };
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -135,7 +135,15 @@ impl Shared {
         state: &Arc<LockState>,
         event: Event,
     ) -> Result<(), Refusal> {
-        let (now, mut inner) = (self.clock.now(), state.lock());
+        let mut inner = state.lock();
+        if matches!(
+            (event, inner.lifecycle.phase()),
+            (Event::CallerGone, Phase::Done)
+        ) {
+            // Every released guard comes here, and reading the clock would be most of its cost.
+            return Ok(());
+        }
+        let now = self.clock.now();
         let before = inner.lifecycle.lease().state();
         let actions = inner.lifecycle.apply(now, event);
         let after = inner.lifecycle.lease().state();

@@ -135,6 +135,28 @@ async fn the_one_renewal_of_an_adopted_lease_is_retried_and_extends_nothing() {
     sleep(10 * SECOND).await;
     assert_eq!(guard.deadline(), deadline);
     let owner = guard.owner().as_str();
-    assert!(client.ask_to_release("job", owner).await.expect("answered"));
+    assert!(client.force_release("job", owner).await.expect("answered"));
     assert_eq!(guard.lost().await, Loss::Revoked);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_of_a_lease_whose_retry_hangs_is_ambiguous() {
+    let memory = Memory::new();
+    let (lease, shaky) = (lease(&memory).await, Shaky::new(&memory));
+    let client = Client::new(shaky.clone()).expect("a runtime is there");
+    shaky.plan(Call::Release, Fate::Unsent);
+    (0..9).for_each(|_| shaky.plan(Call::Release, Fate::NoAnswer));
+    let error = client.release(lease).await.expect_err("no reply");
+    assert_eq!(error.kind(), ErrorKind::Ambiguous);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_does_not_overtake_an_extension() {
+    let shaky = Shaky::new(&Memory::new());
+    let client = Client::new(shaky.clone()).expect("a runtime is there");
+    let guard = client.lock("job").acquire().await.expect("free");
+    shaky.do_before_renewal(async move {
+        assert!(!client.driver().shared.renewing.is_idle());
+    });
+    guard.extend(60 * SECOND).await.expect("held");
 }
