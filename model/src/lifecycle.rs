@@ -436,6 +436,7 @@ impl Model for Lifecycles {
         for (at, owner) in state.owners.iter().enumerate() {
             let mut events = owner.caller_events(sent);
             if let Some(mode) = owner.renewal {
+                events.push(Event::Overdue(mode));
                 events.extend(OUTCOMES.map(|outcome| Event::Renewed {
                     mode,
                     sent,

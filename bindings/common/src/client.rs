@@ -1,9 +1,6 @@
 //! Clients that survive a fork.
 
-use std::{
-    sync::{Arc, Mutex, Weak},
-    time::Duration,
-};
+use std::sync::{Arc, Mutex, Weak};
 
 use leasehold::{CancellationToken, ClientBuilder, LazyClient};
 use serde_json::Value;
@@ -20,9 +17,6 @@ use crate::{
     password::{self, Requests},
     report,
 };
-
-/// How long closing waits for a store that does not respond.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Which functions the host has for a client.
 #[derive(Clone, Copy)]
@@ -274,7 +268,7 @@ impl Connection {
         // They do not wait for the store: they start their releases, which the shutdown awaits.
         self.hand_overs.closed().await;
         if let Some(client) = self.lazy.connected() {
-            client.shutdown(CLOSE_TIMEOUT).await?;
+            client.shutdown(client.cleanup_timeout()).await?;
         }
         Ok(Output::Nothing)
     }

@@ -53,6 +53,10 @@ pub(crate) struct Global {
     #[arg(long, global = true, value_name = "DUR", default_value = "5s")]
     #[arg(value_parser = duration::parse)]
     pub(crate) connect_timeout: Duration,
+    /// Timeout for each request; a renewal may take until the lock would expire
+    #[arg(long, global = true, value_name = "DUR", default_value = "5s")]
+    #[arg(value_parser = duration::parse)]
+    pub(crate) call_timeout: Duration,
     /// Print data on stdout as one JSON object
     #[arg(long, global = true)]
     pub(crate) json: bool,

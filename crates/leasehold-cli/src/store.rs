@@ -65,6 +65,7 @@ impl Store {
         };
         let mut builder = Client::builder()
             .connect_timeout(global.connect_timeout)
+            .call_timeout(global.call_timeout)
             .token_base(env::token_base()?);
         if let Some(prefix) = &prefix {
             builder = builder.prefix(prefix);

@@ -84,7 +84,8 @@ pub(crate) fn stopped(signal: Signal) -> Problem {
 
 /// Waits until the store has nothing left of the wait, unless a second signal comes.
 pub(crate) async fn leave(client: &Client, signals: &mut Signals, talk: &Talk) {
-    let message = match unless_signalled(signals, client.shutdown(FAREWELL)).await {
+    let limit = FAREWELL.max(client.cleanup_timeout());
+    let message = match unless_signalled(signals, client.shutdown(limit)).await {
         Ended::Done(Ok(())) => return,
         Ended::Done(Err(error)) => error.to_string(),
         Ended::Signal(signal) => format!("{signal} arrived before the store responded"),

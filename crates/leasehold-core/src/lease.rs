@@ -253,7 +253,7 @@ impl Lease {
         Some(self.ttl.min(Ttl::clamped(end - now)))
     }
 
-    /// How long a renewal may take before it counts as failed: always less than what is left.
+    /// How long a renewal may take before it is overdue. Its reply counts until the deadline.
     #[must_use]
     pub fn renewal_limit(&self, now: Instant) -> Duration {
         const SHORTEST: Duration = Duration::from_millis(50);
@@ -277,14 +277,19 @@ impl Lease {
             Outcome::Answered(Renewed::NotOurs) => self.lose(Loss::Taken),
             Outcome::Answered(Renewed::Missing) => self.lose(Loss::Missing),
             Outcome::Failed => {
-                if self.state == State::Held {
-                    self.state = State::Suspect { since: sent };
-                }
+                self.suspect(sent);
                 let pause = (self.ttl.get() / 20).max(Duration::from_millis(20));
                 self.plan(now.after(jittered(pause, dice)));
             }
         }
         self.state
+    }
+
+    /// Notes that renewals have not succeeded `since`.
+    pub(crate) fn suspect(&mut self, since: Instant) {
+        if self.state == State::Held {
+            self.state = State::Suspect { since };
+        }
     }
 
     /// Takes in how an extension ended that the holder asked for, beside the planned renewals.

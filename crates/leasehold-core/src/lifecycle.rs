@@ -112,7 +112,8 @@ impl Lifecycle {
             Event::Extend(ttl) => self.check().map(|()| self.lease.asks(ttl))?,
             Event::Extended { sent, answer } => self.extended(now, sent, answer),
             // A writer's renewal says nothing about the reader that it has become.
-            Event::Renewed { mode, .. } if mode != self.terms.mode => {}
+            Event::Overdue(mode) | Event::Renewed { mode, .. } if mode != self.terms.mode => {}
+            Event::Overdue(_) => self.lease.suspect(now),
             Event::Renewed {
                 sent,
                 outcome,

@@ -164,7 +164,7 @@ impl ClientBuilder {
     }
 
     /// How long one request to the store may take before it counts as unanswered. Default: 5 s. A
-    /// renewal has a tighter limit, so that it can be tried again before the deadline.
+    /// background renewal is awaited until its lock's deadline instead.
     pub const fn call_timeout(mut self, limit: Duration) -> Self {
         self.call_timeout = limit;
         self

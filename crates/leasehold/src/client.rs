@@ -147,9 +147,11 @@ impl Client {
     /// Safe: it changes nothing.
     pub async fn inspect(&self, name: &str) -> Result<Status> {
         let checked = Name::new(name)?;
-        let answer = self
-            .bounded(self.driver.shared.backend.inspect(&checked), "inspect")
-            .await;
+        let shared = &self.driver.shared;
+        let call = shared.hedged(crate::Instant::MAX, "inspect", || {
+            shared.backend.inspect(&checked)
+        });
+        let answer = self.bounded(call, "inspect").await;
         answer.map_err(|error| error.with_lock_name(name))
     }
 
@@ -407,6 +409,13 @@ impl Client {
         let reason = format!("some releases were not confirmed within {limit:?}");
         Err(Error::new(ErrorKind::Ambiguous, reason)
             .with_hint("those locks stay held until their TTL expires"))
+    }
+
+    /// For the CLI and language bindings: how long a shutdown needs, by the store's latency.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn cleanup_timeout(&self) -> Duration {
+        self.driver.shared.cleanup_timeout()
     }
 
     pub(crate) const fn driver(&self) -> &Arc<Driver> {

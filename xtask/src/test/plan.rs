@@ -45,7 +45,10 @@ pub(super) fn plan(tests: &[Program], scope: &Scope) -> Result<Plan> {
     let cores = thread::available_parallelism().map_or(1, NonZero::get);
     for run in &mut runs {
         if env::var_os(THREADS).is_none() {
-            run.command.env(THREADS, (2 * cores).to_string());
+            // The stores' short tests wait the most, and would run on alone at the end.
+            let waits = !scope.deep && run.name.ends_with(LONGEST[0]);
+            run.command
+                .env(THREADS, (if waits { 3 } else { 2 } * cores).to_string());
         }
         if let Some((variable, value)) = scope.variable {
             run.set(variable, value);
@@ -149,7 +152,7 @@ const LONGEST: [&str; 6] = [
     "--test conformance",
     "--test simulation",
     "--test cli",
-    "--test checks",
+    "--test packages",
     DOCUMENTS,
 ];
 

@@ -105,6 +105,17 @@ fn b27_a_killed_wrapper_s_command_is_gone_before_its_lease_ends() {
 }
 
 #[test]
+#[ignore = "deep: waits longer than the default call timeout"]
+fn the_call_timeout_decides_how_long_a_request_may_take() {
+    let server = RedisServer::start();
+    let store = Store::at(&server.url());
+    let run = |name, limit| store.ask(["run", name, "-n", "--call-timeout", limit, "--", "true"]);
+    server.cli(&["CLIENT", "PAUSE", "12000", "WRITE"]);
+    assert_eq!(run("a", "200ms").code(), 122);
+    assert_eq!(run("b", "1m").code(), 0);
+}
+
+#[test]
 fn b29_signals_while_the_server_is_silent() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("redis://{}", silent.local_addr().unwrap());

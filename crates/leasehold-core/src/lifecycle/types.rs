@@ -166,6 +166,8 @@ pub enum Event {
     Extend(Ttl),
     /// An extension was answered.
     Extended { sent: Instant, answer: Renewed },
+    /// A background renewal of the lease in this mode has no reply yet. A later one still counts.
+    Overdue(Mode),
     /// A background renewal of the lease in `mode` has ended.
     Renewed {
         mode: Mode,

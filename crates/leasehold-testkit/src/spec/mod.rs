@@ -276,7 +276,7 @@ fn plan(seed: u64) -> Plan {
             latency: dice.pick(&[0, 2, 10]),
             request_lost: odds(),
             reply_lost: odds(),
-            late: (odds(), dice.pick(&[300, 4_000])),
+            late: (dice.pick(&[0, 150, 400, 1000]), dice.pick(&[300, 4_000])),
             repeated: odds(),
             refused: odds(),
             event_lost: odds(),

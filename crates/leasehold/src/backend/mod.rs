@@ -44,6 +44,7 @@ pub mod etcd;
 #[cfg(all(feature = "file", unix))]
 pub mod file;
 pub mod health;
+pub(crate) mod hedge;
 #[cfg(feature = "kubernetes")]
 pub mod kubernetes;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
@@ -74,7 +75,14 @@ pub mod zookeeper;
 /// # Cancellation
 ///
 /// A future of these methods may be dropped at any point. The request may then have been sent or
-/// not; requests of one owner that are sent later must not be executed before it.
+/// not; requests of one owner that are sent later must not be executed before it. Only a renewal or
+/// a release may be passed, by a renewal or a release.
+///
+/// # Slow replies
+///
+/// A renewal is awaited until its lease ends, so a backend should not time it out. While a reply to
+/// [`renew`](Self::renew), [`release`](Self::release) or [`inspect`](Self::inspect) is overdue, the
+/// call is repeated beside the first. A backend should send the repeat over another connection.
 pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// What this store can do, as data: tests, documents and errors read it.
     fn capabilities(&self) -> Capabilities;

@@ -25,11 +25,8 @@ mod report;
 /// The longest anyone waits: a year.
 pub(crate) const LONGEST_WAIT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// How long a caller whose time is up waits for its withdrawal to be answered.
-const WITHDRAWAL: Duration = Duration::from_secs(1);
-
 /// How long the store has to answer the first request, however short the wait: until then nobody
-/// knows whether the lock is free.
+/// knows whether the lock is free. A longer wait gives it longer.
 const FIRST_ANSWER: Duration = Duration::from_secs(1);
 
 /// After how long a wait is worth a warning, and then ten times as long.
@@ -332,34 +329,17 @@ impl<'a> Acquiring<'a> {
         let LockSpec {
             name, mode, ttl, ..
         } = self.spec;
-        let renewal = [Renewal::new(
-            name.clone(),
-            self.caller.owner.clone(),
-            *mode,
-            token,
-            *ttl,
-        )];
+        let renewal = Renewal::new(name.clone(), self.caller.owner.clone(), *mode, token, *ttl);
         self.caller.report(Event::Send);
         // A grant to the first request can need a confirmation too.
         let give_up = self.machine.give_up().max(self.began.after(FIRST_ANSWER));
         let limit = sent.after(shared.settings.call_limit).min(give_up);
-        let answer = tokio::select! { biased;
-            mut answers = shared.backend.renew(&renewal) => answers.pop(),
-            () = shared.clock.sleep_until(limit) => {
-                if limit == give_up {
-                    return self.cut_off();
-                }
-                None
-            }
-        };
-        let answer = match answer {
-            Some(Ok(answer)) => Some(answer),
-            Some(Err(failure)) => {
-                self.failure = Some(failure);
-                None
-            }
-            None => None,
-        };
+        let answer = shared.hedged(limit, "the renewal", || Box::pin(shared.renew(&renewal)));
+        let answer = Box::pin(answer).await;
+        if answer.is_err() && shared.clock.now() >= give_up {
+            return self.cut_off();
+        }
+        let answer = answer.map_err(|failure| self.failure = Some(failure)).ok();
         let (now, dice) = (shared.clock.now(), shared.random.dice());
         self.machine.confirmed(now, sent, token, answer, dice)
     }
@@ -381,9 +361,12 @@ impl<'a> Acquiring<'a> {
     async fn withdraw(&self) -> Option<bool> {
         self.caller.apply(Event::Release).ok()?;
         Some(
-            Box::pin(release::send(&self.caller, WITHDRAWAL))
-                .await
-                .is_ok(),
+            Box::pin(release::send(
+                &self.caller,
+                self.driver.shared.cleanup_timeout(),
+            ))
+            .await
+            .is_ok(),
         )
     }
 }

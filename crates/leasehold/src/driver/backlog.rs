@@ -1,6 +1,6 @@
 //! Renewals that are due wait here while too many are in flight.
 //!
-//! In the store's queue they would time out and be sent again, which adds load until all are lost.
+//! In the store's queue they would be overdue and sent again, which adds load until all are lost.
 //! Here they only stretch the renewal interval. New acquisitions are paused meanwhile, so a client
 //! stops growing at about half of what it could keep.
 
@@ -23,7 +23,7 @@ use super::{
 pub(super) struct Due {
     pub(super) held: Arc<LockState>,
     pub(super) renewal: Renewal,
-    /// Its timeout, counted from when it is sent.
+    /// How long after it is sent it is overdue.
     pub(super) limit: Duration,
 }
 

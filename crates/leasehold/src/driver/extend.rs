@@ -8,11 +8,10 @@ use crate::{backend::Failure, error::Result};
 /// Extends the lease once, and returns the new deadline.
 pub(crate) async fn extend(guard: &Caller, ttl: Ttl) -> Result<Instant> {
     guard.apply(Event::Extend(ttl))?;
-    let (shared, renewal) = (&guard.driver.shared, [guard.renewal(ttl)]);
-    let request = async {
-        let answer = shared.backend.renew(&renewal).await.pop();
-        answer.unwrap_or_else(|| Err(shared.no_answer("the extension")))
-    };
+    let (shared, renewal) = (&guard.driver.shared, guard.renewal(ttl));
+    let request = shared.hedged(Instant::MAX, "the extension", || {
+        Box::pin(if_held(guard, shared.renew(&renewal)))
+    });
     send(guard, "the extension", request).await?;
     Ok(guard.deadline())
 }
@@ -22,7 +21,20 @@ pub(crate) async fn publish(guard: &Caller, note: String) -> Result<()> {
     guard.apply(Event::Check)?;
     guard.lock().note = Some(note.clone());
     let (backend, renewal) = (&guard.driver.shared.backend, guard.renewal(guard.ttl()));
-    send(guard, "the note", backend.annotate(&renewal, Some(&note))).await
+    let request = if_held(guard, backend.annotate(&renewal, Some(&note)));
+    send(guard, "the note", request).await
+}
+
+/// Sends `request` ahead of any release or hand-over, or not at all.
+async fn if_held(
+    guard: &Caller,
+    request: impl Future<Output = Result<Renewed, Failure>>,
+) -> Result<Renewed, Failure> {
+    let decided = InFlightGuard::new(&guard.driver.shared.renewing);
+    if let Err(error) = guard.apply(Event::Check) {
+        return Err(Failure::unavailable(error.to_string()));
+    }
+    decided.until_polled(request).await
 }
 
 /// The reply counts as a renewal's, from before the request was sent.
@@ -34,10 +46,8 @@ async fn send(
     let shared = &guard.driver.shared;
     let sent = shared.clock.now();
     let until = sent.after(shared.settings.call_limit);
-    let decided = InFlightGuard::new(&shared.renewing);
-    guard.apply(Event::Check)?;
     let answer = tokio::select! { biased;
-        answer = shared.timeout(until, what, decided.until_polled(request)) => answer,
+        answer = shared.timeout(until, what, request) => answer,
         // Also by a shutdown: a caller that waits here goes on as if it held the lock.
         error = guard.ended() => return Err(error),
     };

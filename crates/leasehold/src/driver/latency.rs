@@ -13,7 +13,7 @@ use super::admission::MIN_WINDOW;
 /// more of them could keep it so busy that every request times out, indefinitely.
 const MAX_HUNG: usize = 4 * MIN_WINDOW;
 
-/// How the queueing delay of a request compares with the timeout of a renewal.
+/// How the queueing delay of a request compares with the time after which a renewal is overdue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Latency {
     /// Twice the load would do no harm.
@@ -22,7 +22,7 @@ pub(super) enum Latency {
     High,
 }
 
-/// A quarter of the timeout of a renewal.
+/// A quarter of the time after which a renewal is overdue.
 fn target(ttl: Ttl) -> Duration {
     (ttl.get() / 16).min(Duration::from_millis(500))
 }
@@ -33,6 +33,7 @@ pub(super) struct Latencies(Mutex<Observed>);
 #[derive(Debug, Default)]
 struct Observed {
     lowest: Option<Duration>,
+    last: Duration,
     /// The latency of the last response was not low.
     is_loaded: bool,
     /// Slow requests since the last response.
@@ -42,7 +43,7 @@ struct Observed {
 }
 
 impl Observed {
-    /// The round-trip time, capped so that latency is high before renewals time out.
+    /// The round-trip time, capped so that latency is high before renewals are overdue.
     fn baseline(&self, ttl: Ttl) -> Duration {
         self.lowest.unwrap_or_default().min(target(ttl) * 2)
     }
@@ -62,7 +63,7 @@ impl Latencies {
         let (mut seen, took) = (self.observed(), now - sent);
         seen.lowest = Some(seen.lowest.unwrap_or(took).min(took));
         let latency = seen.classify(took, ttl);
-        seen.hung = 0;
+        (seen.hung, seen.last) = (0, took);
         seen.is_loaded = latency != Latency::Low;
         if !seen.is_loaded {
             // It overtook the earlier requests that are still in flight.
@@ -82,6 +83,11 @@ impl Latencies {
             Latency::High if Some(sent) < seen.excused_until => Latency::Fair,
             latency => latency,
         }
+    }
+
+    /// The latency of the last response.
+    pub(super) fn last(&self) -> Duration {
+        self.observed().last
     }
 
     /// The latency above which a request is slow.

@@ -106,27 +106,29 @@ impl<'a> Attempts<'a> {
             *last = earlier.clone().map(|it| Err(it.maybe_sent()));
             earlier
         };
-        let answer = tokio::select! { biased;
-            answer = shared.backend.release(&state.name, &state.owner, self.min_hold) => Some(answer),
-            () = shared.clock.sleep_until(limit) => None,
-        };
+        let mut copies = 0;
+        let answer = shared.hedged(limit, "the release", || {
+            copies += 1;
+            shared
+                .backend
+                .release(&state.name, &state.owner, self.min_hold)
+        });
+        let answer = answer.await;
         let answer = {
             let mut inner = state.lock();
             inner.release_attempts += 1;
             let may_be_done = earlier.as_ref().is_some_and(|it| it.sent() == Sent::Maybe);
-            inner
-                .release
-                .insert(match answer {
-                    // An earlier attempt has released it.
-                    Some(Ok(Released::NotOurs)) if may_be_done => Ok(Released::Released),
-                    Some(Err(failure)) if may_be_done => Err(failure.maybe_sent()),
-                    Some(answer) => answer,
-                    // An earlier failure tells the caller more than a timeout.
-                    None => Err(earlier
-                        .unwrap_or_else(|| shared.no_answer("the release"))
-                        .maybe_sent()),
-                })
-                .clone()
+            let answer = match answer {
+                // Another request has released it.
+                Ok(Released::NotOurs) if may_be_done || copies > 1 => Ok(Released::Released),
+                // An earlier failure tells the caller more than a timeout.
+                Err(timeout) if shared.clock.now() >= limit => {
+                    Err(earlier.unwrap_or(timeout).maybe_sent())
+                }
+                Err(failure) if may_be_done => Err(failure.maybe_sent()),
+                answer => answer,
+            };
+            inner.release.insert(answer).clone()
         };
         if answer.is_ok() {
             shared.report(state, Event::Released);

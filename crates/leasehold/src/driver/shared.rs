@@ -1,6 +1,7 @@
 //! The state that a client's callers and its background tasks share.
 
 use std::{
+    slice,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -8,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold_core::{ClientId, Instant, Label, Name, Owner, validity::Drift};
+use leasehold_core::{ClientId, Instant, Label, Name, Owner, Renewal, Renewed, validity::Drift};
 use tokio::sync::{Notify, mpsc::WeakUnboundedSender};
 
 use super::{
@@ -16,7 +17,7 @@ use super::{
     reaper::Job, registry::Registry, schedule::Schedule,
 };
 use crate::{
-    backend::{ErasedBackend, Failure},
+    backend::{ErasedBackend, Failure, Reply, hedge},
     clock::Clock,
     error::Error,
     process,
@@ -104,7 +105,7 @@ impl Shared {
 
     /// The failure of a request that was sent and not answered within the call's limit.
     pub(crate) fn no_answer(&self, what: &str) -> Failure {
-        // Without the limit: a renewal's, and that of a call near the end of a wait, is shorter.
+        // Without the limit, which differs for a renewal and near the end of a wait.
         Failure::no_answer(format!("{what} timed out"))
     }
 
@@ -119,6 +120,31 @@ impl Shared {
             answer = request => answer,
             () = self.clock.sleep_until(until) => Err(self.no_answer(what)),
         }
+    }
+
+    /// [`timeout`](Self::timeout) for a request that is safe to repeat.
+    pub(crate) async fn hedged<'a, T>(
+        &self,
+        until: Instant,
+        what: &str,
+        send: impl FnMut() -> Reply<'a, Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let delay = |count: u32| (hedge::DELAY * count.min(2)).max(2 * self.latencies.last());
+        self.timeout(until, what, hedge::hedged(&self.clock, delay, send))
+            .await
+    }
+
+    /// Renews one lease.
+    pub(super) async fn renew(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
+        let answer = self.backend.renew(slice::from_ref(renewal)).await.pop();
+        answer.unwrap_or_else(|| Err(self.no_answer("the renewal")))
+    }
+
+    /// How long a caller waits for a clean-up that changes nothing for it: a second, or a few round
+    /// trips of a slow store.
+    pub(crate) fn cleanup_timeout(&self) -> Duration {
+        let round_trips = (4 * self.latencies.last()).min(self.settings.call_limit);
+        round_trips.max(Duration::from_secs(1))
     }
 
     /// A new owner for one acquisition of `name`.

@@ -13,6 +13,7 @@ mod panics;
 mod releasing;
 mod requests;
 mod shaky;
+mod slow;
 mod telemetry;
 
 fn client(memory: &Memory) -> Client {

@@ -5,13 +5,14 @@ use std::{
     future::poll_fn,
     mem,
     panic::{AssertUnwindSafe, catch_unwind},
+    pin::pin,
     sync::Arc,
     task::Poll,
     time::Duration,
 };
 
 use leasehold_core::{
-    Instant, Renewal,
+    Instant, Renewal, Renewed,
     lease::{Outcome, State},
     lifecycle::Event,
 };
@@ -24,10 +25,13 @@ use super::{
     shared::Shared,
     state::LockState,
 };
-use crate::backend::Reply;
+use crate::backend::{Failure, Reply, hedge};
 
 /// The most leases in one call to the backend, which cuts them to its own size.
 const BATCH: usize = 1024;
+
+/// A batch's limit is near zero if one of its leases is about to end. The others need no such haste.
+const SHORTEST_DELAY: Duration = Duration::from_millis(50);
 
 /// Runs for ever; the driver drops it with the client.
 pub(super) async fn run(shared: Arc<Shared>) {
@@ -55,10 +59,11 @@ pub(super) async fn run(shared: Arc<Shared>) {
 }
 
 /// Leases that are renewed in one call.
+#[derive(Clone)]
 struct Batch {
     held: Vec<Arc<LockState>>,
     renewals: Vec<Renewal>,
-    /// The tightest limit of its leases.
+    /// How soon the most urgent of its renewals is overdue.
     limit: Duration,
 }
 
@@ -122,33 +127,73 @@ fn batches(due: Vec<Due>) -> Vec<Batch> {
     by_limit.into_values().flatten().collect()
 }
 
-/// `call`, which the store has been given once it was polled: from then on a release of the same
-/// leases may follow it. `None` if the backend panics, which counts as a failed call.
-async fn given<T>(mut call: Reply<'_, T>, decided: InFlightGuard) -> Option<T> {
-    let mut decided = Some(decided);
+/// The reply to `call`; `None` if the backend panics, which counts as a failed call.
+async fn caught<T>(mut call: Reply<'_, T>) -> Option<T> {
     poll_fn(|context| {
         let answer = catch_unwind(AssertUnwindSafe(|| call.as_mut().poll(context)));
-        decided = None;
         answer.map_or(Poll::Ready(None), |answer| answer.map(Some))
     })
     .await
 }
 
-async fn renew(shared: Arc<Shared>, mut batch: Batch, in_flight: InFlight) {
+/// One request's leases, when it was sent, and its answers.
+type Answered = (Batch, Instant, Vec<Result<Renewed, Failure>>);
+
+/// One request for the leases that are still held. It fails only if it fails for all of them.
+async fn request(shared: &Arc<Shared>, mut batch: Batch) -> Result<Answered, Failure> {
     let decided = InFlightGuard::new(&shared.renewing);
     // Read before the call: what the store grants counts from here at the earliest.
     let sent = shared.clock.now();
-    batch.drop_ended(&shared);
+    batch.drop_ended(shared);
     if batch.held.is_empty() {
-        return;
+        return Ok((batch, sent, Vec::new()));
     }
-    let answers = tokio::select! { biased;
-        answers = given(shared.backend.renew(&batch.renewals), decided) => answers,
-        () = shared.clock.sleep_until(sent.after(batch.limit)) => None,
+    let answers = decided.until_polled(caught(shared.backend.renew(&batch.renewals)));
+    let mut answers = answers.await.unwrap_or_default();
+    answers.resize_with(batch.held.len(), || Err(shared.no_answer("the renewal")));
+    match &answers[0] {
+        Err(failure) if answers.iter().all(Result::is_err) => Err(failure.clone()),
+        _ => Ok((batch, sent, answers)),
+    }
+}
+
+/// Waits for the store's answers for as long as any lease of `batch` is held.
+async fn await_answers(shared: &Arc<Shared>, batch: &Batch) -> Answered {
+    let (clock, begun) = (&shared.clock, shared.clock.now());
+    let deadline = batch
+        .held
+        .iter()
+        .map(|it| it.deadline())
+        .min()
+        .unwrap_or(begun);
+    // A store that is known to be slow gets no more load, while time remains for a repeat.
+    let delay = |count: u32| {
+        let usual = batch.limit.min(hedge::DELAY * count).max(SHORTEST_DELAY);
+        usual.max((2 * shared.latencies.last()).min((deadline - begun) / (1 << count.min(16))))
     };
-    let now = shared.clock.now();
-    let ttl = batch.held[0].ttl();
-    let answered = answers.iter().flatten().flatten().count();
+    let mut answered = pin!(hedge::hedged(clock, delay, || Box::pin(request(
+        shared,
+        batch.clone()
+    ))));
+    let answered = tokio::select! { biased;
+        answered = &mut answered => answered,
+        () = clock.sleep_until(begun.after(batch.limit.max(delay(1)))) => {
+            let failure = Failure::no_answer("the renewal is overdue");
+            for (held, renewal) in batch.held.iter().zip(&batch.renewals) {
+                report(shared, held, Event::Overdue(renewal.mode), &Err(failure.clone()));
+            }
+            answered.await
+        }
+    };
+    answered.unwrap_or_else(|it| (batch.clone(), begun, vec![Err(it); batch.held.len()]))
+}
+
+async fn renew(shared: Arc<Shared>, batch: Batch, in_flight: InFlight) {
+    let (batch, sent, answers) = await_answers(&shared, &batch).await;
+    let Some(ttl) = batch.held.first().map(|it| it.ttl()) else {
+        return;
+    };
+    let (now, answered) = (shared.clock.now(), answers.iter().flatten().count());
     let latency = if answered == batch.held.len() {
         shared.latencies.answered(sent, now, ttl)
     } else {
@@ -160,33 +205,36 @@ async fn renew(shared: Arc<Shared>, mut batch: Batch, in_flight: InFlight) {
     if latency == Latency::High {
         shared.admission.back_off();
     }
-    let mut answers = answers.into_iter().flatten();
-    for (held, renewal) in batch.held.iter().zip(&batch.renewals) {
-        let answer = answers
-            .next()
-            .unwrap_or_else(|| Err(shared.no_answer("the renewal")));
-        let outcome = match &answer {
-            Ok(answer) => Outcome::Answered(*answer),
-            Err(_) => Outcome::Failed,
+    for ((held, renewal), answer) in batch.held.iter().zip(&batch.renewals).zip(&answers) {
+        let event = Event::Renewed {
+            mode: renewal.mode,
+            sent,
+            outcome: answer
+                .as_ref()
+                .map_or(Outcome::Failed, |it| Outcome::Answered(*it)),
+            dice: shared.random.dice(),
         };
-        held.telemetry.renewal(&answer);
-        let state = || held.lock().lifecycle.lease().state();
-        let (before, mode, dice) = (state(), renewal.mode, shared.random.dice());
-        shared.report(
-            held,
-            Event::Renewed {
-                mode,
-                sent,
-                outcome,
-                dice,
-            },
-        );
-        if let (Err(failure), State::Held, State::Suspect { .. }) = (&answer, before, state()) {
-            held.telemetry.renewals_fail(failure, held.deadline() - now);
-        }
+        report(&shared, held, event, answer);
     }
     for held in &batch.held {
         republish(&shared, held).await;
+    }
+}
+
+/// Reports the `event` that `answer` means, and warns of the first failure in a row.
+fn report(
+    shared: &Arc<Shared>,
+    held: &Arc<LockState>,
+    event: Event,
+    answer: &Result<Renewed, Failure>,
+) {
+    held.telemetry.renewal(answer);
+    let state = || held.lock().lifecycle.lease().state();
+    let before = state();
+    shared.report(held, event);
+    if let (Err(failure), State::Held, State::Suspect { .. }) = (answer, before, state()) {
+        held.telemetry
+            .renewals_fail(failure, held.deadline() - shared.clock.now());
     }
 }
 
@@ -204,7 +252,7 @@ async fn republish(shared: &Arc<Shared>, held: &Arc<LockState>) {
     let renewal = held.renewal(held.ttl());
     let until = now.after(shared.settings.call_limit).min(held.deadline());
     tokio::select! { biased;
-        _ = given(shared.backend.annotate(&renewal, Some(&note)), decided) => {}
+        _ = decided.until_polled(caught(shared.backend.annotate(&renewal, Some(&note)))) => {}
         () = shared.clock.sleep_until(until) => {}
     }
 }

@@ -95,6 +95,11 @@ impl Shaky {
         self.line().planned.push_back((call, fate));
     }
 
+    /// Forgets what is planned.
+    pub(super) fn recover(&self) {
+        self.line().planned.clear();
+    }
+
     /// From here on releases of names that begin so cannot be sent.
     pub(super) fn break_off(&self, prefix: &'static str) {
         self.line().broken = Some(prefix);

@@ -1,0 +1,90 @@
+//! Slow replies and silent connections.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::shaky::{Call, Fate, Shaky};
+use crate::{Client, backend::memory::Memory, random::Random};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn connect(seed: u64) -> (Shaky, Client) {
+    let store = Shaky::new(&Memory::new());
+    let builder = Client::builder().random(Random::seeded(seed));
+    (store.clone(), builder.build(store).unwrap())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_reply_counts_from_before_its_own_request() {
+    let (store, client) = connect(0);
+    let guard = client.lock("job").acquire().await.unwrap();
+    let first = guard.deadline();
+    store.plan(Call::Renew, Fate::Late(8 * SECOND));
+    (0..99).for_each(|_| store.plan(Call::Renew, Fate::Swallowed));
+    sleep(20 * SECOND).await;
+    let gained = guard.deadline() - first;
+    assert!((9 * SECOND..=11 * SECOND).contains(&gained), "{gained:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_connection_delays_a_call_by_a_second() {
+    for fate in [Fate::Swallowed, Fate::NoAnswer] {
+        let (store, client) = connect(0);
+        let guard = client.lock("job").acquire().await.unwrap();
+        store.plan(Call::Renew, fate);
+        store.plan(Call::Release, fate);
+        let begun = Instant::now();
+        guard.extend(60 * SECOND).await.unwrap();
+        guard.release().await.unwrap();
+        assert_eq!(begun.elapsed().as_secs(), 2);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_is_known_to_be_slow_gets_no_repeats() {
+    let (store, client) = connect(0);
+    store.plan(Call::Acquire, Fate::Late(3 * SECOND));
+    store.plan(Call::Release, Fate::Late(3 * SECOND));
+    let guard = client.lock("job").acquire().await.unwrap();
+    guard.release().await.unwrap();
+    assert_eq!(store.released(), 1);
+}
+
+/// Whether a holder survives that its renewals meet `fate` for `span`, however they are timed.
+async fn survives(ttl: Duration, fate: Fate, span: Duration) -> bool {
+    for seed in 0..40 {
+        let (store, client) = connect(seed.into());
+        let guard = client.lock("job").with_ttl(ttl).acquire().await.unwrap();
+        sleep(ttl * (280 + 2 * seed) / 1000).await;
+        (0..200).for_each(|_| store.plan(Call::Renew, fate));
+        sleep(span).await;
+        store.recover();
+        sleep(ttl).await;
+        if !guard.is_held() {
+            return false;
+        }
+    }
+    true
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_ttl_tolerates_what_the_manual_says() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations.md");
+    let page = std::fs::read_to_string(path).unwrap();
+    let seconds = |cell: &str| Some(SECOND * cell.trim().strip_suffix(" s")?.parse().ok()?);
+    let row = |line: &str| {
+        Vec::from_iter(line.split('|').filter_map(seconds))
+            .try_into()
+            .ok()
+    };
+    let rows: Vec<[Duration; 3]> = page.lines().filter_map(row).collect();
+    assert_eq!(rows.len(), 3);
+    for [ttl, outage, latency] in rows {
+        for fate in [Fate::Unsent, Fate::Swallowed] {
+            assert!(survives(ttl, fate, outage).await, "{ttl:?} {fate:?}");
+            assert!(!survives(ttl, fate, ttl * 7 / 10).await);
+        }
+        assert!(survives(ttl, Fate::Late(latency), 3 * ttl).await, "{ttl:?}");
+    }
+}
