@@ -112,7 +112,9 @@ pub async fn a_writer_becomes_a_reader(store: &Store) {
         Renewed::Renewed(_)
     ));
     if peer.backend.capabilities().detach {
-        let as_writer = other.backend.detach(&lease.renewal(LONG)).await;
+        let mut as_writer = reader.renewal(LONG);
+        as_writer.mode = Mode::Exclusive;
+        let as_writer = other.backend.detach(&as_writer).await;
         assert_eq!(as_writer.unwrap(), Renewed::NotOurs);
     }
     peer.release("downgraded", &reader.owner).await;

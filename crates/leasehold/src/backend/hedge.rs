@@ -17,8 +17,8 @@ pub(crate) const DELAY: Duration = Duration::from_secs(1);
 /// other replies may have shown meanwhile that the store is slow.
 pub(crate) async fn hedged<'a, T>(
     clock: &Clock,
-    delay: impl Fn(u32) -> Duration,
-    mut send: impl FnMut() -> Reply<'a, Result<T, Failure>>,
+    delay: impl Fn(u32) -> Duration + Send + Sync,
+    mut send: impl FnMut() -> Reply<'a, Result<T, Failure>> + Send,
 ) -> Result<T, Failure> {
     let (mut last_sent, mut count, mut was_sent) = (clock.now(), 1, false);
     // The oldest call, and the newest two.

@@ -127,7 +127,7 @@ impl Shared {
         &self,
         until: Instant,
         what: &str,
-        send: impl FnMut() -> Reply<'a, Result<T, Failure>>,
+        send: impl FnMut() -> Reply<'a, Result<T, Failure>> + Send,
     ) -> Result<T, Failure> {
         let delay = |count: u32| (hedge::DELAY * count.min(2)).max(2 * self.latencies.last());
         self.timeout(until, what, hedge::hedged(&self.clock, delay, send))

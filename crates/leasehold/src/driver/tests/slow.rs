@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::shaky::{Call, Fate, Shaky};
 use crate::{Client, backend::memory::Memory, random::Random};
@@ -34,10 +34,10 @@ async fn a_silent_connection_delays_a_call_by_a_second() {
         let guard = client.lock("job").acquire().await.unwrap();
         store.plan(Call::Renew, fate);
         store.plan(Call::Release, fate);
-        let begun = Instant::now();
+        let begun = client.clock().now();
         guard.extend(60 * SECOND).await.unwrap();
         guard.release().await.unwrap();
-        assert_eq!(begun.elapsed().as_secs(), 2);
+        assert_eq!((client.clock().now() - begun).as_secs(), 2);
     }
 }
 
