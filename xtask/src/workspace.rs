@@ -4,11 +4,17 @@ use std::{
     ffi::OsStr,
     path::{Path, PathBuf},
     process::Command,
-    sync::Mutex,
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     thread,
 };
 
 use anyhow::{Context, Result, bail};
+
+/// Whether this task's builds keep the state for incremental compilation.
+pub(crate) static INCREMENTAL: AtomicBool = AtomicBool::new(true);
 
 /// The workspace's folder.
 pub(crate) fn root() -> PathBuf {
@@ -31,6 +37,9 @@ pub(crate) fn cargo() -> Command {
 pub(crate) fn tool(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.current_dir(root());
+    if !INCREMENTAL.load(Ordering::Relaxed) {
+        command.env("CARGO_INCREMENTAL", "0");
+    }
     // Cargo tells this program about its own package. Some build scripts look at these variables,
     // and would have most dependencies built again when somebody types `cargo test` instead.
     let about_us = std::env::vars_os().map(|(name, _)| name);

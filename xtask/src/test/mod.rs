@@ -1,6 +1,6 @@
 //! Everything that must hold, from a fresh clone: rules, servers, build, tests.
 
-use std::{env, process::Command, thread, time::Instant};
+use std::{env, process::Command, sync::atomic::Ordering, thread, time::Instant};
 
 use anyhow::{Result, anyhow, bail};
 
@@ -9,7 +9,7 @@ use crate::{
     bindings, generate, released,
     servers::{self, Missing},
     tidy,
-    workspace::run as run_command,
+    workspace::{INCREMENTAL, run as run_command},
 };
 
 mod build;
@@ -31,6 +31,9 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     if scope.deep && scope.is_whole() {
         return deep::run(arguments);
     }
+    // The whole tier mostly runs once, in a fresh clone.
+    let is_wanted = !scope.is_whole() || env::var_os("CARGO_INCREMENTAL").is_some();
+    INCREMENTAL.store(is_wanted, Ordering::Relaxed);
     run_scope(&scope)
 }
 
