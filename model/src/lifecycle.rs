@@ -2,7 +2,7 @@
 //!
 //! The model does what the driver does: it reports events to the shipped [`Lifecycle`], and performs
 //! the actions. Around it are the callers, and a store that may execute a request whose reply is
-//! lost. A lease that is handed over can be adopted again while earlier guards still exist.
+//! lost. A lease that is handed over can be adopted again.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -277,7 +277,6 @@ impl State {
             Event::ReleaseLease if is_accepted => {
                 (owner.was_delivered, self.is_handed_over) = (true, false);
             }
-            Event::Granted { .. } => self.is_stored = true,
             Event::Released => self.is_stored = false,
             _ => {}
         }
@@ -308,6 +307,10 @@ impl State {
         let (was, is) = (old.lease().state(), new.lease().state());
         let is_granted = matches!(event, Event::Granted { .. });
         self.require(was.is_held() || was == is || is_granted, Rule::EndIsFinal);
+        self.require(
+            old.phase() != Phase::Done || new.phase() == Phase::Done,
+            Rule::EndIsFinal,
+        );
         let is_lost = was.is_held() && matches!(is, lease::State::Lost(_));
         self.require(actions.signal_loss || !is_lost, Rule::EndIsFinal);
         self.require(
@@ -409,6 +412,12 @@ impl Lifecycles {
 
     /// As the driver's registry does.
     fn begin(&self, state: &mut State, event: Event) {
+        if state.registered.is_none() {
+            // Their further steps are explored without the new owner, and `Done` is final.
+            state
+                .owners
+                .retain(|it| it.lifecycle.phase() != Phase::Done);
+        }
         let at = *state.registered.get_or_insert(state.owners.len());
         if at == state.owners.len() {
             state.owners.push(Owner::new());
@@ -435,6 +444,7 @@ impl Model for Lifecycles {
         }
         for (at, owner) in state.owners.iter().enumerate() {
             let mut events = owner.caller_events(sent);
+            events.retain(|it| state.is_stored || !matches!(it, Event::Granted { .. }));
             if let Some(mode) = owner.renewal {
                 events.push(Event::Overdue(mode));
                 events.extend(OUTCOMES.map(|outcome| Event::Renewed {
@@ -511,7 +521,7 @@ impl Model for Lifecycles {
             next.owners.remove(at);
             next.registered = next.registered.map(|it| it - usize::from(it > at));
         }
-        Some(next)
+        (next != *state).then_some(next)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {

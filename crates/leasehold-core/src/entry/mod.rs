@@ -102,6 +102,8 @@ impl Entry {
         if renewal.mode == Mode::Exclusive
             && self.member_of(&renewal.owner).is_some_and(is_downgraded)
         {
+            let expected = self.begin(turn);
+            self.settle(expected, None, turn);
             return Renewed::NotOurs;
         }
         self.change_lease(renewal, turn, |member| member.session = None)
