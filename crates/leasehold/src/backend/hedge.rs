@@ -20,8 +20,8 @@ pub(crate) async fn hedged<'a, T>(
     delay: impl Fn(u32) -> Duration + Send + Sync,
     mut send: impl FnMut() -> Reply<'a, Result<T, Failure>> + Send,
 ) -> Result<T, Failure> {
-    let (mut last_sent, mut count, mut was_sent) = (clock.now(), 1, false);
-    // The oldest call, and the newest two.
+    let (mut last_sent, mut count, mut was_sent) = (clock.now(), 1_u32, false);
+    // The oldest call, one that is replaced ever more rarely, and the newest.
     let mut calls = [Some(send()), None, None];
     loop {
         let reply = poll_fn(|context| {
@@ -49,7 +49,8 @@ pub(crate) async fn hedged<'a, T>(
                 (last_sent, count) = (clock.now(), count + 1);
                 let free = calls.iter().position(Option::is_none);
                 was_sent |= free.is_none();
-                calls[free.unwrap_or(1)..].rotate_left(1);
+                let replaced = if count.is_power_of_two() { 1 } else { 2 };
+                calls[free.unwrap_or(replaced)..].rotate_left(1);
                 calls[2] = Some(send());
             }
         }

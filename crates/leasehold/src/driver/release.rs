@@ -1,6 +1,13 @@
 //! Sends releases, in the caller's task or in the background.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    mem,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use leasehold_core::{
     Instant, Released,
@@ -106,21 +113,14 @@ impl<'a> Attempts<'a> {
             *last = earlier.clone().map(|it| Err(it.maybe_sent()));
             earlier
         };
-        let mut copies = 0;
-        let answer = shared.hedged(limit, "the release", || {
-            copies += 1;
-            shared
-                .backend
-                .release(&state.name, &state.owner, self.min_hold)
-        });
-        let answer = answer.await;
+        let answer = self.request(limit).await;
         let answer = {
             let mut inner = state.lock();
             inner.release_attempts += 1;
             let may_be_done = earlier.as_ref().is_some_and(|it| it.sent() == Sent::Maybe);
             let answer = match answer {
-                // Another request has released it.
-                Ok(Released::NotOurs) if may_be_done || copies > 1 => Ok(Released::Released),
+                // An earlier attempt has released it.
+                Ok(Released::NotOurs) if may_be_done => Ok(Released::Released),
                 // An earlier failure tells the caller more than a timeout.
                 Err(timeout) if shared.clock.now() >= limit => {
                     Err(earlier.unwrap_or(timeout).maybe_sent())
@@ -135,6 +135,41 @@ impl<'a> Attempts<'a> {
         }
         state.changed.notify_waiters();
         answer
+    }
+
+    /// Sends the release, and repeats it while its reply is overdue. The lease was lost only if no
+    /// copy can have released it.
+    async fn request(&self, limit: Instant) -> Result<Released, Failure> {
+        let Self { shared, state, .. } = *self;
+        let (mut is_first, was_missing) = (true, &AtomicBool::new(false));
+        // A failure that was not sent makes the hedge wait for the other copies.
+        let skip = || Err(Failure::unavailable("nothing to release"));
+        let answer = shared.hedged(limit, "the release", || {
+            let is_first = mem::take(&mut is_first);
+            Box::pin(async move {
+                if was_missing.load(Ordering::Relaxed) {
+                    return skip();
+                }
+                let release = shared
+                    .backend
+                    .release(&state.name, &state.owner, self.min_hold);
+                match release.await {
+                    Ok(Released::NotOurs) if is_first || was_missing.load(Ordering::Relaxed) => {
+                        was_missing.store(true, Ordering::Relaxed);
+                        skip()
+                    }
+                    Ok(Released::NotOurs) => Ok(Released::Released),
+                    answer => answer,
+                }
+            })
+        });
+        match answer.await {
+            Err(failure) if was_missing.load(Ordering::Relaxed) => Ok(match failure.sent() {
+                Sent::No => Released::NotOurs,
+                _ => Released::Released,
+            }),
+            answer => answer,
+        }
     }
 
     /// Backs off, but not beyond `limit` or a reconnect.

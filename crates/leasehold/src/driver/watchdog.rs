@@ -157,54 +157,78 @@ async fn request(shared: &Arc<Shared>, mut batch: Batch) -> Result<Answered, Fai
     }
 }
 
+/// How long to wait for a reply to `batch` after so many requests.
+fn delay(shared: &Shared, batch: &Batch) -> impl Fn(u32) -> Duration {
+    let left = batch.held[0].deadline() - shared.clock.now();
+    let shortest_ttl = batch.renewals.iter().map(|it| it.ttl.get()).min();
+    let longest = batch.limit.max(shortest_ttl.unwrap_or_default() / 20);
+    move |count| {
+        let factor = 1 << count.min(16);
+        let backoff = longest.min(hedge::DELAY * factor / 2).max(SHORTEST_DELAY);
+        // A store that is known to be slow gets no more load, while time remains for a repeat.
+        backoff.max((2 * shared.latencies.last()).min(left / factor))
+    }
+}
+
 /// Waits for the store's answers for as long as any lease of `batch` is held.
-async fn await_answers(shared: &Arc<Shared>, batch: &Batch) -> Answered {
-    let (clock, begun) = (&shared.clock, shared.clock.now());
-    let deadline = batch
-        .held
-        .iter()
-        .map(|it| it.deadline())
-        .min()
-        .unwrap_or(begun);
-    // A store that is known to be slow gets no more load, while time remains for a repeat.
-    let delay = |count: u32| {
-        let usual = batch.limit.min(hedge::DELAY * count).max(SHORTEST_DELAY);
-        usual.max((2 * shared.latencies.last()).min((deadline - begun) / (1 << count.min(16))))
+async fn await_answers(shared: &Arc<Shared>, batch: &Batch, in_flight: InFlight) -> Answered {
+    let (clock, begun, ttl) = (&shared.clock, shared.clock.now(), batch.held[0].ttl());
+    let warn = |failure: &Failure| {
+        for (held, renewal) in batch.held.iter().zip(&batch.renewals) {
+            report(
+                shared,
+                held,
+                Event::Overdue(renewal.mode),
+                &Err(failure.clone()),
+            );
+        }
     };
-    let mut answered = pin!(hedge::hedged(clock, delay, || Box::pin(request(
-        shared,
-        batch.clone()
-    ))));
+    // A batch leaves the window once it is overdue, so that a silent shard cannot fill it.
+    let mut in_flight = Some(in_flight);
+    let mut leave_window = |latency| {
+        if let Some(in_flight) = in_flight.take() {
+            in_flight.finish(latency);
+            shared.schedule.sooner.notify_one();
+        }
+        if latency == Latency::High {
+            shared.admission.back_off();
+        }
+    };
+    let (delay, mut is_repeat) = (delay(shared, batch), false);
+    let overdue = begun.after(batch.limit.max(delay(1)));
+    let answered = hedge::hedged(clock, delay, || {
+        let is_repeat = mem::replace(&mut is_repeat, true);
+        Box::pin(async move {
+            let answered = request(shared, batch.clone()).await;
+            // The first request may hang until the deadline, and hide a refused login.
+            if let (Err(failure), true) = (&answered, is_repeat) {
+                warn(failure);
+            }
+            answered
+        })
+    });
+    let mut answered = pin!(answered);
     let answered = tokio::select! { biased;
         answered = &mut answered => answered,
-        () = clock.sleep_until(begun.after(batch.limit.max(delay(1)))) => {
-            let failure = Failure::no_answer("the renewal is overdue");
-            for (held, renewal) in batch.held.iter().zip(&batch.renewals) {
-                report(shared, held, Event::Overdue(renewal.mode), &Err(failure.clone()));
-            }
+        () = clock.sleep_until(overdue) => {
+            leave_window(shared.latencies.failed(begun, overdue, ttl, false));
+            warn(&Failure::no_answer("the renewal is overdue"));
             answered.await
         }
     };
-    answered.unwrap_or_else(|it| (batch.clone(), begun, vec![Err(it); batch.held.len()]))
+    let failed = |it| (batch.clone(), begun, vec![Err(it); batch.held.len()]);
+    let (batch, sent, answers) = answered.unwrap_or_else(failed);
+    let count = answers.iter().flatten().count();
+    leave_window(if count == answers.len().max(1) {
+        shared.latencies.answered(sent, clock.now(), ttl)
+    } else {
+        shared.latencies.failed(sent, clock.now(), ttl, count > 0)
+    });
+    (batch, sent, answers)
 }
 
 async fn renew(shared: Arc<Shared>, batch: Batch, in_flight: InFlight) {
-    let (batch, sent, answers) = await_answers(&shared, &batch).await;
-    let Some(ttl) = batch.held.first().map(|it| it.ttl()) else {
-        return;
-    };
-    let (now, answered) = (shared.clock.now(), answers.iter().flatten().count());
-    let latency = if answered == batch.held.len() {
-        shared.latencies.answered(sent, now, ttl)
-    } else {
-        shared.latencies.failed(sent, now, ttl, answered > 0)
-    };
-    in_flight.finish(latency);
-    // There is room now, and this task may go on for long with the notes.
-    shared.schedule.sooner.notify_one();
-    if latency == Latency::High {
-        shared.admission.back_off();
-    }
+    let (batch, sent, answers) = await_answers(&shared, &batch, in_flight).await;
     for ((held, renewal), answer) in batch.held.iter().zip(&batch.renewals).zip(&answers) {
         let event = Event::Renewed {
             mode: renewal.mode,

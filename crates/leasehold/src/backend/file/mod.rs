@@ -49,9 +49,6 @@ use place::Place;
 use post::Post;
 use session::Session;
 
-/// How many leases one transaction renews.
-const RENEWALS: usize = 256;
-
 /// A store in a file of this machine.
 ///
 /// Dropping it ends its session: what its clients hold and are not done with is free at once,
@@ -156,7 +153,7 @@ impl File {
     ) -> Result<T, Failure> {
         let parts = self.parts()?;
         let claim = Arc::new(Claim::default());
-        let _given_up = matches!(dropped, Dropped::GivesUp).then(|| GiveUp(Arc::clone(&claim)));
+        let _given_up = (!matches!(dropped, Dropped::GoesOn)).then(|| GiveUp(Arc::clone(&claim)));
         let (reply, answer) = oneshot::channel();
         let call = Call::new(Arc::clone(&claim), weight, work, reply);
         let asked = async {
@@ -168,11 +165,14 @@ impl File {
                 .await
                 .unwrap_or_else(|_| Err(Failure::panicked().maybe_sent()))
         };
+        tokio::pin!(asked);
         tokio::select! {
             biased;
-            answer = asked => answer,
+            answer = &mut asked => answer,
             () = patience(&self.config, self.config.limit) => Err(if claim.abandon() {
                 gate::closed(&parts.place, self.config.limit)
+            } else if matches!(dropped, Dropped::Renewal) {
+                return asked.await;
             } else {
                 let path = parts.place.database.display();
                 Failure::no_answer(format!("{path} took longer than {:?}", self.config.limit))
@@ -200,8 +200,9 @@ impl File {
         }
     }
 
-    /// Renews at most [`RENEWALS`] leases in one transaction.
-    async fn renew_some(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
+    /// Renews in one transaction. A hand-over could overtake a second one, which would bind its
+    /// lease to this process again.
+    async fn renew_all(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
         let keyed: Vec<(String, Renewal)> = renewals
             .iter()
             .map(|renewal| (self.key(&renewal.name), renewal.clone()))
@@ -215,7 +216,7 @@ impl File {
             };
             Ok(keyed.into_iter().map(one).collect())
         };
-        match self.call(renewals.len(), Dropped::GivesUp, renew).await {
+        match self.call(renewals.len(), Dropped::Renewal, renew).await {
             Ok(answers) => answers,
             Err(_) if self.parts().is_ok_and(|it| it.integrity.has_changed()) => {
                 vec![Ok(Renewed::Missing); renewals.len()]
@@ -232,6 +233,8 @@ enum Dropped {
     GivesUp,
     /// It is made all the same: it frees something.
     GoesOn,
+    /// As `GivesUp`. Once it has begun it has no timeout, because a late reply still counts.
+    Renewal,
 }
 
 /// Gives a call up when it is dropped; one that has begun or ended is not touched.
@@ -295,11 +298,7 @@ impl Backend for File {
     }
 
     async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
-        let mut answers = Vec::with_capacity(renewals.len());
-        for some in renewals.chunks(RENEWALS) {
-            answers.append(&mut self.renew_some(some).await);
-        }
-        answers
+        self.renew_all(renewals).await
     }
 
     async fn release(

@@ -87,7 +87,7 @@ async fn a_store_away_at_the_end_is_not_called_held_by_another() {
     let _guard = good.lock("job").acquire().await.expect("free");
     shaky.plan(Call::Acquire, Fate::Good);
     shaky.plan(Call::Acquire, Fate::Swallowed);
-    shaky.plan(Call::Release, Fate::Swallowed);
+    (0..2).for_each(|_| shaky.plan(Call::Release, Fate::Swallowed));
     let lock = bad.lock("job");
     let told = lock.with_wait(Duration::from_millis(3_900)).acquire().await;
     assert_eq!(told.expect_err("no answer").kind(), ErrorKind::Ambiguous);

@@ -75,7 +75,8 @@ async fn shutdown_waits_for_a_release_under_way() {
     let shaky = Shaky::new(&Memory::new());
     let client = Client::new(shaky.clone()).expect("a runtime is there");
     let guard = client.lock("job").acquire().await.expect("free");
-    shaky.plan(Call::Release, Fate::Swallowed);
+    // The caller's request and its repeats.
+    (0..4).for_each(|_| shaky.plan(Call::Release, Fate::Swallowed));
     let release = tokio::spawn(guard.release());
     tokio::time::sleep(Duration::from_millis(10)).await;
     client

@@ -157,6 +157,8 @@ async fn several_locks_are_released_under_one_limit() {
     for _ in 0..5 {
         shaky.plan(Call::Release, Fate::Swallowed);
     }
+    shaky.plan(Call::Release, Fate::Good);
+    (0..99).for_each(|_| shaky.plan(Call::Release, Fate::Swallowed));
     let begun = client.clock().now();
     all.release().await.expect_err("five are not answered");
     let took = client.clock().now() - begun;

@@ -51,6 +51,26 @@ async fn a_store_that_is_known_to_be_slow_gets_no_repeats() {
     assert_eq!(store.released(), 1);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_slow_reply_to_a_repeat_counts() {
+    let (store, client) = connect(0);
+    let guard = client.lock("job").acquire().await.unwrap();
+    store.plan(Call::Renew, Fate::Swallowed);
+    (0..99).for_each(|_| store.plan(Call::Renew, Fate::Late(7 * SECOND)));
+    sleep(60 * SECOND).await;
+    guard.check().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_release_still_reports_a_loss() {
+    let (store, client) = connect(0);
+    let guard = client.lock("job").acquire().await.unwrap();
+    let lease = guard.into_lease().await.unwrap();
+    sleep(60 * SECOND).await;
+    (0..9).for_each(|_| store.plan(Call::Release, Fate::Late(2 * SECOND)));
+    assert!(client.release(lease).await.unwrap_err().loss().is_some());
+}
+
 /// Whether a holder survives that its renewals meet `fate` for `span`, however they are timed.
 async fn survives(ttl: Duration, fate: Fate, span: Duration) -> bool {
     for seed in 0..40 {
