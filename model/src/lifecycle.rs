@@ -294,6 +294,8 @@ impl State {
             let earned = MIN_HOLD.filter(|_| owner.was_delivered && !owner.was_missing);
             self.require(new.terms().min_hold == earned, Rule::MinimumHold);
         }
+        let is_second = event == Event::Reserve && before.caller.is_some();
+        self.require(!is_second || actions.refusal.is_some(), Rule::OneGuard);
         let has_cause = match event {
             Event::Release | Event::ReleaseLease | Event::CallerGone | Event::Shutdown => true,
             Event::Convert(_) | Event::Converted { .. } => !new.is_held(),

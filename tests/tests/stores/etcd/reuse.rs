@@ -66,7 +66,14 @@ async fn a_key_that_a_lease_or_a_fenced_transaction_names_is_not_reused() {
 
     let guard = lock.acquire().await.unwrap();
     let handed_over = key(&guard);
-    let lease = guard.into_lease().await.unwrap();
+    // As text, so that nothing refers to the first owner any more.
+    let lease = guard
+        .into_lease()
+        .await
+        .unwrap()
+        .to_string()
+        .parse()
+        .unwrap();
     client.adopt(lease).await.unwrap().release().await.unwrap();
 
     let guard = lock.acquire().await.unwrap();

@@ -90,7 +90,7 @@ impl Model {
                     }
                     "lost" if step.call.takes_guard() => self.lose(call, now, reason)?,
                     "lost" | "conflict" if step.call.takes_lease() => {
-                        return self.check_lease_refusal(call, now, code);
+                        return self.check_lease_refusal(call, now, code, reason);
                     }
                     _ => {
                         let is_excused = match code.as_str() {
@@ -314,6 +314,8 @@ impl Model {
             lock.downgraded = lock.downgraded.or(lock.may_be_reader.then_some(now));
         } else {
             guard.lasts(began, ttl);
+            // A request to release goes to the guard of its time, and is not stored.
+            lock.notified = lock.notified.filter(|_| lock.is_forced);
         }
         if step.call == Call::Acquire {
             require!(ttl >= step.ttl, FullTtl, id, "granted a TTL of {ttl} ms");
@@ -401,7 +403,7 @@ impl Model {
 
     /// A call on a lease is refused as `lost` if that may have ended, and as a `conflict` if the
     /// same client is using it.
-    fn check_lease_refusal(&mut self, call: &Begun, now: Ms, code: &str) -> Checked {
+    fn check_lease_refusal(&mut self, call: &Begun, now: Ms, code: &str, reason: &str) -> Checked {
         let (step, id) = (&call.step, call.step.lock);
         let lock = &self.locks[&id];
         let own = lock.guards.last().filter(|it| it.client == step.client);
@@ -417,7 +419,12 @@ impl Model {
             );
             return Ok(());
         }
-        let has_lost = own.is_some_and(|it| it.is_open && it.invalid.is_some());
+        // This reply can be the first sign of its own guard's loss.
+        let has_cause = || {
+            self.check_loss(id, lock.guards.len() - 1, reason, now)
+                .is_ok()
+        };
+        let has_lost = own.is_some_and(|it| it.is_open && (it.invalid.is_some() || has_cause()));
         let is_outdated = call.has_write_lease && lock.may_be_reader;
         let may_be_over = has_lost || is_outdated || !self.is_promised(id, now);
         require!(

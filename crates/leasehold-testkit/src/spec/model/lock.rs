@@ -148,11 +148,13 @@ impl Lock {
 
     pub(super) fn is_renewed(&self) -> bool {
         let renews = |it: &Guard| matches!(it.policy, Policy::UntilReleased | Policy::AtMost);
-        // The other names of a multi-lock are renewed after one is lost.
-        let is_live = |it: &Guard| it.is_live() || it.is_open && self.terms.is_multi();
-        self.guards
-            .last()
-            .is_some_and(|it| is_live(it) && renews(it))
+        self.active_guard().is_some_and(renews)
+    }
+
+    /// The other names of a multi-lock are renewed after one is lost.
+    fn active_guard(&self) -> Option<&Guard> {
+        let is_active = |it: &&Guard| it.is_live() || it.is_open && self.terms.is_multi();
+        self.guards.last().filter(is_active)
     }
 }
 
@@ -213,10 +215,9 @@ impl Model {
         let delay = faults.map(|it| RECOVERY.max(it.end() - now)).max();
         // A guard goes on renewing for a while after each report of progress.
         let guard = lock
-            .guards
-            .last()
+            .active_guard()
             .filter(|it| it.policy == Policy::WhileProgress);
-        let now = now + guard.filter(|it| it.is_live()).map_or(0, |it| it.span);
+        let now = now + guard.map_or(0, |it| it.span);
         let end = now + self.grace() + self.at_most(ttl) + delay.unwrap_or(0);
         let lock = self.lock(id);
         lock.expires = lock.expires.max(end);

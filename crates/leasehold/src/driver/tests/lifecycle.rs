@@ -129,11 +129,15 @@ async fn the_one_renewal_of_an_adopted_lease_is_retried_and_extends_nothing() {
     let memory = Memory::new();
     let (lease, shaky) = (lease(&memory).await, Shaky::new(&memory));
     let client = Client::new(shaky.clone()).expect("a runtime is there");
-    shaky.plan(Call::Renew, Fate::Unsent);
+    (0..2).for_each(|_| shaky.plan(Call::Renew, Fate::Unsent));
     let guard = client.adopt_with(lease, Renew::Never).await.expect("held");
     let deadline = guard.deadline();
     sleep(10 * SECOND).await;
     assert_eq!(guard.deadline(), deadline);
+    guard
+        .extend(SECOND)
+        .await
+        .expect("both failures are used up");
     let owner = guard.owner().as_str();
     assert!(client.force_release("job", owner).await.expect("answered"));
     assert_eq!(guard.lost().await, Loss::Revoked);
