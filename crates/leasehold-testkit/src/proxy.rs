@@ -68,6 +68,8 @@ struct State {
     server_cuts: u64,
     /// Raised to end the client's side of all connections that exist.
     client_cuts: u64,
+    /// Raised to leave the next new connection unanswered.
+    silenced: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,6 +93,7 @@ impl Proxy {
             cuts: 0,
             server_cuts: 0,
             client_cuts: 0,
+            silenced: 0,
         };
         let (state, watched) = watch::channel(state);
         let trap = Arc::default();
@@ -166,6 +169,12 @@ impl Proxy {
         self.state.send_modify(|state| state.client_cuts += 1);
     }
 
+    /// Accepts the next new connection and never answers it, as a load balancer with one dead
+    /// server does. Later ones are served.
+    pub fn silence_next(&self) {
+        self.state.send_modify(|state| state.silenced += 1);
+    }
+
     /// Lets `skip` requests pass and applies `fault` to the next. A request is what one read from
     /// any client connection returns.
     pub fn inject(&self, fault: Fault, skip: usize) {
@@ -201,12 +210,19 @@ impl Drop for Proxy {
 }
 
 async fn accept(listener: TcpListener, state: watch::Receiver<State>, trap: Arc<Trap>) {
+    let (mut silenced, mut unanswered) = (0, Vec::new());
     loop {
         let Ok((client, _)) = listener.accept().await else {
             // Out of descriptors, most likely: others will be closed.
             sleep(Duration::from_millis(10)).await;
             continue;
         };
+        let wanted = state.borrow().silenced;
+        if silenced != wanted {
+            silenced = wanted;
+            unanswered.push(client);
+            continue;
+        }
         tokio::spawn(serve(client, state.clone(), Arc::clone(&trap)));
     }
 }
@@ -450,6 +466,14 @@ mod tests {
         assert!(ask(&mut connect(&proxy).await, LONG).await.is_some());
         proxy.cut();
         assert!(timeout(LONG, stream.read_u8()).await.unwrap().is_err());
+    }
+
+    #[tokio::test]
+    async fn only_the_next_connection_is_silenced() {
+        let proxy = echo().await;
+        proxy.silence_next();
+        assert!(ask(&mut connect(&proxy).await, SOON).await.is_none());
+        assert!(ask(&mut connect(&proxy).await, LONG).await.is_some());
     }
 
     #[tokio::test]

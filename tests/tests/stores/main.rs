@@ -7,6 +7,7 @@
 
 mod bucket;
 mod common;
+mod conditions;
 mod etcd;
 mod every_store;
 mod executors;

@@ -53,6 +53,7 @@ const PARTS: &[(&str, Part)] = &[
     ("model", Only(&[("--test checks", "")])),
     ("conformance", Only(&[(CONFORMANCE, "")])),
     ("workloads", Only(&[(STORES, "a_mixed_workload")])),
+    ("conditions", Only(&[(STORES, "conditions::")])),
     ("fence", Only(&[(STORES, "fence::")])),
     ("interop", Only(&[(STORES, "interop:: client_go::")])),
     ("stores-redis", Only(&[(STORES, "redis:: faults::")])),

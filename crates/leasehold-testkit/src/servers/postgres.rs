@@ -257,6 +257,16 @@ impl PgBouncer {
     /// It does not start.
     #[must_use]
     pub fn start_as(user: &str, server: &PostgresServer) -> Self {
+        Self::start_with(user, server, "")
+    }
+
+    /// The same with `lines` that override its settings.
+    ///
+    /// # Panics
+    ///
+    /// It does not start.
+    #[must_use]
+    pub fn start_with(user: &str, server: &PostgresServer, lines: &str) -> Self {
         let program = require("pgbouncer");
         let mut process = Member::new("pgbouncer-", false);
         let account = Account::of("postgres", process.folder());
@@ -265,7 +275,8 @@ impl PgBouncer {
         let text = format!(
             "[databases]\n* = host=127.0.0.1 port={} user={user}\n\
              [pgbouncer]\npool_mode = transaction\nadmin_users = admin\n\
-             listen_addr = 127.0.0.1\nlisten_port = {}\nunix_socket_dir =\nauth_type = any\n",
+             listen_addr = 127.0.0.1\nlisten_port = {}\nunix_socket_dir =\nauth_type = any\n\
+             {lines}\n",
             server.port.number(),
             port.number()
         );

@@ -8,17 +8,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tempfile::TempDir;
-
-use super::{Port, ask::http, home, leash::Leash, require};
+use super::{Port, ask::http, home, member::Member, require};
 
 /// A server of this test's own, with one bucket `locks` that needs no credentials.
 #[derive(Debug)]
 pub struct S3Server {
     address: SocketAddr,
-    // In this order: the process ends before its data goes.
-    _process: Leash,
-    _folder: TempDir,
+    process: Member,
     _sockets: Child,
     _ports: [[Port; 2]; 4],
 }
@@ -27,9 +23,15 @@ impl S3Server {
     /// Starts a server.
     #[must_use]
     pub fn start() -> Self {
-        let folder = home::folder("s3-");
-        let program = require("weed");
+        Self::start_with(&[])
+    }
+
+    /// Starts a server with further options, such as `-s3.port.https=8443`.
+    #[must_use]
+    pub fn start_with(options: &[&str]) -> Self {
+        let program = require("weed").display().to_string();
         let mut arguments: Vec<String> = [
+            &*program,
             "-logtostderr",
             "server",
             "-dir=.",
@@ -50,6 +52,7 @@ impl S3Server {
         ]
         .map(Into::into)
         .into();
+        arguments.extend(options.iter().map(|&it| it.into()));
         let mut sockets = Vec::new();
         // It is several servers in one process, and each listens for HTTP and for gRPC.
         let ports = ["master", "volume", "filer", "s3"].map(|part| {
@@ -64,19 +67,26 @@ impl S3Server {
         let address = s3.address();
         // Before the start, which may fail or be interrupted.
         let remover = home::remover(&sockets);
-        let process = Leash::start(&program, &arguments, folder.path());
+        let mut server = Self {
+            address,
+            process: Member::new("s3-", false),
+            _sockets: remover,
+            _ports: ports,
+        };
+        server.process.set_words(arguments);
+        server.restart();
+        server
+    }
+
+    /// Kills the server, and starts it again with its data.
+    pub fn restart(&mut self) {
+        self.process.kill();
+        self.process.launch();
         // On a busy machine no write is fast, so the limit grows with the wait.
         let begun = Instant::now();
         let limit = || Duration::from_millis(200) + begun.elapsed() / 30;
-        let started = process.wait_until(|| is_ready(address, limit()));
+        let started = self.process.wait_until(|| is_ready(self.address, limit()));
         assert!(started, "weed does not start");
-        Self {
-            address,
-            _process: process,
-            _folder: folder,
-            _sockets: remover,
-            _ports: ports,
-        }
     }
 
     /// The bucket as the URL of a store of locks. A folder and further options can be added.

@@ -119,6 +119,11 @@ impl SentinelSet {
         &self.servers[index]
     }
 
+    /// Kills the server with this index, and starts it again with its data.
+    pub fn restart(&mut self, index: usize) {
+        self.servers[index].restart(Data::Kept);
+    }
+
     /// Gives the first Sentinel a command.
     ///
     /// # Panics

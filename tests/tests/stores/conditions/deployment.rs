@@ -1,0 +1,220 @@
+//! Each store with TLS and a login, behind fault proxies.
+//!
+//! Where a URL takes several hosts it has three. Except for Redlock, they lead to one server.
+
+use std::{fs, net::SocketAddr};
+
+use leasehold_testkit::{
+    proxy::Proxy,
+    servers::{
+        Authority, Data, EtcdCluster, EtcdOptions, Identity, KubernetesServer, MariadbServer, Port,
+        PostgresServer, RedisServer, S3Server, SentinelSet, ZooKeeperEnsemble, ZooKeeperOptions,
+    },
+};
+
+use crate::common::{connect, patient, until};
+
+pub(super) struct Deployment {
+    pub(super) url: String,
+    /// In front of the URL's hosts.
+    pub(super) hosts: Vec<Proxy>,
+    /// Kills a server and starts it again. It owns the servers.
+    pub(super) restart: Box<dyn FnMut()>,
+    /// In front of the primary that the hosts announce.
+    primary: Option<Proxy>,
+    authority: Authority,
+    identity: Identity,
+    ports: Vec<Port>,
+}
+
+impl Deployment {
+    pub(super) fn each_proxy(&self, action: impl FnMut(&Proxy)) {
+        self.hosts.iter().chain(&self.primary).for_each(action);
+    }
+
+    fn new() -> Self {
+        let authority = Authority::new();
+        Self {
+            url: String::new(),
+            hosts: Vec::new(),
+            restart: Box::new(|| ()),
+            primary: None,
+            identity: authority.server(),
+            authority,
+            ports: Vec::new(),
+        }
+    }
+
+    /// Puts a proxy in front of each of `servers`, and returns the host list for a URL.
+    async fn route(&mut self, servers: &[SocketAddr]) -> String {
+        for server in servers {
+            self.hosts.push(Proxy::start(*server).await);
+        }
+        Vec::from_iter(self.hosts.iter().map(|it| it.address().to_string())).join(",")
+    }
+
+    /// The first connection creates tables and warms the server up, so that no row times that.
+    async fn ready(mut self, url: &str, restart: Box<dyn FnMut()>) -> Self {
+        (self.url, self.restart) = (self.with_paths(url), restart);
+        connect(&self.url).await;
+        self
+    }
+
+    /// Replaces `$CA`, `$CERT` and `$KEY`.
+    fn with_paths(&self, text: &str) -> String {
+        text.replace("$CA", self.authority.ca().to_str().unwrap())
+            .replace("$CERT", self.identity.cert.to_str().unwrap())
+            .replace("$KEY", self.identity.key.to_str().unwrap())
+    }
+
+    /// A TLS address, and the configuration lines with which Redis or a Sentinel serves it.
+    fn redis_tls(&mut self) -> (SocketAddr, String) {
+        let port = Port::with_cluster_bus();
+        let address = port.address();
+        self.ports.push(port);
+        let lines = format!(
+            "tls-port {}\ntls-cert-file $CERT\ntls-key-file $KEY\ntls-ca-cert-file $CA\n\
+             tls-auth-clients no\ntls-replication yes\nuser app on >secret ~* &* +@all\n",
+            address.port()
+        );
+        (address, self.with_paths(&lines))
+    }
+}
+
+fn redis_server(lines: &str) -> RedisServer {
+    let arguments = Vec::from_iter(lines.lines().map(|it| format!("--{it}"))).join(" ");
+    RedisServer::start_with(&Vec::from_iter(arguments.split(' ')))
+}
+
+pub(super) async fn redis() -> Deployment {
+    let mut it = Deployment::new();
+    let (address, lines) = it.redis_tls();
+    let mut server = redis_server(&lines);
+    let url = format!("rediss://app:secret@{}?ca=$CA", it.route(&[address]).await);
+    let restart = move || server.restart(Data::Kept);
+    it.ready(&url, Box::new(restart)).await
+}
+
+pub(super) async fn redis_cluster() -> Deployment {
+    let mut it = Deployment::new();
+    let (address, lines) = it.redis_tls();
+    let announced = it.primary.insert(Proxy::start(address).await).port();
+    let mut server = redis_server(&format!(
+        "{lines}cluster-enabled yes\ntls-cluster yes\n\
+         cluster-announce-ip 127.0.0.1\ncluster-announce-tls-port {announced}"
+    ));
+    server.cli(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
+    let is_up = async || server.cli(&["CLUSTER", "INFO"]).contains("state:ok");
+    until("the cluster is up", is_up).await;
+    let hosts = it.route(&[address; 3]).await;
+    let url = format!("rediss-cluster://app:secret@{hosts}?ca=$CA");
+    let restart = move || server.restart(Data::Kept);
+    it.ready(&url, Box::new(restart)).await
+}
+
+pub(super) async fn redis_sentinel() -> Deployment {
+    let mut it = Deployment::new();
+    let ((primary, lines), (sentinel, its_lines)) = (it.redis_tls(), it.redis_tls());
+    let announced = it.primary.insert(Proxy::start(primary).await).port();
+    let mut set = SentinelSet::over(redis_server(&lines), "127.0.0.1", announced, &its_lines);
+    // The Sentinel's own connections pass the proxy too.
+    let setting = "SENTINEL SET main down-after-milliseconds 300000";
+    set.tell(&Vec::from_iter(setting.split(' ')));
+    let url = format!(
+        "rediss-sentinel://app:secret@{}/main?ca=$CA&sentinel_user=app&sentinel_password=secret",
+        it.route(&[sentinel; 3]).await
+    );
+    it.ready(&url, Box::new(move || set.restart(0))).await
+}
+
+pub(super) async fn redlock() -> Deployment {
+    let mut it = Deployment::new();
+    let nodes = [(); 3].map(|()| it.redis_tls());
+    let mut servers = nodes.each_ref().map(|(_, lines)| redis_server(lines));
+    let hosts = it.route(&nodes.map(|(address, _)| address)).await;
+    let hosts = hosts.replace(',', ",app:secret@");
+    let url = it.with_paths(&format!("redlocks://app:secret@{hosts}?ca=$CA"));
+    patient().first_start(&url).await.unwrap();
+    let restart = move || servers[0].restart(Data::Kept);
+    it.ready(&url, Box::new(restart)).await
+}
+
+pub(super) async fn etcd() -> Deployment {
+    let mut it = Deployment::new();
+    let Identity { cert, key } = it.identity.clone();
+    let options = EtcdOptions {
+        tls: Some([cert, key, it.authority.ca()]),
+        arguments: vec!["--bcrypt-cost=4".into()],
+        ..EtcdOptions::default()
+    };
+    let mut server = EtcdCluster::start_with(1, &options);
+    server.ctl(&["user", "add", "root:secret"]);
+    server.ctl(&["user", "grant-role", "root", "root"]);
+    server.ctl(&["auth", "enable"]);
+    let hosts = it.route(&[server.address(0); 3]).await;
+    let url = format!("etcds://root:secret@{hosts}?ca=$CA");
+    it.ready(&url, Box::new(move || server.restart(0))).await
+}
+
+pub(super) async fn zookeeper() -> Deployment {
+    let (mut it, port) = (Deployment::new(), Port::reserve());
+    let options = ZooKeeperOptions::tls(&port, &it.identity, &it.authority.ca());
+    let mut server = ZooKeeperEnsemble::start_with(1, &options);
+    let url = format!(
+        "zookeepers://app:secret@{}?ca=$CA&cert=$CERT&key=$KEY&session_timeout=65s&sync_window=5s",
+        it.route(&[port.address(); 3]).await
+    );
+    it.ports.push(port);
+    it.ready(&url, Box::new(move || server.restart(0))).await
+}
+
+pub(super) async fn postgres() -> Deployment {
+    let mut it = Deployment::new();
+    let mut server = PostgresServer::with_tls(&it.identity);
+    server.set_access("hostssl all app all scram-sha-256");
+    server.sql("CREATE ROLE app LOGIN PASSWORD 'secret'; GRANT CREATE ON DATABASE postgres TO app");
+    let hosts = it.route(&[server.address(); 3]).await;
+    let url = format!("postgres://app:secret@{hosts}/postgres?sslmode=verify-full&sslrootcert=$CA");
+    let restart = move || {
+        server.kill();
+        server.restart();
+    };
+    it.ready(&url, Box::new(restart)).await
+}
+
+pub(super) async fn mysql() -> Deployment {
+    let mut it = Deployment::new();
+    let options = it.with_paths("--ssl-cert=$CERT --ssl-key=$KEY");
+    let mut server = MariadbServer::start_with(&Vec::from_iter(options.split(' ')));
+    server.sql("CREATE USER app IDENTIFIED BY 'secret' REQUIRE SSL; GRANT ALL ON test.* TO app");
+    let host = it.route(&[server.address()]).await;
+    let url = format!("mysql://app:secret@{host}/test?ssl-mode=VERIFY_IDENTITY&ssl-ca=$CA");
+    let restart = move || server.crash_and_restart();
+    it.ready(&url, Box::new(restart)).await
+}
+
+pub(super) async fn kubernetes() -> Deployment {
+    let (mut it, mut server) = (Deployment::new(), KubernetesServer::start());
+    it.route(&[server.address()]).await;
+    let url = server.url_at(it.hosts[0].address(), &server.namespace());
+    it.ready(&url, Box::new(move || server.restart())).await
+}
+
+/// There is no login: a signature costs no round trip.
+pub(super) async fn bucket() -> Deployment {
+    let (mut it, port) = (Deployment::new(), Port::reserve());
+    let options = format!(
+        "-s3.port.https={} -s3.cert.file=$CERT -s3.key.file=$KEY",
+        port.number()
+    );
+    let mut server = S3Server::start_with(&Vec::from_iter(it.with_paths(&options).split(' ')));
+    let ca = fs::read(it.authority.ca()).unwrap();
+    let url = format!(
+        "s3://locks/app?endpoint=https://{}&skip_signature=true&look_every=500ms\
+         &proxy_ca_certificate={}",
+        it.route(&[port.address()]).await,
+        Vec::from_iter(ca.iter().map(|byte| format!("%{byte:02X}"))).concat()
+    );
+    it.ports.push(port);
+    it.ready(&url, Box::new(move || server.restart())).await
+}

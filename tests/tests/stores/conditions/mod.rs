@@ -1,0 +1,182 @@
+//! Network conditions that must cost no lock: the same rows on every networked store.
+//!
+//! In each row a holder keeps its lock, and a waiter follows its release. Clients have the default
+//! timeouts unless the row sets others.
+
+#![allow(clippy::large_futures, clippy::future_not_send)]
+
+use std::time::Duration;
+
+use leasehold::{Client, Guard, backend::health::Verdict};
+use leasehold_testkit::proxy::Proxy;
+use tokio::{
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
+
+use self::deployment::Deployment;
+use crate::common::{SOON, connect, connect_with_defaults, enqueue, until};
+
+mod deployment;
+
+const SHORT_TTL: Duration = Duration::from_secs(9);
+/// Outlasts a restart, and any wait for a hand-off, so that expiry does not hide a failed release.
+const LONG_TTL: Duration = Duration::from_secs(60);
+/// About a second, with a margin for a busy machine. It is well below the default timeouts.
+const BRIEF: Duration = Duration::from_millis(3500);
+
+macro_rules! table {
+    ($row:ident: $($store:ident)+) => {
+        mod $row {$(
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[ignore = "deep: it waits for renewals"]
+            async fn $store() {
+                super::$row(super::deployment::$store().await).await;
+            }
+        )+}
+    };
+    ($($row:ident)+) => {$(
+        table!($row: bucket etcd kubernetes mysql postgres redis redis_cluster redis_sentinel redlock zookeeper);
+    )+};
+}
+
+table!(slow_replies silent_connection silent_host distant_server restarted_server);
+table!(slow_doctor: redis);
+
+/// Replies take 3 s. Renewals need no setting, and other calls work with longer timeouts.
+async fn slow_replies(store: Deployment) {
+    let (holder, waiter) = (connect(&store.url).await, connect(&store.url).await);
+    let client = connect_with_defaults(&store.url).await;
+    let kept = hold(&client, "kept", LONG_TTL / 2).await;
+    store.each_proxy(|it| it.delay(Duration::from_millis(1500)));
+    let hand_off = async {
+        let queue = Queue::form(&holder, &waiter).await;
+        queue.advance(LONG_TTL / 3).await;
+    };
+    tokio::join!(renewed(&kept), hand_off);
+    kept.check().unwrap();
+}
+
+/// Open connections go silent, as when a firewall forgets them. New ones work.
+async fn silent_connection(store: Deployment) {
+    let holder = connect_with_defaults(&store.url).await;
+    let kept = hold(&holder, "kept", SHORT_TTL).await;
+    store.each_proxy(Proxy::lose_server);
+    within(SHORT_TTL / 3 + BRIEF, "the renewal", renewed(&kept)).await;
+
+    // The release must pass a pending renewal.
+    renewed(&kept).await;
+    store.each_proxy(Proxy::lose_server);
+    sleep(SHORT_TTL / 3 + Duration::from_millis(300)).await;
+    within(BRIEF, "the release", kept.release()).await.unwrap();
+
+    let waiter = connect_with_defaults(&store.url).await;
+    assert!(waiter.inspect("kept").await.unwrap().is_free());
+    Queue::form(&holder, &waiter).await.advance(BRIEF).await;
+}
+
+/// Each host of the URL is silent in turn. A single host stands for a load balancer that sends one
+/// new connection to a silent server.
+async fn silent_host(store: Deployment) {
+    let holder = connect_with_defaults(&store.url).await;
+    let kept = hold(&holder, "kept", SHORT_TTL).await;
+    let is_balanced = store.hosts.len() == 1;
+    for host in &store.hosts {
+        if is_balanced {
+            host.silence_next();
+            host.cut();
+        } else {
+            host.black_hole();
+        }
+        within(SHORT_TTL / 3 + BRIEF, "the renewal", renewed(&kept)).await;
+        if is_balanced {
+            host.silence_next();
+        }
+        let waiter = within(BRIEF, "connecting", Client::connect(&store.url)).await;
+        let queue = Queue::form(&holder, &waiter.unwrap()).await;
+        queue.advance(BRIEF).await;
+        host.recover();
+        // Redlock copies the lease to a node that missed it.
+        renewed(&kept).await;
+    }
+}
+
+/// A round trip takes 300 ms, also during the TLS handshake and the login.
+async fn distant_server(store: Deployment) {
+    store.each_proxy(|it| it.delay(Duration::from_millis(150)));
+    let connect = || Client::builder().connect_timeout(SOON).connect(&store.url);
+    let (holder, waiter) = (connect().await.unwrap(), connect().await.unwrap());
+    let kept = hold(&holder, "kept", SHORT_TTL * 2).await;
+    Queue::form(&holder, &waiter).await.advance(BRIEF).await;
+    store.each_proxy(Proxy::cut);
+    renewed(&kept).await;
+}
+
+/// A server crashes and comes back with its data.
+async fn restarted_server(mut store: Deployment) {
+    let holder = connect_with_defaults(&store.url).await;
+    let waiter = connect_with_defaults(&store.url).await;
+    let queue = Queue::form(&holder, &waiter).await;
+    (store.restart)();
+    renewed(&queue.holder).await;
+    queue.advance(LONG_TTL / 4).await;
+}
+
+/// `doctor` reports a slow store as slow, and not as broken.
+async fn slow_doctor(store: Deployment) {
+    let client = connect(&store.url).await;
+    store.each_proxy(|it| it.delay(Duration::from_millis(1500)));
+    let findings = client.diagnose().await;
+    let speed = findings.iter().find(|it| it.topic == "speed");
+    assert_eq!(
+        speed.map(|it| it.verdict),
+        Some(Verdict::Risk),
+        "{findings:?}"
+    );
+}
+
+/// A holder and the waiter behind it.
+struct Queue {
+    holder: Guard,
+    waiter: JoinHandle<Guard>,
+}
+
+impl Queue {
+    async fn form(holder: &Client, waiter: &Client) -> Self {
+        let lock = waiter.lock("queue").with_ttl(LONG_TTL);
+        Self {
+            holder: hold(holder, "queue", LONG_TTL).await,
+            waiter: enqueue(waiter, lock.with_wait(LONG_TTL * 2)).await,
+        }
+    }
+
+    /// Releases the lock. The waiter must get it within `limit`, and not earlier.
+    async fn advance(self, limit: Duration) {
+        assert!(!self.waiter.is_finished(), "the waiter did not wait");
+        let token = self.holder.fencing_token();
+        self.holder.release().await.expect("the release");
+        let next = within(limit, "the hand-off", self.waiter).await.unwrap();
+        assert!(next.fencing_token() > token);
+        next.release().await.expect("the waiter's release");
+    }
+}
+
+async fn hold(client: &Client, name: &str, ttl: Duration) -> Guard {
+    let lock = client.lock(name).with_ttl(ttl).with_wait(SOON);
+    lock.acquire().await.expect("the acquire")
+}
+
+/// Waits for the next background renewal.
+async fn renewed(guard: &Guard) {
+    let deadline = guard.deadline();
+    until("renewed", async || {
+        guard.check().expect("the holder keeps its lock");
+        guard.deadline() > deadline
+    })
+    .await;
+}
+
+async fn within<T>(limit: Duration, what: &str, step: impl Future<Output = T>) -> T {
+    let result = timeout(limit, step).await;
+    result.unwrap_or_else(|_| panic!("{what} took over {limit:?}"))
+}
