@@ -70,6 +70,8 @@ struct State {
     client_cuts: u64,
     /// Raised to leave the next new connection unanswered.
     silenced: u64,
+    /// How long a new connection takes to open.
+    handshake: Duration,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +96,7 @@ impl Proxy {
             server_cuts: 0,
             client_cuts: 0,
             silenced: 0,
+            handshake: Duration::ZERO,
         };
         let (state, watched) = watch::channel(state);
         let trap = Arc::default();
@@ -139,6 +142,12 @@ impl Proxy {
     /// Lets everything arrive `late`, in each direction.
     pub fn delay(&self, late: Duration) {
         self.set(Rule::Delay(late));
+    }
+
+    /// As [`Proxy::delay`] by half of `round_trip`, and the TCP handshake takes a round trip too.
+    pub fn distance(&self, round_trip: Duration) {
+        self.delay(round_trip / 2);
+        self.state.send_modify(|state| state.handshake = round_trip);
     }
 
     /// Accepts, and stays silent both ways. What was sent arrives after [`Proxy::recover`].
@@ -199,7 +208,8 @@ impl Proxy {
     }
 
     fn set(&self, rule: Rule) {
-        self.state.send_modify(|state| state.rule = rule);
+        self.state
+            .send_modify(|state| (state.rule, state.handshake) = (rule, Duration::ZERO));
     }
 }
 
@@ -232,6 +242,9 @@ async fn serve(client: TcpStream, state: watch::Receiver<State>, trap: Arc<Trap>
     let begun = *state.borrow();
     if begun.rule == Rule::Refuse || *trap.stage.borrow() == Stage::Hit(Fault::Refused) {
         return;
+    }
+    if !begun.handshake.is_zero() {
+        sleep(begun.handshake).await;
     }
     let Ok(upstream) = TcpStream::connect(begun.server).await else {
         return;

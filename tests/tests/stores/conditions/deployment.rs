@@ -153,7 +153,12 @@ pub(super) async fn etcd() -> Deployment {
     server.ctl(&["auth", "enable"]);
     let hosts = it.route(&[server.address(0); 3]).await;
     let url = format!("etcds://root:secret@{hosts}?ca=$CA");
-    it.ready(&url, Box::new(move || server.restart(0))).await
+    // Not `restart`, whose health check has no login.
+    let restart = move || {
+        server.kill(0);
+        server.start_again(0);
+    };
+    it.ready(&url, Box::new(restart)).await
 }
 
 pub(super) async fn zookeeper() -> Deployment {

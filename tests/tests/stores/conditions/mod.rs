@@ -89,12 +89,16 @@ async fn silent_host(store: Deployment) {
             host.black_hole();
         }
         within(SHORT_TTL / 3 + BRIEF, "the renewal", renewed(&kept)).await;
-        if is_balanced {
-            host.silence_next();
+        // Some clients choose a host at random.
+        let mut waiters = Vec::new();
+        for _ in 0..4 {
+            if is_balanced {
+                host.silence_next();
+            }
+            let waiter = within(BRIEF, "connecting", Client::connect(&store.url)).await;
+            waiters.push(waiter.unwrap());
         }
-        let waiter = within(BRIEF, "connecting", Client::connect(&store.url)).await;
-        let queue = Queue::form(&holder, &waiter.unwrap()).await;
-        queue.advance(BRIEF).await;
+        Queue::form(&holder, &waiters[3]).await.advance(BRIEF).await;
         host.recover();
         // Redlock copies the lease to a node that missed it.
         renewed(&kept).await;
@@ -103,7 +107,7 @@ async fn silent_host(store: Deployment) {
 
 /// A round trip takes 300 ms, also during the TLS handshake and the login.
 async fn distant_server(store: Deployment) {
-    store.each_proxy(|it| it.delay(Duration::from_millis(150)));
+    store.each_proxy(|it| it.distance(Duration::from_millis(300)));
     let connect = || Client::builder().connect_timeout(SOON).connect(&store.url);
     let (holder, waiter) = (connect().await.unwrap(), connect().await.unwrap());
     let kept = hold(&holder, "kept", SHORT_TTL * 2).await;
