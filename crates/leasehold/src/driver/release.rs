@@ -1,6 +1,13 @@
 //! Sends releases, in the caller's task or in the background.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    mem,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use leasehold_core::{
     Instant, Released,
@@ -99,33 +106,70 @@ impl<'a> Attempts<'a> {
         let Self { shared, state, .. } = *self;
         // A renewal that was decided on before the lease ended goes first.
         shared.renewing.idle().await;
-        let answer = tokio::select! { biased;
-            answer = shared.backend.release(&state.name, &state.owner, self.min_hold) => Some(answer),
-            () = shared.clock.sleep_until(limit) => None,
+        let earlier = {
+            let last = &mut state.lock().release;
+            let earlier = last.take().and_then(std::result::Result::err);
+            // What a caller is told who stops waiting during this attempt.
+            *last = earlier.clone().map(|it| Err(it.maybe_sent()));
+            earlier
         };
+        let answer = self.request(limit).await;
         let answer = {
             let mut inner = state.lock();
             inner.release_attempts += 1;
-            let last = &mut inner.release;
-            let earlier = last.take().and_then(std::result::Result::err);
             let may_be_done = earlier.as_ref().is_some_and(|it| it.sent() == Sent::Maybe);
-            last.insert(match answer {
+            let answer = match answer {
                 // An earlier attempt has released it.
-                Some(Ok(Released::NotOurs)) if may_be_done => Ok(Released::Released),
-                Some(Err(failure)) if may_be_done => Err(failure.maybe_sent()),
-                Some(answer) => answer,
+                Ok(Released::NotOurs) if may_be_done => Ok(Released::Released),
                 // An earlier failure tells the caller more than a timeout.
-                None => Err(earlier
-                    .unwrap_or_else(|| shared.no_answer("the release"))
-                    .maybe_sent()),
-            })
-            .clone()
+                Err(timeout) if shared.clock.now() >= limit => {
+                    Err(earlier.unwrap_or(timeout).maybe_sent())
+                }
+                Err(failure) if may_be_done => Err(failure.maybe_sent()),
+                answer => answer,
+            };
+            inner.release.insert(answer).clone()
         };
         if answer.is_ok() {
             shared.report(state, Event::Released);
         }
         state.changed.notify_waiters();
         answer
+    }
+
+    /// Sends the release, and repeats it while its reply is overdue. The lease was lost only if no
+    /// copy can have released it.
+    async fn request(&self, limit: Instant) -> Result<Released, Failure> {
+        let Self { shared, state, .. } = *self;
+        let (mut is_first, was_missing) = (true, &AtomicBool::new(false));
+        // A failure that was not sent makes the hedge wait for the other copies.
+        let skip = || Err(Failure::unavailable("nothing to release"));
+        let answer = shared.hedged(limit, "the release", || {
+            let is_first = mem::take(&mut is_first);
+            Box::pin(async move {
+                if was_missing.load(Ordering::Relaxed) {
+                    return skip();
+                }
+                let release = shared
+                    .backend
+                    .release(&state.name, &state.owner, self.min_hold);
+                match release.await {
+                    Ok(Released::NotOurs) if is_first || was_missing.load(Ordering::Relaxed) => {
+                        was_missing.store(true, Ordering::Relaxed);
+                        skip()
+                    }
+                    Ok(Released::NotOurs) => Ok(Released::Released),
+                    answer => answer,
+                }
+            })
+        });
+        match answer.await {
+            Err(failure) if was_missing.load(Ordering::Relaxed) => Ok(match failure.sent() {
+                Sent::No => Released::NotOurs,
+                _ => Released::Released,
+            }),
+            answer => answer,
+        }
     }
 
     /// Backs off, but not beyond `limit` or a reconnect.
