@@ -68,6 +68,18 @@ test('a callback that hangs or fails later costs no lock', async (t) => {
   await guard.release()
 })
 
+test('a slow callback runs once and serves the next attempt', async (t) => {
+  await allow('first')
+  const calls = []
+  const password = () => new Promise((resolve) => calls.push(resolve))
+  const locks = login(t, { password, connectTimeout: '1s' })
+  await assert.rejects(locks.ping())
+  await assert.rejects(locks.ping())
+  assert.equal(calls.length, 1)
+  calls[0]('first')
+  await (await locks.lock('job', { wait: '60s' }).acquire()).release()
+})
+
 test('a callback that never worked is named', async (t) => {
   await assert.rejects(login(t, { password: () => assert.fail('sealed') }).ping(), /sealed/)
   await assert.rejects(login(t, { password: () => 1 }).ping(), /must be a string, not number/)

@@ -3,6 +3,7 @@ import tempfile
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from unittest.mock import Mock
 
 import redis
 
@@ -71,6 +72,18 @@ class Passwords(Case):
             for _ in range(2):
                 self.drop_connections()
                 renew(guard)
+
+    def test_a_slow_callback_runs_once_and_serves_the_next_attempt(self) -> None:
+        ready = threading.Event()
+        self.addCleanup(ready.set)
+        callback = Mock(side_effect=lambda: ready.wait() and "first")
+        locks = self.connect(password=callback, connect_timeout=1)
+        for _ in range(2):
+            self.assertRaises(leasehold.Unavailable, locks.ping)
+        until(lambda: callback.called)
+        callback.assert_called_once()
+        ready.set()
+        locks.lock("job").acquire().release()
 
     def test_a_callback_that_never_worked_is_named(self):
         for callback, expected in [

@@ -158,12 +158,14 @@ impl Store {
             client = lazy.get_within(limit) => client.cloned().map_err(|it| self.problem(it)),
             never = async {
                 CLOCK.sleep_until(CLOCK.now().after(SILENCE)).await;
-                let reason = lazy.last_error().map_or("no answer yet".into(), |it| it.to_string());
+                let error = lazy.last_error();
+                let reason = error.as_ref().map_or("no answer yet".into(), Error::to_string);
                 let goes_on = match limit.saturating_sub(SILENCE) {
                     Duration::ZERO => String::new(),
                     left => format!("; trying for another {}", duration::show(left)),
                 };
-                talk.say(Level::Warning, format!("cannot reach {self}: {reason}{goes_on}"));
+                let message = format!("cannot reach {self}: {reason}{goes_on}");
+                talk.say_hinted(Level::Warning, &message, error.as_ref().and_then(Error::hint));
                 std::future::pending().await
             } => never,
         }

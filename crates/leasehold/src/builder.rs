@@ -40,6 +40,13 @@ pub struct ClientBuilder {
     random: Random,
 }
 
+/// What a failed connection attempt leaves to the next, so that slow credentials are not restarted.
+#[derive(Default)]
+pub(crate) struct RetryState {
+    configs: connect::Configs,
+    runtime: Option<(Handle, Option<OwnThread>)>,
+}
+
 impl Default for ClientBuilder {
     fn default() -> Self {
         Self {
@@ -94,10 +101,11 @@ impl ClientBuilder {
 
     /// Calls `callback` for the password of each connection: for IAM and Vault tokens.
     ///
-    /// Concurrent connections share one call. Its future runs on the client's runtime, must not
-    /// block, and is dropped at the [connect timeout](Self::connect_timeout). If it fails or is
-    /// slow, the last password is used; without one, an error is `Denied` and a timeout is
-    /// `Unavailable`. The text of its error is shown, so keep secrets out of it.
+    /// Concurrent connections share one call. Its future runs on the client's runtime and must not
+    /// block. If it fails or is slow, the last password is used. Without one, an error is `Denied`,
+    /// and the [connect timeout](Self::connect_timeout) gives `Unavailable`. A slow call goes on for
+    /// up to twelve connect timeouts, and serves the next attempt. The text of its error is shown,
+    /// so keep secrets out of it.
     ///
     /// ```
     /// # async fn token_from_vault() -> std::io::Result<String> { Ok("token".into()) }
@@ -212,6 +220,10 @@ impl ClientBuilder {
     ///
     /// Safe: an unfinished connection is dropped.
     pub async fn connect(self, url: &str) -> Result<Client> {
+        self.attempt(url, &mut RetryState::default()).await
+    }
+
+    pub(crate) async fn attempt(self, url: &str, retry: &mut RetryState) -> Result<Client> {
         self.defaults(Ttl::DEFAULT)?;
         let url = self.with_own_password(url)?;
         // The others name their file themselves, or have no place.
@@ -224,9 +236,23 @@ impl ClientBuilder {
             ErrorKind::Invalid => error,
             _ => error.with_store(store.as_ref()),
         };
-        let (runtime, thread) = self.runtime()?;
-        let backend = Entered::new(&runtime, || connect::open(&url, self.options())).await;
-        self.assemble(backend.map_err(named)?, (runtime, thread), store)
+        let RetryState { configs, runtime } = std::mem::take(retry);
+        let runtime = runtime.map_or_else(|| self.runtime(), Ok)?;
+        let options = || Options {
+            configs: configs.clone(),
+            ..self.options()
+        };
+        let backend = Entered::new(&runtime.0, || connect::open(&url, options())).await;
+        match backend.map_err(named) {
+            Err(error) if error.is_retryable() => {
+                let runtime = self.own_thread.then_some(runtime);
+                *retry = RetryState { configs, runtime };
+                let timeout = connect::timeout(&url, self.connect_timeout);
+                let overdue = self.password.as_ref().and_then(|it| it.overdue(timeout));
+                Err(overdue.map_or(error, |it| named(it.into())))
+            }
+            backend => self.assemble(backend?, runtime, store),
+        }
     }
 
     /// Declares that all nodes that a `redlock://` URL names have just been started for the first
@@ -267,6 +293,7 @@ impl ClientBuilder {
             connect_timeout: self.connect_timeout,
             call_timeout: self.call_timeout,
             random: self.random.clone(),
+            configs: connect::Configs::default(),
         }
     }
 

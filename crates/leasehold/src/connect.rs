@@ -3,7 +3,14 @@
 // Which parts are used depends on the stores that are compiled in.
 #![cfg_attr(not(all(feature = "etcd", feature = "redlock")), allow(unused))]
 
-use std::{pin::Pin, sync::Arc, time::Duration};
+use std::{
+    any::Any,
+    collections::BTreeMap,
+    fmt,
+    pin::Pin,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use crate::{
     backend::{
@@ -33,6 +40,35 @@ pub(crate) struct Options {
     pub(crate) connect_timeout: Duration,
     pub(crate) call_timeout: Duration,
     pub(crate) random: Random,
+    pub(crate) configs: Configs,
+}
+
+/// Parsed URLs. Attempts that share them also share what a store's `Config` has read or started: a
+/// pipe, an exec plugin, a request for credentials.
+#[derive(Clone, Default)]
+pub(crate) struct Configs(Arc<Mutex<BTreeMap<String, Box<dyn Any + Send>>>>);
+
+impl Configs {
+    fn parse<C: Any + Clone + Send>(
+        &self,
+        url: &str,
+        parse: fn(&str) -> Result<C, Failure>,
+    ) -> Result<C> {
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(config) = known.get(url).and_then(|it| it.downcast_ref::<C>()) {
+            return Ok(config.clone());
+        }
+        let config = parse(url)?;
+        known.insert(url.into(), Box::new(config.clone()));
+        Ok(config)
+    }
+}
+
+/// Without the URLs, which may contain passwords.
+impl fmt::Debug for Configs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Configs")
+    }
 }
 
 /// Connects to a store when it is polled.
@@ -61,7 +97,7 @@ pub(crate) async fn open(url: &str, options: Options) -> Result<Arc<dyn ErasedBa
 /// The `Config` of a store for a URL, with the options applied.
 macro_rules! config {
     ($store:ident, $url:expr, $options:expr $(, $check:ident)?) => {{
-        let mut config = backend::$store::Config::from_url($url)?
+        let mut config = $options.configs.parse($url, backend::$store::Config::from_url)?
             .with_password_source($options.password.clone());
         $(config.$check()?;)?
         if $options.connect_timeout != TIMEOUT {

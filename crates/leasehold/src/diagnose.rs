@@ -17,11 +17,12 @@ use crate::{
 /// The lock that is tried out.
 const NAME: &str = "leasehold-doctor";
 
-/// How long each step may take, and how long the lock stays taken if this process dies.
-const LIMIT: Duration = Duration::from_secs(5);
+/// The shortest TTL of the test lock, which is also how long it is waited for. A slow store gets
+/// ten times its latency.
+const SHORTEST_TTL: Duration = Duration::from_secs(5);
 
-/// The same for the hand-off, which takes several writes and polls on a throttled bucket.
-const HAND_OVER_LIMIT: Duration = Duration::from_secs(15);
+/// How much longer the hand-off may take: it needs several writes and polls on a throttled bucket.
+const HAND_OVER_FACTOR: u32 = 3;
 
 /// Some stores report the time that is left in whole seconds.
 const ROUNDING: Duration = Duration::from_secs(1);
@@ -145,7 +146,15 @@ fn unread(check: Check, error: &Error) -> Finding {
 /// Adds a finding for each step that succeeds, and ends with that of the first that does not.
 async fn try_out(client: &Client, found: &mut Vec<Finding>) -> Result<(), Finding> {
     let clock = client.clock();
-    let lock = client.lock(NAME).with_ttl(LIMIT).with_wait(LIMIT);
+    let (ttl, begun) = (client.defaults().ttl.get(), clock.now());
+    let latency = client.inspect(NAME).await.map(|_| clock.now() - begun);
+    // The store may refuse more than the client's own TTL.
+    let limit = (latency.unwrap_or_default() * 10)
+        .min(ttl)
+        .max(SHORTEST_TTL);
+    let long_wait = limit * HAND_OVER_FACTOR;
+    let long_ttl = long_wait.min(ttl).max(SHORTEST_TTL * HAND_OVER_FACTOR);
+    let lock = client.lock(NAME).with_ttl(limit).with_wait(limit);
     let lock = lock.with_label("doctor");
     let begun = clock.now();
     let first = lock.acquire().await.map_err(|error| match error.kind() {
@@ -157,11 +166,11 @@ async fn try_out(client: &Client, found: &mut Vec<Finding>) -> Result<(), Findin
     found.push(ACQUIRE.good(took(acquired - begun)));
 
     // First as a holder renews, with the same TTL: a longer one takes another path on some stores.
-    let renewed = first.extend(LIMIT).await;
+    let renewed = first.extend(limit).await;
     renewed.map_err(|error| broken(RENEW, &error))?;
     let renewal = clock.now() - acquired;
     let slowest = renewal.max(acquired - begun);
-    let extended = first.extend(HAND_OVER_LIMIT).await;
+    let extended = first.extend(long_ttl).await;
     let deadline = extended.map_err(|error| broken(RENEW, &error))?;
     let stored = remaining(client, first.owner()).await;
     let stored = stored.map_err(|error| broken(RENEW, &error))?;
@@ -173,7 +182,8 @@ async fn try_out(client: &Client, found: &mut Vec<Finding>) -> Result<(), Findin
     let refused = refuses_strangers(client, &first).await;
     found.push(refused.map_err(|error| broken(STRANGER, &error))?);
 
-    let (second, span) = hand_over(client, &lock, first).await?;
+    let lock = lock.with_ttl(long_ttl).with_wait(long_wait);
+    let (second, span) = hand_over(client, &lock, first, limit).await?;
     if second.fencing_token() <= token {
         return Err(HAND_OVER.danger("the fencing token did not rise"));
     }
@@ -192,7 +202,6 @@ async fn try_out(client: &Client, found: &mut Vec<Finding>) -> Result<(), Findin
     }
     found.push(RELEASE.good(took(span)));
 
-    let ttl = client.defaults().ttl.get();
     let seen = format!(
         "latency up to {:?}, with a TTL of {ttl:?}",
         rounded(slowest)
@@ -261,14 +270,11 @@ async fn hand_over(
     client: &Client,
     lock: &Lock,
     first: Guard,
+    limit: Duration,
 ) -> Result<(Guard, Option<Duration>), Finding> {
     let clock = client.clock();
-    let lock = lock
-        .clone()
-        .with_ttl(HAND_OVER_LIMIT)
-        .with_wait(HAND_OVER_LIMIT);
     let release = async {
-        let is_waiting = wait_for_waiter(client).await;
+        let is_waiting = wait_for_waiter(client, limit).await;
         let begun = clock.now();
         first.release().await.map(|()| is_waiting.then_some(begun))
     };
@@ -279,9 +285,9 @@ async fn hand_over(
 }
 
 /// Whether somebody has joined the queue in time, where the store has one that shows.
-async fn wait_for_waiter(client: &Client) -> bool {
+async fn wait_for_waiter(client: &Client, limit: Duration) -> bool {
     let clock = client.clock();
-    let (end, mut pause) = (clock.now().after(LIMIT), Duration::from_millis(5));
+    let (end, mut pause) = (clock.now().after(limit), Duration::from_millis(5));
     while client.capabilities().fair {
         clock.sleep_until(clock.now().after(pause)).await;
         if client.inspect(NAME).await.is_ok_and(|it| it.waiting() > 0) {
@@ -290,7 +296,7 @@ async fn wait_for_waiter(client: &Client) -> bool {
         if clock.now() >= end {
             return false;
         }
-        pause = (pause * 2).min(LIMIT / 10);
+        pause = (pause * 2).min(limit / 10);
     }
     true
 }

@@ -2,7 +2,7 @@
 
 use std::{
     fmt,
-    sync::{Mutex, OnceLock, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
     time::Duration,
 };
 
@@ -11,7 +11,7 @@ use tokio::{runtime::Handle, task::JoinHandle};
 
 use crate::{
     backend::without_password,
-    builder::ClientBuilder,
+    builder::{ClientBuilder, RetryState},
     client::Client,
     clock::Clock,
     driver::millis,
@@ -24,9 +24,11 @@ use crate::{
 
 static CLOCK: Clock = Clock::system();
 
-/// Lets an attempt that ends at the deadline report its own error, which names the cause.
+/// Lets an attempt that ends at the deadline report its own error, which names the cause. It only
+/// lengthens the caller's wait, and the attempt goes on afterwards.
 const GRACE: Duration = Duration::from_millis(250);
 
+/// The shortest wait, the longest backoff and the delay of the first warning. It ends no attempt.
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A [`Client`] that connects on first use, for a service that may start before its store.
@@ -45,6 +47,7 @@ pub struct LazyClient {
     url: String,
     client: OnceLock<Client>,
     attempt: tokio::sync::Mutex<Option<JoinHandle<Result<Client>>>>,
+    retry: Arc<tokio::sync::Mutex<RetryState>>,
     last_error: Mutex<Option<Error>>,
     /// Shared, so that many callers log one warning.
     next_warning: Mutex<Instant>,
@@ -63,6 +66,7 @@ impl ClientBuilder {
             url: url.into(),
             client: OnceLock::new(),
             attempt: None.into(),
+            retry: Arc::default(),
             last_error: None.into(),
             next_warning: Instant::ORIGIN.into(),
         })
@@ -159,8 +163,9 @@ impl LazyClient {
             let is_stale = attempt.as_ref().is_some_and(JoinHandle::is_finished);
             let task = attempt.get_or_insert_with(|| {
                 let (builder, url) = (self.builder.clone(), self.url.clone());
+                let retry = Arc::clone(&self.retry);
                 let _context = runtime::fallback().map(Handle::enter);
-                tokio::spawn(async move { builder.connect(&url).await })
+                tokio::spawn(async move { builder.attempt(&url, &mut *retry.lock().await).await })
             });
             let outcome = task
                 .await

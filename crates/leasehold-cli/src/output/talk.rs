@@ -142,12 +142,14 @@ impl Talk {
 
     /// Says why the command failed, and what to do about it.
     pub(crate) fn problem(&self, problem: &Problem) {
-        let mut facts = Map::new();
-        if let Some(hint) = &problem.hint {
-            facts.insert("hint".into(), json!(hint));
-        }
-        self.say_with(Level::Error, &problem.message, facts);
-        if let (Some(hint), Format::Text) = (&problem.hint, self.format) {
+        self.say_hinted(Level::Error, &problem.message, problem.hint.as_deref());
+    }
+
+    /// Prints a message and its hint.
+    pub(crate) fn say_hinted(&self, level: Level, message: &str, hint: Option<&str>) {
+        let facts = Map::from_iter(hint.map(|it| ("hint".into(), json!(it))));
+        self.say_with(level, message, facts);
+        if let (Some(hint), Format::Text, true) = (hint, self.format, self.says(level)) {
             let (on, off) = if self.colour {
                 ("\x1b[1;36m", "\x1b[0m")
             } else {

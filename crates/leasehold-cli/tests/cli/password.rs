@@ -106,6 +106,18 @@ fn a_hanging_password_command_costs_no_lock_and_does_not_outlive_the_run() {
     assert_eq!(server.cli(&["EXISTS", "lock:job"]), "0");
 }
 
+#[test]
+#[ignore = "deep: it waits for a warning"]
+fn a_slow_password_command_is_named_and_runs_once() {
+    let (_server, store) = start();
+    let command = "echo called >>calls; sleep 12; cat password";
+    let said = run(&store, &["--password-command", command], "cat calls").end();
+    assert_eq!((said.code(), &*said.stdout), (0, "called\n"), "{said:?}");
+    for words in ["command has not responded", "hint: check that it works"] {
+        assert!(said.stderr.contains(words), "{said:?}");
+    }
+}
+
 /// Without its guard process, the wrapper takes its own children for the job's.
 #[test]
 fn an_agent_that_the_password_command_leaves_is_no_part_of_the_job() {

@@ -98,15 +98,6 @@ fn clients_get_their_passwords_before_authentication_is_enabled() {
 }
 
 #[test]
-fn a_restarted_member_keeps_the_lock() {
-    let mut cluster = EtcdCluster::start_with(1, &defaults());
-    deployment(&cluster.url())
-        .ttl(Duration::from_secs(12))
-        .allow_errors()
-        .run(|_| cluster.restart(0));
-}
-
-#[test]
 #[ignore = "deep: the store tests cover the proxy in the short tier"]
 fn the_grpc_proxy_keeps_locks() {
     let cluster = EtcdCluster::start_with(1, &defaults());

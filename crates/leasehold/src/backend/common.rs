@@ -19,6 +19,7 @@
 
 pub(crate) mod address;
 pub(crate) mod duration;
+pub(crate) mod fetcher;
 pub(crate) mod files;
 pub(crate) mod listeners;
 pub(crate) mod net;

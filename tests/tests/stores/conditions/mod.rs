@@ -40,8 +40,10 @@ macro_rules! table {
     )+};
 }
 
+mod logins;
+
 table!(slow_replies silent_connection silent_host distant_server restarted_server);
-table!(slow_doctor: redis);
+table!(slow_doctor: postgres redis);
 
 /// Replies take 3 s. Renewals need no setting, and other calls work with longer timeouts.
 async fn slow_replies(store: Deployment) {

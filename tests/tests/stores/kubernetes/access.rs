@@ -2,8 +2,8 @@
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path, process::Command};
 
-use leasehold::{ErrorKind, backend::health::Verdict};
-use leasehold_testkit::servers::{Authority, KubernetesServer, require};
+use leasehold::{Client, ErrorKind, backend::health::Verdict};
+use leasehold_testkit::servers::{Authority, KubernetesServer, refusing_address, require};
 use serde_json::{Value, json};
 
 use super::Namespace;
@@ -73,6 +73,56 @@ async fn an_exec_plugin_runs_again_only_when_its_token_is_rejected() {
     let calls = fs::read_to_string(folder.path().join("calls")).unwrap();
     assert_eq!(calls.lines().count(), 2);
     assert!(calls.contains(&server.address().to_string()), "{calls}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep: the plugin outlasts the connect timeout"]
+async fn a_slow_exec_plugin_is_named_and_runs_once() {
+    let Namespace { server, name, .. } = Namespace::new();
+    let folder = tempfile::tempdir().unwrap();
+    let mut user = plugin(folder.path(), &json!({ "token": "tester" }));
+    let script = user["exec"]["args"][1].as_str().unwrap();
+    user["exec"]["args"][1] = script.replace("cat ", "sleep 7 && cat ").into();
+    let url = server.url_as(&name, &user);
+    let lazy = Client::builder().connect_lazy(&url).unwrap();
+    let error = lazy.get().await.unwrap_err();
+    cycle(&lazy.get_within(SOON).await.unwrap().lock("job")).await;
+    assert_error(&error, ErrorKind::Unavailable, "exec plugin \"sh\"");
+    assert!(error.hint().unwrap().contains("connect timeout"));
+    let calls = fs::read_to_string(folder.path().join("calls")).unwrap();
+    assert_eq!(calls.lines().count(), 1);
+}
+
+/// The plugin's first run spoils the kubeconfig, and gives a token that the server rejects.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_exec_plugin_outlives_its_kubeconfig() {
+    let Namespace { server, name, .. } = Namespace::new();
+    let moved = format!("sed s/{}/{}/", server.address(), refusing_address());
+    for (create, spoil) in [
+        ("cp original config", "rm -f config"),
+        ("cp original config", "echo '{}' >config"),
+        ("cp original config", "sed s/exec/x/ original >config"),
+        ("cp original config", &format!("{moved} original >config")),
+        ("mkfifo config; cat original >config &", "true"),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let folder = folder.path();
+        let mut user = plugin(folder, &json!({ "token": "expired" }));
+        let script = format!(
+            r#"cd "$FOLDER"; cat status; {spoil}; sed s/expired/tester/ status >new; mv new status"#
+        );
+        user["exec"]["args"][1] = script.into();
+        fs::copy(
+            server.kubeconfig(&json!({}), &user),
+            folder.join("original"),
+        )
+        .unwrap();
+        let mut shell = Command::new("sh");
+        shell.args(["-c", create]).current_dir(folder);
+        assert!(shell.status().unwrap().success());
+        let url = format!("kubernetes://{name}?kubeconfig={}/config", folder.display());
+        cycle(&patient().connect(&url).await.expect(spoil).lock("job")).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

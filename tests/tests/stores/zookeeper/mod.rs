@@ -57,12 +57,6 @@ async fn b03_how_long_a_dead_holder_blocks_others_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_server_keeps_the_lock() {
-    let mut site = Site::with_ttl(ZooKeeperEnsemble::start(1), LONG).await;
-    cluster::outage::all_servers_are_restarted(&mut site).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "deep: restarts each of three servers"]
 async fn b20_any_one_of_three_servers_may_be_gone() {
     let mut site = Site::with_ttl(three(10), LONG).await;

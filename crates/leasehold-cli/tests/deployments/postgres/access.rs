@@ -91,4 +91,12 @@ fn a_holder_and_a_waiter_survive_a_rotation_of_the_pgpass_file() {
     server.disconnect("app");
     assert!(!holder.read("stderr").contains("-secret"));
     assert!(holder.finish() < waiter.finish());
+
+    let mut holder = start();
+    holder.token();
+    let waiter = start();
+    await_waiters(&server, 1);
+    fs::remove_file(&file).unwrap();
+    server.disconnect("app");
+    assert!(holder.finish() < waiter.finish());
 }

@@ -11,16 +11,23 @@ use std::{
 
 use async_trait::async_trait;
 use leasehold_core::Instant;
-use object_store::{CredentialProvider, Result};
-use tokio::sync::{Semaphore, oneshot};
+use object_store::{CredentialProvider, Error, Result};
 
-use crate::clock::Clock;
+use super::failure;
+use crate::{
+    backend::{
+        Sent,
+        common::{fetcher::Fetcher, setters::TIMEOUT},
+    },
+    clock::Clock,
+};
 
 /// For how long credentials are used after their source last returned them.
 const GRACE: Duration = Duration::from_secs(300);
-/// How long a request waits for a refresh, which then continues in the background.
+/// How long a request waits for a refresh, which then continues in the background. Fixed, because
+/// it fails nothing.
 const WAIT: Duration = Duration::from_millis(250);
-const REFRESH_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause after a failed refresh.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 type Source<T> = Arc<dyn CredentialProvider<Credential = T>>;
@@ -30,51 +37,19 @@ pub(super) fn with_fallback<T: Send + Sync + 'static>(
     source: &Source<T>,
     clock: Clock,
 ) -> Source<T> {
-    Arc::new(Fallback(Arc::new(State {
+    Arc::new(Fallback {
         source: Arc::clone(source),
+        fetcher: Fetcher::new("the bucket's credential service".into(), clock.clone()),
         clock,
-        last: Mutex::new(None),
-        refreshing: Semaphore::new(1),
-    })))
+        retry_at: Mutex::new(Instant::ORIGIN),
+    })
 }
 
-struct Fallback<T>(Arc<State<T>>);
-
-struct State<T> {
+struct Fallback<T> {
     source: Source<T>,
+    fetcher: Fetcher<Arc<T>>,
     clock: Clock,
-    last: Mutex<Option<(Instant, Arc<T>)>>,
-    refreshing: Semaphore,
-}
-
-impl<T: Send + Sync> State<T> {
-    fn recent(&self) -> Option<Arc<T>> {
-        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        let (at, credential) = last.as_ref()?;
-        (self.clock.now() - *at < GRACE).then(|| Arc::clone(credential))
-    }
-
-    async fn fetch(&self) -> Result<Arc<T>> {
-        let credential = self.source.get_credential().await?;
-        let last = (self.clock.now(), Arc::clone(&credential));
-        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(last);
-        Ok(credential)
-    }
-
-    async fn refresh(self: Arc<Self>, reply: oneshot::Sender<Arc<T>>) {
-        let Ok(_only_one) = self.refreshing.try_acquire() else {
-            return;
-        };
-        if let Some(Ok(fresh)) = self.clock.within(REFRESH_TIMEOUT, self.fetch()).await {
-            let _ = reply.send(fresh);
-        } else {
-            drop(reply);
-            tracing::warn!(target: "leasehold", "cannot refresh the bucket's credentials");
-            self.clock
-                .sleep_until(self.clock.now().after(RETRY_AFTER))
-                .await;
-        }
-    }
+    retry_at: Mutex<Instant>,
 }
 
 #[async_trait]
@@ -82,13 +57,30 @@ impl<T: Send + Sync + 'static> CredentialProvider for Fallback<T> {
     type Credential = T;
 
     async fn get_credential(&self) -> Result<Arc<T>> {
-        let Some(recent) = self.0.recent() else {
-            return self.0.fetch().await;
+        let (source, now) = (Arc::clone(&self.source), self.clock.now());
+        let fetch = async move {
+            let fetched = source.get_credential().await;
+            fetched.map_err(|error| failure::from(error, Sent::No))
         };
-        let (reply, fresh) = oneshot::channel();
-        tokio::spawn(Arc::clone(&self.0).refresh(reply));
-        let fresh = self.0.clock.within(WAIT, fresh).await;
-        Ok(fresh.and_then(Result::ok).unwrap_or(recent))
+        // With the default timeout: the provider is built before the client's settings are known.
+        let call = || self.fetcher.call(TIMEOUT, fetch);
+        let Some(recent) = self.fetcher.last().filter(|it| now - it.at < GRACE) else {
+            let fetched = call().wait(Duration::MAX).await;
+            return fetched.map_err(|failure| Error::Generic {
+                store: "credentials",
+                source: failure.into(),
+            });
+        };
+        let retry_at = || self.retry_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if now < *retry_at() {
+            return Ok(recent.value);
+        }
+        let call = call();
+        let limit = call.started.after(WAIT) - now;
+        Ok(call.wait(limit).await.unwrap_or_else(|_| {
+            *retry_at() = self.clock.now().after(RETRY_AFTER);
+            recent.value
+        }))
     }
 }
 
@@ -118,8 +110,18 @@ mod tests {
             let (store, source) = ("S3", "down".into());
             credential
                 .map(Arc::new)
-                .ok_or(object_store::Error::Generic { store, source })
+                .ok_or(Error::Generic { store, source })
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_first_credentials_serve_the_next_attempt() {
+        let service: Source<u8> = Arc::new(Service(Mutex::new((7, Some(1)))));
+        let clock = Clock::virtual_time();
+        let provider = with_fallback(&service, clock.clone());
+        let attempt = || clock.within(TIMEOUT, provider.get_credential());
+        assert!(attempt().await.is_none());
+        assert_eq!(*attempt().await.unwrap().unwrap(), 1);
     }
 
     #[tokio::test(start_paused = true)]

@@ -75,6 +75,10 @@ pub(super) fn from(error: Error, sent: Sent) -> Failure {
         .any(|text| LOGINS.iter().any(|path| text.contains(path)));
     let refused = |kind, message: &str| Failure::new(kind, Sent::No, message);
     let failure = match &error {
+        _ if said.contains("proxy authorization required") => {
+            refused(ErrorKind::Denied, "the HTTP proxy refused the login")
+                .with_hint("check the user and the password in proxy_url or HTTPS_PROXY")
+        }
         _ if lacks_login && (never_left || is_final) => {
             refused(ErrorKind::Denied, "no credentials were found")
                 .with_hint("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or their equivalents")

@@ -1,7 +1,16 @@
 //! Bounded reads of certificate, key and credential files.
 
-use std::{env, fs::File, io, io::Read, path::Path};
+use std::{
+    collections::BTreeMap,
+    env,
+    fs::File,
+    io,
+    io::Read,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+};
 
+use super::warnings;
 use crate::backend::Failure;
 
 /// About twenty times the size of a system's CA bundle.
@@ -10,14 +19,53 @@ const LIMIT: u64 = 4 << 20;
 /// Some editors start a file with it.
 pub(crate) const BOM: &[u8] = "\u{feff}".as_bytes();
 
+/// Reads files that a client needs to log in again. It remembers the content of a pipe, which can
+/// be read only once, and of a file that is later deleted or emptied. Clones share what they read.
+#[derive(Clone, Default)]
+pub(crate) struct Retained(Arc<Mutex<BTreeMap<PathBuf, Content>>>);
+
+struct Content {
+    bytes: Vec<u8>,
+    is_pipe: bool,
+}
+
+impl Retained {
+    pub(crate) fn read(&self, path: &Path) -> Result<Vec<u8>, Failure> {
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = known.get(path).filter(|it| !it.bytes.is_empty());
+        if let Some(last) = last.filter(|it| it.is_pipe) {
+            return Ok(last.bytes.clone());
+        }
+        let is_pipe = path.metadata().is_ok_and(|it| !it.is_file());
+        let current = read(path);
+        if let Some(last) = last.filter(|_| current.as_ref().map_or(true, Vec::is_empty)) {
+            warnings::log_once(format!(
+                "{path:?} is unreadable or empty: using its last content"
+            ));
+            return Ok(last.bytes.clone());
+        }
+        let bytes = current.clone()?;
+        known.insert(path.into(), Content { bytes, is_pipe });
+        current
+    }
+
+    /// As [`read_secret`].
+    pub(crate) fn read_secret(&self, path: &Path) -> Result<String, Failure> {
+        first_line(path, &self.read(path)?)
+    }
+}
+
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     bounded(path).map_err(|error| refused(path, &error))
 }
 
 /// The password or token in the first line of a file. No error repeats the content.
 pub(crate) fn read_secret(path: &Path) -> Result<String, Failure> {
-    let text = read(path)?;
-    let text = text.strip_prefix(BOM).unwrap_or(&text);
+    first_line(path, &read(path)?)
+}
+
+fn first_line(path: &Path, text: &[u8]) -> Result<String, Failure> {
+    let text = text.strip_prefix(BOM).unwrap_or(text);
     let line = text.split(|byte| b"\r\n".contains(byte)).next();
     let problem = match str::from_utf8(line.unwrap_or_default()) {
         Ok("") => "is empty",

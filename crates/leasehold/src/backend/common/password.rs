@@ -6,14 +6,15 @@ use std::{
     panic::AssertUnwindSafe,
     path::PathBuf,
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
-use leasehold_core::Instant;
-use tokio::{sync::watch, task::JoinSet};
-
-use super::{files, net, text::one_line};
+use super::{
+    fetcher::{Fetcher, share_of},
+    files, net,
+    text::one_line,
+};
 use crate::{
     backend::{Failure, Sent},
     clock::Clock,
@@ -22,7 +23,8 @@ use crate::{
 
 static CLOCK: Clock = Clock::system();
 
-/// How long a source may take if there is a last password. A holder has only its lease to reconnect.
+/// How long a connection waits for the source before it uses the last password. Fixed, because it
+/// fails nothing, and a holder has only its lease to reconnect.
 const BRIEF_WAIT: Duration = Duration::from_millis(500);
 
 /// A fixed password, a file or a callback. Clones share their calls and the last password.
@@ -32,28 +34,15 @@ pub(crate) struct Password(Kind);
 #[derive(Clone)]
 enum Kind {
     Fixed(String),
-    Dynamic(Arc<Source>),
+    Dynamic(Arc<AssertUnwindSafe<Source>>),
 }
 
 type Outcome = Result<String, Failure>;
 type Fetch = dyn Fn() -> Pin<Box<dyn Future<Output = Outcome> + Send>> + Send + Sync;
 
 struct Source {
-    fetch: AssertUnwindSafe<Box<Fetch>>,
-    state: Mutex<State>,
-}
-
-#[derive(Default)]
-struct State {
-    last: Option<String>,
-    call: Option<Call>,
-}
-
-#[derive(Clone)]
-struct Call {
-    started: Instant,
-    deadline: Instant,
-    outcome: watch::Receiver<Option<Outcome>>,
+    fetch: Arc<Fetch>,
+    fetcher: Fetcher<String>,
 }
 
 impl Password {
@@ -66,20 +55,24 @@ impl Password {
         let path = path.into();
         // The program may change its working directory before it reconnects.
         let path = std::path::absolute(&path).unwrap_or(path);
+        let name = format!("the file {path:?}");
         let file = Arc::new((path, Mutex::new(None)));
-        Self::dynamic(Box::new(move || {
-            let file = Arc::clone(&file);
-            Box::pin(net::off_runtime(move || {
-                let (path, piped) = &*file;
-                let mut piped = piped.lock().unwrap_or_else(PoisonError::into_inner);
-                let password = piped.clone().map_or_else(|| files::read_secret(path), Ok)?;
-                // A pipe can be read only once.
-                if path.metadata().is_ok_and(|it| !it.is_file()) {
-                    *piped = Some(password.clone());
-                }
-                Ok(password)
-            }))
-        }))
+        Self::dynamic(
+            name,
+            Arc::new(move || {
+                let file = Arc::clone(&file);
+                Box::pin(net::off_runtime(move || {
+                    let (path, piped) = &*file;
+                    let mut piped = piped.lock().unwrap_or_else(PoisonError::into_inner);
+                    let password = piped.clone().map_or_else(|| files::read_secret(path), Ok)?;
+                    // A pipe can be read only once.
+                    if path.metadata().is_ok_and(|it| !it.is_file()) {
+                        *piped = Some(password.clone());
+                    }
+                    Ok(password)
+                }))
+            }),
+        )
     }
 
     pub(crate) fn callback<F, E>(callback: impl Fn() -> F + Send + Sync + 'static) -> Self
@@ -87,16 +80,19 @@ impl Password {
         F: Future<Output = Result<String, E>> + Send + 'static,
         E: Into<Box<dyn Error + Send + Sync>>,
     {
-        Self::dynamic(Box::new(move || {
-            let answer = callback();
-            Box::pin(async move {
-                match answer.await {
-                    Ok(password) if password.is_empty() => Err(failed("the password is empty")),
-                    Ok(password) => Ok(password),
-                    Err(error) => Err(failed(&error.into().to_string())),
-                }
-            })
-        }))
+        Self::dynamic(
+            "the password callback or command".into(),
+            Arc::new(move || {
+                let answer = callback();
+                Box::pin(async move {
+                    match answer.await {
+                        Ok(password) if password.is_empty() => Err(failed("the password is empty")),
+                        Ok(password) => Ok(password),
+                        Err(error) => Err(failed(&error.into().to_string())),
+                    }
+                })
+            }),
+        )
     }
 
     pub(crate) fn as_fixed(&self) -> Option<&str> {
@@ -106,11 +102,19 @@ impl Password {
         }
     }
 
-    fn dynamic(fetch: Box<Fetch>) -> Self {
-        Self(Kind::Dynamic(Arc::new(Source {
-            fetch: AssertUnwindSafe(fetch),
-            state: Mutex::default(),
-        })))
+    /// The cause of a failed attempt that has spent most of its `timeout` waiting for the source.
+    /// A store with several servers may know only that none was ready.
+    pub(crate) fn overdue(&self, timeout: Duration) -> Option<Failure> {
+        match &self.0 {
+            Kind::Fixed(_) => None,
+            Kind::Dynamic(source) => source.fetcher.overdue(timeout / 2),
+        }
+    }
+
+    fn dynamic(name: String, fetch: Arc<Fetch>) -> Self {
+        let fetcher = Fetcher::new(name, CLOCK.clone());
+        let source = AssertUnwindSafe(Source { fetch, fetcher });
+        Self(Kind::Dynamic(Arc::new(source)))
     }
 
     /// The current password, within nine tenths of the connect `timeout`. If the source fails or is
@@ -124,15 +128,22 @@ impl Password {
             Kind::Fixed(password) => return Ok(password.clone()),
             Kind::Dynamic(source) => source,
         };
-        let mut call = source.call(timeout / 10 * 9);
-        let until = match source.state().last.is_some() {
-            true => call.started.after(BRIEF_WAIT.min(timeout / 2)),
-            false => call.deadline,
+        let (last, limit) = (source.fetcher.last(), share_of(timeout));
+        // A result that came too late for one attempt serves all connections of the next.
+        if let Some(last) = &last
+            && last.latency >= limit
+            && CLOCK.now() - last.at < timeout
+        {
+            return Ok(last.value.clone());
+        }
+        let fetch = Arc::clone(&source.fetch);
+        let call = source.fetcher.call(timeout, async move { fetch().await });
+        let limit = match last {
+            Some(_) => call.started.after(BRIEF_WAIT.min(timeout / 2)) - CLOCK.now(),
+            None => limit,
         };
-        let outcome = async { call.outcome.wait_for(Option::is_some).await.ok()?.clone() };
-        let outcome = CLOCK.within(until - CLOCK.now(), outcome).await.flatten();
-        let outcome = outcome.unwrap_or_else(|| Err(timed_out(until - call.started)));
-        outcome.or_else(|failure| source.state().last.clone().ok_or(failure))
+        let outcome = call.wait(limit).await;
+        outcome.or_else(|failure| source.fetcher.last().map(|it| it.value).ok_or(failure))
     }
 }
 
@@ -147,51 +158,6 @@ pub(crate) async fn current(
     }
 }
 
-impl Source {
-    /// The call in progress, or a new one.
-    fn call(self: &Arc<Self>, timeout: Duration) -> Call {
-        let (mut state, now) = (self.state(), CLOCK.now());
-        // The deadline also ends a call whose task was lost in a fork.
-        let is_running = |call: &&Call| {
-            let is_open = call.outcome.has_changed().is_ok();
-            is_open && call.outcome.borrow().is_none() && now < call.deadline
-        };
-        if let Some(call) = state.call.as_ref().filter(is_running) {
-            return call.clone();
-        }
-        let (sender, outcome) = watch::channel(None);
-        let source = Arc::clone(self);
-        tokio::spawn(async move { sender.send(Some(source.run(timeout).await)) });
-        let call = Call {
-            started: now,
-            deadline: now.after(timeout),
-            outcome,
-        };
-        state.call.insert(call).clone()
-    }
-
-    async fn run(self: Arc<Self>, timeout: Duration) -> Outcome {
-        // A task contains a panic, and the set aborts it at the timeout.
-        let (mut task, source) = (JoinSet::new(), Arc::clone(&self));
-        task.spawn(async move { (source.fetch.0)().await });
-        let outcome = match CLOCK.within(timeout, task.join_next()).await.flatten() {
-            Some(outcome) => outcome.unwrap_or_else(|_| Err(failed("the callback panicked"))),
-            None => Err(timed_out(timeout)),
-        };
-        let has_last = self.state().last.is_some();
-        match &outcome {
-            Ok(password) => self.state().last = Some(password.clone()),
-            Err(error) if has_last => tracing::warn!(%error, "using the last password"),
-            Err(_) => {}
-        }
-        outcome
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl fmt::Debug for Password {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("***")
@@ -202,11 +168,6 @@ fn failed(cause: &str) -> Failure {
     let message = format!("cannot get the password: {}", one_line(cause));
     Failure::new(ErrorKind::Denied, Sent::No, message)
         .with_hint("check the password callback or command")
-}
-
-fn timed_out(timeout: Duration) -> Failure {
-    Failure::unavailable(format!("no password from its source within {timeout:.1?}"))
-        .with_hint("check the password callback, command or file, or raise the connect timeout")
 }
 
 #[cfg(test)]
@@ -268,7 +229,12 @@ mod tests {
         }
         let failure = password.get(Duration::from_millis(50)).await.unwrap_err();
         assert_eq!(failure.kind(), ErrorKind::Unavailable, "{failure}");
-        assert_eq!(password.get(LONG).await.unwrap(), "late");
+        // This joins the call that hangs, unless that has been cancelled already.
+        let late = match password.get(LONG).await {
+            Err(_) => password.get(LONG).await,
+            late => late,
+        };
+        assert_eq!(late.unwrap(), "late");
     }
 
     #[tokio::test]

@@ -32,7 +32,7 @@ pub(super) fn from_status(status: &Status) -> (Failure, Remedy) {
     match status.code() {
         _ if is_over(&text) => (refused("not authenticated", &text), Remedy::LogIn),
         _ if is_forbidden(&text) => (refused("access denied", &text), Remedy::None),
-        _ if text.contains("etcdserver: authentication failed") => (
+        _ if text.contains(": authentication failed") => (
             refused("wrong user or password", &text).with_hint("check the user and the password"),
             Remedy::None,
         ),

@@ -2,10 +2,11 @@
 
 use std::{fmt, path::PathBuf};
 
-use super::keys;
+use super::{exec::Runner, keys};
 use crate::backend::{
     Failure,
     common::{
+        files::Retained,
         setters::{config, setters},
         url::{Url, malformed},
     },
@@ -22,6 +23,8 @@ config! {
         context: Option<String> = None,
         prefix: String = String::new(),
         machine: Option<String> = None,
+        files: Retained = Retained::default(),
+        plugins: Runner = Runner::default(),
     }
 }
 

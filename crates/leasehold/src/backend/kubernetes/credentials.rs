@@ -5,6 +5,7 @@
 use std::{
     env,
     ffi::OsString,
+    fmt,
     path::{self, Path, PathBuf},
 };
 
@@ -17,15 +18,16 @@ use super::{config::Config, exec::Plugin, keys};
 use crate::backend::{
     Failure,
     common::{
-        files,
+        files::{self, Retained},
         tls::{Pem, Verify},
+        warnings,
     },
 };
 
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// Where the credentials come from. It is read again while the client runs.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(super) enum Source {
     Pod {
         server: String,
@@ -35,6 +37,8 @@ pub(super) enum Source {
         files: Vec<PathBuf>,
         /// Set by the first read, so that `kubectl config use-context` moves no running client.
         context: Option<String>,
+        /// The last usable content.
+        last: Kubeconfig,
     },
 }
 
@@ -75,6 +79,10 @@ impl Source {
             Ok(Self::Kubeconfig {
                 files: files.into_iter().map(absolute).collect(),
                 context: config.context.clone(),
+                last: Kubeconfig {
+                    documents: Vec::new(),
+                    files: config.files.clone(),
+                },
             })
         };
         if let Some(file) = &config.kubeconfig {
@@ -112,7 +120,11 @@ impl Source {
     pub(super) fn read(&mut self) -> Result<Access, Failure> {
         match self {
             Self::Pod { server, folder } => pod(server, folder),
-            Self::Kubeconfig { files, context } => Kubeconfig::load(files)?.access(context),
+            Self::Kubeconfig {
+                files,
+                context,
+                last,
+            } => last.reload(files, context),
         }
     }
 }
@@ -169,35 +181,79 @@ fn pod(server: &str, folder: &Path) -> Result<Access, Failure> {
 }
 
 /// Files with their content. The first that defines something wins.
-struct Kubeconfig<'a>(Vec<(&'a Path, Value)>);
+#[derive(Clone)]
+pub(super) struct Kubeconfig {
+    documents: Vec<(PathBuf, Value)>,
+    files: Retained,
+}
 
 /// A context, cluster or user, and the folder that its paths are relative to.
 #[derive(Clone, Copy)]
 pub(super) struct Section<'a> {
     pub(super) fields: &'a Value,
     pub(super) folder: &'a Path,
+    files: &'a Retained,
 }
 
-impl<'a> Kubeconfig<'a> {
-    fn load(paths: &'a [PathBuf]) -> Result<Self, Failure> {
-        let load = |path: &'a PathBuf| {
-            let bytes = files::read(path)?;
+/// Without the content.
+impl fmt::Debug for Kubeconfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Kubeconfig")
+    }
+}
+
+impl Kubeconfig {
+    /// Adopts the content of `paths`, unless that no longer has a login for the same server.
+    fn reload(
+        &mut self,
+        paths: &[PathBuf],
+        context: &mut Option<String>,
+    ) -> Result<Access, Failure> {
+        let has_login =
+            |it: &Access| it.token.is_some() || it.pem.cert.is_some() || it.plugin.is_some();
+        let next = self
+            .load(paths)
+            .and_then(|it| Ok((it.access(context)?, it)));
+        if let Ok(last) = self.access(context) {
+            let problem = match &next {
+                Err(failure) => Some(failure.message()),
+                Ok((it, _)) if it.server != last.server => Some("it now names another server"),
+                Ok((it, _)) if has_login(&last) && !has_login(it) => Some("it now has no login"),
+                Ok(_) => None,
+            };
+            if let Some(problem) = problem {
+                warnings::log_once(format!("using the previous kubeconfig: {problem}"));
+                return Ok(last);
+            }
+        }
+        let (access, next) = next?;
+        *self = next;
+        Ok(access)
+    }
+
+    fn load(&self, paths: &[PathBuf]) -> Result<Self, Failure> {
+        let load = |path: &PathBuf| {
+            let bytes = self.files.read(path)?;
             let text = String::from_utf8_lossy(bytes.strip_prefix(files::BOM).unwrap_or(&bytes));
             let documents = YamlLoader::load_from_str(&text).map_err(|error| {
                 let line = error.marker().line();
                 invalid(format!("{path:?} is not valid YAML near line {line}"))
             })?;
-            Ok((&**path, documents.first().map_or(Value::Null, to_json)))
+            Ok((path.clone(), documents.first().map_or(Value::Null, to_json)))
         };
-        paths.iter().map(load).collect::<Result<_, _>>().map(Self)
+        Ok(Self {
+            documents: paths.iter().map(load).collect::<Result<_, Failure>>()?,
+            files: self.files.clone(),
+        })
     }
 
     fn section(&self, kind: &str, name: &str) -> Result<Section<'_>, Failure> {
-        let found = self.0.iter().find_map(|(path, file)| {
+        let found = self.documents.iter().find_map(|(path, file)| {
             let mut entries = file[format!("{kind}s")].as_array()?.iter();
             Some(Section {
                 fields: &entries.find(|it| it["name"] == name)?[kind],
                 folder: path.parent()?,
+                files: &self.files,
             })
         });
         let found = found.ok_or_else(|| self.lacks(&format!("{kind} {name:?}")))?;
@@ -209,13 +265,13 @@ impl<'a> Kubeconfig<'a> {
     }
 
     fn lacks(&self, what: &str) -> Failure {
-        let paths: Vec<_> = self.0.iter().map(|it| it.0).collect();
+        let paths: Vec<_> = self.documents.iter().map(|it| &it.0).collect();
         invalid(format!("there is no {what} in the kubeconfig {paths:?}"))
     }
 
     fn access(&self, name: &mut Option<String>) -> Result<Access, Failure> {
         let mut current = self
-            .0
+            .documents
             .iter()
             .filter_map(|it| it.1["current-context"].as_str());
         *name = name
@@ -262,7 +318,7 @@ impl<'a> Section<'a> {
     /// The content of `FIELD-data`, or else of the file that `field` names.
     fn pem(self, field: &str) -> Result<Option<Vec<u8>>, Failure> {
         let Some(data) = self.text(&format!("{field}-data")) else {
-            let read = |file| files::read(&self.folder.join(file));
+            let read = |file| self.files.read(&self.folder.join(file));
             return self.text(field).map(read).transpose();
         };
         let decoded = BASE64_STANDARD.decode(data.split_whitespace().collect::<String>());
@@ -281,7 +337,7 @@ impl<'a> Section<'a> {
         access.pem.cert = self.pem("client-certificate")?;
         access.pem.key = self.pem("client-key")?;
         access.token = match self.text("tokenFile") {
-            Some(file) => Some(files::read_secret(&self.folder.join(file))?),
+            Some(file) => Some(self.files.read_secret(&self.folder.join(file))?),
             None => self.text("token").map(Into::into),
         };
         let fields = &self.fields["exec"];

@@ -4,22 +4,25 @@ use std::{
     io::{self, Read},
     path::PathBuf,
     process::{Child, Command, Stdio},
+    sync::{Arc, Mutex, PoisonError},
     time::SystemTime,
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use reqwest::Url;
 use serde_json::{Value, json};
 
-use super::credentials::{Access, Section};
+use super::credentials::Section;
 use crate::{
     backend::{
         Failure, Sent,
-        common::{net, text::one_line},
+        common::{fetcher::Fetcher, net, text::one_line},
     },
+    clock::Clock,
     error::ErrorKind,
 };
 
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) struct Plugin {
     program: PathBuf,
     arguments: Vec<String>,
@@ -27,8 +30,42 @@ pub(super) struct Plugin {
     install_hint: Option<String>,
 }
 
-/// A plugin that is killed when nobody waits for it any more.
+/// What a plugin has printed.
+#[derive(Clone)]
+pub(super) struct Credential {
+    pub(super) token: Option<String>,
+    pub(super) cert: Option<Vec<u8>>,
+    pub(super) key: Option<Vec<u8>>,
+    pub(super) expiry: Option<SystemTime>,
+}
+
+/// The runs of the current plugin, which all connection attempts with one `Config` share.
+#[derive(Clone, Default)]
+pub(super) struct Runner(Arc<Mutex<Option<Runs>>>);
+
+type Runs = (Plugin, Url, Arc<Fetcher<Credential>>);
+
+/// A plugin that is killed when this is dropped.
 struct Running(Child);
+
+impl Runner {
+    /// Another plugin or server never gets the credentials of the one before.
+    pub(super) fn of(
+        &self,
+        plugin: &Plugin,
+        server: &Url,
+        clock: &Clock,
+    ) -> Arc<Fetcher<Credential>> {
+        let mut runs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        runs.take_if(|it| (&it.0, &it.1) != (plugin, server));
+        let (.., fetcher) = runs.get_or_insert_with(|| {
+            let name = format!("the exec plugin {:?}", plugin.program);
+            let fetcher = Fetcher::new(name, clock.clone());
+            (plugin.clone(), server.clone(), Arc::new(fetcher))
+        });
+        Arc::clone(fetcher)
+    }
+}
 
 impl Plugin {
     pub(super) fn new(
@@ -78,9 +115,8 @@ impl Plugin {
         })
     }
 
-    /// Puts the plugin's credentials into `access`, and returns when they expire. As in kubectl,
-    /// the plugin writes its own errors to this process's standard error.
-    pub(super) async fn log_in(&self, access: &mut Access) -> Result<Option<SystemTime>, Failure> {
+    /// As in kubectl, the plugin writes its own errors to this process's standard error.
+    pub(super) async fn run(self) -> Result<Credential, Failure> {
         let child = Command::new(&self.program)
             .args(&self.arguments)
             .envs(self.variables.iter().cloned())
@@ -96,15 +132,18 @@ impl Plugin {
         };
         let output = net::off_runtime(read).await?;
         let field = |name: &str| output["status"][name].as_str().filter(|it| !it.is_empty());
-        access.token = field("token").map(Into::into);
-        access.pem.cert = field("clientCertificateData").map(Into::into);
-        access.pem.key = field("clientKeyData").map(Into::into);
-        if access.token.is_none() && access.pem.cert.is_none() {
+        let credential = Credential {
+            token: field("token").map(Into::into),
+            cert: field("clientCertificateData").map(Into::into),
+            key: field("clientKeyData").map(Into::into),
+            expiry: field("expirationTimestamp").and_then(|it| humantime::parse_rfc3339(it).ok()),
+        };
+        if credential.token.is_none() && credential.cert.is_none() {
             let message = format!("the exec plugin {:?} gave no credentials", self.program);
             return Err(Failure::new(ErrorKind::Denied, Sent::No, message)
                 .with_hint("see its own error message, and log in to the provider again"));
         }
-        Ok(field("expirationTimestamp").and_then(|it| humantime::parse_rfc3339(it).ok()))
+        Ok(credential)
     }
 
     fn not_started(&self, error: &io::Error) -> Failure {

@@ -86,6 +86,14 @@ pub(super) fn transport(api: &Api, request: &Request<'_>, error: reqwest::Error)
     let first: &dyn Error = &error;
     let cause = successors(Some(first), |&it| it.source()).last();
     let cause = one_line(&cause.unwrap_or(first).to_string());
+    if cause.contains("proxy authorization required") {
+        return Failure::new(
+            ErrorKind::Denied,
+            Sent::No,
+            "the HTTP proxy refused the login",
+        )
+        .with_hint("check the user and the password in proxy-url or HTTPS_PROXY");
+    }
     let sent = match error.is_connect() {
         true => Sent::No,
         false => request.effect(),

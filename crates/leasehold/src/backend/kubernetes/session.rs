@@ -2,7 +2,7 @@
 
 use std::{
     net::IpAddr,
-    time::{Duration, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use leasehold_core::Instant;
@@ -12,10 +12,11 @@ use rustls::ClientConfig;
 use super::{
     config::Config,
     credentials::{self, Access, Source},
+    exec::{Credential, Plugin},
 };
 use crate::backend::{
     Failure,
-    common::{net, password, tls},
+    common::{fetcher::share_of, net, password, tls},
 };
 
 /// The kubelet replaces a token at least two minutes before it expires.
@@ -39,20 +40,8 @@ struct Resolver(Option<String>);
 impl Session {
     /// Reads the credentials, from the same source as `last` if there is one.
     pub(super) async fn load(config: &Config, last: Option<&Self>) -> Result<Self, Failure> {
-        let limit = config.connect_timeout;
-        let loaded = config
-            .clock
-            .within(limit, Box::pin(Self::read(config, last)));
-        loaded.await.unwrap_or_else(|| {
-            let message = format!("the Kubernetes credentials were not ready within {limit:?}");
-            let hint = "check the kubeconfig's exec plugin, or raise ?connect_timeout=";
-            Err(Failure::unavailable(message).with_hint(hint))
-        })
-    }
-
-    async fn read(config: &Config, last: Option<&Self>) -> Result<Self, Failure> {
         let (own, source) = (config.clone(), last.map(|it| it.source.clone()));
-        let (mut access, source) = net::off_runtime(move || {
+        let (mut access, source) = read_files(config, move || {
             let is_first = source.is_none();
             let mut source = source.map_or_else(|| Source::find(&own), Ok)?;
             let mut access = source.read()?;
@@ -62,23 +51,19 @@ impl Session {
             Ok((access, source))
         })
         .await?;
-        if last.is_some_and(|it| it.access.server != access.server) {
-            let message = format!("{} now names another server", access.origin);
-            return Err(Failure::invalid(message).with_hint("restart this program"));
-        }
         let mut lifetime = RELOAD_EVERY;
         let token = password::current(config.password.as_ref(), config.connect_timeout).await?;
         if token.is_some() && access.server.scheme() == "https" {
             (access.token, access.pem.cert, access.pem.key) = (token, None, None);
         } else if let Some(plugin) = access.plugin.take() {
-            let expiry = plugin.log_in(&mut access).await?;
-            let now = UNIX_EPOCH + Duration::from_micros(config.clock.wall_micros());
-            let left = expiry.map(|it| it.duration_since(now).unwrap_or_default());
+            let login = log_in(config, plugin, &access.server, last).await?;
+            (access.token, access.pem.cert, access.pem.key) = (login.token, login.cert, login.key);
+            let left = login.expiry.map(|it| time_until(it, config));
             let left = left.unwrap_or(RELOAD_EVERY * 60 * 24);
             lifetime = left.saturating_sub(RELOAD_PAUSE * 3).max(RELOAD_PAUSE);
         }
         let (pem, verify) = (access.pem.clone(), access.verify);
-        let tls = net::off_runtime(move || tls::config_from_pem(&pem, verify)).await?;
+        let tls = read_files(config, move || tls::config_from_pem(&pem, verify)).await?;
         Ok(Self {
             http: client(&access, tls.clone())?,
             reload_at: config.clock.now().after(lifetime),
@@ -111,6 +96,50 @@ impl Session {
             None => request,
         }
     }
+}
+
+async fn read_files<T: Send + 'static>(
+    config: &Config,
+    read: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
+    let limit = config.connect_timeout;
+    let result = config
+        .clock
+        .within(limit, Box::pin(net::off_runtime(read)))
+        .await;
+    result.unwrap_or_else(|| {
+        let message = format!("reading the kubeconfig and its files took over {limit:?}");
+        let hint = "check their file system or pipe, or raise the connect timeout";
+        Err(Failure::unavailable(message).with_hint(hint))
+    })
+}
+
+/// Runs `plugin`, unless an earlier run has left a credential that `last` has not used.
+async fn log_in(
+    config: &Config,
+    plugin: Plugin,
+    server: &Url,
+    last: Option<&Session>,
+) -> Result<Credential, Failure> {
+    let fetcher = config.plugins.of(&plugin, server, &config.clock);
+    let used = last.map(|it| (&it.access.token, &it.access.pem.cert));
+    if let Some(login) = fetcher.last().map(|it| it.value)
+        && used != Some((&login.token, &login.cert))
+        && login
+            .expiry
+            .is_none_or(|it| !time_until(it, config).is_zero())
+    {
+        return Ok(login);
+    }
+    // A running client has no other way to go on, so it waits until the plugin is cancelled.
+    let limit = last.map_or(share_of(config.connect_timeout), |_| Duration::MAX);
+    let call = fetcher.call(config.connect_timeout, plugin.run());
+    call.wait(limit).await
+}
+
+fn time_until(expiry: SystemTime, config: &Config) -> Duration {
+    let now = UNIX_EPOCH + Duration::from_micros(config.clock.wall_micros());
+    expiry.duration_since(now).unwrap_or_default()
 }
 
 fn client(access: &Access, tls: ClientConfig) -> Result<Client, Failure> {

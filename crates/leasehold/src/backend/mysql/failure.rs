@@ -138,6 +138,8 @@ fn classify(number: u16, message: &str) -> (Class, ErrorKind) {
         // Login or privilege refused, host blocked, password expired, account locked, TLS required.
         1044 | 1045 | 1129 | 1130 | 1142 | 1143 | 1227 | 1251 | 1698 | 1820 | 1862 | 3118
         | 3159 | 4151 => (Class::Refused, ErrorKind::Denied),
+        // An obsolete password hash, a missing authentication plugin, too many failed logins.
+        1275 | 1524 | 3955 | 4150 => (Class::Refused, ErrorKind::Denied),
         // No such database, table, column, variable or engine; syntax; a value that does not fit.
         1046 | 1048 | 1049 | 1054 | 1064 | 1071 | 1102 | 1136 | 1146 | 1153 | 1193 | 1264
         | 1286 | 1364 | 1366 | 1406 | 1709 => (Class::Refused, ErrorKind::Invalid),
@@ -165,7 +167,9 @@ fn hint(number: u16, message: &str) -> Option<String> {
         1129 => "ask an administrator to run TRUNCATE performance_schema.host_cache or FLUSH HOSTS",
         1130 => "create an account for this client's host",
         1820 | 1862 => "set a new password with ALTER USER",
-        3118 | 4151 => "unlock it with ALTER USER ... ACCOUNT UNLOCK",
+        1275 | 1524 => "give the account a current plugin with ALTER USER ... IDENTIFIED WITH",
+        4150 => "correct the password, and ask an administrator to run FLUSH PRIVILEGES",
+        3118 | 3955 | 4151 => "unlock it with ALTER USER ... ACCOUNT UNLOCK",
         3159 => "enable TLS with ssl-mode=VERIFY_IDENTITY or ssl-mode=REQUIRED",
         _ => return None,
     };

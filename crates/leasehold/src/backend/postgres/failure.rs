@@ -81,6 +81,9 @@ impl From<Error> for Failure {
 
 fn from_server(code: &str, message: &str, sent: Sent) -> (Failure, Remedy) {
     use ErrorKind::{Denied, Invalid, Unavailable};
+    if let ("08P01", Some(refusal)) = (code, pooler_refusal(message, sent)) {
+        return (refusal, Remedy::Reconnect);
+    }
     let (kind, remedy) = match (code.get(..2).unwrap_or_default(), code) {
         // Serialization failure, deadlock.
         (_, "40001" | "40P01") => (Unavailable, Remedy::Retry),
@@ -98,6 +101,54 @@ fn from_server(code: &str, message: &str, sent: Sent) -> (Failure, Remedy) {
         _ => return (Failure::new(Unavailable, sent, message), Remedy::Reconnect),
     };
     (Failure::new(kind, Sent::No, message), remedy)
+}
+
+/// PgBouncer has one SQLSTATE for its own refusals, those of the server, and outages such as a full
+/// pool. Only the text tells them apart.
+fn pooler_refusal(message: &str, sent: Sent) -> Option<Failure> {
+    const LOGIN: &[&str] = &[
+        "authentication failed",
+        "empty password",
+        "login rejected",
+        "no authentication method",
+        "no such user",
+        "not permitted to log in",
+        "password too long",
+        "permission denied for database",
+        "pg_hba.conf",
+        "username too long",
+        "wrong password type",
+    ];
+    let says = |texts: &[&str]| texts.iter().any(|it| message.contains(it));
+    let lacks = |what| says(&[what]) && says(&["\" does not exist"]);
+    let (kind, hint) = if says(LOGIN) || lacks("role \"") {
+        (
+            ErrorKind::Denied,
+            "check the user and the password, also in the pooler's settings",
+        )
+    } else if says(&[
+        "SSL required",
+        "TLS connection required",
+        "certificate required",
+    ]) {
+        (
+            ErrorKind::Denied,
+            "set sslmode=verify-full, and sslcert for a client certificate",
+        )
+    } else if says(&["no such database"]) || lacks("database \"") {
+        (
+            ErrorKind::Invalid,
+            "check the database's name, also in the pooler's settings",
+        )
+    } else if says(&["unsupported startup parameter"]) {
+        (
+            ErrorKind::Invalid,
+            "remove it from the URL and PGOPTIONS, or let the pooler ignore it",
+        )
+    } else {
+        return None;
+    };
+    Some(Failure::new(kind, sent, message).with_hint(hint))
 }
 
 /// The driver tells its kinds of errors apart only by their text.

@@ -121,6 +121,7 @@ impl Tls {
 
 impl Slot {
     fn load(&self, paths: Paths) -> Result<Loaded, Failure> {
+        // Fixed, because it fails nothing: it only selects the last valid files.
         const STALLED: Duration = Duration::from_millis(500);
         let last = || lock(&self.last).clone().filter(|last| last.paths == paths);
         let now = Clock::system().now();

@@ -16,21 +16,28 @@ pub(super) fn lookup(server: &Server) -> Option<String> {
     };
     let mut paths = path_in("PGPASSFILE").into_iter().chain(default);
     paths.find_map(|path| {
-        let text = read(&path)?;
+        let text = read(&path, &server.files)?;
         text.lines().find_map(|line| password(line, server))
     })
 }
 
-fn read(path: &Path) -> Option<String> {
+fn read(path: &Path, files: &files::Retained) -> Option<String> {
     #[cfg(unix)]
-    if std::os::unix::fs::MetadataExt::mode(&path.metadata().ok()?) & 0o077 != 0 {
+    if let Ok(metadata) = path.metadata()
+        && std::os::unix::fs::MetadataExt::mode(&metadata) & 0o077 != 0
+    {
         if path.is_file() {
             let warning = format!("ignoring {path:?}, which others can access: chmod 600 it");
             warnings::log_once(warning);
         }
         return None;
     }
-    let bytes = files::read(path).inspect_err(|it| warnings::log_once(it.to_string()));
+    let bytes = files.read(path);
+    if let Err(failure) = &bytes
+        && path.exists()
+    {
+        warnings::log_once(failure.to_string());
+    }
     Some(String::from_utf8_lossy(&bytes.ok()?).into_owned())
 }
 

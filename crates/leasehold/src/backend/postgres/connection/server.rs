@@ -9,6 +9,7 @@ use crate::backend::{
     Failure,
     common::{
         address::{entries, host_and_port},
+        files::Retained,
         net,
         url::{Url, decoded, invalid_host},
     },
@@ -25,6 +26,7 @@ pub(crate) struct Server {
     pub(crate) user: String,
     /// `None`: it is in the password file.
     password: Option<String>,
+    pub(super) files: Retained,
     pub(crate) database: Option<String>,
     pub(super) application_name: Option<String>,
     pub(super) options: Option<String>,
@@ -56,6 +58,7 @@ impl Server {
             port: options.get_port(),
             user: options.get_username().into(),
             password: url.password().and_then(|it| decoded(it).ok()),
+            files: Retained::default(),
             database: options.get_database().map(Into::into),
             application_name: options.get_application_name().map(Into::into),
             options: options.get_options().map(Into::into),

@@ -1,0 +1,220 @@
+//! Runs a source of credentials in the background, one call at a time.
+//!
+//! A call outlives the connection attempt that started it, so a slow source is not restarted: the
+//! next attempt joins the call, or finds its result.
+
+use std::{
+    mem, process,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use leasehold_core::Instant;
+use tokio::{sync::watch, task::JoinSet};
+
+use crate::{
+    backend::{Failure, Sent},
+    clock::Clock,
+    error::ErrorKind,
+};
+
+/// How many connect timeouts the first call may take.
+const LONGEST_CALL: u32 = 12;
+/// A later call may take twice as long as the one before, and at least this many connect timeouts.
+/// With the defaults, a call that hangs is replaced before a lease ends.
+const SHORTEST_CALL: u32 = 3;
+
+/// The calls of one source. Dropping it cancels a call that nobody waits for.
+pub(crate) struct Fetcher<T> {
+    shared: Arc<Shared<T>>,
+    call: Mutex<Option<Call<T>>>,
+}
+
+/// The result of a successful call.
+#[derive(Clone)]
+pub(crate) struct Fetched<T> {
+    pub(crate) value: T,
+    pub(crate) at: Instant,
+    pub(crate) latency: Duration,
+}
+
+#[derive(Clone)]
+pub(crate) struct Call<T> {
+    pub(crate) started: Instant,
+    process: u32,
+    shared: Arc<Shared<T>>,
+    outcome: watch::Receiver<Option<Result<T, Failure>>>,
+}
+
+struct Shared<T> {
+    /// The source, for messages.
+    name: String,
+    clock: Clock,
+    last: Mutex<Option<Fetched<T>>>,
+    /// Of the latest call, even if it failed.
+    latency: Mutex<Option<Duration>>,
+}
+
+/// The part of the connect `timeout` for which an attempt waits, so that its error names the source.
+pub(crate) fn share_of(timeout: Duration) -> Duration {
+    timeout / 10 * 9
+}
+
+impl<T: Clone + Send + Sync + 'static> Fetcher<T> {
+    pub(crate) fn new(name: String, clock: Clock) -> Self {
+        let shared = Arc::new(Shared {
+            name,
+            clock,
+            last: Mutex::default(),
+            latency: Mutex::default(),
+        });
+        let call = Mutex::default();
+        Self { shared, call }
+    }
+
+    pub(crate) fn last(&self) -> Option<Fetched<T>> {
+        lock(&self.shared.last).clone()
+    }
+
+    /// The failure of a first call that has been running for at least `span`.
+    pub(crate) fn overdue(&self, span: Duration) -> Option<Failure> {
+        let started = lock(&self.call)
+            .as_ref()
+            .filter(|it| it.is_running())?
+            .started;
+        let is_overdue = self.last().is_none() && self.shared.clock.now() - started >= span;
+        is_overdue.then(|| self.shared.slow(started))
+    }
+
+    /// The call in progress, or else a new one that runs `fetch`. `timeout` is the connect timeout.
+    pub(crate) fn call(
+        &self,
+        timeout: Duration,
+        fetch: impl Future<Output = Result<T, Failure>> + Send + 'static,
+    ) -> Call<T> {
+        let mut current = lock(&self.call);
+        // A forked child has no such task, and must not wake its parent's runtime.
+        mem::forget(current.take_if(|it| it.process != process::id()));
+        if let Some(call) = current.as_ref().filter(|it| it.is_running()) {
+            return call.clone();
+        }
+        let (sender, outcome) = watch::channel(None);
+        let shared = Arc::clone(&self.shared);
+        let call = current.insert(Call {
+            started: shared.clock.now(),
+            process: process::id(),
+            shared: Arc::clone(&shared),
+            outcome,
+        });
+        // A task contains a panic, and dropping the set aborts it.
+        let mut task = JoinSet::new();
+        task.spawn(fetch);
+        tokio::spawn(async move {
+            tokio::select! { biased;
+                outcome = shared.supervise(task, timeout) => drop(sender.send(Some(outcome))),
+                () = sender.closed() => {}
+            }
+        });
+        call.clone()
+    }
+}
+
+impl<T: Clone + Send + Sync + 'static> Call<T> {
+    /// The outcome, or `Unavailable` after `limit`. Cancel safe: the call goes on.
+    pub(crate) async fn wait(mut self, limit: Duration) -> Result<T, Failure> {
+        let (shared, receiver) = (&self.shared, &mut self.outcome);
+        let outcome = async { receiver.wait_for(Option::is_some).await.ok()?.clone() };
+        let outcome = shared.clock.within(limit, outcome).await.flatten();
+        outcome.unwrap_or_else(|| Err(shared.slow(self.started)))
+    }
+
+    fn is_running(&self) -> bool {
+        self.outcome.has_changed().is_ok() && self.outcome.borrow().is_none()
+    }
+}
+
+impl<T: Clone + Send + 'static> Shared<T> {
+    async fn supervise(
+        &self,
+        mut task: JoinSet<Result<T, Failure>>,
+        timeout: Duration,
+    ) -> Result<T, Failure> {
+        let (clock, started) = (&self.clock, self.clock.now());
+        let [shortest, longest] =
+            [SHORTEST_CALL, LONGEST_CALL].map(|it| timeout.saturating_mul(it));
+        let limit = lock(&self.latency).map_or(longest, |it| (it * 2).clamp(shortest, longest));
+        let mut joined = clock.within(share_of(timeout), task.join_next()).await;
+        let is_slow = joined.is_none();
+        if is_slow {
+            let slow = self.slow(started);
+            tracing::warn!(target: "leasehold", "{slow}; {}", slow.hint().unwrap_or_default());
+            let left = started.after(limit) - clock.now();
+            joined = clock.within(left, task.join_next()).await;
+        }
+        let outcome = match joined.flatten() {
+            Some(Ok(outcome)) => outcome,
+            Some(Err(error)) if error.is_panic() => {
+                let message = format!("{} panicked", self.name);
+                Err(Failure::new(ErrorKind::Denied, Sent::No, message).with_hint("check its code"))
+            }
+            _ => Err(self.slow(started)),
+        };
+        let at = clock.now();
+        let latency = *lock(&self.latency).insert(at - started);
+        let has_last = lock(&self.last).is_some();
+        match outcome.clone() {
+            Ok(value) => *lock(&self.last) = Some(Fetched { value, at, latency }),
+            // No caller may be left to report it.
+            Err(error) if has_last || is_slow => {
+                tracing::warn!(target: "leasehold", %error, "cannot get new credentials");
+            }
+            Err(_) => {}
+        }
+        outcome
+    }
+
+    fn slow(&self, started: Instant) -> Failure {
+        let (name, waited) = (&self.name, self.clock.now() - started);
+        Failure::unavailable(format!("{name} has not responded for {waited:.1?}"))
+            .with_hint("check that it works without a prompt, or raise the connect timeout")
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::{sync::oneshot, time::sleep};
+
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(5);
+
+    async fn taking(seconds: u64) -> Result<u64, Failure> {
+        sleep(Duration::from_secs(seconds)).await;
+        Ok(seconds)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_limit_of_a_call_follows_the_latency_of_the_one_before() {
+        let clock = Clock::virtual_time();
+        let fetcher = Fetcher::new("the vault".into(), clock.clone());
+        for (needed, given) in [(99, 60), (50, 50), (1, 1), (40, 15), (40, 30), (40, 40)] {
+            let (started, call) = (clock.now(), fetcher.call(TIMEOUT, taking(needed)));
+            assert_eq!(call.wait(Duration::MAX).await.is_ok(), needed == given);
+            assert_eq!((clock.now() - started).as_secs(), given);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_ends_with_its_fetcher() {
+        let clock = Clock::virtual_time();
+        let fetcher = Fetcher::new("the vault".into(), clock.clone());
+        let (alive, ended) = oneshot::channel::<()>();
+        fetcher.call(TIMEOUT, async move { (alive, taking(99).await).1 });
+        drop(fetcher);
+        assert!(clock.within(TIMEOUT, ended).await.is_some());
+    }
+}

@@ -1,0 +1,178 @@
+//! Slow credentials are waited for, and refused ones are not.
+
+use std::{
+    fs,
+    os::unix::fs::PermissionsExt,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
+
+use leasehold::{Client, Error, ErrorKind};
+use leasehold_testkit::servers::{
+    EtcdCluster, MariadbServer, PgBouncer, PostgresServer, ZooKeeperEnsemble, ZooKeeperOptions,
+    refusing_address,
+};
+use serde_json::json;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpListener,
+    time::sleep,
+};
+
+use super::{deployment, deployment::Deployment, within};
+use crate::common::{SOON, assert_error, connect, cycle, patient};
+
+table!(slow_password: etcd kubernetes mysql postgres redis redis_cluster redis_sentinel redlock zookeeper);
+// ZooKeeper takes any password for an identity of its own.
+table!(wrong_password: etcd mysql postgres redis redis_cluster redis_sentinel redlock);
+
+/// The callback takes longer than the connect timeout.
+async fn slow_password(store: Deployment) {
+    let is_token = store.url.starts_with("kubernetes");
+    let password = if is_token { "tester" } else { "secret" };
+    for builder in [Client::builder(), Client::builder().own_thread()] {
+        let calls = Arc::new(AtomicU32::new(0));
+        let counter = Arc::clone(&calls);
+        let builder = builder.password_callback(move || {
+            counter.fetch_add(1, Ordering::SeqCst);
+            async move {
+                sleep(Duration::from_secs(7)).await;
+                Ok::<_, String>(password.to_owned())
+            }
+        });
+        let lazy = builder.connect_lazy(&store.url).unwrap();
+        let error = lazy.get().await.unwrap_err();
+        assert_error(&error, ErrorKind::Unavailable, "password callback");
+        cycle(&lazy.get_within(SOON).await.unwrap().lock("job")).await;
+        assert_eq!(calls.load(Ordering::SeqCst), 1);
+    }
+}
+
+/// A host that is down does not turn the others' refusal into an outage.
+async fn wrong_password(store: Deployment) {
+    let url = store.url.replace("secret", "wrong");
+    assert_error(&refusal(&url).await, ErrorKind::Denied, "");
+    for host in store.hosts.iter().filter(|_| store.hosts.len() > 1) {
+        let url = url.replace(&host.address().to_string(), &refusing_address().to_string());
+        assert_error(&refusal(&url).await, ErrorKind::Denied, "");
+    }
+}
+
+/// The error of a client that would wait out an outage.
+async fn refusal(url: &str) -> Error {
+    let lazy = patient().connect_lazy(url).unwrap();
+    let acquire = async { lazy.get_within(SOON * 9).await?.lock("job").acquire().await };
+    within(SOON, url, acquire).await.unwrap_err()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: it starts a server and a pooler"]
+async fn postgres_behind_pgbouncer_is_an_outage_only_when_full() {
+    use ErrorKind::{Denied, Invalid, Unavailable};
+
+    let server = PostgresServer::start();
+    let users = tempfile::NamedTempFile::new().unwrap().into_temp_path();
+    fs::set_permissions(&users, PermissionsExt::from_mode(0o644)).unwrap();
+    fs::write(&users, "\"app\" \"secret\"\n").unwrap();
+    let start = |more: &str| {
+        let settings = format!("auth_file = {}\n{more}", users.display());
+        PgBouncer::start_with("postgres", &server, &settings)
+    };
+    for method in ["scram-sha-256", "md5"] {
+        let pooler = start(&format!("auth_type = {method}"));
+        for (login, rest, kind, words) in [
+            ("app:wrong", "postgres", Denied, "authentication failed"),
+            ("nobody:secret", "postgres", Denied, "authentication failed"),
+            ("app:secret", "typo", Invalid, "typo"),
+            ("app:secret", "postgres?options=-cx%3D1", Invalid, "startup"),
+        ] {
+            let error = refusal(&format!("postgres://{login}@{}/{rest}", pooler.address())).await;
+            assert_error(&error, kind, words);
+            assert!(error.hint().is_some(), "{error}");
+        }
+    }
+    let pooler = start("max_client_conn = 1");
+    let url = server.url_at(pooler.address());
+    let _only = connect(&url).await;
+    let error = patient().connect(&url).await.unwrap_err();
+    assert_error(&error, Unavailable, "max_client_conn");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: it starts a server"]
+async fn mysql_mariadb_refuses_blocked_accounts_and_missing_plugins() {
+    let server = MariadbServer::start_with(&["--max-password-errors=1"]);
+    server.sql(
+        "CREATE USER blocked IDENTIFIED BY 'secret'; CREATE USER old; \
+         UPDATE mysql.global_priv SET priv = JSON_SET(priv, '$.plugin', 'gone') WHERE user = 'old'; \
+         FLUSH PRIVILEGES",
+    );
+    for (user, words) in [
+        ("blocked", "denied"),
+        ("blocked", "is blocked"),
+        ("old", "not loaded"),
+    ] {
+        let url = format!("mysql://{user}:wrong@{}/test", server.address());
+        assert_error(&refusal(&url).await, ErrorKind::Denied, words);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: MySQL"]
+async fn mysql_8_refuses_a_blocked_account() {
+    let server = MariadbServer::mysql(&[]);
+    server.sql("CREATE USER app IDENTIFIED BY 'x' FAILED_LOGIN_ATTEMPTS 1 PASSWORD_LOCK_TIME 1");
+    let url = format!("mysql://app:wrong@{}/test", server.address());
+    assert_error(&refusal(&url).await, ErrorKind::Denied, "is blocked");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: it starts a server"]
+async fn etcd_refuses_a_password_for_a_user_without_one() {
+    let server = EtcdCluster::start(1);
+    server.ctl(&["user", "add", "root", "--no-password"]);
+    server.ctl(&["auth", "enable"]);
+    let error = refusal(&format!("etcd://root:secret@{}", server.address(0))).await;
+    assert_error(&error, ErrorKind::Denied, "authentication failed");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: it starts a server"]
+async fn zookeeper_refuses_a_session_without_the_required_login() {
+    let mut options = ZooKeeperOptions::default();
+    let required = ["enforce.auth.enabled=true", "enforce.auth.schemes=digest"];
+    options.settings = required.map(Into::into).into();
+    let server = ZooKeeperEnsemble::start_with(1, &options);
+    assert_error(&refusal(&server.url()).await, ErrorKind::Denied, "");
+}
+
+#[tokio::test]
+async fn an_http_proxy_refuses_its_login() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let proxy = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let _ = client.read(&mut [0; 1024]).await;
+            let _ = client.write_all(b"HTTP/1.1 407 Log in\r\n\r\n").await;
+        }
+    });
+    let server = format!("https://{}", refusing_address());
+    let kubeconfig = tempfile::NamedTempFile::new().unwrap();
+    let content = json!({
+        "contexts": [{ "name": "a", "context": { "cluster": "a" } }],
+        "clusters": [{ "name": "a", "cluster": { "server": server, "proxy-url": proxy } }],
+    });
+    fs::write(&kubeconfig, content.to_string()).unwrap();
+    for url in [
+        format!("s3://locks?endpoint={server}&skip_signature=true&proxy_url={proxy}"),
+        format!(
+            "kubernetes://a?context=a&kubeconfig={}",
+            kubeconfig.path().display()
+        ),
+    ] {
+        assert_error(&refusal(&url).await, ErrorKind::Denied, "proxy");
+    }
+}
