@@ -262,9 +262,9 @@ mod tests {
 
     #[test]
     fn any_url_is_read_or_refused() {
-        let options = crate::Client::builder().options();
-        let options = std::panic::AssertUnwindSafe(options);
         bolero::check!().for_each(|text: &[u8]| {
+            // Options remember every URL that they parse.
+            let options = crate::Client::builder().options();
             let text = String::from_utf8_lossy(text);
             let _ = (check(&text, &options), backend::parse_duration(&text));
             let schemes = "etcd file kubernetes mysql postgres redis-sentinel redlock zookeeper";

@@ -65,6 +65,11 @@ impl Runner {
         });
         Arc::clone(fetcher)
     }
+
+    /// Discards an unusable credential, so that the next login runs the plugin again.
+    pub(super) fn reset(&self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
 }
 
 impl Plugin {

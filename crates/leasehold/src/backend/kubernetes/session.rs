@@ -51,6 +51,11 @@ impl Session {
             Ok((access, source))
         })
         .await?;
+        // The previous kubeconfig is no fallback if its token file has become invalid.
+        if last.is_some_and(|it| it.access.server != access.server) {
+            let message = format!("{} now names another server", access.origin);
+            return Err(Failure::invalid(message).with_hint("restart this program"));
+        }
         let mut lifetime = RELOAD_EVERY;
         let token = password::current(config.password.as_ref(), config.connect_timeout).await?;
         if token.is_some() && access.server.scheme() == "https" {
@@ -63,7 +68,8 @@ impl Session {
             lifetime = left.saturating_sub(RELOAD_PAUSE * 3).max(RELOAD_PAUSE);
         }
         let (pem, verify) = (access.pem.clone(), access.verify);
-        let tls = read_files(config, move || tls::config_from_pem(&pem, verify)).await?;
+        let tls = read_files(config, move || tls::config_from_pem(&pem, verify)).await;
+        let tls = tls.inspect_err(|_| config.plugins.reset())?;
         Ok(Self {
             http: client(&access, tls.clone())?,
             reload_at: config.clock.now().after(lifetime),
