@@ -68,6 +68,10 @@ struct State {
     server_cuts: u64,
     /// Raised to end the client's side of all connections that exist.
     client_cuts: u64,
+    /// Raised to leave the next new connection unanswered.
+    silenced: u64,
+    /// How long a new connection takes to open.
+    handshake: Duration,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,6 +95,8 @@ impl Proxy {
             cuts: 0,
             server_cuts: 0,
             client_cuts: 0,
+            silenced: 0,
+            handshake: Duration::ZERO,
         };
         let (state, watched) = watch::channel(state);
         let trap = Arc::default();
@@ -138,6 +144,12 @@ impl Proxy {
         self.set(Rule::Delay(late));
     }
 
+    /// As [`Proxy::delay`] by half of `round_trip`, and the TCP handshake takes a round trip too.
+    pub fn distance(&self, round_trip: Duration) {
+        self.delay(round_trip / 2);
+        self.state.send_modify(|state| state.handshake = round_trip);
+    }
+
     /// Accepts, and stays silent both ways. What was sent arrives after [`Proxy::recover`].
     pub fn black_hole(&self) {
         self.set(Rule::BlackHole);
@@ -166,6 +178,12 @@ impl Proxy {
         self.state.send_modify(|state| state.client_cuts += 1);
     }
 
+    /// Accepts the next new connection and never answers it, as a load balancer with one dead
+    /// server does. Later ones are served.
+    pub fn silence_next(&self) {
+        self.state.send_modify(|state| state.silenced += 1);
+    }
+
     /// Lets `skip` requests pass and applies `fault` to the next. A request is what one read from
     /// any client connection returns.
     pub fn inject(&self, fault: Fault, skip: usize) {
@@ -190,7 +208,8 @@ impl Proxy {
     }
 
     fn set(&self, rule: Rule) {
-        self.state.send_modify(|state| state.rule = rule);
+        self.state
+            .send_modify(|state| (state.rule, state.handshake) = (rule, Duration::ZERO));
     }
 }
 
@@ -201,12 +220,19 @@ impl Drop for Proxy {
 }
 
 async fn accept(listener: TcpListener, state: watch::Receiver<State>, trap: Arc<Trap>) {
+    let (mut silenced, mut unanswered) = (0, Vec::new());
     loop {
         let Ok((client, _)) = listener.accept().await else {
             // Out of descriptors, most likely: others will be closed.
             sleep(Duration::from_millis(10)).await;
             continue;
         };
+        let wanted = state.borrow().silenced;
+        if silenced != wanted {
+            silenced = wanted;
+            unanswered.push(client);
+            continue;
+        }
         tokio::spawn(serve(client, state.clone(), Arc::clone(&trap)));
     }
 }
@@ -216,6 +242,9 @@ async fn serve(client: TcpStream, state: watch::Receiver<State>, trap: Arc<Trap>
     let begun = *state.borrow();
     if begun.rule == Rule::Refuse || *trap.stage.borrow() == Stage::Hit(Fault::Refused) {
         return;
+    }
+    if !begun.handshake.is_zero() {
+        sleep(begun.handshake).await;
     }
     let Ok(upstream) = TcpStream::connect(begun.server).await else {
         return;
@@ -450,6 +479,14 @@ mod tests {
         assert!(ask(&mut connect(&proxy).await, LONG).await.is_some());
         proxy.cut();
         assert!(timeout(LONG, stream.read_u8()).await.unwrap().is_err());
+    }
+
+    #[tokio::test]
+    async fn only_the_next_connection_is_silenced() {
+        let proxy = echo().await;
+        proxy.silence_next();
+        assert!(ask(&mut connect(&proxy).await, SOON).await.is_none());
+        assert!(ask(&mut connect(&proxy).await, LONG).await.is_some());
     }
 
     #[tokio::test]
