@@ -27,6 +27,7 @@ pub(crate) mod setters;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 pub(crate) mod sql;
 pub(crate) mod ssl;
+pub(crate) mod stall;
 pub(crate) mod text;
 pub(crate) mod tls;
 pub(crate) mod url;

@@ -20,6 +20,11 @@ pub trait Node: fmt::Debug + Send + Sync + 'static {
     /// Where it is, without credentials.
     fn address(&self) -> String;
 
+    /// How long a call other than a renewal may take.
+    fn call_timeout(&self) -> Duration {
+        super::common::setters::TIMEOUT
+    }
+
     /// What it tells without being asked. Called once.
     fn news(&self) -> mpsc::Receiver<News>;
 

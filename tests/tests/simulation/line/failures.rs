@@ -86,6 +86,29 @@ async fn a_withdrawal_is_retried_until_it_is_confirmed() {
     assert!(!has_entry(&cluster, &request));
 }
 
+/// Only the revocation of its lease rejects a create request that is still on its way.
+#[tokio::test(start_paused = true)]
+async fn a_failed_revocation_is_retried_before_a_late_create_arrives() {
+    let mut is_blocked = Vec::new();
+    for request in [writer(2), waiter(2)] {
+        let (cluster, store) = etcd();
+        let other = cluster.handle(2);
+        let held = take(&other, &writer(1)).await;
+        store.link.fail_next(Rpc::Create, Fault::Delayed(secs(5)));
+        store.acquire(&request).await.unwrap_err();
+        store.link.fail_next(Rpc::Revoke, Fault::Refused);
+        store.acquire(&request).await.unwrap_err();
+        store
+            .release(&request.name, &request.owner, None)
+            .await
+            .unwrap();
+        other.release(&held.name, &held.owner, None).await.unwrap();
+        sleep(secs(5)).await;
+        is_blocked.push(has_entry(&cluster, &request));
+    }
+    assert_eq!(is_blocked, [false, false]);
+}
+
 /// Every call of one owner, up to the first failure.
 async fn calls(cluster: &Cluster, store: &Handle<Etcd>, request: &Request) -> Result<(), Failure> {
     let (name, owner) = (&request.name, &request.owner);

@@ -150,20 +150,41 @@ async fn b16_a_server_that_drops_each_connection_is_not_stormed() {
 async fn a_hung_server_costs_one_limit_and_nothing_is_lost() {
     let server = RedisServer::start();
     let config = Config::from_url(&server.url()).unwrap();
-    let mut peer = retry("connect", || {
+    let peer = retry("connect", || {
         Peer::connect(config.clone().with_call_timeout(CALL))
     })
     .await;
     let lease = peer.take("a").await;
     server.pause();
-    let failure = peer.renew(&lease).await.unwrap_err();
-    assert_eq!(
-        (failure.kind(), failure.sent()),
-        (ErrorKind::Unavailable, Sent::Maybe)
-    );
-    server.resume();
-    peer.reconnected().await;
-    peer.assert_renews(&lease).await;
+    let other_call = async {
+        let failure = peer.try_ask(&peer.request("b")).await.unwrap_err();
+        assert_eq!(
+            (failure.kind(), failure.sent()),
+            (ErrorKind::Unavailable, Sent::Maybe)
+        );
+        server.resume();
+    };
+    // A renewal outlasts the call timeout, and so does its connection.
+    tokio::join!(peer.assert_renews(&lease), other_call);
+}
+
+/// Otherwise an acquire on the old connection could follow its release on the new one.
+#[tokio::test]
+async fn an_overtaken_connection_is_ended_at_the_server() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.address()).await;
+    let config = Config::from_url(&format!("redis://{}", proxy.address())).unwrap();
+    let connect = || Peer::connect(config.clone().with_call_timeout(LONG));
+    let peer = retry("connect", connect).await;
+    let request = peer.request("a");
+    proxy.swallow_replies_to("lock:a");
+    let failure = tokio::time::timeout(SOON, peer.try_ask(&request))
+        .await
+        .unwrap()
+        .unwrap_err();
+    assert_eq!(failure.sent(), Sent::Maybe);
+    peer.take("b").await;
+    assert!(server.cli(&["INFO", "commandstats"]).contains("kill"));
 }
 
 /// Of thousands that ask together some are asked for, and all get their answer, though the first

@@ -1,6 +1,8 @@
 //! URLs whose servers are not one ensemble, or not all up.
 
-use leasehold::{ErrorKind, backend::health::Verdict};
+use std::net::TcpListener;
+
+use leasehold::{Client, ErrorKind, backend::health::Verdict};
 use leasehold_testkit::servers::{ZooKeeperEnsemble, refusing_address};
 
 use crate::common::{assert_error, connect, patient};
@@ -23,4 +25,20 @@ async fn servers_of_different_ensembles_are_refused_and_one_that_is_down_is_repo
         Vec::from_iter(findings.into_iter().map(|it| it.place)),
         [Some(down)]
     );
+}
+
+/// The client library picks a server at random, so one connection would prove little.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: it connects many times"]
+async fn one_silent_server_fails_no_connection_without_tls() {
+    let (server, silent) = (
+        ZooKeeperEnsemble::start(1),
+        TcpListener::bind("127.0.0.1:0").unwrap(),
+    );
+    connect(&server.url()).await;
+    let (up, silent) = (server.address(0), silent.local_addr().unwrap());
+    let url = format!("zookeeper://{up},{silent},{up}?sync_window=0s");
+    for _ in 0..15 {
+        Client::connect(&url).await.unwrap();
+    }
 }

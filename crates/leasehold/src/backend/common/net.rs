@@ -1,4 +1,4 @@
-//! Resolving a host name and racing its addresses.
+//! Resolving host names and racing connection attempts.
 
 use std::{
     future::poll_fn,
@@ -15,6 +15,10 @@ use crate::{backend::Failure, clock::Clock};
 
 /// The connection attempt delay of RFC 8305.
 const STAGGER: Duration = Duration::from_millis(250);
+
+/// How long a silent host or connection delays the next attempt. The first attempt goes on, so this
+/// is no timeout.
+pub(crate) const HEDGE_DELAY: Duration = Duration::from_secs(1);
 
 /// Resolves `host` on a thread of its own. In tokio's blocking pool the lookup would queue behind
 /// the application's work, and a lock could expire while its client waits to reconnect.
@@ -33,11 +37,47 @@ pub(crate) async fn race<T, F: Future<Output = io::Result<T>> + Send>(
     port: u16,
     attempt: impl Fn(SocketAddr) -> F + Send,
 ) -> io::Result<T> {
-    let mut waiting = resolve(host, port).await?.into_iter();
-    let (clock, mut running) = (Clock::system(), Vec::new());
-    let mut error = io::Error::other("the host name has no address");
+    let addresses = resolve(host, port).await?;
+    let (clock, count) = (Clock::system(), addresses.len());
+    let first = staggered(&clock, STAGGER, count, move |at| attempt(addresses[at])).await;
+    first.map_err(|last| last.unwrap_or_else(|| io::Error::other("the host name has no address")))
+}
+
+/// The result of `first`, unless a `backup` succeeds earlier. Backups run one at a time, from
+/// [`HEDGE_DELAY`] on. The caller sets the timeout.
+pub(crate) async fn hedged<T: Send, E: Send, F: Future<Output = Result<T, E>> + Send>(
+    clock: &Clock,
+    first: impl Future<Output = Result<T, E>> + Send,
+    backup: impl Fn() -> F + Send,
+) -> Result<T, E> {
+    let backups = async move {
+        let (mut start, mut limit) = (clock.now().after(HEDGE_DELAY), HEDGE_DELAY * 2);
+        loop {
+            clock.sleep_until(start).await;
+            start = clock.now().after(limit);
+            if let Some(Ok(found)) = clock.within(limit, Box::pin(backup())).await {
+                return found;
+            }
+            limit = HEDGE_DELAY * 4;
+        }
+    };
+    tokio::select! { biased;
+        result = first => result,
+        found = backups => Ok(found),
+    }
+}
+
+/// The first success of `count` attempts, or the last error. The next attempt starts when one fails,
+/// or after `delay`. The caller sets the timeout.
+pub(crate) async fn staggered<T, E: Send, F: Future<Output = Result<T, E>> + Send>(
+    clock: &Clock,
+    delay: Duration,
+    count: usize,
+    attempt: impl Fn(usize) -> F + Send,
+) -> Result<T, Option<E>> {
+    let (mut waiting, mut running, mut error) = (0..count, Vec::new(), None);
     loop {
-        running.extend(waiting.next().map(|address| Box::pin(attempt(address))));
+        running.extend(waiting.next().map(|at| Box::pin(attempt(at))));
         if running.is_empty() {
             return Err(error);
         }
@@ -53,9 +93,9 @@ pub(crate) async fn race<T, F: Future<Output = io::Result<T>> + Send>(
         tokio::select! { biased;
             result = ended => match result {
                 Ok(connection) => return Ok(connection),
-                Err(failed) => error = failed,
+                Err(failed) => error = Some(failed),
             },
-            () = clock.sleep_until(clock.now().after(STAGGER)), if waiting.len() > 0 => {}
+            () = clock.sleep_until(clock.now().after(delay)), if !waiting.is_empty() => {}
         }
     }
 }
@@ -69,6 +109,7 @@ pub(crate) async fn reachable(list: &str) -> String {
 }
 
 async fn probe(server: &str) -> Option<String> {
+    // If no address responds in time, the name is used as it is.
     const LIMIT: Duration = Duration::from_millis(750);
     let (host, port) = server.rsplit_once(':')?;
     let lookup = resolve(host, port.parse().ok()?);

@@ -68,7 +68,8 @@ pub(super) fn endpoint(member: &str, config: &Config) -> Result<Endpoint, Failur
         .connect_timeout(config.connect_timeout)
         // Servers close connections that ping more often.
         .http2_keep_alive_interval(Duration::from_secs(10))
-        .keep_alive_timeout(config.call_timeout.max(Duration::from_secs(1))))
+        // gRPC's default. It is for idle watches, and an overloaded member still answers pings.
+        .keep_alive_timeout(config.call_timeout.max(Duration::from_secs(20))))
 }
 
 async fn dial(uri: &http::Uri) -> io::Result<TcpStream> {

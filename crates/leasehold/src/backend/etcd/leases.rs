@@ -243,7 +243,12 @@ impl Leases {
             let left = store.keep_alive(&ids).await?;
             let mut is_short = false;
             for (lease, left) in old.into_iter().zip(left) {
-                *lease.kept() = (left > 0).then(|| sent.after(span(left)));
+                // A later keepalive may have been answered first.
+                let mut kept = lease.kept();
+                *kept = kept
+                    .filter(|_| left > 0)
+                    .map(|it| it.max(sent.after(span(left))));
+                drop(kept);
                 is_short |= left > 0 && span(left) < lease.0.ttl;
             }
             if is_short {

@@ -26,9 +26,10 @@ use super::{
     stream::{HalfClose, Outgoing, read},
     wire::{StatusRequest, StatusResponse},
 };
-use crate::backend::Failure;
+use crate::backend::{Failure, line::RENEWAL_TTL};
 
 mod login;
+mod probe;
 
 /// A crowd of waiters on one name is read at once.
 const LARGEST_ANSWER: usize = 64 << 20;
@@ -53,6 +54,7 @@ type Ticket = MetadataValue<Ascii>;
 struct InUse {
     route: Route,
     connection: Connection,
+    last_probe: Arc<probe::LastProbe>,
 }
 
 /// Where a request went.
@@ -78,6 +80,7 @@ impl Members {
             in_use: Mutex::new(InUse {
                 route: Route { at, moves: 0 },
                 connection: Connection::new(&endpoints[at], config),
+                last_probe: Arc::default(),
             }),
             endpoints,
             moved: watch::Sender::new(0),
@@ -194,16 +197,18 @@ impl Members {
         A: Message + Default + 'static,
     {
         let limit = self.config.call_timeout;
-        let request = self.request(requests, limit).await?;
+        let request = timeout(limit, self.request(requests, limit)).await;
+        let request = request.map_err(|_| failure::no_answer())??;
         let open = |mut grpc: Grpc<Channel>, path| async move {
             let codec = ProstCodec::<Q, A>::default();
             Ok(grpc.streaming(request, path, codec).await?.into_inner())
         };
-        let opened = self.send(path, limit, open).await?;
+        let opened = timeout(limit, self.send(path, limit / 2, open)).await;
+        let opened = opened.map_err(|_| failure::no_answer())??;
         opened.map_err(|status| failure::from_status(&status).0)
     }
 
-    /// Repeats `once`, which gets its timeout, while another member or login may do better.
+    /// Repeats `once`, which gets [`Tries::limit`], while another member or login may do better.
     async fn retrying<A: Send, F: Future<Output = Outcome<A>> + Send>(
         &self,
         once: impl Fn(Duration) -> F + Send,
@@ -217,21 +222,26 @@ impl Members {
                 }
             }
         };
-        let answer = timeout(self.config.call_timeout, all).await;
+        let answer = timeout(self.timeout(), all).await;
         answer.unwrap_or_else(|_| Err(failure::no_answer().into()))
+    }
+
+    /// How long a call may take, with all its tries.
+    pub(super) fn timeout(&self) -> Duration {
+        let ttl = RENEWAL_TTL.try_with(|ttl| *ttl).unwrap_or_default();
+        self.config.call_timeout.max(ttl)
     }
 
     async fn unary<Q, A>(
         &self,
         path: &'static str,
-        mut request: Request<Q>,
+        request: Request<Q>,
         limit: Duration,
     ) -> Outcome<A>
     where
         Q: Message + 'static,
         A: Message + Default + 'static,
     {
-        request.set_timeout(limit);
         let call = |mut grpc: Grpc<Channel>, path| async move {
             let codec = ProstCodec::<Q, A>::default();
             Ok(grpc.unary(request, path, codec).await?.into_inner())
@@ -246,7 +256,8 @@ impl Members {
         limit: Duration,
         call: impl FnOnce(Grpc<Channel>, PathAndQuery) -> F + Send,
     ) -> Outcome<A> {
-        let InUse { route, connection } = lock(&self.in_use).clone();
+        let used = lock(&self.in_use).clone();
+        let (route, connection) = (used.route, &used.connection);
         let grpc = Grpc::new(connection.channel.clone());
         let mut grpc = grpc.max_decoding_message_size(LARGEST_ANSWER);
         let call = async move {
@@ -254,14 +265,18 @@ impl Members {
             ready.map_err(|error| Status::from_error(error.into()))?;
             call(grpc, PathAndQuery::from_static(path)).await
         };
-        match timeout(limit, call).await {
-            Ok(Ok(value)) => Ok(Ok((value, route))),
-            Ok(Err(status)) => {
+        let response = tokio::select! { biased;
+            response = call => Some(response),
+            () = self.request_lost(&used, limit) => None,
+        };
+        match response {
+            Some(Ok(value)) => Ok(Ok((value, route))),
+            Some(Err(status)) => {
                 let status = failure::naming(connection.explain(status), path);
                 self.judge(&status, route.moves);
                 Ok(Err(status))
             }
-            Err(_) => {
+            None => {
                 self.move_on(route.moves);
                 Err(failure::no_answer())
             }
@@ -270,11 +285,22 @@ impl Members {
 
     /// Takes the next member into use, unless that has happened since `moves`.
     pub(super) fn move_on(&self, moves: u64) {
+        self.switch(moves, |at| {
+            let at = (at + 1) % self.endpoints.len();
+            (at, Connection::new(&self.endpoints[at], &self.config))
+        });
+    }
+
+    /// The same with the member and connection that `next` chooses, given the current member.
+    fn switch(&self, moves: u64, next: impl FnOnce(usize) -> (usize, Connection)) {
         let mut in_use = lock(&self.in_use);
         if in_use.route.moves == moves {
-            let (at, moves) = ((in_use.route.at + 1) % self.endpoints.len(), moves + 1);
-            in_use.route = Route { at, moves };
-            in_use.connection = Connection::new(&self.endpoints[at], &self.config);
+            let ((at, connection), moves) = (next(in_use.route.at), moves + 1);
+            *in_use = InUse {
+                route: Route { at, moves },
+                connection,
+                last_probe: Arc::default(),
+            };
             self.moved.send_replace(moves);
         }
     }
@@ -288,23 +314,17 @@ impl Members {
         }
     }
 
-    /// `body` with what every call carries: a member without a leader must say so rather than wait.
+    /// `body` with what every call carries. Logs in if necessary.
     async fn request<T>(&self, body: T, limit: Duration) -> Result<Request<T>, Failure> {
-        let mut request = Request::new(body);
-        let headers = request.metadata_mut();
-        headers.insert("hasleader", MetadataValue::from_static("true"));
-        if let Some(user) = &self.config.username {
-            let held = lock(&self.ticket).clone();
-            let ticket = match held {
-                Some(ticket) => ticket,
-                None => Box::pin(self.log_in(user, limit)).await?,
-            };
-            // Before 3.5.10, etcd rejects an empty token even with authentication disabled.
-            if !ticket.is_empty() {
-                headers.insert("token", ticket);
-            }
-        }
-        Ok(request)
+        let Some(user) = &self.config.username else {
+            return Ok(with_headers(body, None));
+        };
+        let held = lock(&self.ticket).clone();
+        let ticket = match held {
+            Some(ticket) => ticket,
+            None => Box::pin(self.log_in(user, limit)).await?,
+        };
+        Ok(with_headers(body, Some(ticket)))
     }
 }
 
@@ -313,6 +333,18 @@ impl std::fmt::Debug for Members {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Members").field(&self.config).finish()
     }
+}
+
+/// A member without a leader must say so rather than wait.
+fn with_headers<T>(body: T, ticket: Option<Ticket>) -> Request<T> {
+    let mut request = Request::new(body);
+    let headers = request.metadata_mut();
+    headers.insert("hasleader", MetadataValue::from_static("true"));
+    // Before 3.5.10, etcd rejects an empty token even with authentication disabled.
+    if let Some(ticket) = ticket.filter(|it| !it.is_empty()) {
+        headers.insert("token", ticket);
+    }
+    request
 }
 
 /// Keeps the connection in use alive. HTTP/2 pings cannot: etcd forbids them without a stream.

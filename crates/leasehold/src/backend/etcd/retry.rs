@@ -55,6 +55,7 @@ pub(super) type Outcome<A> = Result<Result<(A, Route), Status>, Failure>;
 pub(super) struct Tries {
     left: u32,
     logins: u32,
+    /// When the next try counts as lost, if its member answers other requests at once.
     pub(super) limit: Duration,
     repeated: bool,
 }
@@ -108,6 +109,10 @@ impl Tries {
         };
         self.repeated |= failure.sent() == Sent::Maybe;
         self.left -= 1;
+        if failure.sent() == Sent::Maybe {
+            // Perhaps only this kind of request is slow.
+            self.limit = self.limit.saturating_mul(2);
+        }
         if again && self.left > 0 {
             return ControlFlow::Continue(());
         }

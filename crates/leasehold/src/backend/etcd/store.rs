@@ -24,7 +24,10 @@ use super::{
         StatusResponse, Target, TimeToLiveRequest, TimeToLiveResponse, TxnRequest, TxnResponse,
     },
 };
-use crate::{backend::Failure, error::ErrorKind};
+use crate::{
+    backend::{Failure, line::RENEWAL_TTL},
+    error::ErrorKind,
+};
 
 /// How many leases are looked up at a time.
 const AT_ONCE: usize = 64;
@@ -90,7 +93,8 @@ impl Store {
         loop {
             for (at, &id) in ids.by_ref().take(AT_ONCE - tasks.len()) {
                 let (members, request) = (Arc::clone(&self.members), TimeToLiveRequest { id });
-                tasks.spawn(async move { (at, members.call(rpc::TIME_TO_LIVE, &request).await) });
+                let call = async move { (at, members.call(rpc::TIME_TO_LIVE, &request).await) };
+                tasks.spawn(RENEWAL_TTL.scope(self.members.timeout(), call));
             }
             let Some(done) = tasks.join_next().await else {
                 return Ok(answers);

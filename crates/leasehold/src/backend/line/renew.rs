@@ -6,7 +6,7 @@ use leasehold_core::{Instant, Renewal, Renewed};
 use tokio::{join, sync::Semaphore};
 
 use super::{
-    Line, Session as _, Steps,
+    Line, RENEWAL_TTL, Session as _, Steps,
     task::Message,
     update::{Edit, Update},
 };
@@ -38,9 +38,14 @@ pub async fn renew<S: Steps>(
             _ => calls.push((at, send(line, update))),
         }
     }
+    let longest = renewals
+        .iter()
+        .map(|it| it.ttl.get())
+        .max()
+        .unwrap_or_default();
     let (kept, same) = join!(
-        line.steps.renew(&sessions, sent),
-        line.steps.check(&entries)
+        RENEWAL_TTL.scope(longest, line.steps.renew(&sessions, sent)),
+        RENEWAL_TTL.scope(longest, line.steps.check(&entries))
     );
     let outcome = kept.and_then(|kept| Ok((kept, same?)));
     let mut answers = Vec::with_capacity(renewals.len());

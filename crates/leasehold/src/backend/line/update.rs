@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Entry, Form, Queue, ROUNDS, Session as _, Steps,
+    Entry, Form, Queue, RENEWAL_TTL, ROUNDS, Session as _, Steps,
     task::{Cause, Stage, Task},
 };
 use crate::backend::Failure;
@@ -46,7 +46,8 @@ impl<S: Steps> Task<S> {
         if is_released || (is_late && update.edit != Edit::Detach) {
             return Ok(lost(&self.line.queue(&self.name).await?));
         }
-        self.renew(&update.renewal, &update.edit, update.sent).await
+        let renewed = self.renew(&update.renewal, &update.edit, update.sent);
+        RENEWAL_TTL.scope(update.renewal.ttl.get(), renewed).await
     }
 
     /// Renews from `sent` on. After a version mismatch it rereads the entry and attaches it again.

@@ -96,7 +96,6 @@ pub(super) async fn examine(
 
 /// Compares the clock of each replica with that of the primary behind `connection`.
 async fn replica_clocks(connection: &Connection, config: &Config) -> Vec<Finding> {
-    const LIMIT: Duration = Duration::from_secs(1);
     let role = connection
         .ask(&redis::cmd("ROLE"))
         .await
@@ -109,14 +108,15 @@ async fn replica_clocks(connection: &Connection, config: &Config) -> Vec<Finding
     let (Ok((_, _, replicas)), Ok(primary)) = (role, primary) else {
         return vec![REPLICA_CLOCK.unknown("ROLE or TIME failed on the primary")];
     };
-    let mut tasks = Vec::new();
+    // Leaves time for the other checks.
+    let (mut tasks, limit) = (Vec::new(), config.call_timeout / 5);
     for (host, port, _) in replicas
         .into_iter()
         .flat_map(redis::from_redis_value::<(String, u16, i64)>)
     {
         let replica = config.at(connection.address.with_host(&host, port));
         tasks.push(tokio::spawn(async move {
-            let finding = match replica.clock.within(LIMIT, offset_of(&replica)).await {
+            let finding = match replica.clock.within(limit, offset_of(&replica)).await {
                 Some(Ok((least, most))) => {
                     // Only the skew that latency cannot explain.
                     let skew = (least - primary.1).max(primary.0 - most).max(0);
@@ -125,7 +125,7 @@ async fn replica_clocks(connection: &Connection, config: &Config) -> Vec<Finding
                 Some(Err(it)) => REPLICA_CLOCK
                     .unknown(it.message())
                     .caused_by(it.kind(), it.hint()),
-                None => REPLICA_CLOCK.unknown(format!("no response within {LIMIT:?}")),
+                None => REPLICA_CLOCK.unknown(format!("no response within {limit:?}")),
             };
             finding.at(replica.address.to_string())
         }));

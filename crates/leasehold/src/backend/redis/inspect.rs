@@ -7,7 +7,7 @@ use redis::Value;
 
 use super::{
     Redis,
-    connection::Connection,
+    connection::{Connection, Timeouts},
     failure,
     keys::{Keys, Prefix, name_of, pattern},
     reply::{self, array, data, string},
@@ -25,16 +25,21 @@ const BATCH: usize = 100;
 impl Redis {
     /// Who holds `name` and who waits for it.
     pub(super) async fn look(&self, name: &Name) -> Result<Status, Failure> {
-        let call = Call::new(&INSPECT, &self.keys(name).all());
-        let reply = self.servers.run(&call).await?;
+        let keys = self.keys(name);
+        let call = Call::new(&INSPECT, &keys.all());
+        let used = self.servers.current_for(keys.lock());
+        let reply = match self.servers.run(&call).await {
+            // A read can be repeated on the connection that replaces a dead one.
+            Err(_) if used.is_some_and(|it| it.is_broken()) => self.servers.run(&call).await?,
+            reply => reply?,
+        };
         Ok(reply::status(&reply, name.as_str())?.0)
     }
 
     /// The page behind `after`, by name.
     pub(super) async fn page(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
         let (connections, missing) = self.servers.probe().await;
-        let limit = self.config.call_timeout;
-        let ask = |calls| -> Reply<'_, _> { Box::pin(self.servers.run_all(calls, limit)) };
+        let ask = |calls| -> Reply<'_, _> { Box::pin(self.servers.run_all(calls, Timeouts::CALL)) };
         match (
             page(&connections, &ask, self.prefix(), prefix, after).await,
             missing,

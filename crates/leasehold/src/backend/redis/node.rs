@@ -3,6 +3,7 @@
 use std::{
     fmt,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use leasehold_core::{Name, Owner, Released, Renewal, Renewed, Request, Status, Ttl};
@@ -12,11 +13,10 @@ use tokio::sync::mpsc;
 use super::{
     cluster::slot,
     config::Config,
-    connection::{Connection, ConnectionManager, REPLICA},
+    connection::{Connection, ConnectionManager, REPLICA, Timeouts},
     failure, health, inspect,
     keys::{Keys, Prefix},
     push::Router,
-    renew::patience,
     reply::{self, number, string},
     script::{Call, EXTEND, FORCE, INSPECT, LEAVE, MARK, RAISE, Script, VOTE},
     wire,
@@ -31,6 +31,12 @@ use crate::{
 
 /// How many leases one command lengthens: half a millisecond of the server's time.
 const BATCH: usize = 256;
+
+/// A slower response could not show that the node's clock is within 5 s of the others'.
+const GREETING: Timeouts = Timeouts {
+    response: Duration::from_secs(10),
+    ..Timeouts::CALL
+};
 
 /// A Redis or Valkey server that has a vote.
 pub struct RedisNode {
@@ -80,6 +86,10 @@ impl RedisNode {
 impl Node for RedisNode {
     fn address(&self) -> String {
         self.config.to_string()
+    }
+
+    fn call_timeout(&self) -> Duration {
+        self.config.call_timeout
     }
 
     fn news(&self) -> mpsc::Receiver<News> {
@@ -177,16 +187,17 @@ impl Session for RedisSession {
                 })
                 .arg(how.terms);
             // mark.lua uses every command that the handshake does not check.
-            let reply =
-                self.connection
-                    .run(&call)
-                    .await
-                    .map_err(|fault| match Failure::from(fault) {
-                        failure if failure.kind() == ErrorKind::Denied => {
-                            failure.with_hint("a Redlock user also needs +hmget +hlen +hexists")
-                        }
-                        failure => failure,
-                    });
+            let reply = self
+                .connection
+                .run_all(&[call], GREETING)
+                .await
+                .swap_remove(0)
+                .map_err(|fault| match Failure::from(fault) {
+                    failure if failure.kind() == ErrorKind::Denied => {
+                        failure.with_hint("a Redlock user also needs +hmget +hlen +hexists")
+                    }
+                    failure => failure,
+                });
             let (mark, since) = reply::mark(&reply?)?;
             if mark.complete_for.is_some() {
                 *self.mark() = format!("{run}@{since}").into();
@@ -245,7 +256,7 @@ impl Session for RedisSession {
             };
             let batches = claims.chunks(BATCH);
             let calls: Vec<Call> = batches.clone().map(call).collect();
-            let replies = self.connection.run_all(&calls, patience(claims)).await;
+            let replies = self.connection.run_all(&calls, Timeouts::of(claims)).await;
             let read = batches.zip(replies).map(|(batch, reply)| {
                 let ttls: Vec<Ttl> = batch.iter().map(|it| it.ttl).collect();
                 let reply = reply.map_err(Failure::from).and_then(|it| self.judge(it));
@@ -294,7 +305,7 @@ impl Session for RedisSession {
                 Box::pin(async move {
                     let replies = self
                         .connection
-                        .run_all(&calls, Config::CALL_TIMEOUT)
+                        .run_all(&calls, Timeouts::CALL)
                         .await
                         .into_iter();
                     replies.map(|reply| reply.map_err(Failure::from)).collect()

@@ -1,12 +1,11 @@
 //! Renewing thousands of leases in a few commands.
 
-use std::time::Duration;
-
 use leasehold_core::{Renewal, Renewed, Ttl};
 use redis::Value;
 
 use super::{
     Redis,
+    connection::Timeouts,
     keys::Keys,
     reply,
     script::{ANNOTATE, Call, DOWNGRADE, RENEW, RENEW_SHARED},
@@ -23,9 +22,7 @@ impl Redis {
         &self,
         renewals: &[Renewal],
     ) -> Vec<Result<Renewed, Failure>> {
-        // Just below the driver's timeout, which would discard the answers that have arrived.
-        let limit = (patience(renewals) * 7 / 4).min(Duration::from_millis(1900));
-        self.replicated(renewals, limit, || self.renew_on_primaries(renewals))
+        self.replicated(renewals, || self.renew_on_primaries(renewals))
             .await
     }
 
@@ -41,7 +38,7 @@ impl Redis {
         };
         let calls: Vec<Call> = batches.iter().map(call).collect();
         self.listen_for(renewals).await;
-        let replies = self.servers.run_all(calls, patience(renewals)).await;
+        let replies = self.servers.run_all(calls, Timeouts::of(renewals)).await;
         let mut answers: Vec<Result<Renewed, Failure>> = renewals
             .iter()
             .map(|_| Err(Failure::unavailable("not asked")))
@@ -82,9 +79,7 @@ impl Redis {
     async fn run_for_lease(&self, call: &Call, renewal: &Renewal) -> Result<Renewed, Failure> {
         let renewals = std::slice::from_ref(renewal);
         let run = || async { read(&[0], renewals, self.servers.run(call).await) };
-        let mut answers = self
-            .replicated(renewals, self.config.call_timeout, run)
-            .await;
+        let mut answers = self.replicated(renewals, run).await;
         answers.pop().unwrap_or(Ok(Renewed::Missing))
     }
 
@@ -116,15 +111,6 @@ fn with_lease(call: Call, renewal: &Renewal) -> Call {
         .number(renewal.token.get())
         .number(renewal.mode.weight().into())
         .number(renewal.ttl.as_millis())
-}
-
-/// How long a server has to answer before it counts as silent: so that the leases are renewed over
-/// another connection while most of their time is left.
-pub(super) fn patience(renewals: &[Renewal]) -> Duration {
-    const LONGEST: Duration = Duration::from_millis(1500);
-    let shortest = renewals.iter().map(|it| it.ttl.get()).min();
-    // Sooner than the driver gives up the whole batch, whose other answers may be there.
-    (shortest.unwrap_or(LONGEST) / 8).min(LONGEST)
 }
 
 fn read(

@@ -6,7 +6,7 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use redis::{PushInfo, PushKind, Value, aio::MultiplexedConnection};
+use redis::{PushInfo, PushKind, Value};
 use tokio::{
     sync::{Mutex, Notify},
     task::JoinSet,
@@ -19,15 +19,16 @@ use super::{
     topology::{Address, Topology},
 };
 use crate::{
-    backend::{Failure, Finding, Sent},
+    backend::{
+        Failure, Finding, Sent,
+        common::net::{self, HEDGE_DELAY},
+    },
     clock::Clock,
     error::ErrorKind,
 };
 
 /// How often they are asked although they have told nothing.
 const RECHECK: Duration = Duration::from_secs(1);
-/// How long one of them may take, connecting included.
-const PATIENCE: Duration = Duration::from_secs(1);
 /// How long the others may take once a majority has answered. Only the Sentinel that leads a
 /// failover knows that it has begun.
 const GRACE: Duration = Duration::from_millis(100);
@@ -101,7 +102,8 @@ impl Watch {
 
     /// What `doctor` says of the Sentinels.
     pub(super) async fn diagnose(&self) -> Vec<Finding> {
-        let ask = |sentinel| Sentinel::ask(Arc::clone(sentinel));
+        // Leaves time for the other checks.
+        let ask = |it: &Arc<Sentinel>| Arc::clone(it).ask(it.config.call_timeout / 4);
         let asked: JoinSet<_> = self.sentinels.iter().map(ask).collect();
         let found: Vec<Found> = asked.join_all().await.into_iter().flatten().collect();
         let watchers = found.iter().map(|it| it.watchers).max().unwrap_or(0);
@@ -159,10 +161,11 @@ impl Watch {
     /// The most advanced of the answers.
     async fn latest(&self) -> Result<Found, Failure> {
         let mut last = self.last.lock().await;
-        let ask = |sentinel| Sentinel::ask(Arc::clone(sentinel));
+        // Ends before the attempt to connect does, so that its error names a Sentinel.
+        let ask = |it: &Arc<Sentinel>| Arc::clone(it).ask(it.config.connect_timeout / 10 * 9);
         let mut asked: JoinSet<_> = self.sentinels.iter().map(ask).collect();
         let (mut found, mut refused) = (Vec::<Found>::new(), None::<Failure>);
-        let mut limit = PATIENCE * 2;
+        let (began, mut limit) = (self.clock.now(), Duration::MAX);
         while let Some(Some(answer)) = self.clock.within(limit, asked.join_next()).await {
             match answer.unwrap_or_else(|_| Err(Failure::panicked())) {
                 Ok(answer) => found.push(answer),
@@ -171,6 +174,10 @@ impl Watch {
                     refused = Some(failure);
                 }
                 Err(_) => {}
+            }
+            // Once one has responded, the others get as long again, or time for a new connection.
+            if !found.is_empty() || refused.as_ref().is_some_and(|it| !it.is_passing()) {
+                limit = limit.min((HEDGE_DELAY + GRACE).max(self.clock.now() - began));
             }
             // Going back to an earlier state takes everybody's answer, or their timeouts.
             let best = found.iter().map(Found::rank).max();
@@ -226,25 +233,42 @@ struct Sentinel {
 }
 
 impl Sentinel {
-    async fn ask(self: Arc<Self>) -> Result<Found, Failure> {
-        let answer = self.config.clock.within(PATIENCE, self.find());
-        let answer = answer.await.unwrap_or_else(|| {
-            Err(Failure::no_answer(format!(
-                "no response within {PATIENCE:?}"
-            )))
+    async fn ask(self: Arc<Self>, limit: Duration) -> Result<Found, Failure> {
+        let clock = &self.config.clock;
+        let silent = |limit: Duration| Failure::no_answer(format!("no response within {limit:?}"));
+        // One query at a time, so that polls do not pile up at a silent Sentinel.
+        let Some(mut line) = clock.within(RECHECK, self.line.lock()).await else {
+            return Err(self.name(&silent(RECHECK)));
+        };
+        let anew = || async {
+            let new = self.connect().await?;
+            Ok::<_, Failure>((self.find(&new).await?, Some(new)))
+        };
+        let first = Box::pin(async {
+            match &*line {
+                Some(line) => Ok((self.find(line).await?, None)),
+                None => anew().await,
+            }
         });
-        if answer.as_ref().is_err_and(Failure::is_passing) {
-            *self.line.lock().await = None;
+        let answer = clock.within(limit, net::hedged(clock, first, anew)).await;
+        match answer.unwrap_or_else(|| Err(silent(limit))) {
+            Ok((found, new)) => {
+                *line = new.or_else(|| line.take());
+                Ok(found)
+            }
+            Err(failure) => {
+                line.take_if(|_| failure.is_passing());
+                Err(self.name(&failure))
+            }
         }
-        answer.map_err(|failure| self.name(&failure))
     }
 
     /// `MASTER` shows the new epoch with the old address until all replicas follow the new primary.
     /// The address is read second, so it is never older than the epoch.
-    async fn find(&self) -> Result<Found, Failure> {
-        let mut found = self.read(self.query("MASTER").await?)?;
+    async fn find(&self, line: &RawConnection) -> Result<Found, Failure> {
+        let mut found = self.read(self.query(line, "MASTER").await?)?;
         if found.stage == Stage::Stale {
-            let reply = match self.query("GET-MASTER-ADDR-BY-NAME").await {
+            let reply = match self.query(line, "GET-MASTER-ADDR-BY-NAME").await {
                 Err(failure) if failure.kind() == ErrorKind::Denied => return Ok(found),
                 reply => reply?,
             };
@@ -256,22 +280,12 @@ impl Sentinel {
         Ok(found)
     }
 
-    async fn query(&self, subcommand: &str) -> Result<Value, Failure> {
+    async fn query(&self, line: &RawConnection, subcommand: &str) -> Result<Value, Failure> {
         let mut command = redis::cmd("SENTINEL");
         command.arg(subcommand).arg(&self.service);
-        let reply = self.line().await?.send_packed_command(&command).await;
+        let reply = line.inner.clone().send_packed_command(&command).await;
         let reply = reply.and_then(Value::extract_error);
         reply.map_err(|error| self.refusal(&error))
-    }
-
-    /// The connection there is, or a new one.
-    async fn line(&self) -> Result<MultiplexedConnection, Failure> {
-        let mut line = self.line.lock().await;
-        let open = match line.take() {
-            Some(open) => open,
-            None => self.connect().await?,
-        };
-        Ok(line.insert(open).inner.clone())
     }
 
     /// Connects, and subscribes to the news of failovers.

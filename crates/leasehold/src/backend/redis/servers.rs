@@ -1,13 +1,13 @@
 //! Which connection leads to a lock: there is one, or one for each primary of a cluster.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use redis::Value;
 
 use super::{
     cluster::Cluster,
     config::Config,
-    connection::{Connection, ConnectionManager, Fault},
+    connection::{Connection, ConnectionManager, Fault, Timeouts},
     push::Router,
     script::Call,
     topology::Topology,
@@ -90,22 +90,21 @@ impl Servers {
         }
     }
 
-    /// Runs scripts, in one go at each server; one result for each. A server that has not answered
-    /// within `limit` counts as silent, and does not keep the others' answers back.
+    /// Runs scripts, in one go at each server; one result for each.
     pub(super) async fn run_all(
         &self,
         calls: Vec<Call>,
-        limit: Duration,
+        timeouts: Timeouts,
     ) -> Vec<Result<Value, Failure>> {
         match self {
             Self::One(manager) => match manager.connection().await {
                 Ok(connection) => {
-                    let replies = connection.run_all(&calls, limit).await.into_iter();
+                    let replies = connection.run_all(&calls, timeouts).await.into_iter();
                     replies.map(|reply| reply.map_err(Into::into)).collect()
                 }
                 Err(failure) => vec![Err(failure); calls.len()],
             },
-            Self::Cluster(cluster) => Box::pin(cluster.run_all(calls, limit)).await,
+            Self::Cluster(cluster) => Box::pin(cluster.run_all(calls, timeouts)).await,
         }
     }
 

@@ -26,7 +26,7 @@ use tokio::{
 };
 
 use super::{
-    connection::Fault,
+    connection::{Fault, Timeouts},
     failure,
     keys::{Keys, Prefix},
     reply,
@@ -237,7 +237,7 @@ async fn answer(servers: Arc<Servers>, prefix: Prefix, asks: Vec<(Ask, Caller)>)
         // It may be the fault of one of them, so each is asked alone.
         Err(fault) if fault.did_nothing() && asks.len() > 1 => {
             let calls = asks.chunks(1).map(|ask| call(&prefix, ask)).collect();
-            let answers = servers.run_all(calls, Duration::MAX).await;
+            let answers = servers.run_all(calls, Timeouts::CALL).await;
             answers.into_iter().map(|it| alone(&it?)).collect()
         }
         reply => match reply.and_then(|reply| words(&reply, asks.len())) {

@@ -95,7 +95,7 @@ impl Redlock {
             let name = name.clone();
             async move { session.listen(&name).await }
         });
-        let mut limit = Limit::new(&self.nodes.settings.clock, time_limit(request));
+        let mut limit = Limit::new(&self.nodes.settings.clock, time_limit(&self.nodes, request));
         for _ in 0..self.nodes.size.majority() {
             round.within(&mut limit).await;
         }
@@ -129,7 +129,7 @@ impl Redlock {
 /// was given, and its owner must be released.
 async fn run(nodes: &Arc<Nodes>, request: &Request) -> Result<FencingToken, Loss> {
     let clock = &nodes.settings.clock;
-    let span = time_limit(request);
+    let span = time_limit(nodes, request);
     let seats = nodes.voters(span).await;
     let began = clock.now();
     let deadline = validity::deadline(began, request.ttl, Drift::DEFAULT);
@@ -188,7 +188,12 @@ impl Poll<'_> {
                 None => self.ballot.expire(),
             };
             match next {
-                Move::Wait => {}
+                Move::Wait => {
+                    // A split vote blocks its rivals while it waits for a silent node.
+                    if self.votes.iter().flatten().flatten().count() >= self.nodes.size.majority() {
+                        limit.shorten();
+                    }
+                }
                 Move::Hold(token) => return Ok(token),
                 Move::GiveUp(defeat) => {
                     if defeat == Defeat::Outvoted {
@@ -215,7 +220,7 @@ impl Poll<'_> {
                 if own_token(&self.votes, owner, majority).is_some() {
                     return;
                 }
-                limit = Limit::new(clock, time_limit(&self.request));
+                limit = Limit::new(clock, time_limit(self.nodes, &self.request));
             } else if named >= majority || named + votes.left() < majority {
                 return;
             }
@@ -293,13 +298,15 @@ fn own_token(votes: &[Option<Answer>], owner: &str, majority: usize) -> Option<F
     tokens().find(|token| tokens().filter(|other| other == token).count() >= majority)
 }
 
-/// The longest that nodes have to answer.
-const LONGEST: Duration = Duration::from_secs(2);
+/// Older votes are taken for a lock where silent nodes leave that open. It bounds no request.
+const SETTLED: Duration = Duration::from_secs(2);
 
 /// How long nodes have to answer: a fifth of the lease, so that enough of it is left.
-fn time_limit(request: &Request) -> Duration {
+fn time_limit(nodes: &Nodes, request: &Request) -> Duration {
     const SHORTEST: Duration = Duration::from_millis(50);
-    (request.ttl.get() / 5).clamp(SHORTEST, LONGEST)
+    (request.ttl.get() / 5)
+        .min(nodes.round_timeout)
+        .max(SHORTEST)
 }
 
 impl Loss {
@@ -336,9 +343,8 @@ impl Loss {
             .count();
         let rival = match named {
             Some((_, count)) if count >= majority => Rival::Holds,
-            // No attempt is as old as that.
             Some((holder, count)) if count + silent >= majority => match holder.held_for {
-                Some(span) if span > LONGEST => Rival::Holds,
+                Some(span) if span > SETTLED => Rival::Holds,
                 _ => Rival::Perhaps,
             },
             _ => Rival::None,

@@ -1,7 +1,5 @@
 //! Which nodes can vote, and what each says of itself that can cost a lock.
 
-use std::time::Duration;
-
 use super::{
     nodes::Nodes,
     seat::{NoVote, Seat},
@@ -19,9 +17,6 @@ const COUNT: Check = Check::new(
     "list 3 or 5 standalone nodes",
 );
 
-/// How long nodes are waited for that are being connected to.
-const COMING: Duration = Duration::from_secs(1);
-
 /// Whether so many nodes are worth what they cost.
 pub(super) fn count(nodes: usize) -> Finding {
     let is_odd = !nodes.is_multiple_of(2) && nodes >= 3;
@@ -31,7 +26,7 @@ pub(super) fn count(nodes: usize) -> Finding {
 
 /// What the nodes say, and what is said of them.
 pub(super) async fn examine(nodes: &Nodes) -> Vec<Finding> {
-    nodes.settle(COMING).await;
+    nodes.settle(nodes.settings.connect_timeout / 5).await;
     let mut findings = vec![count(nodes.members.len())];
     for (member, seat) in nodes.members.iter().zip(nodes.seats()) {
         findings.push(vote(&seat).at(&member.address));

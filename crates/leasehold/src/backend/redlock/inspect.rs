@@ -24,20 +24,20 @@ where
     T: Send + 'static,
     F: Future<Output = Result<T, Failure>> + Send + 'static,
 {
-    /// For those that are being connected to.
+    /// For those that are being connected to. They are left out afterwards, and go on connecting.
     const COMING: Duration = Duration::from_millis(300);
-    const LIMIT: Duration = Duration::from_secs(2);
     nodes.settle(COMING).await;
     let mut round = Round::ask(nodes, nodes.sessions(), |_, session| question(session));
-    let mut limit = Limit::new(&nodes.settings.clock, LIMIT);
+    let mut limit = Limit::new(&nodes.settings.clock, nodes.round_timeout);
+    let mut said = 0;
     let mut answers: Answers<T> = nodes.members.iter().map(|_| None).collect();
     while let Some((at, answer)) = round.within(&mut limit).await {
+        said += usize::from(answer.is_ok());
         answers[at] = Some(answer);
+        if said >= nodes.size.majority() {
+            limit.shorten();
+        }
     }
-    let said = answers
-        .iter()
-        .filter(|it| matches!(it, Some(Ok(_))))
-        .count();
     if said >= nodes.size.majority() {
         return Ok(answers);
     }

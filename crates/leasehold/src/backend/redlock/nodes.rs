@@ -49,6 +49,9 @@ pub(super) struct Nodes {
     pub(super) members: Vec<Member>,
     pub(super) size: Size,
     pub(super) settings: Settings,
+    /// How long responses are waited for: less than the call timeout, so that an error can name
+    /// the nodes.
+    pub(super) round_timeout: Duration,
     /// What other clients are told of this one.
     terms: String,
     /// The terms of others that were last complained about.
@@ -65,7 +68,9 @@ impl Nodes {
         let members: Vec<Member> = nodes.into_iter().map(Member::new).collect();
         let mut addresses: Vec<&str> = members.iter().map(|it| &*it.address).collect();
         addresses.sort_unstable();
+        let call_timeout = members.iter().map(|it| it.node.call_timeout()).max();
         Self {
+            round_timeout: call_timeout.unwrap_or_default() / 5 * 4,
             terms: format!("max_ttl {:?}, {}", settings.max_ttl, addresses.join(", ")),
             members,
             size,
@@ -198,21 +203,26 @@ impl Nodes {
                     () = clock.sleep_until(clock.now().after(AGAIN)) => {}
                 }
             }
-            let pause = match met {
+            match met {
                 Ok(_) => {
                     if std::mem::take(&mut is_new) {
                         back();
                     }
-                    self.rest.look();
-                    member.pay(&**session, clock.now()).await;
-                    AGAIN
+                    // A node that stalls misses releases, and may resume on the same connection.
+                    let next = clock.now().after(AGAIN);
+                    while clock.now() < next {
+                        self.rest.look();
+                        member.pay(&**session, clock.now()).await;
+                        clock
+                            .sleep_until(next.min(clock.now().after(AGAIN / 10)))
+                            .await;
+                    }
                 }
                 Err(failure) => {
                     self.set(at, Standing::Away(failure));
-                    REFUSED
+                    clock.sleep_until(clock.now().after(REFUSED)).await;
                 }
-            };
-            clock.sleep_until(clock.now().after(pause)).await;
+            }
         }
     }
 
@@ -230,7 +240,7 @@ impl Nodes {
         let wait = trust::wait(self.settings.max_ttl, Drift::DEFAULT);
         let votes_from = mark
             .complete_for
-            .map(|span| here.after(wait.saturating_sub(span)));
+            .map(|span| clock.now().after(wait.saturating_sub(span)));
         if let Some(terms) = mark.other_terms {
             self.compare(terms);
         }

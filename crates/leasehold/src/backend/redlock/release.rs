@@ -1,6 +1,6 @@
 //! Giving leases up on all nodes.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use leasehold_core::{Name, Owner, Released};
 
@@ -10,9 +10,6 @@ use super::{
     seat::{NoVote, Seat},
 };
 use crate::backend::{Failure, node::Session};
-
-/// How long answers are waited for: less than a caller waits, who is to hear the reason.
-const LIMIT: Duration = Duration::from_secs(2);
 
 /// The end of a lease, on every node by itself.
 #[derive(Clone, Debug)]
@@ -61,7 +58,7 @@ pub(super) async fn run(leave: Leave) -> Result<Released, Failure> {
         leave.clone().on(at, session)
     });
     let (mut gave, mut had_not) = (0, 0);
-    let mut limit = Limit::new(&nodes.settings.clock, LIMIT);
+    let mut limit = Limit::new(&nodes.settings.clock, nodes.round_timeout);
     while let Some((at, answer)) = round.within(&mut limit).await {
         if seats[at].is_err() {
             continue; // Who has no vote counts nowhere.
@@ -83,6 +80,9 @@ pub(super) async fn run(leave: Leave) -> Result<Released, Failure> {
         // As a renewal has it: no majority can be left. What a node gave late is not a lock.
         if had_not > nodes.size.spare() {
             return Ok(Released::NotOurs);
+        }
+        if gave + had_not >= nodes.size.majority() {
+            limit.shorten();
         }
     }
     if gave + had_not >= nodes.size.majority() {

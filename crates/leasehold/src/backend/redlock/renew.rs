@@ -1,6 +1,6 @@
 //! Rounds of renewal, many leases at a time.
 
-use std::{slice, sync::Arc, time::Duration};
+use std::{slice, sync::Arc};
 
 use leasehold_core::{
     Renewal, Renewed,
@@ -12,10 +12,7 @@ use super::{
     round::{Limit, Round, absent},
     seat::Seat,
 };
-use crate::backend::Failure;
-
-/// How long answers are waited for; the driver has a limit of its own, which depends on the lease.
-const LIMIT: Duration = Duration::from_secs(2);
+use crate::backend::{Failure, common::net::HEDGE_DELAY};
 
 /// The answers of one node to all leases of a round.
 type Answers = Vec<Result<Renewed, Failure>>;
@@ -52,8 +49,16 @@ pub(super) async fn many(nodes: &Arc<Nodes>, renewals: &[Renewal]) -> Answers {
         seats,
         claims,
     };
-    let mut limit = Limit::new(&nodes.settings.clock, LIMIT);
+    let ttls = || renewals.iter().map(|it| it.ttl.get());
+    let mut limit = Limit::new(
+        &nodes.settings.clock,
+        ttls().fold(nodes.round_timeout, Ord::max),
+    );
     while poll.verdicts.iter().any(Option::is_none) {
+        // A lease that depends on a silent node must not hold back the others.
+        if poll.verdicts.iter().any(Option::is_some) {
+            limit.shorten_to(ttls().map(|ttl| ttl / 8).fold(HEDGE_DELAY, Ord::min));
+        }
         match poll.answers.within(&mut limit).await {
             Some((at, answers)) => poll.take_in(at, answers),
             None => break,

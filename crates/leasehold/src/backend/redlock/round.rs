@@ -9,11 +9,14 @@ use std::{
     time::Duration,
 };
 
-use leasehold_core::quorum::Nodes as Set;
+use leasehold_core::{Instant, quorum::Nodes as Set};
 
 use super::{member::lock, nodes::Nodes, seat::Seat};
 use crate::{
-    backend::node::{Reply, Session},
+    backend::{
+        common::net::HEDGE_DELAY,
+        node::{Reply, Session},
+    },
     clock::Clock,
 };
 
@@ -190,6 +193,9 @@ impl fmt::Debug for Rest {
 pub(super) struct Limit<'a> {
     pass: Reply<'a, ()>,
     is_over: bool,
+    clock: &'a Clock,
+    began: Instant,
+    span: Duration,
 }
 
 impl<'a> Limit<'a> {
@@ -203,6 +209,22 @@ impl<'a> Limit<'a> {
         Self {
             pass: Box::pin(pass),
             is_over: false,
+            clock,
+            began: clock.now(),
+            span,
+        }
+    }
+
+    /// Enough nodes have responded. The others get a second, or as long again as that took.
+    pub(super) fn shorten(&mut self) {
+        self.shorten_to(HEDGE_DELAY);
+    }
+
+    /// The same with another grace period.
+    pub(super) fn shorten_to(&mut self, grace: Duration) {
+        let elapsed = self.clock.now() - self.began;
+        if grace.max(elapsed) < self.span.saturating_sub(elapsed) {
+            *self = Self::new(self.clock, grace.max(elapsed));
         }
     }
 }

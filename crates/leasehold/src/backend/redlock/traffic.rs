@@ -41,6 +41,7 @@ impl Traffic {
     /// Whether the node leaves everything unanswered. Requests would pile up on a node that hangs,
     /// each to be undone when it is back.
     pub(super) fn is_silent(&self, now: Instant) -> bool {
+        // It fails no call: a silent node is skipped only while the others are a majority.
         const PATIENCE: Duration = Duration::from_millis(300);
         let state = lock(&self.0);
         let quiet = state.quiet_since.map(|since| now - since);

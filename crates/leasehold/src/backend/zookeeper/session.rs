@@ -205,9 +205,11 @@ impl Session {
             None => None,
         };
         let dialer = Dialer::new(config, &config.servers, refusals.clone()).await?;
-        let connector = login::with_digest(dialer.connector(), digest.as_deref())
-            .with_session_timeout(config.session_timeout)
-            .with_connection_timeout(config.call_timeout);
+        let connector = || {
+            login::with_digest(dialer.connector(), digest.as_deref())
+                .with_session_timeout(config.session_timeout)
+                .with_connection_timeout(dialer::silence_timeout(config))
+        };
         let client = dialer.connect(connector).await?;
         let timeout = client.session_timeout();
         let session = Self {

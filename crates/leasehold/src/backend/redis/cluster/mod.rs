@@ -13,7 +13,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use self::slot_map::{Node, SlotMap};
 use super::{
     config::Config,
-    connection::{Connection, Fault},
+    connection::{Connection, Fault, Timeouts},
     push::Router,
     script::Call,
 };
@@ -224,18 +224,18 @@ impl Cluster {
     pub(super) async fn run_all(
         &self,
         calls: Vec<Call>,
-        limit: Duration,
+        timeouts: Timeouts,
     ) -> Vec<Result<Value, Failure>> {
         let calls: Arc<[Call]> = calls.into();
         let mut answers: Vec<Result<Value, Fault>> = Vec::new();
         answers.resize_with(calls.len(), || {
-            Err(Fault::Disconnected(Failure::no_answer(format!(
-                "no response within {limit:?}"
-            ))))
+            Err(Fault::Disconnected(Failure::no_answer(
+                "no response from the shard",
+            )))
         });
         let mut left: Vec<usize> = (0..calls.len()).collect();
         for _ in 0..PASSES {
-            for (index, answer) in self.run_some(&calls, &left, limit).await {
+            for (index, answer) in self.run_some(&calls, &left, timeouts).await {
                 answers[index] = answer;
             }
             left.retain(|&index| match &answers[index] {
@@ -260,12 +260,13 @@ impl Cluster {
         answers.map(|answer| answer.map_err(unsettled)).collect()
     }
 
-    /// The answers to those of `calls` that are `chosen`, as far as they come within `limit`.
+    /// The answers to those of `calls` that are `chosen`. Once a shard has responded, the others
+    /// have a grace period.
     async fn run_some(
         &self,
         calls: &Arc<[Call]>,
         chosen: &[usize],
-        limit: Duration,
+        timeouts: Timeouts,
     ) -> Vec<(usize, Result<Value, Fault>)> {
         let mut groups: BTreeMap<usize, (Arc<Node>, Vec<usize>)> = BTreeMap::new();
         let mut answers = Vec::new();
@@ -284,22 +285,21 @@ impl Cluster {
             asked.spawn(async move {
                 let some: Vec<&Call> = group.iter().map(|&index| &calls[index]).collect();
                 let answers = match node.manager.connection().await {
-                    Ok(connection) => connection.run_all(&some, limit).await,
+                    Ok(connection) => connection.run_all(&some, timeouts).await,
                     Err(failure) => vec![Err(Fault::Disconnected(failure)); group.len()],
                 };
                 group.into_iter().zip(answers).collect::<Vec<_>>()
             });
         }
-        let _ = self
-            .slots
-            .config()
-            .clock
-            .within(limit, async {
-                while let Some(group) = asked.join_next().await {
-                    answers.extend(group.unwrap_or_default());
-                }
-            })
-            .await;
+        let clock = &self.slots.config().clock;
+        let (began, mut limit) = (clock.now(), Duration::MAX);
+        while let Some(Some(group)) = clock.within(limit, asked.join_next()).await {
+            let group = group.unwrap_or_default();
+            if group.iter().any(|(_, answer)| answer.is_ok()) {
+                limit = limit.min(timeouts.grace.max(clock.now() - began));
+            }
+            answers.extend(group);
+        }
         answers
     }
 

@@ -16,6 +16,7 @@ use tokio::{sync::Notify, task::JoinSet};
 use super::slot::SLOTS;
 use crate::backend::{
     Event, Failure, Sent,
+    common::net::{self, HEDGE_DELAY},
     redis::{
         config::Config,
         connection::{ConnectionManager, RawConnection},
@@ -28,9 +29,7 @@ use crate::backend::{
 
 /// How often the members are asked although nothing has happened.
 const RECHECK: Duration = Duration::from_secs(1);
-/// How long one of them may take.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// How long the other seed nodes may take once one has answered.
+/// How long the other seed nodes may take once one has answered, or as long again as that took.
 const GRACE: Duration = Duration::from_millis(250);
 /// After so many answers of an older epoch, it is the cluster that began anew.
 const ANEW: u32 = 10;
@@ -222,24 +221,26 @@ impl SlotMap {
             let first = self.config.random.bits() % nodes.len() as u64;
             nodes.rotate_left(usize::try_from(first).unwrap_or(0));
         }
-        for connection in nodes.iter().filter_map(|node| node.manager.current()) {
-            let asked = clock.within(PATIENCE, connection.ask_all(&questions)).await;
-            if let Some(Ok(replies)) = asked {
-                return read(&replies, &connection.address);
+        let connections = Vec::from_iter(nodes.iter().filter_map(|node| node.manager.current()));
+        let addresses = Vec::from_iter(
+            self.seeds()
+                .iter()
+                .chain(nodes.iter().map(|node| &node.address)),
+        );
+        let (connections, addresses, questions) = (&connections, &addresses, &questions);
+        let ask = |at: usize| async move {
+            match connections.get(at) {
+                Some(connection) => {
+                    read(&connection.ask_all(questions).await?, &connection.address)
+                }
+                None => inquire(self.config.at(addresses[at - connections.len()].clone())).await,
             }
-        }
-        let mut failure = Failure::unavailable("no cluster node responds");
-        for address in self
-            .seeds()
-            .iter()
-            .chain(nodes.iter().map(|node| &node.address))
-        {
-            match inquire(self.config.at(address.clone())).await {
-                Ok(view) => return Ok(view),
-                Err(refused) => failure = refused,
-            }
-        }
-        Err(failure)
+        };
+        let view =
+            net::staggered(clock, HEDGE_DELAY, connections.len() + addresses.len(), ask).await;
+        view.map_err(|last| {
+            last.unwrap_or_else(|| Failure::unavailable("no cluster node responds"))
+        })
     }
 
     /// The newest view of the seed nodes. Refuses seeds of different clusters: clients would lock in
@@ -251,11 +252,16 @@ impl SlotMap {
         };
         let mut asked: JoinSet<_> = self.seeds().iter().map(ask).collect();
         let mut failure = Failure::unavailable("no cluster node responds");
-        let (mut views, mut limit) = (Vec::<(Address, View)>::new(), PATIENCE * 2);
+        let (mut views, mut limit) = (Vec::<(Address, View)>::new(), Duration::MAX);
+        let began = self.config.clock.now();
+        let elapsed = || self.config.clock.now() - began;
         while let Some(Some(answer)) = self.config.clock.within(limit, asked.join_next()).await {
             let (address, view) = match answer.unwrap_or_else(|_| Err(Failure::panicked())) {
                 Ok(answer) => answer,
                 Err(refused) => {
+                    if !refused.is_passing() {
+                        limit = limit.min(HEDGE_DELAY.max(elapsed()));
+                    }
                     // A permanent error says more than a transient one.
                     failure = if failure.is_passing() {
                         refused
@@ -274,7 +280,7 @@ impl SlotMap {
                 return Err(Failure::invalid(message).with_hint("list the nodes of one cluster"));
             }
             views.push((address, view));
-            limit = GRACE;
+            limit = GRACE.max(elapsed());
         }
         let views = views.into_iter().map(|(_, view)| view);
         views
@@ -325,7 +331,7 @@ fn questions() -> Pipeline {
 
 /// Asks a member that may be a replica, on a connection for this alone.
 async fn inquire(member: Config) -> Result<View, Failure> {
-    let view = member.clock.within(PATIENCE, async {
+    let ask = || async {
         let (mut connection, questions) = (RawConnection::open(&member).await?, questions());
         let replies = connection
             .inner
@@ -334,8 +340,12 @@ async fn inquire(member: Config) -> Result<View, Failure> {
             .await
             .map_err(|error| failure::from_error(&error, Sent::No))?;
         read(&replies, &member.address)
-    });
-    view.await
+    };
+    let view = net::hedged(&member.clock, Box::pin(ask()), ask);
+    member
+        .clock
+        .within(member.connect_timeout, view)
+        .await
         .unwrap_or_else(|| Err(Failure::unavailable("timed out")))
 }
 

@@ -30,8 +30,7 @@ pub(in crate::backend::redis) struct ServerInfo {
     pub(in crate::backend::redis) missing: Missing,
 }
 
-/// Checks that the server is a primary that can carry locks, loads the scripts that it lacks, and
-/// makes sure that nothing of the connection `before` is executed any more.
+/// Checks that the server is a primary that can carry locks, and loads the scripts that it lacks.
 pub(super) async fn run(
     connection: &mut MultiplexedConnection,
     config: &Config,
@@ -62,9 +61,8 @@ pub(super) async fn run(
         has_replicas,
         missing,
     };
-    match before {
-        Some(before) => end(connection, before, &server).await?,
-        None => findings::eviction(string(memory).unwrap_or_default()).log(config),
+    if before.is_none() {
+        findings::eviction(string(memory).unwrap_or_default()).log(config);
     }
     Ok(server)
 }
@@ -194,7 +192,7 @@ fn check_server(reply: &Value, topology: &Topology) -> Result<Option<String>, Fa
 /// Ends the connection `before` at the server, so that nothing it sent can still be executed.
 ///
 /// Connections are numbered by each server process from 1: the number means nothing to another.
-async fn end(
+pub(super) async fn end(
     connection: &mut MultiplexedConnection,
     before: &ServerInfo,
     now: &ServerInfo,

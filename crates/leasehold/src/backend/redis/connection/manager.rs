@@ -1,4 +1,4 @@
-//! Keeps a connection to one server: a task reconnects when it breaks.
+//! Keeps a connection to one server: a task reconnects when it breaks or stalls.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -16,6 +16,7 @@ use super::{
 use crate::{
     backend::{
         Event, Failure, Sent,
+        common::net,
         redis::{config::Config, failure, push::Router, sentinel::Watch},
     },
     clock::Clock,
@@ -170,14 +171,14 @@ impl Reconnector {
         let mut connection = match first {
             Some(connection) => connection,
             None => {
-                let connection = self.replace(None, &mut backoff).await;
+                let connection = self.replace(None, None, &mut backoff).await;
                 self.shared.set(State::Up(Arc::clone(&connection)));
                 connection
             }
         };
         loop {
             let begun = clock.now();
-            self.end(&connection).await;
+            let successor = self.end(&connection).await;
             self.shared.set(State::Down(0, None));
             tracing::warn!(server = %self.config, "lost the connection");
             // A server that takes connections and drops them is not to be stormed either.
@@ -186,7 +187,9 @@ impl Reconnector {
             } else {
                 backoff.reset();
             }
-            connection = self.replace(Some(connection), &mut backoff).await;
+            connection = self
+                .replace(Some(connection), successor, &mut backoff)
+                .await;
             self.shared.set(State::Up(Arc::clone(&connection)));
             tracing::info!(server = %self.config, "reconnected");
             self.router.listeners.tell(Event::Reconnected);
@@ -197,6 +200,7 @@ impl Reconnector {
     async fn replace(
         &self,
         broken: Option<Arc<Connection>>,
+        mut successor: Option<Connection>,
         backoff: &mut Backoff,
     ) -> Arc<Connection> {
         let before = broken.as_ref().map(|connection| connection.server.clone());
@@ -204,11 +208,17 @@ impl Reconnector {
         drop(broken);
         let mut attempts = 0;
         loop {
-            let opened = match self.connect(before.as_ref()).await {
-                Ok(connection) => self.resubscribe(&connection).await.map(|()| connection),
-                Err(failure) => Err(failure),
+            let opened = async {
+                let connection = match successor.take() {
+                    Some(connection) => connection,
+                    None => self.connect(before.as_ref()).await?,
+                };
+                if let Some(before) = &before {
+                    connection.supersede(before).await?;
+                }
+                self.resubscribe(&connection).await.map(|()| connection)
             };
-            match opened {
+            match opened.await {
                 Ok(connection) => return Arc::new(connection),
                 Err(failure) => {
                     attempts += 1;
@@ -229,7 +239,8 @@ impl Reconnector {
                 None => None,
             };
             let config = found.as_ref().unwrap_or(&self.config);
-            match Connection::open(config, &self.router, before).await {
+            let open = || Connection::open(config, &self.router, before);
+            match net::hedged(&config.clock, Box::pin(open()), open).await {
                 // Once a connection has worked, a closed one is an outage.
                 Err(failure) if before.is_none() && failure.message() == failure::CLOSED => {
                     Err(handshake::find_filter(config).await.unwrap_or(failure))
@@ -244,16 +255,25 @@ impl Reconnector {
         })
     }
 
-    /// Waits until the connection has ended, and ends it when another server is the primary.
-    async fn end(&self, connection: &Connection) {
-        if let Some(sentinels) = &self.sentinels {
-            tokio::select! {
-                biased;
-                () = connection.end() => {}
-                () = sentinels.moved_from(&connection.address) => connection.close(),
+    /// Waits until the connection has ended. Ends it when another server is the primary, or when a
+    /// new connection overtakes it, which is then returned.
+    async fn end(&self, connection: &Connection) -> Option<Connection> {
+        let moved = async {
+            match &self.sentinels {
+                Some(sentinels) => sentinels.moved_from(&connection.address).await,
+                None => std::future::pending().await,
             }
-        }
-        connection.end().await;
+        };
+        let clock = &self.config.clock;
+        let probe = || async { self.connect(Some(&connection.server)).await.ok() };
+        let successor = tokio::select! { biased;
+            () = connection.end() => None,
+            () = moved => None,
+            new = connection.stalls.overtaken(clock, probe) => Some(new),
+            new = connection.listener_stalls.overtaken(clock, probe) => Some(new),
+        };
+        connection.close();
+        successor
     }
 
     async fn pause(&self, backoff: &mut Backoff) {

@@ -18,14 +18,15 @@ use redis::{
 use tokio::sync::{OnceCell, Semaphore};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use self::handshake::ServerInfo;
 pub use self::transport::{Dialed, Stream};
 pub(super) use self::{
     commands::Missing,
     handshake::REPLICA,
     manager::ConnectionManager,
+    timeout::Timeouts,
     transport::{Dialer, RawConnection},
 };
-use self::{handshake::ServerInfo, timeout::ResponseTimer};
 use super::{
     config::{Config, Protocol},
     failure,
@@ -36,7 +37,10 @@ use super::{
     topology::Address,
 };
 use crate::{
-    backend::{Failure, Sent},
+    backend::{
+        Failure, Sent,
+        common::stall::{self, StallDetector},
+    },
     clock::Clock,
     error::ErrorKind,
 };
@@ -62,7 +66,8 @@ pub(super) struct Connection {
     pub(super) server: ServerInfo,
     broken: CancellationToken,
     call_timeout: Duration,
-    timer: ResponseTimer,
+    stalls: Arc<StallDetector>,
+    listener_stalls: Arc<StallDetector>,
     pub(super) contended_requests: Semaphore,
     pub(super) acks: AckCounter,
     clock: Clock,
@@ -157,8 +162,10 @@ impl Connection {
     ) -> Result<Self, Failure> {
         let mut raw = RawConnection::open(config).await?;
         let server = handshake::run(&mut raw.inner, config, before).await?;
-        let (sink, stream) = transport::open_pubsub(config).await?.split();
         let mut this = Self::new(config, raw, server, CancellationToken::new());
+        let (sink, stream) = transport::open_pubsub(config, &this.listener_stalls)
+            .await?
+            .split();
         let stop = CancellationToken::new();
         this.listener = Some(sink.into());
         this.tasks.push(stop.clone().drop_guard());
@@ -180,12 +187,20 @@ impl Connection {
             server,
             broken,
             call_timeout: config.call_timeout,
-            timer: ResponseTimer::default(),
+            stalls: raw.stalls,
+            listener_stalls: Arc::default(),
             contended_requests: Semaphore::new(MAX_CONTENDED_REQUESTS),
             acks: AckCounter::default(),
             clock: config.clock.clone(),
             tasks: vec![raw.driver],
         }
+    }
+
+    /// Makes sure that nothing of the connection `before` is executed any more.
+    async fn supersede(&self, before: &ServerInfo) -> Result<(), Failure> {
+        let mut inner = self.inner.clone();
+        self.bounded(handshake::end(&mut inner, before, &self.server))
+            .await?
     }
 
     pub(super) fn is_broken(&self) -> bool {
@@ -226,20 +241,21 @@ impl Connection {
         .await
     }
 
-    /// Runs scripts in one go; one result for each. After `limit` without any answer the connection
-    /// is given up.
+    /// Runs scripts in one go; one result for each.
     pub(super) async fn run_all<C: Borrow<Call> + Sync>(
         &self,
         calls: &[C],
-        limit: Duration,
+        timeouts: Timeouts,
     ) -> Vec<Result<Value, Fault>> {
         let mut batch = Pipeline::new();
         for call in calls {
             batch.add_command(call.borrow().command.clone());
         }
-        // Even a good server is silent for so long now and then.
-        const SHORTEST: Duration = Duration::from_millis(300);
-        let mut replies = match self.ask_within(&batch, limit.max(SHORTEST)).await {
+        if timeouts.grace < stall::THRESHOLD {
+            self.stalls.hurry();
+        }
+        let limit = timeouts.response.max(self.call_timeout);
+        let mut replies = match self.ask_within(&batch, limit).await {
             Ok(replies) => replies.into_iter(),
             Err(fault) => return vec![Err(fault); batch.len()],
         };
@@ -349,26 +365,21 @@ impl Connection {
         self.bounded_by(self.call_timeout, reply).await
     }
 
-    /// Waits until the other end has been silent for the limit, and not at all once the connection
-    /// is broken.
+    /// Waits for `limit`, and not at all once the connection is broken. A timeout leaves the
+    /// connection open: the server may be slow, and renewals wait longer.
     async fn bounded_by<T>(
         &self,
         limit: Duration,
         reply: impl Future<Output = T>,
     ) -> Result<T, Fault> {
-        let limit = limit.min(self.call_timeout);
-        let end = self.timer.on_request(self.clock.now(), limit);
+        let end = self.clock.now().after(limit);
         tokio::select! {
             biased;
-            reply = reply => {
-                self.timer.on_response();
-                Ok(reply)
-            }
+            reply = reply => Ok(reply),
             () = self.broken.cancelled() => {
                 Err(Fault::Disconnected(Failure::no_answer("the connection was lost")))
             }
             () = self.clock.sleep_until(end) => {
-                self.broken.cancel();
                 let message = format!("no response within {limit:?}");
                 Err(Fault::Disconnected(Failure::no_answer(message)))
             }

@@ -1,59 +1,32 @@
-//! The response timeout of a connection.
-//!
-//! A connection can hang without breaking. Callers such as renewals may cancel long before the call
-//! timeout and retry, so the timeout runs from the oldest unanswered request.
+//! How long the responses to a batch are waited for.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
-use leasehold_core::Instant;
+use leasehold_core::Renewal;
 
-#[derive(Debug, Default)]
-pub(super) struct ResponseTimer(Mutex<Option<Instant>>);
-
-impl ResponseTimer {
-    /// Until when a request that is sent `now` waits before the connection counts as dead.
-    pub(super) fn on_request(&self, now: Instant, limit: Duration) -> Instant {
-        let mut since = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // After a pause an old one proves nothing: its answer may have come when nobody listened.
-        let fresh = since.filter(|since| now < since.after(limit * 2));
-        let since = *since.insert(fresh.unwrap_or(now));
-        // Every request has some time.
-        since.after(limit).max(now.after(limit / 5))
-    }
-
-    pub(super) fn on_response(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
-    }
+#[derive(Clone, Copy, Debug)]
+pub(in crate::backend::redis) struct Timeouts {
+    /// The call timeout applies if it is longer.
+    pub(in crate::backend::redis) response: Duration,
+    /// The delay that the batch can afford. A silent shard may hold back the others' responses for
+    /// this long.
+    pub(in crate::backend::redis) grace: Duration,
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+impl Timeouts {
+    /// The call timeout, for every shard.
+    pub(in crate::backend::redis) const CALL: Self = Self {
+        response: Duration::ZERO,
+        grace: Duration::MAX,
+    };
 
-    const LIMIT: Duration = Duration::from_secs(5);
-
-    fn at(seconds: u64) -> Instant {
-        Instant::from_nanos(1_000_000_000_000).after(Duration::from_secs(seconds))
-    }
-
-    #[test]
-    fn requests_that_give_up_early_add_up() {
-        let timer = ResponseTimer::default();
-        assert_eq!(timer.on_request(at(0), LIMIT), at(5));
-        assert_eq!(timer.on_request(at(2), LIMIT), at(5));
-        assert_eq!(timer.on_request(at(4), LIMIT), at(5));
-        assert_eq!(timer.on_request(at(6), LIMIT), at(7));
-    }
-
-    #[test]
-    fn an_answer_and_a_long_pause_begin_anew() {
-        let timer = ResponseTimer::default();
-        timer.on_request(at(0), LIMIT);
-        timer.on_response();
-        assert_eq!(timer.on_request(at(4), LIMIT), at(9));
-        assert_eq!(timer.on_request(at(60), LIMIT), at(65));
+    /// A response counts for as long as one of the leases can be valid.
+    pub(in crate::backend::redis) fn of(renewals: &[Renewal]) -> Self {
+        const LONGEST_GRACE: Duration = Duration::from_millis(1500);
+        let ttls = renewals.iter().map(|it| it.ttl.get());
+        Self {
+            response: ttls.clone().max().unwrap_or_default(),
+            grace: ttls.map(|ttl| ttl / 8).fold(LONGEST_GRACE, Duration::min),
+        }
     }
 }

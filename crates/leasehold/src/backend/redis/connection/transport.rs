@@ -16,7 +16,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::backend::{
     Failure,
-    common::{net, password},
+    common::{net, password, stall::StallDetector},
     redis::{config::Config, failure, topology::Address},
 };
 
@@ -52,6 +52,7 @@ pub(in crate::backend::redis) struct RawConnection {
     pub(in crate::backend::redis) inner: MultiplexedConnection,
     /// Closes the socket when dropped.
     pub(super) driver: DropGuard,
+    pub(super) stalls: Arc<StallDetector>,
 }
 
 impl RawConnection {
@@ -81,6 +82,8 @@ impl RawConnection {
         let settings = settings
             .set_connection_timeout(None)
             .set_response_timeout(None);
+        let stalls = Arc::<StallDetector>::default();
+        let stream = stalls.observe(stream);
         let opened = MultiplexedConnection::new_with_config(&login, stream, settings).await;
         let (inner, driver) = opened.map_err(|error| failure::from_handshake(&error))?;
         let stop = CancellationToken::new();
@@ -89,14 +92,21 @@ impl RawConnection {
             tokio::select! { biased; () = stopped => {} () = driver => {} }
         });
         let driver = stop.drop_guard();
-        Ok(Self { inner, driver })
+        Ok(Self {
+            inner,
+            driver,
+            stalls,
+        })
     }
 }
 
 /// The second connection that RESP2 needs for notifications.
-pub(super) async fn open_pubsub(config: &Config) -> Result<PubSub, Failure> {
+pub(super) async fn open_pubsub(
+    config: &Config,
+    stalls: &Arc<StallDetector>,
+) -> Result<PubSub, Failure> {
     let (login, stream) = Box::pin(prepare(config, ProtocolVersion::RESP2)).await?;
-    let opened = PubSub::new(&login, stream).await;
+    let opened = PubSub::new(&login, stalls.observe(stream)).await;
     opened.map_err(|error| failure::from_handshake(&error))
 }
 
@@ -183,7 +193,8 @@ async fn dial_tcp(config: &Config, host: &str, port: u16) -> io::Result<TcpStrea
     let keepalive = keepalive.with_retries(3);
     let socket = SockRef::from(&stream);
     socket.set_tcp_keepalive(&keepalive)?;
-    crate::os::set_user_timeout(&socket, config.call_timeout.clamp(SECOND, SECOND * 3))?;
+    // This bounds TCP acknowledgements, which the kernel of a slow server still sends at once.
+    crate::os::set_user_timeout(&socket, config.call_timeout.clamp(SECOND * 10, SECOND * 60))?;
     Ok(stream)
 }
 

@@ -11,6 +11,7 @@ use tokio::sync::Mutex;
 
 use crate::backend::{
     Failure, Sent,
+    common::net,
     redis::{
         config::Config,
         connection::RawConnection,
@@ -20,7 +21,8 @@ use crate::backend::{
     },
 };
 
-/// How long replicas have to confirm.
+/// The replication lag that is tolerated. The server measures it, so it excludes this client's
+/// latency. It cannot depend on a lease, because all callers share one `WAIT`.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Asks one server after its replicas.
@@ -37,13 +39,14 @@ struct Last {
 
 impl AckCounter {
     /// How many replicas have everything that the server process `run` had when this was called.
-    /// Returns as soon as `wanted` do.
+    /// Returns as soon as `wanted` do. The network may add `limit`.
     pub(super) async fn count(
         &self,
         server: &Config,
         run: Option<&str>,
         keys: &Keys,
         wanted: u32,
+        limit: Duration,
     ) -> Result<u32, Failure> {
         let clock = &server.clock;
         let asked = clock.now();
@@ -55,15 +58,20 @@ impl AckCounter {
             return count.clone();
         }
         let (kept, begun) = (last.connection.take(), clock.now());
-        let answer = clock.within(WAIT_TIMEOUT * 2, async {
+        let anew = || async { wait(connect(server, run).await?, keys, wanted).await };
+        let first = Box::pin(async {
             // The server may have closed an idle connection, and repeating is harmless.
             if let Some(connection) = kept
                 && let Ok(answer) = wait(connection, keys, wanted).await
             {
                 return Ok(answer);
             }
-            wait(connect(server, run).await?, keys, wanted).await
+            anew().await
         });
+        let answer = clock.within(
+            WAIT_TIMEOUT.saturating_add(limit),
+            net::hedged(clock, first, anew),
+        );
         let count = match answer.await {
             Some(Ok((connection, count))) => {
                 last.connection = Some(connection);

@@ -6,7 +6,10 @@ use leasehold_core::{Name, Renewal, Renewed};
 use tokio::task::JoinSet;
 
 pub(super) use self::acks::AckCounter;
-use super::{Redis, connection::Connection};
+use super::{
+    Redis,
+    connection::{Connection, Timeouts},
+};
 use crate::backend::Failure;
 
 mod acks;
@@ -51,8 +54,13 @@ impl Redis {
         else {
             return Ok(());
         };
+        let limit = match self.config.replicas {
+            // The grant must still reach its caller.
+            Replicas::Prefer(_) => self.config.call_timeout / 10,
+            _ => self.config.call_timeout,
+        };
         match (
-            Box::pin(self.confirm(connection, name, wanted)).await,
+            Box::pin(self.confirm(connection, name, wanted, limit)).await,
             self.config.replicas,
         ) {
             (Err(failure), Replicas::Prefer(_)) => {
@@ -64,19 +72,18 @@ impl Redis {
     }
 
     /// Runs `renew`, which must be idempotent. With `require`, a success that too few replicas
-    /// acknowledge within `limit` becomes a failure, so a holder on a partitioned primary expires
+    /// acknowledge in time becomes a failure, so a holder on a partitioned primary expires
     /// no later than its lease on the replicas.
     pub(super) async fn replicated<F: Future<Output = Answers> + Send>(
         &self,
         renewals: &[Renewal],
-        limit: Duration,
         renew: impl Fn() -> F + Send,
     ) -> Answers {
         let Replicas::Require(wanted) = self.config.replicas else {
             return renew().await;
         };
         let clock = &self.config.clock;
-        let end = clock.now().after(limit);
+        let Timeouts { response, grace } = Timeouts::of(renewals);
         // Only a connection that was up from start to end is known to have carried the renewal.
         let mut connections = self.servers.current();
         let mut answers = renew().await;
@@ -104,13 +111,17 @@ impl Redis {
         for (connection, group) in connections.into_iter().zip(groups) {
             // At random: a migrating slot rejects the marker, and must not fail every retry.
             if let Some(at) = (self.config.random.bits() as usize).checked_rem(group.len()) {
-                let confirmed = self.confirm(connection, &renewals[group[at].0].name, wanted);
+                let confirmed =
+                    self.confirm(connection, &renewals[group[at].0].name, wanted, response);
                 waits.spawn(async move { (group, confirmed.await) });
             }
         }
-        while let Some(Some(Ok((group, confirmed)))) =
-            clock.within(end - clock.now(), waits.join_next()).await
+        let (began, mut limit) = (clock.now(), response);
+        while let Some(Some(Ok((group, confirmed)))) = clock.within(limit, waits.join_next()).await
         {
+            if confirmed.is_ok() {
+                limit = limit.min(grace.max(clock.now() - began));
+            }
             for (index, renewed) in group {
                 answers[index] = confirmed.clone().map(|()| renewed);
             }
@@ -126,11 +137,16 @@ impl Redis {
         connection: Arc<Connection>,
         name: &Name,
         wanted: u32,
+        limit: Duration,
     ) -> impl Future<Output = Result<(), Failure>> + use<> {
         let (server, keys) = (self.config.at(connection.address.clone()), self.keys(name));
         async move {
             let run = connection.server.run.as_deref();
-            let failure = match connection.acks.count(&server, run, &keys, wanted).await {
+            let count = tokio::select! { biased;
+                count = connection.acks.count(&server, run, &keys, wanted, limit) => count,
+                () = connection.end() => Ok(0),
+            };
+            let failure = match count {
                 // Another server than the one that gave the lock proves nothing.
                 Ok(_) if connection.is_broken() => Failure::no_answer("the connection was lost"),
                 Ok(count) if count >= wanted => return Ok(()),

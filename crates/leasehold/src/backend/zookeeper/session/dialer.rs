@@ -1,6 +1,6 @@
 //! Opens sessions: directly, or through the TLS relay.
 
-use std::sync::Arc;
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use tokio::sync::broadcast;
 use zookeeper_client::{Client, Connector, Error};
@@ -8,10 +8,13 @@ use zookeeper_client::{Client, Connector, Error};
 #[cfg(feature = "zookeeper-tls")]
 use super::relay::Relay;
 use super::spawn;
-use crate::backend::{
-    Failure,
-    common::net,
-    zookeeper::{Config, failure::from_error},
+use crate::{
+    backend::{
+        Failure,
+        common::net,
+        zookeeper::{Config, failure::from_error},
+    },
+    clock::Clock,
 };
 
 /// Tells of each failure to connect that a retry would not cure.
@@ -61,8 +64,23 @@ impl Dialer {
     }
 
     /// Tries the servers in turn, until the session's timeout.
-    pub(super) async fn connect(&self, connector: Connector) -> Result<Client, Failure> {
-        self.open(connector, &patiently(&self.addresses)).await
+    ///
+    /// The library starts at a random server and waits for it, so several sessions race. The relay
+    /// races the servers itself.
+    pub(super) async fn connect(
+        &self,
+        connector: impl Fn() -> Connector + Send + Sync,
+    ) -> Result<Client, Failure> {
+        let (count, delay) = match (&self.relay, self.addresses.contains(',')) {
+            (Some(_), _) => (1, net::HEDGE_DELAY),
+            (None, false) => (2, net::HEDGE_DELAY),
+            (None, true) => (10, net::HEDGE_DELAY / 3),
+        };
+        let addresses = patiently(&self.addresses);
+        // A failure is final too: that attempt has tried every server.
+        let attempt = |_| async { Ok::<_, Infallible>(self.open(connector(), &addresses).await) };
+        let first = net::staggered(&Clock::system(), delay, count, attempt).await;
+        first.unwrap_or_else(|_| Err(refused(Error::NoHosts)))
     }
 
     /// Tries each address once.
@@ -80,6 +98,15 @@ impl Dialer {
                 client.map_err(refused)
             }
         }
+    }
+}
+
+/// The silence after which the client library reconnects. The relay detects a dead connection
+/// itself, so there a slow server gets the library's default share of the session.
+pub(super) fn silence_timeout(config: &Config) -> Duration {
+    match config.tls {
+        true => config.call_timeout.max(config.session_timeout / 5 * 2),
+        false => config.call_timeout,
     }
 }
 

@@ -87,7 +87,8 @@ async fn has_node(
     node: &str,
 ) -> Result<bool, Failure> {
     let dialer = Dialer::new(config, server, Refusals::new(1)).await?;
-    let connector = login::with_digest(dialer.connector(), digest);
+    let connector =
+        login::with_digest(dialer.connector(), digest).with_session_timeout(config.session_timeout);
     let client = dialer.try_connect(connector).await?;
     let (synced, stat) = tokio::join!(client.sync("/"), client.check_stat(node));
     Ok(synced.and(stat).map_err(from_error)?.is_some())

@@ -1,7 +1,8 @@
 //! TLS for `zookeeper-client`, which connects in plain text to a relay on the loopback interface.
 //!
 //! The library takes no custom transport, and its own TLS would add a second crypto provider,
-//! aws-lc, to every build. The relay also reads the certificate files for each connection.
+//! aws-lc, to every build. The relay also reads the certificate files for each connection, races
+//! the servers, and closes a dead connection, which makes the library reconnect.
 //!
 //! Any local user can reach the relay's port. So it dials a server only for a connection that shows
 //! a random secret, which the library sends as its first `auth` request, without awaiting a reply.
@@ -18,24 +19,26 @@ use std::{
 };
 
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt, copy, split},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, split},
     net::{TcpListener, TcpStream},
     task::{AbortHandle, JoinSet},
     time::{sleep, timeout},
 };
 use zookeeper_client::Connector;
 
-use super::dialer::Refusals;
+use super::dialer::{Refusals, silence_timeout};
 use crate::{
     backend::{
         Failure,
         common::{
             address::host_and_port,
             net,
+            stall::StallDetector,
             tls::{self, Alerting, Tls},
         },
         zookeeper::Config,
     },
+    clock::Clock,
     random::Random,
 };
 
@@ -44,6 +47,9 @@ const SCHEME: &str = "leasehold";
 
 /// The opcode of `auth`.
 const AUTH: u32 = 100;
+
+/// The opcode of `closeSession`.
+const CLOSE: i32 = -11;
 
 /// The limit for the two frames that are read before the secret is checked.
 const LONGEST_FRAME: usize = 256;
@@ -61,9 +67,11 @@ pub(super) struct Relay {
 /// The servers behind a relay.
 struct Upstream {
     servers: Vec<(String, u16)>,
+    /// The server to try first.
     next: AtomicUsize,
     tls: Tls,
-    timeout: Duration,
+    connect_timeout: Duration,
+    silence_timeout: Duration,
     /// How many connections in a row have failed, and the last refusal among them.
     failed: Mutex<(usize, Option<Failure>)>,
     refusals: Refusals,
@@ -83,7 +91,8 @@ impl Relay {
             servers: Vec::from_iter(servers.map(|it| (it.0.into(), it.1.unwrap_or(2181)))),
             next: AtomicUsize::new(config.random.bits() as u16 as usize),
             tls: config.certificates.clone(),
-            timeout: config.call_timeout,
+            connect_timeout: config.connect_timeout,
+            silence_timeout: silence_timeout(config),
             failed: Mutex::default(),
             refusals,
         });
@@ -152,7 +161,7 @@ async fn authenticate(mut client: TcpStream, secret: u128) -> Option<(TcpStream,
     Some((client, [frame(&connect), frame(&harmless)].concat()))
 }
 
-async fn read_frame(stream: &mut TcpStream) -> Option<Vec<u8>> {
+async fn read_frame(stream: &mut (impl AsyncRead + Send + Unpin)) -> Option<Vec<u8>> {
     let length = usize::try_from(stream.read_u32().await.ok()?).ok();
     let mut bytes = vec![0; length.filter(|it| *it <= LONGEST_FRAME)?];
     stream.read_exact(&mut bytes).await.ok()?;
@@ -165,25 +174,98 @@ fn frame(bytes: &[u8]) -> Vec<u8> {
 }
 
 impl Upstream {
-    /// Joins `client` to the next server, until either closes.
-    async fn forward(self: Arc<Self>, mut client: TcpStream, hello: Vec<u8>) -> io::Result<()> {
-        let (host, port) =
-            &self.servers[self.next.fetch_add(1, Ordering::Relaxed) % self.servers.len()];
+    /// Joins `client` to a server, until either closes or a probe overtakes the connection.
+    async fn forward(self: Arc<Self>, client: TcpStream, hello: Vec<u8>) -> io::Result<()> {
+        // Only the winner gets the request: a session moves to whichever server sees it last.
+        let dial = |at| {
+            let this = &self;
+            async move {
+                this.dial(at)
+                    .await
+                    .inspect_err(|error| this.record(Some(error)))
+            }
+        };
+        let Some((at, server)) = self.race(self.next.load(Ordering::Relaxed), dial).await else {
+            return Ok(());
+        };
+        let (clock, stalls) = (Clock::system(), Arc::<StallDetector>::default());
+        let probe = || self.race(at + 1, |at| self.probe(at));
+        tokio::select! { biased;
+            ended = self.join(client, stalls.observe(server), at, &hello) => ended,
+            (next, ()) = stalls.overtaken(&clock, probe) => {
+                self.next.store(next, Ordering::Relaxed);
+                Ok(())
+            }
+        }
+    }
+
+    /// The first server at which `attempt` succeeds, beginning with `first`.
+    async fn race<T: Send, F: Future<Output = io::Result<T>> + Send>(
+        &self,
+        first: usize,
+        attempt: impl Fn(usize) -> F + Send + Sync,
+    ) -> Option<(usize, T)> {
+        let (clock, count) = (Clock::system(), self.servers.len());
+        let attempt = |step: usize| {
+            let at = (first + step) % count;
+            let attempt = attempt(at);
+            async move { attempt.await.map(|found| (at, found)) }
+        };
+        // A single host is tried twice: it may be a load balancer.
+        let found = net::staggered(&clock, net::HEDGE_DELAY / 2, count.max(2), attempt);
+        timeout(self.connect_timeout, found).await.ok()?.ok()
+    }
+
+    async fn dial(
+        &self,
+        at: usize,
+    ) -> io::Result<impl AsyncRead + AsyncWrite + Send + Unpin + use<>> {
+        let (host, port) = &self.servers[at];
+        let config = self.tls.client_config().await.map_err(io::Error::other)?;
+        let server = net::race(host, *port, TcpStream::connect).await?;
+        server.set_nodelay(true)?;
+        Ok(Box::new(Alerting::new(
+            tls::handshake(config, host, server).await?,
+        )))
+    }
+
+    /// Opens and closes a session. Unlike a handshake, that queues behind a slow server's writes.
+    async fn probe(&self, at: usize) -> io::Result<()> {
+        // Protocol version, last zxid, timeout and session ID are zero; so are password and flag.
+        let connect = [&[0; 24][..], &frame(&[0; 16]), &[0]].concat();
+        let close = [1_i32.to_be_bytes(), CLOSE.to_be_bytes()].concat();
+        let mut server = self.dial(at).await?;
+        server.write_all(&frame(&connect)).await?;
+        server.flush().await?;
+        read_frame(&mut server)
+            .await
+            .ok_or(io::ErrorKind::UnexpectedEof)?;
+        server.write_all(&frame(&close)).await?;
+        server.flush().await?;
+        // A server may disconnect instead.
+        read_frame(&mut server).await;
+        Ok(())
+    }
+
+    async fn join(
+        &self,
+        mut client: TcpStream,
+        mut server: impl AsyncRead + AsyncWrite + Send + Unpin,
+        at: usize,
+        hello: &[u8],
+    ) -> io::Result<()> {
+        self.next.store(at + 1, Ordering::Relaxed);
         let greet = async {
-            let config = self.tls.client_config().await.map_err(io::Error::other)?;
-            let server = net::race(host, *port, TcpStream::connect).await?;
-            server.set_nodelay(true)?;
-            let mut server = Alerting::new(tls::handshake(config, host, server).await?);
-            server.write_all(&hello).await?;
+            server.write_all(hello).await?;
             server.flush().await?;
             // In TLS 1.3, this is where a client certificate is refused.
-            let first = server.read_u8().await?;
-            Ok::<_, io::Error>((server, first))
+            server.read_u8().await
         };
-        let greeted = timeout(self.timeout, Box::pin(greet)).await;
+        let greeted = timeout(self.silence_timeout, greet).await;
         let greeted = greeted.unwrap_or_else(|elapsed| Err(elapsed.into()));
         self.record(greeted.as_ref().err());
-        let (server, first) = greeted?;
+        let first = greeted?;
+        self.next.store(at, Ordering::Relaxed);
         client.set_nodelay(true)?;
         client.write_u8(first).await?;
         let (mut from_client, mut to_client) = client.split();

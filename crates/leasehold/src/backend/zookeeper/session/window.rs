@@ -17,7 +17,14 @@ const DEFAULT_TICK: Duration = Duration::from_secs(3);
 pub(super) async fn estimate(dialer: &Dialer) -> Result<Duration, Failure> {
     let negotiate = |timeout| async move {
         let connect = || async move {
-            let connector = dialer.connector().with_session_timeout(timeout);
+            // The longest that the client library allows for a response.
+            let limit = timeout * 3 / 5;
+            let connector = || {
+                dialer
+                    .connector()
+                    .with_session_timeout(timeout)
+                    .with_connection_timeout(limit)
+            };
             let client = dialer.connect(connector).await?;
             Ok::<_, Failure>(client.session_timeout())
         };
@@ -33,7 +40,8 @@ pub(super) async fn estimate(dialer: &Dialer) -> Result<Duration, Failure> {
 async fn tick<F: Future<Output = Result<Duration, Failure>> + Send>(
     negotiate: impl Fn(Duration) -> F + Send,
 ) -> Result<Option<Duration>, Failure> {
-    // No shorter: it is also the time that the client library allows for connecting.
+    // No shorter: it is also the time that the client library allows for connecting. No longer:
+    // it must be below the servers' minimum to reveal that.
     let min = negotiate(Duration::from_secs(3)).await?;
     if let Some(tick) = [SAMPLE_TICK, DEFAULT_TICK]
         .into_iter()

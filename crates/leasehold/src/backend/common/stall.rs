@@ -1,0 +1,181 @@
+//! Tells a dead connection from a slow server.
+//!
+//! No timeout can: both are silent. So a stalled connection stays in use while a probe connects
+//! anew. A slow server answers the older request first, and a dead connection loses the race.
+
+use std::{
+    io,
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    sync::Notify,
+};
+
+use crate::clock::Clock;
+
+/// The silence after which a connection is probed. It fails no request, so it can be fixed.
+pub(crate) const THRESHOLD: Duration = Duration::from_millis(700);
+
+/// Silence is counted in ticks, so requests read no clock and a paused process counts none.
+const TICK: Duration = Duration::from_millis(100);
+
+/// Observes a connection on which every request has a response.
+#[derive(Debug, Default)]
+pub(crate) struct StallDetector {
+    /// Odd from a write until the next read.
+    phase: AtomicU64,
+    is_urgent: AtomicBool,
+    written: Notify,
+}
+
+/// A stream that reports to a [`StallDetector`].
+pub(crate) struct Observed<S>(S, Arc<StallDetector>);
+
+impl StallDetector {
+    pub(crate) fn observe<S>(self: &Arc<Self>, stream: S) -> Observed<S> {
+        Observed(stream, Arc::clone(self))
+    }
+
+    /// Probes sooner until the next response, for a lease that cannot spare the threshold.
+    pub(crate) fn hurry(&self) {
+        self.is_urgent.store(true, Relaxed);
+    }
+
+    /// The result of the first `probe` that succeeds while the connection stays silent. Probes run
+    /// one at a time.
+    pub(crate) async fn overtaken<T: Send, F: Future<Output = Option<T>> + Send>(
+        &self,
+        clock: &Clock,
+        probe: impl Fn() -> F + Send + Sync,
+    ) -> T {
+        let sleep = |span: Duration| clock.sleep_until(clock.now().after(span));
+        let mut latency = Duration::ZERO;
+        loop {
+            self.written.notified().await;
+            let (phase, began) = (self.phase.load(Relaxed), clock.now());
+            let is_silent = || phase % 2 == 1 && self.phase.load(Relaxed) == phase;
+            let answered = async {
+                sleep(TICK).await;
+                while is_silent() {
+                    sleep(TICK).await;
+                }
+            };
+            let probed = async {
+                let mut silence = Duration::ZERO;
+                loop {
+                    sleep(TICK).await;
+                    silence += TICK;
+                    if silence >= self.threshold(latency) {
+                        match Box::pin(probe()).await {
+                            Some(found) => return found,
+                            None => silence = Duration::ZERO,
+                        }
+                    }
+                }
+            };
+            tokio::select! { biased;
+                () = answered => {}
+                found = probed => if is_silent() {
+                    return found;
+                },
+            }
+            latency = clock.now() - began;
+        }
+    }
+
+    /// A server that was slow last time is probed later.
+    fn threshold(&self, latency: Duration) -> Duration {
+        if self.is_urgent.load(Relaxed) {
+            return THRESHOLD / 3;
+        }
+        (latency * 2).clamp(THRESHOLD, THRESHOLD * 4)
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Observed<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        let read = Pin::new(&mut self.0).poll_read(context, buffer);
+        if buffer.filled().len() > before && self.1.phase.load(Relaxed) % 2 == 1 {
+            self.1.phase.fetch_add(1, Relaxed);
+            self.1.is_urgent.store(false, Relaxed);
+        }
+        read
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Observed<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        if self.1.phase.fetch_or(1, Relaxed) & 1 == 0 {
+            self.1.written.notify_one();
+        }
+        Pin::new(&mut self.0).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+
+    use super::*;
+
+    /// Sends a request for each latency, in milliseconds. Returns how many probes began, and
+    /// whether one overtook the connection.
+    async fn run(latencies: &[u64], probe_latency: u64) -> (u64, bool) {
+        let (clock, detector) = (Clock::virtual_time(), Arc::<StallDetector>::default());
+        let sleep = |millis| clock.sleep_until(clock.now().after(Duration::from_millis(millis)));
+        let ((client, mut server), probes) = (duplex(64), AtomicU64::new(0));
+        let mut client = detector.observe(client);
+        let requests = async {
+            for latency in latencies {
+                client.write_u8(0).await.unwrap();
+                sleep(*latency).await;
+                server.write_u8(0).await.unwrap();
+                client.read_u8().await.unwrap();
+                sleep(60_000).await;
+            }
+        };
+        let probe = || async {
+            probes.fetch_add(1, Relaxed);
+            sleep(probe_latency).await;
+            Some(())
+        };
+        let is_overtaken = tokio::select! { biased;
+            () = requests => false,
+            () = detector.overtaken(&clock, probe) => true,
+        };
+        (probes.load(Relaxed), is_overtaken)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_connection_that_a_probe_overtakes_is_dead() {
+        assert_eq!(run(&[0, 1, 600], 1).await, (0, false), "fast or idle");
+        assert_eq!(run(&[1, 1000], 1).await, (1, true), "dead");
+        assert_eq!(run(&[2000; 5], 2000).await, (1, false), "slow");
+        assert_eq!(run(&[1010], 320).await, (1, false), "within one tick");
+    }
+}
