@@ -57,6 +57,19 @@ async fn slow_replies(store: Deployment) {
     kept.check().unwrap();
 }
 
+table!(replies_after_the_call_timeout: etcd redis redis_cluster redis_sentinel redlock zookeeper);
+
+/// Replies take 7 s. Other calls time out, and do not take the renewals' connection with them.
+async fn replies_after_the_call_timeout(store: Deployment) {
+    let client = connect_with_defaults(&store.url).await;
+    let kept = hold(&client, "kept", LONG_TTL / 2).await;
+    store.each_proxy(|it| it.delay(Duration::from_millis(3500)));
+    for _ in 0..2 {
+        client.inspect("kept").await.unwrap_err();
+        renewed(&kept).await;
+    }
+}
+
 /// Open connections go silent, as when a firewall forgets them. New ones work.
 async fn silent_connection(store: Deployment) {
     let holder = connect_with_defaults(&store.url).await;
