@@ -81,7 +81,7 @@ impl Steps for Etcd {
     }
 
     async fn retire(&self, session: Hook) -> Result<(), Failure> {
-        for lease in session.leases() {
+        for lease in session.leases_to_retire() {
             self.leases.retire(self, lease.clone()).await?;
         }
         Ok(())

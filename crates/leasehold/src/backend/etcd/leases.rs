@@ -107,15 +107,15 @@ pub struct Hook {
     pub whole: Lease,
     /// For one that has to wait.
     waiting: Option<Lease>,
-    /// Whether it had to; unset until the entry is seen.
-    waits: Arc<OnceLock<bool>>,
+    /// Whether it had to, and the other lease if that needs revoking; unset until the entry is seen.
+    waits: Arc<OnceLock<(bool, Option<Lease>)>>,
 }
 
 impl Hook {
     /// The lease that it hangs on, as far as is known.
     pub fn lease(&self) -> &Lease {
         match (&self.waiting, self.waits.get()) {
-            (Some(waiting), Some(true)) => waiting,
+            (Some(waiting), Some((true, _))) => waiting,
             _ => &self.whole,
         }
     }
@@ -134,6 +134,15 @@ impl Hook {
         whole.into_iter().chain(waiting)
     }
 
+    /// The same, after the unused lease if its revocation has failed.
+    pub fn leases_to_retire(&self) -> impl Iterator<Item = &Lease> {
+        let unused = self.waits.get().and_then(|it| it.1.as_ref());
+        unused
+            .filter(|it| it.kept().is_some())
+            .into_iter()
+            .chain(self.leases())
+    }
+
     /// The entry was seen on the lease `id`. The other one, if there was a choice; `Err` if it is
     /// on neither.
     #[allow(clippy::result_unit_err)] // public only for the simulation
@@ -147,7 +156,8 @@ impl Hook {
         } else {
             self.waiting.as_ref()
         };
-        let is_first = self.waits.set(waits).is_ok();
+        let tainted = other.filter(|it| it.0.is_tainted.load(Ordering::Relaxed));
+        let is_first = self.waits.set((waits, tainted.cloned())).is_ok();
         Ok(other.filter(|_| is_first).cloned())
     }
 }

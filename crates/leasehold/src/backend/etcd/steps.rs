@@ -67,7 +67,7 @@ impl Steps for Keys {
     }
 
     async fn retire(&self, session: Hook) -> Result<(), Failure> {
-        for lease in session.leases() {
+        for lease in session.leases_to_retire() {
             self.leases.retire(&*self.store, lease.clone()).await?;
         }
         Ok(())

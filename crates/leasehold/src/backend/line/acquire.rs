@@ -321,9 +321,13 @@ async fn enter<S: Steps>(
         Ok(out @ (Entered::Out(_) | Entered::Orphaned)) => {
             // First, so that no later attempt uses a session whose revocation is in flight.
             tasks.iter_mut().for_each(Task::forget);
-            for session in sessions {
-                let retired = line.steps.retire(session).await;
-                retired.map_err(Failure::maybe_sent)?;
+            for (at, session) in sessions.iter().enumerate() {
+                if let Err(failure) = line.steps.retire(session.clone()).await {
+                    for (task, session) in tasks.iter_mut().zip(&sessions).skip(at) {
+                        task.retire_later(session.clone());
+                    }
+                    return Err(failure.maybe_sent());
+                }
             }
             Ok(Some(out))
         }

@@ -70,6 +70,17 @@ impl<S: Steps> Task<S> {
         let _ = self.remove(cause).await;
     }
 
+    /// Schedules the clean-up of a session on which a delayed request may still create an entry.
+    pub(super) fn retire_later(&mut self, session: S::Session) {
+        let removal = Removal {
+            entry: None,
+            session,
+            cause: Cause::Withdrawn,
+            may_have_moved: false,
+        };
+        self.set(Stage::Removing(removal), self.line.clock.now().after(RETRY));
+    }
+
     /// Tries to remove the entry, and schedules the next try if that fails.
     async fn remove(&mut self, cause: Cause) -> Result<Released, Failure> {
         let Some(session) = self.stage.session().cloned() else {
