@@ -12,7 +12,7 @@ use super::{
     together::Deed,
     wire,
 };
-use crate::backend::Failure;
+use crate::backend::{Failure, common::net::HEDGE_DELAY};
 
 /// How many locks one step takes at most: about two milliseconds of the server's time.
 const MOST: usize = 256;
@@ -128,8 +128,11 @@ impl Redis {
         for renewal in renewals {
             if let Some(channel) = self.router.adopt(&renewal.owner) {
                 for connection in self.servers.current() {
-                    // Without, a loss shows at the next renewal.
-                    let _ = connection.subscribe(&channel).await;
+                    // Without, a loss shows at the next renewal. A slow server still subscribes.
+                    self.config
+                        .clock
+                        .within(HEDGE_DELAY, connection.subscribe(&channel))
+                        .await;
                 }
             }
         }
@@ -139,7 +142,8 @@ impl Redis {
     pub(super) async fn forget(&self, owner: &Owner) {
         if let Some(channel) = self.router.forget(owner) {
             for connection in self.servers.current() {
-                Box::pin(connection.unsubscribe(&channel)).await;
+                let unsubscribed = connection.unsubscribe(&channel);
+                Box::pin(self.config.clock.within(HEDGE_DELAY, unsubscribed)).await;
             }
         }
     }
