@@ -5,12 +5,17 @@
 
 mod claim;
 mod draft;
+#[cfg(any(feature = "bucket", feature = "kubernetes"))]
+pub(crate) mod http;
 mod interface;
 mod listener;
 mod overflow;
+mod queue;
+mod repeat;
 mod store;
 #[cfg(test)]
 mod tests;
+pub(crate) mod timing;
 mod unwind;
 pub(crate) mod wire;
 mod work;

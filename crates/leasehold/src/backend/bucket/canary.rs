@@ -13,7 +13,10 @@ use super::{
     keys,
     objects::{Objects, Version},
 };
-use crate::backend::{Failure, register::Found};
+use crate::backend::{
+    Failure, hedge,
+    register::{Found, timing::staggered},
+};
 
 /// What the object says of a provider that has passed. A version that the object had before
 /// follows.
@@ -34,7 +37,10 @@ pub(super) async fn prove(objects: &Objects) -> Result<(), Failure> {
     let path = &keys::canary(&objects.config.folder)?;
     let mut refusals = 0;
     for _ in 0..TRIES {
-        let Some(Found { version, text, .. }) = objects.get(path).await? else {
+        let read = staggered(&objects.config.clock, hedge::DELAY, || {
+            Box::pin(objects.get(path))
+        });
+        let Some(Found { version, text, .. }) = read.await? else {
             // If it conflicts, another client has created it.
             let _ = objects.put(path, None, &attempt(objects)).await?;
             continue;

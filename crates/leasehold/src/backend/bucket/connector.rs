@@ -3,10 +3,7 @@
 use std::{
     error::Error,
     fmt,
-    sync::{
-        Arc, LazyLock, Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, LazyLock},
     time::Duration,
 };
 
@@ -23,18 +20,27 @@ use rustls::{
     pki_types::{CertificateDer, pem::PemObject},
 };
 
-use crate::backend::common::{address::is_in, duration::parse_duration, net, warnings};
+use crate::backend::{
+    common::{address::is_in, duration::parse_duration, warnings},
+    register::http::{self, Pools},
+};
 
 /// Makes connections that do TLS with `ring`, as all of this crate does, and trust whom the system
 /// trusts.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Connector;
+pub(super) enum Connector {
+    /// To the bucket. A request's timeout covers its connecting.
+    Objects,
+    /// To whoever issues credentials.
+    Credentials,
+}
 
 /// What the provider's clock showed when it answered, in seconds since 1970.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AnsweredAt(pub(super) i64);
 
 /// A machine without a role has nobody who would give it credentials, and waits for them in vain.
+/// This is fixed, so that the error names them before the store's connect timeout has passed.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whom the system trusts. Reading it takes long, and each bucket needs it several times.
@@ -45,39 +51,30 @@ static TRUSTED: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
 });
 
 /// The connections to one host.
-struct Connections {
-    options: ClientOptions,
-    client: Mutex<reqwest::Client>,
-    /// A request was given up. Its connection is silent, and so may be all others.
-    is_silent: AtomicBool,
-}
-
-/// Notes that nobody waits for an answer any more, unless it came.
-struct Unanswered<'a>(Option<&'a AtomicBool>);
+struct Connections(Pools);
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let client = client(options).map_err(|source| object_store::Error::Generic {
+        let (connector, options) = (*self, options.clone());
+        let first = client(connector, &options).map_err(|source| object_store::Error::Generic {
             store: "HTTP",
             source,
         })?;
-        Ok(HttpClient::new(Connections {
-            options: options.clone(),
-            client: Mutex::new(client),
-            is_silent: AtomicBool::new(false),
-        }))
+        let pools = Pools::new(first, move || client(connector, &options).ok());
+        Ok(HttpClient::new(Connections(pools)))
     }
 }
 
 impl dns::Resolve for Connector {
     fn resolve(&self, name: dns::Name) -> dns::Resolving {
-        Box::pin(
-            async move { Ok(Box::new(net::resolve(name.as_str(), 0).await?.into_iter()) as _) },
-        )
+        Box::pin(async move { Ok(Box::new(http::resolve(name.as_str()).await?.into_iter()) as _) })
     }
 }
 
-fn client(options: &ClientOptions) -> Result<reqwest::Client, Box<dyn Error + Send + Sync>> {
+fn client(
+    connector: Connector,
+    options: &ClientOptions,
+) -> Result<reqwest::Client, Box<dyn Error + Send + Sync>> {
     let defaults = ClientOptions::new();
     let get = |key| {
         options
@@ -107,11 +104,14 @@ fn client(options: &ClientOptions) -> Result<reqwest::Client, Box<dyn Error + Se
     let mut client = reqwest::Client::builder()
         .tls_backend_preconfigured(tls)
         .https_only(!is_on(Key::AllowHttp))
-        .dns_resolver(Connector)
-        .connect_timeout(span(Key::ConnectTimeout)?.unwrap_or(CONNECT_TIMEOUT))
+        .dns_resolver(connector)
         .user_agent(get(Key::UserAgent).as_deref().unwrap_or("leasehold"))
         // One that goes silent then costs one request, and not all that share it.
         .http1_only();
+    let default = matches!(connector, Connector::Credentials).then_some(CONNECT_TIMEOUT);
+    if let Some(limit) = span(Key::ConnectTimeout)?.or(default) {
+        client = client.connect_timeout(limit);
+    }
     if let Some(proxy) = get(Key::ProxyUrl) {
         let excluded = get(Key::ProxyExcludes).and_then(|it| NoProxy::from_string(&it));
         let proxy = Proxy::all(proxy).map_err(|_| "proxy_url is not a URL")?;
@@ -142,19 +142,6 @@ impl fmt::Debug for Connections {
     }
 }
 
-impl Connections {
-    /// Those that are there, or new ones if they may be silent.
-    fn current(&self) -> reqwest::Client {
-        let mut current = self.client.lock().unwrap_or_else(PoisonError::into_inner);
-        if self.is_silent.swap(false, Ordering::Relaxed)
-            && let Ok(new) = client(&self.options)
-        {
-            *current = new;
-        }
-        current.clone()
-    }
-}
-
 #[async_trait]
 impl HttpService for Connections {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
@@ -163,10 +150,9 @@ impl HttpService for Connections {
             let fresh = HeaderValue::from_static("no-cache");
             request.headers_mut().insert("cache-control", fresh);
         }
-        let client = self.current();
-        let mut unanswered = Unanswered(Some(&self.is_silent));
-        let answer = client.call(request).await;
-        unanswered.0 = None;
+        let checkout = self.0.checkout(&|| ());
+        let answer = checkout.client.call(request).await;
+        checkout.finish();
         let mut answer = answer?;
         let date = answer.headers().get("date");
         let date = date.and_then(|it| DateTime::parse_from_rfc2822(it.to_str().ok()?).ok());
@@ -174,13 +160,5 @@ impl HttpService for Connections {
             answer.extensions_mut().insert(AnsweredAt(date.timestamp()));
         }
         Ok(answer)
-    }
-}
-
-impl Drop for Unanswered<'_> {
-    fn drop(&mut self) {
-        if let Some(is_silent) = self.0 {
-            is_silent.store(true, Ordering::Relaxed);
-        }
     }
 }

@@ -17,19 +17,18 @@ use object_store::{
     Error, GetResult, ObjectStore, ObjectStoreExt, PutMode, PutPayload, PutResult, UpdateVersion,
     path::Path,
 };
-use tokio::sync::Semaphore;
 
 use super::{config::Config, connector::AnsweredAt, failure, keys};
 use crate::backend::{
     Failure, Sent,
-    register::{Change, Found, Pace, Register, Written},
+    register::{Change, Found, Pace, Register, Written, http::InFlight, timing::Context},
 };
 
 /// The objects of one folder.
 #[derive(Clone, Debug)]
 pub struct Objects {
     pub(super) config: Config,
-    room: Arc<Semaphore>,
+    room: Arc<InFlight>,
     was_throttled: Arc<AtomicBool>,
 }
 
@@ -59,7 +58,7 @@ const PAGE: usize = 256;
 
 impl Objects {
     pub(super) fn new(config: Config) -> Self {
-        let room = Arc::new(Semaphore::new(AT_ONCE));
+        let room = Arc::new(InFlight::new(AT_ONCE));
         Self {
             config,
             room,
@@ -90,7 +89,8 @@ impl Objects {
             let _room = self.room.acquire().await;
             request.await
         };
-        let answer = clock.within(*call_timeout, request).await;
+        let limit = Context::current().timeout(*call_timeout);
+        let answer = clock.within(limit, request).await;
         answer.ok_or_else(|| failure::too_slow(sent))
     }
 

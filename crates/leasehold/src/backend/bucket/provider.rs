@@ -58,7 +58,9 @@ macro_rules! open {
             max_retries: 0,
             ..RetryConfig::default()
         };
-        let builder = builder.with_retry(retry).with_http_connector(Connector);
+        let builder = builder
+            .with_retry(retry)
+            .with_http_connector(Connector::Objects);
         let (mut plain, mut files) = (builder.clone(), Vec::new());
         for (name, place) in token_file::OPTIONS {
             if let Ok(key) = name.parse()
@@ -68,7 +70,7 @@ macro_rules! open {
                 files.push((place, Password::file(path)));
             }
         }
-        let (inner, files) = (Connector, files.into());
+        let (inner, files) = (Connector::Credentials, files.into());
         // Only a built store reveals the credential provider that the environment selects.
         let credentials = $credentials(plain.with_http_connector(WithTokens { inner, files }))?;
         let credentials = with_fallback(&credentials, Clock::system());

@@ -11,18 +11,22 @@ use std::{
 
 use leasehold_core::{Instant, backoff::jittered};
 use reqwest::{
-    Method, Response,
+    Method, RequestBuilder, Response,
     header::{ACCEPT, CONTENT_TYPE, DATE, RETRY_AFTER},
 };
 use serde_json::Value;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 
 use super::{
     config::Config,
     failure, health,
     session::{RELOAD_PAUSE, Session},
 };
-use crate::backend::{Failure, Sent, common::warnings};
+use crate::backend::{
+    Failure, Sent,
+    common::warnings,
+    register::{http::InFlight, timing::Context},
+};
 
 /// Each request in flight has a connection of its own.
 const IN_FLIGHT: usize = 32;
@@ -36,7 +40,7 @@ const STARTUP_GRACE: Duration = Duration::from_secs(10);
 pub(super) struct Api {
     pub(super) config: Config,
     pub(super) namespace: String,
-    /// A request has timed out, so other connections may be dead too.
+    /// A request got no reply, so other connections may be dead too.
     pub(super) stalled: Notify,
     pub(super) throttled: AtomicU64,
     session: Mutex<Arc<Session>>,
@@ -45,7 +49,7 @@ pub(super) struct Api {
     opened: Instant,
     /// The Role has allowed an update.
     has_written: AtomicBool,
-    in_flight: Semaphore,
+    in_flight: InFlight,
 }
 
 pub(super) struct Request<'a> {
@@ -100,7 +104,7 @@ impl Api {
             throttled: AtomicU64::new(0),
             session: Mutex::new(Arc::new(session)),
             reloading: Arc::default(),
-            in_flight: Semaphore::new(IN_FLIGHT),
+            in_flight: InFlight::new(IN_FLIGHT),
         }))
     }
 
@@ -234,20 +238,19 @@ impl Api {
         session: &Arc<Session>,
         request: &Request<'_>,
     ) -> Result<Reply, Failure> {
-        let (clock, limit) = (&self.config.clock, self.config.call_timeout);
+        let clock = &self.config.clock;
+        let limit = Context::current().timeout(self.config.call_timeout);
         let Some(_permit) = clock.within(limit, self.in_flight.acquire()).await else {
             return Err(failure::timed_out(self, request, Sent::No));
         };
-        if let Some(reply) = clock.within(limit, transmit(session, request)).await {
-            return reply.map_err(|error| failure::transport(self, request, error));
-        }
-        let mut current = self.lock();
-        if Arc::ptr_eq(&current, session) {
-            *current = Arc::new(session.reconnected());
-            self.stalled.notify_waiters();
-        }
-        drop(current);
-        Err(failure::timed_out(self, request, request.effect()))
+        let on_retired = || self.stalled.notify_waiters();
+        let checkout = session.pools.checkout(&on_retired);
+        let http = session.request(&checkout.client, request.method(), &request.path);
+        let Some(reply) = clock.within(limit, transmit(http, request)).await else {
+            return Err(failure::timed_out(self, request, request.effect()));
+        };
+        checkout.finish();
+        reply.map_err(|error| failure::transport(self, request, error))
     }
 
     fn lock(&self) -> MutexGuard<'_, Arc<Session>> {
@@ -255,9 +258,8 @@ impl Api {
     }
 }
 
-async fn transmit(session: &Session, request: &Request<'_>) -> reqwest::Result<Reply> {
+async fn transmit(mut http: RequestBuilder, request: &Request<'_>) -> reqwest::Result<Reply> {
     const JSON: &str = "application/json";
-    let mut http = session.request(request.method(), &request.path);
     if let Some(body) = request.body {
         http = http.header(CONTENT_TYPE, JSON).body(body.to_string());
     }

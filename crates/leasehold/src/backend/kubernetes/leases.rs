@@ -13,8 +13,8 @@ use super::{
 };
 use crate::{
     backend::{
-        ClientId, Failure, Finding,
-        register::{self, Change, Found, Listener, Pace, Register, Written},
+        ClientId, Failure, Finding, hedge,
+        register::{self, Change, Found, Listener, Pace, Register, Written, timing::staggered},
     },
     error::ErrorKind,
 };
@@ -37,7 +37,8 @@ const SECOND: u64 = 1_000_000;
 impl Leases {
     /// Checks the credentials and the namespace, as far as the Role allows.
     pub(super) async fn connect(api: Arc<Api>) -> Result<Self, Failure> {
-        let list = api.get("list", api.leases("?limit=1"), &[403]).await?;
+        let list = || api.get("list", api.leases("?limit=1"), &[403]);
+        let list = staggered(&api.config.clock, hedge::DELAY, || Box::pin(list())).await?;
         if list.status == 200 && list.body["items"][0].is_null() {
             let path = format!("/api/v1/namespaces/{}", api.namespace);
             if api.get("get", path, &[403, 404]).await?.status == 404 {

@@ -2,6 +2,7 @@
 
 use std::{
     net::IpAddr,
+    sync::Arc,
     time::{Duration, UNIX_EPOCH},
 };
 
@@ -16,6 +17,7 @@ use super::{
 use crate::backend::{
     Failure,
     common::{net, password, tls},
+    register::http::{self, Pools},
 };
 
 /// The kubelet replaces a token at least two minutes before it expires.
@@ -29,8 +31,7 @@ pub(super) struct Session {
     pub(super) access: Access,
     pub(super) reload_at: Instant,
     source: Source,
-    tls: ClientConfig,
-    http: Client,
+    pub(super) pools: Arc<Pools>,
 }
 
 /// Looks up a host, or always this one: the URL has the `tls-server-name` then.
@@ -80,23 +81,15 @@ impl Session {
         let (pem, verify) = (access.pem.clone(), access.verify);
         let tls = net::off_runtime(move || tls::config_from_pem(&pem, verify)).await?;
         Ok(Self {
-            http: client(&access, tls.clone())?,
+            pools: pools(access.clone(), tls)?,
             reload_at: config.clock.now().after(lifetime),
             access,
             source,
-            tls,
         })
     }
 
-    /// The same credentials with an empty pool.
-    pub(super) fn reconnected(&self) -> Self {
-        let mut next = self.clone();
-        next.http = client(&self.access, self.tls.clone()).unwrap_or(next.http);
-        next
-    }
-
     /// An authenticated request for `path`, which may have a query.
-    pub(super) fn request(&self, method: Method, path: &str) -> RequestBuilder {
+    pub(super) fn request(&self, http: &Client, method: Method, path: &str) -> RequestBuilder {
         let server = &self.access.server;
         let mut base = server.clone();
         if let Some(name) = server_name(&self.access) {
@@ -104,13 +97,18 @@ impl Session {
             let _ = base.set_host(Some(name));
         }
         let url = format!("{}{path}", base.as_str().trim_end_matches('/'));
-        let request = self.http.request(method, url);
+        let request = http.request(method, url);
         let request = request.header(HOST, server.authority());
         match &self.access.token {
             Some(token) => request.bearer_auth(token.trim()),
             None => request,
         }
     }
+}
+
+fn pools(access: Access, tls: ClientConfig) -> Result<Arc<Pools>, Failure> {
+    let build = move || client(&access, tls.clone());
+    Ok(Arc::new(Pools::new(build()?, move || build().ok())))
 }
 
 fn client(access: &Access, tls: ClientConfig) -> Result<Client, Failure> {
@@ -162,6 +160,6 @@ fn server_name(access: &Access) -> Option<&str> {
 impl dns::Resolve for Resolver {
     fn resolve(&self, name: dns::Name) -> dns::Resolving {
         let host = self.0.clone().unwrap_or_else(|| name.as_str().into());
-        Box::pin(async move { Ok(Box::new(net::resolve(&host, 0).await?.into_iter()) as _) })
+        Box::pin(async move { Ok(Box::new(http::resolve(&host).await?.into_iter()) as _) })
     }
 }

@@ -93,7 +93,9 @@ impl Watcher {
                 false => format!("{NOTIFY}+in+({client},{EVERYONE})"),
             };
             let begun = api.config.clock.now();
-            let limit = Duration::from_secs(LIFETIME + 10);
+            // A list and the watch's own request come first.
+            let setup = api.config.call_timeout.saturating_mul(2);
+            let limit = Duration::from_secs(LIFETIME).saturating_add(setup);
             let follow = api.config.clock.within(limit, self.follow(&selector));
             let outcome = tokio::select! { biased;
                 Ok(()) = is_wide.changed() => continue,

@@ -14,10 +14,14 @@ use super::{
     server::{Server, Variables},
     statement::{ResultSet, Row},
 };
-use crate::backend::{Failure, Sent};
+use crate::backend::{
+    Failure, Sent,
+    register::timing::{Context, staggered},
+};
 
-/// Without the timeout, a client that is paused or cut off would keep its row locks for hours.
-const BEGIN: &str = "SET wait_timeout = 3; START TRANSACTION";
+/// How long the server waits for a transaction's next request, beyond two round trips. Otherwise a
+/// client that is paused or cut off would keep its row locks for hours.
+const IDLE_TRANSACTION: Duration = Duration::from_secs(3);
 const END: &str = "SET wait_timeout = DEFAULT";
 const COMMIT: &str = "COMMIT AND NO CHAIN NO RELEASE";
 const ROLLBACK: &str = "ROLLBACK AND NO CHAIN NO RELEASE";
@@ -32,11 +36,14 @@ const TABLE_LOCK: &str = "a table lock blocks the lock tables, as LOCK TABLES, A
 /// The longest that one attempt waits for a table lock, with its probe.
 const TABLE_LOCK_WAIT: Duration = Duration::from_secs(2);
 
+/// When a background query starts over. No caller and no lease waits for it.
+const POLL_LIFETIME: Duration = Duration::from_secs(60);
+
 /// How often an idempotent statement is retried after conflicts.
 const RETRIES: u32 = 8;
 
 #[derive(Debug)]
-pub(super) struct Link(Pool);
+pub(super) struct Link(Arc<Pool>);
 
 /// The rows of a query, and the server that they came from.
 #[derive(Debug)]
@@ -63,16 +70,33 @@ impl Reply {
 
 impl Link {
     pub(super) fn new(config: Config) -> Self {
-        Self(Pool::new(config))
+        Self(Arc::new(Pool::new(config)))
     }
 
-    pub(super) const fn config(&self) -> &Config {
+    pub(super) fn config(&self) -> &Config {
         &self.0.config
     }
 
     /// Runs one statement that changes nothing.
     pub(super) async fn query(&self, statement: &str) -> Result<Reply, Error> {
         self.retrying(Request::Read(statement)).await
+    }
+
+    /// The same in the background. A timeout would close a slow connection that renewals need, so
+    /// the query is repeated instead.
+    pub(super) async fn poll(&self, statement: &str) -> Result<Reply, Error> {
+        let context = Context {
+            lifetime: Some(POLL_LIFETIME),
+            is_repeat: false,
+        };
+        // A ping may come first.
+        let (clock, latency) = (&self.config().clock, &self.0.latency);
+        let overdue = latency.overdue() + latency.get();
+        context
+            .scope(staggered(clock, overdue, || {
+                Box::pin(self.query(statement))
+            }))
+            .await
     }
 
     /// Runs one idempotent write whose outcome decides nothing.
@@ -167,7 +191,9 @@ impl Link {
             [] => false,
             [write] => self.conclude(lent, guard, write).await?.affected > 0,
             _ => {
-                let script = format!("{guard}; {BEGIN}; {}", writes.join("; "));
+                let idle = (IDLE_TRANSACTION + self.0.latency.get() * 2).as_secs();
+                let begin = format!("SET wait_timeout = {idle}; START TRANSACTION");
+                let script = format!("{guard}; {begin}; {}", writes.join("; "));
                 let results = lent.run(script).await?;
                 let made = results.iter().skip(3).filter(|it| it.affected > 0);
                 let is_made = made.count() == writes.len();

@@ -119,7 +119,7 @@ async fn read(
         clients.join(", ")
     );
     let mut present = BTreeSet::new();
-    for row in link.query(&select).await?.rows {
+    for row in link.poll(&select).await?.rows {
         let (id, listener) = (row.get(0)?, row.text(1).and_then(|it| listeners.get(it)));
         if let Some((listener, message)) = listener.zip(row.text(2))
             && !known.contains(&id)
@@ -133,7 +133,7 @@ async fn read(
         return Ok(());
     }
     // By primary key: deleting by age would lock the whole table against every hand-off.
-    let expired = link.query(EXPIRED).await?.rows;
+    let expired = link.poll(EXPIRED).await?.rows;
     let ids = expired
         .iter()
         .map(|it| it.get::<i64>(0).map(|id| id.to_string()));

@@ -7,29 +7,38 @@
 use std::{
     mem,
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicI64, Ordering},
     },
     time::Duration,
 };
 
 use leasehold_core::Instant;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Notify, Semaphore, SemaphorePermit, oneshot};
 
 use super::{
     config::Config,
     failure::{self, Error, TABLE_ACCESS_DENIED},
-    session::Session,
+    session::{ROUND_TRIPS, Session},
     statement::{ResultSet, Row},
 };
-use crate::backend::{Failure, common::text::one_line};
+use crate::backend::{
+    Failure,
+    common::text::one_line,
+    register::{
+        catch_panic,
+        timing::{Context, Latency},
+    },
+};
 
 /// How many there are at most. What is committed at the same time shares one write to disk.
 const MOST: usize = 8;
 
+/// How many more serve repeats, which must not wait for the requests that they repeat.
+const REPEATS: usize = 4;
+
 /// A connection that was idle for longer is pinged before use: `wait_timeout` can be one second.
 const PING_AFTER: Duration = Duration::from_millis(500);
-const PING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One that was idle for longer is closed, since a load balancer may have dropped it silently.
 const MAX_IDLE: Duration = Duration::from_secs(50);
@@ -40,14 +49,26 @@ const BLOCKED_AFTER: u64 = 2;
 #[derive(Debug)]
 pub(super) struct Pool {
     pub(super) config: Config,
-    /// Each with the time of its last use, the most recent last.
-    idle: Mutex<Vec<(Session, Instant)>>,
-    room: Semaphore,
+    pub(super) latency: Latency,
+    /// The most recently used comes last.
+    idle: Mutex<Vec<Idle>>,
+    returned: Notify,
+    /// For first requests, and for repeats.
+    room: [Semaphore; 2],
+    /// Bounds the logins that go on without a caller.
+    orphans: Semaphore,
     /// The server of the newest connection. Connections to any other are closed, because a write
     /// succeeds only on the server that its reads came from.
     server: AtomicI64,
     /// Threads that had not answered when their connection was closed.
     abandoned: Mutex<Vec<Thread>>,
+}
+
+#[derive(Debug)]
+struct Idle {
+    session: Session,
+    used: Instant,
+    by_repeat: bool,
 }
 
 /// A server's salt, and an id in its process list.
@@ -68,7 +89,10 @@ impl Pool {
         Self {
             config,
             idle: Mutex::default(),
-            room: Semaphore::new(MOST),
+            latency: Latency::default(),
+            returned: Notify::new(),
+            room: [MOST, REPEATS].map(Semaphore::new),
+            orphans: Semaphore::new(REPEATS),
             server: AtomicI64::new(0),
             abandoned: Mutex::default(),
         }
@@ -76,21 +100,17 @@ impl Pool {
 
     /// A connection that is idle, or a new one. Fails while earlier statements are blocked on the
     /// server: for a write if one is, for a read if [`MOST`] are.
-    pub(super) async fn take(&self, writes: bool) -> Result<Lent<'_>, Error> {
-        let clock = &self.config.clock;
-        let room = clock.within(self.config.call_timeout, self.room.acquire());
+    pub(super) async fn take(self: &Arc<Self>, writes: bool) -> Result<Lent<'_>, Error> {
+        let context = Context::current();
+        let room = self.room[usize::from(context.is_repeat)].acquire();
+        let room = (self.config.clock).within(context.timeout(self.config.call_timeout), room);
         let Some(Ok(room)) = room.await else {
             return Err(Error::timed_out());
         };
-        let session = match self.take_idle().await {
-            Some(session) => session,
-            None => {
-                let open = Box::pin(Session::open(&self.config));
-                let opened = clock.within(self.config.connect_timeout, open).await;
-                let session = opened.unwrap_or_else(|| Err(Error::timed_out()))?;
-                self.server.store(session.server.salt, Ordering::Relaxed);
-                session
-            }
+        let session = match self.take_idle(context) {
+            Some(idle) if self.is_fresh(&idle) => idle.session,
+            Some(idle) => Box::pin(self.revive(idle, context)).await?,
+            None => Box::pin(self.open(context)).await?,
         };
         let mut lent = Lent {
             session,
@@ -114,32 +134,131 @@ impl Pool {
         lock(&self.idle).clear();
     }
 
-    /// The most recently used connection, if it is alive.
-    async fn take_idle(&self) -> Option<Session> {
+    /// The most recently used connection. A repeat gets only one that has just served a repeat:
+    /// others may be dead, and on a slow server it would close them by being cancelled.
+    fn take_idle(&self, context: Context) -> Option<Idle> {
+        let (now, server) = (self.config.clock.now(), self.server.load(Ordering::Relaxed));
+        let mut idle = lock(&self.idle);
+        idle.retain(
+            |Idle {
+                 session: it, used, ..
+             }| it.server.salt == server && now - *used < MAX_IDLE,
+        );
+        let fits = |it: &Idle| !context.is_repeat || it.by_repeat && self.is_fresh(it);
+        idle.iter().rposition(fits).map(|at| idle.remove(at))
+    }
+
+    fn is_fresh(&self, idle: &Idle) -> bool {
+        self.config.clock.now() - idle.used < PING_AFTER
+    }
+
+    fn put(&self, session: Session, by_repeat: bool) {
+        let (mut idle, used) = (lock(&self.idle), self.config.clock.now());
+        if idle.len() == MOST {
+            idle.remove(0);
+        }
+        idle.push(Idle {
+            session,
+            used,
+            by_repeat,
+        });
+        drop(idle);
+        self.returned.notify_waiters();
+    }
+
+    /// An idle connection once it has answered a ping, or another if that is ready earlier.
+    async fn revive(self: &Arc<Self>, mut idle: Idle, context: Context) -> Result<Session, Error> {
         let clock = &self.config.clock;
-        let now = clock.now();
-        let server = self.server.load(Ordering::Relaxed);
-        lock(&self.idle).retain(|(it, used)| it.server.salt == server && now - *used < MAX_IDLE);
-        let (mut session, used) = lock(&self.idle).pop()?;
-        if now - used < PING_AFTER {
-            return Some(session);
+        let limit = context.timeout(self.config.call_timeout);
+        let ping = clock.within(limit, idle.session.connection.run("DO 0".into()));
+        let other = async {
+            self.until_overdue().await;
+            self.open(context).await
+        };
+        let other = tokio::select! { biased;
+            pong = ping => match pong {
+                Some(Ok(_)) => return Ok(idle.session),
+                _ => None,
+            },
+            Ok(other) = other => Some(other),
+        };
+        lock(&self.idle).retain(|it| it.used > idle.used);
+        match other {
+            Some(other) => Ok(other),
+            None => self.open(context).await,
         }
-        let ping = session.connection.run("DO 0".into());
-        if let Some(Ok(_)) = clock.within(PING_TIMEOUT, ping).await {
-            return Some(session);
+    }
+
+    /// A new connection, or one that becomes idle while the login is overdue.
+    async fn open(self: &Arc<Self>, context: Context) -> Result<Session, Error> {
+        let (caller, opened) = oneshot::channel();
+        let limit = context.timeout(self.config.connect_timeout);
+        tokio::spawn(Arc::clone(self).log_in(caller));
+        let returned = async {
+            self.until_overdue().await;
+            loop {
+                let returned = self.returned.notified();
+                let is_ready = lock(&self.idle).last().is_some_and(|it| self.is_fresh(it));
+                match is_ready.then(|| self.take_idle(context)).flatten() {
+                    Some(idle) => return idle.session,
+                    None => returned.await,
+                }
+            }
+        };
+        tokio::select! { biased;
+            opened = self.config.clock.within(limit, opened) => {
+                opened.and_then(Result::ok).unwrap_or_else(|| Err(Error::timed_out()))
+            }
+            session = returned => Ok(session),
         }
-        lock(&self.idle).retain(|(_, other)| *other > used);
-        None
+    }
+
+    /// Goes on for a while if the caller leaves: the pool must grow on a slow server too, and an
+    /// aborted handshake counts towards the server's `max_connect_errors`.
+    async fn log_in(self: Arc<Self>, mut caller: oneshot::Sender<Result<Session, Error>>) {
+        let (clock, begun) = (&self.config.clock, self.config.clock.now());
+        let abandoned = async {
+            caller.closed().await;
+            if let Ok(_permit) = self.orphans.try_acquire() {
+                let limit = (self.latency.get() * ROUND_TRIPS).max(self.config.connect_timeout);
+                clock.sleep_until(begun.after(limit)).await;
+            }
+        };
+        let opened = tokio::select! { biased;
+            opened = catch_panic(Session::open(&self.config, self.latency.get())) => opened,
+            () = abandoned => return,
+        };
+        let opened = opened.unwrap_or_else(|panic| Err(panic.into()));
+        if let Ok(session) = &opened {
+            self.server.store(session.server.salt, Ordering::Relaxed);
+        }
+        if let Err(Ok(session)) = caller.send(opened) {
+            self.put(session, false);
+        }
+    }
+
+    async fn until_overdue(&self) {
+        let clock = &self.config.clock;
+        clock
+            .sleep_until(clock.now().after(self.latency.overdue()))
+            .await;
     }
 }
 
 impl Lent<'_> {
-    /// What the server answers within the call timeout.
+    /// What the server answers in time.
     pub(super) async fn run(&mut self, script: String) -> Result<Vec<ResultSet>, Error> {
         let (config, session) = (&self.pool.config, &mut self.session);
         let unanswered = Unanswered(self.pool, (session.server.salt, session.thread));
         let request = session.connection.run(script);
-        let answer = config.clock.within(config.call_timeout, request).await;
+        let (limit, sent) = (
+            Context::current().timeout(config.call_timeout),
+            config.clock.now(),
+        );
+        let answer = config.clock.within(limit, request).await;
+        if let Some(Ok(_)) = answer {
+            self.pool.latency.record(config.clock.now() - sent);
+        }
         let mut answer = answer.unwrap_or_else(|| Err(Error::timed_out()));
         if !answer.as_ref().is_err_and(|it| it.number.is_none()) {
             mem::forget(unanswered);
@@ -155,8 +274,7 @@ impl Lent<'_> {
 
     /// Gives back a connection that has answered all that it was asked.
     pub(super) fn put_back(self) {
-        let now = self.pool.config.clock.now();
-        lock(&self.pool.idle).push((self.session, now));
+        self.pool.put(self.session, Context::current().is_repeat);
     }
 
     /// Id, seconds and state of the abandoned threads that are blocked, if more than `tolerated`

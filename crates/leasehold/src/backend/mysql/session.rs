@@ -1,6 +1,6 @@
 //! Opens a connection to a writable server, and sets it up.
 
-use std::{io, sync::Arc};
+use std::{io, sync::Arc, time::Duration};
 
 use super::{
     config::Config,
@@ -13,6 +13,8 @@ use super::{
 use crate::backend::{
     Failure,
     common::{net, password, warnings},
+    hedge,
+    register::timing::staggered,
 };
 
 /// Overrides the server's defaults. `READ COMMITTED` would fail with a statement-based binary log.
@@ -20,6 +22,9 @@ const SETUP: &str = "SET NAMES utf8mb4, time_zone = '+00:00', autocommit = 1, \
     sql_safe_updates = 0, innodb_lock_wait_timeout = 1, lock_wait_timeout = 1, \
     sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION'; \
     SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ";
+
+/// How many round trips opening a session takes at most.
+pub(super) const ROUND_TRIPS: u32 = 10;
 
 const WHO: &str = "SELECT CONNECTION_ID(), CURRENT_USER(), DATABASE()";
 
@@ -37,7 +42,7 @@ pub(super) struct Session {
 impl Session {
     /// Uses the first address that has a writable server. Whole handshakes are raced, because a
     /// bare probe would count towards the server's `max_connect_errors`.
-    pub(super) async fn open(config: &Config) -> Result<Self, Error> {
+    pub(super) async fn open(config: &Config, latency: Duration) -> Result<Self, Error> {
         let password = password::current(config.password.as_ref(), config.connect_timeout).await?;
         let current = config.pool.as_ref().map(|pool| pool.connect_options());
         let options = current.as_deref().unwrap_or(&config.options);
@@ -56,7 +61,9 @@ impl Session {
                 opened => Ok(opened),
             }
         };
-        net::race(options.get_host(), options.get_port(), attempt).await?
+        let race = || async { net::race(options.get_host(), options.get_port(), attempt).await? };
+        let overdue = hedge::DELAY.max(latency * ROUND_TRIPS);
+        staggered(&config.clock, overdue, || Box::pin(race())).await
     }
 
     async fn open_at(target: Target<'_>) -> Result<Self, Error> {

@@ -4,6 +4,8 @@
 //! another connection. Cancelling or terminating it would expose a commit that no standby has.
 //! Instead, clients look for such backends and add no more.
 
+use std::time::Duration;
+
 use super::{
     connection::{Connection, LABEL, last},
     failure::{Error, Remedy},
@@ -36,6 +38,22 @@ pub(super) async fn is_stalled(connection: &mut Connection) -> Result<bool, Erro
         return Err(failure.with_hint(hint).into());
     }
     Ok(row.is(0))
+}
+
+/// Whether the server is working on the query that this session sent `age` ago on another
+/// connection. The margin is for the transit of this one.
+pub(super) async fn is_running(connection: &mut Connection, age: Duration) -> Result<bool, Error> {
+    let sql = format!(
+        "SET LOCAL role = none; SELECT count(*) > 0 FROM pg_stat_activity \
+         WHERE state = 'active' AND pid <> pg_backend_pid() AND starts_with(query, '{}') \
+         AND query_start > statement_timestamp() - interval '{} ms'",
+        connection.comment,
+        age.as_millis().min(3_600_000) * 3 / 2,
+    );
+    match connection.query(&sql).await {
+        Err(error) if error.is_unsupported() => Ok(false),
+        rows => Ok(last(&rows?)?.is(0)),
+    }
 }
 
 /// The error of a write that is not sent.

@@ -26,10 +26,16 @@ pub(super) struct Statement {
     pub(super) operation: Operation,
     /// Whether it replaces or removes existing rows; such a one never waits for a row lock.
     pub(super) writes: bool,
+    /// Whether it is part of a renewal, which outlasts the call timeout.
+    pub(super) renews: bool,
     pub(super) reply: oneshot::Sender<Result<Vec<Row>, Error>>,
 }
 
 impl Statement {
+    pub(super) const fn is_durable(&self) -> bool {
+        self.writes || self.claims()
+    }
+
     pub(super) const fn claims(&self) -> bool {
         matches!(self.operation, Operation::Claim { .. })
     }
@@ -40,7 +46,7 @@ impl Statement {
 }
 
 /// How long, in milliseconds, an insert waits for another of the same name. It does not wait for a
-/// person who has locked the row.
+/// person who has locked the row. The server measures it, so the network's latency does not count.
 const ROW_WAIT: u128 = 1000;
 
 /// After so many transactions, a session of this client's own gets its settings once and for all.
@@ -48,6 +54,38 @@ const TUNE_AFTER: u32 = 16;
 
 /// The connection is of no more use.
 pub(super) struct Lost;
+
+/// Statements to be executed. They outlive a cancelled [`Executor::step`].
+#[derive(Default)]
+pub(super) struct Work {
+    /// Each is one transaction.
+    pub(super) batches: VecDeque<Vec<Statement>>,
+    /// The connection's pending query is the first batch.
+    is_sent: bool,
+    preparations: u32,
+}
+
+impl Work {
+    /// Removes the statements that may have had an effect. The others can be sent again.
+    pub(super) fn take_in_doubt(&mut self) -> Vec<Statement> {
+        let sent = self.batches.front_mut().filter(|_| self.is_sent);
+        sent.map_or_else(Vec::new, |it| {
+            it.extract_if(.., |it| it.is_durable()).collect()
+        })
+    }
+
+    /// Forgets statements without a caller, and returns whether any other is left.
+    pub(super) fn has_next(&mut self) -> bool {
+        while let Some(first) = self.batches.front_mut() {
+            first.retain(|it| !it.reply.is_closed());
+            if !first.is_empty() {
+                return true;
+            }
+            self.batches.pop_front();
+        }
+        false
+    }
+}
 
 /// What a session's transactions depend on.
 pub(super) struct Executor {
@@ -117,55 +155,52 @@ impl Executor {
         Ok(self.sequence.observe_clock(last(&rows)?, now)?)
     }
 
-    /// Executes statements in one transaction, or each alone if the server refuses that.
-    pub(super) async fn execute(
+    /// Executes the first batch in one transaction, or splits it if the server refuses that.
+    pub(super) async fn step(
         &mut self,
-        statements: Vec<Statement>,
+        work: &mut Work,
         connection: &mut Connection,
     ) -> Result<(), Lost> {
-        let (mut rest, mut preparations) = (VecDeque::from([statements]), 0);
-        while let Some(mut statements) = rest.pop_front() {
-            if statements.is_empty() {
-                continue;
-            }
-            let done = catch_panic(self.transact(&mut statements, connection)).await;
-            let Err(mut error) = done.unwrap_or_else(|panic| Err(panic.into())) else {
-                rest.push_front(statements);
-                continue;
+        let rest = &mut work.batches;
+        let Some(statements) = rest.front_mut() else {
+            return Ok(());
+        };
+        let done = catch_panic(self.transact(statements, &mut work.is_sent, connection)).await;
+        work.is_sent = false;
+        let Err(mut error) = done.unwrap_or_else(|panic| Err(panic.into())) else {
+            return Ok(());
+        };
+        if self.composer.falls_back(&error) {
+            return Ok(());
+        }
+        if error.remedy == Remedy::Prepare && work.preparations < 2 {
+            work.preparations += 1;
+            let prepared = catch_panic(self.prepare(connection)).await;
+            let Err(cause) = prepared.unwrap_or_else(|panic| Err(panic.into())) else {
+                return Ok(());
             };
-            if self.composer.falls_back(&error) {
-                rest.push_front(statements);
-                continue;
+            error = cause;
+            error.remedy = Remedy::Reconnect;
+        }
+        let mut statements = mem::take(statements);
+        if matches!(error.remedy, Remedy::Retry | Remedy::Isolate) {
+            let is_timeout = error.is_any(&["55P03"]);
+            // Writes wait for no row: a lock timeout concerns all of them, or else none.
+            if is_timeout && statements.iter().any(|it| !it.writes) {
+                rest.push_front(statements.extract_if(.., |it| it.writes).collect());
             }
-            if error.remedy == Remedy::Prepare && preparations < 2 {
-                preparations += 1;
-                let prepared = catch_panic(self.prepare(connection)).await;
-                let Err(cause) = prepared.unwrap_or_else(|panic| Err(panic.into())) else {
-                    rest.push_front(statements);
-                    continue;
-                };
-                error = cause;
-                error.remedy = Remedy::Reconnect;
+            let is_common = is_timeout && statements.iter().all(|it| it.writes);
+            if !is_common && statements.len() > 1 {
+                rest.extend(statements.into_iter().map(|it| vec![it]));
+                return Ok(());
             }
-            if matches!(error.remedy, Remedy::Retry | Remedy::Isolate) {
-                let is_timeout = error.is_any(&["55P03"]);
-                // Writes wait for no row: a lock timeout concerns all of them, or else none.
-                if is_timeout && statements.iter().any(|it| !it.writes) {
-                    rest.push_front(statements.extract_if(.., |it| it.writes).collect());
-                }
-                let is_common = is_timeout && statements.iter().all(|it| it.writes);
-                if !is_common && statements.len() > 1 {
-                    rest.extend(statements.into_iter().map(|it| vec![it]));
-                    continue;
-                }
-            }
-            let error = schema::explain(error, &self.config);
-            for it in statements {
-                let _ = it.reply.send(Err(error.clone()));
-            }
-            if matches!(error.remedy, Remedy::Prepare | Remedy::Reconnect) {
-                return Err(Lost);
-            }
+        }
+        let error = schema::explain(error, &self.config);
+        for it in statements {
+            let _ = it.reply.send(Err(error.clone()));
+        }
+        if matches!(error.remedy, Remedy::Prepare | Remedy::Reconnect) {
+            return Err(Lost);
         }
         Ok(())
     }
@@ -174,9 +209,10 @@ impl Executor {
     async fn transact(
         &mut self,
         statements: &mut Vec<Statement>,
+        is_sent: &mut bool,
         connection: &mut Connection,
     ) -> Result<(), Error> {
-        let is_durable = statements.iter().any(|it| it.writes || it.claims());
+        let is_durable = statements.iter().any(Statement::is_durable);
         if is_durable && self.is_stalled {
             self.is_stalled = backlog::is_stalled(connection).await?;
             if self.is_stalled {
@@ -188,6 +224,7 @@ impl Executor {
         let reads = statements.iter().any(needs_read);
         let sql = self.compose(statements, is_durable, reads);
         let sent = if is_durable { Sent::Maybe } else { Sent::No };
+        *is_sent = true;
         let rows = connection.execute(&sql, sent).await?;
         let is_current = match self.answer(statements, rows, reads) {
             Err(failure) if is_durable => return Err(failure.maybe_sent().into()),
@@ -253,10 +290,7 @@ impl Executor {
             is_current = self.sequence.observe(last(&rows)?, now)?;
             rows.pop();
         }
-        let mut answers = HashMap::<i64, Vec<_>>::new();
-        for row in rows {
-            answers.entry(row.number(0)?).or_default().push(row);
-        }
+        let mut answers = by_tag(rows)?;
         let mut are_granted = None;
         for it in mem::take(statements) {
             let rows = answers.remove(&it.tag).unwrap_or_default();
@@ -296,4 +330,13 @@ impl Executor {
     fn longest_lock_wait(&self) -> u128 {
         (self.config.call_timeout.as_millis() * 3 / 5).clamp(1, 30_000)
     }
+}
+
+/// The rows of each statement.
+pub(super) fn by_tag(rows: Vec<Row>) -> Result<HashMap<i64, Vec<Row>>, Failure> {
+    let mut answers = HashMap::<i64, Vec<_>>::new();
+    for row in rows {
+        answers.entry(row.number(0)?).or_default().push(row);
+    }
+    Ok(answers)
 }

@@ -29,6 +29,8 @@ const WHILE: Duration = Duration::from_secs(1);
 
 /// One alone could arrive during a statement, and would prove nothing.
 const PROBES: u32 = 20;
+
+/// It only delays a warning: a notification that comes later still ends the polling.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Hearing {

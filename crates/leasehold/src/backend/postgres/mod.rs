@@ -19,6 +19,7 @@ mod schema;
 mod sequence;
 mod session;
 mod table;
+mod takeover;
 
 /// Locks in a PostgreSQL database.
 pub type Postgres = RegisterStore<Table>;

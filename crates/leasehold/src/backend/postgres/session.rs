@@ -13,14 +13,15 @@ use tokio_postgres::Notification;
 use super::{
     config::Config,
     connection::{Connection, hosts},
-    executor::{Executor, Lost, Statement},
+    executor::{Executor, Lost, Statement, Work},
     failure::Error,
     hearing::Hearing,
     sequence::Bounds,
+    takeover::{self, Inbox},
 };
 use crate::backend::{
     ClientId, Failure,
-    register::{Listener, catch_panic},
+    register::{Listener, catch_panic, timing::Latency},
 };
 
 /// How many statements go into one transaction.
@@ -39,16 +40,26 @@ pub(super) enum Order {
     Listen(ClientId, Listener),
 }
 
+/// One exchange with the server.
+enum Query<'a> {
+    Batch(&'a mut Work),
+    Listen(&'a String),
+    Heartbeat,
+}
+
 /// The task of a connection.
 pub(super) struct Session {
     config: Arc<Config>,
     /// Tells this session's backends from those of others.
     id: u64,
-    orders: mpsc::UnboundedReceiver<Order>,
+    inbox: Inbox,
     listeners: BTreeMap<String, Listener>,
     connection: Option<Box<Connection>>,
     /// Which of the servers it goes to.
     server: usize,
+    /// A server, and a connection to it that takes over from a silent one.
+    replacement: Option<(usize, Connection)>,
+    latency: Latency,
     hearing: Hearing,
     executor: Executor,
     last_used: Instant,
@@ -70,7 +81,9 @@ impl Session {
             id: config.random.bits(),
             executor: Executor::new(Arc::clone(&config)),
             config,
-            orders,
+            inbox: Inbox::new(orders),
+            replacement: None,
+            latency: Latency::default(),
             listeners: BTreeMap::new(),
             connection: None,
             server: 0,
@@ -87,13 +100,12 @@ impl Session {
     /// Runs until nobody can give orders any more.
     pub(super) async fn run(mut self) {
         let (clock, mut pause) = (self.config.clock.clone(), Duration::ZERO);
-        loop {
+        while !self.inbox.is_closed() {
             let Some(mut connection) = self.connection.take() else {
                 clock.sleep_until(clock.now().after(pause)).await;
                 match catch_panic(self.reconnect()).await.unwrap_or_else(Err) {
                     Ok(connection) => self.connection = Some(connection),
-                    Err(failure) if !self.refuse_all(&failure) => return,
-                    Err(_) => {}
+                    Err(failure) => self.inbox.refuse(&failure, |_| true),
                 }
                 pause = match self.connection {
                     Some(_) => Duration::ZERO,
@@ -102,9 +114,10 @@ impl Session {
                 continue;
             };
             let due = self.hearing.due().filter(|_| !self.listeners.is_empty());
+            let mut work = Work::default();
             let outcome = tokio::select! { biased;
-                order = self.orders.recv() => match order {
-                    Some(order) => self.carry_out(order, &mut connection).await,
+                order = self.inbox.next() => match order {
+                    Some(order) => self.carry_out(order, &mut work, &mut connection).await,
                     None => return,
                 },
                 heard = catch_panic(connection.notification()) => match heard {
@@ -120,9 +133,7 @@ impl Session {
                     Ok(())
                 }
                 () = clock.sleep_until(self.last_used.after(HEARTBEAT)) => {
-                    self.last_used = clock.now();
-                    let beat = catch_panic(self.executor.heartbeat(&mut connection)).await;
-                    matches!(beat, Ok(Ok(()))).then_some(()).ok_or(Lost)
+                    self.supervise(Query::Heartbeat, &mut connection).await
                 }
             };
             // What came beside the answers: who gives orders all the time must hear it too.
@@ -131,6 +142,50 @@ impl Session {
             }
             if outcome.is_ok() {
                 self.connection = Some(connection);
+                continue;
+            }
+            tokio::spawn(takeover::drain(connection, work.take_in_doubt()));
+            for statement in work.batches.into_iter().flatten().rev() {
+                self.inbox.waiting.push_front(Order::Execute(statement));
+            }
+        }
+    }
+
+    /// Runs `query` until it ends, or until another connection is ready to take over.
+    async fn supervise(
+        &mut self,
+        query: Query<'_>,
+        connection: &mut Connection,
+    ) -> Result<(), Lost> {
+        let (config, sent) = (&*self.config, self.config.clock.now());
+        self.last_used = sent;
+        let reply = async {
+            let done = match query {
+                Query::Batch(work) => return self.executor.step(work, connection).await,
+                Query::Listen(channel) => catch_panic(listen(connection, [channel])).await,
+                Query::Heartbeat => catch_panic(self.executor.heartbeat(connection)).await,
+            };
+            matches!(done, Ok(Ok(()))).then_some(()).ok_or(Lost)
+        };
+        let overdue = sent.after(self.latency.overdue().min(config.call_timeout));
+        let replacement = async {
+            config.clock.sleep_until(overdue).await;
+            catch_panic(takeover::replacement(
+                config,
+                self.id,
+                sent,
+                &mut self.inbox,
+            ))
+            .await
+        };
+        tokio::select! { biased;
+            outcome = reply => {
+                self.latency.record(config.clock.now() - sent);
+                outcome
+            }
+            replacement = replacement => {
+                self.replacement = replacement.ok().flatten();
+                Err(Lost)
             }
         }
     }
@@ -154,12 +209,16 @@ impl Session {
     }
 
     async fn reconnect(&mut self) -> Result<Box<Connection>, Failure> {
-        let (server, connection) = hosts::dial(&self.config, self.id).await?;
+        let (server, connection) = match self.replacement.take() {
+            Some(replacement) => replacement,
+            None => hosts::dial(&self.config, self.id).await?,
+        };
         let mut connection = Box::new(connection);
         let is_direct = self.executor.start(&mut connection).await?;
         if !self.listeners.is_empty() {
             listen(&mut connection, self.listeners.keys()).await?;
         }
+        connection.is_supervised = true;
         self.server = server;
         self.last_used = self.config.clock.now();
         self.hearing = Hearing::new(is_direct, self.last_used);
@@ -173,8 +232,12 @@ impl Session {
     }
 
     /// Carries out `order` and those that came meanwhile.
-    async fn carry_out(&mut self, order: Order, connection: &mut Connection) -> Result<(), Lost> {
-        self.last_used = self.config.clock.now();
+    async fn carry_out(
+        &mut self,
+        order: Order,
+        work: &mut Work,
+        connection: &mut Connection,
+    ) -> Result<(), Lost> {
         let (mut reads, mut writes) = (Vec::new(), Vec::new());
         let mut next = Some(order);
         while let Some(order) = next {
@@ -184,18 +247,19 @@ impl Session {
                 Order::Listen(client, _) if self.listeners.contains_key(&channel(&client)) => {}
                 Order::Listen(client, listener) => {
                     let channel = channel(&client);
-                    let listens = catch_panic(listen(connection, [&channel])).await;
+                    let listens = self.supervise(Query::Listen(&channel), connection).await;
                     if self.hearing != Hearing::Sure {
                         listener.doubt();
                     }
                     self.listeners.insert(channel, listener);
-                    if !matches!(listens, Ok(Ok(()))) {
+                    if listens.is_err() {
+                        work.batches.extend([reads, writes]);
                         return Err(Lost);
                     }
                 }
             }
             let room = reads.len() + writes.len() < MOST;
-            next = room.then(|| self.orders.try_recv().ok()).flatten();
+            next = room.then(|| self.inbox.try_next()).flatten();
         }
         // Notifications arrive only where the session is this client's own.
         self.executor.keeps_session = self.hearing == Hearing::Sure;
@@ -204,22 +268,11 @@ impl Session {
         if reads.iter().any(Statement::claims) {
             reads.extend(writes.extract_if(.., |it| it.swaps()));
         }
-        self.executor.execute(reads, connection).await?;
-        self.executor.execute(writes, connection).await
-    }
-
-    /// Refuses what waits for a connection; `false` when nobody can give orders any more.
-    fn refuse_all(&mut self, failure: &Failure) -> bool {
-        loop {
-            match self.orders.try_recv() {
-                Ok(Order::Execute(it)) => drop(it.reply.send(Err(failure.clone().into()))),
-                Ok(Order::Listen(client, listener)) => {
-                    self.listeners.insert(channel(&client), listener);
-                }
-                Err(mpsc::error::TryRecvError::Empty) => return true,
-                Err(mpsc::error::TryRecvError::Disconnected) => return false,
-            }
+        work.batches.extend([reads, writes]);
+        while work.has_next() {
+            self.supervise(Query::Batch(work), connection).await?;
         }
+        Ok(())
     }
 }
 

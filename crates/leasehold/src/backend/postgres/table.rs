@@ -23,7 +23,7 @@ use super::{
 };
 use crate::backend::{
     ClientId, Failure, Finding, Sent,
-    register::{Change, Claim, Claimed, Found, Listener, Register, Written},
+    register::{Change, Claim, Claimed, Found, Listener, Register, Written, timing::Context},
 };
 
 /// How often a request is repeated after it was rolled back in favour of another.
@@ -63,16 +63,27 @@ impl Table {
     ) -> Result<Vec<Row>, Error> {
         let tag = self.tags.fetch_add(1, Ordering::Relaxed);
         let (reply, answer) = oneshot::channel();
+        let context = Context::current();
         let statement = Statement {
             tag,
             operation: operation(tag),
             writes,
+            renews: context.lifetime.is_some(),
             reply,
+        };
+        let effect = if statement.is_durable() {
+            Sent::Maybe
+        } else {
+            Sent::No
         };
         let sent = self.orders.send(Order::Execute(statement));
         sent.map_err(|_| failure::closed(Sent::No))?;
-        let dropped = |_| Err(failure::closed(Sent::Maybe).into());
-        answer.await.unwrap_or_else(dropped)
+        let limit = context.timeout(self.config.call_timeout);
+        match self.config.clock.within(limit, answer).await {
+            Some(Ok(answer)) => answer,
+            Some(Err(_)) => Err(failure::closed(Sent::Maybe).into()),
+            None => Err(failure::timed_out(effect).into()),
+        }
     }
 
     /// The same for what replaces no existing row, which is retried after conflicts.

@@ -11,10 +11,11 @@ use leasehold_core::{
 use super::{
     interface::{Change, Found, Register},
     store::Shared,
+    timing::{Context, staggered},
     wire,
 };
 use crate::{
-    backend::{Attempt, Failure, Grant, Name, Request, Sent, common::wire::Letter},
+    backend::{Attempt, Failure, Grant, Name, Reply, Request, Sent, common::wire::Letter},
     error::ErrorKind,
 };
 
@@ -28,7 +29,10 @@ pub(super) struct Draft<V> {
     news: Vec<(ClientId, String)>,
 }
 
-/// How long a message may be under way before it counts as lost.
+/// From this latency on, a read and a write take half the time between two heartbeats.
+const SLOW: Duration = Duration::from_millis(750);
+
+/// How long a message may be under way before it counts as lost. That only starts polling.
 const LATE: Duration = Duration::from_secs(1);
 
 impl<V> Draft<V> {
@@ -60,12 +64,39 @@ impl<R: Register> Shared<R> {
         opens: bool,
     ) -> Result<Known<R::Version>, Failure> {
         let key = format!("{}{name}", self.prefix);
-        let found = if opens {
-            self.register.open(&key).await?
-        } else {
-            self.register.read(&key).await?
+        self.parse(self.fetch(&key, opens).await?)
+    }
+
+    /// Reads `key`, and repeats the read while it is overdue.
+    pub(super) async fn fetch(
+        &self,
+        key: &str,
+        opens: bool,
+    ) -> Result<Option<Found<R::Version>>, Failure> {
+        let read = || -> Reply<'_, Result<_, Failure>> {
+            Box::pin(async move {
+                let sent = self.clock.now();
+                let found = match opens {
+                    true => self.register.open(key).await?,
+                    false => self.register.read(key).await?,
+                };
+                self.latency.record(self.clock.now() - sent);
+                Ok(found)
+            })
         };
-        self.parse(found)
+        let context = Context::current();
+        // The driver repeats these calls as a whole.
+        if context.is_repeat || context.lifetime.is_some() {
+            return read().await;
+        }
+        staggered(&self.clock, self.latency.overdue(), read).await
+    }
+
+    /// The patience of waiters on a store so slow that their heartbeats, if all were written, would
+    /// keep the holder's compare-and-swap from succeeding.
+    pub(super) fn slow_patience(&self) -> Option<Duration> {
+        let latency = self.latency.get();
+        (latency > SLOW).then(|| latency * 24)
     }
 
     /// What the register has answered, as a value.
@@ -120,6 +151,14 @@ impl<R: Register> Shared<R> {
         if self.register.tells() {
             self.note_silence(&next, commands);
         }
+        self.encode(name, next)
+    }
+
+    pub(super) fn encode(
+        &self,
+        name: &Name,
+        next: register::Draft<R::Version>,
+    ) -> Draft<R::Version> {
         Draft {
             key: format!("{}{name}", self.prefix),
             text: wire::to_text(&next.value),
@@ -135,7 +174,7 @@ impl<R: Register> Shared<R> {
             now: self.now(),
             moment: self.moment(),
             write: self.random.bits(),
-            is_polled: self.silence.is_there(),
+            is_polled: self.silence.is_there() || self.slow_patience().is_some(),
         }
     }
 

@@ -12,8 +12,9 @@ use super::{
     interface::Register,
     listener::{Listener, Silence},
     overflow::Overflow,
+    queue::{Caller, Names},
+    timing::Latency,
     unwind::catch_panic,
-    work::Names,
 };
 use crate::{
     backend::{
@@ -55,6 +56,7 @@ pub(super) struct Shared<R: Register> {
     pub(super) machine: String,
     pub(super) runtime: Handle,
     pub(super) names: Names<R::Version>,
+    pub(super) latency: Latency,
     pub(super) listeners: Arc<Listeners>,
     pub(super) overflow: Arc<Overflow>,
     pub(super) silence: Arc<Silence>,
@@ -138,6 +140,7 @@ impl<R: Register> RegisterStore<R> {
             random,
             runtime: Handle::current(),
             names: Names::default(),
+            latency: Latency::default(),
             overflow: Arc::new(Overflow::new(Arc::clone(&listeners))),
             listeners,
         });
@@ -263,6 +266,9 @@ impl<R: Register> Backend for RegisterStore<R> {
         let mut request = request.clone();
         if let Some(wait) = &mut request.wait {
             wait.patience = wait.patience.max(pace.patience);
+            wait.patience = wait
+                .patience
+                .max(self.shared.slow_patience().unwrap_or_default());
         }
         let shared = &self.shared;
         if let Some(parked) = shared.overflow.intercept(&mut request, shared.now()) {
@@ -288,8 +294,19 @@ impl<R: Register> Backend for RegisterStore<R> {
         {
             self.shared.listen(&adopted.owner.client());
         }
-        let submit = |it: &Renewal| self.shared.submit(&it.name, Command::Renew(it.clone()));
-        let asked: Vec<oneshot::Receiver<_>> = renewals.iter().map(submit).collect();
+        let call = |it: &Renewal| {
+            let (reply, answer) = oneshot::channel();
+            (
+                (
+                    it.name.clone(),
+                    Command::Renew(it.clone()),
+                    Caller::Single(reply),
+                ),
+                answer,
+            )
+        };
+        let (calls, asked): (Vec<_>, Vec<_>) = renewals.iter().map(call).unzip();
+        self.shared.line_up(calls);
         let mut answers = Vec::with_capacity(asked.len());
         for answer in asked {
             answers.push(match answer.await {
@@ -393,7 +410,7 @@ impl<R: Register> Backend for RegisterStore<R> {
     }
 
     async fn ping(&self) -> Result<(), Failure> {
-        self.shared.register.read("~ping").await.map(|_| ())
+        self.shared.fetch("~ping", false).await.map(|_| ())
     }
 
     async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {

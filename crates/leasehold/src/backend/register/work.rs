@@ -1,15 +1,11 @@
 //! Reading, running, writing back: one task for each name in use, so that what this process asks
 //! for happens in its order and in as few writes as possible.
 
-use std::{
-    collections::{HashMap, VecDeque, hash_map},
-    mem,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{future::pending, mem, sync::Arc, time::Duration};
 
 use leasehold_core::{
     Instant,
+    entry::News,
     register::{Answer, Command, Desk, Known},
 };
 use tokio::sync::oneshot;
@@ -17,88 +13,21 @@ use tokio::sync::oneshot;
 use super::{
     claim::Start,
     draft::Draft,
-    interface::{Register, TOKENS_A_WRITE, Written},
+    interface::{Register, Written},
+    queue::{Caller, Pause, Round, Step, Worker},
+    repeat::lifetime,
     store::{Shared, closed},
+    timing::Context,
     unwind::catch_panic,
 };
-use crate::backend::{Failure, Grant, Name, Request, Sent, common::listeners::event};
+use crate::backend::{Event, Failure, Grant, Name, Request, Sent, common::listeners::event};
 
-/// How long to retry a write that others overtake.
+/// How long to retry a write that others overtake. A slow store gets [`ROUND_TRIPS`] instead.
 const LIMIT: Duration = Duration::from_secs(10);
+const ROUND_TRIPS: u32 = 20;
 
+/// Between those retries, unless a round trip is longer.
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
-
-type Reply<T> = oneshot::Sender<Result<T, Failure>>;
-
-/// The names that this process uses.
-#[derive(Debug)]
-pub(super) struct Names<V>(Mutex<HashMap<Name, Slot<V>>>);
-
-/// One of them.
-#[derive(Debug)]
-struct Slot<V> {
-    calls: VecDeque<Call>,
-    /// A task sees to the calls.
-    is_served: bool,
-    desk: Desk<V>,
-    /// The deadline of a claim that got no answer, and may still be granted.
-    unsettled: Option<Instant>,
-}
-
-#[derive(Debug)]
-enum Call {
-    Command(Command, Reply<Answer>),
-    /// Says that everything before it is done. What comes later waits until `over`.
-    Pause {
-        begun: oneshot::Sender<()>,
-        over: oneshot::Receiver<()>,
-    },
-}
-
-impl<V> Default for Names<V> {
-    fn default() -> Self {
-        Self(Mutex::default())
-    }
-}
-
-impl<V> Default for Slot<V> {
-    fn default() -> Self {
-        Self {
-            calls: VecDeque::new(),
-            is_served: false,
-            desk: Desk::default(),
-            unsettled: None,
-        }
-    }
-}
-
-impl<V> Names<V> {
-    /// Does something with what is known of `name`.
-    pub(super) fn at<T>(&self, name: &Name, act: impl FnOnce(&mut Desk<V>) -> T) -> T {
-        act(&mut self.lock().entry(name.clone()).or_default().desk)
-    }
-
-    /// The same, with the deadline of its unsettled claim.
-    pub(super) fn with_claim<T>(
-        &self,
-        name: &Name,
-        act: impl FnOnce(&mut Desk<V>, &mut Option<Instant>) -> T,
-    ) -> T {
-        let mut names = self.lock();
-        let slot = names.entry(name.clone()).or_default();
-        act(&mut slot.desk, &mut slot.unsettled)
-    }
-
-    /// The same for a name of which something is known.
-    pub(super) fn known<T>(&self, name: &Name, act: impl FnOnce(&mut Desk<V>) -> T) -> Option<T> {
-        self.lock().get_mut(name).map(|slot| act(&mut slot.desk))
-    }
-
-    // Each change is made by one call that cannot panic half-way.
-    fn lock(&self) -> MutexGuard<'_, HashMap<Name, Slot<V>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 impl<R: Register> Shared<R> {
     /// Puts a command in line.
@@ -108,7 +37,7 @@ impl<R: Register> Shared<R> {
         command: Command,
     ) -> oneshot::Receiver<Result<Answer, Failure>> {
         let (reply, answer) = oneshot::channel();
-        self.line_up([(name.clone(), Call::Command(command, reply))]);
+        self.line_up([(name.clone(), command, Caller::Single(reply))]);
         answer
     }
 
@@ -121,7 +50,12 @@ impl<R: Register> Shared<R> {
         let mut pauses = Vec::new();
         for request in &requests {
             let ((begun, ready), (done, over)) = (oneshot::channel(), oneshot::channel());
-            calls.push((request.name.clone(), Call::Pause { begun, over }));
+            let caller = Caller::Multi(Pause { begun, over });
+            calls.push((
+                request.name.clone(),
+                Command::Acquire(request.clone()),
+                caller,
+            ));
             pauses.push((ready, done));
         }
         // At once: two that name the same in any order do not wait for each other.
@@ -140,74 +74,60 @@ impl<R: Register> Shared<R> {
         answer
     }
 
-    fn line_up(self: &Arc<Self>, calls: impl IntoIterator<Item = (Name, Call)>) {
-        let mut names = self.names.lock();
-        for (name, call) in calls {
-            let slot = names.entry(name.clone()).or_default();
-            slot.calls.push_back(call);
-            if !mem::replace(&mut slot.is_served, true) {
-                self.runtime.spawn(Arc::clone(self).serve(name));
-            }
-        }
+    pub(super) fn line_up(
+        self: &Arc<Self>,
+        calls: impl IntoIterator<Item = (Name, Command, Caller)>,
+    ) {
+        self.names.push(calls, |name, worker| {
+            match worker {
+                Worker::Calls => self.runtime.spawn(Arc::clone(self).serve(name)),
+                Worker::Repeats => self.runtime.spawn(Arc::clone(self).serve_repeats(name)),
+            };
+        });
     }
 
     async fn serve(self: Arc<Self>, name: Name) {
-        while let Some(mut calls) = self.next_calls(&name) {
-            if let Some(Call::Pause { .. }) = calls.first()
-                && let Some(Call::Pause { begun, over }) = calls.pop()
-            {
-                if begun.send(()).is_ok() {
-                    let _ = over.await;
-                }
-                continue;
-            }
-            let (commands, replies): (Vec<_>, Vec<_>) = calls
-                .into_iter()
-                .filter_map(|call| match call {
-                    Call::Command(command, reply) => Some((command, reply)),
-                    Call::Pause { .. } => None,
-                })
-                .filter(|(command, reply)| !command.is_idle_alone() || !reply.is_closed())
-                .unzip();
-            if commands.is_empty() {
-                continue;
-            }
-            let changed = catch_panic(self.change(&name, &commands)).await;
-            match changed.unwrap_or_else(Err) {
-                Ok(answers) => {
-                    for (reply, answer) in replies.into_iter().zip(answers) {
-                        let _ = reply.send(Ok(answer));
-                    }
-                }
-                Err(failure) => {
-                    for reply in replies {
-                        let _ = reply.send(Err(failure.clone()));
+        while let Some(step) = self.names.next_step(&name) {
+            match step {
+                Step::Round(round) => self.run(&name, round).await,
+                Step::Pause(Pause { begun, over }) => {
+                    if begun.send(()).is_ok() {
+                        let _ = over.await;
                     }
                 }
             }
         }
     }
 
-    /// What can be done in one write, or a pause. When there is nothing, the name is left alone,
-    /// and forgotten if nothing is known that matters.
-    fn next_calls(&self, name: &Name) -> Option<Vec<Call>> {
-        let mut names = self.names.lock();
-        let hash_map::Entry::Occupied(mut place) = names.entry(name.clone()) else {
-            return None;
+    /// A round that renews may outlast the register's timeout, so it ends with its callers, as does
+    /// one that a repeat has passed. Any other goes on without them.
+    async fn run(&self, name: &Name, round: Round) {
+        let Round {
+            commands,
+            mut callers,
+        } = round;
+        let context = Context {
+            lifetime: lifetime(&commands),
+            is_repeat: false,
         };
-        let slot = place.get_mut();
-        let is_command = |call: &Call| matches!(call, Call::Command(..));
-        let most = slot.calls.len().min(TOKENS_A_WRITE as usize - 1);
-        let commands = slot.calls.iter().take(most).take_while(|it| is_command(it));
-        let count = commands.count().max(1).min(slot.calls.len());
-        if count > 0 {
-            return Some(slot.calls.drain(..count).collect());
+        let renews_since = context.lifetime.map(|_| self.clock.now());
+        let abandoned = async {
+            callers.gone().await;
+            match renews_since {
+                _ if self.names.is_passed(name) => {}
+                // Cancelling a request costs its connection.
+                Some(begun) => {
+                    let overdue = begun.after(self.latency.overdue());
+                    Box::pin(self.clock.sleep_until(overdue)).await;
+                }
+                None => pending().await,
+            }
+        };
+        let changed = context.scope(catch_panic(self.change(name, &commands)));
+        tokio::select! { biased;
+            changed = changed => callers.answer(changed.unwrap_or_else(Err)),
+            () = abandoned => {}
         }
-        slot.is_served = false;
-        if !slot.desk.matters() && slot.unsettled.is_none() {
-            place.remove();
-        }
-        None
     }
 
     /// Runs `commands` on what the register has, and replaces it.
@@ -313,38 +233,37 @@ impl<R: Register> Shared<R> {
     /// Replaces all values or none; `false` when others were faster.
     async fn write(&self, drafts: &[Draft<R::Version>]) -> Result<bool, Failure> {
         let changes: Vec<_> = drafts.iter().map(Draft::change).collect();
+        let (mut unanswered, sent) = (Unanswered(self, drafts), self.clock.now());
         let written = catch_panic(self.register.write(&changes)).await;
-        let versions = match written.unwrap_or_else(Err) {
-            Ok(Written::Done(versions)) => versions,
-            Ok(Written::Changed) => return Ok(false),
-            Err(failure) => {
-                for draft in drafts.iter().filter(|_| failure.sent() == Sent::Maybe) {
-                    self.names.at(&draft.name, |it| it.unanswered(&draft.next));
-                }
-                return Err(failure);
-            }
+        let written = written.unwrap_or_else(Err);
+        if !written.as_ref().is_err_and(|it| it.sent() == Sent::Maybe) {
+            unanswered.1 = &[];
+        }
+        let Written::Done(versions) = written? else {
+            return Ok(false);
         };
+        self.latency.record(self.clock.now() - sent);
         for (draft, version) in drafts.iter().zip(versions) {
             self.names
                 .at(&draft.name, |it| it.wrote(&draft.next, version));
         }
         for draft in drafts {
-            for notice in &draft.next.notices {
-                self.overflow
-                    .tell(event(draft.name.clone(), notice.clone()));
-            }
+            self.announce(draft);
         }
         Ok(true)
     }
 
+    /// Notifies this process's clients of a draft that was written.
+    pub(super) fn announce(&self, draft: &Draft<R::Version>) {
+        for notice in &draft.next.notices {
+            self.overflow
+                .tell(event(draft.name.clone(), notice.clone()));
+        }
+    }
+
     /// Clears away what holders and waiters left that nobody has asked for since.
     pub(super) async fn sweep(self: &Arc<Self>) -> Result<(), Failure> {
-        let now = self.now();
-        let known: Vec<Name> = {
-            let names = self.names.lock();
-            let over = names.iter().filter(|(_, slot)| slot.desk.is_over(now));
-            over.map(|(name, _)| name.clone()).collect()
-        };
+        let known = self.names.expired(self.now());
         let keys = catch_panic(self.register.silent()).await??;
         let found = keys
             .iter()
@@ -358,15 +277,36 @@ impl<R: Register> Shared<R> {
     }
 }
 
+/// When dropped, notes that the outcome of writing these drafts is unknown.
+struct Unanswered<'a, R: Register>(&'a Shared<R>, &'a [Draft<R::Version>]);
+
+impl<R: Register> Drop for Unanswered<'_, R> {
+    fn drop(&mut self) {
+        let Self(shared, drafts) = *self;
+        for draft in drafts {
+            shared
+                .names
+                .at(&draft.name, |it| it.unanswered(&draft.next));
+            // The store notifies only other processes of a hand-off.
+            for notice in &draft.next.notices {
+                if let News::Granted { .. } = notice.news {
+                    let owner = notice.owner.clone();
+                    shared.overflow.tell(Event::Again { owner });
+                }
+            }
+        }
+    }
+}
+
 /// For how long, and how often, it is tried again when others were faster.
-struct Patience<'a, R: Register> {
+pub(super) struct Patience<'a, R: Register> {
     shared: &'a Shared<R>,
     begun: Instant,
     tries: u32,
 }
 
 impl<'a, R: Register> Patience<'a, R> {
-    fn new(shared: &'a Shared<R>) -> Self {
+    pub(super) fn new(shared: &'a Shared<R>) -> Self {
         Self {
             shared,
             begun: shared.now(),
@@ -375,16 +315,20 @@ impl<'a, R: Register> Patience<'a, R> {
     }
 
     /// Waits for about as long as a try takes.
-    async fn pause(&mut self) -> Result<(), Failure> {
+    pub(super) async fn pause(&mut self) -> Result<(), Failure> {
         let Self { shared, begun, .. } = self;
         let spent = shared.now() - *begun;
-        if spent > LIMIT {
-            return Err(Failure::unavailable(
-                "every write lost to a concurrent one for 10 s",
-            ));
+        let latency = shared.latency.get();
+        if spent > LIMIT.max(latency * ROUND_TRIPS) {
+            return Err(Failure::unavailable(format!(
+                "every write lost to a concurrent one for {} s",
+                spent.as_secs()
+            )));
         }
         self.tries += 1;
-        let most = (spent / self.tries).min(LONGEST_PAUSE).as_nanos() as u64;
+        let most = (spent / self.tries)
+            .min(LONGEST_PAUSE.max(latency))
+            .as_nanos() as u64;
         let pause = Duration::from_nanos(shared.random.bits() % (most + 1));
         shared
             .clock

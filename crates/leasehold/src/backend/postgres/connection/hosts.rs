@@ -21,7 +21,8 @@ const HOSTS: Check = Check::new(
     "list one primary and its standbys",
 );
 
-/// Once a writable server has answered, the others get as long again, within these bounds.
+/// Once a writable server has answered, the others get as long again, within these bounds. They fail
+/// no connection, and only limit the search for a second primary.
 const SHORTEST_GRACE: Duration = Duration::from_millis(250);
 const LONGEST_GRACE: Duration = Duration::from_secs(1);
 

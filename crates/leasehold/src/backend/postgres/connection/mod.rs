@@ -4,8 +4,8 @@ use std::{
     collections::VecDeque,
     future::poll_fn,
     net::SocketAddr,
-    pin::pin,
     str::FromStr,
+    sync::Arc,
     task::{Context, Poll, Waker, ready},
     time::Duration,
 };
@@ -18,7 +18,7 @@ use super::{
     failure::{self, Error},
 };
 use crate::{
-    backend::{Failure, Sent, common::password},
+    backend::{Failure, Reply, Sent, common::password, hedge, register::timing::staggered},
     clock::Clock,
     error::ErrorKind,
 };
@@ -34,7 +34,9 @@ pub(super) const LABEL: &str = "/* leasehold ";
 
 /// A connection. Its owner's task does the I/O, so nothing is read between calls.
 pub(crate) struct Connection {
-    client: Client,
+    client: Arc<Client>,
+    /// The reply to the last query, until it has arrived.
+    pending: Option<Reply<'static, Result<Vec<SimpleQueryMessage>, tokio_postgres::Error>>>,
     io: Io,
     /// The comment that begins each query: [`LABEL`] and the session's id.
     pub(super) comment: String,
@@ -42,6 +44,8 @@ pub(crate) struct Connection {
     pub(super) ends: Option<[SocketAddr; 2]>,
     pub(super) port: u16,
     pub(super) timeout: Duration,
+    /// Queries have no timeout, because a session replaces the connection if it goes silent.
+    pub(super) is_supervised: bool,
     clock: Clock,
 }
 
@@ -66,12 +70,15 @@ impl Connection {
                 Some(password) => password,
                 None => server.password().await?,
             };
-            transport::login(&server, &password).await
+            let login = || transport::login(&server, &password);
+            staggered(&config.clock, hedge::DELAY, || Box::pin(login())).await
         };
         let login = config.clock.within(config.connect_timeout, Box::pin(login));
         let (client, driver, ends) = login.await.ok_or_else(|| failure::timed_out(Sent::No))??;
         Ok(Self {
-            client,
+            client: Arc::new(client),
+            pending: None,
+            is_supervised: false,
             io: Io {
                 driver,
                 notifications: VecDeque::new(),
@@ -92,9 +99,17 @@ impl Connection {
 
     /// Runs statements as one transaction. `sent` is what a failure with an unknown outcome says.
     pub(super) async fn execute(&mut self, sql: &str, sent: Sent) -> Result<Vec<Row>, Error> {
-        let (sql, io) = (format!("{}{sql}", self.comment), &mut self.io);
-        io.is_unconfirmed = false;
-        let mut reply = pin!(self.client.simple_query(&sql));
+        let (sql, client) = (format!("{}{sql}", self.comment), Arc::clone(&self.client));
+        self.io.is_unconfirmed = false;
+        self.pending = Some(Box::pin(async move { client.simple_query(&sql).await }));
+        self.reply(sent).await
+    }
+
+    /// Waits for the reply to the last query, also after [`execute`](Self::execute) was cancelled.
+    pub(super) async fn reply(&mut self, sent: Sent) -> Result<Vec<Row>, Error> {
+        let (Some(reply), io) = (&mut self.pending, &mut self.io) else {
+            return Err(failure::closed(sent).into());
+        };
         // The reply advances only through the driver, which has the task's waker.
         let mut poll_reply = || reply.as_mut().poll(&mut Context::from_waker(Waker::noop()));
         let reply = poll_fn(|context| {
@@ -109,7 +124,12 @@ impl Connection {
                 Poll::Pending => ended.map(Err),
             }
         });
-        let messages = match self.clock.within(self.timeout, reply).await {
+        let reply = match self.is_supervised {
+            true => Some(reply.await),
+            false => Box::pin(self.clock.within(self.timeout, reply)).await,
+        };
+        self.pending = None;
+        let messages = match reply {
             Some(Ok(messages)) => messages,
             Some(Err(Some(error))) => return Err(Error::new(error, sent)),
             Some(Err(None)) => return Err(failure::closed(sent).into()),

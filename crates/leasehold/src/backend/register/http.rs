@@ -1,0 +1,159 @@
+//! Keeps HTTP requests away from connections and addresses that may be dead.
+
+use std::{
+    io,
+    net::SocketAddr,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use leasehold_core::Instant;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::timing::Context;
+use crate::{
+    backend::{common::net, hedge},
+    clock::Clock,
+};
+
+/// How many repeats are in flight, beside the other requests.
+const REPEATS: usize = 16;
+
+/// Which of a host's addresses comes first. The HTTP client never gets past a silent one, so each
+/// new pool moves on. Any order is valid, so all stores can share this.
+static ROTATION: AtomicUsize = AtomicUsize::new(0);
+
+pub(crate) async fn resolve(host: &str) -> io::Result<Vec<SocketAddr>> {
+    let mut addresses = net::resolve(host, 0).await?;
+    let first = ROTATION.load(Relaxed) % addresses.len().max(1);
+    addresses.rotate_left(first);
+    Ok(addresses)
+}
+
+/// Bounds the requests in flight. Repeats have their own share, which silent requests cannot fill.
+#[derive(Debug)]
+pub(crate) struct InFlight([Semaphore; 2]);
+
+impl InFlight {
+    pub(crate) fn new(limit: usize) -> Self {
+        Self([limit, REPEATS].map(Semaphore::new))
+    }
+
+    pub(crate) async fn acquire(&self) -> Option<SemaphorePermit<'_>> {
+        let share = &self.0[usize::from(Context::current().is_repeat)];
+        share.acquire().await.ok()
+    }
+}
+
+/// The usual connection pool, and a new one for repeats. If one idle connection has died silently,
+/// the others probably have too.
+pub(crate) struct Pools {
+    clock: Clock,
+    build: Box<dyn Fn() -> Option<reqwest::Client> + Send + Sync>,
+    state: Mutex<State>,
+}
+
+struct State {
+    usual: Arc<reqwest::Client>,
+    spare: Option<Spare>,
+}
+
+struct Spare {
+    client: Arc<reqwest::Client>,
+    created: Instant,
+    answered: Option<Instant>,
+}
+
+/// One request's use of a pool. Dropping it while the reply is overdue retires the pool.
+pub(crate) struct Checkout<'a> {
+    pub(crate) client: Arc<reqwest::Client>,
+    pools: &'a Pools,
+    unanswered_since: Option<Instant>,
+    on_retired: &'a (dyn Fn() + Sync),
+}
+
+/// Less than the time between repeats, so that none follows the last onto a dead connection.
+fn recent() -> Duration {
+    hedge::DELAY / 4
+}
+
+impl Pools {
+    /// `build` makes another client like `first`.
+    pub(crate) fn new(
+        first: reqwest::Client,
+        build: impl Fn() -> Option<reqwest::Client> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            clock: Clock::system(),
+            build: Box::new(build),
+            state: Mutex::new(State {
+                usual: Arc::new(first),
+                spare: None,
+            }),
+        }
+    }
+
+    pub(crate) fn checkout<'a>(&'a self, on_retired: &'a (dyn Fn() + Sync)) -> Checkout<'a> {
+        let (mut state, now) = (self.lock(), self.clock.now());
+        let is_repeat = Context::current().is_repeat;
+        let is_fresh = |it: &Spare| now - it.answered.unwrap_or(it.created) < recent();
+        if is_repeat && !state.spare.as_ref().is_some_and(is_fresh) {
+            state.spare = self.new_pool().map(|client| Spare {
+                client,
+                created: now,
+                answered: None,
+            });
+        }
+        let spare = state.spare.as_ref().filter(|_| is_repeat);
+        Checkout {
+            client: Arc::clone(spare.map_or(&state.usual, |it| &it.client)),
+            pools: self,
+            unanswered_since: Some(now),
+            on_retired,
+        }
+    }
+
+    fn new_pool(&self) -> Option<Arc<reqwest::Client>> {
+        ROTATION.fetch_add(1, Relaxed);
+        (self.build)().map(Arc::new)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Checkout<'_> {
+    /// The request has ended, with a reply or with an error.
+    pub(crate) fn finish(mut self) {
+        self.unanswered_since = None;
+        if let Some(spare) = &mut self.pools.lock().spare
+            && Arc::ptr_eq(&spare.client, &self.client)
+        {
+            spare.answered = Some(self.pools.clock.now());
+        }
+    }
+}
+
+impl Drop for Checkout<'_> {
+    fn drop(&mut self) {
+        let pools = self.pools;
+        let is_overdue = |sent: &Instant| pools.clock.now() - *sent >= recent();
+        let Some(sent) = self.unanswered_since.filter(is_overdue) else {
+            return;
+        };
+        let mut state = pools.lock();
+        if !Arc::ptr_eq(&state.usual, &self.client) {
+            return;
+        }
+        let proven = state.spare.take_if(|it| it.answered > Some(sent));
+        if let Some(next) = proven.map(|it| it.client).or_else(|| pools.new_pool()) {
+            state.usual = next;
+        }
+        drop(state);
+        (self.on_retired)();
+    }
+}
