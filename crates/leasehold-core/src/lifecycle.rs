@@ -79,8 +79,8 @@ impl Lifecycle {
             Event::ReleaseLease if matches!(self.phase, Phase::Releasing(_)) => {}
             Event::ReleaseLease => self.begin(Phase::Releasing(Sender::Background))?,
             Event::Send => {
-                // The reply will be newer than any notification so far.
-                self.inbox.recheck = false;
+                // The reply will be newer than any notification so far, but an unread grant is not.
+                self.inbox.recheck &= self.inbox.grant.is_some();
                 match self.phase {
                     Phase::Acquiring(Stored::No) => self.phase = Phase::Acquiring(Stored::ByLast),
                     Phase::Acquiring(_) => self.phase = Phase::Acquiring(Stored::Maybe),
@@ -112,7 +112,8 @@ impl Lifecycle {
             Event::Extend(ttl) => self.check().map(|()| self.lease.asks(ttl))?,
             Event::Extended { sent, answer } => self.extended(now, sent, answer),
             // A writer's renewal says nothing about the reader that it has become.
-            Event::Renewed { mode, .. } if mode != self.terms.mode => {}
+            Event::Overdue(mode) | Event::Renewed { mode, .. } if mode != self.terms.mode => {}
+            Event::Overdue(_) => self.lease.suspect(now),
             Event::Renewed {
                 sent,
                 outcome,
