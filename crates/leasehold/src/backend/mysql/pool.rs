@@ -43,7 +43,8 @@ const PING_AFTER: Duration = Duration::from_millis(500);
 /// One that was idle for longer is closed, since a load balancer may have dropped it silently.
 const MAX_IDLE: Duration = Duration::from_secs(50);
 
-/// After this many seconds a statement counts as blocked. Waits for locks end sooner.
+/// After this many seconds a statement counts as blocked. Waits for locks end sooner. The server
+/// measures it, so the network's latency does not count.
 const BLOCKED_AFTER: u64 = 2;
 
 #[derive(Debug)]

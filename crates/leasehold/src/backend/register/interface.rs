@@ -12,7 +12,7 @@ use crate::backend::{Capabilities, ClientId, Failure, Finding};
 /// # Cancellation
 ///
 /// A future of these methods may be dropped at any point. A write may then have been made or not,
-/// or may be made later.
+/// or may be made later. While a reply is overdue, further calls for the same key may be made.
 pub trait Register: fmt::Debug + Send + Sync + 'static {
     /// What a value is compared by: a revision, an `ETag`, a row's version.
     type Version: Clone + fmt::Debug + PartialEq + Send + Sync + 'static;

@@ -276,6 +276,29 @@ async fn queries_that_never_end_occupy_two_backends() {
 }
 
 #[tokio::test]
+#[ignore = "deep: waits for slow commits"]
+async fn a_slow_commit_renews_the_lock_and_keeps_its_connection_until_the_timeout() {
+    let mut db = Database::new("slow_commit").await;
+    let client = crate::common::connect_with_defaults(&db.url).await;
+    let guard = client.lock("x").acquire().await.unwrap();
+    let oldest = "SELECT pid::int8 FROM pg_stat_activity WHERE datname = 'slow_commit' \
+        AND starts_with(query, '/* leasehold') ORDER BY backend_start LIMIT 1";
+    let first = db.number(oldest).await;
+    for seconds in [3, 7] {
+        assert_eq!(db.number(oldest).await, first);
+        db.before("UPDATE", &format!("PERFORM pg_sleep({seconds})"))
+            .await;
+        let deadline = guard.deadline();
+        until("it is renewed", async || {
+            guard.check().unwrap();
+            guard.deadline() > deadline
+        })
+        .await;
+        until("it is idle", async || db.busy_backends().await == 0).await;
+    }
+}
+
+#[tokio::test]
 #[ignore = "deep: waits for 30 s"]
 async fn an_idle_connection_sends_a_heartbeat() {
     let mut db = Database::new("idle").await;

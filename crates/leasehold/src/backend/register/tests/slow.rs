@@ -1,0 +1,181 @@
+//! Slow replies and silent connections.
+
+use std::future::pending;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::*;
+use crate::{Client, backend::register::timing::Context};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// One process's connections to the cells.
+#[derive(Clone, Debug, Default)]
+struct Remote(Cells, Arc<Mutex<Network>>);
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Network {
+    latency: Duration,
+    /// What happens to all requests but repeats.
+    loss: Option<Loss>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Loss {
+    Requests,
+    Writes,
+    WriteReplies,
+}
+
+impl Remote {
+    fn lose(&self, loss: Option<Loss>) {
+        self.1.lock().unwrap().loss = loss;
+    }
+
+    fn delay(&self, latency: Duration) {
+        self.1.lock().unwrap().latency = latency;
+    }
+
+    fn store(&self, seed: u64) -> RegisterStore<Self> {
+        let settings = Settings::new().with_clock(Clock::virtual_time());
+        let settings = settings.with_random(Random::seeded(seed));
+        RegisterStore::new(self.clone(), settings.with_machine(&seed.to_string()))
+    }
+
+    fn client(&self, seed: u64) -> Client {
+        let builder = Client::builder().random(Random::seeded(seed));
+        builder
+            .call_timeout(30 * SECOND)
+            .build(self.store(seed))
+            .unwrap()
+    }
+
+    async fn send<T: Send>(
+        &self,
+        writes: bool,
+        request: impl Future<Output = Result<T, Failure>> + Send,
+    ) -> Result<T, Failure> {
+        let (Network { latency, loss }, context) = (*self.1.lock().unwrap(), Context::current());
+        let loss = loss.filter(|it| !context.is_repeat && (writes || *it == Loss::Requests));
+        let exchange = async {
+            sleep(latency / 2).await;
+            if let Some(Loss::Requests | Loss::Writes) = loss {
+                return pending().await;
+            }
+            let reply = request.await;
+            sleep(if loss.is_some() {
+                Duration::MAX
+            } else {
+                latency / 2
+            })
+            .await;
+            reply
+        };
+        let reply = timeout(context.timeout(5 * SECOND), exchange).await;
+        reply.unwrap_or_else(|_| Err(Failure::no_answer("timed out")))
+    }
+}
+
+impl Register for Remote {
+    type Version = u64;
+
+    fn name(&self) -> &'static str {
+        "remote"
+    }
+
+    async fn read(&self, key: &str) -> Result<Option<Found<u64>>, Failure> {
+        self.send(false, self.0.read(key)).await
+    }
+
+    async fn write(&self, changes: &[Change<'_, u64>]) -> Result<Written<u64>, Failure> {
+        self.send(true, self.0.write(changes)).await
+    }
+
+    async fn keys(&self, _: &str, _: Option<&str>) -> Result<Vec<String>, Failure> {
+        Ok(Vec::new())
+    }
+
+    fn tells(&self) -> bool {
+        true
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renewal_outlasts_the_request_timeout() {
+    let remote = Remote::default();
+    let guard = remote.client(1).lock("x").acquire().await.unwrap();
+    remote.delay(7 * SECOND);
+    sleep(300 * SECOND).await;
+    guard.check().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_connection_costs_each_call_a_second_and_blocks_no_later_one() {
+    for loss in [Loss::Requests, Loss::WriteReplies] {
+        let remote = Remote::default();
+        let (client, begun) = (remote.client(1), Instant::now());
+        let guard = client.lock("x").acquire().await.unwrap();
+        remote.lose(Some(loss));
+        guard.extend(60 * SECOND).await.unwrap();
+        guard.release().await.unwrap();
+        remote.lose(None);
+        assert!(client.lock("x").try_acquire().await.unwrap().is_some());
+        assert_eq!(begun.elapsed().as_secs(), 2, "{loss:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_overdue_read_is_repeated() {
+    let remote = Remote::default();
+    remote.lose(Some(Loss::Requests));
+    let status = timeout(2 * SECOND, remote.store(1).inspect(&name())).await;
+    assert!(status.unwrap().unwrap().is_free());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeated_release_passes_only_the_acquires_of_other_owners() {
+    for (number, passes) in [(1, false), (2, true)] {
+        let remote = Remote::default();
+        let (store, request, name, owner) = (remote.store(1), request(1), name(), owner(number));
+        remote.lose(Some(Loss::Writes));
+        timeout(SECOND, store.acquire(&request)).await.unwrap_err();
+        let release = || timeout(SECOND, store.release(&name, &owner, None));
+        release().await.unwrap_err();
+        assert_eq!(release().await.is_ok(), passes);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_local_waiter_follows_a_release_whose_reply_is_lost() {
+    let remote = Remote::default();
+    let lock = remote.client(1).lock("x");
+    let guard = lock.acquire().await.unwrap();
+    let waiter = tokio::spawn(async move { lock.acquire().await.unwrap() });
+    sleep(SECOND / 10).await;
+    remote.lose(Some(Loss::WriteReplies));
+    let recover = async {
+        sleep(SECOND / 2).await;
+        remote.lose(None);
+    };
+    tokio::join!(guard.release(), recover).0.unwrap();
+    timeout(SECOND / 2, waiter).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn heartbeats_of_waiters_do_not_starve_the_holder_on_a_slow_store() {
+    for seed in 0..10 {
+        let remote = Remote::default();
+        let lock = |it: u64| remote.client(seed * 4 + it).lock("x").with_ttl(60 * SECOND);
+        let guard = lock(0).acquire().await.unwrap();
+        let mut waiters = tokio::task::JoinSet::new();
+        for lock in [1, 2, 3].map(lock) {
+            waiters.spawn(async move { lock.acquire().await?.release().await });
+        }
+        sleep(SECOND).await;
+        remote.delay(3 * SECOND);
+        sleep(600 * SECOND).await;
+        guard.release().await.unwrap();
+        let followed = timeout(180 * SECOND, waiters.join_all()).await.unwrap();
+        assert!(followed.iter().all(Result::is_ok), "{followed:?}");
+    }
+}
