@@ -43,6 +43,8 @@ macro_rules! table {
 table!(slow_replies silent_connection silent_host distant_server restarted_server);
 table!(slow_doctor: redis);
 
+mod registers;
+
 /// Replies take 3 s. Renewals need no setting, and other calls work with longer timeouts.
 async fn slow_replies(store: Deployment) {
     let (holder, waiter) = (connect(&store.url).await, connect(&store.url).await);

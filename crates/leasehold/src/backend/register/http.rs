@@ -57,17 +57,18 @@ pub(crate) struct Pools {
 }
 
 struct State {
-    usual: Arc<reqwest::Client>,
-    spare: Option<Spare>,
+    usual: Pool,
+    spare: Option<Pool>,
 }
 
-struct Spare {
+struct Pool {
     client: Arc<reqwest::Client>,
     created: Instant,
     answered: Option<Instant>,
 }
 
-/// One request's use of a pool. Dropping it while the reply is overdue retires the pool.
+/// One request's use of a pool. Dropping it while the reply is overdue retires the pool, unless
+/// that has proved to be merely slow.
 pub(crate) struct Checkout<'a> {
     pub(crate) client: Arc<reqwest::Client>,
     pools: &'a Pools,
@@ -80,6 +81,16 @@ fn recent() -> Duration {
     hedge::DELAY / 4
 }
 
+impl Pool {
+    fn new(client: reqwest::Client, clock: &Clock) -> Self {
+        Self {
+            client: Arc::new(client),
+            created: clock.now(),
+            answered: None,
+        }
+    }
+}
+
 impl Pools {
     /// `build` makes another client like `first`.
     pub(crate) fn new(
@@ -90,7 +101,7 @@ impl Pools {
             clock: Clock::system(),
             build: Box::new(build),
             state: Mutex::new(State {
-                usual: Arc::new(first),
+                usual: Pool::new(first, &Clock::system()),
                 spare: None,
             }),
         }
@@ -99,26 +110,22 @@ impl Pools {
     pub(crate) fn checkout<'a>(&'a self, on_retired: &'a (dyn Fn() + Sync)) -> Checkout<'a> {
         let (mut state, now) = (self.lock(), self.clock.now());
         let is_repeat = Context::current().is_repeat;
-        let is_fresh = |it: &Spare| now - it.answered.unwrap_or(it.created) < recent();
+        let is_fresh = |it: &Pool| now - it.answered.unwrap_or(it.created) < recent();
         if is_repeat && !state.spare.as_ref().is_some_and(is_fresh) {
-            state.spare = self.new_pool().map(|client| Spare {
-                client,
-                created: now,
-                answered: None,
-            });
+            state.spare = self.new_pool();
         }
         let spare = state.spare.as_ref().filter(|_| is_repeat);
         Checkout {
-            client: Arc::clone(spare.map_or(&state.usual, |it| &it.client)),
+            client: Arc::clone(&spare.unwrap_or(&state.usual).client),
             pools: self,
             unanswered_since: Some(now),
             on_retired,
         }
     }
 
-    fn new_pool(&self) -> Option<Arc<reqwest::Client>> {
+    fn new_pool(&self) -> Option<Pool> {
         ROTATION.fetch_add(1, Relaxed);
-        (self.build)().map(Arc::new)
+        (self.build)().map(|client| Pool::new(client, &self.clock))
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -130,10 +137,11 @@ impl Checkout<'_> {
     /// The request has ended, with a reply or with an error.
     pub(crate) fn finish(mut self) {
         self.unanswered_since = None;
-        if let Some(spare) = &mut self.pools.lock().spare
-            && Arc::ptr_eq(&spare.client, &self.client)
-        {
-            spare.answered = Some(self.pools.clock.now());
+        let State { usual, spare } = &mut *self.pools.lock();
+        for pool in spare.iter_mut().chain([usual]) {
+            if Arc::ptr_eq(&pool.client, &self.client) {
+                pool.answered = Some(self.pools.clock.now());
+            }
         }
     }
 }
@@ -146,11 +154,14 @@ impl Drop for Checkout<'_> {
             return;
         };
         let mut state = pools.lock();
-        if !Arc::ptr_eq(&state.usual, &self.client) {
+        if !Arc::ptr_eq(&state.usual.client, &self.client) {
             return;
         }
         let proven = state.spare.take_if(|it| it.answered > Some(sent));
-        if let Some(next) = proven.map(|it| it.client).or_else(|| pools.new_pool()) {
+        if proven.is_none() && state.usual.answered > Some(sent) {
+            return;
+        }
+        if let Some(next) = proven.or_else(|| pools.new_pool()) {
             state.usual = next;
         }
         drop(state);

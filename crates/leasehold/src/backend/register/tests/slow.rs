@@ -158,7 +158,7 @@ async fn a_local_waiter_follows_a_release_whose_reply_is_lost() {
         remote.lose(None);
     };
     tokio::join!(guard.release(), recover).0.unwrap();
-    timeout(SECOND / 2, waiter).await.unwrap().unwrap();
+    assert!(timeout(SECOND / 2, waiter).await.unwrap().is_ok());
 }
 
 #[tokio::test(start_paused = true)]
