@@ -73,7 +73,8 @@ impl<R: Register> Shared<R> {
         let text = wire::to_text(&draft.value);
         let text = text.replace(&format!(" {stand_in} "), &format!(" {} ", Claim::TOKEN));
         let key = format!("{}{name}", self.prefix);
-        let deadline = self.clock.now().after(DEADLINE);
+        let sent = self.clock.now();
+        let deadline = sent.after(DEADLINE);
         self.names.with_claim(name, |_, it| *it = Some(deadline));
         let claim = Claim {
             key: &key,
@@ -91,7 +92,10 @@ impl<R: Register> Shared<R> {
                     .at(name, |desk| desk.wrote(&draft, Some(version)));
                 Ok(Start::Granted(draft.answers))
             }
-            Claimed::Found(found) => self.parse(found).map(Start::Opened),
+            Claimed::Found(found) => {
+                self.latency.record(self.clock.now() - sent);
+                self.parse(found).map(Start::Opened)
+            }
         }
     }
 }

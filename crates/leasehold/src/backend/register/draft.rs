@@ -143,6 +143,8 @@ impl<R: Register> Shared<R> {
         known: Known<R::Version>,
         commands: &[Command],
     ) -> Draft<R::Version> {
+        let extended = self.with_transit_time(commands);
+        let commands = extended.as_deref().unwrap_or(commands);
         let here = self.here();
         let base = self.register.base();
         let next = self
@@ -152,6 +154,23 @@ impl<R: Register> Shared<R> {
             self.note_silence(&next, commands);
         }
         self.encode(name, next)
+    }
+
+    /// After a slow read, `commands` with enough patience that a waiter has not expired by the time
+    /// its entry is written and read back.
+    fn with_transit_time(&self, commands: &[Command]) -> Option<Vec<Command>> {
+        let last = Some(self.latency.last()).filter(|it| *it > SLOW)?;
+        let mut commands = commands.to_vec();
+        for command in &mut commands {
+            if let Command::Acquire(Request {
+                wait: Some(wait), ..
+            }) = command
+            {
+                // The bound is for a process that was paused during the read.
+                wait.patience = (last * 8).clamp(wait.patience, wait.patience.saturating_mul(4));
+            }
+        }
+        Some(commands)
     }
 
     pub(super) fn encode(

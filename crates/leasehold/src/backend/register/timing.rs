@@ -60,6 +60,10 @@ impl Latency {
         Duration::from_micros(self.0[0].load(Relaxed).min(self.0[1].load(Relaxed)))
     }
 
+    pub(crate) fn last(&self) -> Duration {
+        Duration::from_micros(self.0[0].load(Relaxed))
+    }
+
     /// After how long a reply is overdue.
     pub(crate) fn overdue(&self) -> Duration {
         (self.get() * 2).max(hedge::DELAY)
