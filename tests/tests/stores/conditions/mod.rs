@@ -45,6 +45,8 @@ mod logins;
 table!(slow_replies silent_connection silent_host distant_server restarted_server);
 table!(slow_doctor: postgres redis);
 
+mod registers;
+
 /// Replies take 3 s. Renewals need no setting, and other calls work with longer timeouts.
 async fn slow_replies(store: Deployment) {
     let (holder, waiter) = (connect(&store.url).await, connect(&store.url).await);
