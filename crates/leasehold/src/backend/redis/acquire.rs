@@ -125,14 +125,18 @@ impl Redis {
 
     /// Hears of leases that were adopted too, before the first renewal of each.
     pub(super) async fn listen_for(&self, renewals: &[Renewal]) {
+        let (clock, mut silent) = (&self.config.clock, Vec::new());
         for renewal in renewals {
             if let Some(channel) = self.router.adopt(&renewal.owner) {
                 for connection in self.servers.current() {
-                    // Without, a loss shows at the next renewal. A slow server still subscribes.
-                    self.config
-                        .clock
-                        .within(HEDGE_DELAY, connection.subscribe(&channel))
-                        .await;
+                    // Without, a loss shows at the next renewal. A server delays a batch only once.
+                    if silent.contains(&connection.address) {
+                        continue;
+                    }
+                    let subscribed = connection.subscribe(&channel);
+                    if clock.within(HEDGE_DELAY, subscribed).await.is_none() {
+                        silent.push(connection.address.clone());
+                    }
                 }
             }
         }

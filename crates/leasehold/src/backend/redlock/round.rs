@@ -225,6 +225,8 @@ impl<'a> Limit<'a> {
         let elapsed = self.clock.now() - self.began;
         if grace.max(elapsed) < self.span.saturating_sub(elapsed) {
             *self = Self::new(self.clock, grace.max(elapsed));
+            // Later responses must not shorten the grace period again.
+            self.span = Duration::ZERO;
         }
     }
 }
