@@ -148,9 +148,7 @@ impl Client {
     pub async fn inspect(&self, name: &str) -> Result<Status> {
         let checked = Name::new(name)?;
         let shared = &self.driver.shared;
-        let call = shared.hedged(crate::Instant::MAX, "inspect", || {
-            shared.backend.inspect(&checked)
-        });
+        let call = shared.inspect(&checked);
         let answer = self.bounded(call, "inspect").await;
         answer.map_err(|error| error.with_lock_name(name))
     }

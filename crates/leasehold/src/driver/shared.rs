@@ -17,7 +17,7 @@ use super::{
     reaper::Job, registry::Registry, schedule::Schedule,
 };
 use crate::{
-    backend::{ErasedBackend, Failure, Reply, hedge},
+    backend::{ErasedBackend, Failure, Reply, Status, hedge, register::timing::Latency},
     clock::Clock,
     error::Error,
     process,
@@ -52,6 +52,8 @@ pub(crate) struct Shared {
     pub(super) schedule: Schedule,
     pub(super) admission: Admission,
     pub(super) latencies: Latencies,
+    /// Kept apart, because reads say little about the latency of writes.
+    read_latency: Latency,
     /// Weak, so that the reaper ends with the client.
     pub(super) reaper: WeakUnboundedSender<Job>,
     /// The owners whose calls or releases a shutdown waits for.
@@ -91,6 +93,7 @@ impl Shared {
             schedule: Schedule::default(),
             admission: Admission::default(),
             latencies: Latencies::default(),
+            read_latency: Latency::default(),
             reaper,
             pending: Arc::default(),
             unconfirmed: AtomicUsize::new(0),
@@ -132,6 +135,24 @@ impl Shared {
         let delay = |count: u32| (hedge::DELAY * count.min(2)).max(2 * self.latencies.last());
         self.timeout(until, what, hedge::hedged(&self.clock, delay, send))
             .await
+    }
+
+    /// Reads the status of `name`, and repeats the read while it is overdue. It measures its own
+    /// latency, or a client that only reads would send every read to a slow store several times.
+    pub(crate) async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
+        let delay = |count: u32| {
+            let latency = self.latencies.last().max(self.read_latency.last());
+            (hedge::DELAY * count.min(2)).max(2 * latency)
+        };
+        let read = || -> Reply<'_, Result<Status, Failure>> {
+            Box::pin(async move {
+                let sent = self.clock.now();
+                let status = self.backend.inspect(name).await?;
+                self.read_latency.record(self.clock.now() - sent);
+                Ok(status)
+            })
+        };
+        hedge::hedged(&self.clock, delay, read).await
     }
 
     /// Renews one lease.

@@ -25,6 +25,7 @@ use super::{
 use crate::backend::{
     Failure,
     common::text::one_line,
+    hedge,
     register::{
         catch_panic,
         timing::{Context, Latency},
@@ -173,7 +174,7 @@ impl Pool {
         let limit = context.timeout(self.config.call_timeout);
         let ping = clock.within(limit, idle.session.connection.run("DO 0".into()));
         let other = async {
-            self.until_overdue().await;
+            self.sleep(self.latency.overdue()).await;
             self.open(context).await
         };
         let other = tokio::select! { biased;
@@ -196,7 +197,8 @@ impl Pool {
         let limit = context.timeout(self.config.connect_timeout);
         tokio::spawn(Arc::clone(self).log_in(caller));
         let returned = async {
-            self.until_overdue().await;
+            // Not scaled by the latency: the slower the server, the more a login costs.
+            self.sleep(hedge::DELAY).await;
             loop {
                 let returned = self.returned.notified();
                 let is_ready = lock(&self.idle).last().is_some_and(|it| self.is_fresh(it));
@@ -238,11 +240,9 @@ impl Pool {
         }
     }
 
-    async fn until_overdue(&self) {
+    async fn sleep(&self, span: Duration) {
         let clock = &self.config.clock;
-        clock
-            .sleep_until(clock.now().after(self.latency.overdue()))
-            .await;
+        clock.sleep_until(clock.now().after(span)).await;
     }
 }
 

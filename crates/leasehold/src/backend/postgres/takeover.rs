@@ -118,12 +118,14 @@ pub(super) async fn drain(mut connection: Box<Connection>, mut statements: Vec<S
     };
     for it in statements {
         let rows = answers.remove(&it.tag).unwrap_or_default();
-        let _ = it
-            .reply
-            .send(match it.writes || batch::grant(&rows).is_some() {
-                true => Ok(rows),
-                // A read counts only from the server that the session has caught up on.
-                false => Err(Error::calling_for(Remedy::Retry, failure::closed(Sent::No))),
-            });
+        // A token or a read counts only once the session has checked it against its sequence.
+        let answer = if it.writes {
+            Ok(rows)
+        } else if batch::grant(&rows).is_some() {
+            Err(failure::closed(Sent::Maybe).into())
+        } else {
+            Err(Error::calling_for(Remedy::Retry, failure::closed(Sent::No)))
+        };
+        let _ = it.reply.send(answer);
     }
 }

@@ -72,6 +72,7 @@ struct Pool {
 pub(crate) struct Checkout<'a> {
     pub(crate) client: Arc<reqwest::Client>,
     pools: &'a Pools,
+    is_spare: bool,
     unanswered_since: Option<Instant>,
     on_retired: &'a (dyn Fn() + Sync),
 }
@@ -118,6 +119,7 @@ impl Pools {
         Checkout {
             client: Arc::clone(&spare.unwrap_or(&state.usual).client),
             pools: self,
+            is_spare: spare.is_some(),
             unanswered_since: Some(now),
             on_retired,
         }
@@ -138,6 +140,13 @@ impl Checkout<'_> {
     pub(crate) fn finish(mut self) {
         self.unanswered_since = None;
         let State { usual, spare } = &mut *self.pools.lock();
+        // A slow spare was replaced meanwhile. It returns, or each repeat would need a handshake.
+        if self.is_spare
+            && !Arc::ptr_eq(&usual.client, &self.client)
+            && let Some(unproven) = spare.as_mut().filter(|it| it.answered.is_none())
+        {
+            unproven.client = Arc::clone(&self.client);
+        }
         for pool in spare.iter_mut().chain([usual]) {
             if Arc::ptr_eq(&pool.client, &self.client) {
                 pool.answered = Some(self.pools.clock.now());
