@@ -173,6 +173,13 @@ pub(super) async fn zookeeper() -> Deployment {
     it.ready(&url, Box::new(move || server.restart(0))).await
 }
 
+pub(super) async fn zookeeper_plain() -> Deployment {
+    let (mut it, mut server) = (Deployment::new(), ZooKeeperEnsemble::start(1));
+    let hosts = it.route(&[server.addresses().next().unwrap(); 3]).await;
+    let url = format!("zookeeper://app:secret@{hosts}?session_timeout=65s&sync_window=5s");
+    it.ready(&url, Box::new(move || server.restart(0))).await
+}
+
 pub(super) async fn postgres() -> Deployment {
     let mut it = Deployment::new();
     let mut server = PostgresServer::with_tls(&it.identity);

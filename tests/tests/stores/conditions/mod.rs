@@ -36,7 +36,7 @@ macro_rules! table {
         )+}
     };
     ($($row:ident)+) => {$(
-        table!($row: bucket etcd kubernetes mysql postgres redis redis_cluster redis_sentinel redlock zookeeper);
+        table!($row: bucket etcd kubernetes mysql postgres redis redis_cluster redis_sentinel redlock zookeeper zookeeper_plain);
     )+};
 }
 
@@ -61,7 +61,7 @@ async fn slow_replies(store: Deployment) {
     kept.check().unwrap();
 }
 
-table!(replies_after_the_call_timeout: etcd redis redis_cluster redis_sentinel redlock zookeeper);
+table!(replies_after_the_call_timeout: etcd redis redis_cluster redis_sentinel redlock zookeeper zookeeper_plain);
 
 /// Replies take 7 s. Other calls time out, and do not take the renewals' connection with them.
 async fn replies_after_the_call_timeout(store: Deployment) {

@@ -3,13 +3,13 @@
 use std::{
     future::poll_fn,
     io,
-    net::{SocketAddr, TcpStream, ToSocketAddrs},
+    net::{SocketAddr, ToSocketAddrs},
     task::Poll,
     thread,
     time::Duration,
 };
 
-use tokio::{sync::oneshot, task::JoinSet};
+use tokio::sync::oneshot;
 
 use crate::{backend::Failure, clock::Clock};
 
@@ -98,37 +98,6 @@ pub(crate) async fn staggered<T, E: Send, F: Future<Output = Result<T, E>> + Sen
             () = clock.sleep_until(clock.now().after(delay)), if !waiting.is_empty() => {}
         }
     }
-}
-
-/// A list of `host:port` with the reachable addresses of each name that has several, for a client
-/// library that dials by itself and never gets past a name's silent address.
-pub(crate) async fn reachable(list: &str) -> String {
-    let expand = |server: String| async { probe(&server).await.unwrap_or(server) };
-    let all: JoinSet<_> = list.split(',').map(|it| expand(it.into())).collect();
-    all.join_all().await.join(",")
-}
-
-async fn probe(server: &str) -> Option<String> {
-    // If no address responds in time, the name is used as it is.
-    const LIMIT: Duration = Duration::from_millis(750);
-    let (host, port) = server.rsplit_once(':')?;
-    let lookup = resolve(host, port.parse().ok()?);
-    let addresses = Clock::system().within(LIMIT, lookup).await?.ok();
-    let addresses = addresses.filter(|all| all.len() > 1)?;
-    // Not with tokio's sockets: the runtime may have no I/O driver.
-    let connect = |at| on_thread(move || Ok((at, TcpStream::connect_timeout(&at, LIMIT).err())));
-    let probes: JoinSet<_> = addresses.iter().copied().map(connect).collect();
-    let mut list = Vec::new();
-    for (address, error) in probes.join_all().await.into_iter().flatten() {
-        match error.map(|it| it.kind()) {
-            Some(io::ErrorKind::TimedOut) => {}
-            // The name stays if it is usable: it follows servers that move.
-            _ if address == addresses[0] => list.push(server.into()),
-            Some(_) => {}
-            None => list.push(address.to_string()),
-        }
-    }
-    (!list.is_empty()).then(|| list.join(","))
 }
 
 /// Runs blocking `work`, such as reading a file, on a thread of its own, as [`resolve`] does.

@@ -29,7 +29,6 @@ use crate::{
 mod dialer;
 mod ensemble;
 mod login;
-#[cfg(feature = "zookeeper-tls")]
 mod relay;
 mod spawn;
 mod window;
@@ -204,12 +203,10 @@ impl Session {
             Some(login) => Some(login.digest().await),
             None => None,
         };
-        let dialer = Dialer::new(config, &config.servers, refusals.clone()).await?;
-        let connector = || {
-            login::with_digest(dialer.connector(), digest.as_deref())
-                .with_session_timeout(config.session_timeout)
-                .with_connection_timeout(dialer::silence_timeout(config))
-        };
+        let dialer = Dialer::new(config, &config.servers, refusals.clone())?;
+        let connector = login::with_digest(dialer.connector(), digest.as_deref())
+            .with_session_timeout(config.session_timeout)
+            .with_connection_timeout(dialer::silence_timeout(config));
         let client = dialer.connect(connector).await?;
         let timeout = client.session_timeout();
         let session = Self {

@@ -86,7 +86,7 @@ async fn has_node(
     digest: Option<&str>,
     node: &str,
 ) -> Result<bool, Failure> {
-    let dialer = Dialer::new(config, server, Refusals::new(1)).await?;
+    let dialer = Dialer::new(config, server, Refusals::new(1))?;
     let connector =
         login::with_digest(dialer.connector(), digest).with_session_timeout(config.session_timeout);
     let client = dialer.try_connect(connector).await?;

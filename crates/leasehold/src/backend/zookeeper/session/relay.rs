@@ -1,8 +1,8 @@
-//! TLS for `zookeeper-client`, which connects in plain text to a relay on the loopback interface.
+//! The transport of `zookeeper-client`, which connects to a relay on the loopback interface.
 //!
-//! The library takes no custom transport, and its own TLS would add a second crypto provider,
-//! aws-lc, to every build. The relay also reads the certificate files for each connection, races
-//! the servers, and closes a dead connection, which makes the library reconnect.
+//! The library takes no custom transport. It waits for one server at a time, cannot tell a slow
+//! server from a dead connection, and its TLS would add a second crypto provider, aws-lc. The relay
+//! races the servers, closes a dead connection, and reads the certificate files for each new one.
 //!
 //! Any local user can reach the relay's port. So it dials a server only for a connection that shows
 //! a random secret, which the library sends as its first `auth` request, without awaiting a reply.
@@ -15,13 +15,16 @@ use std::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicUsize, Ordering},
     },
+    thread,
     time::Duration,
 };
 
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, split},
     net::{TcpListener, TcpStream},
-    task::{AbortHandle, JoinSet},
+    runtime,
+    sync::oneshot,
+    task::JoinSet,
     time::{sleep, timeout},
 };
 use zookeeper_client::Connector;
@@ -30,12 +33,7 @@ use super::dialer::{Refusals, silence_timeout};
 use crate::{
     backend::{
         Failure,
-        common::{
-            address::host_and_port,
-            net,
-            stall::StallDetector,
-            tls::{self, Alerting, Tls},
-        },
+        common::{address::host_and_port, net, stall::StallDetector, tls},
         zookeeper::Config,
     },
     clock::Clock,
@@ -61,15 +59,21 @@ const PENDING: usize = 32;
 pub(super) struct Relay {
     pub(super) address: SocketAddr,
     secret: u128,
-    task: AbortHandle,
+    /// Ends its thread.
+    _stop: oneshot::Sender<()>,
 }
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// The servers behind a relay.
 struct Upstream {
     servers: Vec<(String, u16)>,
     /// The server to try first.
     next: AtomicUsize,
-    tls: Tls,
+    #[cfg(feature = "zookeeper-tls")]
+    tls: Option<tls::Tls>,
     connect_timeout: Duration,
     silence_timeout: Duration,
     /// How many connections in a row have failed, and the last refusal among them.
@@ -78,19 +82,22 @@ struct Upstream {
 }
 
 impl Relay {
-    pub(super) async fn start(
+    /// It has its own thread, because the caller's runtime need not have an I/O driver.
+    pub(super) fn start(
         config: &Config,
         servers: &str,
         refusals: Refusals,
     ) -> Result<Self, Failure> {
         let failed = |error| Failure::unavailable(format!("cannot listen on 127.0.0.1: {error}"));
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
-        let listener = listener.map_err(failed)?;
+        let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(failed)?;
+        listener.set_nonblocking(true).map_err(failed)?;
+        let address = listener.local_addr().map_err(failed)?;
         let servers = servers.split(',').filter_map(host_and_port);
         let upstream = Arc::new(Upstream {
             servers: Vec::from_iter(servers.map(|it| (it.0.into(), it.1.unwrap_or(2181)))),
             next: AtomicUsize::new(config.random.bits() as u16 as usize),
-            tls: config.certificates.clone(),
+            #[cfg(feature = "zookeeper-tls")]
+            tls: config.tls.then(|| config.certificates.clone()),
             connect_timeout: config.connect_timeout,
             silence_timeout: silence_timeout(config),
             failed: Mutex::default(),
@@ -98,22 +105,32 @@ impl Relay {
         });
         // Never the configured source, which may be seeded.
         let secret = Random::system().wide();
+        let (stop, stopped) = oneshot::channel();
+        let relay = async move {
+            let listener = TcpListener::from_std(listener)?;
+            tokio::select! { biased; _ = stopped => {} () = serve(listener, secret, upstream) => {} }
+            io::Result::Ok(())
+        };
+        let run = || {
+            runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()?
+                .block_on(relay)
+        };
+        thread::Builder::new()
+            .name("leasehold-zk".into())
+            .spawn(run)
+            .map_err(failed)?;
         Ok(Self {
-            address: listener.local_addr().map_err(failed)?,
+            address,
             secret,
-            task: tokio::spawn(serve(listener, secret, upstream)).abort_handle(),
+            _stop: stop,
         })
     }
 
     /// Makes a new `connector` show the secret.
     pub(super) fn admit(&self, connector: Connector) -> Connector {
         connector.with_auth(SCHEME, &self.secret.to_be_bytes())
-    }
-}
-
-impl Drop for Relay {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 
@@ -168,6 +185,11 @@ async fn read_frame(stream: &mut (impl AsyncRead + Send + Unpin)) -> Option<Vec<
     Some(bytes)
 }
 
+async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
+    let server = net::race(host, port, TcpStream::connect).await?;
+    server.set_nodelay(true).map(|()| server)
+}
+
 /// `bytes` after their length.
 fn frame(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as u32).to_be_bytes(), bytes].concat()
@@ -216,17 +238,15 @@ impl Upstream {
         timeout(self.connect_timeout, found).await.ok()?.ok()
     }
 
-    async fn dial(
-        &self,
-        at: usize,
-    ) -> io::Result<impl AsyncRead + AsyncWrite + Send + Unpin + use<>> {
+    async fn dial(&self, at: usize) -> io::Result<Box<dyn Stream>> {
         let (host, port) = &self.servers[at];
-        let config = self.tls.client_config().await.map_err(io::Error::other)?;
-        let server = net::race(host, *port, TcpStream::connect).await?;
-        server.set_nodelay(true)?;
-        Ok(Box::new(Alerting::new(
-            tls::handshake(config, host, server).await?,
-        )))
+        #[cfg(feature = "zookeeper-tls")]
+        if let Some(tls) = &self.tls {
+            let config = tls.client_config().await.map_err(io::Error::other)?;
+            let server = tls::handshake(config, host, connect(host, *port).await?).await?;
+            return Ok(Box::new(tls::Alerting::new(server)));
+        }
+        Ok(Box::new(connect(host, *port).await?))
     }
 
     /// Opens and closes a session. Unlike a handshake, that queues behind a slow server's writes.
@@ -250,7 +270,7 @@ impl Upstream {
     async fn join(
         &self,
         mut client: TcpStream,
-        mut server: impl AsyncRead + AsyncWrite + Send + Unpin,
+        mut server: impl Stream,
         at: usize,
         hello: &[u8],
     ) -> io::Result<()> {
@@ -283,7 +303,7 @@ impl Upstream {
         let Some(error) = error else {
             return;
         };
-        tracing::debug!(target: "leasehold", %error, "no TLS connection");
+        tracing::debug!(target: "leasehold", %error, "cannot connect");
         let refusal = tls::refusal(error).or(last);
         if count + 1 < self.servers.len() {
             *failed = (count + 1, refusal);
@@ -301,11 +321,8 @@ mod tests {
     async fn only_a_connection_with_the_secret_reaches_a_server() {
         let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = server.local_addr().unwrap().to_string();
-        let mut config = Config::from_url(&format!("zookeepers://{address}")).unwrap();
-        config.certificates.verify = tls::Verify::None;
-        let relay = Relay::start(&config, &address, Refusals::new(1))
-            .await
-            .unwrap();
+        let config = Config::from_url(&format!("zookeeper://{address}")).unwrap();
+        let relay = Relay::start(&config, &address, Refusals::new(1)).unwrap();
         let send = async |bytes: Vec<u8>| {
             let mut client = TcpStream::connect(relay.address).await.unwrap();
             client.write_all(&bytes).await.unwrap();

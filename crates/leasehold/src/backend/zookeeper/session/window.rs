@@ -17,14 +17,9 @@ const DEFAULT_TICK: Duration = Duration::from_secs(3);
 pub(super) async fn estimate(dialer: &Dialer) -> Result<Duration, Failure> {
     let negotiate = |timeout| async move {
         let connect = || async move {
+            let connector = dialer.connector().with_session_timeout(timeout);
             // The longest that the client library allows for a response.
-            let limit = timeout * 3 / 5;
-            let connector = || {
-                dialer
-                    .connector()
-                    .with_session_timeout(timeout)
-                    .with_connection_timeout(limit)
-            };
+            let connector = connector.with_connection_timeout(timeout * 3 / 5);
             let client = dialer.connect(connector).await?;
             Ok::<_, Failure>(client.session_timeout())
         };
@@ -63,9 +58,7 @@ mod tests {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let servers = silent.local_addr().unwrap().to_string();
         let config = Config::new(servers.clone());
-        let dialer = Dialer::new(&config, &servers, Refusals::new(1))
-            .await
-            .unwrap();
+        let dialer = Dialer::new(&config, &servers, Refusals::new(1)).unwrap();
         let window = Box::pin(estimate(&dialer)).await;
         assert!(window.unwrap_err().is_passing());
     }
