@@ -67,14 +67,18 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
 fn tests(tree: &Tree) -> BTreeMap<&str, bool> {
     let mut names = BTreeMap::new();
     for file in tree.ending(".rs") {
-        let all = file.path.contains("/conformance/");
+        // A macro makes deep tests of the rows of this table.
+        let is_table = file.path.contains("/conditions/");
+        let all = is_table || file.path.contains("/conformance/");
         let (mut marked, mut is_deep) = (false, false);
         for line in file.text.lines().map(str::trim) {
             let name = line
                 .split_once("fn ")
                 .and_then(|(_, rest)| rest.split(['(', '<']).next());
             match name {
-                Some(name) if marked || all => drop(names.insert(name, is_deep)),
+                Some(name) if marked || all => {
+                    names.insert(name, is_deep || is_table && !marked);
+                }
                 _ => {}
             }
             let attribute = line.starts_with("#[") || line.starts_with("//");

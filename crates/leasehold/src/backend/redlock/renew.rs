@@ -10,7 +10,7 @@ use leasehold_core::{
 use super::{
     nodes::Nodes,
     round::{Limit, Round, absent},
-    seat::Seat,
+    seat::{NoVote, Seat},
 };
 use crate::backend::{Failure, common::net::HEDGE_DELAY};
 
@@ -138,6 +138,10 @@ impl Poll {
                 match planted.first() {
                     Some(Ok(Renewed::Renewed(_))) => {
                         tracing::info!(%name, node, "restored the lease on a node that lost it");
+                    }
+                    // A node that hangs must not delay each further lease, perhaps past its release.
+                    Some(Err(failure)) if failure.is_passing() => {
+                        self.seats[at] = Err(NoVote::Away(failure.clone()));
                     }
                     other => tracing::debug!(%name, node, ?other, "not given again"),
                 }

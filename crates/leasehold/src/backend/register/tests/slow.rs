@@ -2,7 +2,7 @@
 
 use std::future::pending;
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::*;
 use crate::{Client, backend::register::timing::Context};
@@ -113,14 +113,15 @@ async fn a_renewal_outlasts_the_request_timeout() {
 async fn a_silent_connection_costs_each_call_a_second_and_blocks_no_later_one() {
     for loss in [Loss::Requests, Loss::WriteReplies] {
         let remote = Remote::default();
-        let (client, begun) = (remote.client(1), Instant::now());
+        let client = remote.client(1);
+        let begun = client.clock().now();
         let guard = client.lock("x").acquire().await.unwrap();
         remote.lose(Some(loss));
         guard.extend(60 * SECOND).await.unwrap();
         guard.release().await.unwrap();
         remote.lose(None);
         assert!(client.lock("x").try_acquire().await.unwrap().is_some());
-        assert_eq!(begun.elapsed().as_secs(), 2, "{loss:?}");
+        assert_eq!((client.clock().now() - begun).as_secs(), 2, "{loss:?}");
     }
 }
 
