@@ -33,6 +33,8 @@ struct Slot<V> {
     is_served: bool,
     /// The commands that it has in flight.
     running: Option<Arc<[Command]>>,
+    /// From then on they may be passed. Earlier, a repeat would only compete with them.
+    overdue_at: Instant,
     /// A repeat has succeeded since they began.
     is_passed: bool,
     repeats: VecDeque<(Command, Caller)>,
@@ -89,6 +91,7 @@ impl<V> Default for Slot<V> {
             calls: VecDeque::new(),
             is_served: false,
             running: None,
+            overdue_at: Instant::ORIGIN,
             is_passed: false,
             repeats: VecDeque::new(),
             repeaters: 0,
@@ -131,21 +134,26 @@ impl<V: Clone + PartialEq> Names<V> {
     pub(super) fn push(
         &self,
         calls: impl IntoIterator<Item = (Name, Command, Caller)>,
+        now: Instant,
         spawn: impl Fn(Name, Worker),
     ) {
         let mut names = self.lock();
         for (name, command, caller) in calls {
-            if let Some(worker) = names.entry(name.clone()).or_default().push(command, caller) {
+            if let Some(worker) = names
+                .entry(name.clone())
+                .or_default()
+                .push(command, caller, now)
+            {
                 spawn(name, worker);
             }
         }
     }
 
     /// What the task of `name` does next. After `None` it must end.
-    pub(super) fn next_step(&self, name: &Name) -> Option<Step> {
+    pub(super) fn next_step(&self, name: &Name, overdue_at: Instant) -> Option<Step> {
         let mut names = self.lock();
         let slot = names.get_mut(name)?;
-        (slot.running, slot.is_passed) = (None, false);
+        (slot.running, slot.overdue_at, slot.is_passed) = (None, overdue_at, false);
         if let Some(round) = next_round(&mut slot.calls, Command::is_idle_alone) {
             slot.running = Some(Arc::clone(&round.commands));
             return Some(Step::Round(round));
@@ -194,11 +202,11 @@ impl<V: Clone + PartialEq> Names<V> {
 }
 
 impl<V: Clone + PartialEq> Slot<V> {
-    fn push(&mut self, command: Command, caller: Caller) -> Option<Worker> {
+    fn push(&mut self, command: Command, caller: Caller, now: Instant) -> Option<Worker> {
         let running = self.running.as_deref().unwrap_or_default();
         let pending = running.iter().chain(self.calls.iter().map(|it| &it.0));
         // An unsettled claim is a pending acquire, which no version orders.
-        if self.unsettled.is_some() || !is_repeat(&command, pending) {
+        if self.unsettled.is_some() || now < self.overdue_at || !is_repeat(&command, pending) {
             self.calls.push_back((command, caller));
             return (!mem::replace(&mut self.is_served, true)).then_some(Worker::Calls);
         }

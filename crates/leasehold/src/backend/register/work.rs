@@ -78,7 +78,7 @@ impl<R: Register> Shared<R> {
         self: &Arc<Self>,
         calls: impl IntoIterator<Item = (Name, Command, Caller)>,
     ) {
-        self.names.push(calls, |name, worker| {
+        self.names.push(calls, self.clock.now(), |name, worker| {
             match worker {
                 Worker::Calls => self.runtime.spawn(Arc::clone(self).serve(name)),
                 Worker::Repeats => self.runtime.spawn(Arc::clone(self).serve_repeats(name)),
@@ -87,7 +87,9 @@ impl<R: Register> Shared<R> {
     }
 
     async fn serve(self: Arc<Self>, name: Name) {
-        while let Some(step) = self.names.next_step(&name) {
+        // A round can take a write, a read and another write.
+        let overdue_at = || self.clock.now().after(3 * self.latency.get());
+        while let Some(step) = self.names.next_step(&name, overdue_at()) {
             match step {
                 Step::Round(round) => self.run(&name, round).await,
                 Step::Pause(Pause { begun, over }) => {
