@@ -138,3 +138,18 @@ async fn a_renewal_that_overlaps_a_hand_over_does_not_take_the_lease_back() {
     assert_eq!(detached.unwrap(), Renewed::Renewed(lease.ttl));
     assert_eq!(extended.unwrap(), Renewed::NotOurs);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_former_holder_spares_the_min_hold_of_another_process_s_release() {
+    let (cluster, store) = etcd();
+    let (lease, other) = (take(&store, &writer(1)).await, cluster.handle(2));
+    let released = other.release(&lease.name, &lease.owner, Some(secs(5)));
+    assert_eq!(released.await.unwrap(), Released::Kept);
+    let renewed = store.renew(std::slice::from_ref(&lease)).await.remove(0);
+    assert_eq!(renewed.unwrap(), Renewed::NotOurs);
+    store
+        .release(&lease.name, &lease.owner, None)
+        .await
+        .unwrap();
+    assert_eq!(entries(&cluster).len(), 1);
+}

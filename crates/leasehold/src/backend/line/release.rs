@@ -222,7 +222,7 @@ impl<S: Steps> Task<S> {
     }
 }
 
-fn is_kept(entry: &Entry) -> bool {
+pub(super) fn is_kept(entry: &Entry) -> bool {
     entry.form().is_some_and(|form| form.kept)
 }
 

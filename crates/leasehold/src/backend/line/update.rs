@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Entry, Form, Queue, RENEWAL_TTL, ROUNDS, Session as _, Steps,
+    release::is_kept,
     task::{Cause, Stage, Task},
 };
 use crate::backend::Failure;
@@ -70,7 +71,7 @@ impl<S: Steps> Task<S> {
                     let queue = self.line.queue(&self.name).await?;
                     match find(&queue, renewal).filter(|_| is_ours) {
                         Some(entry) => entry.clone(),
-                        None => return Ok(lost(&queue)),
+                        None => return Ok(self.lose(&queue)),
                     }
                 }
             };
@@ -83,6 +84,16 @@ impl<S: Steps> Task<S> {
             }
         }
         Err(super::changes_too_fast())
+    }
+
+    /// An entry that another process has released under a minimum hold is no longer this task's to
+    /// remove.
+    fn lose(&mut self, queue: &Queue) -> Renewed {
+        let is_kept = |it: &Entry| it.is_of(&self.owner) && is_kept(it);
+        if matches!(self.stage, Stage::Held(_)) && queue.entries.iter().any(is_kept) {
+            self.forget();
+        }
+        lost(queue)
     }
 
     /// Returns the effective TTL, or `None` if `entry` is out of date or a session has ended.
