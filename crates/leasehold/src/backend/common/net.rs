@@ -37,9 +37,22 @@ pub(crate) async fn race<T, F: Future<Output = io::Result<T>> + Send>(
     port: u16,
     attempt: impl Fn(SocketAddr) -> F + Send,
 ) -> io::Result<T> {
+    race_from(0, host, port, attempt).await
+}
+
+/// [`race`] over the addresses rotated by `offset`.
+pub(crate) async fn race_from<T, F: Future<Output = io::Result<T>> + Send>(
+    offset: usize,
+    host: &str,
+    port: u16,
+    attempt: impl Fn(SocketAddr) -> F + Send,
+) -> io::Result<T> {
     let addresses = resolve(host, port).await?;
     let (clock, count) = (Clock::system(), addresses.len());
-    let first = staggered(&clock, STAGGER, count, move |at| attempt(addresses[at])).await;
+    let first = staggered(&clock, STAGGER, count, move |at| {
+        attempt(addresses[(at + offset) % count])
+    })
+    .await;
     first.map_err(|last| last.unwrap_or_else(|| io::Error::other("the host name has no address")))
 }
 

@@ -146,8 +146,13 @@ async fn serve(listener: TcpListener, secret: u128, upstream: Arc<Upstream>) {
     let mut oldest_first = VecDeque::new();
     loop {
         tokio::select! { biased;
-            Some(done) = pending.join_next() => if let Ok(Some((client, hello))) = done {
-                open.spawn(Arc::clone(&upstream).forward(client, hello));
+            Some(done) = pending.join_next() => if let Ok(Some((mut client, hello))) = done {
+                let upstream = Arc::clone(&upstream);
+                open.spawn(async move {
+                    let _ = upstream.forward(&mut client, hello).await;
+                    // Closing alone sends nothing while a forked child has the descriptor.
+                    client.shutdown().await
+                });
             },
             Some(_) = open.join_next() => {}
             accepted = listener.accept() => match accepted {
@@ -185,8 +190,10 @@ async fn read_frame(stream: &mut (impl AsyncRead + Send + Unpin)) -> Option<Vec<
     Some(bytes)
 }
 
+/// Starts at a random address, because a frozen server of an ensemble still accepts connections.
 async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
-    let server = net::race(host, port, TcpStream::connect).await?;
+    let first = Random::system().bits() as u16;
+    let server = net::race_from(first.into(), host, port, TcpStream::connect).await?;
     server.set_nodelay(true).map(|()| server)
 }
 
@@ -197,15 +204,12 @@ fn frame(bytes: &[u8]) -> Vec<u8> {
 
 impl Upstream {
     /// Joins `client` to a server, until either closes or a probe overtakes the connection.
-    async fn forward(self: Arc<Self>, client: TcpStream, hello: Vec<u8>) -> io::Result<()> {
+    async fn forward(&self, client: &mut TcpStream, hello: Vec<u8>) -> io::Result<()> {
         // Only the winner gets the request: a session moves to whichever server sees it last.
-        let dial = |at| {
-            let this = &self;
-            async move {
-                this.dial(at)
-                    .await
-                    .inspect_err(|error| this.record(Some(error)))
-            }
+        let dial = |at| async move {
+            self.dial(at)
+                .await
+                .inspect_err(|error| self.record(Some(error)))
         };
         let Some((at, server)) = self.race(self.next.load(Ordering::Relaxed), dial).await else {
             return Ok(());
@@ -269,7 +273,7 @@ impl Upstream {
 
     async fn join(
         &self,
-        mut client: TcpStream,
+        client: &mut TcpStream,
         mut server: impl Stream,
         at: usize,
         hello: &[u8],
