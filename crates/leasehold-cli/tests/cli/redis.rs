@@ -107,12 +107,24 @@ fn b27_a_killed_wrapper_s_command_is_gone_before_its_lease_ends() {
 #[test]
 #[ignore = "deep: waits longer than the default call timeout"]
 fn the_call_timeout_decides_how_long_a_request_may_take() {
-    let server = RedisServer::start();
-    let store = Store::at(&server.url());
-    let run = |name, limit| store.ask(["run", name, "-n", "--call-timeout", limit, "--", "true"]);
-    server.cli(&["CLIENT", "PAUSE", "12000", "WRITE"]);
-    assert_eq!(run("a", "200ms").code(), 122);
-    assert_eq!(run("b", "1m").code(), 0);
+    for (limit, is_confirmed) in [("4s", false), ("1m", true)] {
+        let server = RedisServer::start();
+        let url = server.url();
+        let cli = leasehold_testkit::servers::require("redis-cli");
+        let pause = format!("'{}' -u {url} CLIENT PAUSE 8000", cli.display());
+        let said = Store::at(&url).ask([
+            "run",
+            "j",
+            "--call-timeout",
+            limit,
+            "--",
+            "sh",
+            "-c",
+            &pause,
+        ]);
+        let has_warned = said.stderr.contains("the release is not confirmed");
+        assert_eq!((said.code(), has_warned), (0, !is_confirmed), "{said:?}");
+    }
 }
 
 #[test]

@@ -16,7 +16,7 @@ use super::{
     telemetry::Telemetry,
 };
 use crate::{
-    backend::{Failure, Sent},
+    backend::{Failure, Sent, hedge},
     error::{ErrorKind, Result},
 };
 
@@ -216,6 +216,8 @@ impl<'a> Acquiring<'a> {
         if shared.pending.left() > MIN_WINDOW / 8 {
             wake = limit.min(sent.after(shared.latencies.threshold(self.spec.ttl)));
         }
+        // On a slow store a pushed hand-off may have expired, while this request earns a full grant.
+        let takes_push = request.wait.is_some() && shared.latencies.last() < hedge::DELAY;
         let answer = {
             let call = shared.backend.acquire(&request);
             tokio::pin!(call);
@@ -223,7 +225,7 @@ impl<'a> Acquiring<'a> {
                 tokio::select! { biased;
                     answer = &mut call => break answer,
                     (token, seq) = self.caller.wait_for(|it| it.lifecycle.inbox().grant.take()),
-                        if request.wait.is_some() => {
+                        if takes_push => {
                         return self.machine.pushed(shared.clock.now(), token, seq);
                     }
                     () = shared.clock.sleep_until(wake) => {
