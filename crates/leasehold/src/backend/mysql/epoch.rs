@@ -35,11 +35,11 @@ pub(super) const FROM: &str =
     "(SELECT 1) AS one LEFT JOIN leasehold_locks AS epoch ON epoch.name = '~removed'";
 
 /// Changes when a dump is restored, and on MariaDB also with a copy of the data directory.
-const CREATED: &str = "SELECT UNIX_TIMESTAMP(create_time) FROM information_schema.tables \
+pub(super) const CREATED: &str = "SELECT UNIX_TIMESTAMP(create_time) FROM information_schema.tables \
     WHERE table_schema = DATABASE() AND table_name = 'leasehold_locks'";
 
 /// How often a client looks for a restore while it only takes free names, which the clock covers.
-const RECHECK: Duration = Duration::from_secs(1);
+pub(super) const RECHECK: Duration = Duration::from_secs(1);
 
 /// Two writable servers behind one address would take turns to jump, and use up all tokens. So after
 /// this many jumps without a day's pause, only one a minute is made.
@@ -204,7 +204,8 @@ impl Epoch {
 
     /// The identity of the server and of the table, whose creation time is in `column`. That time
     /// differs between the nodes of a cluster.
-    fn identify(&self, reply: &Reply, column: usize, now: Instant) -> String {
+    /// Notes the identity that `reply` shows, with [`CREATED`] in `column`.
+    pub(super) fn identify(&self, reply: &Reply, column: usize, now: Instant) -> String {
         let Reply { server, rows } = reply;
         let created = rows.first().and_then(|it| it.text(column));
         let created = created.filter(|_| !server.is_cluster);

@@ -77,6 +77,11 @@ impl Link {
         &self.0.config
     }
 
+    /// How long the last statement took.
+    pub(super) fn latency(&self) -> Duration {
+        self.0.latency.last()
+    }
+
     /// Runs one statement that changes nothing.
     pub(super) async fn query(&self, statement: &str) -> Result<Reply, Error> {
         self.retrying(Request::Read(statement)).await

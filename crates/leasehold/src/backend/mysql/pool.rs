@@ -38,7 +38,8 @@ const MOST: usize = 8;
 /// How many more serve repeats, which must not wait for the requests that they repeat.
 const REPEATS: usize = 4;
 
-/// A connection that was idle for longer is pinged before use: `wait_timeout` can be one second.
+/// A connection that was idle for longer, and for over a round trip, is pinged before use:
+/// `wait_timeout` can be one second.
 const PING_AFTER: Duration = Duration::from_millis(500);
 
 /// One that was idle for longer is closed, since a load balancer may have dropped it silently.
@@ -151,7 +152,7 @@ impl Pool {
     }
 
     fn is_fresh(&self, idle: &Idle) -> bool {
-        self.config.clock.now() - idle.used < PING_AFTER
+        self.config.clock.now() - idle.used < PING_AFTER.max(self.latency.last())
     }
 
     fn put(&self, session: Session, by_repeat: bool) {
@@ -170,7 +171,7 @@ impl Pool {
 
     /// An idle connection once it has answered a ping, or another if that is ready earlier.
     async fn revive(self: &Arc<Self>, mut idle: Idle, context: Context) -> Result<Session, Error> {
-        let clock = &self.config.clock;
+        let (clock, sent) = (&self.config.clock, self.config.clock.now());
         let limit = context.timeout(self.config.call_timeout);
         let ping = clock.within(limit, idle.session.connection.run("DO 0".into()));
         let other = async {
@@ -179,7 +180,10 @@ impl Pool {
         };
         let other = tokio::select! { biased;
             pong = ping => match pong {
-                Some(Ok(_)) => return Ok(idle.session),
+                Some(Ok(_)) => {
+                    self.latency.record(clock.now() - sent);
+                    return Ok(idle.session);
+                }
                 _ => None,
             },
             Ok(other) = other => Some(other),

@@ -60,9 +60,12 @@ impl Table {
 
     /// Reads the row of `key` and the epoch in one snapshot; with `opens`, for an acquire.
     async fn select(&self, key: &str, opens: bool) -> Result<Option<Found<i64>>, Error> {
+        // On a slow server, the check for a restore would follow nearly every read.
+        let identifies = self.link.latency() > epoch::RECHECK / 2;
+        let created = if identifies { epoch::CREATED } else { "NULL" };
         let select = format!(
             "SELECT {}, it.version, it.entry, \
-             TIMESTAMPDIFF(MICROSECOND, it.written, UTC_TIMESTAMP(6)), it.is_free \
+             TIMESTAMPDIFF(MICROSECOND, it.written, UTC_TIMESTAMP(6)), it.is_free, ({created}) \
              FROM {} LEFT JOIN leasehold_locks AS it ON it.name = {}",
             epoch::COLUMNS,
             epoch::FROM,
@@ -72,8 +75,12 @@ impl Table {
             let memory = self.epoch.memory();
             let reply = self.link.query(&select).await?;
             let (server, row) = (&*reply.server, reply.first()?);
+            if identifies {
+                self.epoch
+                    .identify(&reply, 9, self.link.config().clock.now());
+            }
             // A holder's token may be passed on, which is wrong after a restore.
-            let recheck = opens && row.text(8) == Some("0");
+            let recheck = !identifies && opens && row.text(8) == Some("0");
             let judged = self.epoch.judge(&self.link, (server, row), memory, recheck);
             let (floor, standing) = judged.await?;
             if standing == Standing::Outdated || standing == Standing::Unrecorded && opens {
