@@ -193,7 +193,8 @@ impl Model {
                 }
             }
             (Call::ForceRelease, Reply::Answer(true)) => {
-                (lock.is_forced, lock.notified) = (true, Some(began));
+                // After another process's release, it ends a minimum hold, which has no guard.
+                (lock.is_forced, lock.notified) = (true, (!lock.is_undermined).then_some(began));
                 if !lock.terms.is_multi() {
                     lock.ended.get_or_insert(now);
                 }

@@ -291,6 +291,10 @@ impl Model {
         // A multi-lock may hold its other names for their TTL.
         let is_dead = waits && is_at_rest && self.has_crashed(client) && !lock.terms.is_multi();
         let limit = now + self.at_most(DEAD_WAITER);
+        if waits && !self.has_crashed(client) && self.was_faulty(client, before, now) {
+            // It can be handed the lock before its withdrawal gets through.
+            self.may_renew(id, client, now, 0);
+        }
         let lock = self.lock(id);
         lock.owner = lock.owner.take().or(owner);
         lock.queued = lock.queued.or(waits.then_some(now));
