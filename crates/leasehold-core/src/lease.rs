@@ -241,11 +241,18 @@ impl Lease {
             return None;
         }
         self.due = None;
+        let ttl = self.renewal_ttl(now);
+        self.stalled |= ttl.is_none();
+        ttl
+    }
+
+    /// The TTL for a renewal that is sent at `now`; `None` if the holder has reported no progress.
+    #[must_use]
+    pub fn renewal_ttl(&self, now: Instant) -> Option<Ttl> {
         if self
             .progress
             .is_some_and(|(span, last)| now > last.after(span))
         {
-            self.stalled = true;
             return None;
         }
         // The store need not keep the lease for longer than the policy lets the holder claim it.

@@ -69,17 +69,34 @@ struct Batch {
 
 impl Batch {
     /// Removes what was released, lost or downgraded since the batch was made, so that no renewal
-    /// is sent after a release.
-    fn drop_ended(&mut self, shared: &Arc<Shared>) {
-        let (held, renewals) = (mem::take(&mut self.held), mem::take(&mut self.renewals));
-        (self.held, self.renewals) = held
-            .into_iter()
-            .zip(renewals)
-            .filter(|(held, renewal)| {
-                shared.apply(held, Event::Check).is_ok()
-                    && held.lock().lifecycle.terms().mode == renewal.mode
-            })
-            .unzip();
+    /// is sent after a release. The renewal policy applies anew, because a repeat can be much later.
+    fn refresh(&mut self, shared: &Arc<Shared>, sent: Instant) {
+        let all = mem::take(&mut self.held).into_iter();
+        for (held, mut renewal) in all.zip(mem::take(&mut self.renewals)) {
+            let mode = renewal.mode;
+            if shared.apply(&held, Event::Check).is_err()
+                || held.lock().lifecycle.terms().mode != mode
+            {
+                continue;
+            }
+            let ttl = held.lock().lifecycle.lease().renewal_ttl(sent);
+            if let Some(ttl) = ttl {
+                renewal.ttl = ttl;
+                self.renewals.push(renewal);
+                self.held.push(held);
+            } else {
+                let (outcome, dice) = (Outcome::Failed, shared.random.dice());
+                shared.report(
+                    &held,
+                    Event::Renewed {
+                        mode,
+                        sent,
+                        outcome,
+                        dice,
+                    },
+                );
+            }
+        }
     }
 }
 
@@ -144,7 +161,7 @@ async fn request(shared: &Arc<Shared>, mut batch: Batch) -> Result<Answered, Fai
     let decided = InFlightGuard::new(&shared.renewing);
     // Read before the call: what the store grants counts from here at the earliest.
     let sent = shared.clock.now();
-    batch.drop_ended(shared);
+    batch.refresh(shared, sent);
     if batch.held.is_empty() {
         return Ok((batch, sent, Vec::new()));
     }

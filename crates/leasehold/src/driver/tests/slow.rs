@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::shaky::{Call, Fate, Shaky};
-use crate::{Client, backend::memory::Memory, random::Random};
+use crate::{Client, Renew, backend::memory::Memory, random::Random};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -69,6 +69,21 @@ async fn a_slow_release_still_reports_a_loss() {
     sleep(60 * SECOND).await;
     (0..9).for_each(|_| store.plan(Call::Release, Fate::Late(2 * SECOND)));
     assert!(client.release(lease).await.unwrap_err().loss().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeat_obeys_the_renewal_policy() {
+    for renew in [
+        Renew::WhileProgress(12 * SECOND),
+        Renew::AtMost(33 * SECOND),
+    ] {
+        let (store, client) = connect(0);
+        let lock = client.lock("job").with_renew(renew);
+        let _guard = lock.acquire().await.unwrap();
+        (0..5).for_each(|_| store.plan(Call::Renew, Fate::Swallowed));
+        sleep(34 * SECOND).await;
+        assert!(lock.inspect().await.unwrap().is_free(), "{renew:?}");
+    }
 }
 
 /// Whether a holder survives that its renewals meet `fate` for `span`, however they are timed.
