@@ -70,8 +70,8 @@ struct Batch {
 impl Batch {
     /// Removes what was released, lost or downgraded since the batch was made, so that no renewal
     /// is sent after a release. The renewal policy applies anew, because a repeat can be much later.
-    fn refresh(&mut self, shared: &Arc<Shared>, sent: Instant) {
-        let all = mem::take(&mut self.held).into_iter();
+    fn refresh(&mut self, shared: &Arc<Shared>, sent: Instant) -> Result<(), Failure> {
+        let (all, mut stalled) = (mem::take(&mut self.held).into_iter(), Vec::new());
         for (held, mut renewal) in all.zip(mem::take(&mut self.renewals)) {
             let mode = renewal.mode;
             if shared.apply(&held, Event::Check).is_err()
@@ -85,18 +85,24 @@ impl Batch {
                 self.renewals.push(renewal);
                 self.held.push(held);
             } else {
-                let (outcome, dice) = (Outcome::Failed, shared.random.dice());
-                shared.report(
-                    &held,
-                    Event::Renewed {
-                        mode,
-                        sent,
-                        outcome,
-                        dice,
-                    },
-                );
+                stalled.push((held, mode));
             }
         }
+        if self.held.is_empty() && !stalled.is_empty() {
+            // A failure leaves the earlier requests alive.
+            return Err(Failure::unavailable("the holder has reported no progress"));
+        }
+        for (held, mode) in stalled {
+            let (outcome, dice) = (Outcome::Failed, shared.random.dice());
+            let failed = Event::Renewed {
+                mode,
+                sent,
+                outcome,
+                dice,
+            };
+            shared.report(&held, failed);
+        }
+        Ok(())
     }
 }
 
@@ -161,7 +167,7 @@ async fn request(shared: &Arc<Shared>, mut batch: Batch) -> Result<Answered, Fai
     let decided = InFlightGuard::new(&shared.renewing);
     // Read before the call: what the store grants counts from here at the earliest.
     let sent = shared.clock.now();
-    batch.refresh(shared, sent);
+    batch.refresh(shared, sent)?;
     if batch.held.is_empty() {
         return Ok((batch, sent, Vec::new()));
     }

@@ -130,6 +130,7 @@ impl Epoch {
         (server, row): (&Server, &Row),
         memory: Memory,
         recheck: bool,
+        identity: Option<String>,
     ) -> Result<(u64, Standing), Error> {
         let stored = Stored::read(row)?;
         if stored.epoch().is_none() && !memory.is_known {
@@ -138,8 +139,9 @@ impl Epoch {
         let now = link.config().clock.now();
         let checked = self.checked().clone();
         let is_recent = |it: &(_, Instant, i64)| now - it.1 < RECHECK && it.2 == server.salt;
-        let identity = match checked.filter(|it| !recheck && is_recent(it)) {
-            Some((identity, ..)) => identity,
+        let cached = checked.filter(|it| !recheck && is_recent(it));
+        let identity = match identity.or(cached.map(|it| it.0)) {
+            Some(identity) => identity,
             None => self.identify(&link.query(CREATED).await?, 0, now),
         };
         if !identity.starts_with(&server.identity) || !stored.is_current(&identity, memory) {

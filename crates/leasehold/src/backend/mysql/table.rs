@@ -72,16 +72,15 @@ impl Table {
             literal(key)
         );
         for _ in 0..ADVANCES {
-            let memory = self.epoch.memory();
+            let (memory, sent) = (self.epoch.memory(), self.link.config().clock.now());
             let reply = self.link.query(&select).await?;
             let (server, row) = (&*reply.server, reply.first()?);
-            if identifies {
-                self.epoch
-                    .identify(&reply, 9, self.link.config().clock.now());
-            }
+            let identity = identifies.then(|| self.epoch.identify(&reply, 9, sent));
             // A holder's token may be passed on, which is wrong after a restore.
-            let recheck = !identifies && opens && row.text(8) == Some("0");
-            let judged = self.epoch.judge(&self.link, (server, row), memory, recheck);
+            let recheck = opens && row.text(8) == Some("0");
+            let judged = self
+                .epoch
+                .judge(&self.link, (server, row), memory, recheck, identity);
             let (floor, standing) = judged.await?;
             if standing == Standing::Outdated || standing == Standing::Unrecorded && opens {
                 match self.epoch.advance(&self.link).await {
