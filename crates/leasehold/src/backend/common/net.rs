@@ -18,7 +18,7 @@ const STAGGER: Duration = Duration::from_millis(250);
 
 /// How long a silent host or connection delays the next attempt. The first attempt goes on, so this
 /// is no timeout.
-pub(crate) const HEDGE_DELAY: Duration = Duration::from_secs(1);
+pub(crate) const HEDGE_DELAY: Duration = crate::backend::hedge::DELAY;
 
 /// Resolves `host` on a thread of its own. In tokio's blocking pool the lookup would queue behind
 /// the application's work, and a lock could expire while its client waits to reconnect.
