@@ -36,13 +36,22 @@ pub enum Store {
 /// How clients react to a server that may have lost commits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Design {
-    /// They jump to a new base, as shipped.
+    /// As shipped: a new server continues from the later of its clock and the client's, and tokens
+    /// jump only if they are ahead of both.
     Epoch,
-    /// They rely on the clock, as released versions do.
+    /// They rely on the server's clock, as version 0.1.0 does.
     ClockOnly,
-    /// They jump, but the core does not know the base.
+    /// Tokens jump on every new server, as in version 0.1.1.
+    AlwaysJump,
+    /// After every start, tokens continue from the server's clock plus the gap.
+    JumpAtStart,
+    /// As shipped, but without the client's clock and without jumps.
+    NoMargin,
+    /// As shipped, but the core does not know the base.
     BaseNotPassed,
-    /// They jump, but until the clock has overtaken the base, time does not raise tokens.
+    /// As shipped, but a start does not raise the base.
+    StartIgnored,
+    /// As shipped, but until the clock has overtaken the base, time does not raise tokens.
     NoSlew,
 }
 
@@ -55,8 +64,10 @@ pub enum Fault {
     Failover,
     /// The copy replaces the tables, and connections stay open.
     Restore,
-    /// The copy returns as the server that it was taken from: a snapshot, or a lossy failback.
+    /// The copy is started as the server that it was taken from.
     Rollback,
+    /// The copy is a former primary that kept running, and clients return to it.
+    Failback,
 }
 
 /// One store and what befalls it.
@@ -66,6 +77,8 @@ pub struct Epoch {
     pub store: Store,
     /// How its clients work.
     pub design: Design,
+    /// How a released client works that makes calls too.
+    pub released: Option<Design>,
     /// The faults that can happen.
     pub faults: &'static [Fault],
     /// How many happen in total.
@@ -76,8 +89,12 @@ pub struct Epoch {
     pub shares: bool,
     /// How far the clocks of two servers can differ.
     pub skew: u64,
-    /// How many jumps one fault can lose.
-    pub lost_jumps: u8,
+    /// How far the clients' clock is ahead of the slowest server's.
+    pub client_offset: u64,
+    /// How many calls every copy includes.
+    pub copied_calls: u8,
+    /// Whether tokens have jumped just before the first call.
+    pub has_jumped: bool,
 }
 
 /// The servers and the long-lived client.
@@ -95,8 +112,6 @@ pub struct State {
     client: Client,
     calls: u8,
     faults: u8,
-    /// The most jumps that any token includes.
-    jumps: u8,
     /// The greatest token so far, and whether readers have it.
     greatest: (u64, bool),
     regressed: bool,
@@ -110,7 +125,8 @@ struct Data {
     base: u64,
     /// When the base was set, by the server's clock.
     since: u64,
-    jumps: u8,
+    /// When the server with this data started, by its clock.
+    started: u64,
     last_token: u64,
     members: Vec<(Call, u64)>,
 }
@@ -121,8 +137,7 @@ struct Client {
     start: Option<u8>,
     identity: u8,
     floor: u64,
-    /// How many jumps its floor includes.
-    jumps: u8,
+    base: u64,
 }
 
 /// What a client asks for.
@@ -145,12 +160,20 @@ pub enum Step {
     Old(Call),
     /// A call of a new process.
     New(Call),
+    /// An exclusive lock for a new process of a released version.
+    Released,
     /// All holders release the lock or expire.
     Free,
     /// Replication stops, or a backup is taken.
     Copy,
     /// A fault, after which the server's clock is this far ahead.
     Fault(Fault, u64),
+}
+
+impl State {
+    fn clock(&self, offset: u64) -> u64 {
+        4 * GAP + u64::from(self.calls) * TICK + offset
+    }
 }
 
 impl Data {
@@ -201,25 +224,45 @@ fn grant(data: &mut Data, call: Call, mut counter: Counter) -> Option<u64> {
 }
 
 impl Epoch {
-    /// Prepares `client` for a read, and returns the floor that it reads.
-    fn catch_up(&self, state: &mut State, client: &mut Client) -> u64 {
-        let clock = 4 * GAP + u64::from(state.calls) * TICK + state.offset;
-        let data = &mut state.data;
-        let time = |data: &Data| match self.design {
-            Design::NoSlew => clock.max(data.base),
+    /// The token that corresponds to a time of the server's `clock`.
+    fn token_time(&self, data: &Data, clock: u64) -> u64 {
+        match self.design {
+            Design::NoSlew | Design::ClockOnly => clock.max(data.base),
             _ if data.base == 0 => clock,
             _ => clock.max(data.base + clock.saturating_sub(data.since) / 2),
-        };
-        let mut is_new = client.start != Some(state.start);
-        if self.design != Design::ClockOnly {
-            is_new |= client.identity != state.identity;
-            if data.identity != state.identity {
-                data.base = time(data).max(data.sequence).max(client.floor) + GAP;
-                (data.identity, data.since) = (state.identity, clock);
-                data.jumps = data.jumps.max(client.jumps) + 1;
-                state.jumps = state.jumps.max(data.jumps);
-            }
         }
+    }
+
+    /// The base of a new epoch, if `client` begins one.
+    fn next_base(&self, state: &State, client: &Client) -> Option<u64> {
+        let (data, clock) = (&state.data, state.clock(state.offset));
+        let time = self.token_time(data, clock);
+        let known = data.sequence.max(data.last_token).max(client.floor);
+        let due = time.max(state.clock(self.client_offset).min(clock + GAP));
+        let is_same = data.identity == state.identity;
+        match self.design {
+            Design::JumpAtStart if !is_same || data.started > data.since => {
+                Some(known.max(time).max(clock + GAP))
+            }
+            _ if is_same => None,
+            Design::ClockOnly => None,
+            Design::AlwaysJump => Some(known.max(time) + GAP),
+            Design::NoMargin => Some(known.max(time)),
+            _ if known > due => Some(known + GAP),
+            _ => Some(due),
+        }
+    }
+
+    /// Prepares `client` for a read, and returns the floor that it reads.
+    fn catch_up(&self, state: &mut State, client: &mut Client) -> u64 {
+        let (clock, base) = (state.clock(state.offset), self.next_base(state, client));
+        let data = &mut state.data;
+        if let Some(base) = base {
+            (data.base, data.identity, data.since) = (base, state.identity, clock);
+        }
+        let time = |data: &Data| self.token_time(data, clock);
+        let is_new = client.start != Some(state.start)
+            || self.design != Design::ClockOnly && client.identity != state.identity;
         if self.store == Store::Mysql {
             client.floor = time(data);
         } else if is_new {
@@ -231,7 +274,10 @@ impl Epoch {
             client.floor = data.draw();
         }
         (client.start, client.identity) = (Some(state.start), state.identity);
-        client.jumps = data.jumps;
+        client.base = match self.design {
+            Design::ClockOnly | Design::AlwaysJump | Design::StartIgnored => data.base,
+            _ => self.token_time(data, data.started),
+        };
         if self.store == Store::Postgres && data.members.is_empty() {
             return data.draw().max(client.floor);
         }
@@ -249,7 +295,7 @@ impl Epoch {
         let data = &mut state.data;
         let mut counter = Counter::new(data.last_token.max(floor));
         if self.design != Design::BaseNotPassed {
-            counter = counter.with_base(data.base);
+            counter = counter.with_base(client.base);
         }
         let token = grant(data, call, counter)?;
         if self.store == Store::Postgres {
@@ -263,19 +309,24 @@ impl Epoch {
         }
         Some(())
     }
+}
 
-    fn fault(&self, state: &mut State, fault: Fault, offset: u64) -> Option<()> {
-        state.faults += 1;
-        state.start += u8::from(fault != Fault::Restore);
-        if fault != Fault::Restart {
-            state.data = state.copy.clone()?;
-            (state.identity, state.offset) = (state.faults, offset);
-        }
-        if fault == Fault::Rollback {
-            state.identity = state.data.identity;
-        }
-        (state.jumps - state.data.jumps <= self.lost_jumps).then_some(())
+fn suffer(state: &mut State, fault: Fault, offset: u64) -> Option<()> {
+    state.faults += 1;
+    state.start += u8::from(fault != Fault::Restore);
+    if fault != Fault::Restart {
+        state.data = state.copy.clone()?;
+        (state.identity, state.offset) = (state.faults, offset);
     }
+    if matches!(fault, Fault::Rollback | Fault::Failback) {
+        state.identity = state.data.identity;
+    }
+    state.data.started = match fault {
+        Fault::Restart | Fault::Rollback => state.clock(state.offset) + TICK - 1,
+        Fault::Failover | Fault::Restore => 0,
+        Fault::Failback => state.data.started,
+    };
+    Some(())
 }
 
 impl Model for Epoch {
@@ -283,11 +334,15 @@ impl Model for Epoch {
     type Action = Step;
 
     fn init_states(&self) -> Vec<State> {
-        let offset = self.skew;
-        vec![State {
-            offset,
+        let mut state = State {
+            offset: self.skew,
             ..State::default()
-        }]
+        };
+        if self.has_jumped {
+            let clock = state.clock(self.skew);
+            (state.data.base, state.data.since) = (clock + GAP, clock);
+        }
+        vec![state]
     }
 
     fn actions(&self, state: &State, steps: &mut Vec<Step>) {
@@ -298,8 +353,8 @@ impl Model for Epoch {
         for call in calls.into_iter().take(if self.shares { 4 } else { 1 }) {
             steps.extend([Step::Old(call), Step::New(call)]);
         }
-        steps.push(Step::Free);
-        if state.faults < self.fault_limit {
+        steps.extend([Step::Released, Step::Free]);
+        if state.faults < self.fault_limit && state.calls >= self.copied_calls {
             steps.push(Step::Copy);
             for &fault in self.faults {
                 steps.extend([Step::Fault(fault, 0), Step::Fault(fault, self.skew)]);
@@ -316,6 +371,11 @@ impl Model for Epoch {
                 next.client = client;
             }
             Step::New(call) => self.call(&mut next, &mut Client::default(), call)?,
+            Step::Released => {
+                let design = self.released?;
+                let released = Self { design, ..*self };
+                released.call(&mut next, &mut Client::default(), Call::Write)?;
+            }
             Step::Free => {
                 next.data.members.clear();
                 if self.store == Store::Postgres {
@@ -323,7 +383,7 @@ impl Model for Epoch {
                 }
             }
             Step::Copy => next.copy = Some(state.data.clone()),
-            Step::Fault(fault, offset) => self.fault(&mut next, fault, offset)?,
+            Step::Fault(fault, offset) => suffer(&mut next, fault, offset)?,
         }
         Some(next)
     }

@@ -94,6 +94,13 @@ impl MariadbServer {
         assert!(self.try_start(), "the server does not restart");
     }
 
+    /// Kills the server, copies its folder `from` over `to`, and starts it on the folder `data`.
+    pub fn copy_and_restart(&mut self, from: &str, to: &str) {
+        self.process.kill();
+        self.process.copy(from, to);
+        self.crash_and_restart();
+    }
+
     /// Runs `sql` as root and returns what it prints.
     ///
     /// # Panics

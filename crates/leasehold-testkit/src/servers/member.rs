@@ -1,10 +1,10 @@
 //! One process of several that are a store together.
 
-use std::path::Path;
+use std::{fs, path::Path, process::Command};
 
 use tempfile::TempDir;
 
-use super::{home, leash::Leash};
+use super::{account::run, home, leash::Leash};
 
 /// A process with a folder and the words that start it, again and again.
 #[derive(Debug)]
@@ -66,6 +66,14 @@ impl Member {
     pub(super) fn kill(&mut self) {
         assert!(!self.until_exit, "a server that tests share is not killed");
         self.process = None;
+    }
+
+    /// Replaces the subfolder `to` with a copy of `from`.
+    pub(super) fn copy(&self, from: &str, to: &str) {
+        let _ = fs::remove_dir_all(self.folder().join(to));
+        run(Command::new("cp")
+            .current_dir(self.folder())
+            .args(["-Rp", from, to]));
     }
 
     fn running(&self) -> &Leash {

@@ -220,6 +220,18 @@ impl PostgresServer {
         assert!(started, "postgres does not start again");
     }
 
+    /// Stops the server, copies its folder `from` over `to`, and starts it on the folder `data`.
+    pub fn copy_and_restart(&mut self, from: &str, to: &str) {
+        let account = Account::of("postgres", self.process.folder());
+        let mut command = account.command(&require("pg_ctl"));
+        run(command
+            .args(["stop", "--pgdata"])
+            .arg(self.process.folder().join("data")));
+        self.process.kill();
+        self.process.copy(from, to);
+        self.restart();
+    }
+
     fn try_restart(&mut self) -> bool {
         self.process.launch();
         let data = self.process.folder().join("data");

@@ -26,6 +26,8 @@ pub(crate) mod net;
 pub(crate) mod password;
 pub(crate) mod setters;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
+pub(crate) mod skew;
+#[cfg(any(feature = "mysql", feature = "postgres"))]
 pub(crate) mod sql;
 pub(crate) mod ssl;
 pub(crate) mod stall;

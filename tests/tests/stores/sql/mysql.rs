@@ -266,14 +266,14 @@ async fn session_defaults_of_the_server_do_not_matter() {
     until("swept", async || db.count(stale).await == 0).await;
 }
 
-const EPOCH: &str = "UPDATE leasehold_locks SET entry = 'another server' WHERE name = '~removed'";
+const EPOCH: &str = "UPDATE leasehold_locks SET entry = 'restored' WHERE name = '~removed'";
 
 /// The floor as released clients read it.
 const RELEASED_FLOOR: &str = "leasehold_locks WHERE name = '~removed' AND is_free \
     AND token > TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) + 4000000000";
 
 #[tokio::test]
-async fn tokens_jump_once_for_another_server_and_released_clients_follow() {
+async fn tokens_jump_once_for_an_announced_restore_and_released_clients_follow() {
     let mut db = Database::new("jump").await;
     let client = db.client().await;
     let first = lock_and_release(&client, "x").await.get();
@@ -294,7 +294,8 @@ async fn tokens_jump_once_for_another_server_and_released_clients_follow() {
         .await;
     assert!(lock_and_release(&client, "y").await > ahead);
 
-    db.run(&EPOCH.replace("server", "server jumps 1000")).await;
+    db.run(&EPOCH.replace("restored", "server jumps 1000"))
+        .await;
     let error = client.lock("x").try_acquire().await.unwrap_err();
     assert!(error.to_string().contains("keeps changing"), "{error}");
 }

@@ -3,7 +3,7 @@
 use leasehold_testkit::{proxy::Proxy, servers::MariadbServer};
 
 use super::{LONG_TTL, Run, cycle, primary, replica, replicas::lossless_primary, user};
-use crate::harness::{Deployment, RELEASED, proxy, released_cli};
+use crate::harness::{Deployment, RELEASED, cli, doctor, proxy, released_cli};
 
 /// An address that can move to another server, and the URL of the user `app` there.
 fn endpoint(server: &MariadbServer) -> (Proxy, String) {
@@ -98,13 +98,23 @@ fn released_and_new_clients_exclude_each_other_across_a_mysql_failover() {
     }
 }
 
-/// The replica lacks the last grants, still has a shared lock, and its clock is an hour behind.
 #[test]
 #[ignore = "deep: two servers"]
 fn tokens_rise_through_a_failover_to_a_lagging_replica() {
+    fail_over_with_skew(-3600);
+    fail_over_with_skew(3600);
+}
+
+/// The replica lacks the last grants and still has a shared lock. Either its clock is behind, or
+/// that of the primary is ahead.
+fn fail_over_with_skew(seconds: i32) {
     let old = primary(&[]);
     let new = replica(&old, &[]);
     user(&old);
+    new.catch_up(&old);
+    let skewed = if seconds < 0 { &new } else { &old };
+    let shift = format!("SET timestamp = UNIX_TIMESTAMP(NOW(6)) + {seconds}");
+    skewed.sql(&format!("SET GLOBAL init_connect = '{shift}'"));
     let (endpoint, url) = endpoint(&old);
     let (reader, _) = Run::holding(&url, "shared --shared --ttl=10m");
     new.catch_up(&old);
@@ -112,13 +122,14 @@ fn tokens_rise_through_a_failover_to_a_lagging_replica() {
     reader.finish();
     let lost = [cycle(&url, "shared"), cycle(&url, "free")];
 
-    new.sql("SET GLOBAL init_connect = 'SET timestamp = UNIX_TIMESTAMP() - 3600'");
     endpoint.redirect(new.address());
     let next = [cycle(&url, "shared --shared"), cycle(&url, "free")];
     assert!(next[0] > lost[0] && next[1] > lost[1], "{lost:?} {next:?}");
+    endpoint.redirect(skewed.address());
+    assert!(doctor(&url).warnings().contains(&"risk: clock".into()));
 }
 
-/// The second restore also loses the jump that the first one has caused.
+/// The second restore also loses the epoch that the first one has begun.
 fn restore_twice(server: &MariadbServer) {
     let url = user(server);
     let (reader, _) = Run::holding(&url, "doc --shared --ttl=10m");
@@ -145,12 +156,50 @@ fn mysql_tokens_rise_through_restores_of_a_shared_lock() {
     restore_twice(&MariadbServer::mysql(&[]));
 }
 
+/// First the former primary has kept running, and then it starts from a cold copy.
 #[test]
-#[ignore = "deep: restarts a server"]
-fn readers_from_before_and_after_a_restart_share_a_token() {
-    let mut server = MariadbServer::start_with(&[]);
-    let url = user(&server);
-    let (_reader, token) = Run::holding(&url, "doc --shared --ttl=10m");
-    server.crash_and_restart();
-    assert_eq!(cycle(&url, "doc --shared"), token);
+#[ignore = "deep: two servers"]
+fn tokens_rise_when_a_mysql_failover_is_undone() {
+    let mut primary = primary(&[]);
+    let replica = replica(&primary, &[]);
+    let (old, (_endpoint, new)) = (user(&primary), endpoint(&replica));
+    let (reader, token) = Run::holding(&old, "doc --shared --ttl=10m");
+    replica.catch_up(&primary);
+    replica.promote();
+    primary.copy_and_restart("data", "backup");
+    let mut tokens = vec![token];
+    tokens.extend([&old, &new, &old, &new].map(|it| cycle(it, "job")));
+    reader.finish();
+    tokens.push(cycle(&old, "doc"));
+    // The server reports its start in whole seconds.
+    primary.sql("DO SLEEP(2)");
+    primary.copy_and_restart("backup", "data");
+    let (_reader, token) = Run::holding(&old, "doc --shared");
+    tokens.push(token);
+    assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
+    assert_eq!(cycle(&old, "doc --shared"), token);
+}
+
+#[test]
+#[ignore = "deep: needs builds of the released CLIs"]
+fn released_and_new_clients_exclude_each_other_when_a_mysql_failover_is_undone() {
+    for release in RELEASED {
+        let primary = primary(&[]);
+        let replica = replica(&primary, &[]);
+        let (first, (_endpoint, second)) = (user(&primary), endpoint(&replica));
+        let mut tokens = vec![cycle(&first, "a")];
+        replica.catch_up(&primary);
+        replica.promote();
+        for url in [&second, &first] {
+            let (new, old) = (|| cli(url), || released_cli(release, url));
+            for (holder, rival) in [(new(), old()), (old(), new())] {
+                let mut holder = Run::with(holder, "a");
+                tokens.push(holder.token().unwrap());
+                let mut rival = Run::with(rival, "a --no-wait -E 7");
+                assert_eq!(rival.child.wait().unwrap().code(), Some(7));
+                holder.finish();
+            }
+        }
+        assert!(tokens.is_sorted_by(|a, b| a < b), "{release}: {tokens:?}");
+    }
 }

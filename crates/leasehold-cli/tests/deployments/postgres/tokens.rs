@@ -7,7 +7,7 @@ use super::{
     job::{Job, leasehold, token},
     reconfigure, server, url, with_standby,
 };
-use crate::harness::{RELEASED, released_cli};
+use crate::harness::{RELEASED, cli, doctor, released_cli};
 
 /// As a server whose clock is ahead, or a burst of connections of released clients, leaves it.
 fn put_sequence_ahead(server: &PostgresServer, seconds: u32) -> u64 {
@@ -31,21 +31,55 @@ fn fencing_tokens_rise_after_a_failover_to_a_lagging_standby() {
         });
 }
 
+/// Makes the role `app` see a clock that is off by so many hours on the primary and on the standby.
+fn shift_clocks(primary: &PostgresServer, [old, new]: [i8; 2]) {
+    let port = primary.address().port();
+    primary.sql(&format!(
+        "CREATE FUNCTION public.clock_timestamp() RETURNS timestamptz \
+         RETURN pg_catalog.clock_timestamp() + interval '1 hour' * \
+         CASE inet_server_port() WHEN {port} THEN {old} ELSE {new} END; \
+         ALTER ROLE app SET search_path = public, pg_catalog"
+    ));
+}
+
 #[test]
 #[ignore = "deep: two servers"]
 fn fencing_tokens_rise_after_a_failover_to_a_clock_that_is_an_hour_behind() {
+    for hours in [[0, -1], [1, 0]] {
+        let (mut primary, standby) = with_standby(&[]);
+        let url = url(&[primary.address(), standby.address()]);
+        shift_clocks(&primary, hours);
+        token(&url, "job");
+        detach(&primary, &standby);
+        assert_eq!(doctor(&url).warnings(), ["risk: clock"]);
+        let lost = token(&url, "job");
+        primary.kill();
+        standby.promote();
+        let next = token(&url, "job");
+        assert!(next > lost, "{next} after {lost}");
+        // Only the first client jumps.
+        assert!(token(&url, "job") - next < 1 << 32);
+    }
+}
+
+/// First the former primary has kept running, and then it starts from a cold copy.
+#[test]
+#[ignore = "deep: two servers"]
+fn fencing_tokens_rise_when_a_failover_is_undone() {
     let (mut primary, standby) = with_standby(&[]);
-    let url = url(&[primary.address(), standby.address()]);
-    token(&url, "job");
+    let [old, new] = [&primary, &standby].map(|it| url(&[it.address()]));
+    let mut reader = Job::start(&old, "doc --shared --ttl 10min");
+    let mut tokens = vec![reader.token()];
     detach(&primary, &standby);
-    put_sequence_ahead(&primary, 3600);
-    let lost = token(&url, "job");
-    primary.kill();
+    primary.copy_and_restart("data", "backup");
+    tokens.push(token(&old, "job"));
     standby.promote();
-    let next = token(&url, "job");
-    assert!(next > lost, "{next} after {lost}");
-    // Only the first client jumps.
-    assert!(token(&url, "job") - next < 1 << 32);
+    tokens.extend([&new, &old, &new].map(|it| token(it, "job")));
+    reader.finish();
+    tokens.push(token(&old, "doc"));
+    primary.copy_and_restart("backup", "data");
+    tokens.push(token(&old, "doc --shared"));
+    assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
 }
 
 #[test]
@@ -127,7 +161,7 @@ fn released_and_new_clients_exclude_each_other_across_a_failover() {
         assert!(early.iter().chain(&late).all(|it| it.started().is_none()));
         let mut last = tokens;
         assert_eq!(holders.map(Job::finish), tokens);
-        // Then each version takes a free name after the other, above the jump.
+        // Then each version takes a free name after the other.
         let turns = [early, late].map(|jobs| jobs.map(Job::finish));
         let free = [
             [old("a"), new("b")].map(Job::finish),
@@ -137,5 +171,29 @@ fn released_and_new_clients_exclude_each_other_across_a_failover() {
             assert!(next[0] > last[0] && next[1] > last[1], "{next:?} {last:?}");
             last = next;
         }
+    }
+}
+
+#[test]
+#[ignore = "deep: needs builds of the released CLIs"]
+fn released_and_new_clients_exclude_each_other_when_a_failover_is_undone() {
+    for release in RELEASED {
+        let (primary, standby) = with_standby(&[]);
+        let [first, second] = [&primary, &standby].map(|it| url(&[it.address()]));
+        let mut tokens = vec![token(&first, "a")];
+        detach(&primary, &standby);
+        standby.promote();
+        for (server, url) in [(&standby, &second), (&primary, &first)] {
+            let mut holder = Job::start(url, "a");
+            for next in [released_cli(release, url), cli(url)] {
+                holder.token();
+                let waiter = Job::with(next, "a");
+                await_waiters(server, 1);
+                assert_eq!(waiter.started(), None);
+                tokens.push(std::mem::replace(&mut holder, waiter).finish());
+            }
+            tokens.push(holder.finish());
+        }
+        assert!(tokens.is_sorted_by(|a, b| a < b), "{release}: {tokens:?}");
     }
 }

@@ -1,11 +1,12 @@
 //! Keeps fencing tokens rising when a failover or restore has lost commits.
 //!
 //! Tokens follow the server's clock in microseconds. The row `~removed` records which server and
-//! table the locks were last used on. A client that finds another one *jumps*: it sets a base 2^32
-//! above the clock and every stored token, which covers 71 minutes of clock skew.
+//! table the locks were last used on. A client that finds another one sets a new *base*: the later
+//! of the server's clock and its own. It *jumps* by 2^32 only if tokens are ahead of both. So correct
+//! clocks never put tokens ahead of the time, and a rollback need not be detected.
 //!
-//! From the base, tokens rise at half the clock's speed until the clock has overtaken them. So time
-//! still covers commits that are lost soon after a jump, even the next jump itself.
+//! From a base that is ahead, tokens rise at half the clock's speed until the clock has overtaken
+//! them. So time still covers commits that are lost meanwhile.
 
 use std::{
     sync::{
@@ -24,7 +25,10 @@ use super::{
     server::Server,
     statement::{Row, literal},
 };
-use crate::backend::Failure;
+use crate::backend::{
+    Failure,
+    common::skew::{RESTORED, TOLERANCE},
+};
 
 /// The first columns of a row that [`Stored::read`] reads, and where they come from. There is
 /// always one row.
@@ -50,6 +54,8 @@ const MINUTE: i64 = 60_000_000;
 #[derive(Debug, Default)]
 pub(super) struct Epoch {
     base: AtomicU64,
+    /// The token at the server's start, which may have been from an old copy.
+    started: AtomicU64,
     /// The highest that was read.
     floor: AtomicU64,
     /// Whether an epoch was ever read.
@@ -63,8 +69,10 @@ struct Stored<'a> {
     /// `None` if the row is missing, empty if only released clients have used it.
     entry: Option<&'a str>,
     base: u64,
-    /// Microseconds since the jump.
+    /// Microseconds since the base was set.
     age: i64,
+    /// The server's clock.
+    now: u64,
     /// New tokens are above this.
     floor: u64,
 }
@@ -83,18 +91,31 @@ impl<'a> Stored<'a> {
         let (entry, age) = (row.text(0), number(3));
         let has_epoch = entry.is_some_and(|it| !it.is_empty());
         let base = if has_epoch { positive(number(1)) } else { 0 };
-        let slewed = if base > 0 {
-            base + positive(age) / 2
-        } else {
-            0
-        };
-        let floor = positive(number(2).max(row.get(4)?)).max(slewed);
-        Ok(Self {
+        let mut stored = Self {
             entry,
             base,
             age,
-            floor,
-        })
+            now: positive(row.get(4)?),
+            floor: positive(number(2)),
+        };
+        stored.floor = stored.floor.max(stored.token_time(0));
+        Ok(stored)
+    }
+
+    /// The token that corresponds to the time `ago` microseconds before the read.
+    fn token_time(&self, ago: u64) -> u64 {
+        let elapsed = self.age.max(0).cast_unsigned().saturating_sub(ago);
+        let slewed = (self.base > 0).then_some(self.base + elapsed / 2);
+        self.now.saturating_sub(ago).max(slewed.unwrap_or(0))
+    }
+
+    /// The base of a new epoch, given the highest `known` token and the client's clock.
+    fn next_base(&self, known: u64, client: u64) -> u64 {
+        let client = client.min(self.now + Counter::RESTART_GAP);
+        let due = self.token_time(0).max(client);
+        let jumps = known > due + TOLERANCE || self.entry == Some(RESTORED);
+        let gap = if jumps { Counter::RESTART_GAP } else { 0 };
+        (known.max(due) + gap).min(FencingToken::MAX.get())
     }
 
     /// The identity, and the number of recent jumps.
@@ -112,12 +133,12 @@ impl<'a> Stored<'a> {
 
 impl Epoch {
     pub(super) fn base(&self) -> u64 {
-        self.base.load(SeqCst)
+        self.base.load(SeqCst).max(self.started.load(SeqCst))
     }
 
     pub(super) fn memory(&self) -> Memory {
         Memory {
-            base: self.base(),
+            base: self.base.load(SeqCst),
             is_known: self.is_known.load(SeqCst),
         }
     }
@@ -133,6 +154,10 @@ impl Epoch {
         identity: Option<String>,
     ) -> Result<(u64, Standing), Error> {
         let stored = Stored::read(row)?;
+        // A start in the future is a clock step.
+        if let Some(uptime) = stored.now.checked_sub(server.started) {
+            self.started.store(stored.token_time(uptime), SeqCst);
+        }
         if stored.epoch().is_none() && !memory.is_known {
             return Ok((stored.floor, Standing::Unrecorded));
         }
@@ -153,7 +178,7 @@ impl Epoch {
         Ok((stored.floor, Standing::Current))
     }
 
-    /// Records the present server and table. It jumps unless this is the first record, as far as
+    /// Records the present server and table. It sets a base unless this is the first record, as far as
     /// this process can tell. Another client may be faster.
     pub(super) async fn advance(&self, link: &Link) -> Result<(), Error> {
         let (memory, now) = (self.memory(), link.config().clock.now());
@@ -185,7 +210,7 @@ impl Epoch {
             }
             let known = stored.floor.max(self.floor.load(SeqCst));
             let known = known.max(row.get::<i64>(5)?.max(0).cast_unsigned());
-            base = (known + Counter::RESTART_GAP).min(FencingToken::MAX.get());
+            base = stored.next_base(known, link.config().clock.wall_micros());
         }
         let update = format!(
             "UPDATE leasehold_locks SET version = {base}, token = GREATEST(token, {base}), \
@@ -197,7 +222,7 @@ impl Epoch {
         );
         let is_same = |server: &Server| server.salt == reply.server.salt;
         let write = |server: &Server| Vec::from_iter(is_same(server).then(|| update.clone()));
-        if link.commit(write).await? && base > 0 {
+        if link.commit(write).await? && base > stored.now + TOLERANCE {
             let server = link.config();
             tracing::info!(%server, base, "fencing tokens jump after a failover or restore");
         }

@@ -15,13 +15,17 @@ pub(super) const VARIABLES: &str = "SHOW VARIABLES WHERE Variable_name IN \
     'rpl_semi_sync_master_enabled', 'rpl_semi_sync_master_wait_no_slave', \
     'rpl_semi_sync_source_enabled', 'rpl_semi_sync_source_wait_no_replica')";
 
+/// Two statements with rows like those of [`VARIABLES`]. In this order, they never overestimate
+/// when the server started.
+pub(super) const UPTIME: &str = "SELECT 'now', UNIX_TIMESTAMP(); SHOW GLOBAL STATUS LIKE 'Uptime'";
+
 /// The rows of `SHOW VARIABLES` or `SHOW STATUS`, by their names in lower case.
 #[derive(Debug, Default)]
 pub(super) struct Variables(BTreeMap<String, String>);
 
 impl Variables {
-    pub(super) fn new(rows: &[Row]) -> Self {
-        let pairs = rows.iter().filter_map(|it| it.text(0).zip(it.text(1)));
+    pub(super) fn new<'a>(rows: impl IntoIterator<Item = &'a Row>) -> Self {
+        let pairs = rows.into_iter().filter_map(|it| it.text(0).zip(it.text(1)));
         pairs.collect()
     }
 
@@ -64,6 +68,8 @@ pub(super) struct Server {
     pub(super) identity: String,
     /// A non-negative hash of the identity, valid within this process.
     pub(super) salt: i64,
+    /// When it started, in microseconds since 1970, up to two seconds early; 0 if unknown.
+    pub(super) started: u64,
     pub(super) is_cluster: bool,
     pub(super) semi_sync: Option<SemiSync>,
     /// A statement that fails on a read-only server, where privileged users could still write, and
@@ -94,7 +100,13 @@ impl Server {
             }
         }
         let changes = changes.join(" OR ");
+        let started = || {
+            variables
+                .number("now")?
+                .checked_sub(variables.number("uptime")?)
+        };
         Self {
+            started: started().unwrap_or(0).saturating_mul(1_000_000),
             identity,
             salt: (hasher.finish() >> 1).cast_signed(),
             is_cluster: cluster.is_some(),

@@ -7,7 +7,7 @@ use super::{
     connection::{Connection, Target},
     failure::Error,
     replication, semi_sync,
-    server::{Server, VARIABLES, Variables},
+    server::{Server, UPTIME, VARIABLES, Variables},
     statement::ResultSet,
 };
 use crate::backend::{
@@ -68,14 +68,14 @@ impl Session {
 
     async fn open_at(target: Target<'_>) -> Result<Self, Error> {
         let mut connection = Box::pin(Connection::open(target)).await?;
-        let script = format!("{SETUP}; {VARIABLES}; {WHO}");
+        let script = format!("{SETUP}; {VARIABLES}; {UPTIME}; {WHO}");
         let results = connection.run(script).await?;
-        let ([.., variables, _], Some(who)) =
+        let ([variables @ .., _], Some(who)) =
             (&results[..], results.last().and_then(|it| it.rows.first()))
         else {
             return Err(Error::protocol("the server has skipped a statement"));
         };
-        let variables = Variables::new(&variables.rows);
+        let variables = Variables::new(variables.iter().flat_map(|it| &it.rows));
         if variables.get("read_only").is_some_and(|it| it != "OFF") {
             let failure = Failure::unavailable("the server is read-only");
             return Err(failure.with_hint("connect to the primary").into());

@@ -22,6 +22,7 @@ use super::{
 use crate::{
     backend::{
         ClientId, Failure, Finding,
+        common::skew,
         register::{Change, Found, Listener, Register, Written},
     },
     error::ErrorKind,
@@ -34,6 +35,8 @@ pub struct Table {
     news: News,
     epoch: Epoch,
 }
+
+const NOW: &str = "SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
 
 const SILENT: &str = "SELECT name FROM leasehold_locks \
     WHERE is_free = FALSE AND written < UTC_TIMESTAMP(6) - INTERVAL 10 MINUTE LIMIT 256";
@@ -206,6 +209,8 @@ impl Register for Table {
 
     async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
         let mut findings = health::examine(&self.link).await?;
+        let now = async { self.link.query(NOW).await?.first()?.get(0) };
+        findings.push(skew::examine(&self.link.config().clock, now).await?);
         findings.extend(replication::examine(&self.link).await?);
         findings.extend(schema::examine(&self.link).await?);
         Ok(findings)

@@ -148,11 +148,16 @@ impl Executor {
         Ok(server.is_direct)
     }
 
+    /// Also lets an idle client notice a failover behind a pooler, or a sequence that went back.
     pub(super) async fn heartbeat(&mut self, connection: &mut Connection) -> Result<(), Error> {
-        let sql = format!("SELECT {}", sequence::NOW);
-        let rows = connection.query(&sql).await?;
+        let sql = sequence::status(&self.config.schema);
+        let rows = match connection.query(&sql).await {
+            // A restore may be under way, and fails if a client recreates the sequence.
+            Err(error) if error.remedy == Remedy::Prepare => return Ok(()),
+            rows => rows?,
+        };
         let now = self.config.clock.now();
-        Ok(self.sequence.observe_clock(last(&rows)?, now)?)
+        Ok(self.sequence.observe(last(&rows)?, now).map(drop)?)
     }
 
     /// Executes the first batch in one transaction, or splits it if the server refuses that.

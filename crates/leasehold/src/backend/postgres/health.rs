@@ -64,7 +64,7 @@ pub(super) fn commits(fsync: bool) -> Finding {
     }
 }
 
-/// For a server on which a failover causes no jump of the token sequence.
+/// For a server on which a failover begins no epoch.
 pub(super) fn hidden_timeline() -> Finding {
     TOKENS.unknown("the server does not show its timeline")
 }

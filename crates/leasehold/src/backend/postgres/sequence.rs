@@ -6,8 +6,11 @@
 //! - The sequence is advanced to the server's clock, in microseconds. In between it falls behind,
 //!   so the clock bounds the tokens that were lost.
 //! - The row [`EPOCH`] records which server and sequence were last in use. If they differ, or the
-//!   sequence has gone back, it jumps by [`GAP`], which covers clock skew. The new value is the
-//!   *base*: no token at or below it is handed out again, not even that of a restored shared lock.
+//!   sequence has gone back, a new epoch begins at the later of the server's clock and the client's.
+//!   It jumps by [`GAP`] only if tokens are ahead of both. That value is the *base*: no token at or
+//!   below it is handed out again, not even that of a restored shared lock.
+//!
+//! So correct clocks never put tokens ahead of the time, and a rollback need not be detected.
 
 use std::{
     fmt::Display,
@@ -26,12 +29,15 @@ use super::{
     failure::Error,
     schema::Privileges,
 };
-use crate::backend::Failure;
+use crate::backend::{
+    Failure,
+    common::skew::{RESTORED, TOLERANCE},
+};
 
 /// The server's clock in microseconds since 1970.
 pub(super) const NOW: &str = "(date_part('epoch', clock_timestamp()) * 1000000)::int8";
 
-/// The reserved row: `version` is the base, `written` the time of its jump, `entry` the identity.
+/// The reserved row: `version` is the base, `written` when it was set, `entry` the identity.
 pub(super) const EPOCH: &str = "~epoch";
 
 pub(super) const GAP: i64 = Counter::RESTART_GAP.cast_signed();
@@ -71,7 +77,7 @@ pub(super) struct Bounds {
     /// The sequence's value at the last read.
     pub(super) floor: AtomicI64,
     pub(super) base: AtomicI64,
-    /// The server does not show its timeline, so a failover causes no jump.
+    /// The server does not show its timeline, so a failover begins no epoch.
     pub(super) lacks_timeline: AtomicBool,
 }
 
@@ -121,6 +127,9 @@ impl Sequence {
         if is_current {
             self.bounds.floor.store(value, Relaxed);
             self.observe_clock(row, now)?;
+        } else {
+            // Even if the former server returns, nothing is granted before the next catch-up.
+            self.salt = 0;
         }
         Ok(is_current)
     }
@@ -134,7 +143,7 @@ impl Sequence {
         begin: &str,
     ) -> Result<(), Error> {
         let schema = &config.schema;
-        let sql = |timeline: &str| format!("{begin}{}", self.sql(schema, privileges, timeline));
+        let sql = |timeline: &str| format!("{begin}{}", self.sql(config, privileges, timeline));
         let mut rows = connection.query(&sql(TIMELINE)).await;
         let lacks_timeline = rows.as_ref().is_err_and(Error::is_unsupported);
         if lacks_timeline {
@@ -147,8 +156,12 @@ impl Sequence {
             tracing::warn!(server = %config, "fencing tokens skip ahead after a failover or restore");
         }
         self.observe_clock(row, config.clock.now())?;
-        self.bounds.floor.store(row.number(2)?, Relaxed);
-        self.bounds.base.store(row.number(3).unwrap_or(0), Relaxed);
+        let floor: i64 = row.number(2)?;
+        // The server may have started from an old copy. A start in the future is a clock step.
+        let started = row.number(5).ok().filter(|it: &i64| *it < floor);
+        let base = row.number(3).ok().max(started);
+        self.bounds.floor.store(floor, Relaxed);
+        self.bounds.base.store(base.unwrap_or(0), Relaxed);
         self.bounds.lacks_timeline.store(lacks_timeline, Relaxed);
         (self.salt, self.identity) = (row.number(1)?, Some(row.text(4).into()));
         Ok(())
@@ -156,18 +169,16 @@ impl Sequence {
 
     /// `setval` could undo concurrent draws, so clients take turns, and use it only for a gap of
     /// more than a second. A smaller gap is closed by drawing.
-    fn sql(&self, schema: &str, privileges: Privileges, timeline: &str) -> String {
+    fn sql(&self, config: &Config, privileges: Privileges, timeline: &str) -> String {
+        let schema = &config.schema;
         let numbers = format!("'{schema}.numbers'");
         let identity = format!("format('%s %s', {timeline}, {numbers}::regclass::oid)");
-        // After a jump this runs at half speed until the real clock overtakes it, so that elapsed
-        // time covers lost commits then too.
-        let slewed = "CASE WHEN version > 0 THEN \
-            version + (date_part('epoch', clock_timestamp() - written) * 500000)::int8 END";
-        let clock = format!("greatest({NOW}, {})", in_epoch(schema, slewed));
+        let clock = token_time(schema, "clock_timestamp()");
+        let clock = format!("greatest({clock}, {})", in_epoch(schema, "version"));
         let mut sql =
             format!("SELECT pg_advisory_xact_lock({LOCK_CLASS}, {numbers}::regclass::oid::int4); ");
         if privileges.writes_table {
-            sql += &self.jump(schema, privileges, &identity, &clock);
+            sql += &self.begin_epoch(config, privileges, &identity, &clock);
         }
         if privileges.sets_sequence {
             sql += &format!(
@@ -178,25 +189,38 @@ impl Sequence {
             "{sql}SELECT count(nextval({numbers})) \
              FROM (SELECT {clock} - nextval({numbers}) AS gap) AS it, \
              generate_series(1, CASE WHEN gap > 5000000 THEN 1000 ELSE gap / 64 END); \
-             SELECT {NOW}, {}, nextval({numbers}), {}, {identity}",
+             SELECT {NOW}, {}, nextval({numbers}), {}, {identity}, {}",
             salt(schema),
             in_epoch(schema, "version"),
+            token_time(schema, "pg_postmaster_start_time()"),
         )
     }
 
-    /// Creates the epoch row, and jumps if necessary.
-    fn jump(&self, schema: &str, privileges: Privileges, identity: &str, clock: &str) -> String {
+    /// Creates the epoch row, and sets a new base if necessary. The sequence follows afterwards.
+    fn begin_epoch(
+        &self,
+        config: &Config,
+        privileges: Privileges,
+        identity: &str,
+        clock: &str,
+    ) -> String {
+        let (schema, here) = (&config.schema, config.clock.wall_micros());
         let (draw, floor) = (format!("nextval('{schema}.numbers')"), self.floor());
+        let forced = format!("substring(entry FROM '{RESTORED}$')");
         let (base, entry) = match privileges.sets_sequence {
             true => {
-                let highest = format!("greatest({draw}, {clock}, version, {floor})");
-                let base = format!("setval('{schema}.numbers', {highest} + {GAP})");
+                let base = format!(
+                    "(SELECT greatest(known, due) + CASE WHEN known > due + {TOLERANCE} \
+                     OR {forced} IS NOT NULL THEN {GAP} ELSE 0 END \
+                     FROM (SELECT greatest({draw}, {floor}) AS known, \
+                     greatest({clock}, least({here}, {NOW} + {GAP})) AS due) AS it)"
+                );
                 (base, identity.to_owned())
             }
-            // The mark leaves the real jump to the next client that has the privilege.
+            // The mark leaves the real epoch to the next client that has the privilege.
             false => (
                 format!("(SELECT max({draw}) FROM generate_series(1, 1000))"),
-                format!("{identity} || ' drawn'"),
+                format!("concat_ws(' ', {identity}, 'drawn', {forced})"),
             ),
         };
         let first = self.identity.as_deref().map_or(identity.into(), literal);
@@ -207,10 +231,21 @@ impl Sequence {
              UPDATE {schema}.locks SET version = {base}, written = clock_timestamp(), \
              entry = {entry} WHERE name = '{EPOCH}' \
              AND (entry NOT IN ({identity}, {entry}) OR {draw} <= greatest(version, {floor})) \
-             RETURNING 'jumped'; ",
+             RETURNING CASE WHEN version > {NOW} + {TOLERANCE} THEN 'jumped' END; ",
             in_epoch(schema, "true"),
         )
     }
+}
+
+/// The token that corresponds to the server's `time`. From a base that is ahead of the clock, it
+/// rises at half speed until the clock overtakes it, so elapsed time covers lost commits then too.
+fn token_time(schema: &str, time: &str) -> String {
+    let slewed = format!(
+        "CASE WHEN version > 0 THEN \
+         version + (date_part('epoch', {time} - written) * 500000)::int8 END"
+    );
+    let slewed = in_epoch(schema, &slewed);
+    format!("greatest((date_part('epoch', {time}) * 1000000)::int8, {slewed})")
 }
 
 /// An expression on the epoch row; `NULL` if there is none.

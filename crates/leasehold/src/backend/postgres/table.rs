@@ -14,15 +14,16 @@ use tokio::sync::{mpsc, oneshot};
 use super::{
     batch::{self, Operation, literal},
     config::Config,
-    connection::{Row, hosts},
+    connection::{Row, hosts, last},
     executor::Statement,
     failure::{self, Error, Remedy},
     health, schema,
-    sequence::{Bounds, EPOCH, salted},
+    sequence::{Bounds, EPOCH, NOW, salted},
     session::{Order, channel},
 };
 use crate::backend::{
     ClientId, Failure, Finding, Sent,
+    common::skew,
     register::{Change, Claim, Claimed, Found, Listener, Register, Written, timing::Context},
 };
 
@@ -308,6 +309,9 @@ impl Register for Table {
         for row in definition.await? {
             findings.extend(schema::examine(schema, &row)?);
         }
+        let now = self.fetch(|tag| Operation::Sql(format!("SELECT {tag}::int8, {NOW}")));
+        let now = async { last(&now.await?)?.number(1) };
+        findings.push(skew::examine(&self.config.clock, now).await?);
         if self.bounds.lacks_timeline.load(Ordering::Relaxed) {
             findings.push(health::hidden_timeline());
         }

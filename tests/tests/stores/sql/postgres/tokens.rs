@@ -3,12 +3,12 @@
 use super::*;
 
 const BASE: &str = "SELECT version FROM leasehold.locks WHERE name = '~epoch'";
-/// Makes the server look like another one.
-const ANNOUNCE: &str = "UPDATE leasehold.locks SET entry = 'other' WHERE name = '~epoch'";
+/// Forces a jump.
+const ANNOUNCE: &str = "UPDATE leasehold.locks SET entry = 'restored' WHERE name = '~epoch'";
 const HOUR: u64 = 3_600_000_000;
 
 #[tokio::test]
-async fn another_server_causes_one_jump_that_connected_clients_follow() {
+async fn an_announced_restore_causes_one_jump_that_connected_clients_follow() {
     let mut db = Database::new("jump").await;
     let connected = db.client().await;
     let readers = connected.rw_lock("x");
@@ -105,4 +105,22 @@ async fn restricted_roles_keep_working_and_leave_the_jump_to_others() {
         "{findings:?}"
     );
     assert_eq!(db.number(BASE).await, base);
+}
+
+/// As a restore of only the data does it: the sequence stays above the client's last token.
+#[tokio::test]
+#[ignore = "deep: waits for a heartbeat"]
+async fn an_idle_client_notices_a_sequence_that_went_back() {
+    let mut db = Database::new("heartbeat").await;
+    let idle = db.client().await;
+    lock_and_release(&idle, "x").await;
+    let saved = db.number("SELECT nextval('leasehold.numbers')").await;
+    let lost = lock_and_release(&db.client().await, "x").await;
+    let heartbeats = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() \
+        AND state = 'idle' AND query LIKE 'SELECT (date_part%'";
+    tokio::time::sleep(Duration::from_secs(29)).await;
+    until("a heartbeat", async || db.number(heartbeats).await > 0).await;
+    db.run(&format!("SELECT setval('leasehold.numbers', {saved})"))
+        .await;
+    assert!(lock_and_release(&idle, "x").await > lost);
 }

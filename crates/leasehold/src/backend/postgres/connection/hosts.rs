@@ -9,8 +9,9 @@ use super::{Connection, last};
 use crate::{
     backend::{
         Failure, Finding,
+        common::skew,
         health::Check,
-        postgres::{config::Config, failure},
+        postgres::{config::Config, failure, sequence::NOW},
     },
     error::ErrorKind,
 };
@@ -65,23 +66,36 @@ pub(crate) async fn dial(config: &Config, id: u64) -> Result<(usize, Connection)
 }
 
 /// What `doctor` reports about several hosts. It waits longer for each than a client does.
-pub(crate) async fn diagnose(config: &Config) -> Option<Finding> {
-    let count = Some(config.servers.len()).filter(|it| *it > 1)?;
-    let limit = config.call_timeout / 2;
-    let survey = survey(config, 0, config.clock.now().after(limit), limit).await;
-    if let Err(failure) = check(config, &survey) {
-        let mend = failure.hint().unwrap_or_default().to_owned();
-        return Some(HOSTS.danger(failure.message()).with_mend(mend));
+pub(crate) async fn diagnose(config: &Config) -> Vec<Finding> {
+    if config.servers.len() < 2 {
+        return Vec::new();
     }
-    let mut hosts = config.servers.iter().zip(&survey);
-    Some(
-        match hosts.find_map(|(server, host)| Some((server, host.as_ref().err()?))) {
-            Some((server, failure)) => HOSTS
-                .unknown(format!("{server} could not be checked: {failure}"))
-                .with_mend("check that it is a standby, or remove it from the URL"),
-            None => HOSTS.good(format!("{count} hosts, with one primary")),
-        },
-    )
+    let (clock, limit) = (&config.clock, config.call_timeout / 2);
+    let survey = survey(config, 0, clock.now().after(limit), limit).await;
+    let mut findings = vec![judge(config, &survey)];
+    for (server, host) in config.servers.iter().zip(survey) {
+        if let Some(mut standby) = host.ok().filter(|it| !it.is_writable) {
+            let sql = format!("SELECT {NOW}");
+            let now = async { last(&standby.connection.query(&sql).await?)?.number(0) };
+            let finding = clock.within(limit / 2, skew::examine(clock, now)).await;
+            findings.extend(finding.and_then(|it| Some(it.ok()?.at(server.to_string()))));
+        }
+    }
+    findings
+}
+
+fn judge(config: &Config, survey: &Survey) -> Finding {
+    if let Err(failure) = check(config, survey) {
+        let mend = failure.hint().unwrap_or_default().to_owned();
+        return HOSTS.danger(failure.message()).with_mend(mend);
+    }
+    let mut hosts = config.servers.iter().zip(survey);
+    match hosts.find_map(|(server, host)| Some((server, host.as_ref().err()?))) {
+        Some((server, failure)) => HOSTS
+            .unknown(format!("{server} could not be checked: {failure}"))
+            .with_mend("check that it is a standby, or remove it from the URL"),
+        None => HOSTS.good(format!("{} hosts, with one primary", survey.len())),
+    }
 }
 
 /// Probes all hosts at once, until `end` or until the grace period is over.
