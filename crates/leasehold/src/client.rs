@@ -154,7 +154,7 @@ impl Client {
     }
 
     /// The names that begin with `prefix` and are held or waited for. `prefix` is taken literally;
-    /// empty lists all.
+    /// empty lists all. [Job records](Self::jobs) are left out.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -191,6 +191,13 @@ impl Client {
     ///
     /// Safe: it changes nothing.
     pub async fn list_partial(&self, prefix: &str) -> Result<(Vec<Status>, Option<Error>)> {
+        let (mut entries, missing) = self.scan(prefix).await?;
+        entries.retain(|it| !crate::jobs::is_record(it));
+        Ok((entries, missing))
+    }
+
+    /// [`list_partial`](Self::list_partial), with the job records.
+    pub(crate) async fn scan(&self, prefix: &str) -> Result<(Vec<Status>, Option<Error>)> {
         let shared = &self.driver.shared;
         let (mut entries, mut missing) = (Vec::new(), None);
         let mut after: Option<String> = None;

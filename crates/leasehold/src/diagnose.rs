@@ -72,7 +72,8 @@ const SPEED: Check = Check::new(
 
 impl Client {
     /// Checks the store for unsafe settings, and exercises a test lock: it is acquired, renewed,
-    /// defended against a wrong owner, handed over and released. Nothing else is changed.
+    /// defended against a wrong owner, handed over and released. A job record is written and
+    /// removed. Nothing else is changed.
     ///
     /// It never fails: even an unavailable store is reported as a finding.
     ///
@@ -96,8 +97,9 @@ impl Client {
     /// Safe: the lock that was tried out is released.
     pub async fn diagnose(&self) -> Vec<Finding> {
         let mut tried = Vec::new();
-        if let Err(broken) = try_out(self, &mut tried).await {
-            tried.push(broken);
+        match try_out(self, &mut tried).await {
+            Ok(()) => tried.extend(self.diagnose_records(NAME).await),
+            Err(broken) => tried.push(broken),
         }
         // Behind the trial, in which it shows whether messages arrive.
         let asked = self.driver().shared.backend.diagnose();

@@ -1,4 +1,4 @@
-use std::{fmt, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
 use leasehold_core::{
     FencingToken, Instant, Mode, Name, Owner, Ttl,
@@ -11,6 +11,7 @@ use crate::{
     clock::Clock,
     driver::{caller::Caller, convert, extend, release},
     error::Result,
+    jobs::Recording,
     lease::Lease,
     run::{self, Hold, RunError},
     shared_guard::SharedGuard,
@@ -49,6 +50,8 @@ pub struct Guard {
     /// Copies, which a forked child can read without a mutex.
     token: FencingToken,
     mode: Mode,
+    /// Only for the run of a periodic job that keeps a record.
+    pub(crate) recording: Option<Arc<Recording>>,
 }
 
 impl Guard {
@@ -64,6 +67,7 @@ impl Guard {
             caller,
             token,
             mode,
+            recording: None,
         }
     }
 
@@ -71,6 +75,9 @@ impl Guard {
     #[doc(hidden)]
     pub fn deliver(&self) {
         self.caller.report(Event::Deliver);
+        if let Some(recording) = &self.recording {
+            recording.delivered.cancel();
+        }
     }
 
     /// For language bindings: whether it has been delivered, and is still valid.
@@ -339,7 +346,9 @@ impl Guard {
     ///
     /// Safe: the release goes on in the background.
     pub async fn release(self) -> Result<()> {
-        release::release(&self.caller).await
+        let released = release::release(&self.caller).await;
+        self.flush().await;
+        released
     }
 
     /// Turns a write lock into a read lock atomically, so that no other writer comes in between.
@@ -429,6 +438,14 @@ impl Hold for Guard {
 
     async fn over(&self) {
         self.lost().await;
+    }
+
+    async fn flush(&self) {
+        if let Some(recording) = &self.recording
+            && !self.caller.driver.shared.is_forked()
+        {
+            recording.flushed.cancelled().await;
+        }
     }
 
     async fn give_back(&self) -> Result<()> {

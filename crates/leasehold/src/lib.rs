@@ -31,6 +31,7 @@
 //! | multi-lock: all names or none | [`Client::lock_all`] |
 //! | leader election | [`Client::election`] |
 //! | a scheduled job that runs on one of many hosts | [`Lock::run_once_per`] |
+//! | when a scheduled job last ran, and its result | [`OncePer::with_record`], [`Client::jobs`] |
 //! | a lock type chosen at run time | [`LockRequest`] |
 //! | a guard instead of a closure | [`Lock::acquire`] |
 //! | to start before the store is up | [`LazyClient`] |
@@ -94,6 +95,7 @@ mod driver;
 mod election;
 mod error;
 mod guard;
+mod jobs;
 mod lazy;
 mod lease;
 mod lock;
@@ -115,6 +117,7 @@ pub use client::Client;
 pub use election::{Election, Leader, Leadership, Observe};
 pub use error::{Error, ErrorKind, Result};
 pub use guard::Guard;
+pub use jobs::{JobOutcome, JobRecord, JobRun, Overview};
 pub use lazy::LazyClient;
 pub use lease::Lease;
 pub use leasehold_core::{

@@ -128,7 +128,9 @@ impl MultiGuard {
     ///
     /// Safe: the releases go on in the background.
     pub async fn release(self) -> Result<()> {
-        self.give_back().await
+        let released = self.give_back().await;
+        self.flush().await;
+        released
     }
 
     /// Releases through a shared reference, as [`run`](Self::run) does after its work: it waits up
@@ -173,6 +175,12 @@ impl Hold for MultiGuard {
 
     async fn over(&self) {
         self.lost().await;
+    }
+
+    async fn flush(&self) {
+        for guard in &self.guards {
+            guard.flush().await;
+        }
     }
 
     async fn give_back(&self) -> Result<()> {

@@ -8,9 +8,12 @@ use crate::{
     backend::common::warnings,
     error::{Error, ErrorKind, Result},
     guard::Guard,
+    jobs::{JobOutcome, Recording},
     run::RunError,
     terms::{self, Terms},
 };
+
+mod manual;
 
 /// A job that runs on one host per period. Made by [`Lock::once_per`](crate::Lock::once_per).
 ///
@@ -40,6 +43,7 @@ pub struct OncePer {
     period: Duration,
     retry_failed: bool,
     unaligned: bool,
+    record: bool,
 }
 
 /// What the current holder means for this period.
@@ -61,6 +65,7 @@ impl OncePer {
             period,
             retry_failed: false,
             unaligned: false,
+            record: false,
         }
     }
 
@@ -93,6 +98,17 @@ impl OncePer {
     /// early by at most a tenth of a period, and at most one TTL, waits for the hold to end.
     pub const fn unaligned(mut self, unaligned: bool) -> Self {
         self.unaligned = unaligned;
+        self
+    }
+
+    /// With `true`, each run leaves a record for [`Client::jobs`](crate::Client::jobs) and
+    /// `leasehold jobs`. Default: `false`, because a record stays in the store for ten periods.
+    ///
+    /// The record is written beside the work, and never affects whether the job runs or what it
+    /// returns. The release waits for it, at most for the call timeout. A recorded run ends when
+    /// its guard is released, lost, downgraded or handed over.
+    pub const fn with_record(mut self, record: bool) -> Self {
+        self.record = record;
         self
     }
 
@@ -149,7 +165,7 @@ impl OncePer {
             let busy = match terms::take(client, &ask, Duration::ZERO).await {
                 Ok(guard) => {
                     let _ = guard.caller.completion_hold.set(hold);
-                    return Ok(Some(guard));
+                    return Ok(Some(self.recorded(guard, false)));
                 }
                 Err(error) if error.kind() == ErrorKind::Busy => error,
                 Err(error) => return Err(error),
@@ -189,11 +205,31 @@ impl OncePer {
     }
 
     /// Marks the run under `guard` as successful, so that its release uses up the period. Only
-    /// needed after [`with_retry_failed`](Self::with_retry_failed).
+    /// needed after [`with_retry_failed`](Self::with_retry_failed) or
+    /// [`with_record`](Self::with_record).
     pub fn complete(&self, guard: &Guard) {
+        set_result(guard, JobOutcome::Succeeded, None);
         if let Some(&hold) = guard.caller.completion_hold.get() {
             guard.caller.report(Event::Complete(hold));
         }
+    }
+
+    /// Records the run under `guard` as failed with an exit status. A run that is released without
+    /// any result is recorded as failed too.
+    pub fn fail(&self, guard: &Guard, status: i32) {
+        set_result(guard, JobOutcome::Failed, Some(status));
+    }
+
+    /// Records the run under `guard` as terminated, as by a signal or a time limit.
+    pub fn abort(&self, guard: &Guard) {
+        set_result(guard, JobOutcome::Terminated, None);
+    }
+
+    fn recorded(&self, mut guard: Guard, manual: bool) -> Guard {
+        if self.record {
+            guard.recording = Recording::start(&guard, self.period, self.unaligned, manual);
+        }
+        guard
     }
 
     /// Rejects a period that no store can hold, and warns of a TTL that is too long for it.
@@ -295,6 +331,13 @@ impl OncePer {
 
     fn poll(&self) -> Duration {
         (self.period / 40).clamp(Duration::from_millis(10), Duration::from_secs(1))
+    }
+}
+
+/// The first result of a run counts.
+fn set_result(guard: &Guard, outcome: JobOutcome, status: Option<i32>) {
+    if let Some(recording) = &guard.recording {
+        let _ = recording.result.set((outcome, status));
     }
 }
 

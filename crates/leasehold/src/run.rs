@@ -17,6 +17,8 @@ pub(crate) trait Hold: Sized + Sync {
     fn check(&self) -> Result<()>;
     fn over(&self) -> impl Future<Output = ()> + Send;
     fn give_back(&self) -> impl Future<Output = Result<()>> + Send;
+    /// After the release, waits for a job's record, at most for the call timeout.
+    fn flush(&self) -> impl Future<Output = ()> + Send;
 }
 
 /// Runs `work` under `held` and releases it; the work is dropped when the lock is lost.
@@ -50,6 +52,7 @@ pub(crate) async fn finish<H: Hold>(held: &H) -> Result<()> {
         released = held.give_back() => released,
         () = clock.sleep_until(until) => Ok(()),
     };
+    held.flush().await;
     match released {
         // The store knew of the loss before the holder's clock did.
         Err(error) if error.kind() == ErrorKind::Lost => state.and(Err(error)),

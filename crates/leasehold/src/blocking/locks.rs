@@ -24,7 +24,32 @@ macro_rules! lock_types {
 }
 lock_types!(Lock, RwLock, Semaphore, MultiLock, Election);
 
+wrapper! { #[derive(Clone)] #[must_use = "a job does nothing until it is run"] OncePer }
+
+impl OncePer {
+    forward! { OncePer:
+        fn with_retry_failed(self, retry: bool) -> Self;
+        fn with_record(self, record: bool) -> Self;
+        fn unaligned(self, unaligned: bool) -> Self;
+    }
+
+    /// Runs `work` unless another host does in this period; `None` then. `Ok` counts as success.
+    ///
+    /// # Errors
+    ///
+    /// As [`Lock::run_once_per`].
+    pub fn run<T, E>(
+        &self,
+        work: impl FnOnce(&Guard) -> Result<T, E>,
+    ) -> Result<Option<Result<T, E>>, RunError<Result<T, E>>> {
+        let guard = block_on(self.0.acquire()).map_err(RunError::NotAcquired)?;
+        let work = |guard: &Guard| work(guard).inspect(|_| self.0.complete(&guard.0));
+        guard.map(|guard| Guard(guard).run(work)).transpose()
+    }
+}
+
 impl Lock {
+    forward! { Lock: fn once_per(&self, period: Duration) -> OncePer => OncePer; }
     forward! { Lock: fn with_min_hold(self, span: Duration) -> Self; }
     forward! { Lock:
         async fn acquire(&self) -> Guard => Guard;

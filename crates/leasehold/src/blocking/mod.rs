@@ -41,7 +41,7 @@ mod tests;
 
 pub use self::{
     guard::{Guard, Leadership, MultiGuard},
-    locks::{Election, Lock, MultiLock, RwLock, Semaphore},
+    locks::{Election, Lock, MultiLock, OncePer, RwLock, Semaphore},
     wrap::block_on,
 };
 // For the Python and Node.js packages, which check for a fork on every call.
@@ -105,6 +105,9 @@ impl Client {
         async fn acquire(&self, request: &LockRequest) -> MultiGuard => MultiGuard;
         async fn inspect(&self, name: &str) -> Status;
         async fn list(&self, prefix: &str) -> Vec<Status>;
+        async fn job(&self, name: &str) -> Option<crate::JobRecord>;
+        async fn jobs(&self, prefix: &str) -> Vec<crate::JobRecord>;
+        async fn forget_job(&self, name: &str) -> bool;
         async fn adopt(&self, lease: Lease) -> Guard => Guard;
         async fn ask_to_release(&self, name: &str, owner: &str) -> bool;
         async fn renew(&self, lease: &Lease, ttl: Duration) -> Lease;

@@ -15,7 +15,7 @@ use leasehold_core::lifecycle::{Event, Notification};
 use tokio::{runtime::Handle, sync::mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use self::{reaper::Job, shared::Shared};
+use self::reaper::Job;
 use crate::{
     backend::ErasedBackend,
     error::{Error, ErrorKind, Result},
@@ -33,6 +33,7 @@ pub(crate) mod extend;
 mod keys;
 mod latency;
 pub(crate) mod meter;
+pub(crate) mod observer;
 mod progress;
 mod pump;
 mod reaper;
@@ -45,7 +46,10 @@ mod state;
 mod telemetry;
 mod watchdog;
 
-pub(crate) use self::{shared::Settings, telemetry::millis};
+pub(crate) use self::{
+    shared::{Settings, Shared},
+    telemetry::millis,
+};
 
 #[cfg(test)]
 mod tests;
@@ -57,6 +61,7 @@ const SHUT_DOWN: &str = "this client was shut down";
 #[derive(Debug)]
 pub(crate) struct Driver {
     pub(crate) shared: Arc<Shared>,
+    runtime: Handle,
     /// Keeps the reaper running.
     _reaper: mpsc::UnboundedSender<Job>,
     /// Ends the watchdog and the pump.
@@ -82,6 +87,7 @@ impl Driver {
         runtime.spawn(ending().supervise(pump::run(Arc::clone(&shared), events)));
         Arc::new(Self {
             shared,
+            runtime: runtime.clone(),
             _reaper: reaper,
             _stop: stop.drop_guard(),
             _thread: thread,
@@ -121,10 +127,16 @@ impl Driver {
         shared.closing.store(true, Ordering::Release);
         shared.broadcast(Event::Shutdown);
         let until = shared.clock.now().after(limit);
-        Ok(tokio::select! { biased;
+        let is_confirmed = tokio::select! { biased;
             () = shared.pending.idle() => unconfirmed() == before,
             () = shared.clock.sleep_until(until) => false,
-        })
+        };
+        // Job records get the remaining time, and cannot fail the shutdown.
+        shared
+            .clock
+            .within(until - shared.clock.now(), shared.observers.idle())
+            .await;
+        Ok(is_confirmed)
     }
 }
 

@@ -58,6 +58,8 @@ pub(crate) struct Shared {
     pub(super) reaper: WeakUnboundedSender<Job>,
     /// The owners whose calls or releases a shutdown waits for.
     pub(super) pending: Arc<Progress>,
+    /// The tasks that record a job's run.
+    pub(super) observers: Arc<Progress>,
     /// How many releases were given up, over all time.
     pub(super) unconfirmed: AtomicUsize,
     /// Ends the backoff of releases.
@@ -96,6 +98,7 @@ impl Shared {
             read_latency: Latency::default(),
             reaper,
             pending: Arc::default(),
+            observers: Arc::default(),
             unconfirmed: AtomicUsize::new(0),
             reconnected: Notify::new(),
             renewing: Arc::default(),
@@ -156,7 +159,7 @@ impl Shared {
     }
 
     /// Renews one lease.
-    pub(super) async fn renew(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
+    pub(crate) async fn renew(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
         let answer = self.backend.renew(slice::from_ref(renewal)).await.pop();
         answer.unwrap_or_else(|| Err(self.no_answer("the renewal")))
     }

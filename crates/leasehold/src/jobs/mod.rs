@@ -1,0 +1,164 @@
+//! Records of periodic jobs, built on read locks and minimum holds.
+
+use std::time::Duration;
+
+use leasehold_core::{FencingToken, Name, Status};
+
+pub use self::record::{JobOutcome, JobRecord, JobRun};
+use self::{record::Entries, wire::Entry, writer::Writer};
+pub(crate) use self::{recorder::Recording, wire::is_record};
+use crate::{
+    backend::health::{Check, Finding},
+    client::Client,
+    error::{Error, ErrorKind, Result},
+};
+
+mod record;
+mod recorder;
+mod wire;
+mod writer;
+
+const RECORDS: Check = Check::new(
+    "job records",
+    "periodic jobs still run, but leasehold jobs and its alerts may not see them",
+    "allow this client to use the lock leasehold-job.NAME for each job, and \
+     leasehold-job.leasehold-doctor for this check",
+);
+
+/// The locks and job records under a prefix. Made by [`Client::overview`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Overview {
+    /// As from [`Client::list`].
+    pub locks: Vec<Status>,
+    /// As from [`Client::jobs`]. Empty if the store has no records or denies access to them.
+    pub jobs: Vec<JobRecord>,
+    /// Why some are missing, as from [`Client::list_partial`].
+    pub incomplete: Option<Error>,
+}
+
+impl Client {
+    /// The record of the periodic job `name`; `None` if no run of its last ten periods was
+    /// [recorded](crate::OncePer::with_record).
+    ///
+    /// # Errors
+    ///
+    /// As [`inspect`](Self::inspect), and `Unsupported` on a store without periodic jobs.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: it changes nothing.
+    pub async fn job(&self, name: &str) -> Result<Option<JobRecord>> {
+        self.require_jobs()?;
+        let companion = wire::companion(&Name::new(name)?)?;
+        let status = self.inspect(companion.as_str()).await?;
+        Ok(self.records(&[status]).pop())
+    }
+
+    /// The records of the periodic jobs whose names begin with `prefix`, sorted by name.
+    ///
+    /// # Errors
+    ///
+    /// As [`list`](Self::list), and `Unsupported` on a store without periodic jobs.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: it changes nothing.
+    pub async fn jobs(&self, prefix: &str) -> Result<Vec<JobRecord>> {
+        self.require_jobs()?;
+        let (entries, missing) = self.scan(&format!("{}{prefix}", wire::PREFIX)).await?;
+        missing.map_or_else(|| Ok(self.records(&entries)), Err)
+    }
+
+    /// Lists both locks and job records. Without a prefix, that takes only one scan of the store.
+    ///
+    /// # Errors
+    ///
+    /// As [`list_partial`](Self::list_partial).
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: it changes nothing.
+    pub async fn overview(&self, prefix: &str) -> Result<Overview> {
+        let (mut locks, mut incomplete) = self.scan(prefix).await?;
+        let jobs = match prefix {
+            "" => self.records(&locks),
+            _ => self.jobs(prefix).await.unwrap_or_else(|error| {
+                if !matches!(error.kind(), ErrorKind::Denied | ErrorKind::Unsupported) {
+                    incomplete.get_or_insert(error);
+                }
+                Vec::new()
+            }),
+        };
+        locks.retain(|it| !is_record(it));
+        Ok(Overview {
+            locks,
+            jobs,
+            incomplete,
+        })
+    }
+
+    /// Deletes the record of a retired job, which would otherwise be overdue until it expires.
+    /// Returns whether there was one. The job's lock is not affected.
+    ///
+    /// # Errors
+    ///
+    /// As [`job`](Self::job), and `Ambiguous`.
+    ///
+    /// # Cancel safety
+    ///
+    /// Not safe: a part of the record may be gone. Call it again.
+    pub async fn forget_job(&self, name: &str) -> Result<bool> {
+        let writer = self.writer(name)?;
+        let status = self.inspect(writer.name.as_str()).await?;
+        let removed = writer.remove(&Entries::of(&status).owners()).await;
+        removed.map_err(|failure| writer.shared.error(failure))?;
+        Ok(is_record(&status))
+    }
+
+    /// Writes and removes an entry of the record of `name`; `None` if the store has no records.
+    pub(crate) async fn diagnose_records(&self, name: &str) -> Option<Finding> {
+        let writer = self.writer(name).ok()?;
+        // A heartbeat alone is no run, so no monitor sees this.
+        let mut entry = Entry::new(FencingToken::MAX, Duration::ZERO, Duration::ZERO);
+        entry.kind = wire::Kind::Heartbeat;
+        let owner = writer.owner(&entry);
+        let probe = async {
+            writer.store(&owner, entry.retention()).await?;
+            writer.remove(&[&owner]).await
+        };
+        Some(match probe.await {
+            Ok(()) => RECORDS.good("can be written"),
+            // No lock is at risk, and permissions may differ from name to name.
+            Err(failure) => RECORDS.unknown(format!("cannot write a test record: {failure}")),
+        })
+    }
+
+    fn writer(&self, job: &str) -> Result<Writer> {
+        self.require_jobs()?;
+        Writer::new(&self.driver().shared, &Name::new(job)?, self.defaults().ttl)
+    }
+
+    fn records(&self, entries: &[Status]) -> Vec<JobRecord> {
+        let now = Duration::from_micros(self.clock().wall_micros());
+        let entries = entries
+            .iter()
+            .filter(|it| it.name.starts_with(wire::PREFIX));
+        let mut records: Vec<_> = entries
+            .filter_map(|it| Entries::of(it).record(now))
+            .collect();
+        records.sort_by(|a, b| a.name.cmp(&b.name));
+        records
+    }
+
+    /// Fails on a store without periodic jobs.
+    pub(crate) fn require_jobs(&self) -> Result<()> {
+        let store = self.capabilities();
+        if store.min_hold {
+            return Ok(());
+        }
+        let message = format!("the {} store does not support periodic jobs", store.name);
+        Err(Error::new(ErrorKind::Unsupported, message)
+            .with_hint("use a store with minimum holds, such as Redis, PostgreSQL or etcd"))
+    }
+}

@@ -1,0 +1,112 @@
+//! The requests that change a record.
+//!
+//! They bypass the driver's lifecycle: a record excludes nobody, and must not show up in the logs,
+//! metrics and hooks of locks.
+
+use std::{sync::Arc, time::Duration};
+
+use leasehold_core::{Attempt, Grant, Mode, Name, Owner, Renewal, Renewed, Request, Status, Ttl};
+
+use super::{
+    record::Entries,
+    wire::{self, Entry},
+};
+use crate::{
+    backend::{Failure, Sent},
+    driver::Shared,
+    error::{ErrorKind, Result},
+};
+
+pub(super) struct Writer {
+    pub(super) shared: Arc<Shared>,
+    pub(super) name: Name,
+    pub(super) ttl: Ttl,
+}
+
+impl Writer {
+    pub(super) fn new(shared: &Arc<Shared>, job: &Name, ttl: Ttl) -> Result<Self> {
+        let (shared, name) = (Arc::clone(shared), wire::companion(job)?);
+        Ok(Self { shared, name, ttl })
+    }
+
+    /// A new owner that carries `entry`.
+    pub(super) fn owner(&self, entry: &Entry) -> Owner {
+        let owner = self.shared.new_owner(&self.name, &entry.label());
+        // Its key may stay in the store after this process has forgotten it.
+        self.shared.retire_key(&self.name, &owner);
+        owner
+    }
+
+    /// Stores `owner` for `retention`. It is safe to repeat.
+    pub(super) async fn store(&self, owner: &Owner, retention: Duration) -> Result<(), Failure> {
+        self.join(owner, Some(retention)).await?;
+        self.release(owner, Some(retention)).await
+    }
+
+    /// Adds `owner` as a reader; `None` if it was released before.
+    pub(super) async fn join(
+        &self,
+        owner: &Owner,
+        min_hold: Option<Duration>,
+    ) -> Result<Option<Grant>, Failure> {
+        let mut request = Request::new(self.name.clone(), owner.clone(), Mode::Read, self.ttl);
+        request.min_hold = min_hold;
+        match self.call(self.shared.backend.acquire(&request)).await? {
+            Attempt::Granted(grant) => Ok(Some(grant)),
+            Attempt::Ended => Ok(None),
+            _ => {
+                let message = format!("{:?} is in use as a lock", self.name);
+                Err(Failure::new(ErrorKind::Busy, Sent::No, message))
+            }
+        }
+    }
+
+    /// Returns whether the lease was still there.
+    pub(super) async fn renew(&self, owner: &Owner, grant: Grant) -> Result<bool, Failure> {
+        let Self { shared, name, ttl } = self;
+        let renewal = Renewal::new(name.clone(), owner.clone(), Mode::Read, grant.token, *ttl);
+        let until = shared.clock.now().after(ttl.get());
+        let renewed = shared.hedged(until, "the heartbeat", || Box::pin(shared.renew(&renewal)));
+        Ok(matches!(renewed.await?, Renewed::Renewed(_)))
+    }
+
+    pub(super) async fn release(
+        &self,
+        owner: &Owner,
+        min_hold: Option<Duration>,
+    ) -> Result<(), Failure> {
+        let release = self.shared.backend.release(&self.name, owner, min_hold);
+        self.call(release).await.map(drop)
+    }
+
+    pub(super) async fn read(&self) -> Result<Status, Failure> {
+        self.call(self.shared.inspect(&self.name)).await
+    }
+
+    /// Removes the entries that `written` has made obsolete.
+    pub(super) async fn prune(&self, written: &Entry) -> Result<(), Failure> {
+        let status = self.read().await?;
+        self.remove(&Entries::of(&status).obsolete(written)).await
+    }
+
+    /// Removes the last of `owners` first, so that an older entry never outlives its successor.
+    pub(super) async fn remove(&self, owners: &[&Owner]) -> Result<(), Failure> {
+        for owner in owners.iter().rev() {
+            self.call(self.shared.backend.force(&self.name, owner.as_str()))
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn call<T>(
+        &self,
+        request: impl Future<Output = Result<T, Failure>> + Send,
+    ) -> Result<T, Failure> {
+        let shared = &self.shared;
+        let answer = shared
+            .clock
+            .within(shared.settings.call_limit, request)
+            .await;
+        answer.unwrap_or_else(|| Err(shared.no_answer("the request")))
+    }
+}
