@@ -16,6 +16,7 @@ mod feed;
 mod fork;
 mod guard;
 mod host;
+mod jobs;
 mod lease;
 mod lock;
 mod logs;

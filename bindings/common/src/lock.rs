@@ -35,6 +35,7 @@ const JOB: &[&str] = &[
     "progress_within",
     "retry_failed",
     "unaligned",
+    "record",
 ];
 
 /// A validated request for a lock, a leadership or a periodic job.
@@ -50,6 +51,7 @@ struct Schedule {
     period: Duration,
     retry_failed: bool,
     unaligned: bool,
+    record: bool,
 }
 
 /// How an acquisition ended without an error.
@@ -84,6 +86,7 @@ impl Client {
             period,
             retry_failed: options.flag("retry_failed")?.unwrap_or(false),
             unaligned: options.flag("unaligned")?.unwrap_or(false),
+            record: options.flag("record")?.unwrap_or(false),
         };
         Lock::new(self, LockRequest::new([name]), &options, Some(job))
     }
@@ -208,5 +211,6 @@ fn once_per(client: &leasehold::Client, request: &LockRequest, schedule: Schedul
     lock.with_renew(request.renew.unwrap_or_default())
         .once_per(schedule.period)
         .with_retry_failed(schedule.retry_failed)
+        .with_record(schedule.record)
         .unaligned(schedule.unaligned)
 }

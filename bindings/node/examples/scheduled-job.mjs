@@ -3,7 +3,7 @@
 import { Cron } from 'croner'
 import { connect } from 'leasehold'
 
-const report = connect(process.env.LEASEHOLD_URL).oncePer('report', '1h')
+const report = connect(process.env.LEASEHOLD_URL).oncePer('report', '1h', { record: true })
 
 new Cron(process.env.SCHEDULE ?? '0 * * * *', { catch: console.error, protect: true }, async () => {
   const sent = await report.run(async (guard) => `sent with token ${guard.fencingToken}`)

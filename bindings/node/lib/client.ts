@@ -4,6 +4,7 @@ import { dispatcher } from './dispatcher'
 import { environment, ready } from './environment'
 import { translated } from './errors'
 import { Guard } from './guard'
+import { type JobRecord, parseRecords } from './jobs'
 import { Job, Lock } from './lock'
 import type * as native from './native'
 import { servePasswords } from './passwords'
@@ -73,6 +74,12 @@ export class Client implements AsyncDisposable {
   oncePer(name: string, period: Duration, options?: JobOptions, ...extra: never[]): Job {
     const encoded = encode(options, extra)
     return new Job(this.#native, [[lockName(name)], encoded, undefined, encode({ period })])
+  }
+
+  /** Reports the records of the periodic jobs whose names begin with `prefix`. */
+  async jobs(prefix = '', options?: Abortable, ...extra: never[]): Promise<JobRecord[]> {
+    const signal = signalOf(options, extra)
+    return parseRecords(await settle(ready(this.#native).jobs(text(prefix, 'the prefix')), signal))
   }
 
   /** Describes a leader election. */

@@ -50,6 +50,7 @@ export interface Client {
   adopt(lease: string, options: string): Call<Grant>
   renew(lease: string, options: string): Call<string>
   release(lease: string): Call<null>
+  jobs(prefix: string): Call<string>
   list(prefix: string): Call<string>
   forceRelease(name: string, owner: string): Call<string>
   ping(): Call<null>

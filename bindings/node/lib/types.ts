@@ -37,6 +37,8 @@ export interface JobOptions extends LeaseOptions {
   retryFailed?: boolean
   /** For interval timers that start at different times. All hosts must set it. */
   unaligned?: boolean
+  /** Leave a record of each run, for `jobs` and `leasehold jobs`. */
+  record?: boolean
 }
 
 export interface CandidateOptions extends LeaseOptions {

@@ -197,6 +197,11 @@ impl Client {
     }
 
     #[napi(catch_unwind)]
+    pub fn jobs(&self, prefix: String) -> Key {
+        self.1.add(self.0.jobs(prefix))
+    }
+
+    #[napi(catch_unwind)]
     pub fn list(&self, prefix: String) -> Key {
         self.1.add(self.0.list(prefix))
     }

@@ -156,6 +156,10 @@ impl Client {
         New(Call(self.0.release(lease)))
     }
 
+    fn jobs(&self, prefix: String) -> New<Call> {
+        New(Call(self.0.jobs(prefix)))
+    }
+
     fn list(&self, prefix: String) -> New<Call> {
         New(Call(self.0.list(prefix)))
     }

@@ -14,6 +14,7 @@ from ._decorator import F, Job, locked
 from ._election import Election
 from ._errors import checked
 from ._guard import Guard
+from ._jobs import JobRecord, to_records
 from ._lock import Lock
 from ._types import (
     AdoptOptions,
@@ -66,10 +67,19 @@ class Client:
         Args:
             unaligned: For interval timers that start at different times. All hosts must set it.
             retry_failed: Let a later call in the same period run the job if this run fails.
+            record: Leave a record of each run, for `jobs` and `leasehold jobs`.
             ttl, label, at_most, progress_within: As for `lock`.
         """
         native = self._connection.job(_name(name), encode({"period": period}), encode(options))
         return Job(Lock(self._connection, native))
+
+    def jobs(self, prefix: str = "") -> builtins.list[JobRecord]:
+        """Report the records of the periodic jobs whose names begin with `prefix`."""
+        return to_records(wait(self._ready().jobs(string(prefix, "the prefix"))))
+
+    async def jobs_async(self, prefix: str = "") -> builtins.list[JobRecord]:
+        """See `jobs`."""
+        return to_records(await wait_async(self._ready().jobs(string(prefix, "the prefix"))))
 
     def election(self, name: str) -> Election:
         """Describe a leader election."""

@@ -54,6 +54,7 @@ class LeaseOptions(TypedDict, total=False):
 class JobOptions(LeaseOptions, total=False):
     retry_failed: bool
     unaligned: bool
+    record: bool
 
 
 class CandidateOptions(LeaseOptions, total=False):

@@ -1,0 +1,49 @@
+//! Reads job records, as JSON.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use leasehold::{JobRecord, JobRun};
+use serde_json::{Value, json};
+
+use crate::{
+    call::{Call, Output},
+    client::Client,
+    options::Language,
+};
+
+impl Client {
+    /// Reports the records of the periodic jobs whose names begin with `prefix`.
+    pub fn jobs(&self, prefix: String) -> Call {
+        let language = self.language;
+        self.call(move |it| async move {
+            let jobs = it.lazy.get().await?.jobs(&prefix).await?;
+            let jobs: Value = jobs.iter().map(|job| record(language, job)).collect();
+            Ok(Output::Text(jobs.to_string()))
+        })
+    }
+}
+
+fn record(language: Language, job: &JobRecord) -> Value {
+    let time = |at: SystemTime| language.number(at.duration_since(UNIX_EPOCH).unwrap_or_default());
+    let run = |run: &JobRun| {
+        json!({
+            "outcome": run.outcome.as_str(),
+            "status": run.status,
+            "host": run.host,
+            "pid": run.pid,
+            language.spell("started_at"): time(run.started_at),
+            "duration": run.duration.map(|it| language.number(it)),
+            language.spell("fencing_token"): run.fencing_token.get(),
+            "manual": run.manual,
+        })
+    };
+    json!({
+        "name": job.name,
+        "period": language.number(job.period),
+        "failed": job.has_failed(),
+        "overdue": job.is_overdue(),
+        language.spell("due_at"): time(job.due_at),
+        language.spell("last_run"): run(&job.last_run),
+        language.spell("last_success"): job.last_success.as_ref().map(run),
+    })
+}
