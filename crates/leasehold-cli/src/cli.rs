@@ -4,7 +4,10 @@ use std::{ffi::OsString, net::SocketAddr, path::PathBuf, time::Duration};
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
+pub(crate) use self::jobs::{Jobs, Overdue, Schedule};
 use crate::{check, child::OnLost, duration, exit::Scheme, output::Format};
+
+mod jobs;
 
 /// Run commands under distributed locks
 #[derive(Debug, Parser)]
@@ -116,28 +119,32 @@ pub(crate) enum Command {
     ///
     /// Exit status: 0 released, 1 no longer held, 2 error.
     Release(Release),
-    /// Show a lock's holders and waiters
+    /// Show a lock's holders and waiters, and a periodic job's last run
     ///
     /// Exit status: 0 held, 1 free, 2 error.
     Status(Status),
     /// List locks that have holders or waiters
     List(List),
+    /// Show when and where periodic jobs last ran, and with what result
+    ///
+    /// Exit status: 0, or 1 if --check finds a problem or --forget finds no record; 2 error.
+    Jobs(Jobs),
     /// Show a live table of locks, or stream their events
     ///
     /// On a terminal: arrow keys select a lock, Enter shows its waiters, x force-releases it.
     ///
-    /// In a pipe: one JSON line per event (held, acquired, released, expired, waits, gave-up). The
-    /// store is polled at most once a second, so shorter holds can be missed.
+    /// In a pipe: one JSON line per event (held, acquired, released, expired, waits, gave-up,
+    /// finished, crashed). The store is polled at most once a second, so shorter holds can be missed.
     Watch(Watch),
     /// Serve the web dashboard, a JSON API and Prometheus metrics
     ///
     /// Read-only and local by default, at http://127.0.0.1:7420. Routes: /api/locks,
-    /// /api/lock?name=NAME, /api/events (server-sent events), /metrics, /healthz.
+    /// /api/lock?name=NAME, /api/jobs, /api/events (server-sent events), /metrics, /healthz.
     Serve(Serve),
     /// Check the store for unsafe settings
     ///
     /// Each finding comes with its consequence and a fix. A test lock, leasehold-doctor, is
-    /// acquired, renewed, handed over and released. Nothing else is changed.
+    /// acquired, renewed, handed over and released, and a job record is written and removed.
     ///
     /// Exit status: 0 healthy, 1 problems found, 2 error.
     Doctor(Doctor),
@@ -206,17 +213,8 @@ pub(crate) struct Run {
     /// Minimum hold: block others this long, even after a release; at most 24h
     #[arg(long, value_name = "DUR", value_parser = check::at_least)]
     pub(crate) at_least: Option<Duration>,
-    /// Run on only one host per period, such as 1h or 7d; the others exit silently with status 0
-    #[arg(long, value_name = "PERIOD", value_parser = check::period)]
-    #[arg(conflicts_with_all = ["at_least", "shared", "permits", "also", "wait", "no_wait"])]
-    pub(crate) once_per: Option<Duration>,
-    /// With --once-per: a failed or crashed run does not use up its period, so a retry runs
-    #[arg(long, requires = "once_per")]
-    pub(crate) retry_failed: bool,
-    /// With --once-per: for interval timers that start at different times on each host; runs start
-    /// at least one full period apart
-    #[arg(long, requires = "once_per")]
-    pub(crate) unaligned: bool,
+    #[command(flatten)]
+    pub(crate) schedule: Schedule,
     #[command(flatten)]
     pub(crate) holding: Holding,
 }
@@ -385,6 +383,8 @@ pub(crate) struct Serve {
     /// File whose first line is the secret for remote access and force-release
     #[arg(long, value_name = "PATH")]
     pub(crate) secret_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) overdue: Overdue,
 }
 
 #[derive(Args, Debug)]

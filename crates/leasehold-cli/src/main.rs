@@ -26,6 +26,7 @@ mod os;
 mod output;
 mod password;
 mod reader;
+mod records;
 mod signals;
 mod store;
 mod time;

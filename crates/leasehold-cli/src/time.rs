@@ -36,10 +36,22 @@ impl Wall {
         self.0.checked_sub(span).map(Self)
     }
 
+    /// RFC 3339, to the second.
+    pub(crate) fn to_seconds(self) -> String {
+        format!("{}Z", &self.to_string()[..19])
+    }
+
     /// The time of day, to the second.
     pub(crate) fn time_of_day(self) -> String {
         let shown = self.to_string();
         format!("{}Z", &shown[11..19])
+    }
+}
+
+impl From<SystemTime> for Wall {
+    fn from(time: SystemTime) -> Self {
+        let since = time.duration_since(SystemTime::UNIX_EPOCH);
+        Self(since.unwrap_or_default().min(LAST))
     }
 }
 

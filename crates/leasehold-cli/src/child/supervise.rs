@@ -50,6 +50,8 @@ pub(crate) struct Outcome {
     pub(crate) exit: Exit,
     /// Whether it was lost, or a part of it.
     pub(crate) lost: bool,
+    /// Whether the exit status is due to the lock or `--max-hold`, and not the command's own.
+    pub(crate) terminated: bool,
     /// Whether a signal asked for the end of it all.
     pub(crate) told_to_end: bool,
 }
@@ -60,6 +62,7 @@ impl Outcome {
         Self {
             exit,
             lost: false,
+            terminated: false,
             told_to_end: false,
         }
     }
@@ -233,6 +236,7 @@ impl Supervisor<'_> {
         Outcome {
             exit: exit.unwrap_or(Exit::LOST),
             lost: self.lost.is_some(),
+            terminated: exit.is_none(),
             told_to_end: self.told_to_end,
         }
     }

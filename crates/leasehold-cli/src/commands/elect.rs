@@ -7,7 +7,7 @@ use leasehold::LockRequest;
 use super::under::Under;
 use crate::{
     child::Ready,
-    cli::{Elect, Global},
+    cli::{Elect, Global, Schedule},
     exit::{Exit, Problem},
     output::{Level, Talk, word},
     signals::Signals,
@@ -33,9 +33,7 @@ pub(crate) async fn run(args: &Elect, global: &Global, talk: &Talk) -> Result<Ex
         global,
         talk,
         begun: CLOCK.now(),
-        once_per: None,
-        retry_failed: false,
-        unaligned: false,
+        schedule: Schedule::default(),
     };
     under.check()?;
     let mut ready = Ready::start(&args.holding.command)?;

@@ -1,6 +1,6 @@
 //! `leasehold list [PREFIX]`
 
-use leasehold::{Holder, HolderKind, Mode, Status};
+use leasehold::{Holder, HolderKind, JobRecord, Mode, Overview, Status};
 use serde_json::Value;
 
 use super::{show, table::table};
@@ -9,6 +9,7 @@ use crate::{
     duration,
     exit::{Exit, Problem},
     output::{self, Level, Talk, escape, word},
+    records,
     store::Store,
 };
 
@@ -21,10 +22,16 @@ pub(crate) async fn run(args: &List, global: &Global, talk: &Talk) -> Result<Exi
     let store = Store::find(global, talk)?;
     let client = store.connect().await?;
     let prefix = &args.prefix_of_names;
-    let (mut locks, missing) = client.list_partial(prefix).await?;
+    let Overview {
+        mut locks,
+        jobs,
+        incomplete: missing,
+        ..
+    } = client.overview(prefix).await?;
     locks.sort_by(|a, b| a.name.cmp(&b.name));
     if global.json {
-        let locks: Vec<Value> = locks.iter().map(show::object).map(Value::Object).collect();
+        let object = |lock: &Status| show::object(lock, records::find(&jobs, &lock.name));
+        let locks: Vec<Value> = locks.iter().map(object).map(Value::Object).collect();
         let mut object = store.object();
         object.insert("locks".into(), locks.into());
         if let Some(error) = &missing {
@@ -41,7 +48,7 @@ pub(crate) async fn run(args: &List, global: &Global, talk: &Talk) -> Result<Exi
         ))?;
     } else if !locks.is_empty() {
         talk.say(Level::Info, format!("locks in {store}"));
-        output::data(&text(&locks, global.verbose > 0))?;
+        output::data(&text(&locks, &jobs, global.verbose > 0))?;
     }
     missing.map_or(Ok(Exit::YES), |error| {
         Err(Problem::from(error).hint("the list is incomplete: locks in these slots are not shown"))
@@ -49,23 +56,33 @@ pub(crate) async fn run(args: &List, global: &Global, talk: &Talk) -> Result<Exi
 }
 
 /// A line for each holder: name, how it is held, what is left, how many wait, who.
-fn text(locks: &[Status], owners: bool) -> String {
+fn text(locks: &[Status], jobs: &[JobRecord], owners: bool) -> String {
     let mut rows = Vec::new();
     for lock in locks {
         let (name, waiting) = (word(&lock.name), lock.waiting().to_string());
         if lock.holders.is_empty() {
             let none = || "-".to_owned();
-            let owner = String::new();
-            rows.push([name.clone(), none(), none(), waiting.clone(), none(), owner]);
+            let (run, owner) = (String::new(), String::new());
+            rows.push([
+                name.clone(),
+                none(),
+                none(),
+                waiting.clone(),
+                none(),
+                run,
+                owner,
+            ]);
         }
         for holder in &lock.holders {
             let left = holder.remaining;
+            let run = records::run_of(holder, records::find(jobs, &lock.name));
             rows.push([
                 name.clone(),
                 mode(holder),
                 left.map_or_else(|| "for ever".into(), duration::show),
                 waiting.clone(),
                 holder.to_string(),
+                run.map(records::outcome).unwrap_or_default(),
                 if owners {
                     escape(&holder.value)
                 } else {
@@ -74,7 +91,7 @@ fn text(locks: &[Status], owners: bool) -> String {
             ]);
         }
     }
-    let head = ["NAME", "MODE", "LEFT", "WAITING", "HOLDER", "OWNER"];
+    let head = ["NAME", "MODE", "LEFT", "WAITING", "HOLDER", "JOB", "OWNER"];
     table("", head, &rows)
 }
 

@@ -15,9 +15,11 @@ mod doctor;
 mod elect;
 mod eviction;
 mod first_start;
+mod jobs;
 mod lease;
 mod list;
 mod nodes;
+mod periodic;
 mod release;
 mod renew;
 mod run;
@@ -48,6 +50,7 @@ pub(crate) async fn run_async(
         Command::Release(args) => release::run(&args, global, talk).await,
         Command::Status(args) => status::run(&args, global, talk).await,
         Command::List(args) => list::run(&args, global, talk).await,
+        Command::Jobs(args) => Box::pin(jobs::run(&args, global, talk)).await,
         Command::Watch(args) => Box::pin(watch::run(&args, global, talk)).await,
         #[cfg(feature = "serve")]
         Command::Serve(args) => Box::pin(serve::run(&args, global, talk)).await,

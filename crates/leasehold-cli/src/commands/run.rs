@@ -27,9 +27,7 @@ pub(crate) async fn run(args: &Run, global: &Global, talk: &Talk) -> Result<Exit
         global,
         talk,
         begun: CLOCK.now(),
-        once_per: args.once_per,
-        retry_failed: args.retry_failed,
-        unaligned: args.unaligned,
+        schedule: args.schedule,
     };
     under.check()?;
     let ready = Ready::start(&args.holding.command)?;

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use leasehold::{Holder, HolderKind, Mode, Owner, Status, Waiting};
+use leasehold::{Holder, HolderKind, JobRecord, Mode, Owner, Status, Waiting};
 use serde_json::{Map, Value, json};
 
 use super::{nodes, table::table};
 use crate::{
     duration,
     output::{escape, word},
+    records::{self, State},
     store::Store,
     time,
 };
@@ -36,10 +37,15 @@ pub(crate) fn describe(holder: &Holder) -> String {
 }
 
 /// `status` for people; with the owners, by which stores tell holders apart, if `owners`.
-pub(crate) fn text(status: &Status, store: &Store, owners: bool) -> String {
+pub(crate) fn text(
+    status: &Status,
+    job: Option<&JobRecord>,
+    store: &Store,
+    owners: bool,
+) -> String {
     let name = word(&status.name);
     let owner = |value: &str| if owners { escape(value) } else { String::new() };
-    let mut text = match how(&status.holders) {
+    let mut text = match how(&status.holders, job) {
         Some(how) => format!("{name}: {how}\n"),
         None => format!("{name}: free in {store}\n"),
     };
@@ -82,13 +88,17 @@ pub(crate) fn text(status: &Status, store: &Store, owners: bool) -> String {
         text.push_str(&format!("  and {} more\n", status.unlisted));
     }
     nodes::text(status, &mut text);
+    text.extend(job.map(records::text));
     text
 }
 
 /// How a name is held, for people; `None` if it is not.
-fn how(holders: &[Holder]) -> Option<String> {
+fn how(holders: &[Holder], job: Option<&JobRecord>) -> Option<String> {
     let first = holders.first()?;
+    let state = State::of(first, job);
     Some(match (first.kind, first.mode) {
+        (HolderKind::Kept, _) if state == State::Crashed => "kept after a crashed run".into(),
+        (HolderKind::Held, _) if state != State::Held => format!("held by a {} job", state.word()),
         (HolderKind::Kept, _) => "kept after its release".into(),
         (HolderKind::WrongType, _) => "taken by what is no lock".into(),
         (_, Mode::Read) => "read".into(),
@@ -115,8 +125,13 @@ fn wish(mode: Mode) -> String {
 }
 
 /// `status` for programs.
-pub(crate) fn object(status: &Status) -> Map<String, Value> {
-    let holders: Vec<Value> = status.holders.iter().map(holder).collect();
+pub(crate) fn object(status: &Status, job: Option<&JobRecord>) -> Map<String, Value> {
+    let with_state = |it: &Holder| {
+        let mut object = holder(it);
+        object["state"] = State::of(it, job).word().into();
+        object
+    };
+    let holders: Vec<Value> = status.holders.iter().map(with_state).collect();
     let waiters = status.waiters.iter().map(|waiter| {
         let mut object = owner(&waiter.value);
         object.insert("who".into(), json!(waiter.to_string()));
@@ -133,6 +148,7 @@ pub(crate) fn object(status: &Status) -> Map<String, Value> {
     if status.unlisted > 0 {
         object.insert("more_waiters".into(), status.unlisted.into());
     }
+    object.extend(job.map(|job| ("job".into(), records::object(job))));
     nodes::object(status, &mut object);
     object
 }

@@ -16,15 +16,22 @@ use crate::{
 pub(crate) async fn run(args: &Status, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
     let store = Store::find(global, talk)?;
     let client = store.connect().await?;
-    let status = client.inspect(&args.name).await;
-    let status = status?;
+    let (status, job) = tokio::join!(client.inspect(&args.name), client.job(&args.name));
+    // A client may be allowed to read the lock, and not its record.
+    let job = job.inspect_err(|error| talk.say(Level::Debug, format!("no job record: {error}")));
+    let (status, job) = (status?, job.ok().flatten());
     if global.json {
         let mut object = store.object();
-        object.extend(show::object(&status));
+        object.extend(show::object(&status, job.as_ref()));
         output::json(object)?;
     } else {
         talk.say(Level::Info, format!("asked {store}"));
-        output::data(&show::text(&status, &store, global.verbose > 0))?;
+        output::data(&show::text(
+            &status,
+            job.as_ref(),
+            &store,
+            global.verbose > 0,
+        ))?;
     }
     Ok(if status.is_free() {
         Exit::NO

@@ -2,16 +2,17 @@
 
 use std::{ffi::OsString, time::Duration};
 
-use leasehold::{Client, ErrorKind, LockRequest, MultiGuard, OncePer, Ttl};
+use leasehold::{Client, ErrorKind, LockRequest, MultiGuard, Ttl};
 use nix::sys::signal::Signal;
 
+use super::periodic::Job;
 use crate::{
     child::{self, Options, Outcome, Ready, plan},
-    cli::{Global, Holding, Waiting},
+    cli::{Global, Holding, Schedule, Waiting},
     duration, env,
     exit::{Exit, Problem, Scheme},
     nested,
-    output::{Level, Talk, lock},
+    output::{Level, Talk},
     signals::Signals,
     store::Store,
     time::{CLOCK, Instant},
@@ -30,10 +31,7 @@ pub(super) struct Under<'a> {
     pub(super) talk: &'a Talk,
     /// From when on it waits, for the store and then for the lock.
     pub(super) begun: Instant,
-    /// How often the command is to run, of all hosts together.
-    pub(super) once_per: Option<Duration>,
-    pub(super) retry_failed: bool,
-    pub(super) unaligned: bool,
+    pub(super) schedule: Schedule,
 }
 
 impl Under<'_> {
@@ -93,12 +91,8 @@ impl Under<'_> {
         signals: &mut Signals,
     ) -> Result<Outcome, Problem> {
         let talk = self.talk;
-        let job = self.once_per.map(|period| {
-            let lock = client.lock(&self.names[0]).with_label(self.label());
-            lock.once_per(period)
-                .with_retry_failed(self.retry_failed)
-                .unaligned(self.unaligned)
-        });
+        let lock = client.lock(&self.names[0]).with_label(self.label());
+        let job = Job::new(&lock, self.schedule);
         let held = match Box::pin(self.acquire(client, request, job.as_ref(), signals)).await? {
             Ok(held) => held,
             Err(busy) => {
@@ -120,18 +114,18 @@ impl Under<'_> {
         .await
         {
             Ok(outcome) => {
-                if let Some(job) = job.filter(|_| outcome.exit == Exit::YES) {
-                    held.guards().iter().for_each(|guard| job.complete(guard));
-                }
+                job.inspect(|job| job.report(&held, outcome));
                 Ok(give_back(held, outcome, signals, talk).await)
             }
             Err(problem) => {
-                let keeps = request.min_hold.is_some() || job.is_some();
+                // The hold of a manual run is that of the run before it.
+                let keeps = request.min_hold.is_some() || job.is_some() && !self.schedule.now;
                 let kept = held.guards().iter().filter(|_| keeps);
                 let kept: Vec<_> = kept
                     .map(|guard| (guard.name().to_string(), guard.owner().to_string()))
                     .collect();
                 let outcome = Outcome::of(problem.exit(Scheme::Run));
+                job.inspect(|job| job.report(&held, outcome));
                 give_back(held, outcome, signals, talk).await;
                 // Nothing ran, so a minimum hold keeps nobody out.
                 for (name, owner) in kept {
@@ -155,7 +149,7 @@ impl Under<'_> {
         &self,
         client: &Client,
         request: &LockRequest,
-        job: Option<&OncePer>,
+        job: Option<&Job>,
         signals: &mut Signals,
     ) -> Result<Result<MultiGuard, Problem>, Problem> {
         let (waiting, names) = (self.waiting(), self.names);
@@ -165,8 +159,7 @@ impl Under<'_> {
         // The outer error gets a description of the holders; the inner one is final.
         let taking = async {
             if let Some(job) = job {
-                let taken = job.acquire().await.map_err(Problem::from);
-                return Ok(taken.map(|guard| guard.map(MultiGuard::from)));
+                return Ok(job.acquire(client, self.talk).await);
             }
             let nested = async {
                 CLOCK.sleep_until(CLOCK.now().after(CONTENDED)).await;
@@ -174,22 +167,16 @@ impl Under<'_> {
             };
             tokio::select! {
                 biased;
-                held = client.acquire(&request) => held.map(|held| Ok(Some(held))),
+                held = client.acquire(&request) => held.map(|held| Ok(Ok(held))),
                 Some(problem) = nested => Ok(Err(problem)),
             }
-        };
-        let skipped = || {
-            Problem::busy(format!(
-                "{}: the job already started in this period",
-                lock(&names[0])
-            ))
         };
         match Box::pin(wait::acquire(
             client, names, taking, waiting, signals, self.talk,
         ))
         .await
         {
-            Ok(Ok(held)) => Ok(held.ok_or_else(skipped)),
+            Ok(Ok(held)) => Ok(held),
             Ok(Err(problem)) => {
                 wait::leave(client, signals, self.talk).await;
                 Err(problem)
@@ -200,7 +187,9 @@ impl Under<'_> {
     }
 
     fn waiting(&self) -> Waiting {
-        self.once_per.map_or(self.holding.waiting, |_| Waiting::NOT)
+        self.schedule
+            .once_per
+            .map_or(self.holding.waiting, |_| Waiting::NOT)
     }
 
     fn options(&self, held: &MultiGuard) -> Result<Options, Problem> {
@@ -223,10 +212,17 @@ impl Under<'_> {
 
     /// It was not to be had in time. With `-E 0` that is as it should be, and no word is said.
     fn busy(&self, problem: Problem) -> Result<Outcome, Problem> {
-        match self.holding.conflict_exit_code.or(self.once_per.map(|_| 0)) {
+        match self
+            .holding
+            .conflict_exit_code
+            .or(self.schedule.once_per.map(|_| 0))
+        {
             None => Err(problem),
             Some(code) => {
-                if code == 0 {
+                if code == 0 && self.schedule.once_per.is_some() && self.talk.is_watched() {
+                    self.talk
+                        .say_hinted(Level::Note, &problem.message, problem.hint.as_deref());
+                } else if code == 0 {
                     self.talk.say(Level::Info, &problem.message);
                 } else {
                     self.talk.problem(&problem);

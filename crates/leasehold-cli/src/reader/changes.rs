@@ -2,9 +2,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use leasehold::{Holder, HolderKind, Status, Waiting};
+use leasehold::{FencingToken, Holder, HolderKind, JobRecord, Status, Waiting};
 
-use crate::time::Instant;
+use crate::{
+    records::{self, State},
+    time::Instant,
+};
 
 /// Something that happened to a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,6 +19,10 @@ pub(crate) struct Change {
     pub(crate) owner: String,
     /// The same in words.
     pub(crate) who: String,
+    /// The holder's last known state; `None` for a waiter.
+    pub(crate) state: Option<State>,
+    /// Whether a release is known to have been forced.
+    pub(crate) forced: bool,
 }
 
 /// What can happen to a lock.
@@ -33,6 +40,10 @@ pub(crate) enum What {
     Waits,
     /// Somebody gave up waiting, and did not get it.
     GaveUp,
+    /// Its holder is done, and only the minimum hold is left.
+    Finished,
+    /// The job that holds it has stopped sending heartbeats.
+    Crashed,
 }
 
 impl What {
@@ -45,6 +56,8 @@ impl What {
             Self::Expired => "expired",
             Self::Waits => "waits",
             Self::GaveUp => "gave-up",
+            Self::Finished => "finished",
+            Self::Crashed => "crashed",
         }
     }
 }
@@ -56,6 +69,8 @@ impl Change {
             name: name.into(),
             owner: owner.into(),
             who: who.into(),
+            state: None,
+            forced: false,
         }
     }
 
@@ -82,12 +97,17 @@ struct Held {
     left: Option<Duration>,
     /// The longest that it had left at any look.
     longest: Duration,
+    state: State,
+    token: Option<FencingToken>,
+    /// Until when only a force-release can end it, if its holder is gone.
+    stays_until: Option<Instant>,
 }
 
 /// Compares `locks`, as they were `now`, with those of the last look.
 pub(super) fn compare(
     last: &BTreeMap<String, Seen>,
     locks: &[Status],
+    jobs: &[JobRecord],
     now: Instant,
 ) -> (BTreeMap<String, Seen>, Vec<Change>) {
     let mut changes = Vec::new();
@@ -95,24 +115,32 @@ pub(super) fn compare(
     let nothing = Seen::default();
     for lock in locks {
         let before = last.get(&lock.name).unwrap_or(&nothing);
-        let after = Seen::new(lock, before, now);
-        before.until(&after, &lock.name, now, &mut changes);
+        let job = records::find(jobs, &lock.name);
+        let after = Seen::new(lock, job, before, now);
+        before.until(&after, &lock.name, job, now, &mut changes);
         seen.insert(lock.name.clone(), after);
     }
     for (name, before) in last {
         if !seen.contains_key(name) {
-            before.until(&nothing, name, now, &mut changes);
+            before.until(&nothing, name, records::find(jobs, name), now, &mut changes);
         }
     }
     (seen, changes)
 }
 
 impl Seen {
-    fn new(lock: &Status, before: &Self, now: Instant) -> Self {
+    fn new(lock: &Status, job: Option<&JobRecord>, before: &Self, now: Instant) -> Self {
         let holder = |holder: &Holder| {
             let longest = before.holders.get(&holder.value).map(|it| it.longest);
             let left = holder.remaining.unwrap_or_default();
+            let state = State::of(holder, job);
+            // etcd can report a tenth more than it keeps, and stores round.
+            let margin = (left + holder.held_for.unwrap_or_default()) / 8 + Duration::from_secs(5);
             let held = Held {
+                state,
+                token: holder.token,
+                stays_until: (holder.kind == HolderKind::Kept || state == State::Crashed)
+                    .then(|| now.after(left.saturating_sub(margin))),
                 who: holder.to_string(),
                 at: now,
                 // A minimum hold ends by itself, and nothing is lost by it.
@@ -129,9 +157,21 @@ impl Seen {
     }
 
     /// Adds what happened from this to `after`.
-    fn until(&self, after: &Self, name: &str, now: Instant, changes: &mut Vec<Change>) {
+    fn until(
+        &self,
+        after: &Self,
+        name: &str,
+        job: Option<&JobRecord>,
+        now: Instant,
+        changes: &mut Vec<Change>,
+    ) {
         let mut add = |what, owner: &str, who: &str| {
-            changes.push(Change::new(what, name, owner, who));
+            let held = after.holders.get(owner).or_else(|| self.holders.get(owner));
+            changes.push(Change {
+                state: held.map(|it| it.state),
+                forced: what == What::Released && held.is_some_and(|it| it.was_forced(job, now)),
+                ..Change::new(what, name, owner, who)
+            });
         };
         for (owner, held) in &self.holders {
             if !after.holders.contains_key(owner) {
@@ -153,6 +193,13 @@ impl Seen {
             if !self.holders.contains_key(owner) {
                 add(What::Acquired, owner, &held.who);
             }
+            match (self.holders.get(owner).map(|it| it.state), held.state) {
+                (Some(State::Crashed), State::Crashed)
+                | (Some(State::Kept | State::Finished), State::Kept | State::Finished)
+                | (_, State::Held | State::Running) => {}
+                (_, State::Crashed) => add(What::Crashed, owner, &held.who),
+                (_, State::Kept | State::Finished) => add(What::Finished, owner, &held.who),
+            }
         }
         for (owner, who) in &after.waiters {
             if !self.waiters.contains_key(owner) {
@@ -163,6 +210,13 @@ impl Seen {
 }
 
 impl Held {
+    /// Whether its run says so, or it is gone early although nobody was left to release it.
+    fn was_forced(&self, job: Option<&JobRecord>, now: Instant) -> bool {
+        let run = job.and_then(|job| job.last_finished.as_ref());
+        run.is_some_and(|run| run.force_released && self.token == Some(run.fencing_token))
+            || self.stays_until.is_some_and(|until| now < until)
+    }
+
     /// Whether its time was up. Holders renew after a third of it: one that had less than half left
     /// at the last look had stopped to.
     fn ran_out(&self, now: Instant) -> bool {
@@ -196,7 +250,7 @@ mod tests {
                 [] => vec![],
                 _ => vec![Status::new("j".into(), holders, vec![])],
             };
-            let (next, changes) = compare(&last, &locks, second(at));
+            let (next, changes) = compare(&last, &locks, &[], second(at));
             last = next;
             all.extend(changes.iter().map(|it| it.what));
         }
@@ -220,9 +274,9 @@ mod tests {
             let holder = Holder::foreign(HolderKind::Foreign, holder.into(), left);
             [Status::new("j".into(), vec![holder], waiters)]
         };
-        let (first, _) = compare(&BTreeMap::new(), &locks("h", vec![waiting]), second(0));
+        let (first, _) = compare(&BTreeMap::new(), &locks("h", vec![waiting]), &[], second(0));
         let whats = |locks: &[Status]| -> Vec<What> {
-            let (_, changes) = compare(&first, locks, second(1));
+            let (_, changes) = compare(&first, locks, &[], second(1));
             changes.iter().map(|it| it.what).collect()
         };
         assert_eq!(whats(&locks("w", vec![])), [What::Released, What::Acquired]);

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use leasehold::{Client, Error, Status};
+use leasehold::{Client, Error, JobRecord, Overview, Status};
 use tokio::sync::mpsc;
 
 pub(crate) use self::changes::{Change, What};
@@ -35,6 +35,8 @@ pub(crate) struct Look {
     pub(crate) took: Duration,
     /// All that is held or waited for, by name.
     pub(crate) locks: Vec<Status>,
+    /// The job records, by name.
+    pub(crate) jobs: Vec<JobRecord>,
     /// What happened since the last look.
     pub(crate) changes: Vec<Change>,
 }
@@ -80,22 +82,30 @@ impl Reader {
     pub(crate) async fn look(&mut self) -> Result<Look, Error> {
         CLOCK.sleep_until(self.next).await;
         let at = CLOCK.now();
-        let locks = self.client.list(&self.prefix).await;
+        let overview = self.client.overview(&self.prefix).await;
         let now = CLOCK.now();
         let pause = Duration::from_millis(self.client.capabilities().watch_every_ms.into());
         let took = now - at;
         self.next = at.after(pause).max(now.after(took * REST));
-        let mut locks = locks?;
+        let Overview {
+            mut locks,
+            jobs,
+            incomplete,
+            ..
+        } = overview?;
+        incomplete.map_or(Ok(()), Err)?;
         locks.sort_by(|a, b| a.name.cmp(&b.name));
-        let (last, mut changes) = compare(&self.last, &locks, at);
+        let (last, mut changes) = compare(&self.last, &locks, &jobs, at);
         self.last = last;
         if std::mem::take(&mut self.is_first) {
+            changes.retain(|it| !matches!(it.what, What::Finished | What::Crashed));
             changes.iter_mut().for_each(Change::was_there);
         }
         Ok(Look {
             at,
             took,
             locks,
+            jobs,
             changes,
         })
     }

@@ -17,6 +17,7 @@ mod fence;
 mod file;
 mod guard;
 mod input;
+mod jobs;
 mod kit;
 mod leases;
 mod lost;

@@ -13,7 +13,7 @@ use super::{
 };
 
 /// Where pictures go: `LEASEHOLD_PICTURES=docs/pictures` renews those of the documents.
-fn pictures() -> PathBuf {
+pub(crate) fn pictures() -> PathBuf {
     let root = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
     let folder = std::env::var("LEASEHOLD_PICTURES");
     let folder = root.join(folder.unwrap_or_else(|_| "target/test-output".into()));

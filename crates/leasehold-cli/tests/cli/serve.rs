@@ -17,9 +17,9 @@ pub(crate) struct Page {
     pub(crate) server: Running,
 }
 
-struct Answer {
+pub(crate) struct Answer {
     status: u16,
-    text: String,
+    pub(crate) text: String,
 }
 
 impl Page {
@@ -45,7 +45,7 @@ impl Page {
         Self::start(store, &["--secret-file", path.to_str().expect("plain")])
     }
 
-    fn get(&self, path: &str) -> Answer {
+    pub(crate) fn get(&self, path: &str) -> Answer {
         self.ask("GET", path, &format!("Host: {}", self.address), "")
     }
 
@@ -67,7 +67,7 @@ impl Page {
         }
     }
 
-    fn json(&self, path: &str) -> Value {
+    pub(crate) fn json(&self, path: &str) -> Value {
         serde_json::from_str(&self.get(path).text).expect(path)
     }
 }

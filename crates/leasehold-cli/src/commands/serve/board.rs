@@ -6,15 +6,16 @@ use std::{
     time::Duration,
 };
 
-use leasehold::Status;
+use leasehold::{Holder, JobRecord, Status};
 use serde_json::{Map, Value, json};
 use tokio::sync::broadcast;
 
-use super::{history::History, metrics::Metrics};
+use super::{history::History, jobs, metrics::Metrics};
 use crate::{
     commands::show,
     output::word,
     reader::{Look, later},
+    records::{self, State},
     time::{self, CLOCK, Instant, Wall},
 };
 
@@ -38,6 +39,7 @@ struct Known {
     observed: Option<Wall>,
     took: Duration,
     locks: BTreeMap<String, Status>,
+    jobs: Vec<JobRecord>,
     /// Why the store does not answer.
     trouble: Option<String>,
     history: History,
@@ -54,6 +56,7 @@ impl Board {
                 observed: None,
                 took: Duration::ZERO,
                 locks: BTreeMap::new(),
+                jobs: Vec::new(),
                 trouble: Some("waiting for the first poll".into()),
                 history: History::default(),
                 metrics: Metrics::default(),
@@ -73,8 +76,12 @@ impl Board {
         (known.at, known.observed, known.took) = (look.at, wall.before(since), look.took);
         let mut locks = BTreeMap::new();
         let mut changed = Vec::new();
+        let old_jobs = std::mem::replace(&mut known.jobs, look.jobs);
         for lock in look.locks {
-            let before = known.locks.remove(&lock.name).filter(|_| !is_back);
+            let [old, new] = [&old_jobs, &known.jobs].map(|jobs| records::find(jobs, &lock.name));
+            let has_new_state = |it: &Holder| State::of(it, old) != State::of(it, new);
+            let is_news = is_back || lock.holders.iter().any(has_new_state);
+            let before = known.locks.remove(&lock.name).filter(|_| !is_news);
             if before.is_none_or(|before| !is_same((&before, was_at), (&lock, look.at), jitter)) {
                 changed.push(Value::Object(known.object(&lock)));
             }
@@ -89,7 +96,19 @@ impl Board {
             let for_long = held.and_then(|it| it.held_for);
             known.history.note(change, wall, for_long);
         }
-        let Known { history, locks, .. } = &mut *known;
+        let Known {
+            history,
+            locks,
+            jobs,
+            ..
+        } = &mut *known;
+        for (name, lock) in &*locks {
+            let job = records::find(jobs, name);
+            for holder in &lock.holders {
+                let took = records::run_of(holder, job).and_then(|run| run.duration);
+                history.update(name, &holder.value, State::of(holder, job), took, wall);
+            }
+        }
         history.limit(|name| locks.contains_key(name));
         if is_back || !changed.is_empty() || !gone.is_empty() {
             let gone: Vec<&String> = gone.keys().collect();
@@ -136,6 +155,17 @@ impl Board {
         known.dated(object.into())
     }
 
+    /// The job records, as `leasehold jobs --json` has them.
+    pub(super) fn jobs(&self) -> Value {
+        let known = self.known();
+        known.dated(jobs::object(&known.jobs))
+    }
+
+    /// This server has force-released `owner`, which a poll cannot tell from a release.
+    pub(super) fn mark_forced(&self, name: &str, owner: &str) {
+        self.known().history.mark_forced(name, owner);
+    }
+
     /// Whether `name` has a holder, a waiter or a history.
     pub(super) fn has(&self, name: &str) -> bool {
         let known = self.known();
@@ -146,7 +176,9 @@ impl Board {
     pub(super) fn metrics(&self) -> String {
         let known = self.known();
         let locks: Vec<&Status> = known.locks.values().collect();
-        known.metrics.text(&locks, known.trouble.is_none())
+        known
+            .metrics
+            .text(&locks, &known.jobs, known.trouble.is_none())
     }
 
     /// Why the store does not answer, if it does not.
@@ -172,7 +204,8 @@ impl Known {
     /// `lock` as it is now, or as it was last seen if the store is unavailable.
     fn object(&self, lock: &Status) -> Map<String, Value> {
         let since = self.trouble.is_none().then(|| CLOCK.now() - self.at);
-        let mut object = show::object(&later(lock, since.unwrap_or_default()));
+        let job = records::find(&self.jobs, &lock.name);
+        let mut object = show::object(&later(lock, since.unwrap_or_default()), job);
         for (index, holder) in lock.holders.iter().enumerate() {
             let expires = holder.remaining.and_then(|it| self.observed?.after(it));
             let acquired = holder.held_for.and_then(|it| self.observed?.before(it));

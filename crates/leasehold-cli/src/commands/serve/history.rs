@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::{
     reader::{Change, What},
+    records::State,
     time::Wall,
 };
 
@@ -30,15 +31,22 @@ struct Span {
     from: Wall,
     /// When and how it ended.
     end: Option<(Wall, What)>,
+    /// When and how the work ended, if that was before the end of the hold.
+    stop: Option<(Wall, State)>,
+    forced: bool,
 }
 
 impl History {
     /// Notes a change that was seen `now`. Who holds has held `for_long`, if that is known.
     pub(super) fn note(&mut self, change: &Change, now: Wall, for_long: Option<Duration>) {
+        if matches!(change.what, What::Finished | What::Crashed) {
+            return;
+        }
         let spans = self.0.entry(change.name.clone()).or_default();
         let is_open = |span: &&mut Span| span.owner == change.owner && span.end.is_none();
         if let Some(open) = spans.iter_mut().rev().find(is_open) {
             open.end = Some((now, change.what));
+            open.forced |= change.forced;
         }
         let is_hold = matches!(change.what, What::Held | What::Acquired);
         if !is_hold && change.what != What::Waits {
@@ -57,10 +65,39 @@ impl History {
             is_hold,
             from,
             end: None,
+            stop: None,
+            forced: false,
         });
         if spans.len() > SPANS {
             spans.pop_front();
         }
+    }
+
+    /// Notes the current state of a holder, whose run `took` that long if a record says so.
+    pub(super) fn update(
+        &mut self,
+        name: &str,
+        owner: &str,
+        state: State,
+        took: Option<Duration>,
+        now: Wall,
+    ) {
+        if let Some(span) = self.hold(name, owner) {
+            let seen = span.stop.map_or(now, |(at, _)| at);
+            let at = took.and_then(|it| span.from.after(it)).unwrap_or(seen);
+            span.stop = (!state.is_active()).then_some((at, state));
+        }
+    }
+
+    pub(super) fn mark_forced(&mut self, name: &str, owner: &str) {
+        if let Some(span) = self.hold(name, owner) {
+            span.forced = true;
+        }
+    }
+
+    fn hold(&mut self, name: &str, owner: &str) -> Option<&mut Span> {
+        let mut spans = self.0.get_mut(name)?.iter_mut();
+        spans.rfind(|span| span.is_hold && span.owner == owner)
     }
 
     /// Forgets names that are not in use when there are too many.
@@ -82,6 +119,9 @@ impl History {
                 "from": span.from.to_string(),
                 "to": to.map(|it| it.to_string()),
                 "end": end.map(What::word),
+                "stopped_at": span.stop.map(|(at, _)| at.to_string()),
+                "stopped": span.stop.map(|(_, state)| state.word()),
+                "forced": span.forced,
             })
         };
         spans.map(object).collect()
@@ -99,6 +139,8 @@ mod tests {
             name: "j".into(),
             owner: owner.into(),
             who: owner.into(),
+            state: None,
+            forced: false,
         }
     }
 

@@ -1,10 +1,24 @@
 //! What Prometheus reads: sums, and no series for single locks, of which there may be a million.
 
-use std::{fmt::Write as _, time::Duration};
+use std::{
+    fmt::{Display, Write as _},
+    time::Duration,
+};
 
-use leasehold::Status;
+use leasehold::{JobRecord, Status};
 
-use crate::reader::What;
+use crate::{
+    reader::What,
+    records::{self, State},
+};
+
+const STATES: [State; 5] = [
+    State::Held,
+    State::Kept,
+    State::Running,
+    State::Finished,
+    State::Crashed,
+];
 
 /// What has been seen to happen.
 #[derive(Debug, Default)]
@@ -22,16 +36,22 @@ impl Metrics {
             What::Released => self.released += 1,
             What::Expired => self.expired += 1,
             What::GaveUp => self.gave_up += 1,
-            What::Held | What::Waits => {}
+            What::Held | What::Waits | What::Finished | What::Crashed => {}
         }
     }
 
     /// All metrics in Prometheus's text format.
-    pub(super) fn text(&self, locks: &[&Status], answers: bool) -> String {
+    pub(super) fn text(&self, locks: &[&Status], jobs: &[JobRecord], answers: bool) -> String {
         let held = locks.iter().filter(|lock| !lock.is_free()).count();
         let waiting = || locks.iter().map(|lock| lock.waiting());
-        let spans = locks.iter().flat_map(|lock| &lock.holders);
-        let longest = spans.filter_map(|holder| holder.held_for).max();
+        let holders = locks.iter().flat_map(|lock| {
+            let job = records::find(jobs, &lock.name);
+            lock.holders
+                .iter()
+                .map(move |it| (State::of(it, job), it.held_for))
+        });
+        let active = holders.clone().filter(|it| it.0.is_active());
+        let longest = active.filter_map(|it| it.1).max();
         let longest = longest.unwrap_or(Duration::ZERO).as_secs();
         let gauges = [
             (
@@ -52,7 +72,7 @@ impl Metrics {
             ),
             (
                 "store_longest_hold_seconds",
-                "Age of the oldest current hold",
+                "Age of the oldest hold that has neither finished nor crashed",
                 longest,
             ),
         ];
@@ -60,12 +80,15 @@ impl Metrics {
         // While the store is unavailable the others are unknown.
         let known = if answers { &gauges[..] } else { &gauges[..1] };
         for (name, help, value) in known {
-            // Writing to a string cannot fail.
-            let _ = write!(
-                text,
-                "# HELP leasehold_{name} {help}.\n# TYPE leasehold_{name} gauge\n\
-                 leasehold_{name} {value}\n"
-            );
+            text += &gauge(name, help, [(String::new(), value)]);
+        }
+        if answers {
+            let counts = STATES.map(|state| {
+                let count = holders.clone().filter(|it| it.0 == state).count();
+                (format!("{{state=\"{}\"}}", state.word()), count)
+            });
+            text += &gauge("store_holders", "Holders by state", counts);
+            text += &super::jobs::metrics(jobs);
         }
         let name = "leasehold_store_events_total";
         let _ = write!(
@@ -83,4 +106,18 @@ impl Metrics {
         }
         text
     }
+}
+
+/// One gauge. Each series is its labels, in braces, and its value.
+pub(super) fn gauge(
+    name: &str,
+    help: &str,
+    series: impl IntoIterator<Item = (String, impl Display)>,
+) -> String {
+    let mut text = format!("# HELP leasehold_{name} {help}.\n# TYPE leasehold_{name} gauge\n");
+    for (labels, value) in series {
+        // Writing to a string cannot fail.
+        let _ = writeln!(text, "leasehold_{name}{labels} {value}");
+    }
+    text
 }

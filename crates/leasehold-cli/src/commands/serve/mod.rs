@@ -19,6 +19,7 @@ use crate::{
 mod access;
 mod board;
 mod history;
+mod jobs;
 mod metrics;
 mod site;
 mod stream;
@@ -78,7 +79,10 @@ async fn serve(
         () = async {
             while let Some(look) = looks.recv().await {
                 match look {
-                    Ok(look) => board.take(look),
+                    Ok(mut look) => {
+                        look.jobs.iter_mut().for_each(|job| args.overdue.apply(job));
+                        board.take(look);
+                    }
                     Err(error) => board.fail(&escape(&error.to_string())),
                 }
             }

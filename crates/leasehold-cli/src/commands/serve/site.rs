@@ -21,6 +21,7 @@ use crate::{
 const PAGE: &str = include_str!("page/index.html");
 const STYLE: &str = include_str!("page/page.css");
 const SCRIPT: &str = include_str!("page/page.js");
+const JOBS_SCRIPT: &str = include_str!("page/jobs.js");
 
 /// Nothing from elsewhere is loaded, and nothing written into a page is run.
 const POLICY: &str = "default-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; \
@@ -89,6 +90,8 @@ impl Site {
             "/" => text("text/html", PAGE),
             "/page.css" => text("text/css", STYLE),
             "/page.js" => text("text/javascript", SCRIPT),
+            "/jobs.js" => text("text/javascript", JOBS_SCRIPT),
+            "/api/jobs" => object(StatusCode::OK, &board.jobs()),
             "/metrics" => text("text/plain; version=0.0.4", board.metrics()),
             "/api/events" => stream::respond(Arc::clone(board)),
             "/api/locks" => object(StatusCode::OK, &board.locks()),
@@ -160,6 +163,7 @@ impl Site {
             };
             let ended = eviction::evict(&self.client, name, holder, &say).await?;
             if ended {
+                self.board.mark_forced(name, owner);
                 say(
                     Level::Note,
                     format!("{}: force-released {holder}", lock(name)),

@@ -49,5 +49,7 @@ fn object(change: &Change) -> Map<String, Value> {
     object.insert("event".into(), json!(change.what.word()));
     object.insert("name".into(), json!(change.name));
     object.extend(show::owner(&change.owner));
+    object.extend(change.state.map(|it| ("state".into(), it.word().into())));
+    object.extend(change.forced.then(|| ("forced".into(), true.into())));
     object
 }

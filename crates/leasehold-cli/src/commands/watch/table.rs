@@ -2,13 +2,14 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use leasehold::{Error, Holder, Status};
+use leasehold::{Error, Holder, JobRecord, Status};
 
 use super::super::show;
 use crate::{
     duration,
     output::{Key, escape, lock, word},
     reader::{Look, What, later},
+    records::{self, State},
     store::Store,
     time::{self, Instant},
 };
@@ -25,6 +26,7 @@ pub(super) struct Table<'a> {
     store: &'a Store,
     at: Instant,
     locks: Vec<Status>,
+    jobs: Vec<JobRecord>,
     /// Why the store does not answer.
     trouble: Option<String>,
     news: VecDeque<String>,
@@ -78,6 +80,7 @@ impl<'a> Table<'a> {
             store,
             at: Instant::ORIGIN,
             locks: Vec::new(),
+            jobs: Vec::new(),
             trouble: None,
             news: VecDeque::new(),
             order: Order::Name,
@@ -99,6 +102,9 @@ impl<'a> Table<'a> {
             let who = &change.who;
             let text = match change.what {
                 What::Expired => format!("{BOLD}lost: {who} did not renew it in time{PLAIN}"),
+                What::Crashed => format!("{BOLD}crashed: {who} sends no heartbeat{PLAIN}"),
+                What::Finished => format!("{who} finished, and its minimum hold remains"),
+                What::Released if change.forced => format!("force-released {who}"),
                 What::Released => format!("released by {who}"),
                 What::Acquired => format!("acquired by {who}"),
                 What::GaveUp => format!("{who} gave up waiting"),
@@ -107,6 +113,7 @@ impl<'a> Table<'a> {
             self.tell(format!("{}: {text}", lock(&change.name)));
         }
         (self.at, self.locks, self.trouble) = (look.at, look.locks, None);
+        self.jobs = look.jobs;
     }
 
     /// Shows a line of news.
@@ -166,7 +173,7 @@ impl<'a> Table<'a> {
             let lock = self.locks.iter().find(|lock| lock.name == *name);
             let free = || Status::new(name.clone(), Vec::new(), Vec::new());
             let lock = lock.map_or_else(free, |lock| later(lock, now - self.at));
-            let text = show::text(&lock, self.store, false);
+            let text = show::text(&lock, records::find(&self.jobs, name), self.store, false);
             lines.extend(text.lines().take(room + 1).map(|line| fit(line, width)));
         } else {
             lines.extend(self.rows_on_screen(room, width, now));
@@ -223,7 +230,11 @@ impl<'a> Table<'a> {
             let holder = row.holder.map(|it| &it.value);
             let holder = lock.holders.iter().find(|it| Some(&it.value) == holder);
             let (left, held) = (left(holder), held(holder));
-            let who = holder.map(ToString::to_string).unwrap_or_default();
+            let who = |it: &Holder| match State::of(it, records::find(&self.jobs, &lock.name)) {
+                State::Held => it.to_string(),
+                state => format!("{}: {it}", state.word()),
+            };
+            let who = holder.map(who).unwrap_or_default();
             let waiting = match lock.waiting() {
                 0 => String::new(),
                 count => count.to_string(),

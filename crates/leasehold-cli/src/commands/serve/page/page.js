@@ -65,9 +65,10 @@ function trouble(text) {
 
 const since = lock => Math.max(0, (frozenAt ?? performance.now()) - lock.at);
 const left = lock => Math.min(...lock.holders.map(it => it.remaining_ms ?? Infinity)) - since(lock);
-const held = lock => Math.max(-1, ...lock.holders.map(it => it.held_for_ms ?? -1)) + since(lock);
-const isKept = holder => holder.kind === 'kept';
-const describe = holder => (isKept(holder) ? 'minimum hold after ' : '') + holder.who;
+const isActive = holder => ['held', 'running'].includes(holder.state);
+const held = lock => Math.max(-1, ...lock.holders.filter(isActive).map(it => it.held_for_ms ?? -1)) + since(lock);
+const STATES = {held: '', kept: 'minimum hold after '};
+const describe = holder => (STATES[holder.state] ?? `${holder.state}: `) + holder.who;
 const waiting = lock => lock.waiters.length + (lock.more_waiters ?? 0);
 
 const orders = {
@@ -108,7 +109,9 @@ function draw() {
   by('more').textContent = `Show more (${all.length - page.length} left)`;
   const count = [...locks.values()];
   const sum = count.reduce((sum, lock) => sum + waiting(lock), 0);
-  set(by('sums'), `${count.filter(it => it.held).length} held, ${sum} waiting`);
+  const active = count.filter(it => it.holders.some(isActive)).length;
+  const idle = count.filter(it => it.held).length - active;
+  set(by('sums'), `${active} held, ${idle ? `${idle} finished or crashed, ` : ''}${sum} waiting`);
 }
 
 function newRow({name, display_name}) {
@@ -129,6 +132,8 @@ function fill(row, lock) {
   const who = first ? describe(first) + (others.length ? ` and ${others.length} more` : '') : 'none';
   set(row.cells[1], who);
   row.cells[1].title = who;
+  row.classList.toggle('idle', !lock.holders.some(isActive));
+  row.classList.toggle('crashed', first?.state === 'crashed');
   set(row.cells[4], waiting(lock) || '');
   if (lock.name === chosen) row.setAttribute('aria-current', 'true');
   else row.removeAttribute('aria-current');
@@ -139,7 +144,7 @@ function count(row, lock) {
   const rest = left(lock);
   set(row.cells[2], !lock.held ? '' : rest === Infinity ? 'no expiry' : span(rest));
   set(row.cells[3], held(lock) < since(lock) ? '' : span(held(lock)));
-  row.classList.toggle('late', lock.held && rest <= 3000);
+  row.classList.toggle('late', lock.holders.some(isActive) && rest <= 3000);
 }
 
 setInterval(() => {
@@ -188,7 +193,7 @@ async function look() {
   if (!lock.waiters.length) by('waiters').append(nobody());
   if (lock.more_waiters) by('waiters').append(line(`and ${lock.more_waiters} more`));
   timeline(detail);
-  past(lock.history);
+  past(lock.history.map(untilStop));
 }
 
 function nobody() {
@@ -209,12 +214,15 @@ function line(text, small) {
 }
 
 const ENDS = {
-  hold: {released: 'released', expired: 'lease expired'},
+  hold: {released: 'released', expired: 'lease expired', kept: 'finished'},
   wait: {acquired: 'waited, then acquired', 'gave-up': 'gave up waiting'},
 };
 
+// A hold is shown until its work ended, without the minimum hold that follows.
+const untilStop = it => it.stopped ? {...it, to: it.stopped_at, end: it.stopped} : it;
+
 function timeline(lock) {
-  const spans = lock.history;
+  const spans = lock.history.map(untilStop);
   by('timeline').hidden = !spans.length;
   if (!spans.length) return;
   const time = text => Date.parse(text);
@@ -249,7 +257,8 @@ function timeline(lock) {
 function past(spans) {
   by('history').replaceChildren(...spans.toReversed().slice(0, 30).map(it => {
     const how = it.end ? ENDS[it.what][it.end] ?? it.end : it.what === 'hold' ? 'holding' : 'waiting';
-    const item = line(`${it.who}: ${how}`, it.to ? `${clock(it.from)} – ${clock(it.to)}` : `since ${clock(it.from)}`);
+    const text = !it.forced ? how : it.stopped ? `${how}, force-released` : 'force-released';
+    const item = line(`${it.who}: ${text}`, it.to ? `${clock(it.from)} – ${clock(it.to)}` : `since ${clock(it.from)}`);
     item.className = it.end ?? '';
     return item;
   }));

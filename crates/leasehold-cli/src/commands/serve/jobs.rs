@@ -1,0 +1,109 @@
+//! Job records for the page and for Prometheus.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use leasehold::{JobOutcome, JobRecord};
+use serde_json::{Value, json};
+
+use super::metrics::gauge;
+use crate::records;
+
+/// Programs may record any number of jobs, and each is a dozen series.
+const MAX_JOBS: usize = 500;
+
+const OUTCOMES: [JobOutcome; 5] = [
+    JobOutcome::Running,
+    JobOutcome::Succeeded,
+    JobOutcome::Failed,
+    JobOutcome::Terminated,
+    JobOutcome::Crashed,
+];
+
+/// A name, its help text, and its value if that is known.
+type Gauge = (&'static str, &'static str, fn(&JobRecord) -> Option<f64>);
+
+const GAUGES: [Gauge; 7] = [
+    ("job_period_seconds", "The job's period", |job| {
+        Some(job.period.as_secs_f64())
+    }),
+    (
+        "job_failed",
+        "Whether the last finished run did not succeed",
+        |job| Some(job.has_failed().into()),
+    ),
+    ("job_overdue", "Whether the next run is overdue", |job| {
+        Some(job.is_overdue().into())
+    }),
+    ("job_running_seconds", "Age of the current run", |job| {
+        let is_running = job.last_run.outcome == JobOutcome::Running;
+        is_running.then_some(job.last_run.duration?.as_secs_f64())
+    }),
+    (
+        "job_last_duration_seconds",
+        "Duration of the last finished run",
+        |job| Some(job.last_finished.as_ref()?.duration?.as_secs_f64()),
+    ),
+    (
+        "job_last_start_timestamp_seconds",
+        "Start of the last run",
+        |job| timestamp(job.last_run.started_at),
+    ),
+    (
+        "job_last_success_timestamp_seconds",
+        "Start of the last successful run",
+        |job| timestamp(job.last_success.as_ref()?.started_at),
+    ),
+];
+
+pub(super) fn object(jobs: &[JobRecord]) -> Value {
+    let shown: Vec<_> = select(jobs).into_iter().map(records::object).collect();
+    json!({ "version": 1, "omitted": jobs.len() - shown.len(), "jobs": shown })
+}
+
+pub(super) fn metrics(jobs: &[JobRecord]) -> String {
+    // Not `job`, which Prometheus sets for the scrape target.
+    let label = |job: &JobRecord| {
+        let name = job
+            .name
+            .replace('\\', r"\\")
+            .replace('"', "\\\"")
+            .replace('\n', r"\n");
+        format!("name=\"{name}\"")
+    };
+    let shown = select(jobs);
+    let omitted = [(String::new(), jobs.len() - shown.len())];
+    let mut text = gauge(
+        "jobs_omitted",
+        "Jobs beyond the limit, without metrics",
+        omitted,
+    );
+    for (name, help, value) in GAUGES {
+        let series = shown
+            .iter()
+            .filter_map(|job| Some((format!("{{{}}}", label(job)), value(job)?)));
+        text += &gauge(name, help, series);
+    }
+    let outcomes = shown.iter().flat_map(|job| {
+        OUTCOMES.map(|outcome| {
+            let labels = format!("{{{},outcome=\"{outcome}\"}}", label(job));
+            (labels, u8::from(job.last_run.outcome == outcome))
+        })
+    });
+    text + &gauge(
+        "job_last_outcome",
+        "1 for the outcome of the last run",
+        outcomes,
+    )
+}
+
+/// Unhealthy jobs come first, so that the limit hides no alert.
+fn select(jobs: &[JobRecord]) -> Vec<&JobRecord> {
+    let mut jobs: Vec<_> = jobs.iter().collect();
+    jobs.sort_by_key(|job| records::is_healthy(job));
+    jobs.truncate(MAX_JOBS);
+    jobs
+}
+
+fn timestamp(time: SystemTime) -> Option<f64> {
+    Some(time.duration_since(UNIX_EPOCH).ok()?.as_secs_f64())
+}

@@ -1,0 +1,174 @@
+//! Job records as text and JSON, and what they say about the holders of locks.
+
+use std::time::{Duration, SystemTime};
+
+use leasehold::{Holder, HolderKind, JobOutcome, JobRecord, JobRun};
+use serde_json::{Value, json};
+
+use crate::{
+    commands::show::millis,
+    duration,
+    output::{escape, word},
+    time::Wall,
+};
+
+/// Whether anything still works under a lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum State {
+    /// Held, and no record says more.
+    Held,
+    /// Released within its minimum hold, and no record says more.
+    Kept,
+    Running,
+    Finished,
+    Crashed,
+}
+
+impl State {
+    pub(crate) fn of(holder: &Holder, job: Option<&JobRecord>) -> Self {
+        let is_kept = holder.kind == HolderKind::Kept;
+        match (run_of(holder, job).map(|run| run.outcome), is_kept) {
+            (None, true) => Self::Kept,
+            // A terminated command may take a while to exit.
+            (None | Some(JobOutcome::Terminated), false) => Self::Held,
+            (Some(JobOutcome::Crashed), _) => Self::Crashed,
+            (Some(JobOutcome::Running), false) => Self::Running,
+            (Some(_), _) => Self::Finished,
+        }
+    }
+
+    #[cfg(feature = "serve")]
+    pub(crate) const fn is_active(self) -> bool {
+        matches!(self, Self::Held | Self::Running)
+    }
+
+    pub(crate) const fn word(self) -> &'static str {
+        match self {
+            Self::Held => "held",
+            Self::Kept => "kept",
+            Self::Running => "running",
+            Self::Finished => "finished",
+            Self::Crashed => "crashed",
+        }
+    }
+}
+
+/// The record of the lock `name` among `jobs`, which are sorted by name.
+pub(crate) fn find<'a>(jobs: &'a [JobRecord], name: &str) -> Option<&'a JobRecord> {
+    let name = JobRecord::listed_name(name);
+    jobs.get(
+        jobs.binary_search_by(|job| job.name.as_str().cmp(&name))
+            .ok()?,
+    )
+}
+
+/// The run of `holder`, unless it left no record.
+pub(crate) fn run_of<'a>(holder: &Holder, job: Option<&'a JobRecord>) -> Option<&'a JobRun> {
+    Some(&job?.last_run).filter(|run| holder.token == Some(run.fencing_token))
+}
+
+pub(crate) fn is_healthy(job: &JobRecord) -> bool {
+    !job.has_failed() && !job.is_overdue()
+}
+
+/// For example `failed (status 3)`.
+pub(crate) fn outcome(run: &JobRun) -> String {
+    match run.status {
+        Some(status) => format!("{} (status {status})", run.outcome),
+        None if run.force_released => format!("{} (force-released)", run.outcome),
+        None => run.outcome.to_string(),
+    }
+}
+
+/// The last outcome, and whatever else makes the job unhealthy.
+pub(crate) fn summary(job: &JobRecord) -> String {
+    let mut text = outcome(&job.last_run);
+    if let Some(previous) = job
+        .last_finished
+        .as_ref()
+        .filter(|it| job.has_failed() && **it != job.last_run)
+    {
+        text = format!("{text}, previously {}", outcome(previous));
+    }
+    if job.is_overdue() {
+        text = format!("overdue, last run {text}");
+    }
+    text
+}
+
+/// For example `5 m ago` or `in 2 h`, as of when `job` was read.
+pub(crate) fn relative(job: &JobRecord, time: SystemTime) -> String {
+    let show = |span: Duration| duration::show(Duration::from_secs(span.as_secs().max(1)));
+    match job.observed_at.duration_since(time) {
+        Ok(past) => format!("{} ago", show(past)),
+        Err(future) => format!("in {}", show(future.duration())),
+    }
+}
+
+/// One run in a line.
+pub(crate) fn describe(job: &JobRecord, run: &JobRun) -> String {
+    let link = if run.outcome == JobOutcome::Running {
+        "for"
+    } else {
+        "after"
+    };
+    let took = run
+        .duration
+        .map(|it| format!(" {link} {}", duration::show(it)));
+    format!(
+        "{}{} on {}, started {}{} at {}",
+        outcome(run),
+        took.unwrap_or_default(),
+        escape(&run.host),
+        if run.manual { "by hand " } else { "" },
+        relative(job, run.started_at),
+        Wall::from(run.started_at).to_seconds(),
+    )
+}
+
+/// The lines that `status` adds for a job.
+pub(crate) fn text(job: &JobRecord) -> String {
+    let mut text = format!("  last run: {}\n", describe(job, &job.last_run));
+    if job.last_run.outcome != JobOutcome::Succeeded {
+        let success = job.last_success.as_ref().map(|run| describe(job, run));
+        text += &format!(
+            "  last success: {}\n",
+            success.as_deref().unwrap_or("none on record")
+        );
+    }
+    let due = if job.is_overdue() {
+        "overdue, was due"
+    } else {
+        "due"
+    };
+    let (when, period) = (relative(job, job.due_at), duration::show(job.period));
+    format!("{text}  next run: {due} {when} (every {period})\n")
+}
+
+pub(crate) fn object(job: &JobRecord) -> Value {
+    let run = |run: &JobRun| {
+        json!({
+            "outcome": run.outcome.as_str(),
+            "status": run.status,
+            "host": run.host,
+            "pid": run.pid,
+            "started_at": Wall::from(run.started_at).to_string(),
+            "duration_ms": run.duration.map(millis),
+            "fencing_token": run.fencing_token.get(),
+            "manual": run.manual,
+            "force_released": run.force_released,
+        })
+    };
+    json!({
+        "name": job.name,
+        "display_name": word(&job.name),
+        "summary": summary(job),
+        "period_ms": millis(job.period),
+        "failed": job.has_failed(),
+        "overdue": job.is_overdue(),
+        "due_at": Wall::from(job.due_at).to_string(),
+        "last_run": run(&job.last_run),
+        "last_finished": job.last_finished.as_ref().map(run),
+        "last_success": job.last_success.as_ref().map(run),
+    })
+}

@@ -1,0 +1,120 @@
+//! The metrics of jobs, and the shipped Prometheus rules.
+
+use std::{
+    fs::{self, File},
+    process::Command,
+    time::Duration,
+};
+
+use leasehold_testkit::servers::require;
+use serde_json::{Value, json};
+use tempfile::NamedTempFile;
+
+use crate::{
+    kit::{Store, finish},
+    serve::Page,
+};
+
+const RULES: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../packaging/leasehold.rules.yml"
+);
+
+/// Fails unless exactly `expected` fire after ten minutes of scrapes that all return `metrics`.
+pub(super) fn assert_alerts(metrics: &str, expected: &[&str]) {
+    let samples = metrics.lines().filter(|it| !it.starts_with('#'));
+    let samples = samples.map(|it| it.rsplit_once(' ').unwrap());
+    let series =
+        samples.map(|(name, value)| json!({ "series": name, "values": format!("{value}+0x10") }));
+    assert_firing(&series.collect(), expected);
+}
+
+fn assert_firing(series: &Value, expected: &[&str]) {
+    let sample =
+        |name| json!({ "labels": format!("{{alertname=\"Leasehold{name}\"}}"), "value": 1 });
+    let query = json!({
+        "expr": "count by (alertname) (ALERTS{alertstate=\"firing\"})",
+        "eval_time": "10m",
+        "exp_samples": expected.iter().map(sample).collect::<Value>(),
+    });
+    let test = json!({ "interval": "1m", "input_series": series, "promql_expr_test": [query] });
+    let file = NamedTempFile::new().unwrap();
+    fs::write(
+        &file,
+        json!({ "rule_files": [RULES], "tests": [test] }).to_string(),
+    )
+    .unwrap();
+    let said = finish(
+        Command::new(require("promtool"))
+            .args(["test", "rules"])
+            .arg(file.path()),
+    );
+    assert_eq!(said.code(), 0, "{said:?}\n{series}");
+}
+
+#[test]
+#[ignore = "deep: needs promtool"]
+fn the_rules_tell_a_hung_job_a_lost_record_and_an_outage_apart() {
+    let (up, zero, hour, gone) = ("1+0x10", "0+0x10", "3600+0x10", "3600 stale");
+    for (values, expected) in [
+        ([up, zero, hour, zero, "0+60x10"], &[][..]),
+        ([up, zero, hour, zero, "3300+60x10"], &["JobHung"]),
+        ([up, zero, hour, up, "3000+60x10"], &["JobHung"]),
+        ([up, zero, hour, up, "_"], &["JobOverdue"]),
+        ([up, zero, gone, "1 stale", "_"], &["JobMissing"]),
+        ([up, up, gone, "0 stale", "_"], &[]),
+        ([zero, "0 stale", gone, "_", "_"], &["JobsUnmonitored"]),
+        (["1 stale", "0 stale", gone, "_", "_"], &["JobsUnmonitored"]),
+    ] {
+        let names = [
+            "store_answers",
+            "jobs_omitted",
+            "job_period_seconds",
+            "job_overdue",
+            "job_running_seconds",
+        ];
+        let series = names.iter().zip(values).map(|(name, values)| {
+            let label = if name.starts_with("job_") {
+                ",name='report'"
+            } else {
+                ""
+            };
+            json!({ "series": format!("leasehold_{name}{{job='serve'{label}}}"), "values": values })
+        });
+        assert_firing(&series.collect(), expected);
+    }
+}
+
+#[test]
+#[ignore = "deep: needs promtool"]
+fn metrics_are_valid_and_bounded_and_keep_the_unhealthy_job() {
+    let store = Store::new();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    runtime.unwrap().block_on(async {
+        let client = leasehold::Client::connect(&store.url()).await.unwrap();
+        for number in 0..520 {
+            let job = client
+                .lock(format!("job/{number}"))
+                .once_per(Duration::from_secs(3600));
+            job.with_record(true)
+                .run(async |_| Ok::<_, ()>(()))
+                .await
+                .unwrap();
+        }
+    });
+    store.ask(["run", "z\"\\ é", "--once-per", "1h", "--", "false"]);
+    let metrics = Page::start(&store, &[]).get("/metrics").text;
+    assert_eq!(metrics.matches("\nleasehold_job_failed{").count(), 500);
+    assert!(metrics.contains("\nleasehold_jobs_omitted 21\n"));
+    assert_alerts(&metrics, &["JobFailed"]);
+    let file = store.path().join("metrics");
+    fs::write(&file, metrics).unwrap();
+    let mut lint = Command::new(require("promtool"));
+    let said = finish(
+        lint.args(["check", "metrics"])
+            .stdin(File::open(file).unwrap()),
+    );
+    assert_eq!(said.code(), 0, "{said:?}");
+}

@@ -1,0 +1,38 @@
+# Prometheus alerts for periodic jobs, on the metrics of `leasehold serve`.
+groups:
+  - name: leasehold
+    rules:
+      - alert: LeaseholdJobFailed
+        expr: leasehold_job_failed == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "The last run of {{ $labels.name }} failed, was terminated or crashed."
+      - alert: LeaseholdJobOverdue
+        expr: leasehold_job_overdue == 1 unless leasehold_job_running_seconds
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "No host has started {{ $labels.name }} on schedule."
+      - alert: LeaseholdJobHung
+        expr: >-
+          leasehold_job_running_seconds > leasehold_job_period_seconds
+          or (leasehold_job_running_seconds and leasehold_job_overdue == 1)
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.name }} is still running, and blocks its next run."
+      # A record expires after ten periods, which would resolve the alerts above.
+      - alert: LeaseholdJobMissing
+        expr: >-
+          (max_over_time(leasehold_job_period_seconds[1d]) unless leasehold_job_period_seconds)
+          and ignoring (name) leasehold_jobs_omitted == 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The record of {{ $labels.name }} has expired or was deleted."
+      - alert: LeaseholdJobsUnmonitored
+        expr: leasehold_store_answers == 0 or absent(leasehold_store_answers)
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "leasehold serve is down or cannot read the store."
