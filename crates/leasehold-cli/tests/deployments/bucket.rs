@@ -7,6 +7,7 @@ use leasehold::{Client, ErrorKind, backend::health::Verdict};
 use self::service::Service;
 use crate::harness::{Deployment, block_on};
 
+mod environment;
 mod secrets;
 mod service;
 
@@ -132,4 +133,14 @@ fn doctor_passes_no_renewal_that_the_store_only_confirms() {
         Some(Verdict::Danger),
         "{findings:?}"
     );
+}
+
+#[test]
+fn a_forbidden_listing_names_the_permission() {
+    let service = Service::start();
+    let client = block_on(Client::connect(&service.url())).unwrap();
+    service.state().forbids_listing = true;
+    let error = block_on(client.list("")).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Denied);
+    assert!(error.hint().unwrap().contains("s3:ListBucket"), "{error:?}");
 }

@@ -24,7 +24,11 @@ const BAD: [&[u8]; 5] = [
 ];
 
 /// Runs the CLI with only these variables, and returns what it printed.
-fn run(url: &str, variables: &[(&str, &str)], arguments: &[&str]) -> (Option<i32>, String) {
+pub(super) fn run(
+    url: &str,
+    variables: &[(&str, &str)],
+    arguments: &[&str],
+) -> (Option<i32>, String) {
     let own = env!("CARGO_BIN_EXE_leasehold");
     let mut command = Command::new(env::var_os("LEASEHOLD_CLI").unwrap_or(own.into()));
     command

@@ -26,6 +26,7 @@ pub(super) struct State {
     pub(super) object_lock: bool,
     /// The status and error code of all writes.
     pub(super) rejection: Option<(u16, &'static str)>,
+    pub(super) forbids_listing: bool,
     pub(super) writes: usize,
     /// Writes are confirmed and not stored.
     pub(super) drops_writes: bool,
@@ -93,6 +94,9 @@ fn serve(mut stream: &TcpStream, state: &Mutex<State>) -> io::Result<()> {
     let (status, etag, body) = match request.split(' ').collect::<Vec<_>>()[..] {
         [_, path, _] if path.starts_with("/latest/") => state.credentials(path),
         ["POST", ..] => (401, 0, shown),
+        ["GET", path, _] if state.forbids_listing && path.contains("list-type") => {
+            error(403, "AccessDenied")
+        }
         ["GET", path, _] => state.get(path, &headers),
         ["PUT", path, _] => state.put(path, &headers, String::from_utf8(body).unwrap()),
         _ => error(400, "BadRequest"),

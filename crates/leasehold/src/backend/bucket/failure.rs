@@ -88,6 +88,10 @@ pub(super) fn from(error: Error, sent: Sent) -> Failure {
                 "grant s3:GetObject, s3:PutObject and s3:ListBucket, or their equivalents",
             )
         }
+        _ if status == Some(403) && texts.iter().any(|it| it.contains("list request")) => {
+            refused(ErrorKind::Denied, &message(said))
+                .with_hint("grant s3:ListBucket on the bucket itself, or its equivalent")
+        }
         // A credential service answered.
         _ if matches!(status, Some(401 | 403)) || said.contains("InvalidIdentityToken") => {
             refused(ErrorKind::Denied, &message(said))

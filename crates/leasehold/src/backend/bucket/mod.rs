@@ -7,6 +7,7 @@ mod canary;
 mod config;
 mod connector;
 mod credentials;
+mod environment;
 mod failure;
 mod key_file;
 mod keys;

@@ -12,7 +12,7 @@ use object_store::{
 use super::{
     connector::Connector,
     credentials::with_fallback,
-    key_file,
+    environment, key_file,
     token_file::{self, EMPTY_FILE, WithTokens},
 };
 use crate::backend::{
@@ -29,11 +29,22 @@ use crate::clock::Clock;
 const IN_REQUESTS: &str = "access_key_id account_name aws_endpoint_url_s3 bearer_token bucket \
     container_name endpoint region session_token";
 
+/// The builder `$builder` with the variables that start with `$prefix`.
+macro_rules! from_env {
+    ($builder:ty, $prefix:literal, $url:expr) => {
+        environment::settings($prefix, &$url.options)
+            .into_iter()
+            .fold(<$builder>::new(), |builder, (key, value)| {
+                builder.with_config(key, value)
+            })
+    };
+}
+
 /// Sets the options of `$url` that `$builder` knows. It has read the environment. `$credentials`
 /// returns the credential provider of a builder.
 macro_rules! open {
     ($builder:expr, $url:expr, $credentials:expr) => {{
-        let mut builder = $builder;
+        let (mut builder, options) = ($builder, $url.options.clone());
         let implies_http = !$url.options.iter().any(|it| it.0.ends_with("allow_http"));
         for (key, value) in std::mem::take(&mut $url.options) {
             let Some(known) = key.parse().ok().filter(|_| key != "connect_timeout") else {
@@ -53,6 +64,8 @@ macro_rules! open {
                 .and_then(|it| builder.get_config_value(&it));
             value.iter().try_for_each(|it| check(name, it))?;
         }
+        let bucket = $url.parts.nodes[0].hosts;
+        environment::check(bucket, &options, |key| builder.get_config_value(key))?;
         // A lock must know what was sent, so nothing is sent twice.
         let retry = RetryConfig {
             max_retries: 0,
@@ -94,7 +107,7 @@ pub(super) fn open(url: &mut Url<'_>, bucket: &str) -> Result<Arc<dyn ObjectStor
     }
     match url.parts.scheme.as_str() {
         "s3" => open!(
-            AmazonS3Builder::from_env()
+            from_env!(AmazonS3Builder, "AWS_", url)
                 .with_bucket_name(bucket)
                 .with_conditional_put(S3ConditionalPut::ETagMatch),
             url,
@@ -104,12 +117,12 @@ pub(super) fn open(url: &mut Url<'_>, bucket: &str) -> Result<Arc<dyn ObjectStor
                 .map_err(refused)
         ),
         "gs" => open!(
-            GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket),
+            from_env!(GoogleCloudStorageBuilder, "GOOGLE_", url).with_bucket_name(bucket),
             url,
             key_file::credentials
         ),
         _ => open!(
-            MicrosoftAzureBuilder::from_env().with_container_name(bucket),
+            from_env!(MicrosoftAzureBuilder, "AZURE_", url).with_container_name(bucket),
             url,
             |it: MicrosoftAzureBuilder| it
                 .build()
