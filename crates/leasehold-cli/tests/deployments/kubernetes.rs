@@ -19,6 +19,8 @@ use tempfile::TempDir;
 
 use crate::harness::{Deployment, doctor};
 
+mod kubeconfig;
+
 const PAGE: &str = include_str!("../../../../docs/kubernetes.md");
 const FLOW_CONTROL: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";
 

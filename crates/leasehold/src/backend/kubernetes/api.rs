@@ -244,7 +244,11 @@ impl Api {
             return Err(failure::timed_out(self, request, Sent::No));
         };
         let on_retired = || self.stalled.notify_waiters();
-        let checkout = session.pools.checkout(&on_retired);
+        let pools = match request.verb {
+            "watch" => &session.watch_pools,
+            _ => &session.pools,
+        };
+        let checkout = pools.checkout(&on_retired);
         let http = session.request(&checkout.client, request.method(), &request.path);
         let Some(reply) = clock.within(limit, transmit(http, request)).await else {
             return Err(failure::timed_out(self, request, request.effect()));

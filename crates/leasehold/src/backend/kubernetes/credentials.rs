@@ -12,9 +12,8 @@ use std::{
 use base64::{Engine, prelude::BASE64_STANDARD};
 use reqwest::Url;
 use serde_json::Value;
-use yaml_rust2::{Yaml, YamlLoader};
 
-use super::{config::Config, exec::Plugin, keys};
+use super::{config::Config, exec::Plugin, keys, yaml};
 use crate::backend::{
     Failure,
     common::{
@@ -56,6 +55,16 @@ pub(super) struct Access {
     pub(super) pem: Pem,
     pub(super) token: Option<String>,
     pub(super) plugin: Option<Plugin>,
+}
+
+impl Access {
+    /// The server's name or address, without brackets.
+    pub(super) fn host(&self) -> &str {
+        self.server
+            .host_str()
+            .unwrap_or("")
+            .trim_matches(['[', ']'])
+    }
 }
 
 impl Source {
@@ -233,13 +242,11 @@ impl Kubeconfig {
 
     fn load(&self, paths: &[PathBuf]) -> Result<Self, Failure> {
         let load = |path: &PathBuf| {
-            let bytes = self.files.read(path)?;
-            let text = String::from_utf8_lossy(bytes.strip_prefix(files::BOM).unwrap_or(&bytes));
-            let documents = YamlLoader::load_from_str(&text).map_err(|error| {
+            let document = yaml::parse(&self.files.read(path)?).map_err(|error| {
                 let line = error.marker().line();
                 invalid(format!("{path:?} is not valid YAML near line {line}"))
             })?;
-            Ok((path.clone(), documents.first().map_or(Value::Null, to_json)))
+            Ok((path.clone(), document))
         };
         Ok(Self {
             documents: paths.iter().map(load).collect::<Result<_, Failure>>()?,
@@ -256,12 +263,7 @@ impl Kubeconfig {
                 files: &self.files,
             })
         });
-        let found = found.ok_or_else(|| self.lacks(&format!("{kind} {name:?}")))?;
-        if !found.fields["<<"].is_null() {
-            let message = format!("the {kind} {name:?} uses a YAML merge key");
-            return Err(Failure::invalid(message).with_hint("write its fields out"));
-        }
-        Ok(found)
+        found.ok_or_else(|| self.lacks(&format!("{kind} {name:?}")))
     }
 
     fn lacks(&self, what: &str) -> Failure {
@@ -286,7 +288,7 @@ impl Kubeconfig {
             server_name: cluster.text("tls-server-name").map(Into::into),
             proxy: cluster.text("proxy-url").map(Into::into),
             namespace: context.text("namespace").unwrap_or("").into(),
-            verify: match cluster.fields["insecure-skip-tls-verify"] == true {
+            verify: match cluster.flag("insecure-skip-tls-verify") {
                 true => Verify::None,
                 false => Verify::Full,
             },
@@ -313,6 +315,10 @@ impl Kubeconfig {
 impl<'a> Section<'a> {
     pub(super) fn text(self, field: &str) -> Option<&'a str> {
         self.fields[field].as_str().filter(|it| !it.is_empty())
+    }
+
+    pub(super) fn flag(self, field: &str) -> bool {
+        yaml::is_true(&self.fields[field])
     }
 
     /// The content of `FIELD-data`, or else of the file that `field` names.
@@ -354,19 +360,6 @@ fn server_url(text: &str, origin: &str) -> Result<Url, Failure> {
     let url = Url::parse(text).ok().filter(is_plain);
     url.filter(|url| matches!(url.scheme(), "https" | "http"))
         .ok_or_else(|| invalid(format!("{origin} has no server of the form https://HOST")))
-}
-
-/// Numbers become text: they occur only as names and arguments.
-fn to_json(yaml: &Yaml) -> Value {
-    let field = |(key, value): (&Yaml, &Yaml)| Some((key.as_str()?.to_owned(), to_json(value)));
-    match yaml {
-        Yaml::String(text) | Yaml::Real(text) => text.as_str().into(),
-        Yaml::Integer(number) => number.to_string().into(),
-        Yaml::Boolean(is_true) => (*is_true).into(),
-        Yaml::Array(items) => items.iter().map(to_json).collect(),
-        Yaml::Hash(fields) => Value::Object(fields.iter().filter_map(field).collect()),
-        _ => Value::Null,
-    }
 }
 
 fn invalid(message: String) -> Failure {

@@ -93,19 +93,23 @@ impl Plugin {
             "apiVersion": exec.text("apiVersion"),
             "spec": { "interactive": false },
         });
-        if exec.fields["provideClusterInfo"] == true {
+        if exec.flag("provideClusterInfo") {
             let mut extensions = items(&cluster.fields["extensions"]);
             let own = extensions.find(|it| it["name"] == "client.authentication.k8s.io/exec");
             request["spec"]["cluster"] = json!({
                 "server": cluster.text("server"),
                 "tls-server-name": cluster.text("tls-server-name"),
                 "proxy-url": cluster.text("proxy-url"),
-                "insecure-skip-tls-verify": cluster.fields["insecure-skip-tls-verify"] == true,
+                "insecure-skip-tls-verify": cluster.flag("insecure-skip-tls-verify"),
                 "certificate-authority-data": ca.map(|it| BASE64_STANDARD.encode(it)),
                 "config": own.map(|it| &it["extension"]),
             });
         }
-        let text = |it: &Value| it.as_str().map_or_else(|| it.to_string(), Into::into);
+        let text = |it: &Value| match it {
+            Value::Null => String::new(),
+            Value::String(text) => text.clone(),
+            _ => it.to_string(),
+        };
         let variables =
             items(&exec.fields["env"]).map(|it| (text(&it["name"]), text(&it["value"])));
         let request = ("KUBERNETES_EXEC_INFO".into(), request.to_string());
@@ -122,7 +126,10 @@ impl Plugin {
 
     /// As in kubectl, the plugin writes its own errors to this process's standard error.
     pub(super) async fn run(self) -> Result<Credential, Failure> {
-        let child = Command::new(&self.program)
+        let mut command = Command::new(&self.program);
+        #[cfg(unix)]
+        unblock_signals(&mut command);
+        let child = command
             .args(&self.arguments)
             .envs(self.variables.iter().cloned())
             .stdin(Stdio::null())
@@ -164,6 +171,23 @@ impl Drop for Running {
         if let Ok(None) = self.0.try_wait() {
             let _ = (self.0.kill(), self.0.wait());
         }
+    }
+}
+
+/// A child inherits its parent's signal mask, and passes it on to any agent that it starts.
+#[cfg(unix)]
+#[allow(unsafe_code)] // the standard library has no safe way
+fn unblock_signals(command: &mut Command) {
+    use std::{mem::MaybeUninit, os::unix::process::CommandExt, ptr};
+
+    // SAFETY: both calls are async-signal-safe, and the first initializes the set.
+    unsafe {
+        command.pre_exec(|| {
+            let mut none = MaybeUninit::uninit();
+            libc::sigemptyset(none.as_mut_ptr());
+            libc::sigprocmask(libc::SIG_SETMASK, none.as_ptr(), ptr::null_mut());
+            Ok(())
+        });
     }
 }
 

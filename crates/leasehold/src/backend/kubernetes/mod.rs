@@ -11,9 +11,12 @@ mod failure;
 mod health;
 mod keys;
 mod leases;
+mod proxy;
+mod server_name;
 mod session;
 mod watch;
 mod wire;
+mod yaml;
 
 /// Locks on the Leases of a Kubernetes namespace.
 pub type Kubernetes = RegisterStore<Leases>;

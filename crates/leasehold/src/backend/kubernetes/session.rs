@@ -1,7 +1,6 @@
 //! A connection pool with the credentials of one moment.
 
 use std::{
-    net::IpAddr,
     sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -14,6 +13,7 @@ use super::{
     config::Config,
     credentials::{self, Access, Source},
     exec::{Credential, Plugin},
+    proxy, server_name,
 };
 use crate::backend::{
     Failure,
@@ -32,10 +32,23 @@ pub(super) struct Session {
     pub(super) access: Access,
     pub(super) reload_at: Instant,
     source: Source,
+    /// The server's URL, possibly with its `tls-server-name` as the host.
+    base: Url,
     pub(super) pools: Arc<Pools>,
+    /// A watch keeps its connection, so it must not take the one that the next request needs.
+    pub(super) watch_pools: Arc<Pools>,
+}
+
+/// What an HTTP client is built from.
+#[derive(Clone)]
+struct Transport {
+    tls: ClientConfig,
+    proxy: Option<Url>,
+    resolver: Resolver,
 }
 
 /// Looks up a host, or always this one: the URL has the `tls-server-name` then.
+#[derive(Clone)]
 struct Resolver(Option<String>);
 
 impl Session {
@@ -68,11 +81,13 @@ impl Session {
             let left = left.unwrap_or(RELOAD_EVERY * 60 * 24);
             lifetime = left.saturating_sub(RELOAD_PAUSE * 3).max(RELOAD_PAUSE);
         }
-        let (pem, verify) = (access.pem.clone(), access.verify);
-        let tls = read_files(config, move || tls::config_from_pem(&pem, verify)).await;
-        let tls = tls.inspect_err(|_| config.plugins.reset())?;
+        let own = access.clone();
+        let transport = read_files(config, move || Transport::new(&own)).await;
+        let (transport, base) = transport.inspect_err(|_| config.plugins.reset())?;
         Ok(Self {
-            pools: pools(access.clone(), tls)?,
+            base,
+            pools: transport.clone().pools()?,
+            watch_pools: transport.pools()?,
             reload_at: config.clock.now().after(lifetime),
             access,
             source,
@@ -81,15 +96,9 @@ impl Session {
 
     /// An authenticated request for `path`, which may have a query.
     pub(super) fn request(&self, http: &Client, method: Method, path: &str) -> RequestBuilder {
-        let server = &self.access.server;
-        let mut base = server.clone();
-        if let Some(name) = server_name(&self.access) {
-            // `client` has checked the name.
-            let _ = base.set_host(Some(name));
-        }
-        let url = format!("{}{path}", base.as_str().trim_end_matches('/'));
+        let url = format!("{}{path}", self.base.as_str().trim_end_matches('/'));
         let request = http.request(method, url);
-        let request = request.header(HOST, server.authority());
+        let request = request.header(HOST, self.access.server.authority());
         match &self.access.token {
             Some(token) => request.bearer_auth(token.trim()),
             None => request,
@@ -141,55 +150,46 @@ fn time_until(expiry: SystemTime, config: &Config) -> Duration {
     expiry.duration_since(now).unwrap_or_default()
 }
 
-fn pools(access: Access, tls: ClientConfig) -> Result<Arc<Pools>, Failure> {
-    let build = move || client(&access, tls.clone());
-    Ok(Arc::new(Pools::new(build()?, move || build().ok())))
-}
+impl Transport {
+    /// Also returns the URL to send requests to. It may block.
+    fn new(access: &Access) -> Result<(Self, Url), Failure> {
+        let mut tls = tls::config_from_pem(&access.pem, access.verify)?;
+        let proxy = proxy::select(access)?;
+        let base = server_name::apply(access, proxy.is_some(), &mut tls)?;
+        let resolver = Resolver((base != access.server).then(|| access.host().into()));
+        Ok((
+            Self {
+                tls,
+                proxy,
+                resolver,
+            },
+            base,
+        ))
+    }
 
-fn client(access: &Access, tls: ClientConfig) -> Result<Client, Failure> {
-    let invalid = |problem: &str| {
-        Failure::invalid(format!("{}: {problem}", access.origin))
-            .with_hint("correct the cluster's settings in the kubeconfig")
-    };
-    let (host, alias) = (host(&access.server), server_name(access));
-    let mut client = Client::builder()
-        .tls_backend_preconfigured(tls)
-        .dns_resolver(Resolver(alias.map(|_| host.into())))
-        .user_agent(concat!("leasehold/", env!("CARGO_PKG_VERSION")))
-        .redirect(Policy::none())
-        // Load balancers commonly drop a connection after a minute.
-        .pool_idle_timeout(Duration::from_secs(50))
-        // A silent connection then costs one request, and not all that share it.
-        .http1_only();
-    if let Some(name) = alias {
-        let mut url = access.server.clone();
-        if url.set_host(Some(name)).is_err() || url.domain().is_none() || access.proxy.is_some() {
-            return Err(invalid(
-                "tls-server-name must be a DNS name, without a proxy-url",
-            ));
+    fn pools(self) -> Result<Arc<Pools>, Failure> {
+        let first = self.client().map_err(|error| {
+            Failure::invalid(format!("cannot set up HTTP: {}", error.without_url()))
+                .with_hint("correct the cluster's settings in the kubeconfig")
+        })?;
+        Ok(Arc::new(Pools::new(first, move || self.client().ok())))
+    }
+
+    fn client(&self) -> reqwest::Result<Client> {
+        let client = Client::builder()
+            .tls_backend_preconfigured(self.tls.clone())
+            .dns_resolver(self.resolver.clone())
+            .user_agent(concat!("leasehold/", env!("CARGO_PKG_VERSION")))
+            .redirect(Policy::none())
+            // Load balancers commonly drop a connection after a minute.
+            .pool_idle_timeout(Duration::from_secs(50))
+            // A silent connection then costs one request, and not all that share it.
+            .http1_only();
+        match &self.proxy {
+            Some(proxy) => client.proxy(Proxy::all(proxy.clone())?).build(),
+            None => client.no_proxy().build(),
         }
     }
-    if let Some(proxy) = &access.proxy {
-        let proxy = Proxy::all(proxy).ok().filter(|_| proxy.starts_with("http"));
-        client = client.proxy(proxy.ok_or_else(|| invalid("proxy-url is not an HTTP(S) URL"))?);
-    } else if alias.is_some() || is_loopback(host) {
-        client = client.no_proxy();
-    }
-    client.build().map_err(|error| invalid(&error.to_string()))
-}
-
-fn host(server: &Url) -> &str {
-    server.host_str().unwrap_or("").trim_matches(['[', ']'])
-}
-
-fn is_loopback(host: &str) -> bool {
-    host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback())
-}
-
-/// The name in the server's certificate, if it differs from the host.
-fn server_name(access: &Access) -> Option<&str> {
-    let name = access.server_name.as_deref();
-    name.filter(|name| *name != host(&access.server))
 }
 
 impl dns::Resolve for Resolver {

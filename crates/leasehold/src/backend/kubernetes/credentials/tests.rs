@@ -95,16 +95,11 @@ fn a_mistake_is_named_without_a_secret() {
         ("name: dev\n  user", "name: x\n  user", "no user"),
         ("https://first", "https://u:secret@first", "no server"),
         ("Q0E=", "secret!", "not base64"),
-        ("namespace: 42", "<<: {namespace: a}", "merge key"),
         ("Q0E=", "Q0E=\n    insecure-skip-tls-verify: true", "both"),
         ("{token: secret}", "{token: secret, as: root}", "`as`"),
         ("{token: secret}", "{auth-provider: {}}", "`auth-provider`"),
         ("{token: secret}", "{exec: {}}", "no command"),
-        (
-            "{token: secret}",
-            "{secret: 1, secret: 2}",
-            "not valid YAML",
-        ),
+        ("{token: secret}", "{token: *secret}", "not valid YAML"),
     ] {
         let root = folder(&[(".kube/config", &FIRST.replace(from, to))]);
         let failure = find(root.path(), "", &[]).unwrap().read().err().expect(to);
