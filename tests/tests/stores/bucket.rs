@@ -1,8 +1,9 @@
 //! Locks in a bucket of a server with the API of S3.
 
-use leasehold::{Client, ErrorKind};
+use leasehold::{Client, ErrorKind, backend::bucket::Config};
 use leasehold_testkit::servers::refusing_address;
 use leasehold_tests::topology::shared::s3;
+use object_store::ObjectStoreExt;
 use tokio::time::Instant;
 
 use crate::common::{SOON, connect, cycle};
@@ -57,5 +58,29 @@ async fn what_is_wrong_with_a_bucket_is_said() {
         let error = Client::connect(&url).await.unwrap_err();
         assert_eq!(error.kind(), kind, "{url}: {error}");
         assert!(error.to_string().contains(word), "{url}: {error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_that_saw_the_holder_does_not_take_a_deleted_or_restored_object() {
+    let (server, folder) = s3();
+    let url = url(server.address(), &folder);
+    let objects = Config::from_url(&url).unwrap().store();
+    let (holder, rival) = (connect(&url).await, connect(&url).await);
+    for name in ["deleted", "restored"] {
+        let path = format!("{folder}/{name}").into();
+        let lock = holder.lock(name).with_ttl(SOON * 100);
+        cycle(&lock).await;
+        let backup = objects.get(&path).await.unwrap().bytes().await.unwrap();
+        let _guard = lock.acquire().await.unwrap();
+        assert!(rival.lock(name).try_acquire().await.unwrap().is_none());
+        match name {
+            "deleted" => objects.delete(&path).await.unwrap(),
+            _ => drop(objects.put(&path, backup.into()).await.unwrap()),
+        }
+        assert!(
+            rival.lock(name).try_acquire().await.unwrap().is_none(),
+            "{name}"
+        );
     }
 }

@@ -3,6 +3,7 @@
 //! Implement [`Register`] for a store that has conditional writes, and nothing else: reading,
 //! writing, listing. What a lock is, who waits and who is next is the same everywhere.
 
+mod capacity;
 mod claim;
 mod draft;
 #[cfg(any(feature = "bucket", feature = "kubernetes"))]
@@ -12,6 +13,7 @@ mod listener;
 mod overflow;
 mod queue;
 mod repeat;
+pub(crate) mod rollback;
 mod store;
 #[cfg(test)]
 mod tests;

@@ -17,9 +17,12 @@ use tokio::time::{sleep, timeout};
 use super::Namespace;
 use crate::common::{SOON, connect, cycle, enqueue, until};
 
-const HOUR: Duration = Duration::from_secs(3600);
+pub(super) const HOUR: Duration = Duration::from_secs(3600);
 
-async fn store(namespace: &Namespace, change: impl FnOnce(Config) -> Config) -> Kubernetes {
+pub(super) async fn store(
+    namespace: &Namespace,
+    change: impl FnOnce(Config) -> Config,
+) -> Kubernetes {
     let config = change(Config::from_url(&namespace.url).unwrap());
     let config = config.with_connect_timeout(SOON).with_call_timeout(SOON);
     Kubernetes::connect(config).await.unwrap()

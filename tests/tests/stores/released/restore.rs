@@ -75,7 +75,10 @@ pub(super) async fn bucket(url: &str, format: &str) {
 }
 
 pub(super) fn kubernetes(server: &KubernetesServer, namespace: &str, format: &str) {
-    let path = format!("/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases");
+    // Under another manager, they would count as restored from a backup.
+    let path = format!(
+        "/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases?fieldManager=leasehold"
+    );
     for lease in fixture(format)["data"].as_array().unwrap() {
         server.admin("POST", &path, lease);
     }

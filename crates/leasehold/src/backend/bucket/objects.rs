@@ -247,6 +247,14 @@ impl Register for Objects {
         Ok(found)
     }
 
+    fn keeps_free_values(&self) -> bool {
+        true
+    }
+
+    fn max_value_bytes(&self) -> usize {
+        LARGEST as usize
+    }
+
     fn pace(&self) -> Pace {
         let look_every = self.config.look_every;
         Pace {

@@ -9,7 +9,7 @@ use super::{
     api::{Api, Reply, Request},
     failure, health, keys,
     watch::Watch,
-    wire::{self, Lease, MANAGER},
+    wire::{self, Lease, MANAGER, MAX_SKEW},
 };
 use crate::{
     backend::{
@@ -25,9 +25,6 @@ pub struct Leases {
     api: Arc<Api>,
     watch: Watch,
 }
-
-/// By how many seconds the API servers' clocks may differ.
-const MAX_SKEW: u64 = 2;
 
 /// How long a Lease stays after its last write.
 const UNUSED: Duration = Duration::from_secs(600);
@@ -84,10 +81,10 @@ impl Leases {
         Found {
             text: lease.text(reply.date, wall),
             age: lease.age(reply.date),
-            floor: match lease.entry() {
-                "" => first_floor(date, wall),
+            floor: match lease.entry().is_empty() || lease.is_restored() {
+                true => first_floor(date, wall),
                 // etcd may have been restored from a backup.
-                _ => date * SECOND,
+                false => date * SECOND,
             },
             version: lease,
         }
@@ -148,7 +145,7 @@ impl Leases {
     }
 }
 
-/// The floor of a Lease without a token, which may replace a deleted one.
+/// The floor of an empty or restored Lease, which may replace one with greater tokens.
 ///
 /// Later grants follow the server's clock, so a floor that is ahead of every server is above them.
 /// The old Lease's own first floor was ahead too. The client's clock orders two of those within
@@ -255,6 +252,14 @@ impl Register for Leases {
 
     async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
         health::diagnose(&self.api).await
+    }
+
+    fn keeps_free_values(&self) -> bool {
+        true
+    }
+
+    fn max_value_bytes(&self) -> usize {
+        wire::MAX_ANNOTATIONS
     }
 
     fn pace(&self) -> Pace {

@@ -17,7 +17,7 @@ use leasehold_core::{
 use serde_json::{Value, json};
 
 use super::keys;
-use crate::backend::register::{Change, wire};
+use crate::backend::register::{Change, rollback::evict, wire};
 
 const ENTRY: &str = "leasehold/entry";
 const NAME: &str = "leasehold/name";
@@ -31,6 +31,12 @@ pub(super) const EVERYONE: &str = "all";
 /// The label of a Lease that this store created, and so may delete.
 const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 pub(super) const MANAGER: &str = "leasehold";
+
+/// The API server's limit on all annotations of an object, in bytes.
+pub(super) const MAX_ANNOTATIONS: usize = 256 << 10;
+
+/// By how many seconds the API servers' clocks may differ.
+pub(super) const MAX_SKEW: u64 = 2;
 
 /// A Lease as it was read, so that a write keeps other programs' fields.
 #[derive(Clone, Debug)]
@@ -80,6 +86,22 @@ impl Lease {
         self.annotation(SPEC) == self.fingerprint()
     }
 
+    /// Whether the stored text is a copy: another program wrote it, or it is older than the Lease.
+    pub(super) fn is_restored(&self) -> bool {
+        let created = micros(self.metadata("creationTimestamp")).unwrap_or(0);
+        let is_copy = |it: &Value| {
+            let written = it["time"].as_str().and_then(micros);
+            it["manager"].as_str().is_some_and(|it| it != MANAGER)
+                || written.is_some_and(|it| it + MAX_SKEW * 1_000_000 < created)
+        };
+        let managers = self.0["metadata"]["managedFields"].as_array().into_iter();
+        let mut writers = managers
+            .flatten()
+            .filter(|it| owns_entry(&it["fieldsV1"]))
+            .peekable();
+        writers.peek().is_some() && writers.all(is_copy)
+    }
+
     pub(super) fn is_coordinated(&self) -> bool {
         !self.spec_text("strategy").is_empty()
     }
@@ -122,12 +144,18 @@ impl Lease {
         let state = match self.entry() {
             "" if self.holder().is_empty() => None,
             "" => Some(State::default()),
-            _ if self.is_spec_ours() => None,
+            _ if self.is_spec_ours() && !self.is_restored() => None,
             text => wire::parse(text),
         };
         let Some(mut state) = state else {
             return self.entry().into();
         };
+        if self.is_spec_ours() && !self.entry().is_empty() {
+            // Whoever joined a restored holder would inherit its old token.
+            let members = state.entry.members.iter_mut();
+            members.filter(|it| it.mode.is_shared()).for_each(evict);
+            return wire::to_text(&state);
+        }
         // The other program's writes would otherwise restart the time of these lines.
         let by_wall = Duration::from_micros(wall.saturating_sub(state.moment.wall_micros));
         let elapsed = by_wall.min(self.age_of(date, owns_entry).unwrap_or_default());
@@ -136,10 +164,7 @@ impl Lease {
         entry.queue.retain(|it| it.alive_until - WRITTEN > elapsed);
         let members = &mut entry.members;
         members.retain(|it| !is_foreign(it) && it.expires - WRITTEN > elapsed);
-        // They have lost the lock and may not know it yet, so the name stays closed.
-        for member in members {
-            (member.kept, member.mode, member.note) = (true, Mode::Exclusive, None);
-        }
+        members.iter_mut().for_each(evict);
         if !self.holder().is_empty() {
             self.add_foreign_holder(&mut state, first);
         }
@@ -192,7 +217,18 @@ impl Lease {
             [only] => only.as_str(),
             _ => EVERYONE,
         };
-        let news: Vec<_> = change.news.iter().map(|it| it.1.as_str()).collect();
+        // Waiters whose notifications do not fit find their grants with the next heartbeat.
+        let mut size = 0;
+        let fits = |it: &&str| {
+            size += it.len() + 1;
+            size <= MAX_ANNOTATIONS / 8
+        };
+        let news: Vec<_> = change
+            .news
+            .iter()
+            .map(|it| it.1.as_str())
+            .take_while(fits)
+            .collect();
         let name = Some(change.key).filter(|key| *key != self.metadata("name"));
         let fingerprint = fingerprint(&next["spec"]);
         let metadata = &mut next["metadata"];

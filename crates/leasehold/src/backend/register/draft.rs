@@ -9,7 +9,9 @@ use leasehold_core::{
 };
 
 use super::{
+    capacity::draft_within,
     interface::{Change, Found, Register},
+    rollback::stale_token,
     store::Shared,
     timing::{Context, staggered},
     wire,
@@ -64,7 +66,22 @@ impl<R: Register> Shared<R> {
         opens: bool,
     ) -> Result<Known<R::Version>, Failure> {
         let key = format!("{}{name}", self.prefix);
-        self.parse(self.fetch(&key, opens).await?)
+        let expected = self.history.position(name, self.now());
+        let mut known = self.parse(self.fetch(&key, opens).await?)?;
+        // Only an acquisition creates a value.
+        if self.register.keeps_free_values() && (opens || known.version.is_some()) {
+            self.history.check(name, expected, &mut known, &self.here());
+        }
+        Ok(known)
+    }
+
+    /// The greatest token that no new holder of `known` may get.
+    pub(super) fn base(&self, known: &Known<R::Version>) -> u64 {
+        let stale = self
+            .register
+            .keeps_free_values()
+            .then(|| stale_token(known));
+        self.register.base().max(stale.flatten().unwrap_or(0))
     }
 
     /// Reads `key`, and repeats the read while it is overdue.
@@ -146,10 +163,10 @@ impl<R: Register> Shared<R> {
         let extended = self.with_transit_time(commands);
         let commands = extended.as_deref().unwrap_or(commands);
         let here = self.here();
-        let base = self.register.base();
-        let next = self
-            .names
-            .at(name, |desk| desk.draft_above(base, known, commands, here));
+        let (base, limit) = (self.base(&known), self.register.max_value_bytes());
+        let next = self.names.at(name, |desk| {
+            draft_within(limit, desk, base, known, commands, here)
+        });
         if self.register.tells() {
             self.note_silence(&next, commands);
         }

@@ -81,6 +81,18 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
         0
     }
 
+    /// Whether the value of a free name stays for at least ten minutes. Clients then detect that
+    /// another program has deleted or restored a value, and wait for the holders that they have seen.
+    fn keeps_free_values(&self) -> bool {
+        false
+    }
+
+    /// The size of the largest value that can be written. A name is busy for new holders and
+    /// waiters once its value has about half of that.
+    fn max_value_bytes(&self) -> usize {
+        4 << 20
+    }
+
     /// Whether [`write`](Self::write) takes more than one change.
     fn writes_several(&self) -> bool {
         false

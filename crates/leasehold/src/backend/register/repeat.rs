@@ -78,7 +78,7 @@ impl<R: Register> Shared<R> {
             if refused.as_ref() == Some(&known.version) {
                 return Err(Failure::no_answer("an earlier write is still committing"));
             }
-            let next = desk.draft_above(self.register.base(), known, commands, self.here());
+            let next = desk.draft_above(self.base(&known), known, commands, self.here());
             let draft = self.encode(name, next);
             if !draft.next.matters {
                 return Ok(draft.next.answers);

@@ -13,6 +13,7 @@ use super::{
     listener::{Listener, Silence},
     overflow::Overflow,
     queue::{Caller, Names},
+    rollback::History,
     timing::Latency,
     unwind::catch_panic,
 };
@@ -56,6 +57,7 @@ pub(super) struct Shared<R: Register> {
     pub(super) machine: String,
     pub(super) runtime: Handle,
     pub(super) names: Names<R::Version>,
+    pub(super) history: History,
     pub(super) latency: Latency,
     pub(super) listeners: Arc<Listeners>,
     pub(super) overflow: Arc<Overflow>,
@@ -140,6 +142,7 @@ impl<R: Register> RegisterStore<R> {
             random,
             runtime: Handle::current(),
             names: Names::default(),
+            history: History::default(),
             latency: Latency::default(),
             overflow: Arc::new(Overflow::new(Arc::clone(&listeners))),
             listeners,
@@ -324,6 +327,9 @@ impl<R: Register> Backend for RegisterStore<R> {
         owner: &Owner,
         min_hold: Option<Duration>,
     ) -> Result<Released, Failure> {
+        if min_hold.is_none() {
+            self.shared.history.forget(name, owner);
+        }
         let release = Command::Release(owner.clone(), min_hold);
         let answer = self.shared.submit(name, release);
         // In this order, those who are woken find the room that the release makes.

@@ -16,6 +16,7 @@ use crate::{
 };
 
 mod overflow;
+mod rollback;
 mod slow;
 
 /// Values by key, each with the number of its write.

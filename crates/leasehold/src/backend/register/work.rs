@@ -6,7 +6,7 @@ use std::{future::pending, mem, sync::Arc, time::Duration};
 use leasehold_core::{
     Instant,
     entry::News,
-    register::{Answer, Command, Desk, Known},
+    register::{Age, Answer, Command, Desk, Known},
 };
 use tokio::sync::oneshot;
 
@@ -145,7 +145,9 @@ impl<R: Register> Shared<R> {
         // Whoever renews does so too while others wait, who write signs of life.
         let is_alone =
             |last: &Known<_>| !self.silence.is_there() || last.value.entry.queue.is_empty();
-        let mut last = last.filter(|last| !acquires && first.is_none() && is_alone(last));
+        let is_likely_current =
+            |last: &Known<_>| is_alone(last) && !predates_hand_off(last, commands);
+        let mut last = last.filter(|last| !acquires && first.is_none() && is_likely_current(last));
         let mut patience = Patience::new(self);
         // What is on the way to the store may make a write twice, and tell how the second ended.
         let mut maybe_made = false;
@@ -255,8 +257,12 @@ impl<R: Register> Shared<R> {
         Ok(true)
     }
 
-    /// Notifies this process's clients of a draft that was written.
+    /// Records a draft that was written, and notifies this process's clients.
     pub(super) fn announce(&self, draft: &Draft<R::Version>) {
+        if self.register.keeps_free_values() {
+            self.history
+                .record(&draft.name, &draft.next.value, Age::default(), self.now());
+        }
         for notice in &draft.next.notices {
             self.overflow
                 .tell(event(draft.name.clone(), notice.clone()));
@@ -265,6 +271,7 @@ impl<R: Register> Shared<R> {
 
     /// Clears away what holders and waiters left that nobody has asked for since.
     pub(super) async fn sweep(self: &Arc<Self>) -> Result<(), Failure> {
+        self.history.prune(self.now());
         let known = self.names.expired(self.now());
         let keys = catch_panic(self.register.silent()).await??;
         let found = keys
@@ -277,6 +284,15 @@ impl<R: Register> Shared<R> {
         }
         Ok(())
     }
+}
+
+/// Whether an owner releases that still waits in `last`. Usually another process has handed it the
+/// lock since, so that a compare-and-swap on `last` would fail.
+fn predates_hand_off<V>(last: &Known<V>, commands: &[Command]) -> bool {
+    let waits = |owner| last.value.entry.queue.iter().any(|it| &it.owner == owner);
+    commands
+        .iter()
+        .any(|it| matches!(it, Command::Release(owner, _) if waits(owner)))
 }
 
 /// When dropped, notes that the outcome of writing these drafts is unknown.

@@ -37,6 +37,30 @@ async fn a_free_name_takes_one_round_trip() {
     .await;
 }
 
+/// Under contention, each holder was handed the lock and hands it on.
+#[tokio::test]
+async fn a_contended_release_takes_two_round_trips() {
+    let db = Database::new("contended").await;
+    let (proxy, url) = proxy(&db).await;
+    let [near, far] = [&db.url, &url].map(|it| Config::from_url(it).unwrap());
+    let others = retry("connect", || Postgres::connect(near.clone())).await;
+    let store = retry("connect", || Postgres::connect(far.clone())).await;
+    for allowed in [2, 1] {
+        let name = Name::new(format!("x{allowed}")).unwrap();
+        let owner = |id: u64| Owner::new(1, &ClientId::new(id), "host", 1, &Label::default());
+        for (id, store) in [(1, &others), (2, &store), (3, &others)] {
+            let mut request = Request::new(name.clone(), owner(id), Mode::Exclusive, Ttl::DEFAULT);
+            request.wait = Some(leasehold_core::Wait::new(0, None, Duration::from_secs(600)));
+            store.acquire(&request).await.unwrap();
+        }
+        others.release(&name, &owner(1), None).await.unwrap();
+        proxy.inject(Fault::ReplyLost, allowed);
+        let released = store.release(&name, &owner(2), None).await;
+        assert_eq!(proxy.was_hit(), allowed < 2, "{allowed}: {released:?}");
+        proxy.recover();
+    }
+}
+
 #[tokio::test]
 async fn a_request_that_arrives_after_its_withdrawal_takes_no_lock() {
     let mut db = Database::new("late").await;

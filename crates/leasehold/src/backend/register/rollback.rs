@@ -1,0 +1,197 @@
+//! Protects the holders of a value that another program has emptied, deleted or restored.
+//!
+//! On a register that keeps free values, a name's last token never falls. If it does, the holders
+//! that this process saw may still be working. They return to the value as `kept`, which closes the
+//! name and cannot be renewed. A waiter's next heartbeat stores that for all other clients.
+
+use std::{
+    collections::HashMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use leasehold_core::{
+    Instant, Mode, Name, Owner,
+    entry::Member,
+    register::{Age, Here, Known, Stamp, Value, WRITTEN},
+};
+
+/// For how long an observation counts. Later, the value may have been freed and cleaned up.
+const RETENTION: Duration = Duration::from_secs(300);
+
+/// The latest observation of each name that had holders.
+#[derive(Debug, Default)]
+pub(super) struct History(Mutex<HashMap<Name, Observation>>);
+
+#[derive(Debug)]
+struct Observation {
+    at: Instant,
+    position: Position,
+    /// With their expiry on this process's clock.
+    holders: Vec<Member>,
+    /// The longest validity seen for each holder and waiter. A holder's line has no TTL.
+    ttls: HashMap<Owner, Duration>,
+    /// The stamp of the reinstated lines, once a rollback was detected.
+    rollback: Option<u64>,
+}
+
+/// Where a value is in its name's history.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Position {
+    last_token: u64,
+    write: u64,
+}
+
+impl Position {
+    /// One write can show two tokens, because a Lease adds one for another program's holder.
+    const fn is_after(self, value: &Value) -> bool {
+        value.last_token < self.last_token && value.write != self.write
+    }
+}
+
+impl History {
+    /// What a read that is sent after this call must reach. Concurrent replies arrive in any order.
+    pub(super) fn position(&self, name: &Name, now: Instant) -> Option<Position> {
+        let names = self.lock();
+        names
+            .get(name)
+            .filter(|it| it.counts(now))
+            .map(|it| it.position)
+    }
+
+    /// Records a value that was read, or reinstates its holders if it is older than `expected`.
+    pub(super) fn check<V>(
+        &self,
+        name: &Name,
+        expected: Option<Position>,
+        known: &mut Known<V>,
+        here: &Here,
+    ) {
+        if !expected.is_some_and(|it| it.is_after(&known.value)) {
+            return self.record(name, &known.value, known.age.unwrap_or_default(), here.now);
+        }
+        let mut names = self.lock();
+        let Some(seen) = names.get_mut(name) else {
+            return;
+        };
+        let is_new = seen.rollback.is_none();
+        seen.reinstate(known, here);
+        drop(names);
+        if is_new {
+            tracing::warn!(%name, "another program replaced, restored or deleted a held lock");
+        }
+    }
+
+    /// Records a value that was read or written.
+    pub(super) fn record(&self, name: &Name, value: &Value, age: Age, now: Instant) {
+        let mut names = self.lock();
+        let last = names.get(name).filter(|it| it.counts(now));
+        if last.is_some_and(|it| it.position.is_after(value)) {
+            return;
+        }
+        let waiters = value.entry.queue.iter();
+        let mut ttls: HashMap<_, _> = waiters.map(|it| (it.owner.clone(), it.ttl.get())).collect();
+        let mut holders = value.entry.members.clone();
+        holders.retain_mut(|it| {
+            let left = it.expires - WRITTEN;
+            let ttl = it.longest_promise.map_or(left, |it| it.get());
+            let earlier = last.and_then(|last| last.ttls.get(&it.owner).copied());
+            ttls.insert(it.owner.clone(), ttl.max(earlier.unwrap_or_default()));
+            let claimed = if it.kept { age.claimed } else { Duration::ZERO };
+            it.expires = now.after(left.saturating_sub(age.certain.max(claimed)));
+            it.expires > now
+        });
+        if holders.is_empty() {
+            names.remove(name);
+            return;
+        }
+        let (last_token, write) = (value.last_token, value.write);
+        let position = Position { last_token, write };
+        names.insert(
+            name.clone(),
+            Observation {
+                at: now,
+                position,
+                holders,
+                ttls,
+                rollback: None,
+            },
+        );
+    }
+
+    /// `owner` has stopped working, and needs no protection.
+    pub(super) fn forget(&self, name: &Name, owner: &Owner) {
+        if let Some(seen) = self.lock().get_mut(name) {
+            seen.holders.retain(|it| it.owner != *owner);
+        }
+    }
+
+    pub(super) fn prune(&self, now: Instant) {
+        self.lock().retain(|_, it| it.counts(now));
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<Name, Observation>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Observation {
+    fn counts(&self, now: Instant) -> bool {
+        match self.rollback {
+            Some(_) => self.holders.iter().any(|it| it.expires > now),
+            None => now - self.at < RETENTION && !self.holders.is_empty(),
+        }
+    }
+
+    fn reinstate<V>(&mut self, known: &mut Known<V>, here: &Here) {
+        let write = *self.rollback.get_or_insert_with(|| {
+            // Each may have renewed just before the rollback.
+            for it in self.holders.iter_mut().filter(|it| !it.kept) {
+                let ttl = self.ttls.get(&it.owner).copied().unwrap_or_default();
+                it.expires = it.expires.max(here.now.after(ttl));
+            }
+            here.write
+        });
+        let value = &mut known.value;
+        for holder in &self.holders {
+            let mut holder = holder.clone();
+            (holder.expires, holder.longest_promise) =
+                (WRITTEN.after(holder.expires - here.now), None);
+            value.entry.members.retain(|it| it.owner != holder.owner);
+            value.entry.queue.retain(|it| it.owner != holder.owner);
+            let stamp = Stamp {
+                write,
+                seemed_over: false,
+            };
+            value.stamps.insert(holder.owner.clone(), stamp);
+            value.entry.members.push(holder);
+        }
+        value.entry.members.iter_mut().for_each(evict);
+        // Without a value there is no floor, and tokens restart from the clock.
+        let restart = if known.version.is_none() {
+            here.moment.wall_micros
+        } else {
+            0
+        };
+        value.last_token = value.last_token.max(self.position.last_token).max(restart);
+        known.age = Some(Age::default());
+    }
+}
+
+/// `member` has lost the lock and may not know it yet, so the name stays closed until it expires.
+pub(crate) fn evict(member: &mut Member) {
+    (member.kept, member.mode, member.note) = (true, Mode::Exclusive, None);
+}
+
+/// The holders' newest token, if all who have it seem expired by the wall clocks. The value may then
+/// come from a backup, so nobody should inherit that token.
+pub(super) fn stale_token<V>(known: &Known<V>) -> Option<u64> {
+    let Value { entry, stamps, .. } = &known.value;
+    let (age, newest) = (known.age?, entry.members.iter().map(|it| it.token).max()?);
+    let seems_expired = |it: &Member| {
+        it.expires - WRITTEN <= age.claimed
+            || stamps.get(&it.owner).is_some_and(|it| it.seemed_over)
+    };
+    let mut sharers = entry.members.iter().filter(|it| it.token == newest);
+    sharers.all(seems_expired).then(|| newest.get())
+}

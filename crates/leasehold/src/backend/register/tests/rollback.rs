@@ -1,0 +1,156 @@
+//! Values that another program deletes or restores, and values that fill up, in virtual time.
+
+use tokio::time::advance;
+
+use super::*;
+use crate::backend::{Renewal, Renewed};
+
+const TTL: Duration = Ttl::DEFAULT.get();
+const SECOND: Duration = Duration::from_secs(1);
+
+/// [`Cells`] with small values, which stay when they are free, and have this age.
+#[derive(Debug)]
+struct Objects(Cells, Option<Duration>);
+
+impl Register for Objects {
+    type Version = u64;
+
+    fn name(&self) -> &'static str {
+        "objects"
+    }
+
+    async fn read(&self, key: &str) -> Result<Option<Found<u64>>, Failure> {
+        Ok(self
+            .0
+            .read(key)
+            .await?
+            .map(|it| Found { age: self.1, ..it }))
+    }
+
+    async fn write(&self, changes: &[Change<'_, u64>]) -> Result<Written<u64>, Failure> {
+        self.0
+            .write(&[Change {
+                is_free: false,
+                ..changes[0]
+            }])
+            .await
+    }
+
+    async fn keys(&self, _: &str, _: Option<&str>) -> Result<Vec<String>, Failure> {
+        Ok(Vec::new())
+    }
+
+    fn keeps_free_values(&self) -> bool {
+        true
+    }
+
+    fn max_value_bytes(&self) -> usize {
+        4096
+    }
+}
+
+type Store = RegisterStore<Objects>;
+
+fn machines(age: Option<Duration>) -> (Cells, [Store; 3]) {
+    let (cells, clock) = (Cells::default(), Clock::virtual_time());
+    let stores = [1, 2, 3].map(|seed: u64| {
+        let settings = Settings::new()
+            .with_clock(clock.clone())
+            .with_random(Random::seeded(seed))
+            .with_machine(&seed.to_string());
+        RegisterStore::new(Objects(cells.clone(), age), settings)
+    });
+    (cells, stores)
+}
+
+async fn try_lock(store: &Store, number: u128, mode: Mode) -> Option<Renewal> {
+    let request = Request::new(name(), owner(number), mode, Ttl::DEFAULT);
+    let Attempt::Granted(grant) = store.acquire(&request).await.unwrap() else {
+        return None;
+    };
+    Some(Renewal::new(
+        name(),
+        request.owner,
+        mode,
+        grant.token,
+        request.ttl,
+    ))
+}
+
+async fn renews(store: &Store, held: &Renewal) -> bool {
+    matches!(
+        store.renew(std::slice::from_ref(held)).await[..],
+        [Ok(Renewed::Renewed(_))]
+    )
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deleted_holder_gets_a_whole_ttl_because_it_may_have_renewed_unseen() {
+    let (cells, [holder, rival, _]) = machines(None);
+    let held = try_lock(&holder, 1, Mode::Exclusive).await.unwrap();
+    assert!(try_lock(&rival, 2, Mode::Exclusive).await.is_none());
+    advance(TTL / 2).await;
+    assert!(renews(&holder, &held).await);
+    cells.0.lock().unwrap().values.clear();
+    for pause in [TTL - SECOND, SECOND] {
+        assert!(try_lock(&rival, 2, Mode::Exclusive).await.is_none());
+        advance(pause).await;
+    }
+    assert!(try_lock(&rival, 2, Mode::Exclusive).await.unwrap().token > held.token);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_closes_a_deleted_lock_for_newcomers_and_for_its_holder() {
+    let (cells, [holder, waiter, newcomer]) = machines(None);
+    let held = try_lock(&holder, 1, Mode::Read).await.unwrap();
+    let mut waits = request(2);
+    waits.wait = Some(Wait::new(0, None, TTL));
+    waiter.acquire(&waits).await.unwrap();
+    cells.0.lock().unwrap().values.clear();
+    waiter.acquire(&waits).await.unwrap();
+    waiter.release(&name(), &waits.owner, None).await.unwrap();
+    assert!(try_lock(&newcomer, 3, Mode::Read).await.is_none());
+    assert!(!renews(&holder, &held).await);
+    assert!(newcomer.force(&name(), held.owner.as_str()).await.unwrap());
+    assert!(try_lock(&waiter, 4, Mode::Exclusive).await.is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn neither_its_own_released_lock_nor_an_old_observation_delays_a_client() {
+    let (cells, [holder, rival, _]) = machines(None);
+    try_lock(&holder, 1, Mode::Exclusive).await.unwrap();
+    assert!(try_lock(&rival, 2, Mode::Exclusive).await.is_none());
+    cells.0.lock().unwrap().values.clear();
+    holder.release(&name(), &owner(1), None).await.unwrap();
+    assert!(try_lock(&holder, 3, Mode::Exclusive).await.is_some());
+    cells.0.lock().unwrap().values.clear();
+    advance(SECOND * 600).await;
+    assert!(try_lock(&rival, 2, Mode::Exclusive).await.is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_inherits_no_token_from_an_old_backup() {
+    let (_, [old, first, second]) = machines(Some(TTL * 2));
+    let restored = try_lock(&old, 1, Mode::Read).await.unwrap();
+    advance(TTL * 2).await;
+    let token = try_lock(&first, 2, Mode::Read).await.unwrap().token;
+    assert!(token > restored.token);
+    assert_eq!(try_lock(&second, 3, Mode::Read).await.unwrap().token, token);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_value_has_room_again_after_a_release_or_an_expiry() {
+    let (_, [store, other, _]) = machines(None);
+    for number in 0..20 {
+        assert_eq!(
+            try_lock(&store, number, Mode::Read).await.is_some(),
+            number < 13
+        );
+    }
+    assert!(try_lock(&store, 0, Mode::Read).await.is_some(), "a retry");
+    store.release(&name(), &owner(0), None).await.unwrap();
+    assert!(try_lock(&other, 20, Mode::Read).await.is_some());
+    assert!(try_lock(&other, 21, Mode::Read).await.is_none());
+    advance(TTL).await;
+    assert!(try_lock(&other, 21, Mode::Read).await.is_some());
+}
