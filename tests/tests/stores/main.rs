@@ -25,4 +25,5 @@ mod released;
 mod sequences;
 mod servers;
 mod sql;
+mod tls_provider;
 mod zookeeper;

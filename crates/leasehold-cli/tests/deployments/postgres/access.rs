@@ -27,6 +27,31 @@ fn a_second_lock_table_is_reported() {
     let output = leasehold(&url, "run invoice -- true");
     assert!(stderr(&output).contains("public has a lock"), "{output:?}");
     assert_eq!(doctor(&prisma).warnings(), ["risk: schema"]);
+    // The two default schemas are also reported to a role that can use only one.
+    server.sql("ALTER TABLE leasehold.locks OWNER TO postgres");
+    assert_eq!(doctor(&prisma).warnings(), ["risk: schema"]);
+}
+
+#[test]
+#[ignore = "deep: starts a server"]
+fn projects_with_their_own_roles_and_schemas_get_no_warning() {
+    let server = server(&[]);
+    let default = url(&[server.address()]);
+    token(&default, "deploy");
+    let [one, two] = ["one", "two"].map(|it| {
+        server.sql(&format!(
+            "CREATE USER {it}; CREATE SCHEMA AUTHORIZATION {it}"
+        ));
+        format!("postgres://{it}@{}/postgres?schema={it}", server.address())
+    });
+    for url in [&one, &two, &default] {
+        assert_eq!(stderr(&leasehold(url, "run deploy -- true")), "");
+        assert_eq!(doctor(url).warnings(), [""; 0]);
+    }
+    server.sql("GRANT one TO two");
+    let warning = stderr(&leasehold(&two, "run deploy -- true"));
+    assert!(warning.contains("and one has a lock table"), "{warning}");
+    assert!(!warning.contains("drop"), "{warning}");
 }
 
 #[test]

@@ -8,9 +8,11 @@ use crate::harness::{Deployment, Workload};
 
 mod access;
 mod job;
+mod log;
 mod replication;
 mod tls;
 mod tokens;
+mod variables;
 
 /// Outlasts a restart or a failover.
 const LONG_TTL: Duration = Duration::from_secs(15);

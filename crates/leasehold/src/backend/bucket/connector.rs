@@ -16,12 +16,11 @@ use object_store::{
 use reqwest::{NoProxy, Proxy, dns, header::HeaderValue};
 use rustls::{
     ClientConfig, RootCertStore,
-    crypto::ring,
     pki_types::{CertificateDer, pem::PemObject},
 };
 
 use crate::backend::{
-    common::{address::is_in, duration::parse_duration, warnings},
+    common::{address::is_in, duration::parse_duration, tls::provider, warnings},
     register::http::{self, Pools},
 };
 
@@ -96,8 +95,7 @@ fn client(
     for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
         Arc::make_mut(&mut trusted).add(certificate?)?;
     }
-    #[allow(deprecated, reason = "aws-lc needs more build tools than ring")]
-    let tls = ClientConfig::builder_with_provider(ring::default_provider().into())
+    let tls = ClientConfig::builder_with_provider(provider::current())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(trusted)
         .with_no_client_auth();

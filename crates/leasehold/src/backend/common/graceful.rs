@@ -87,3 +87,36 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Graceful<S> {
         Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
+
+    use super::*;
+
+    /// What a server that buffers 8 bytes, and reads only after the drop, receives.
+    #[allow(clippy::future_not_send)]
+    async fn received(before_drop: impl AsyncFnOnce(&mut Graceful<DuplexStream>)) -> String {
+        let ((client, mut server), mut text) = (duplex(8), String::new());
+        let mut client = Graceful::new(client);
+        client.set_quit_message(b"quit");
+        before_drop(&mut client).await;
+        drop(client);
+        server.read_to_string(&mut text).await.unwrap();
+        text
+    }
+
+    #[tokio::test]
+    async fn the_quit_message_follows_only_whole_requests_and_never_waits() {
+        for (request, expected) in [("get ", "get quit"), ("too full", "too full")] {
+            let flushed = received(async |it| {
+                it.write_all(request.as_bytes()).await.unwrap();
+                it.flush().await.unwrap();
+            });
+            assert_eq!(flushed.await, expected);
+        }
+        let partial = received(async |it| it.write_all(b"ge").await.unwrap());
+        assert_eq!(partial.await, "ge");
+        assert_eq!(received(async |it| it.pid += 1).await, "", "forked");
+    }
+}

@@ -17,6 +17,8 @@ use crate::backend::Failure;
 
 #[cfg(feature = "tls")]
 mod load;
+#[cfg(any(feature = "tls", feature = "bucket"))]
+pub(crate) mod provider;
 mod refusal;
 #[cfg(feature = "tls")]
 mod stream;
@@ -47,6 +49,9 @@ pub(crate) struct Tls {
     pub(crate) verify: Verify,
     /// Whether the system's roots are trusted in addition to `ca`.
     pub(crate) system_roots: bool,
+    /// Saves a second hello with a server that accepts only this curve, as PostgreSQL before
+    /// version 18 does by default.
+    pub(crate) prefers_p256: bool,
     #[cfg(feature = "tls")]
     last: load::Cache,
 }

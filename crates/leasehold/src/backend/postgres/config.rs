@@ -4,7 +4,7 @@ use std::{fmt, panic::AssertUnwindSafe, sync::Arc};
 
 use sqlx::PgPool;
 
-use super::connection::Server;
+use super::connection::{Server, environment};
 use crate::backend::{
     Failure,
     common::{
@@ -18,7 +18,8 @@ use crate::backend::{
 const IGNORED: &str = "channel_binding= client_encoding connection_limit fallback_application_name \
     gssencmode=disable gssencmode=prefer keepalives keepalives_count keepalives_idle \
     keepalives_interval load_balance_hosts max_connection_lifetime max_idle_connection_lifetime \
-    pgbouncer pool_timeout prepared_statement_cache_size socket_timeout sslcompression \
+    min_protocol_version=3.0 pgbouncer pool_timeout prepared_statement_cache_size socket_timeout \
+    sslcertmode=allow sslcompression ssl_max_protocol_version=tlsv1.3 \
     ssl_min_protocol_version=tlsv1.2 sslnegotiation=postgres sslsni=1 statement-cache-capacity \
     statement_cache_size supa target_session_attrs tcp_user_timeout";
 
@@ -60,7 +61,14 @@ impl Config {
         Url::read(url, "postgres postgresql", |url| {
             url.ignore(IGNORED);
             let schema = url.take("schema")?;
-            let config = Self::new(Server::from_url(url)?).with_common(url)?;
+            let has_timeout = url
+                .options
+                .iter()
+                .any(|it| it.0.ends_with("connect_timeout"));
+            let mut config = Self::new(Server::from_url(url)?).with_common(url)?;
+            if !has_timeout && let Some(timeout) = environment::connect_timeout()? {
+                config.connect_timeout = timeout;
+            }
             config.with_schema(schema.as_deref().unwrap_or(Self::SCHEMA))
         })
     }

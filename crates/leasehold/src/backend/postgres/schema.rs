@@ -24,8 +24,8 @@ use crate::{
 const SCHEMA: Check = Check::new(
     "schema",
     "clients that use different lock tables do not exclude each other",
-    "give all clients the same ?schema= (Prisma's URLs have schema=public), and drop the table \
-     that is left over; separate applications with ?prefix=",
+    "give clients that share locks the same ?schema= (Prisma's URLs have schema=public); give an \
+     unrelated application a role and schema of its own, or the same schema and another ?prefix=",
 );
 
 /// What a client learns about a server when it checks the table.
@@ -120,6 +120,9 @@ const RULES: [Rule; 8] = [
 
 /// The query for [`examine`]: `tag`, the user, the [`Privileges`], other schemas with a lock table,
 /// and whether each rule holds. No table, no row.
+///
+/// A table that this role cannot write is another application's, unless the two schemas are the
+/// defaults of Leasehold and of Prisma, which nobody has chosen.
 pub(super) fn definition(schema: &str, tag: i64) -> String {
     let rules = RULES.map(|it| format!("({}) IS TRUE", it.holds)).join(", ");
     format!(
@@ -128,7 +131,9 @@ pub(super) fn definition(schema: &str, tag: i64) -> String {
          has_sequence_privilege(seqrelid, 'UPDATE'), \
          (SELECT string_agg(it.relnamespace::regnamespace::text, ', ') FROM pg_class AS it \
          JOIN pg_class AS numbers USING (relnamespace) WHERE it.relname = 'locks' \
-         AND numbers.relname = 'numbers' AND numbers.relkind = 'S' AND it.oid <> locks.oid), \
+         AND numbers.relname = 'numbers' AND numbers.relkind = 'S' AND it.oid <> locks.oid \
+         AND (has_table_privilege(it.oid, 'INSERT') \
+         OR ARRAY['{schema}', it.relnamespace::regnamespace::text] <@ '{{leasehold,public}}')), \
          {rules} FROM pg_class AS locks \
          LEFT JOIN pg_attribute AS name ON attrelid = locks.oid AND attname = 'name' \
          LEFT JOIN pg_sequence ON seqrelid = to_regclass('{schema}.numbers'), \

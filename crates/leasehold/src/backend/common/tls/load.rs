@@ -11,13 +11,12 @@ use leasehold_core::Instant;
 use rustls::{
     ClientConfig, RootCertStore,
     client::Resumption,
-    crypto::ring,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     sign::{CertifiedKey, SingleCertAndKey},
 };
 
 use super::{
-    Tls, Verify,
+    Tls, Verify, provider,
     verifier::{Verifier, public_key_info},
 };
 use crate::{
@@ -86,9 +85,10 @@ impl Tls {
         if self.verify != Verify::None && (self.ca.is_none() || self.system_roots) {
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         }
-        // Not the process's default provider: rustls panics if two are compiled in and none is set.
-        #[allow(deprecated, reason = "aws-lc needs more build tools than ring")]
-        let provider = Arc::new(ring::default_provider());
+        let provider = match self.prefers_p256 {
+            true => provider::preferring_p256(),
+            false => provider::current(),
+        };
         let verifier = Verifier {
             level: self.verify,
             roots,
@@ -250,7 +250,8 @@ fn certified_key(
             )
         }
     })?;
-    let key = ring::sign::any_supported_type(&key).map_err(|_| {
+    let key = provider::current().key_provider.load_private_key(key);
+    let key = key.map_err(|_| {
         Failure::invalid(format!(
             "the private key in {} is damaged or unsupported",
             shown(path)

@@ -23,6 +23,7 @@ use crate::{
     error::ErrorKind,
 };
 
+pub(super) mod environment;
 pub(super) mod hosts;
 mod pgpass;
 mod security;

@@ -5,10 +5,11 @@ use std::{env, path::PathBuf};
 use sqlx::postgres::PgSslMode;
 use tokio_postgres::config::ChannelBinding;
 
+use super::environment::{invalid, keyword};
 use crate::backend::{
     Failure, Finding,
     common::{
-        address::{self, is_in, variable},
+        address::{self, is_in},
         files,
         ssl::{self, Mode},
         tls::{Tls, Verify},
@@ -19,16 +20,23 @@ use crate::backend::{
 
 /// Settings that this client cannot honour: the variable, the URL option that overrides it, and
 /// the values that ask for nothing more than it does.
-const UNSUPPORTED: [(&str, &str, &str); 6] = [
+const UNSUPPORTED: [(&str, &str, &str); 9] = [
     ("PGGSSENCMODE", "gssencmode", "disable prefer"),
+    ("PGMINPROTOCOLVERSION", "min_protocol_version", "3.0"),
     ("PGREQUIREAUTH", "require_auth", ""),
     ("PGREQUIREPEER", "requirepeer", ""),
     ("PGSSLCERTMODE", "sslcertmode", "allow"),
+    (
+        "PGSSLMAXPROTOCOLVERSION",
+        "ssl_max_protocol_version",
+        "tlsv1.3",
+    ),
     (
         "PGSSLMINPROTOCOLVERSION",
         "ssl_min_protocol_version",
         "tlsv1 tlsv1.1 tlsv1.2",
     ),
+    ("PGSSLNEGOTIATION", "sslnegotiation", "postgres"),
     ("PGSSLSNI", "sslsni", "1"),
 ];
 
@@ -82,7 +90,7 @@ impl Security {
         let key = options.key.or_else(|| path_in("PGSSLKEY"));
         let key = key.or_else(|| default_file("postgresql.key"));
         let mut this = Self::new(mode, [ca, cert, key]);
-        if variable("PGSERVICE").is_some() {
+        if keyword("PGSERVICE")?.is_some() {
             let finding = TLS.risk("PGSERVICE is set, and service files are not read");
             (this.findings).push(finding.with_mend("put the service's settings into the URL"));
         }
@@ -117,7 +125,7 @@ impl Security {
         let is_unused = ca.is_some() && tls.verify == Verify::None;
         let unused = is_unused.then(|| TLS.risk(UNUSED_CA));
         (tls.ca, tls.key) = (ca, key.filter(|_| cert.is_some()));
-        tls.cert = cert;
+        (tls.cert, tls.prefers_p256) = (cert, true);
         Self {
             mode,
             binding: ChannelBinding::Disable,
@@ -152,7 +160,7 @@ fn refuse_unsupported(url: &Url<'_>) -> Result<(), Failure> {
     files::check_variables("PGPASSFILE PGSSLCERT PGSSLKEY PGSSLROOTCERT")?;
     for (name, option, harmless) in UNSUPPORTED {
         let is_overridden = address::options(url.parts.query).any(|it| it.0 == option);
-        if !is_overridden && variable(name).is_some_and(|it| !is_in(harmless, &it)) {
+        if !is_overridden && keyword(name)?.is_some_and(|it| !is_in(harmless, &it)) {
             let failure = Failure::invalid(format!("this value of {name} is not supported"));
             return Err(failure.with_hint(
                 "unset it for this process, and authenticate the server with sslmode=verify-full",
@@ -171,7 +179,7 @@ fn default_mode() -> Result<Mode, Failure> {
         ("verify-ca", Mode::VerifyCa),
         ("verify-full", Mode::VerifyFull),
     ];
-    let default = match variable("PGREQUIRESSL") {
+    let default = match keyword("PGREQUIRESSL")? {
         Some(it) if it.starts_with('1') => Mode::Require,
         _ => Mode::Prefer,
     };
@@ -191,13 +199,12 @@ fn channel_binding(url: &mut Url<'_>) -> Result<ChannelBinding, Failure> {
 }
 
 fn choice_in<T: Copy>(name: &str, choices: &[(&str, T)]) -> Result<Option<T>, Failure> {
-    let Some(value) = variable(name) else {
+    let Some(value) = keyword(name)? else {
         return Ok(None);
     };
     let choice = choices.iter().find(|it| it.0 == value).ok_or_else(|| {
         let words: Vec<_> = choices.iter().map(|it| it.0).collect();
-        let hint = format!("expected {}", words.join(" or "));
-        Failure::invalid(format!("invalid value of {name}")).with_hint(hint)
+        invalid(name, &words.join(" or "))
     })?;
     Ok(Some(choice.1))
 }

@@ -4,7 +4,11 @@ use std::{fmt, net::IpAddr, path::PathBuf};
 
 use sqlx::{ConnectOptions, postgres::PgConnectOptions};
 
-use super::{Security, pgpass};
+use super::{
+    Security,
+    environment::{self, Position, is_valid_host, unless_given},
+    pgpass,
+};
 use crate::backend::{
     Failure,
     common::{
@@ -36,12 +40,6 @@ pub(crate) struct Server {
 impl Server {
     /// The settings of a pool.
     pub(crate) fn from_pool(options: &PgConnectOptions) -> Self {
-        let mut server = Self::from_options(options);
-        server.password.get_or_insert_default();
-        server
-    }
-
-    fn from_options(options: &PgConnectOptions) -> Self {
         // Several settings have no getter, and `to_url_lossy` panics on unusual hosts and users.
         let url = options.clone().socket("/s").username("u").to_url_lossy();
         let option = |name| Some(url.query_pairs().find(|it| it.0 == name)?.1);
@@ -57,7 +55,7 @@ impl Server {
             address: option("hostaddr").and_then(|it| it.parse().ok()),
             port: options.get_port(),
             user: options.get_username().into(),
-            password: url.password().and_then(|it| decoded(it).ok()),
+            password: Some(decoded(url.password().unwrap_or("")).unwrap_or_default()),
             files: Retained::default(),
             database: options.get_database().map(Into::into),
             application_name: options.get_application_name().map(Into::into),
@@ -68,83 +66,63 @@ impl Server {
 
     /// One for each host of `url`. What it leaves out comes from the environment.
     pub(crate) fn from_url(url: &mut Url<'_>) -> Result<Vec<Self>, Failure> {
-        let shared = Self::without_host(url)?;
-        let named = host_option(url)?;
-        let addresses = url.take("hostaddr")?.unwrap_or_default();
-        let ports = url.take("port")?.unwrap_or_default();
-        let lists = [url.parts.nodes[0].hosts, &named, &addresses, &ports];
-        let mut lists = lists.map(|list| entries(list).collect::<Vec<_>>());
-        // As in libpq, an empty entry leaves that server at its default.
-        let hosts = lists[0].len().max(lists[1].len());
-        for (list, text) in [(2, &addresses), (3, &ports)] {
-            if text.split(',').count() == hosts {
-                lists[list] = text.split(',').map(str::trim).collect();
-            }
-        }
-        let server = |index: usize| {
-            // A list has one entry for all servers, or one for each.
-            let entry = |list: usize| {
-                let at = if lists[list].len() == 1 { 0 } else { index };
-                lists[list].get(at).copied()
-            };
-            (shared.clone()).at([entry(0)?, entry(1)?, entry(2)?, entry(3)?])
-        };
-        let count = lists.iter().map(Vec::len).max().unwrap_or(1);
-        (0..count)
-            .map(|index| server(index).ok_or_else(invalid_host))
-            .collect()
-    }
-
-    fn without_host(url: &mut Url<'_>) -> Result<Self, Failure> {
         let security = Security::from_url(url)?;
-        let mut this = Self::from_options(&PgConnectOptions::new_without_pgpass());
         let given = |value: Option<String>| value.filter(|it| !it.is_empty());
         let (user, password) = url.login()?;
         let path = decoded(url.path().trim_start_matches('/'))?;
-        this.user = given(user).unwrap_or(this.user);
-        this.password = given(password).or(this.password);
         let database = given(url.take("dbname")?).or(given(Some(path)));
-        this.database = database.or(this.database);
         let text = |it: &str| decoded(&it.replace('+', " "));
-        if let Some(name) = url.take_all("application_name").pop() {
-            this.application_name = Some(text(name)?);
+        let name = url.take_all("application_name").pop().map(text);
+        let options = Some(url.take_all("options")).filter(|it| !it.is_empty());
+        let options = options.map(|it| text(&it.join(" ")));
+        let endpoints = Endpoint::from_url(url)?;
+        let is_complete = database.is_some() && endpoints.iter().all(Endpoint::is_complete);
+        if !is_complete && environment::keyword("PGSERVICE")?.is_some() {
+            let failure = Failure::invalid("PGSERVICE is set, and service files are not supported");
+            return Err(
+                failure.with_hint("name the host, port and database in the URL, or unset it")
+            );
         }
-        for more in url.take_all("options") {
-            let before = this.options.map_or_else(String::new, |it| it + " ");
-            this.options = Some(before + &text(more)?);
-        }
-        Ok(Self { security, ..this })
+        let system_user = || whoami::username().unwrap_or_else(|_| "unknown".into());
+        let shared = Self {
+            host: String::new(),
+            address: None,
+            port: 0,
+            user: unless_given(given(user), "PGUSER")?.unwrap_or_else(system_user),
+            password: unless_given(given(password), "PGPASSWORD")?,
+            files: Retained::default(),
+            database: unless_given(database, "PGDATABASE")?,
+            application_name: unless_given(name.transpose()?, "PGAPPNAME")?,
+            options: unless_given(options.transpose()?, "PGOPTIONS")?,
+            security,
+        };
+        let count = endpoints.len();
+        let server = |(index, it)| shared.clone().at(it, Position { index, count });
+        endpoints.into_iter().enumerate().map(server).collect()
     }
 
-    /// With these entries of the URL's host list and of its `host`, `hostaddr` and `port`.
-    fn at(mut self, [listed, named, address, port]: [&str; 4]) -> Option<Self> {
-        let (host, listed_port) = host_and_port(listed)?;
-        let (named, named_port) = host_and_port(named)
-            .filter(|_| !named.starts_with('/'))
-            .unwrap_or((named, None));
-        let host = decoded(host).ok()?;
-        let is_odd = |c: char| c.is_whitespace() || "${}<>".contains(c);
-        if !host.starts_with('/') && host.contains(is_odd) {
-            return None;
-        }
-        if !address.is_empty() {
-            self.address = Some(address.parse().ok()?);
-        }
-        // Without a host the default may be a local socket, which `hostaddr` overrides.
-        let unnamed = std::env::var_os("PGHOST").map_or(address, |_| "");
-        let socket = [named, &host].into_iter().find(|it| it.starts_with('/'));
-        let name = [named, &host, unnamed]
-            .into_iter()
-            .find(|it| !it.is_empty());
-        self.host = socket.or(name).map_or(self.host, Into::into);
-        self.port = match port {
-            "" => named_port.or(listed_port).unwrap_or(self.port),
-            port => port.parse().ok()?,
+    /// At `endpoint`, which the environment completes.
+    fn at(mut self, endpoint: Endpoint, position: Position) -> Result<Self, Failure> {
+        let is_socket = |host: &String| host.starts_with('/');
+        self.port = endpoint.port.map_or_else(|| position.port(), Ok)?;
+        self.address = match endpoint.address {
+            None if !endpoint.host.as_ref().is_some_and(is_socket) => position.address()?,
+            address => address,
+        };
+        let host = match endpoint.host {
+            None => position.host()?,
+            host => host,
+        };
+        self.host = match self.address {
+            Some(address) => {
+                (host.filter(|it| !is_socket(it))).unwrap_or_else(|| address.to_string())
+            }
+            None => host.unwrap_or_else(|| position.default_host()),
         };
         if self.is_socket() {
             self.security.excuse_unused_ca();
         }
-        Some(self)
+        Ok(self)
     }
 
     pub(super) fn is_socket(&self) -> bool {
@@ -158,6 +136,74 @@ impl Server {
         }
         let server = self.clone();
         net::off_runtime(move || Ok(pgpass::lookup(&server).unwrap_or_default())).await
+    }
+}
+
+/// What a URL says about the address of one server.
+struct Endpoint {
+    host: Option<String>,
+    address: Option<IpAddr>,
+    port: Option<u16>,
+}
+
+impl Endpoint {
+    /// One for each host of `url`, or else for each of the environment.
+    fn from_url(url: &mut Url<'_>) -> Result<Vec<Self>, Failure> {
+        let named = host_option(url)?;
+        let addresses = url.take("hostaddr")?.unwrap_or_default();
+        let ports = url.take("port")?.unwrap_or_default();
+        let lists = [url.parts.nodes[0].hosts, &named, &addresses, &ports];
+        let mut lists = lists.map(|list| entries(list).collect::<Vec<_>>());
+        let first = Self::parse(lists.each_ref().map(|it| it[0])).ok_or_else(invalid_host)?;
+        let hosts = match lists[0].len().max(lists[1].len()) {
+            1 if first.host.is_none() && first.address.is_none() => {
+                environment::count("PGHOST")?.max(environment::count("PGHOSTADDR")?)
+            }
+            count => count,
+        };
+        // As in libpq, an empty entry leaves that server at its default.
+        for (list, text) in [(2, &addresses), (3, &ports)] {
+            if text.split(',').count() == hosts {
+                lists[list] = text.split(',').map(str::trim).collect();
+            }
+        }
+        let endpoint = |index: usize| {
+            // A list has one entry for all servers, or one for each.
+            let entry = |list: usize| {
+                let at = if lists[list].len() == 1 { 0 } else { index };
+                lists[list].get(at).copied()
+            };
+            Self::parse([entry(0)?, entry(1)?, entry(2)?, entry(3)?])
+        };
+        (0..lists.iter().map(Vec::len).fold(hosts, usize::max))
+            .map(|index| endpoint(index).ok_or_else(invalid_host))
+            .collect()
+    }
+
+    /// From these entries of the URL's host list and of its `host`, `hostaddr` and `port`.
+    fn parse([listed, named, address, port]: [&str; 4]) -> Option<Self> {
+        let (listed, listed_port) = host_and_port(listed)?;
+        let (named, named_port) = host_and_port(named)
+            .filter(|_| !named.starts_with('/'))
+            .unwrap_or((named, None));
+        let listed = decoded(listed).ok().filter(|it| is_valid_host(it))?;
+        let socket = [named, &listed].into_iter().find(|it| it.starts_with('/'));
+        let name = [named, &listed].into_iter().find(|it| !it.is_empty());
+        Some(Self {
+            host: socket.or(name).map(Into::into),
+            address: match address {
+                "" => None,
+                address => Some(address.parse().ok()?),
+            },
+            port: match port {
+                "" => named_port.or(listed_port),
+                port => Some(port.parse().ok()?),
+            },
+        })
+    }
+
+    const fn is_complete(&self) -> bool {
+        (self.host.is_some() || self.address.is_some()) && self.port.is_some()
     }
 }
 

@@ -6,6 +6,10 @@ use std::{
     io,
     net::SocketAddr,
     pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     task::{Context, Poll},
 };
 
@@ -25,7 +29,7 @@ use super::Server;
 use crate::{
     backend::{
         Failure, Sent,
-        common::{net, ssl::Mode, text::one_line, tls},
+        common::{graceful::Graceful, net, ssl::Mode, text::one_line, tls},
         postgres::failure::Error,
     },
     error::ErrorKind,
@@ -41,6 +45,8 @@ type Login = (Client, Driver, Ends);
 
 /// Its length, and the code 1234.5679.
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
+
+const TERMINATE: [u8; 5] = [b'X', 0, 0, 0, 4];
 
 /// Connects and logs in. As in libpq, `allow` and `prefer` try the other way if the first is refused.
 pub(super) async fn login(server: &Server, password: &str) -> Result<Login, Failure> {
@@ -83,14 +89,16 @@ struct Attempt<'a> {
 impl Attempt<'_> {
     async fn run(&mut self, wants_tls: bool) -> Result<Login, Error> {
         let server = self.server;
-        let (mut stream, ends) = open(server).await.map_err(unreachable)?;
+        let (mut socket, ends) = open(server).await.map_err(unreachable)?;
+        let mut end_point = None;
         if wants_tls {
-            self.is_encrypted = offers_tls(&mut stream).await?;
+            self.is_encrypted = offers_tls(&mut socket).await?;
             if self.is_encrypted {
-                stream = encrypt(stream, server).await?;
+                (socket, end_point) = encrypt(socket, server).await?;
             } else if server.security.mode >= Mode::Require {
                 let failure = Failure::new(ErrorKind::Denied, Sent::No, "the server has no TLS");
-                let hint = "set ssl = on in the server, or lower sslmode in the URL or PGSSLMODE";
+                let hint = "set ssl = on in the server, or lower sslmode in the URL or PGSSLMODE; \
+                    PGSSLROOTCERT=system and PGCHANNELBINDING=require also demand TLS";
                 return Err(failure.with_hint(hint).into());
             }
         }
@@ -109,8 +117,17 @@ impl Attempt<'_> {
         if let Some(options) = &server.options {
             config.options(options);
         }
+        let is_logged_in = Arc::<AtomicBool>::default();
+        let stream = Stream {
+            socket: Graceful::new(socket),
+            end_point,
+            is_logged_in: Arc::clone(&is_logged_in),
+        };
         match config.connect_raw(tokio::io::empty(), stream).await {
-            Ok((client, driver)) => Ok((client, driver, ends)),
+            Ok((client, driver)) => {
+                is_logged_in.store(true, Relaxed);
+                Ok((client, driver, ends))
+            }
             Err(error) => Err(match tls::refusal(&error) {
                 Some(refusal) => refusal.into(),
                 None => Error::new(error, Sent::No),
@@ -119,23 +136,23 @@ impl Attempt<'_> {
     }
 }
 
-async fn open(server: &Server) -> io::Result<(Stream, Ends)> {
+async fn open(server: &Server) -> io::Result<(Box<dyn Socket>, Ends)> {
     #[cfg(unix)]
     if server.is_socket() {
         let path = format!("{}/.s.PGSQL.{}", server.host, server.port);
         let socket = tokio::net::UnixStream::connect(path).await?;
-        return Ok((Stream::new(socket, None), None));
+        return Ok((Box::new(socket), None));
     }
     let host = server.address.map(|it| it.to_string());
     let host = host.as_ref().unwrap_or(&server.host);
     let socket = net::race(host, server.port, TcpStream::connect).await?;
     socket.set_nodelay(true)?;
     let ends = [socket.local_addr()?, socket.peer_addr()?];
-    Ok((Stream::new(socket, None), Some(ends)))
+    Ok((Box::new(socket), Some(ends)))
 }
 
 /// Reads exactly one byte: what follows it has to pass through TLS.
-async fn offers_tls(stream: &mut Stream) -> Result<bool, Failure> {
+async fn offers_tls(stream: &mut impl Socket) -> Result<bool, Failure> {
     stream.write_all(&SSL_REQUEST).await.map_err(unreachable)?;
     match stream.read_u8().await.map_err(unreachable)? {
         b'S' => Ok(true),
@@ -148,13 +165,17 @@ async fn offers_tls(stream: &mut Stream) -> Result<bool, Failure> {
     }
 }
 
-async fn encrypt(plain: Stream, server: &Server) -> Result<Stream, Failure> {
+/// The encrypted socket, and its [`end_point`].
+async fn encrypt(
+    plain: Box<dyn Socket>,
+    server: &Server,
+) -> Result<(Box<dyn Socket>, Option<Vec<u8>>), Failure> {
     let config = server.security.client_config().await?;
-    let stream = tls::handshake(config, &server.host, plain.socket).await;
+    let stream = tls::handshake(config, &server.host, plain).await;
     let stream = stream.map_err(unreachable)?;
     let certificates = stream.get_ref().1.peer_certificates();
     let end_point = certificates.and_then(|it| end_point(it.first()?));
-    Ok(Stream::new(tls::Alerting::new(stream), end_point))
+    Ok((Box::new(tls::Alerting::new(stream)), end_point))
 }
 
 fn unreachable(error: io::Error) -> Failure {
@@ -191,14 +212,17 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 
 /// A socket that is ready for the login, with or without TLS.
 pub(super) struct Stream {
-    socket: Box<dyn Socket>,
+    socket: Graceful<Box<dyn Socket>>,
     end_point: Option<Vec<u8>>,
+    is_logged_in: Arc<AtomicBool>,
 }
 
-impl Stream {
-    fn new(socket: impl Socket + 'static, end_point: Option<Vec<u8>>) -> Self {
-        let socket = Box::new(socket);
-        Self { socket, end_point }
+impl Drop for Stream {
+    fn drop(&mut self) {
+        // During the login it would be a protocol violation.
+        if self.is_logged_in.load(Relaxed) {
+            self.socket.set_quit_message(&TERMINATE);
+        }
     }
 }
 

@@ -205,14 +205,19 @@ async fn dial_tls(
     host: &str,
     port: u16,
 ) -> Result<io::Result<Box<dyn Stream>>, Failure> {
-    use crate::backend::common::tls::{Alerting, handshake};
-    // Not for this connection. This feature compiles ring in, and a program that also has aws-lc
-    // relies on a default: without one its own use of rustls would panic.
-    #[allow(deprecated, reason = "aws-lc needs more build tools than ring")]
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    use crate::backend::common::{
+        graceful::Graceful,
+        tls::{Alerting, handshake, provider},
+    };
+    // Released programs rely on this for their own TLS connections, such as those of `fence-redis`.
+    provider::restore_default();
     let settings = config.tls.client_config().await?;
     let stream = async { handshake(settings, host, dial_tcp(config, host, port).await?).await };
-    Ok(stream.await.map(Alerting::new).map(boxed))
+    Ok(stream
+        .await
+        .map(Alerting::new)
+        .map(Graceful::new)
+        .map(boxed))
 }
 
 #[cfg(not(feature = "redis-tls"))]
