@@ -14,7 +14,6 @@ use super::{
     config::Config,
     connection::{Connection, hosts},
     executor::{Executor, Lost, Statement, Work},
-    failure::Error,
     hearing::Hearing,
     sequence::Bounds,
     takeover::{self, Inbox},
@@ -43,7 +42,7 @@ pub(super) enum Order {
 /// One exchange with the server.
 enum Query<'a> {
     Batch(&'a mut Work),
-    Listen(&'a String),
+    Listen,
     Heartbeat,
 }
 
@@ -129,8 +128,12 @@ impl Session {
                     _ => Err(Lost),
                 },
                 () = clock.sleep_until(due.unwrap_or(Instant::MAX)), if due.is_some() => {
-                    self.look_into_hearing();
-                    Ok(())
+                    if connection.has_deferred() {
+                        self.supervise(Query::Listen, &mut connection).await
+                    } else {
+                        self.look_into_hearing();
+                        Ok(())
+                    }
                 }
                 () = clock.sleep_until(self.last_used.after(HEARTBEAT)) => {
                     self.supervise(Query::Heartbeat, &mut connection).await
@@ -162,7 +165,7 @@ impl Session {
         let reply = async {
             let done = match query {
                 Query::Batch(work) => return self.executor.step(work, connection).await,
-                Query::Listen(channel) => catch_panic(listen(connection, [channel])).await,
+                Query::Listen => catch_panic(connection.send_deferred()).await,
                 Query::Heartbeat => catch_panic(self.executor.heartbeat(connection)).await,
             };
             matches!(done, Ok(Ok(()))).then_some(()).ok_or(Lost)
@@ -215,9 +218,10 @@ impl Session {
         };
         let mut connection = Box::new(connection);
         let is_direct = self.executor.start(&mut connection).await?;
-        if !self.listeners.is_empty() {
-            listen(&mut connection, self.listeners.keys()).await?;
+        for channel in self.listeners.keys() {
+            connection.defer_listen(channel);
         }
+        connection.send_deferred().await?;
         connection.is_supervised = true;
         self.server = server;
         self.last_used = self.config.clock.now();
@@ -247,15 +251,12 @@ impl Session {
                 Order::Listen(client, _) if self.listeners.contains_key(&channel(&client)) => {}
                 Order::Listen(client, listener) => {
                     let channel = channel(&client);
-                    let listens = self.supervise(Query::Listen(&channel), connection).await;
+                    // Nobody notifies a client before its first write has committed.
+                    connection.defer_listen(&channel);
                     if self.hearing != Hearing::Sure {
                         listener.doubt();
                     }
                     self.listeners.insert(channel, listener);
-                    if listens.is_err() {
-                        work.batches.extend([reads, writes]);
-                        return Err(Lost);
-                    }
                 }
             }
             let room = reads.len() + writes.len() < MOST;
@@ -274,15 +275,4 @@ impl Session {
         }
         Ok(())
     }
-}
-
-async fn listen<'a>(
-    connection: &mut Connection,
-    channels: impl IntoIterator<Item = &'a String> + Send,
-) -> Result<(), Error> {
-    let mut sql = String::new();
-    for channel in channels {
-        sql += &format!("LISTEN \"{channel}\"; ");
-    }
-    connection.query(&sql).await.map(drop)
 }

@@ -39,6 +39,8 @@ pub(crate) struct Connection {
     /// The reply to the last query, until it has arrived.
     pending: Option<Reply<'static, Result<Vec<SimpleQueryMessage>, tokio_postgres::Error>>>,
     io: Io,
+    /// Statements without rows, which each query ends with until one has committed.
+    deferred: String,
     /// The comment that begins each query: [`LABEL`] and the session's id.
     pub(super) comment: String,
     /// The local and the remote address; `None` for a Unix socket.
@@ -79,6 +81,7 @@ impl Connection {
         Ok(Self {
             client: Arc::new(client),
             pending: None,
+            deferred: String::new(),
             is_supervised: false,
             io: Io {
                 driver,
@@ -100,10 +103,29 @@ impl Connection {
 
     /// Runs statements as one transaction. `sent` is what a failure with an unknown outcome says.
     pub(super) async fn execute(&mut self, sql: &str, sent: Sent) -> Result<Vec<Row>, Error> {
-        let (sql, client) = (format!("{}{sql}", self.comment), Arc::clone(&self.client));
+        let sql = format!("{}{sql}{}", self.comment, self.deferred);
+        let client = Arc::clone(&self.client);
         self.io.is_unconfirmed = false;
         self.pending = Some(Box::pin(async move { client.simple_query(&sql).await }));
-        self.reply(sent).await
+        let rows = self.reply(sent).await?;
+        self.deferred.clear();
+        Ok(rows)
+    }
+
+    /// Listens on `channel` from the next commit on, before others can see what that has written.
+    pub(super) fn defer_listen(&mut self, channel: &str) {
+        self.deferred += &format!("; LISTEN \"{channel}\"");
+    }
+
+    pub(super) async fn send_deferred(&mut self) -> Result<(), Error> {
+        if self.has_deferred() {
+            self.query("").await?;
+        }
+        Ok(())
+    }
+
+    pub(super) const fn has_deferred(&self) -> bool {
+        !self.deferred.is_empty()
     }
 
     /// Waits for the reply to the last query, also after [`execute`](Self::execute) was cancelled.
