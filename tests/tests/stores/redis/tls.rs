@@ -6,7 +6,7 @@ use leasehold::{Client, Error, ErrorKind};
 use leasehold_testkit::servers::{Authority, Identity, Port, SentinelSet, redis::RedisServer};
 
 use super::rotation::survive;
-use crate::common::{assert_error, connect, cycle, hand_off, patient};
+use crate::common::{assert_error, connect, cycle, hand_off, patient, until};
 
 /// A server that speaks TLS on a port of its own and, as by default, requires a client certificate.
 struct Tls {
@@ -267,4 +267,22 @@ async fn plain_text_and_tls_do_not_meet() {
     let url = tls.server.url().replace("redis://", "rediss://");
     let encrypted = refused(&format!("{url}?ca={}", tls.authority.ca().display())).await;
     assert_eq!(encrypted.kind(), ErrorKind::Unavailable, "{encrypted}");
+}
+
+#[tokio::test]
+async fn a_dropped_client_leaves_no_tls_error_in_the_log() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let path = log.path().to_str().unwrap();
+    let Some(tls) = Tls::start(&["--loglevel", "verbose", "--logfile", path]) else {
+        return;
+    };
+    let url = tls.url_for(&tls.authority.client("app"));
+    cycle(&connect(&url).await.lock("job")).await;
+    let clients = || tls.server.cli(&["CLIENT", "LIST"]).trim().lines().count();
+    until("it has disconnected", async || clients() == 1).await;
+    let log = fs::read_to_string(path).unwrap();
+    assert!(
+        log.contains("Accepted") && !log.contains("unexpected eof"),
+        "{log}"
+    );
 }

@@ -7,7 +7,7 @@ use super::*;
 const ROWS: &str = "SELECT count(*) FROM leasehold.locks WHERE name = 'x' AND entry <> ''";
 
 /// A proxy in front of the database, and the URL through it.
-async fn proxy(db: &Database) -> (Proxy, String) {
+pub(super) async fn proxy(db: &Database) -> (Proxy, String) {
     let address = db.url.split(['@', '/']).nth(3).unwrap();
     let proxy = Proxy::start(address.parse().unwrap()).await;
     let url = db.url.replace(address, &proxy.address().to_string());

@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 use super::*;
 
 mod claims;
+mod startup;
 mod tokens;
 
 /// One test's database, with an administrator's session.
