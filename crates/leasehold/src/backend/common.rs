@@ -21,6 +21,7 @@ pub(crate) mod address;
 pub(crate) mod duration;
 pub(crate) mod fetcher;
 pub(crate) mod files;
+pub(crate) mod graceful;
 pub(crate) mod listeners;
 pub(crate) mod net;
 pub(crate) mod password;
