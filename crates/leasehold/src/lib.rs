@@ -52,7 +52,7 @@
 //! | Redis, Valkey, Sentinel and Cluster | `redis` | `redis-tls` |
 //! | Redlock | `redlock` | also `redis-tls` |
 //! | PostgreSQL | `postgres` | included; `postgres-tls` also enables it for your own `sqlx` pools |
-//! | MySQL and MariaDB | `mysql` | `mysql-tls` |
+//! | MySQL and MariaDB | `mysql` | included; `mysql-tls` also enables it for your own `sqlx` pools |
 //! | etcd | `etcd` | `etcd-tls` |
 //! | ZooKeeper | `zookeeper` | `zookeeper-tls` |
 //! | Kubernetes | `kubernetes` | included |

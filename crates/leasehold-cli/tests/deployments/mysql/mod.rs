@@ -14,6 +14,7 @@ use tempfile::TempDir;
 use crate::harness::cli;
 
 mod failover;
+mod logins;
 mod neighbours;
 mod replicas;
 mod settings;

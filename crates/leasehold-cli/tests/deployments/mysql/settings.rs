@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_testkit::servers::MariadbServer;
 
-use super::{LONG_TTL, user};
+use super::{LONG_TTL, refusal, user};
 use crate::harness::{Deployment, doctor};
 
 const IDLE: Duration = Duration::from_secs(3);
@@ -87,4 +87,13 @@ fn mysql_in_offline_mode_is_a_transient_outage() {
             workload.run_for(IDLE);
             server.sql("SET GLOBAL offline_mode = OFF");
         });
+}
+
+/// An Aurora reader sets only this variable.
+#[test]
+#[ignore = "deep: a server of its own"]
+fn a_server_with_innodb_read_only_is_no_primary() {
+    let server = MariadbServer::start_with(&["--innodb-read-only"]);
+    let logged = refusal(&user(&server));
+    assert!(logged.contains("the server is read-only"), "{logged}");
 }

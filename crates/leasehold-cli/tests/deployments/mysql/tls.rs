@@ -1,10 +1,10 @@
-//! TLS and logins, compared with the `mariadb` client, and their rotation.
+//! TLS, compared with the `mariadb` client, and the rotation of credentials.
 
 use std::{fs, process::Command};
 
 use leasehold_testkit::servers::{Authority, Identity, MariadbServer, require};
 
-use super::{Run, cycle, refusal, until};
+use super::{Run, until};
 use crate::harness::tls::{
     Case,
     Outcome::{self, Connects, Refused},
@@ -15,7 +15,7 @@ const UNTRUSTED: Outcome = Refused("not signed by a trusted CA");
 const VERIFY: &str = "--ssl-verify-server-cert";
 
 /// The options of a server that shows `identity`, and trusts clients of `authority`.
-fn serving(authority: &Authority, identity: &Identity) -> [String; 3] {
+pub(super) fn serving(authority: &Authority, identity: &Identity) -> [String; 3] {
     [
         format!("--ssl-ca={}", authority.ca().display()),
         format!("--ssl-cert={}", identity.cert.display()),
@@ -34,7 +34,10 @@ fn start(launch: fn(&[&str]) -> MariadbServer, options: &[String; 3]) -> Mariadb
 }
 
 /// Makes cases from a URL's query and the client's options, which are separated by spaces.
-fn cases(server: &MariadbServer, user: &str) -> impl Fn(&'static str, &str, &str, Outcome) -> Case {
+pub(super) fn cases(
+    server: &MariadbServer,
+    user: &str,
+) -> impl Fn(&'static str, &str, &str, Outcome) -> Case {
     let (address, user) = (server.address(), user.to_owned());
     move |name, query, options, outcome| {
         let url = format!("mysql://{user}:secret@{address}/test?{query}");
@@ -44,7 +47,7 @@ fn cases(server: &MariadbServer, user: &str) -> impl Fn(&'static str, &str, &str
     }
 }
 
-fn mariadb(case: &Case) -> Command {
+pub(super) fn mariadb(case: &Case) -> Command {
     let mut client = Command::new(require("mariadb"));
     client.args(&case.vendor_args).args(["-e", "DO 0", "test"]);
     client
@@ -118,7 +121,14 @@ fn client_certificates(server: &MariadbServer, trusted: &Authority, other: &Auth
         )
     };
     let (alien, expired) = (other.client("x"), trusted.issue("x", "", -1));
+    let both = trusted.client("x").combined();
+    let combined = |option| {
+        let query = format!("{option}={}", both.display());
+        mutual(option, &query, &format!("--{query}"), Connects)
+    };
     Table::new(mariadb)
+        .case(combined("ssl-cert"))
+        .case(combined("ssl-key"))
         .case(presenting(
             "a client certificate",
             trusted.client("x"),
@@ -211,22 +221,26 @@ fn unusual_server_certificates() {
 }
 
 #[test]
-#[ignore = "deep: MySQL"]
-fn mysql_logs_in_with_each_plugin() {
-    let server = MariadbServer::mysql(&["--mysql-native-password=ON"]);
-    for plugin in ["caching_sha2", "sha256", "mysql_native"] {
-        server.sql(&format!(
-            "CREATE USER {plugin} IDENTIFIED WITH {plugin}_password BY 'sécret'; \
-             GRANT ALL ON test.* TO {plugin}"
-        ));
-        let address = server.address();
-        let url =
-            |password| format!("mysql://{plugin}:{password}@{address}/test?ssl-mode=REQUIRED");
-        // The second login finds the password in the server's cache.
-        let first = cycle(&url("s%C3%A9cret"), "é'\\");
-        assert!(cycle(&url("s%C3%A9cret"), "é'\\") > first);
-        assert!(refusal(&url("wrong")).contains("Access denied"), "{plugin}");
-    }
+#[ignore = "deep: a server for each certificate"]
+fn a_host_name_only_in_the_common_name() {
+    let authority = Authority::new();
+    let identity = authority.issue("127.0.0.1", "", 2);
+    let server = start(MariadbServer::start_with, &serving(&authority, &identity));
+    let (case, ca) = (
+        cases(&server, "app"),
+        format!("ssl-ca={}", authority.ca().display()),
+    );
+    let (full, verify) = (
+        format!("ssl-mode=VERIFY_IDENTITY&{ca}"),
+        format!("{VERIFY} --{ca}"),
+    );
+    Table::new(mariadb)
+        .case(case("VERIFY_CA", &ca, &verify, Connects))
+        .case(
+            case("VERIFY_IDENTITY", &full, &verify, Refused("subjectAltName"))
+                .differs("rustls never matches the common name"),
+        )
+        .run();
 }
 
 /// The password, the CA and both certificates change, and all connections are dropped.

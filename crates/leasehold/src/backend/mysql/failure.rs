@@ -74,14 +74,6 @@ impl Error {
         failure.with_hint(hint).into()
     }
 
-    /// The server asks for the password itself, and the SSL mode does not require TLS.
-    pub(super) fn login_needs_tls() -> Self {
-        let message = "this account's authentication plugin needs TLS";
-        let hint = "enable TLS on the server, and use ssl-mode=VERIFY_IDENTITY or REQUIRED";
-        let failure = Failure::new(ErrorKind::Denied, Sent::No, message);
-        failure.with_hint(hint).into()
-    }
-
     pub(super) fn unknown(failure: Failure) -> Self {
         Self {
             class: Class::Unknown,
@@ -112,7 +104,11 @@ impl From<Failure> for Error {
 impl From<io::Error> for Error {
     fn from(error: io::Error) -> Self {
         let outage = |error: io::Error| {
-            Failure::unavailable(one_line(&error.to_string())).with_source(error)
+            let message = match error.kind() {
+                io::ErrorKind::UnexpectedEof => "the server closed the connection".into(),
+                _ => one_line(&error.to_string()),
+            };
+            Failure::unavailable(message).with_source(error)
         };
         Self::unknown(tls::refusal(&error).unwrap_or_else(|| outage(error)))
     }
@@ -156,9 +152,20 @@ fn hint(number: u16, message: &str) -> Option<String> {
             let [_, user, _, host, _, database, _] = parts[..] else {
                 return None;
             };
-            return Some(grants(database, &format!("{user}@{host}")));
+            // The server gives the same reply if the database does not exist.
+            let grants = grants(database, &format!("{user}@{host}"));
+            return Some(format!("check the database's name, or {grants}"));
         }
-        1045 | 1698 => {
+        1045 if message.contains("password: NO") => {
+            "check the user, and put its password in the URL or a password file: MYSQL_PWD and \
+             option files are not read; an account with REQUIRE SSL or X509 also needs TLS or a \
+             client certificate"
+        }
+        1698 => {
+            "check the user and the password; an account with unix_socket or auth_socket needs \
+             ?socket=PATH and the system user of the same name"
+        }
+        1045 => {
             "check the user and the password; an account with REQUIRE SSL or X509 also needs TLS \
              or a client certificate (ssl-cert, ssl-key)"
         }

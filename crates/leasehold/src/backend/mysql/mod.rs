@@ -3,16 +3,17 @@
 use std::sync::Arc;
 
 pub use self::{config::Config, table::Table};
-use crate::backend::{Failure, register::RegisterStore};
+use crate::backend::{Failure, common::warnings, register::RegisterStore};
 
+mod client_defaults;
 mod config;
 mod connection;
+mod endpoint;
 mod epoch;
 mod failure;
 mod health;
 mod link;
 mod news;
-mod option_files;
 mod pool;
 mod replication;
 mod schema;
@@ -37,6 +38,11 @@ impl Mysql {
     ///
     /// Safe: the connection is closed. The tables may have been made.
     pub async fn connect(config: Config) -> Result<Self, Failure> {
+        // First, because they may explain why the connection fails.
+        config
+            .warning
+            .iter()
+            .for_each(|it| warnings::log_once(format!("{config}: {it}")));
         let settings = config.settings();
         let link = Arc::new(link::Link::new(config));
         schema::prepare(&link).await?;

@@ -1,18 +1,18 @@
 //! Opens a connection to a writable server, and sets it up.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use super::{
     config::Config,
-    connection::{Connection, Target},
+    connection::Connection,
+    endpoint::Endpoint,
     failure::Error,
     replication, semi_sync,
     server::{Server, VARIABLES, Variables},
-    statement::ResultSet,
 };
 use crate::backend::{
     Failure,
-    common::{net, password, warnings},
+    common::{net, warnings},
     hedge,
     register::timing::staggered,
 };
@@ -43,54 +43,50 @@ impl Session {
     /// Uses the first address that has a writable server. Whole handshakes are raced, because a
     /// bare probe would count towards the server's `max_connect_errors`.
     pub(super) async fn open(config: &Config, latency: Duration) -> Result<Self, Error> {
-        let password = password::current(config.password.as_ref(), config.connect_timeout).await?;
-        let current = config.pool.as_ref().map(|pool| pool.connect_options());
-        let options = current.as_deref().unwrap_or(&config.options);
-        let target = |address| Target {
-            config,
-            options,
-            address,
-            password: password.as_deref(),
-        };
-        if options.get_socket().is_some() {
-            return Self::open_at(target(None)).await;
+        let endpoint = &config.current_endpoint().await?;
+        if endpoint.socket.is_some() {
+            return Self::open_at(config, endpoint, None).await;
         }
         let attempt = |address| async move {
-            match Self::open_at(target(Some(address))).await {
+            match Self::open_at(config, endpoint, Some(address)).await {
                 Err(error) if error.failure.is_passing() => Err(io::Error::other(error.failure)),
                 opened => Ok(opened),
             }
         };
-        let race = || async { net::race(options.get_host(), options.get_port(), attempt).await? };
+        let race = || async { net::race(&endpoint.host, endpoint.port, attempt).await? };
         let overdue = hedge::DELAY.max(latency * ROUND_TRIPS);
         staggered(&config.clock, overdue, || Box::pin(race())).await
     }
 
-    async fn open_at(target: Target<'_>) -> Result<Self, Error> {
-        let mut connection = Box::pin(Connection::open(target)).await?;
-        let script = format!("{SETUP}; {VARIABLES}; {WHO}");
+    async fn open_at(
+        config: &Config,
+        endpoint: &Endpoint,
+        address: Option<SocketAddr>,
+    ) -> Result<Self, Error> {
+        let mut connection = Connection::open(endpoint, address).await?;
+        let script = format!("{SETUP}; {}; {VARIABLES}; {WHO}", semi_sync::STATUS);
         let results = connection.run(script).await?;
-        let ([.., variables, _], Some(who)) =
+        let ([.., status, variables, _], Some(who)) =
             (&results[..], results.last().and_then(|it| it.rows.first()))
         else {
             return Err(Error::protocol("the server has skipped a statement"));
         };
         let variables = Variables::new(&variables.rows);
-        if variables.get("read_only").is_some_and(|it| it != "OFF") {
+        // An Aurora reader sets only the second.
+        if variables.get("read_only").is_some_and(|it| it != "OFF")
+            || variables.is_on("innodb_read_only")
+        {
             let failure = Failure::unavailable("the server is read-only");
             return Err(failure.with_hint("connect to the primary").into());
         }
         if variables.get("wsrep_sync_wait").is_some() {
             // Without it, a Galera node may serve a stale row.
-            connection.run("SET wsrep_sync_wait = 1".into()).await?;
+            connection.defer("SET wsrep_sync_wait = 1");
         }
         let server = Arc::new(Server::new(&variables));
-        if let Some(semi_sync) = server.semi_sync {
-            let status = connection.run(semi_sync::STATUS.into()).await?;
-            let is_active = |it: &ResultSet| semi_sync.is_active(&Variables::new(&it.rows));
-            if !status.iter().any(is_active) {
-                warnings::log_once(format!("{}: {}", target.config, replication::fallen_back()));
-            }
+        let status = Variables::new(&status.rows);
+        if server.semi_sync.is_some_and(|it| !it.is_active(&status)) {
+            warnings::log_once(format!("{config}: {}", replication::fallen_back()));
         }
         Ok(Self {
             connection,

@@ -1,75 +1,104 @@
 //! The connection phase: greeting, TLS, authentication. Nothing is sent before TLS but the request
 //! for it.
 
-use sha1::{Digest, Sha1};
-use sha2::Sha256;
-use sqlx::mysql::MySqlSslMode;
-use tokio::io::{AsyncRead, AsyncWrite};
+use std::{io, net::SocketAddr};
+
+use tokio::{io::BufReader, net::TcpStream};
 
 use super::{
-    Target,
-    packets::{EOF, LIMIT, OK, Packets, Reader, malformed},
+    Channel, Stream,
+    auth::{self, Authenticator, CACHING_SHA2, NATIVE},
+    packets::{LIMIT, Packets, Reader, malformed, terminated},
 };
-use crate::{
-    backend::{
-        Failure, Sent,
-        common::{text::one_line, tls},
-        mysql::failure::Error,
-    },
-    error::ErrorKind,
+use crate::backend::{
+    Failure,
+    common::{graceful::Graceful, ssl::Mode, tls},
+    mysql::{endpoint::Endpoint, failure::Error},
 };
 
 const CLIENT_SSL: u32 = 1 << 11;
 
-/// `LONG_PASSWORD`, `FOUND_ROWS`, `CONNECT_WITH_DB`, `PROTOCOL_41`, `SSL`, `TRANSACTIONS`,
+/// `LONG_PASSWORD`, `FOUND_ROWS`, `CONNECT_WITH_DB`, `PROTOCOL_41`, `TRANSACTIONS`,
 /// `SECURE_CONNECTION`, `MULTI_STATEMENTS`, `MULTI_RESULTS` and `PLUGIN_AUTH`.
-const CAPABILITIES: u32 = 0x000b_aa0b;
+const CAPABILITIES: u32 = 0x000b_a20b;
 const UTF8MB4: u8 = 45;
 
-const NATIVE: &[u8] = b"mysql_native_password";
-const CACHING_SHA2: &[u8] = b"caching_sha2_password";
-/// For IAM, LDAP and PAM logins.
-const CLEARTEXT: &[u8] = b"mysql_clear_password";
+/// With its packet header.
+const COM_QUIT: &[u8] = &[1, 0, 0, 0, 1];
 
-/// Any stream of bytes.
-pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
-
-impl<S: AsyncRead + AsyncWrite + Unpin + Send + Sync> Stream for S {}
-
-/// Logs in over TLS; `None` if the server offers none.
 pub(super) async fn log_in(
-    stream: impl Stream + 'static,
-    settings: rustls::ClientConfig,
-    target: Target<'_>,
-) -> Result<Option<Packets<Box<dyn Stream>>>, Error> {
-    let sequence = 0;
-    let mut plain = Packets { stream, sequence };
-    let greeting = Greeting::parse(&plain.receive().await?)?;
-    if !greeting.offers_tls {
-        return Ok(None);
+    endpoint: &Endpoint,
+    address: Option<SocketAddr>,
+) -> Result<Channel, Error> {
+    // These come first, because an aborted handshake counts towards `max_connect_errors`.
+    let server_name = endpoint.server_name.as_deref().ok_or_else(|| {
+        Failure::invalid("cannot read the pool's TLS server name with this version of sqlx")
+            .with_hint("use Config::from_url")
+    })?;
+    let key = auth::load_key(&endpoint.public_key).await?;
+    let settings = match endpoint.mode {
+        Mode::Disable => None,
+        _ => Some(endpoint.tls.client_config().await?),
+    };
+
+    let stream = dial(endpoint, address).await?;
+    let mut packets = Packets {
+        stream,
+        sequence: 0,
+    };
+    let Greeting {
+        offers_tls,
+        nonce,
+        plugin,
+    } = Greeting::parse(&packets.receive().await?)?;
+    let settings = settings.filter(|_| offers_tls);
+    let has_tls = settings.is_some();
+    if !has_tls && endpoint.mode >= Mode::Require {
+        return Err(Error::no_tls());
     }
-    let mut response = [CAPABILITIES, LIMIT].map(u32::to_le_bytes).concat();
+    let capabilities = CAPABILITIES | if has_tls { CLIENT_SSL } else { 0 };
+    let mut response = [capabilities, LIMIT].map(u32::to_le_bytes).concat();
     response.push(UTF8MB4);
     response.resize(32, 0);
-    plain.send(&response).await?;
+    if let Some(settings) = settings {
+        packets.send(&response).await?;
+        let stream = tls::handshake(settings, server_name, packets.stream).await?;
+        packets.stream = Box::new(tls::Alerting::new(stream));
+    }
 
-    let Target { options, .. } = target;
-    let stream = tls::handshake(settings, options.get_host(), plain.stream).await?;
-    let mut packets = Packets::<Box<dyn Stream>> {
-        stream: Box::new(tls::Alerting::new(stream)),
-        sequence: plain.sequence,
+    let mut channel = Packets {
+        stream: BufReader::new(Graceful::new(packets.stream)),
+        sequence: packets.sequence,
     };
-    let password = target.password.unwrap_or_default();
-    let proof = proof(greeting.plugin, password, &greeting.nonce)?;
-    response.extend(terminated(options.get_username()));
-    response.push(proof.len() as u8);
-    response.extend(proof);
-    response.extend(terminated(options.get_database().unwrap_or_default()));
-    response.extend([greeting.plugin, &[0]].concat());
-    packets.send(&response).await?;
-    let is_required = !matches!(options.get_ssl_mode(), MySqlSslMode::Preferred);
-    authenticate(&mut packets, password, is_required).await?;
-    Ok(Some(packets))
+    let authenticator = Authenticator {
+        endpoint,
+        has_tls,
+        key,
+        nonce,
+    };
+    let hash = authenticator.first_response(plugin)?;
+    response.extend(terminated(&endpoint.user));
+    response.push(hash.len() as u8);
+    response.extend(hash);
+    response.extend(terminated(&endpoint.database));
+    response.extend([plugin, &[0]].concat());
+    channel.send(&response).await?;
+    authenticator.finish(&mut channel).await?;
+    channel.stream.get_mut().set_quit_message(COM_QUIT);
+    Ok(channel)
+}
+
+async fn dial(endpoint: &Endpoint, address: Option<SocketAddr>) -> io::Result<Box<dyn Stream>> {
+    match (&endpoint.socket, address) {
+        #[cfg(unix)]
+        (Some(path), _) => Ok(Box::new(tokio::net::UnixStream::connect(path).await?)),
+        (None, Some(address)) => {
+            let stream = TcpStream::connect(address).await?;
+            stream.set_nodelay(true)?;
+            Ok(Box::new(stream))
+        }
+        _ => Err(io::Error::other("this system has no Unix sockets")),
+    }
 }
 
 struct Greeting {
@@ -97,64 +126,6 @@ impl Greeting {
             plugin,
         })
     }
-}
-
-/// Answers the server until it accepts or refuses the login.
-async fn authenticate(
-    packets: &mut Packets<Box<dyn Stream>>,
-    password: &str,
-    allows_cleartext: bool,
-) -> Result<(), Error> {
-    const MORE_DATA: u8 = 1;
-    const WAS_CACHED: u8 = 3;
-    const NOT_CACHED: u8 = 4;
-    loop {
-        match &packets.receive().await?[..] {
-            [OK, ..] => return Ok(()),
-            [MORE_DATA, WAS_CACHED] => {}
-            [MORE_DATA, NOT_CACHED] => packets.send(&terminated(password)).await?,
-            [EOF, switch @ ..] => {
-                let mut reader = Reader(switch);
-                let plugin = reader.terminated();
-                if plugin == CLEARTEXT && !allows_cleartext {
-                    return Err(Error::login_needs_tls());
-                }
-                let nonce = reader.0.get(..20).unwrap_or(reader.0);
-                packets.send(&proof(plugin, password, nonce)?).await?;
-            }
-            _ => return Err(malformed()),
-        }
-    }
-}
-
-/// What an authentication plugin sends first.
-fn proof(plugin: &[u8], password: &str, nonce: &[u8]) -> Result<Vec<u8>, Error> {
-    let xor = |left: &[u8], right: &[u8]| left.iter().zip(right).map(|(a, b)| a ^ b).collect();
-    Ok(match plugin {
-        NATIVE | CACHING_SHA2 if password.is_empty() => Vec::new(),
-        NATIVE => {
-            let hash = Sha1::digest(password);
-            let mask = Sha1::digest([nonce, &Sha1::digest(hash)].concat());
-            xor(&hash, &mask)
-        }
-        CACHING_SHA2 => {
-            let hash = Sha256::digest(password);
-            let mask = Sha256::digest([&Sha256::digest(hash), nonce].concat());
-            xor(&hash, &mask)
-        }
-        b"sha256_password" | CLEARTEXT => terminated(password),
-        _ => {
-            let plugin = one_line(&String::from_utf8_lossy(plugin));
-            let message = format!("the authentication plugin {plugin} is not supported");
-            let hint = "use an account with caching_sha2_password or mysql_native_password";
-            let failure = Failure::new(ErrorKind::Denied, Sent::No, message);
-            return Err(failure.with_hint(hint).into());
-        }
-    })
-}
-
-fn terminated(text: &str) -> Vec<u8> {
-    [text.as_bytes(), &[0]].concat()
 }
 
 #[cfg(test)]

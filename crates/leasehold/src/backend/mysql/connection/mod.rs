@@ -1,116 +1,115 @@
-//! One connection, which runs statements as text.
+//! A client for the text protocol.
 //!
-//! `sqlx` always trusts the system's roots in addition to a CA file, and takes no TLS settings of
-//! ours. So a URL that asks for TLS, or a pool with a CA file, gets the small client in [`native`].
-//! `mysql_async` is no alternative: it cannot verify a chain without the host name on current rustls.
+//! `sqlx` always trusts the system's roots in addition to a CA file, and `mysql_async` cannot verify a
+//! chain without the host name on current rustls.
 
-use std::net::SocketAddr;
+use std::{fmt, net::SocketAddr};
 
-use sqlx::MySqlConnection;
+use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 
-use super::{config::Config, failure::Error, statement::ResultSet};
+use self::packets::{EOF, OK, Packets, Reader};
+use super::{
+    endpoint::Endpoint,
+    failure::Error,
+    statement::{ResultSet, Row},
+};
+use crate::backend::common::graceful::Graceful;
 
-#[cfg(feature = "mysql-tls")]
+mod auth;
 mod login;
-#[cfg(feature = "mysql-tls")]
-mod native;
-#[cfg(feature = "mysql-tls")]
 mod packets;
-#[cfg(feature = "mysql-tls")]
-mod pinned;
-mod with_sqlx;
 
-#[derive(Debug)]
-pub(super) enum Connection {
-    Sqlx(MySqlConnection),
-    #[cfg(feature = "mysql-tls")]
-    Native(native::Native),
+const COM_QUERY: u8 = 3;
+/// The status flag that announces the result of another statement.
+const MORE_RESULTS: u64 = 8;
+
+/// Dropping it sends `COM_QUIT`.
+pub(super) struct Connection {
+    channel: Channel,
+    deferred: Option<&'static str>,
 }
 
-/// Where to log in, and how.
-#[derive(Clone, Copy)]
-pub(super) struct Target<'a> {
-    pub(super) config: &'a Config,
-    pub(super) options: &'a sqlx::mysql::MySqlConnectOptions,
-    /// `None` for the Unix socket of `options`.
-    pub(super) address: Option<SocketAddr>,
-    /// Overrides the password of `options`.
-    pub(super) password: Option<&'a str>,
-}
+type Channel = Packets<BufReader<Graceful<Box<dyn Stream>>>>;
+
+trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send + Sync> Stream for S {}
 
 impl Connection {
-    #[cfg(feature = "mysql-tls")]
-    pub(super) async fn open(target: Target<'_>) -> Result<Self, Error> {
-        use sqlx::mysql::MySqlSslMode::{Disabled, Preferred};
-
-        let Target { config, .. } = target;
-        let mode = target.options.get_ssl_mode();
-        let sqlx =
-            move || async move { Box::pin(with_sqlx::connect(target)).await.map(Self::Sqlx) };
-        let pool = config.pool.as_ref();
-        if let Some(pinned) =
-            pool.and_then(|_| pinned::Pinned::of(target.options, config.tls.clone()))
-        {
-            let target = Target {
-                options: &pinned.options,
-                password: target.password.or(pinned.password.as_deref()),
-                ..target
-            };
-            let native = Box::pin(native::Native::connect(target, &pinned.tls)).await?;
-            return native.map(Self::Native).ok_or_else(Error::no_tls);
-        }
-        if pool.is_some() || matches!(mode, Disabled) {
-            return sqlx().await;
-        }
-        let is_optional = matches!(mode, Preferred);
-        if is_optional && config.tls.cert.is_none() {
-            match sqlx().await {
-                // It cannot parse X.509 v1, even where it verifies nothing.
-                Err(error) if error.failure.message().contains("UnsupportedCertVersion") => {}
-                connected => return connected,
-            }
-        }
-        match native::Native::connect(target, &config.tls).await? {
-            Some(native) => Ok(Self::Native(native)),
-            None if is_optional => sqlx().await,
-            None => Err(Error::no_tls()),
-        }
+    /// `address` is `None` for the endpoint's Unix socket.
+    pub(super) async fn open(
+        endpoint: &Endpoint,
+        address: Option<SocketAddr>,
+    ) -> Result<Self, Error> {
+        Ok(Self {
+            channel: Box::pin(login::log_in(endpoint, address)).await?,
+            deferred: None,
+        })
     }
 
-    /// The application may have enabled TLS in `sqlx`.
-    #[cfg(not(feature = "mysql-tls"))]
-    pub(super) async fn open(target: Target<'_>) -> Result<Self, Error> {
-        use crate::backend::{Failure, common::tls::Verify};
-
-        let tls = &target.config.tls;
-        if tls.ca.is_some() && tls.verify != Verify::None {
-            let failure = Failure::invalid("this build cannot verify TLS against a CA file");
-            return Err(failure.with_hint("enable the feature mysql-tls").into());
-        }
-        with_sqlx::connect(target).await.map(Self::Sqlx)
+    /// Sends `statement` with the next request. Nothing else runs until it has succeeded.
+    pub(super) const fn defer(&mut self, statement: &'static str) {
+        self.deferred = Some(statement);
     }
 
     /// Runs statements that are separated by `;`. The server stops at the first that fails.
-    pub(super) async fn run(&mut self, script: String) -> Result<Vec<ResultSet>, Error> {
+    pub(super) async fn run(&mut self, mut script: String) -> Result<Vec<ResultSet>, Error> {
+        if let Some(deferred) = self.deferred {
+            script = format!("{deferred}; {script}");
+        }
         let mut results = Vec::new();
-        let ran = match self {
-            Self::Sqlx(connection) => with_sqlx::run(connection, script, &mut results).await,
-            #[cfg(feature = "mysql-tls")]
-            Self::Native(connection) => connection.run(&script, &mut results).await,
-        };
+        let outcome = self.query(&script, &mut results).await;
+        if !results.is_empty() && self.deferred.take().is_some() {
+            results.remove(0);
+        }
         let completed = results.len();
-        ran.map_err(|error| Error { completed, ..error })?;
+        outcome.map_err(|error| Error { completed, ..error })?;
         Ok(results)
+    }
+
+    async fn query(&mut self, script: &str, results: &mut Vec<ResultSet>) -> Result<(), Error> {
+        let request = [&[COM_QUERY], script.as_bytes()].concat();
+        self.channel.sequence = 0;
+        self.channel.send(&request).await?;
+        loop {
+            let mut result = ResultSet::default();
+            let first = self.channel.receive().await?;
+            let status = if let Some(done) = first.strip_prefix(&[OK]) {
+                let mut reader = Reader(done);
+                result.affected = reader.integer()?;
+                let _last_insert_id = reader.integer()?;
+                reader.fixed(2)?
+            } else {
+                self.read_rows(Reader(&first).integer()?, &mut result.rows)
+                    .await?
+            };
+            results.push(result);
+            if status & MORE_RESULTS == 0 {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns the status flags that follow the rows.
+    async fn read_rows(&mut self, columns: u64, rows: &mut Vec<Row>) -> Result<u64, Error> {
+        // A definition for each column, and an EOF packet.
+        for _ in 0..=columns {
+            self.channel.receive().await?;
+        }
+        loop {
+            let message = self.channel.receive().await?;
+            if let [EOF, _, _, low, high] = message[..] {
+                return Ok(u16::from_le_bytes([low, high]).into());
+            }
+            let mut reader = Reader(&message);
+            let values = (0..columns).map(|_| reader.value());
+            rows.push(Row(values.collect::<Result<_, _>>()?));
+        }
     }
 }
 
-/// Whether the pool of `config` gets its CA file as the only trust root.
-#[cfg(feature = "mysql-tls")]
-pub(super) fn pins_ca(config: &Config) -> bool {
-    pinned::Pinned::of(&config.options, config.tls.clone()).is_some()
-}
-
-#[cfg(not(feature = "mysql-tls"))]
-pub(super) const fn pins_ca(_: &Config) -> bool {
-    false
+impl fmt::Debug for Connection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Connection").finish_non_exhaustive()
+    }
 }

@@ -67,6 +67,10 @@ pub(super) fn malformed() -> Error {
     Error::protocol("the server's reply is not MySQL's protocol")
 }
 
+pub(super) fn terminated(text: &str) -> Vec<u8> {
+    [text.as_bytes(), &[0]].concat()
+}
+
 /// What is left to read of a message.
 pub(super) struct Reader<'a>(pub(super) &'a [u8]);
 
