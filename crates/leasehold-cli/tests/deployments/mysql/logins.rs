@@ -93,6 +93,16 @@ fn client_defaults_are_named_and_never_applied() {
         .run();
 }
 
+/// Creates an account that is not in the server's password cache, and returns its name.
+fn new_account(server: &MariadbServer, plugin: &str, password: &str) -> String {
+    let name = server.sql("SELECT CONCAT('user', COUNT(*)) FROM mysql.user");
+    server.sql(&format!(
+        "SET NAMES utf8mb4; CREATE USER {name} IDENTIFIED WITH {plugin} BY '{password}'; \
+         GRANT ALL ON test.* TO {name}"
+    ));
+    name
+}
+
 #[test]
 #[ignore = "deep: MySQL"]
 fn mysql_logs_in_with_each_plugin() {
@@ -104,22 +114,16 @@ fn mysql_logs_in_with_each_plugin() {
     );
     assert!(plugins.contains("caching_sha2_password"), "{plugins}");
     for plugin in plugins.lines() {
-        server.sql(&format!(
-            "CREATE USER {plugin}; GRANT ALL ON test.* TO {plugin}"
-        ));
         for mode in ["REQUIRED", "DISABLED&get-server-public-key=true", &socket] {
-            let address = server.address();
-            let url =
-                |password| format!("mysql://{plugin}:{password}@{address}/test?ssl-mode={mode}");
             for password in ["", "a-sécret-that-is-longer-than-the-nonce"] {
-                server.sql(&format!(
-                    "SET NAMES utf8mb4; ALTER USER {plugin} IDENTIFIED WITH {plugin} BY '{password}'"
-                ));
+                let (user, address) = (new_account(&server, plugin, password), server.address());
+                let url =
+                    |password| format!("mysql://{user}:{password}@{address}/test?ssl-mode={mode}");
                 // The second login finds the password in the server's cache.
                 let first = cycle(&url(password), "é'\\");
                 assert!(cycle(&url(password), "é'\\") > first);
+                assert!(refusal(&url("wrong")).contains("Access denied"), "{plugin}");
             }
-            assert!(refusal(&url("wrong")).contains("Access denied"), "{plugin}");
         }
     }
 }
@@ -137,12 +141,11 @@ fn mysql_with_a_cold_password_cache_and_no_tls() {
     let [right, wrong, invalid] = [right, other.dir().join("other.pem"), other.ca()]
         .map(|it| format!("server-public-key-path={}", it.display()));
     let fetch = "get-server-public-key=true";
-    // Each client has its own account, so that neither fills the cache for the other.
-    server.sql("CREATE USER vendor; GRANT ALL ON test.* TO vendor");
+    let account = || new_account(&server, "caching_sha2_password", "secret");
     let mysql = |case: &Case| {
         let mut client = Command::new(require("mysql-8.4"));
         client.arg("--no-defaults").args(&case.vendor_args);
-        client.args(["-uvendor", "-e", "DO 0", "test"]);
+        client.args(["-u", &account(), "-e", "DO 0", "test"]);
         client
     };
     for (name, query, outcome) in [
@@ -165,24 +168,20 @@ fn mysql_with_a_cold_password_cache_and_no_tls() {
             Connects,
         ),
     ] {
-        server.sql("ALTER USER app IDENTIFIED BY 'secret', vendor IDENTIFIED BY 'secret'");
         let query = format!("ssl-mode=DISABLED&{query}");
         let options = format!("--{}", query.replace('&', " --"));
         let options = options.replace("--socket", "-hlocalhost --protocol=socket --socket");
-        let case = cases(&server, "app")(name, &query, &options, outcome);
+        let case = cases(&server, &account())(name, &query, &options, outcome);
         Table::new(mysql).case(case).run();
     }
-    let logged = Run::holding(&url, "x").0.finish();
-    assert!(logged.contains("will fail after a restart"), "{logged}");
-
+    assert!(refusal(&url).contains(fetch));
     let (holder, _) = Run::holding(&format!("{url}&{fetch}"), "x --ttl=5m");
+    let logged = Run::holding(&url, "y").0.finish();
+    assert!(logged.contains("will fail after a restart"), "{logged}");
     server.crash_and_restart();
     holder.finish();
     assert_eq!(
         server.sql("SELECT is_free FROM leasehold_locks WHERE name = 'x'"),
         "1"
     );
-
-    server.sql("ALTER USER app IDENTIFIED BY 'secret'");
-    assert!(refusal(&url).contains(fetch));
 }
