@@ -15,6 +15,8 @@ use tokio::task::JoinSet;
 use super::*;
 use crate::common::connect_with_defaults;
 
+mod round_trips;
+
 const PAGE: &str = include_str!("../../../../crates/leasehold/src/backend/mysql/README.md");
 
 /// One test's database, with an administrator's session.
@@ -239,7 +241,7 @@ async fn session_defaults_of_the_server_do_not_matter() {
     db.run(
         "SET GLOBAL autocommit = 0, GLOBAL completion_type = CHAIN, GLOBAL sql_safe_updates = 1, \
          GLOBAL innodb_default_row_format = COMPACT, GLOBAL sql_mode = EMPTY_STRING_IS_NULL, \
-         GLOBAL wait_timeout = 2",
+         GLOBAL wait_timeout = 2, GLOBAL max_prepared_stmt_count = 0",
     )
     .await;
     let store = db.store().await;

@@ -34,7 +34,7 @@ config! {
     optional {
         pool: Option<Arc<AssertUnwindSafe<MySqlPool>>> = None,
         /// About settings that are not applied.
-        warning: Vec<Finding> = Vec::new(),
+        warnings: Vec<Finding> = Vec::new(),
         requires_semi_sync: bool = false,
         prefix: String = String::new(),
         machine: Option<String> = None,
@@ -55,10 +55,10 @@ impl Config {
             url.ignore(IGNORED);
             let mut config = Self::new(Endpoint::from_url(url)?);
             let endpoint = &config.endpoint;
-            config.warning = client_defaults::ignored(endpoint, url.parts.nodes[0].hosts);
+            config.warnings = client_defaults::ignored(endpoint, url.parts.nodes[0].hosts);
             if endpoint.mode < Mode::VerifyCa && endpoint.tls.ca.is_some() {
                 let seen = "the CA file is not used in this SSL mode";
-                config.warning.push(TLS.risk(seen));
+                config.warnings.push(TLS.risk(seen));
             }
             let choices = [("prefer", false), ("require", true)];
             config.requires_semi_sync = url.choice("semi_sync", &choices)? == Some(true);
@@ -78,7 +78,7 @@ impl Config {
         config.pool = Some(Arc::new(AssertUnwindSafe(pool.clone())));
         if config.endpoint.mode == Mode::VerifyCa && config.endpoint.tls.ca.is_none() {
             let seen = "this pool's VERIFY_CA accepts any publicly trusted certificate";
-            config.warning.push(TLS.risk(seen));
+            config.warnings.push(TLS.risk(seen));
         }
         config
     }

@@ -43,7 +43,7 @@ pub(super) const CREATED: &str = "SELECT UNIX_TIMESTAMP(create_time) FROM inform
     WHERE table_schema = DATABASE() AND table_name = 'leasehold_locks'";
 
 /// How often a client looks for a restore while it only takes free names, which the clock covers.
-pub(super) const RECHECK: Duration = Duration::from_secs(1);
+const RECHECK: Duration = Duration::from_secs(1);
 
 /// Two writable servers behind one address would take turns to jump, and use up all tokens. So after
 /// this many jumps without a day's pause, only one a minute is made.
@@ -141,6 +141,13 @@ impl Epoch {
             base: self.base.load(SeqCst),
             is_known: self.is_known.load(SeqCst),
         }
+    }
+
+    /// Whether a read should include [`CREATED`], because the last check may expire before its reply.
+    pub(super) fn is_check_due(&self, now: Instant) -> bool {
+        self.checked()
+            .as_ref()
+            .is_none_or(|it| now - it.1 > RECHECK / 2)
     }
 
     /// The floor in `row`, and whether it covers all lost commits. If not, [`Self::advance`] is due.

@@ -1,6 +1,6 @@
 //! Server settings that can cost a lock.
 
-use super::{failure::Error, link::Link};
+use super::{failure::Error, link::Link, statement::Row};
 use crate::backend::health::{Check, Finding};
 
 const COMMITS: Check = Check::new(
@@ -14,17 +14,22 @@ const VERSION: Check = Check::new(
     "upgrade the server",
 );
 
-const SETTINGS: &str = "SELECT VERSION(), @@global.innodb_flush_log_at_trx_commit, \
+pub(super) const SETTINGS: &str = "SELECT VERSION(), @@global.innodb_flush_log_at_trx_commit, \
     IF(@@global.log_bin, @@global.sync_binlog, NULL)";
 
 /// Reports the server's settings, and what is risky about the client's.
 pub(super) async fn examine(link: &Link) -> Result<Vec<Finding>, Error> {
-    let reply = link.query(SETTINGS).await?;
-    let row = reply.first()?;
+    let findings = findings(&link.query(SETTINGS).await?.rows)?;
+    Ok([findings, link.config().warnings.clone()].concat())
+}
+
+/// Judges the result of [`SETTINGS`].
+pub(super) fn findings(rows: &[Row]) -> Result<Vec<Finding>, Error> {
+    let row = rows
+        .first()
+        .ok_or_else(|| Error::protocol("a row is missing"))?;
     let version = VERSION.good(row.get::<String>(0)?);
-    let mut findings = vec![version, commits(row.get(1)?, row.get(2).ok())];
-    findings.extend(link.config().warning.clone());
-    Ok(findings)
+    Ok(vec![version, commits(row.get(1)?, row.get(2).ok())])
 }
 
 /// `sync_binlog` is `None` without a binary log. With one, InnoDB flushes only the prepare phase

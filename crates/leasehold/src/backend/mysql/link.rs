@@ -4,7 +4,9 @@
 //! server. A write also ends with it: if the server was still writable after the commit, a
 //! switchover that waits for its replica keeps that commit.
 
-use std::{sync::Arc, time::Duration};
+use std::{mem, sync::Arc, time::Duration};
+
+use tokio::sync::Semaphore;
 
 use super::{
     config::Config,
@@ -39,11 +41,18 @@ const TABLE_LOCK_WAIT: Duration = Duration::from_secs(2);
 /// When a background query starts over. No caller and no lease waits for it.
 const POLL_LIFETIME: Duration = Duration::from_secs(60);
 
+/// How long a request waits for a poll's connection, at least and at most, before it opens another.
+const POLL_WAIT: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(250)];
+
 /// How often an idempotent statement is retried after conflicts.
 const RETRIES: u32 = 8;
 
 #[derive(Debug)]
-pub(super) struct Link(Arc<Pool>);
+pub(super) struct Link {
+    pool: Arc<Pool>,
+    /// Its only permit is held during a poll.
+    polling: Semaphore,
+}
 
 /// The rows of a query, and the server that they came from.
 #[derive(Debug)]
@@ -55,12 +64,25 @@ pub(super) struct Reply {
 #[derive(Clone, Copy)]
 enum Request<'a> {
     Read(&'a str),
+    Poll(&'a str),
+    Open {
+        script: &'a str,
+        writes: bool,
+    },
     /// An idempotent write, which may match no row.
     Execute(&'a str),
     Commit(&'a (dyn Fn(&Server) -> Vec<String> + Sync)),
 }
 
+/// The server, and its results after that of the guard.
+type Response = (Arc<Server>, Vec<ResultSet>);
+
 impl Reply {
+    fn of_last_statement((server, mut results): Response) -> Self {
+        let rows = results.pop().unwrap_or_default().rows;
+        Self { server, rows }
+    }
+
     /// The row of a query that always has one.
     pub(super) fn first(&self) -> Result<&Row, Error> {
         let row = self.rows.first();
@@ -70,38 +92,61 @@ impl Reply {
 
 impl Link {
     pub(super) fn new(config: Config) -> Self {
-        Self(Arc::new(Pool::new(config)))
+        Self {
+            pool: Arc::new(Pool::new(config)),
+            polling: Semaphore::new(1),
+        }
     }
 
     pub(super) fn config(&self) -> &Config {
-        &self.0.config
+        &self.pool.config
     }
 
-    /// How long the last statement took.
-    pub(super) fn latency(&self) -> Duration {
-        self.0.latency.last()
+    pub(super) fn is_busy(&self) -> bool {
+        self.pool.is_busy()
     }
 
     /// Runs one statement that changes nothing.
     pub(super) async fn query(&self, statement: &str) -> Result<Reply, Error> {
-        self.retrying(Request::Read(statement)).await
+        self.retrying(Request::Read(statement))
+            .await
+            .map(Reply::of_last_statement)
     }
 
-    /// The same in the background. A timeout would close a slow connection that renewals need, so
+    /// Runs several in one round trip.
+    pub(super) async fn query_all<const N: usize>(
+        &self,
+        statements: [&str; N],
+    ) -> Result<[ResultSet; N], Error> {
+        let (_, results) = self.retrying(Request::Read(&statements.join("; "))).await?;
+        results.try_into().map_err(|_| missing_result())
+    }
+
+    /// Runs the idempotent statements that begin an acquire. They take the place of an idle
+    /// connection's ping, because the register repeats them when they are overdue.
+    pub(super) async fn open(&self, script: &str, writes: bool) -> Result<Reply, Error> {
+        self.retrying(Request::Open { script, writes })
+            .await
+            .map(Reply::of_last_statement)
+    }
+
+    /// Runs a query in the background. A timeout would close a slow connection that renewals need, so
     /// the query is repeated instead.
     pub(super) async fn poll(&self, statement: &str) -> Result<Reply, Error> {
         let context = Context {
             lifetime: Some(POLL_LIFETIME),
             is_repeat: false,
         };
+        let _polling = self.polling.acquire().await;
         // A ping may come first.
-        let (clock, latency) = (&self.config().clock, &self.0.latency);
+        let (clock, latency) = (&self.config().clock, &self.pool.latency);
         let overdue = latency.overdue() + latency.get();
         context
             .scope(staggered(clock, overdue, || {
-                Box::pin(self.query(statement))
+                Box::pin(self.retrying(Request::Poll(statement)))
             }))
             .await
+            .map(Reply::of_last_statement)
     }
 
     /// Runs one idempotent write whose outcome decides nothing.
@@ -121,40 +166,60 @@ impl Link {
         }
     }
 
-    async fn retrying(&self, request: Request<'_>) -> Result<Reply, Error> {
+    async fn retrying(&self, request: Request<'_>) -> Result<Response, Error> {
         let mut retries = 0..RETRIES;
         loop {
             match self.request(request).await {
                 Err(error) if error.class == Class::Conflict && retries.next().is_some() => {}
-                reply => return reply?.ok_or_else(|| Error::protocol("a result is missing")),
+                reply => return reply?.ok_or_else(missing_result),
             }
         }
     }
 
+    /// A poll returns its connection sooner than a login, which takes at least four round trips.
+    async fn take(&self, request: Request<'_>, skips_ping: bool) -> Result<Lent<'_>, Error> {
+        let may_wait = !matches!(request, Request::Poll(_)) && !Context::current().is_repeat;
+        if may_wait && self.polling.available_permits() == 0 && self.is_busy() {
+            let limit = (self.pool.latency.get() * 4).clamp(POLL_WAIT[0], POLL_WAIT[1]);
+            drop(Box::pin(self.config().clock.within(limit, self.polling.acquire())).await);
+        }
+        let writes = match request {
+            Request::Read(_) | Request::Poll(_) => false,
+            Request::Open { writes, .. } => writes,
+            Request::Execute(_) | Request::Commit(_) => true,
+        };
+        self.pool.take(writes, skips_ping).await
+    }
+
     /// Follows a switchover, and outlasts a short table lock. `None` if a write matched no row.
-    async fn request(&self, request: Request<'_>) -> Result<Option<Reply>, Error> {
+    async fn request(&self, request: Request<'_>) -> Result<Option<Response>, Error> {
         let config = self.config();
         let begun = config.clock.now();
         let (mut has_moved, mut has_warned) = (false, false);
+        let mut skips_ping = matches!(request, Request::Open { .. });
         loop {
-            let mut lent = self.0.take(!matches!(request, Request::Read(_))).await?;
+            let mut lent = self.take(request, mem::take(&mut skips_ping)).await?;
             let error = match self.send(&mut lent, request).await {
-                Ok(rows) => {
+                Ok(results) => {
                     let server = Arc::clone(&lent.session.server);
                     lent.put_back();
-                    return Ok(rows.map(|rows| Reply { server, rows }));
+                    return Ok(results.map(|results| (server, results)));
                 }
                 Err(error) => error,
             };
             // Only the guard can cause these.
             if let Some(SEVERAL_ROWS | UNKNOWN_VARIABLE) = error.number {
-                self.0.clear();
+                self.pool.clear();
                 let moved = Failure::unavailable("the server's role in replication has changed");
                 match (error.completed, request) {
                     (0, _) if !has_moved => has_moved = true,
                     (1.., Request::Commit(_)) => return Err(moved.maybe_sent().into()),
                     _ => return Err(moved.into()),
                 }
+                continue;
+            }
+            if let Some(used) = lent.idle_since.filter(|_| error.completed == 0) {
+                self.pool.clear_until(used);
                 continue;
             }
             if error.class != Class::Conflict {
@@ -164,7 +229,7 @@ impl Link {
                 return Err(error);
             }
             // The caller may have given up by the time this fails.
-            if !std::mem::replace(&mut has_warned, true) {
+            if !mem::replace(&mut has_warned, true) {
                 tracing::warn!(server = %config, "{TABLE_LOCK}");
             }
             if config.clock.now() - begun + TABLE_LOCK_WAIT > config.call_timeout {
@@ -177,13 +242,16 @@ impl Link {
         &self,
         lent: &mut Lent<'_>,
         request: Request<'_>,
-    ) -> Result<Option<Vec<Row>>, Error> {
+    ) -> Result<Option<Vec<ResultSet>>, Error> {
         let server = Arc::clone(&lent.session.server);
         let guard = &server.guard;
         let writes = match request {
-            Request::Read(statement) | Request::Execute(statement) => {
-                let mut results = lent.run(format!("{guard}; {statement}")).await?;
-                return Ok(results.drain(..).nth(1).map(|it| it.rows));
+            Request::Read(script)
+            | Request::Poll(script)
+            | Request::Execute(script)
+            | Request::Open { script, .. } => {
+                let mut results = lent.run(format!("{guard}; {script}")).await?;
+                return Ok((results.len() > 1).then(|| results.split_off(1)));
             }
             Request::Commit(_)
                 if self.config().requires_semi_sync && server.semi_sync.is_none() =>
@@ -196,7 +264,7 @@ impl Link {
             [] => false,
             [write] => self.conclude(lent, guard, write).await?.affected > 0,
             _ => {
-                let idle = (IDLE_TRANSACTION + self.0.latency.get() * 2).as_secs();
+                let idle = (IDLE_TRANSACTION + self.pool.latency.get() * 2).as_secs();
                 let begin = format!("SET wait_timeout = {idle}; START TRANSACTION");
                 let script = format!("{guard}; {begin}; {}", writes.join("; "));
                 let results = lent.run(script).await?;
@@ -246,6 +314,10 @@ impl Link {
         }
         Ok(results.swap_remove(at))
     }
+}
+
+fn missing_result() -> Error {
+    Error::protocol("a result is missing")
 }
 
 /// Rolls back after a conflict, and tells whether a table lock was its cause.

@@ -15,6 +15,7 @@ mod health;
 mod link;
 mod news;
 mod pool;
+mod recent;
 mod replication;
 mod schema;
 mod semi_sync;
@@ -40,7 +41,7 @@ impl Mysql {
     pub async fn connect(config: Config) -> Result<Self, Failure> {
         // First, because they may explain why the connection fails.
         config
-            .warning
+            .warnings
             .iter()
             .for_each(|it| warnings::log_once(format!("{config}: {it}")));
         let settings = config.settings();

@@ -10,18 +10,20 @@ use std::{
 };
 
 use leasehold_core::Instant;
-use tokio::{runtime::Handle, task::JoinHandle};
+use tokio::{runtime::Handle, sync::Notify, task::JoinHandle};
 
 use super::{link::Link, statement::literal};
 use crate::backend::{
     ClientId, Failure,
-    register::{Listener, catch_panic},
+    register::{Listener, catch_panic, wire},
 };
 
 /// Who listens, and how eagerly.
 #[derive(Debug)]
 pub(super) struct News {
     state: Arc<Mutex<State>>,
+    /// Ends a long pause, because a client has begun to wait.
+    wake: Arc<Notify>,
     /// Clients may be made outside of it.
     runtime: Handle,
 }
@@ -29,8 +31,8 @@ pub(super) struct News {
 #[derive(Debug, Default)]
 struct State {
     listeners: BTreeMap<String, Listener>,
-    /// When somebody asked for a lock last: a waiter does so every three seconds.
-    asked: Option<Instant>,
+    /// When a listener was last seen in a queue. A waiter reads its row every three seconds.
+    queued: Option<Instant>,
     reader: Option<JoinHandle<()>>,
 }
 
@@ -47,6 +49,7 @@ impl News {
     pub(super) fn new() -> Self {
         Self {
             state: Arc::default(),
+            wake: Arc::default(),
             runtime: Handle::current(),
         }
     }
@@ -56,14 +59,38 @@ impl News {
         let mut state = lock(&self.state);
         state.listeners.insert(client.to_string(), listener);
         if state.reader.is_none() {
-            let reader = read_on(Arc::clone(&self.state), Arc::clone(link));
+            let reader = read_on(
+                Arc::clone(&self.state),
+                Arc::clone(link),
+                Arc::clone(&self.wake),
+            );
             state.reader = Some(self.runtime.spawn(reader));
         }
     }
 
-    /// Somebody asks for a lock, and may have to wait.
-    pub(super) fn asked(&self, now: Instant) {
-        lock(&self.state).asked = Some(now);
+    /// Polls eagerly if a listener waits in `entry`, a value that is read or written.
+    pub(super) fn observe(&self, entry: &str, now: Instant) {
+        let Some(value) = entry
+            .contains("\nwaits ")
+            .then(|| wire::parse(entry))
+            .flatten()
+        else {
+            return;
+        };
+        let mut state = lock(&self.state);
+        let mut clients = value.entry.queue.iter().map(|it| it.owner.client());
+        if clients.any(|it| state.listeners.contains_key(&it.to_string())) {
+            if !state.has_waiters(now) {
+                self.wake.notify_one();
+            }
+            state.queued = Some(now);
+        }
+    }
+}
+
+impl State {
+    fn has_waiters(&self, now: Instant) -> bool {
+        self.queued.is_some_and(|it| now - it < LAST_SIGN)
     }
 }
 
@@ -81,15 +108,12 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
 }
 
 /// Reads until the store is closed.
-async fn read_on(state: Arc<Mutex<State>>, link: Arc<Link>) {
-    let clock = &link.config().clock;
+async fn read_on(state: Arc<Mutex<State>>, link: Arc<Link>, wake: Arc<Notify>) {
     let mut known = BTreeSet::new();
     let mut failed = false;
     loop {
-        let (listeners, asked) = {
-            let state = lock(&state);
-            (state.listeners.clone(), state.asked)
-        };
+        pause(&state, &link, &wake).await;
+        let listeners = lock(&state).listeners.clone();
         let polled = catch_panic(read(&link, &listeners, &mut known)).await;
         match polled.unwrap_or_else(Err) {
             Ok(()) if std::mem::take(&mut failed) => {
@@ -101,9 +125,21 @@ async fn read_on(state: Arc<Mutex<State>>, link: Arc<Link>) {
                 failed = true;
             }
         }
-        let waits = asked.is_some_and(|asked| clock.now() - asked < LAST_SIGN);
-        let pause = if waits { EAGER } else { CALM };
-        clock.sleep_until(clock.now().after(pause)).await;
+    }
+}
+
+/// Waits until a poll is due. Without waiters, it is put off for a while if it would cost a login.
+async fn pause(state: &Mutex<State>, link: &Link, wake: &Notify) {
+    let clock = &link.config().clock;
+    let (begun, has_waiters) = (clock.now(), || lock(state).has_waiters(clock.now()));
+    if !has_waiters() {
+        let _ = clock.within(CALM - EAGER, wake.notified()).await;
+    }
+    loop {
+        clock.sleep_until(clock.now().after(EAGER)).await;
+        if has_waiters() || !link.is_busy() || clock.now() - begun > CALM * 2 {
+            return;
+        }
     }
 }
 

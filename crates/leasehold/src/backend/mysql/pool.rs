@@ -80,6 +80,8 @@ type Thread = (i64, u64);
 /// A connection in use. Dropping it closes the connection.
 pub(super) struct Lent<'a> {
     pub(super) session: Session,
+    /// When it was last used, if its ping was skipped.
+    pub(super) idle_since: Option<Instant>,
     pool: &'a Pool,
     _room: SemaphorePermit<'a>,
 }
@@ -102,21 +104,32 @@ impl Pool {
     }
 
     /// A connection that is idle, or a new one. Fails while earlier statements are blocked on the
-    /// server: for a write if one is, for a read if [`MOST`] are.
-    pub(super) async fn take(self: &Arc<Self>, writes: bool) -> Result<Lent<'_>, Error> {
+    /// server: for a write if one is, for a read if [`MOST`] are. With `skips_ping`, the connection
+    /// may be dead.
+    pub(super) async fn take(
+        self: &Arc<Self>,
+        writes: bool,
+        skips_ping: bool,
+    ) -> Result<Lent<'_>, Error> {
         let context = Context::current();
         let room = self.room[usize::from(context.is_repeat)].acquire();
         let room = (self.config.clock).within(context.timeout(self.config.call_timeout), room);
         let Some(Ok(room)) = room.await else {
             return Err(Error::timed_out());
         };
+        let mut idle_since = None;
         let session = match self.take_idle(context) {
             Some(idle) if self.is_fresh(&idle) => idle.session,
+            Some(idle) if skips_ping && lock(&self.abandoned).is_empty() => {
+                idle_since = Some(idle.used);
+                idle.session
+            }
             Some(idle) => Box::pin(self.revive(idle, context)).await?,
             None => Box::pin(self.open(context)).await?,
         };
         let mut lent = Lent {
             session,
+            idle_since,
             pool: self,
             _room: room,
         };
@@ -135,6 +148,16 @@ impl Pool {
     /// Closes the connections that are not in use.
     pub(super) fn clear(&self) {
         lock(&self.idle).clear();
+    }
+
+    /// Closes those that have been idle for as long as one that was found dead.
+    pub(super) fn clear_until(&self, used: Instant) {
+        lock(&self.idle).retain(|it| it.used > used);
+    }
+
+    /// Whether another request would open a connection only because all are in use.
+    pub(super) fn is_busy(&self) -> bool {
+        lock(&self.idle).is_empty() && self.room[0].available_permits() < MOST
     }
 
     /// The most recently used connection. A repeat gets only one that has just served a repeat:
@@ -188,7 +211,7 @@ impl Pool {
             },
             Ok(other) = other => Some(other),
         };
-        lock(&self.idle).retain(|it| it.used > idle.used);
+        self.clear_until(idle.used);
         match other {
             Some(other) => Ok(other),
             None => self.open(context).await,

@@ -6,6 +6,7 @@ use super::{
     failure::{Error, NO_SUCH_TABLE},
     health,
     link::Link,
+    statement::Row,
 };
 use crate::backend::{
     Failure, Finding, Sent,
@@ -18,7 +19,7 @@ const STATEMENTS: &str = include_str!("schema.sql");
 const TABLES: &str = "SELECT 1 FROM information_schema.tables \
     WHERE table_schema = DATABASE() AND table_name IN ('leasehold_locks', 'leasehold_news')";
 
-const HAS_REMOVED: &str = "SELECT 1 FROM leasehold_locks WHERE name = '~removed'";
+pub(super) const HAS_REMOVED: &str = "SELECT 1 FROM leasehold_locks WHERE name = '~removed'";
 
 /// How long a connected client waits before it creates what has vanished. A dump that is being
 /// restored drops the tables first, and fails if anybody else creates them or their rows.
@@ -86,12 +87,28 @@ pub(super) fn raise_removed(token: i64) -> String {
 
 /// Creates the tables if they are missing, and checks them and the server.
 pub(super) async fn prepare(link: &Link) -> Result<(), Failure> {
-    let mut findings = health::examine(link).await?;
-    create(link).await?;
-    findings.extend(examine(link).await?);
+    let checks = link.query_all([health::SETTINGS, TABLES, DEFINITION, HAS_REMOVED]);
+    let ([settings, definition], has_removed) = match checks.await {
+        Ok([settings, tables, definition, removed]) if tables.rows.len() == 2 => {
+            ([settings, definition], !removed.rows.is_empty())
+        }
+        Err(error) if error.completed == 0 || error.failure.is_passing() => {
+            return Err(error.into());
+        }
+        // A table, a column or a privilege is missing.
+        _ => {
+            create(link).await?;
+            (link.query_all([health::SETTINGS, DEFINITION]).await?, false)
+        }
+    };
+    let findings = [
+        health::findings(&settings.rows)?,
+        findings(&definition.rows)?,
+    ]
+    .concat();
     findings.iter().for_each(|it| it.log(link.config()));
     // Clients of version 0.1.0 panic without this row.
-    if link.query(HAS_REMOVED).await?.rows.is_empty() {
+    if !has_removed && link.query(HAS_REMOVED).await?.rows.is_empty() {
         link.execute(&raise_removed(0)).await?;
     }
     Ok(())
@@ -128,7 +145,10 @@ async fn create(link: &Link) -> Result<(), Failure> {
 
 /// Reports how the lock table differs from `schema.sql`. Fails if it cannot work.
 pub(super) async fn examine(link: &Link) -> Result<Vec<Finding>, Failure> {
-    let rows = link.query(DEFINITION).await?.rows;
+    findings(&link.query(DEFINITION).await?.rows)
+}
+
+fn findings(rows: &[Row]) -> Result<Vec<Finding>, Failure> {
     let parts = rows.iter().filter_map(|it| it.text(0).zip(it.text(1)));
     let parts: Vec<(&str, &str)> = parts.collect();
     let part = |name: &str| Some(parts.iter().find(|it| it.0.eq_ignore_ascii_case(name))?.1);

@@ -11,7 +11,7 @@ use super::{semi_sync::SemiSync, statement::Row};
 /// omit `wsrep_on` on Percona, where it is a session variable.
 pub(super) const VARIABLES: &str = "SHOW VARIABLES WHERE Variable_name IN \
     ('server_id', 'server_uuid', 'wsrep_on', 'wsrep_cluster_name', 'wsrep_sync_wait', \
-    'group_replication_group_name', 'read_only', \
+    'group_replication_group_name', 'read_only', 'innodb_read_only', \
     'rpl_semi_sync_master_enabled', 'rpl_semi_sync_master_wait_no_slave', \
     'rpl_semi_sync_source_enabled', 'rpl_semi_sync_source_wait_no_replica')";
 
@@ -90,6 +90,9 @@ impl Server {
         identity.hash(&mut hasher);
 
         let mut changes = vec!["CAST(@@global.read_only AS CHAR) NOT IN ('0', 'OFF')".to_owned()];
+        if variables.get("innodb_read_only").is_some() {
+            changes.push("@@global.innodb_read_only".into());
+        }
         if let (Some(id), None) = (id, cluster) {
             changes.push(format!("@@global.server_id <> {id}"));
         }

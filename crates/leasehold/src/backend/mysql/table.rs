@@ -15,6 +15,7 @@ use super::{
     health,
     link::Link,
     news::News,
+    recent::RecentKeys,
     replication, schema,
     server::Server,
     statement::{Row, binary, literal},
@@ -34,6 +35,7 @@ pub struct Table {
     link: Arc<Link>,
     news: News,
     epoch: Epoch,
+    recent: RecentKeys,
 }
 
 const NOW: &str = "SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
@@ -53,6 +55,7 @@ impl Table {
             link,
             news: News::new(),
             epoch: Epoch::default(),
+            recent: RecentKeys::default(),
         }
     }
 
@@ -62,9 +65,14 @@ impl Table {
     }
 
     /// Reads the row of `key` and the epoch in one snapshot; with `opens`, for an acquire.
-    async fn select(&self, key: &str, opens: bool) -> Result<Option<Found<i64>>, Error> {
-        // On a slow server, the check for a restore would follow nearly every read.
-        let identifies = self.link.latency() > epoch::RECHECK / 2;
+    /// The statements in `insert` precede the first read, in the same round trip.
+    async fn select(
+        &self,
+        key: &str,
+        opens: bool,
+        mut insert: Option<String>,
+    ) -> Result<Option<Found<i64>>, Error> {
+        let identifies = self.epoch.is_check_due(self.link.config().clock.now());
         let created = if identifies { epoch::CREATED } else { "NULL" };
         let select = format!(
             "SELECT {}, it.version, it.entry, \
@@ -76,7 +84,11 @@ impl Table {
         );
         for _ in 0..ADVANCES {
             let (memory, sent) = (self.epoch.memory(), self.link.config().clock.now());
-            let reply = self.link.query(&select).await?;
+            let reply = match insert.take() {
+                Some(insert) => self.link.open(&format!("{insert}; {select}"), true).await?,
+                None if opens => self.link.open(&select, false).await?,
+                None => self.link.query(&select).await?,
+            };
             let (server, row) = (&*reply.server, reply.first()?);
             let identity = identifies.then(|| self.epoch.identify(&reply, 9, sent));
             // A holder's token may be passed on, which is wrong after a restore.
@@ -99,19 +111,48 @@ impl Table {
     }
 
     async fn select_or_insert(&self, key: &str) -> Result<Option<Found<i64>>, Error> {
-        if let Some(found) = self.select(key, true).await? {
+        if self.recent.insert(key, self.link.config().clock.now()) {
+            match self
+                .select(key, true, Some(self.insert_if_missing(key)))
+                .await
+            {
+                // It failed before `EXECUTE`, as at the limit of `max_prepared_stmt_count`.
+                Err(error) if error.number.is_some() && matches!(error.completed, 1 | 2) => {}
+                found => return found,
+            }
+        }
+        if let Some(found) = self.select(key, true, None).await? {
             return Ok(Some(found));
         }
-        // `INSERT IGNORE` would also hide errors, such as a truncated name.
-        let insert = format!(
+        self.link.execute(&self.insert_empty(key)).await?;
+        self.select(key, true, None).await
+    }
+
+    /// Statements that insert an empty row, unless there is one or a restore has yet to fill the
+    /// table. That row grants nothing, so the epoch can be judged afterwards.
+    ///
+    /// An `INSERT` that changes nothing would still lock the row, and with MariaDB's default binary
+    /// log format wait for the disk and for replicas.
+    fn insert_if_missing(&self, key: &str) -> String {
+        format!(
+            "SELECT IF(EXISTS ({}) AND NOT EXISTS (SELECT 1 FROM leasehold_locks WHERE name = {}), \
+             {}, 'DO 0') INTO @leasehold; \
+             PREPARE leasehold FROM @leasehold; EXECUTE leasehold; DEALLOCATE PREPARE leasehold",
+            schema::HAS_REMOVED,
+            literal(key),
+            binary(self.insert_empty(key).as_bytes())
+        )
+    }
+
+    /// `INSERT IGNORE` would also hide errors, such as a truncated name.
+    fn insert_empty(&self, key: &str) -> String {
+        format!(
             "INSERT INTO leasehold_locks (name, version, written, token, is_free, entry) \
              VALUES ({}, {}, UTC_TIMESTAMP(6), 0, TRUE, '') \
              ON DUPLICATE KEY UPDATE version = version",
             literal(key),
             self.new_version()
-        );
-        self.link.execute(&insert).await?;
-        self.select(key, true).await
+        )
     }
 
     /// Deletes the rows of names that have been free for a while. It holds no row lock between
@@ -151,15 +192,20 @@ impl Register for Table {
     }
 
     async fn read(&self, key: &str) -> Result<Option<Found<i64>>, Failure> {
-        schema::with_tables(&self.link, || Box::pin(self.select(key, false))).await
+        schema::with_tables(&self.link, || Box::pin(self.select(key, false, None))).await
     }
 
     async fn open(&self, key: &str) -> Result<Option<Found<i64>>, Failure> {
-        self.news.asked(self.link.config().clock.now());
-        schema::with_tables(&self.link, || Box::pin(self.select_or_insert(key))).await
+        let found =
+            schema::with_tables(&self.link, || Box::pin(self.select_or_insert(key))).await?;
+        Ok(found.inspect(|it| self.news.observe(&it.text, self.link.config().clock.now())))
     }
 
     async fn write(&self, changes: &[Change<'_, i64>]) -> Result<Written<i64>, Failure> {
+        for change in changes {
+            self.news
+                .observe(change.text, self.link.config().clock.now());
+        }
         let version = self.new_version();
         let pairs = changes.iter().map(|it| Some((it, *it.seen?)));
         // Nothing is created here: `open` did, or the row is gone.
