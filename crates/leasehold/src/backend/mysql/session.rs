@@ -64,7 +64,10 @@ impl Session {
         address: Option<SocketAddr>,
     ) -> Result<Self, Error> {
         let mut connection = Connection::open(endpoint, address).await?;
-        let script = format!("{SETUP}; {}; {VARIABLES}; {UPTIME}; {WHO}", semi_sync::STATUS);
+        let script = format!(
+            "{SETUP}; {}; {VARIABLES}; {UPTIME}; {WHO}",
+            semi_sync::STATUS
+        );
         let results = connection.run(script).await?;
         let ([variables @ .., _], Some(who)) =
             (&results[..], results.last().and_then(|it| it.rows.first()))

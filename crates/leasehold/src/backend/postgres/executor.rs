@@ -137,14 +137,29 @@ impl Executor {
         // When many clients start at once, their turns can take longer than a read may wait. The
         // commits need not wait: that of any later grant flushes and replicates them first.
         let begin = self.settings("LOCAL", false, self.longest_lock_wait());
-        let server = schema::prepare(connection, &self.config, &begin).await?;
+        // A later connection must look for stuck backends before it writes.
+        let caught_up = match self.has_connected {
+            true => None,
+            false => {
+                (self.sequence)
+                    .check_and_catch_up(connection, &self.config, &begin)
+                    .await?
+            }
+        };
+        let is_behind = caught_up.is_none();
+        let server = match caught_up {
+            Some(server) => server,
+            None => schema::prepare(connection, &self.config, &begin).await?,
+        };
         let may_be_stalled = mem::replace(&mut self.has_connected, true) || server.awaits_standbys;
         self.is_stalled = may_be_stalled && backlog::is_stalled(connection).await?;
         self.durability = server.durability;
         self.exclusive_uses = server.is_exclusive.then_some(0);
-        (self.sequence)
-            .catch_up(connection, &self.config, server.privileges, &begin)
-            .await?;
+        if is_behind {
+            (self.sequence)
+                .catch_up(connection, &self.config, server.privileges, &begin)
+                .await?;
+        }
         Ok(server.is_direct)
     }
 

@@ -178,29 +178,15 @@ pub(super) async fn prepare(
     begin: &str,
 ) -> Result<Prepared, Error> {
     let schema = &config.schema;
-    let look = format!(
-        "{}; SELECT current_setting('transaction_read_only')::bool, \
-         current_setting('fsync')::bool, to_regnamespace('{schema}') IS NOT NULL, {NOW}, \
-         host(inet_server_addr()), coalesce(inet_server_port(), current_setting('port')::int), \
-         current_setting('synchronous_standby_names') <> '', current_setting('synchronous_commit'), \
-         host(inet_client_addr()), inet_client_port()",
-        definition(schema, 0)
-    );
+    let look = check_query(schema, &definition(schema, 0));
     let mut refusal = Failure::unavailable(format!("the table {schema}.locks keeps disappearing"));
     // Of several that make it at the same time, one does, and the others see it then.
     for _ in 0..3 {
         let rows = connection.query(&look).await?;
+        if let Some(prepared) = evaluate(connection, config, &rows)? {
+            return Ok(prepared);
+        }
         let server = last(&rows)?;
-        if server.is(0) {
-            return Err(failure::read_only().into());
-        }
-        if let [definition, _] = &rows[..] {
-            health::commits(server.is(1)).log(config);
-            for finding in examine(schema, definition)? {
-                finding.log(config);
-            }
-            return Ok(prepared(connection, definition, server));
-        }
         // `IF NOT EXISTS` would need the permission to create schemas.
         let first = match server.is(2) {
             true => "",
@@ -219,6 +205,59 @@ pub(super) async fn prepare(
         }
     }
     Err(refusal.into())
+}
+
+/// Whether a [`recorded_check`] in this transaction has passed, with all [`Privileges`].
+pub(super) const HAS_PASSED: &str = "current_setting('leasehold.passed', true) = 'true'";
+
+/// The query for [`evaluate`], which also sets [`HAS_PASSED`].
+pub(super) fn recorded_check(schema: &str) -> String {
+    let mut columns = String::from("tag, login, writes, advances, schemas");
+    let mut passes = String::from("writes AND advances");
+    for (at, rule) in RULES.iter().enumerate() {
+        columns += &format!(", rule{at}");
+        if rule.severity == Severity::Fatal {
+            passes += &format!(" AND rule{at}");
+        }
+    }
+    // `OFFSET` keeps the planner from evaluating each rule twice.
+    let recorded = format!(
+        "SELECT *, set_config('leasehold.passed', \
+         ({passes} AND NOT current_setting('transaction_read_only')::bool)::text, true) \
+         FROM ({} OFFSET 0) AS it ({columns})",
+        definition(schema, 0)
+    );
+    check_query(schema, &recorded)
+}
+
+/// Follows the row of `definition` with one about the server.
+fn check_query(schema: &str, definition: &str) -> String {
+    format!(
+        "{definition}; SELECT current_setting('transaction_read_only')::bool, \
+         current_setting('fsync')::bool, to_regnamespace('{schema}') IS NOT NULL, {NOW}, \
+         host(inet_server_addr()), coalesce(inet_server_port(), current_setting('port')::int), \
+         current_setting('synchronous_standby_names') <> '', current_setting('synchronous_commit'), \
+         host(inet_client_addr()), inet_client_port()"
+    )
+}
+
+/// Fails if locks cannot work on this server and table. `None` if there is no table.
+pub(super) fn evaluate(
+    connection: &Connection,
+    config: &Config,
+    rows: &[Row],
+) -> Result<Option<Prepared>, Failure> {
+    if last(rows)?.is(0) {
+        return Err(failure::read_only());
+    }
+    let [definition, server] = rows else {
+        return Ok(None);
+    };
+    health::commits(server.is(1)).log(config);
+    for finding in examine(&config.schema, definition)? {
+        finding.log(config);
+    }
+    Ok(Some(prepared(connection, definition, server)))
 }
 
 fn prepared(connection: &Connection, definition: &Row, server: &Row) -> Prepared {

@@ -27,7 +27,7 @@ use super::{
     config::Config,
     connection::{Connection, Row, last},
     failure::Error,
-    schema::Privileges,
+    schema::{self, HAS_PASSED, Prepared, Privileges},
 };
 use crate::backend::{
     Failure,
@@ -142,16 +142,71 @@ impl Sequence {
         privileges: Privileges,
         begin: &str,
     ) -> Result<(), Error> {
-        let schema = &config.schema;
-        let sql = |timeline: &str| format!("{begin}{}", self.sql(config, privileges, timeline));
+        let sql = |it: &str| format!("{begin}{}", self.sql(config, privileges, it).concat());
+        let rows = self.query_with_timeline(connection, config, sql).await?;
+        Ok(self.observe_catch_up(&rows, config)?)
+    }
+
+    /// Checks the table and catches up in one round trip. The server skips the catch-up unless the
+    /// check passes. `None` if the table, a privilege or PL/pgSQL is missing.
+    pub(super) async fn check_and_catch_up(
+        &mut self,
+        connection: &mut Connection,
+        config: &Config,
+        begin: &str,
+    ) -> Result<Option<Prepared>, Error> {
+        let all = Privileges {
+            writes_table: true,
+            sets_sequence: true,
+        };
+        let sql = |timeline: &str| {
+            let [epoch, advance, state] = self.sql(config, all, timeline).map(|it| literal(&it));
+            // A condition instead of an error keeps the server's log clean. Only cursors can
+            // return rows from such a block.
+            let block = literal(&format!(
+                "DECLARE outcome text; epoch refcursor := 'epoch'; state refcursor := 'state'; \
+                 BEGIN IF {HAS_PASSED} THEN EXECUTE {epoch} INTO outcome; EXECUTE {advance}; \
+                 OPEN epoch FOR SELECT outcome; OPEN state FOR EXECUTE {state}; \
+                 ELSE OPEN epoch FOR SELECT WHERE false; OPEN state FOR SELECT WHERE false; \
+                 END IF; END"
+            ));
+            // The check reads defaults that `begin` overrides, but no query may precede this level.
+            format!(
+                "SET LOCAL transaction_isolation = 'read committed'; {}; \
+                 {begin}DO {block}; FETCH epoch; FETCH state",
+                schema::recorded_check(&config.schema)
+            )
+        };
+        let rows = match self.query_with_timeline(connection, config, sql).await {
+            Err(error) if error.is_unsupported() || error.is_any(&["42704"]) => return Ok(None),
+            rows => rows?,
+        };
+        let Some((check, caught_up @ [_, _])) = rows.split_at_checked(2) else {
+            return Ok(None);
+        };
+        let prepared = schema::evaluate(connection, config, check)?;
+        self.observe_catch_up(caught_up, config)?;
+        Ok(prepared)
+    }
+
+    /// Runs what `sql` makes of the server's timeline, or of the stored one if that is hidden.
+    async fn query_with_timeline(
+        &self,
+        connection: &mut Connection,
+        config: &Config,
+        sql: impl Fn(&str) -> String + Send + Sync,
+    ) -> Result<Vec<Row>, Error> {
         let mut rows = connection.query(&sql(TIMELINE)).await;
         let lacks_timeline = rows.as_ref().is_err_and(Error::is_unsupported);
         if lacks_timeline {
-            let stored = in_epoch(schema, "split_part(entry, ' ', 1)");
+            let stored = in_epoch(&config.schema, "split_part(entry, ' ', 1)");
             rows = connection.query(&sql(&stored)).await;
         }
-        let rows = rows?;
-        let row = last(&rows)?;
+        rows.inspect(|_| self.bounds.lacks_timeline.store(lacks_timeline, Relaxed))
+    }
+
+    fn observe_catch_up(&mut self, rows: &[Row], config: &Config) -> Result<(), Failure> {
+        let row = last(rows)?;
         if rows.iter().any(|it| it.text(0) == "jumped") {
             tracing::warn!(server = %config, "fencing tokens skip ahead after a failover or restore");
         }
@@ -162,38 +217,43 @@ impl Sequence {
         let base = row.number(3).ok().max(started);
         self.bounds.floor.store(floor, Relaxed);
         self.bounds.base.store(base.unwrap_or(0), Relaxed);
-        self.bounds.lacks_timeline.store(lacks_timeline, Relaxed);
         (self.salt, self.identity) = (row.number(1)?, Some(row.text(4).into()));
         Ok(())
     }
 
+    /// The statements that settle the epoch, advance the sequence, and read the result.
+    ///
     /// `setval` could undo concurrent draws, so clients take turns, and use it only for a gap of
     /// more than a second. A smaller gap is closed by drawing.
-    fn sql(&self, config: &Config, privileges: Privileges, timeline: &str) -> String {
+    fn sql(&self, config: &Config, privileges: Privileges, timeline: &str) -> [String; 3] {
         let schema = &config.schema;
         let numbers = format!("'{schema}.numbers'");
         let identity = format!("format('%s %s', {timeline}, {numbers}::regclass::oid)");
         let clock = token_time(schema, "clock_timestamp()");
         let clock = format!("greatest({clock}, {})", in_epoch(schema, "version"));
-        let mut sql =
+        let mut epoch =
             format!("SELECT pg_advisory_xact_lock({LOCK_CLASS}, {numbers}::regclass::oid::int4); ");
         if privileges.writes_table {
-            sql += &self.begin_epoch(config, privileges, &identity, &clock);
+            epoch += &self.begin_epoch(config, privileges, &identity, &clock);
         }
+        let mut advance = String::new();
         if privileges.sets_sequence {
-            sql += &format!(
+            advance += &format!(
                 "SELECT setval({numbers}, {clock}) WHERE {clock} - nextval({numbers}) > 1000000; "
             );
         }
-        format!(
-            "{sql}SELECT count(nextval({numbers})) \
+        advance += &format!(
+            "SELECT count(nextval({numbers})) \
              FROM (SELECT {clock} - nextval({numbers}) AS gap) AS it, \
-             generate_series(1, CASE WHEN gap > 5000000 THEN 1000 ELSE gap / 64 END); \
-             SELECT {NOW}, {}, nextval({numbers}), {}, {identity}, {}",
+             generate_series(1, CASE WHEN gap > 5000000 THEN 1000 ELSE gap / 64 END); "
+        );
+        let state = format!(
+            "SELECT {NOW}, {}, nextval({numbers}), {}, {identity}, {}",
             salt(schema),
             in_epoch(schema, "version"),
             token_time(schema, "pg_postmaster_start_time()"),
-        )
+        );
+        [epoch, advance, state]
     }
 
     /// Creates the epoch row, and sets a new base if necessary. The sequence follows afterwards.
