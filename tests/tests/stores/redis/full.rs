@@ -137,3 +137,13 @@ async fn a_full_server_refuses_several_locks_with_the_reason_and_takes_none() {
     assert!(failure.message().contains("memory"), "{failure}");
     assert_eq!(server.cli(&["KEYS", "*"]), "");
 }
+
+#[tokio::test]
+async fn a_holder_reconnects_to_a_full_server() {
+    let (server, peer) = Peer::start().await;
+    let lease = peer.take("a").await;
+    fill(&server);
+    server.cli(&["CLIENT", "KILL", "USER", "default"]);
+    crate::common::until("it renews", async || peer.renew(&lease).await.is_ok()).await;
+    peer.assert_renews(&lease).await;
+}

@@ -24,10 +24,13 @@ const TRANSIENT: [(&str, &str); 9] = [
         "NOREPLICAS",
         "the server has too few replicas and refuses writes",
     ),
-    ("OOM", "the server's memory is full"),
+    ("OOM", FULL),
     ("CLUSTERDOWN", "the cluster is down"),
     ("TRYAGAIN", "the slot is being migrated"),
 ];
+
+/// How the message begins when the server is out of memory.
+pub(super) const FULL: &str = "the server's memory is full";
 
 /// The message for a connection that the other end closed.
 pub(super) const CLOSED: &str = "the connection was closed";

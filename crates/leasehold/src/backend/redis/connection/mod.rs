@@ -303,7 +303,7 @@ impl Connection {
     }
 
     /// Subscribes to `channel` once and waits for the acknowledgement; `false` if the command
-    /// is denied or missing.
+    /// is denied or missing, or the server is full.
     pub(super) async fn subscribe(&self, channel: &str) -> Result<bool, Failure> {
         let once = {
             let mut subscribed = self
@@ -315,9 +315,11 @@ impl Connection {
         match once.get() {
             Some(is_subscribed) => Ok(*is_subscribed),
             // On the heap: each request would carry room for it.
-            None => Box::pin(once.get_or_try_init(|| self.send_subscribe(channel)))
-                .await
-                .copied(),
+            None => match Box::pin(once.get_or_try_init(|| self.send_subscribe(channel))).await {
+                // Redis 8.8 refuses subscriptions while it is full. The next call tries again.
+                Err(it) if it.message().starts_with(super::failure::FULL) => Ok(false),
+                subscribed => subscribed.copied(),
+            },
         }
     }
 
