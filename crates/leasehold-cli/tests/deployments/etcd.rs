@@ -110,11 +110,16 @@ fn the_grpc_proxy_keeps_locks() {
 
 #[test]
 #[ignore = "deep: the store tests cover the proxy in the short tier"]
-fn the_grpc_proxy_keeps_locks_with_authentication() {
+fn the_grpc_proxy_keeps_locks_with_authentication_or_is_refused() {
     let (cluster, _) = with_jwt();
     cluster.ctl(&["auth", "enable"]);
     let proxy = cluster.proxy();
     let url = proxy.url().replace("://", "://app:secret@");
+    if cluster.try_ctl(&["lease", "grant", "1"]).is_err() {
+        let error = block_on(patient().connect(&url)).unwrap_err();
+        assert_eq!(error.kind(), leasehold::ErrorKind::Unsupported);
+        return assert!(error.to_string().contains("cannot renew leases"), "{error}");
+    }
     deployment(&url)
         .ttl(Duration::from_secs(8))
         .run(|_| add_user(&cluster, "a"));

@@ -16,7 +16,7 @@ use super::{
     watch::News,
     wire::{
         MemberListRequest, MemberListResponse, RangeRequest, RevokeRequest, RevokeResponse,
-        StatusResponse,
+        StatusResponse, TimeToLiveRequest, TimeToLiveResponse,
     },
 };
 use crate::{
@@ -96,7 +96,7 @@ pub(super) async fn check(store: &Store) -> Result<(), Failure> {
     let renewal = async {
         store.keep_alive(&[]).await?;
         match store.is_proxied() {
-            true => store.times_to_live(&[NO_LEASE]).await.map(drop),
+            true => check_proxy(store).await,
             false => Ok(()),
         }
     };
@@ -109,6 +109,28 @@ pub(super) async fn check(store: &Store) -> Result<(), Failure> {
     match renewal {
         Err(failure) if failure.kind() == ErrorKind::Unsupported => Err(failure),
         _ => hosts,
+    }
+}
+
+/// The gRPC proxy sends keepalives without the client's auth token, and retries them in silence. The
+/// releases that demand a token for them also demand one for a lease's TTL, which fails at once.
+async fn check_proxy(store: &Store) -> Result<(), Failure> {
+    store.times_to_live(&[NO_LEASE]).await?;
+    if store.members.config.username.is_none() {
+        return Ok(());
+    }
+    let (anonymous, request) = (
+        store.members.anonymous()?,
+        TimeToLiveRequest { id: NO_LEASE },
+    );
+    let reply: Result<Reply<TimeToLiveResponse>, _> =
+        anonymous.call(rpc::TIME_TO_LIVE, &request).await;
+    match reply.map_err(Failure::from) {
+        Err(failure) if failure.kind() == ErrorKind::Denied => Err(Failure::unsupported(
+            "etcd's gRPC proxy cannot renew leases on this cluster, because it omits the auth token",
+        )
+        .with_hint("connect to the members, or through a TCP load balancer or etcd gateway")),
+        _ => Ok(()),
     }
 }
 
