@@ -174,6 +174,9 @@ impl OncePer {
                 Some(holder) => Some(holder.clone()),
                 None => client.inspect(self.terms.name()).await?.holders.pop(),
             };
+            if self.clear_prolonged_hold(holder.as_ref()).await? {
+                continue;
+            }
             let limit = longest_lifetime(ask.ttl.get()).min(self.period);
             let verdict = match &holder {
                 Some(holder) if holder.seems_expired && waited < self.period => Verdict::Undecided,
@@ -230,6 +233,28 @@ impl OncePer {
             guard.recording = Recording::start(&guard, self.period, self.unaligned, manual);
         }
         guard
+    }
+
+    /// Removes an earlier period's minimum hold that is over, but that the store has prolonged, as
+    /// etcd does at a restart. Returns whether that hold is gone.
+    async fn clear_prolonged_hold(&self, holder: Option<&Holder>) -> Result<bool> {
+        let least = if self.unaligned {
+            self.period
+        } else {
+            self.period / 4 * 3
+        };
+        let is_old =
+            |it: &&Holder| matches!(it.kind, HolderKind::Kept) && it.held_for > Some(least);
+        let Some(old) = holder.filter(is_old).filter(|it| !it.seems_expired) else {
+            return Ok(false);
+        };
+        let (client, name) = (&self.terms.client, self.terms.name());
+        let holders = client.inspect(name).await?.holders;
+        match holders.iter().find(|it| it.value == old.value) {
+            Some(it) if it.seems_expired || it.remaining != Some(Duration::ZERO) => Ok(false),
+            Some(it) => client.force_release(name, &it.value).await.map(|_| true),
+            None => Ok(true),
+        }
     }
 
     /// Rejects a period that no store can hold, and warns of a TTL that is too long for it.

@@ -59,6 +59,11 @@ pub trait Steps: fmt::Debug + Send + Sync + Sized + 'static {
     /// Whether an entry can be moved to another session, and so outlive its process.
     const MOVES: bool;
 
+    /// Rises whenever the store restarts the timeouts of all sessions.
+    fn term(&self) -> u64 {
+        0
+    }
+
     /// A session for an entry with `ttl`. If the entry has to wait, the session lasts only
     /// `waiting` after its last keepalive, where the store can do that.
     fn session(

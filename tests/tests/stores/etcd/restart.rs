@@ -1,4 +1,4 @@
-//! Releases while the only member restarts.
+//! Releases and minimum holds while the only member restarts.
 
 use std::time::Duration;
 
@@ -30,4 +30,33 @@ async fn a_release_during_a_restart_reports_no_loss() {
         released.unwrap();
     }
     assert_eq!(cluster.keys("lock/"), [""; 0]);
+}
+
+/// A restart gives every lease its full length again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: waits for a period"]
+async fn a_restart_does_not_cost_a_periodic_job_its_next_period() {
+    const PERIOD: Duration = Duration::from_secs(10);
+    let mut cluster = EtcdCluster::start(1);
+    let url = cluster.url();
+    // The client is gone afterwards, as under cron, and cannot remove its own entry.
+    let runs = async |name: &str, period: Duration| {
+        let client = connect(&url).await;
+        let job = client.lock(name).with_ttl(PERIOD / 4).once_per(period);
+        let Ok(Some(guard)) = job.unaligned(name == "unaligned").acquire().await else {
+            return false;
+        };
+        guard.release().await.is_ok()
+    };
+    assert!(runs("aligned", PERIOD).await && runs("unaligned", PERIOD).await);
+    assert!(runs("longer hold", PERIOD * 100).await);
+    cluster.kill(0);
+    sleep(PERIOD).await;
+    cluster.start_again(0);
+    assert_eq!(cluster.keys("lock/").len(), 3);
+    for name in ["aligned", "unaligned"] {
+        let (one, other) = tokio::join!(runs(name, PERIOD), runs(name, PERIOD));
+        assert_ne!(one, other, "{name}");
+    }
+    assert!(!runs("longer hold", PERIOD).await);
 }

@@ -49,6 +49,10 @@ impl Steps for Keys {
 
     const MOVES: bool = true;
 
+    fn term(&self) -> u64 {
+        self.store.term()
+    }
+
     async fn session(&self, ttl: Ttl, waiting: Option<Ttl>) -> Result<Hook, Failure> {
         let Self { store, clock, .. } = self;
         self.leases.hook(&**store, clock, ttl, waiting).await

@@ -2,7 +2,7 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicBool, Ordering},
+    atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
 use tokio::task::JoinSet;
@@ -39,6 +39,7 @@ pub(super) struct Store {
     pub(super) prefix: Prefix,
     pub(super) clusters: ClusterIds,
     is_proxied: AtomicBool,
+    term: AtomicU64,
 }
 
 impl Store {
@@ -49,6 +50,7 @@ impl Store {
             prefix: config.prefix.clone(),
             clusters: ClusterIds::new(config.members.len()),
             is_proxied: AtomicBool::new(false),
+            term: AtomicU64::new(0),
         })
     }
 
@@ -57,18 +59,28 @@ impl Store {
         self.is_proxied.load(Ordering::Relaxed)
     }
 
+    /// The Raft term of the last reply. A restart or an election raises it, and restarts every lease.
+    pub(super) fn term(&self) -> u64 {
+        self.term.load(Ordering::Relaxed)
+    }
+
+    async fn observe(&self, member: usize, header: Option<&Header>) -> Result<(), Trouble> {
+        self.clusters.check(&self.members, member, header).await?;
+        self.term
+            .store(header.map_or(0, |it| it.term), Ordering::Relaxed);
+        Ok(())
+    }
+
     pub(super) async fn txn(&self, txn: &TxnRequest) -> Result<Reply<TxnResponse>, Trouble> {
         let (reply, route): (Reply<TxnResponse>, _) = self.members.routed(rpc::TXN, txn).await?;
-        let header = reply.value.header.as_ref();
-        self.clusters.check(&self.members, route.at, header).await?;
+        self.observe(route.at, reply.value.header.as_ref()).await?;
         Ok(reply)
     }
 
     pub(super) async fn range(&self, range: &RangeRequest) -> Result<RangeResponse, Trouble> {
         let (reply, route): (Reply<RangeResponse>, _) =
             self.members.routed(rpc::RANGE, range).await?;
-        let header = reply.value.header.as_ref();
-        self.clusters.check(&self.members, route.at, header).await?;
+        self.observe(route.at, reply.value.header.as_ref()).await?;
         Ok(reply.value)
     }
 

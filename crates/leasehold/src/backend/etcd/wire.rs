@@ -14,6 +14,8 @@ pub(super) struct Header {
     pub(super) member: u64,
     #[prost(int64, tag = "3")]
     pub(super) revision: i64,
+    #[prost(uint64, tag = "4")]
+    pub(super) term: u64,
 }
 
 /// A key as it is stored.

@@ -49,9 +49,18 @@ fn status<S: Steps>(line: &Line<S>, queue: &Queue) -> Status {
         let shared = handle.shared();
         (shared.session == Some(entry.session)).then(|| shared.deadline - line.clock.now())
     };
+    // Wall clocks count only for a minimum hold whose session the store has restarted.
+    let left_of_hold = |entry: &Entry| {
+        let (until, _) = entry.form()?.until.filter(|it| it.1 < line.steps.term())?;
+        Some(Duration::from_micros(
+            until.saturating_sub(line.clock.wall_micros()),
+        ))
+    };
     let (holders, waiters) = queue.entries.split_at(status.holders.len());
     for (holder, entry) in status.holders.iter_mut().zip(holders) {
-        holder.remaining = left(entry).or(holder.remaining);
+        holder.remaining = left(entry)
+            .or_else(|| left_of_hold(entry))
+            .or(holder.remaining);
     }
     for (waiter, entry) in status.waiters.iter_mut().zip(waiters) {
         waiter.alive_for = left(entry).unwrap_or(waiter.alive_for);

@@ -189,6 +189,8 @@ impl<S: Steps> Task<S> {
     /// Leaves the name taken for `left` more, whatever becomes of this process.
     async fn keep(&mut self, mut entry: Entry, left: Duration) -> Result<Released, Failure> {
         let until = self.line.clock.now().after(left);
+        let micros = u64::try_from(left.as_micros()).unwrap_or(u64::MAX);
+        let ends = self.line.clock.wall_micros().saturating_add(micros);
         let was_in_doubt = matches!(&self.stage, Stage::Held(it) if it.in_doubt);
         let session = self.new_session(Ttl::MIN.covering(Some(left))).await?;
         self.begin_write();
@@ -197,6 +199,7 @@ impl<S: Steps> Task<S> {
                 return Ok(Released::NotOurs);
             };
             (form.kept, form.note, form.ttl) = (true, None, Ttl::clamped(left));
+            form.until = Some((ends, self.line.steps.term()));
             if let Some(entry) = self
                 .line
                 .steps

@@ -19,6 +19,8 @@ pub struct Form {
     pub phase: Option<FencingToken>,
     /// Released, and the minimum hold runs.
     pub kept: bool,
+    /// When the minimum hold ends by the same clock as `since`, and the store's term at the release.
+    pub until: Option<(u64, u64)>,
     pub note: Option<String>,
 }
 
@@ -32,6 +34,7 @@ impl Form {
             since: None,
             phase: None,
             kept: false,
+            until: None,
             note: None,
         }
     }
@@ -57,6 +60,9 @@ impl Form {
         if self.kept {
             text.push_str(";kept");
         }
+        if let Some((until, term)) = self.until {
+            text.push_str(&format!(";until={until}@{term}"));
+        }
         if let Some(note) = &self.note {
             let note = utf8_percent_encode(note, NON_ALPHANUMERIC);
             text.push_str(&format!(";note={note}"));
@@ -80,6 +86,10 @@ impl Form {
                 "since" => form.since = Some(value.parse().ok()?),
                 "phase" => form.phase = Some(FencingToken::new(value.parse().ok()?).ok()?),
                 "kept" => form.kept = true,
+                "until" => {
+                    let (until, term) = value.split_once('@')?;
+                    form.until = Some((until.parse().ok()?, term.parse().ok()?));
+                }
                 "note" => {
                     let note = percent_decode_str(value).decode_utf8().ok()?;
                     form.note = Some(note.into_owned());
@@ -120,12 +130,14 @@ mod tests {
         #[test]
         fn what_was_written_is_read(
             weight in 1_u32..5, since: Option<u64>, kept: bool, note: Option<String>,
+            until: Option<(u64, u64)>,
             phase in proptest::option::of(1_u64..1000),
         ) {
             for mode in [Mode::Exclusive, Mode::Read, Mode::permits(4, weight.min(4)).unwrap()] {
                 let form = Form {
                     since,
                     kept,
+                    until,
                     note: note.clone(),
                     phase: phase.map(|it| FencingToken::new(it).unwrap()),
                     ..form(mode)
