@@ -35,11 +35,11 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - if: matrix.task == 'ci'
         run: cargo install --locked cargo-deny cargo-semver-checks
-      # The deep tier runs other languages' lock libraries against ours.
+      # The deep tier builds etcd, and runs other languages' lock libraries against ours.
       - if: matrix.task != 'ci'
         uses: actions/setup-go@v5
         with:
-          go-version-file: tests/interop/go/go.mod
+          go-version-file: tests/servers/etcd/go.mod
           cache: false
       - if: matrix.task != 'ci'
         run: apt-get update && apt-get install -y --no-install-recommends default-jdk-headless maven

@@ -99,12 +99,50 @@ pub(super) const PACKAGING: Server = Server {
     conda: None,
 };
 
+/// Built from its makers' Go module, at the version in `tests/servers/etcd/go.mod`.
+pub(super) const CURRENT_ETCD: Server = Server {
+    programs: &["etcd-3.7"],
+    debian: None,
+    conda: None,
+};
+
 /// What only the deep tier needs.
 pub(super) const DEEP: &[Server] = &[
     Server {
         programs: &["mysqld-8.4"],
         debian: None,
         conda: Some("mysql-server=8.4"),
+    },
+    Server {
+        programs: &["mysqld-9.6"],
+        debian: None,
+        conda: Some("mysql-server=9.6"),
+    },
+    Server {
+        programs: &["postgres-18"],
+        debian: None,
+        conda: Some("postgresql=18"),
+    },
+    Server {
+        programs: &["redis-server-8.8"],
+        debian: None,
+        conda: Some("redis-server=8.8"),
+    },
+    CURRENT_ETCD,
+    Server {
+        programs: &["mysql-8.4"],
+        debian: None,
+        conda: Some("mysql-client=8.4"),
+    },
+    Server {
+        programs: &["promtool"],
+        debian: Some("prometheus"),
+        conda: None,
+    },
+    Server {
+        programs: &["systemd-analyze"],
+        debian: Some("systemd"),
+        conda: None,
     },
     Server {
         programs: &["kubectl-1.34"],
@@ -123,3 +161,40 @@ pub(super) const DEEP: &[Server] = &[
     },
     PACKAGING,
 ];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Servers that only Debian provides have no version here.
+    #[test]
+    fn the_documented_versions_are_those_of_the_catalog() {
+        let etcd = CURRENT_ETCD.programs[0].split_once('-').unwrap();
+        let module = include_str!("../../../tests/servers/etcd/go.mod");
+        assert!(module.contains(&format!("server/v3 v{}.", etcd.1)));
+        let packages = SHORT
+            .iter()
+            .chain(DEEP)
+            .filter_map(|it| it.conda?.split_once('='));
+        let packages: Vec<_> = packages.chain([etcd]).collect();
+        let page = include_str!("../../../docs/guarantees.md");
+        for (title, package) in [
+            ("Redis", "redis-server"),
+            ("Valkey", "valkey-server"),
+            ("PostgreSQL", "postgresql"),
+            ("MySQL", "mysql-server"),
+            ("SeaweedFS", "seaweedfs"),
+            ("kube-apiserver", "kubernetes-server"),
+            ("etcd", "etcd"),
+        ] {
+            let versions = packages.iter().filter(|it| it.0 == package);
+            let mut versions: Vec<_> = versions.map(|it| it.1).collect();
+            versions.sort_unstable();
+            let item = format!(" {title} {}", versions.join(", "));
+            let is_listed = [";", " |"]
+                .iter()
+                .any(|end| page.contains(&format!("{item}{end}")));
+            assert!(is_listed, "docs/guarantees.md must list{item}");
+        }
+    }
+}

@@ -1,4 +1,4 @@
-//! Installs the servers that tests start, from Debian or conda-forge.
+//! Installs the servers that tests start, from Debian, conda-forge or their source.
 
 #[cfg(unix)]
 use std::os::unix::fs::symlink;
@@ -10,10 +10,10 @@ use anyhow::{Context, Result, ensure};
 
 pub(crate) use self::programs::find;
 use self::{
-    catalog::{DEEP, INTERPRETERS, PACKAGING, SHORT, Server},
+    catalog::{CURRENT_ETCD, DEEP, INTERPRETERS, PACKAGING, SHORT, Server},
     programs::missing_message,
 };
-use crate::workspace::{read, servers};
+use crate::workspace::{read, root, servers};
 
 mod catalog;
 #[allow(unreachable_pub)] // public in the test kit
@@ -66,11 +66,12 @@ impl fmt::Display for Missing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for server in &self.0 {
             let apt = server.debian.map(|it| format!("sudo apt-get install {it}"));
-            let conda = "cargo xtask servers install, with micromamba on the PATH";
-            let ways = apt
-                .as_deref()
-                .into_iter()
-                .chain(server.conda.and(Some(conda)));
+            let own = match (server.debian, server.conda) {
+                (_, Some(_)) => Some("cargo xtask servers install, with micromamba on the PATH"),
+                (None, None) => Some("cargo xtask servers install --deep, with Go on the PATH"),
+                (Some(_), None) => None,
+            };
+            let ways = apt.as_deref().into_iter().chain(own);
             let ways: Vec<&str> = ways.collect();
             writeln!(f, "  {:<17} {}", server.programs[0], ways.join("; or "))?;
         }
@@ -106,7 +107,18 @@ fn install_groups(groups: &[&'static [Server]]) -> Missing {
             }
         }
     }
+    if find("go").is_some() && missing().any(|it| it.programs == CURRENT_ETCD.programs) {
+        build_etcd().unwrap_or_else(warn);
+    }
     Missing(missing().collect())
+}
+
+fn build_etcd() -> Result<()> {
+    let program = servers().join("bin").join(CURRENT_ETCD.programs[0]);
+    println!("building {} with Go", program.display());
+    let mut go = Command::new("go");
+    go.current_dir(root().join("tests/servers/etcd"));
+    read(go.args(["build", "-buildvcs=false", "-o"]).arg(program)).map(drop)
 }
 
 /// Prints where each server is.

@@ -38,6 +38,10 @@ const REDIS: &[Tests] = &[
     (CONFORMANCE, "redis redlock::"),
 ];
 
+const fn suites(store: &'static str) -> [Tests; 3] {
+    [(STORES, store), (CONFORMANCE, store), (DEPLOYMENTS, store)]
+}
+
 #[rustfmt::skip]
 const PARTS: &[(&str, Part)] = &[
     // First, so that what stays built is the usual implementation.
@@ -62,9 +66,14 @@ const PARTS: &[(&str, Part)] = &[
     ("stores", Only(&[(STORES, "")])),
     ("redis-6.2", Again(REDIS, ("LEASEHOLD_REDIS", "redis-server-6.2"))),
     ("valkey", Again(REDIS, ("LEASEHOLD_REDIS", "valkey-server"))),
+    ("redis-8", Again(&[REDIS[0], REDIS[1], (DEPLOYMENTS, "redis::")], ("LEASEHOLD_REDIS", "redis-server-8.8"))),
+    ("etcd-3.7", Again(&suites("etcd::"), ("LEASEHOLD_ETCD", "etcd-3.7"))),
+    ("postgres-18", Again(&suites("postgres::"), ("LEASEHOLD_POSTGRES", "postgres-18"))),
+    ("mysql-9", Again(&suites("mysql::"), ("LEASEHOLD_MYSQL", "mysqld-9.6"))),
     ("three-members", Again(&[(CONFORMANCE, "etcd:: zookeeper::")], ("LEASEHOLD_MEMBERS", "3"))),
     ("released-clis", Task(released::build_clis)),
     ("released", Only(&RELEASED)),
+    ("jobs", Only(&[("--test cli", "jobs::on_call::")])),
     ("cli", Only(&[("--test cli", "")])),
     ("deployments-sql", Only(&[(DEPLOYMENTS, "mysql:: postgres::")])),
     ("deployments", Only(&[(DEPLOYMENTS, "")])),
@@ -154,7 +163,14 @@ fn scope(at: usize) -> Scope {
     });
     let (tests, variable, skips) = match PARTS[at].1 {
         Only(tests) => (tests, None, skips.collect()),
-        Again(tests, variable) => (tests, Some(variable), vec![("", SEQUENCES.into())]),
+        Again(tests, variable) => (
+            tests,
+            Some(variable),
+            vec![
+                ("", SEQUENCES.into()),
+                (RELEASED[1].0, RELEASED[1].1.into()),
+            ],
+        ),
         Rest | Task(_) => (&[][..], None, skips.collect()),
     };
     Scope {

@@ -1,6 +1,6 @@
 //! A MariaDB or MySQL server.
 
-use std::{net::SocketAddr, path::PathBuf, process::Command};
+use std::{env, net::SocketAddr, path::PathBuf, process::Command};
 
 use super::{
     Port,
@@ -18,9 +18,12 @@ pub struct MariadbServer {
 
 impl MariadbServer {
     /// Starts a server that checks no permissions and does not flush commits. Under root it runs as
-    /// the user `mysql`.
+    /// the user `mysql`. It is MariaDB, unless `LEASEHOLD_MYSQL` names a MySQL server.
     #[must_use]
     pub fn start() -> Self {
+        if env::var_os("LEASEHOLD_MYSQL").is_some() {
+            return Self::mysql(&["--skip-log-bin", "--innodb-flush-log-at-trx-commit=2"]);
+        }
         Self::start_with(&[
             "--skip-grant-tables",
             "--skip-networking=0",
@@ -36,14 +39,25 @@ impl MariadbServer {
         Self::launch(("mariadb-install-db", &install), ("mariadbd", options))
     }
 
-    /// Starts MySQL 8.4 with its shipped defaults and `options`.
+    /// Starts MySQL 8.4, or the server that `LEASEHOLD_MYSQL` names, with its shipped defaults and
+    /// `options`.
+    ///
+    /// # Panics
+    ///
+    /// It does not start.
     #[must_use]
     pub fn mysql(options: &[&str]) -> Self {
-        let options = [&["--loose-mysqlx=OFF"], options].concat();
-        Self::launch(
-            ("mysqld-8.4", &["--initialize-insecure"]),
-            ("mysqld-8.4", &options),
-        )
+        let program = env::var("LEASEHOLD_MYSQL").unwrap_or_else(|_| "mysqld-8.4".into());
+        // The server would look for plugins beside the link that starts it.
+        let path = require(&program)
+            .canonicalize()
+            .expect("an installed server");
+        let plugins = format!(
+            "--plugin-dir={}",
+            path.with_file_name("../lib/plugin").display()
+        );
+        let options = [&["--loose-mysqlx=OFF", &plugins], options].concat();
+        Self::launch((&program, &["--initialize-insecure"]), (&program, &options))
     }
 
     /// Each of the two is a program and its options.

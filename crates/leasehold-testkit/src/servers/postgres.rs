@@ -43,7 +43,7 @@ impl PostgresServer {
     ///
     /// It fails.
     pub fn sql(&self, sql: &str) -> String {
-        run(Command::new(require("psql")).args(["-XAtq", "-c", sql, &self.url()]))
+        run(Command::new(program("psql")).args(["-XAtq", "-c", sql, &self.url()]))
     }
 
     /// A server as from [`start`](Self::start) that speaks TLS too, with this certificate.
@@ -98,7 +98,7 @@ impl PostgresServer {
     /// A logical backup, for [`PostgresServer::restore`].
     #[must_use]
     pub fn dump(&self) -> String {
-        run(Command::new(require("pg_dump")).args(["--clean", &self.url()]))
+        run(Command::new(program("pg_dump")).args(["--clean", &self.url()]))
     }
 
     /// Drops and recreates what is in `dump`, in one transaction.
@@ -110,7 +110,7 @@ impl PostgresServer {
         let file = self.process.folder().join("dump");
         fs::write(&file, dump).expect("a folder of ours");
         let options = ["-X1", "--set=ON_ERROR_STOP=1", &self.url(), "--file"];
-        run(Command::new(require("psql")).args(options).arg(file));
+        run(Command::new(program("psql")).args(options).arg(file));
     }
 
     /// Starts a standby that follows this server.
@@ -128,7 +128,7 @@ impl PostgresServer {
             "--username=postgres",
             "--write-recovery-conf",
         ];
-        let mut command = account.command(&require("pg_basebackup"));
+        let mut command = account.command(&program("pg_basebackup"));
         command
             .args(copy)
             .args(["--checkpoint=fast", "--port", &port, "--pgdata"]);
@@ -143,7 +143,7 @@ impl PostgresServer {
     /// It does not.
     pub fn promote(&self) {
         let account = Account::of("postgres", self.process.folder());
-        let mut command = account.command(&require("pg_ctl"));
+        let mut command = account.command(&program("pg_ctl"));
         run(command
             .args(["promote", "--pgdata"])
             .arg(self.process.folder().join("data")));
@@ -153,7 +153,7 @@ impl PostgresServer {
     fn initialised() -> (Member, Account) {
         let process = Member::new("postgres-", false);
         let account = Account::of("postgres", process.folder());
-        let mut command = account.command(&require("initdb"));
+        let mut command = account.command(&program("initdb"));
         let plain = ["--no-sync", "--encoding=UTF8", "--locale=C", "--pgdata"];
         command
             .args(["--auth=trust", "--username=postgres"])
@@ -165,7 +165,7 @@ impl PostgresServer {
     fn launch(mut process: Member, account: &Account, settings: &[String]) -> Self {
         let data = process.folder().join("data");
         let port = Port::reserve();
-        let mut words = account.prefix(&require("postgres"));
+        let mut words = account.prefix(&program("postgres"));
         words.extend(["-D".into(), data.display().to_string()]);
         let usual = [
             &format!("port={}", port.number()),
@@ -223,7 +223,7 @@ impl PostgresServer {
     /// Stops the server, copies its folder `from` over `to`, and starts it on the folder `data`.
     pub fn copy_and_restart(&mut self, from: &str, to: &str) {
         let account = Account::of("postgres", self.process.folder());
-        let mut command = account.command(&require("pg_ctl"));
+        let mut command = account.command(&program("pg_ctl"));
         run(command
             .args(["stop", "--pgdata"])
             .arg(self.process.folder().join("data")));
@@ -313,7 +313,7 @@ impl PgBouncer {
         let [from, to] = [from, to].map(|server| format!("port={} ", server.port.number()));
         fs::write(settings, text.replace(&from, &to)).expect("a file of ours");
         let console = format!("postgres://admin@{}/pgbouncer", self.address());
-        run(Command::new(require("psql")).args(["-X", "-c", "RELOAD", &console]));
+        run(Command::new(program("psql")).args(["-X", "-c", "RELOAD", &console]));
     }
 
     /// Where it listens.
@@ -321,6 +321,17 @@ impl PgBouncer {
     pub const fn address(&self) -> SocketAddr {
         self.port.address()
     }
+}
+
+/// A program of the version that `LEASEHOLD_POSTGRES` chooses.
+fn program(name: &str) -> PathBuf {
+    let Ok(server) = std::env::var("LEASEHOLD_POSTGRES") else {
+        return require(name);
+    };
+    let server = require(&server)
+        .canonicalize()
+        .expect("an installed server");
+    server.with_file_name(name)
 }
 
 /// Copies `source` for the server, which takes no key that others can read.
@@ -340,7 +351,7 @@ fn segment_id(data: &Path) -> Option<String> {
 
 /// Asks whether the server on `port` answers.
 fn program_answers(port: u16) -> impl Fn() -> bool {
-    let ready = require("pg_isready");
+    let ready = program("pg_isready");
     move || {
         Command::new(&ready)
             .args(["--quiet", "--host=127.0.0.1", "--port", &port.to_string()])

@@ -2,7 +2,7 @@
 
 use std::{thread::sleep, time::Duration};
 
-use leasehold_testkit::servers::{MariadbServer, require};
+use leasehold_testkit::servers::MariadbServer;
 
 use super::{Run, cycle, primary, refusal, replica, until, user};
 use crate::harness::doctor;
@@ -79,13 +79,7 @@ fn a_cancelled_wait_for_the_replica_is_no_grant() {
 #[test]
 #[ignore = "deep: MySQL"]
 fn mysql_a_cancelled_wait_for_the_replica_is_no_grant() {
-    // The server looks for plugins beside the link that starts it.
-    let program = require("mysqld-8.4").canonicalize().unwrap();
-    let plugins = format!(
-        "--plugin-dir={}",
-        program.with_file_name("../lib/plugin").display()
-    );
-    let server = MariadbServer::mysql(&[&plugins, "--plugin-load-add=semisync_source.so"]);
+    let server = MariadbServer::mysql(&["--plugin-load-add=semisync_source.so"]);
     let (server, url) = without_its_replica(server, "source");
     cancel_the_wait(&server, &url, "source");
 }
