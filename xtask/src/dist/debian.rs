@@ -42,6 +42,8 @@ fn package(dist: &Path, program: &Path, arch: &str, launch: Launch<'_>) -> Resul
     put("DEBIAN/control", control.as_bytes())?;
     put("DEBIAN/conffiles", b"/etc/default/leasehold\n")?;
     put("etc/default/leasehold", &own("packaging/default")?)?;
+    let rules = own("packaging/leasehold.rules.yml")?;
+    put("usr/share/leasehold/leasehold.rules.yml", &rules)?;
     put("usr/bin/leasehold", &fs::read(program)?)?;
     run_command(
         Command::new("chmod")

@@ -84,7 +84,8 @@ fn mark(tree: &Tree) -> String {
 fn decides(file: &File) -> bool {
     let name = file.path.rsplit('/').next().unwrap_or_default();
     let stored = ["keys.rs", "schema.rs", "wire.rs"].contains(&name);
-    file.path.starts_with(BACKENDS) && (stored || name.ends_with(".lua") || name.ends_with(".sql"))
+    let writes = file.path.starts_with(BACKENDS) || file.path.contains("/leasehold/src/jobs/");
+    writes && (stored || name.ends_with(".lua") || name.ends_with(".sql"))
 }
 
 // FNV-1a, 64 bits: Fowler, Noll, Vo.

@@ -317,7 +317,7 @@ impl Connection {
             // On the heap: each request would carry room for it.
             None => match Box::pin(once.get_or_try_init(|| self.send_subscribe(channel))).await {
                 // Redis 8.8 refuses subscriptions while it is full. The next call tries again.
-                Err(it) if it.message().starts_with(super::failure::FULL) => Ok(false),
+                Err(it) if it.message().starts_with(failure::FULL) => Ok(false),
                 subscribed => subscribed.copied(),
             },
         }
