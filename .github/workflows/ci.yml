@@ -25,6 +25,17 @@ jobs:
         with:
           init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: rustc --version > .git/rustc-version
+      # Dependencies are over half of the build.
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /usr/local/cargo/registry
+            target/debug/.fingerprint
+            target/debug/build
+            target/debug/deps/*.*
+            !target/debug/deps/*leasehold*
+          key: dependencies-${{ hashFiles('.git/rustc-version', 'Cargo.lock', 'Cargo.toml', '.cargo/config.toml') }}
       - run: bash .ci/run
 
   # The quick tier, and then the suites of both packages as `dist` installs them.
