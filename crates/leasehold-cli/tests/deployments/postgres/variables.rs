@@ -118,6 +118,7 @@ fn invalid_and_unsupported_variables_are_refused_by_name() {
         refused("/ PGPORT=65536"),
         refused("/ PGPORT=$port,$port"),
         refused("/ PGHOSTADDR=bad"),
+        refused("/ PGHOST=$dir,$dir PGHOSTADDR=127.0.0.1"),
         refused("/ PGHOST=$dir,$dir PGHOSTADDR=,,"),
         refused("/ PGCONNECT_TIMEOUT=bad"),
         refused("/ PGDATABASE=").env("PGDATABASE", OsStr::from_bytes(b"\xff")),

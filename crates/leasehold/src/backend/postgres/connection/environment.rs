@@ -59,9 +59,10 @@ impl Position {
         let list = text(name)?.unwrap_or_default();
         let entries: Vec<&str> = trimmed(&list).split(',').map(str::trim).collect();
         let entry = match entries.len() {
-            1 => entries[0],
+            // One address for several hosts would lead them all to one server.
+            1 if name != "PGHOSTADDR" || entries[0].is_empty() => entries[0],
             count if count == self.count => entries[self.index],
-            _ => return Err(invalid(name, "one entry, or one for each host")),
+            _ => return Err(invalid(name, "one entry for each host")),
         };
         let parsed =
             (!entry.is_empty()).then(|| parse(entry).ok_or_else(|| invalid(name, expected)));
