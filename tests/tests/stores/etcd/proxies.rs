@@ -76,6 +76,8 @@ async fn doctor_passes_no_renewal_without_a_keepalive() {
     let filter = Filter::start(cluster.address(0)).await;
     let client = connect(&format!("etcd://{}", filter.address)).await;
     assert_eq!(complaints(&client).await, []);
+    // With a spare lease that has aged, the acquire would need a keepalive too.
+    let client = connect(&format!("etcd://{}", filter.address)).await;
     filter.withhold("LeaseKeepAlive", Answer::Status(14));
     assert_eq!(complaints(&client).await, [(Verdict::Danger, "renew")]);
 }

@@ -186,7 +186,8 @@ impl Site {
         } else if self.url.starts_with("mysql") {
             let trigger = AssertSqlSafe(format!(
                 "SET lock_wait_timeout = 30; \
-                 CREATE OR REPLACE TRIGGER deny BEFORE UPDATE ON leasehold_locks FOR EACH ROW \
+                 DROP TRIGGER IF EXISTS deny; \
+                 CREATE TRIGGER deny BEFORE UPDATE ON leasehold_locks FOR EACH ROW \
                  {test} SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1142; END IF"
             ));
             let admin = MySqlPool::connect(&self.url).await.unwrap();

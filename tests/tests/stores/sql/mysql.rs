@@ -70,9 +70,11 @@ impl Database {
     /// Fails the next `INSERT` or `UPDATE` of the lock table with this error number.
     async fn fail_next(&mut self, verb: &str, number: u16) {
         self.run(&format!(
-            "CREATE OR REPLACE SEQUENCE calls; \
-             CREATE OR REPLACE TRIGGER fail BEFORE {verb} ON leasehold_locks FOR EACH ROW \
-             IF NEXTVAL(calls) = 1 THEN SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = {number}; END IF"
+            "DROP TABLE IF EXISTS calls; CREATE TABLE calls (id INT) ENGINE = MyISAM; \
+             DROP TRIGGER IF EXISTS fail; \
+             CREATE TRIGGER fail BEFORE {verb} ON leasehold_locks FOR EACH ROW \
+             IF NOT EXISTS (SELECT * FROM calls) THEN INSERT INTO calls VALUES (1); \
+             SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = {number}; END IF"
         ))
         .await;
     }
@@ -236,7 +238,7 @@ async fn a_dropped_client_closes_its_connections_without_a_timer() {
 
 #[tokio::test]
 async fn session_defaults_of_the_server_do_not_matter() {
-    let server = MariadbServer::start();
+    let server = MariadbServer::start_with(&[]);
     let mut db = Database::on(&server, "defaults").await;
     db.run(
         "SET GLOBAL autocommit = 0, GLOBAL completion_type = CHAIN, GLOBAL sql_safe_updates = 1, \

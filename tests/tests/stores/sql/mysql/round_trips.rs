@@ -57,7 +57,8 @@ async fn count_new_names(server: &MariadbServer) {
 /// Without the wait, a Galera node may serve a stale row.
 #[tokio::test]
 async fn the_first_request_of_a_connection_has_wsrep_sync_wait() {
-    let (mut db, proxy) = proxied(mariadb().0, "first_request").await;
+    let server = MariadbServer::start_with(&[]);
+    let (mut db, proxy) = proxied(&server, "first_request").await;
     let store = db.store().await;
     db.run(
         "CREATE TRIGGER causal BEFORE INSERT ON leasehold_locks FOR EACH ROW \
