@@ -238,7 +238,10 @@ impl Epoch {
         let (data, clock) = (&state.data, state.clock(state.offset));
         let time = self.token_time(data, clock);
         let known = data.sequence.max(data.last_token).max(client.floor);
-        let due = time.max(state.clock(self.client_offset).min(clock + GAP));
+        let due = self.token_time(
+            data,
+            state.clock(self.client_offset).clamp(clock, clock + GAP),
+        );
         let is_same = data.identity == state.identity;
         match self.design {
             Design::JumpAtStart if !is_same || data.started > data.since => {

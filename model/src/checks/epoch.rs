@@ -89,6 +89,9 @@ pub fn hold(effort: Effort) -> Vec<Report> {
         ("epoch: a clock is behind", behind(store, calls, Epoch)),
         ("epoch: a clock was ahead", ahead(store, calls, Epoch)),
         ("epoch: after a jump", after_jump(store, calls, Epoch)),
+        ("epoch: a clock is behind after a jump", with(behind(store, calls, Epoch), |it| {
+            (it.has_jumped, it.fault_limit) = (true, 1);
+        })),
         ("epoch: beside 0.1.0", with(undone(store, calls, Epoch), |it| it.released = Some(ClockOnly))),
         ("epoch: beside 0.1.1, one fault", with(behind(store, calls, Epoch), |it| {
             (it.released, it.fault_limit) = (Some(AlwaysJump), 1);

@@ -98,21 +98,20 @@ impl<'a> Stored<'a> {
             now: positive(row.get(4)?),
             floor: positive(number(2)),
         };
-        stored.floor = stored.floor.max(stored.token_time(0));
+        stored.floor = stored.floor.max(stored.token_time(stored.now));
         Ok(stored)
     }
 
-    /// The token that corresponds to the time `ago` microseconds before the read.
-    fn token_time(&self, ago: u64) -> u64 {
-        let elapsed = self.age.max(0).cast_unsigned().saturating_sub(ago);
+    /// The token that corresponds to a `time` of the server's clock.
+    fn token_time(&self, time: u64) -> u64 {
+        let elapsed = time.saturating_sub(self.now.saturating_sub_signed(self.age));
         let slewed = (self.base > 0).then_some(self.base + elapsed / 2);
-        self.now.saturating_sub(ago).max(slewed.unwrap_or(0))
+        time.max(slewed.unwrap_or(0))
     }
 
     /// The base of a new epoch, given the highest `known` token and the client's clock.
     fn next_base(&self, known: u64, client: u64) -> u64 {
-        let client = client.min(self.now + Counter::RESTART_GAP);
-        let due = self.token_time(0).max(client);
+        let due = self.token_time(client.clamp(self.now, self.now + Counter::RESTART_GAP));
         let jumps = known > due + TOLERANCE || self.entry == Some(RESTORED);
         let gap = if jumps { Counter::RESTART_GAP } else { 0 };
         (known.max(due) + gap).min(FencingToken::MAX.get())
@@ -162,8 +161,9 @@ impl Epoch {
     ) -> Result<(u64, Standing), Error> {
         let stored = Stored::read(row)?;
         // A start in the future is a clock step.
-        if let Some(uptime) = stored.now.checked_sub(server.started) {
-            self.started.store(stored.token_time(uptime), SeqCst);
+        if server.started <= stored.now {
+            self.started
+                .store(stored.token_time(server.started), SeqCst);
         }
         if stored.epoch().is_none() && !memory.is_known {
             return Ok((stored.floor, Standing::Unrecorded));

@@ -40,8 +40,10 @@ pub struct Table {
 
 const NOW: &str = "SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
 
+/// A random sample, because long minimum holds and job records stay silent.
 const SILENT: &str = "SELECT name FROM leasehold_locks \
-    WHERE is_free = FALSE AND written < UTC_TIMESTAMP(6) - INTERVAL 10 MINUTE LIMIT 256";
+    WHERE is_free = FALSE AND written < UTC_TIMESTAMP(6) - INTERVAL 10 MINUTE \
+    ORDER BY RAND() LIMIT 256";
 
 const UNUSED: &str = "SELECT name, version, token FROM leasehold_locks WHERE is_free = TRUE \
     AND written < UTC_TIMESTAMP(6) - INTERVAL 10 MINUTE AND name <> '~removed' LIMIT 64";

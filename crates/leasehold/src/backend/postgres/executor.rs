@@ -92,6 +92,7 @@ pub(super) struct Executor {
     config: Arc<Config>,
     composer: Composer,
     sequence: Sequence,
+    privileges: Option<schema::Privileges>,
     /// Whether statements may be prepared.
     pub(super) keeps_session: bool,
     /// The `synchronous_commit` of grants: `on`, or `remote_apply` if that is the server's default.
@@ -112,6 +113,7 @@ impl Executor {
             config,
             composer: Composer::NEW,
             sequence: Sequence::default(),
+            privileges: None,
             keeps_session: false,
             durability: "on",
             exclusive_uses: None,
@@ -154,6 +156,7 @@ impl Executor {
         let may_be_stalled = mem::replace(&mut self.has_connected, true) || server.awaits_standbys;
         self.is_stalled = may_be_stalled && backlog::is_stalled(connection).await?;
         self.durability = server.durability;
+        self.privileges = Some(server.privileges);
         self.exclusive_uses = server.is_exclusive.then_some(0);
         if is_behind {
             (self.sequence)
@@ -163,7 +166,8 @@ impl Executor {
         Ok(server.is_direct)
     }
 
-    /// Also lets an idle client notice a failover behind a pooler, or a sequence that went back.
+    /// Also keeps the sequence near the clock: while this client is idle, another server may be
+    /// granting tokens that a failback loses.
     pub(super) async fn heartbeat(&mut self, connection: &mut Connection) -> Result<(), Error> {
         let sql = sequence::status(&self.config.schema);
         let rows = match connection.query(&sql).await {
@@ -172,7 +176,14 @@ impl Executor {
             rows => rows?,
         };
         let now = self.config.clock.now();
-        Ok(self.sequence.observe(last(&rows)?, now).map(drop)?)
+        let (true, Some(privileges)) = (self.sequence.observe(last(&rows)?, now)?, self.privileges)
+        else {
+            return Ok(());
+        };
+        let begin = self.settings("LOCAL", false, self.longest_lock_wait());
+        (self.sequence)
+            .catch_up(connection, &self.config, privileges, &begin)
+            .await
     }
 
     /// Executes the first batch in one transaction, or splits it if the server refuses that.

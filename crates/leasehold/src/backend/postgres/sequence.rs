@@ -269,11 +269,13 @@ impl Sequence {
         let forced = format!("substring(entry FROM '{RESTORED}$')");
         let (base, entry) = match privileges.sets_sequence {
             true => {
+                let here = format!("to_timestamp(least({here}, {NOW} + {GAP}) / 1e6)");
+                let here = token_time(schema, &here);
                 let base = format!(
                     "(SELECT greatest(known, due) + CASE WHEN known > due + {TOLERANCE} \
                      OR {forced} IS NOT NULL THEN {GAP} ELSE 0 END \
                      FROM (SELECT greatest({draw}, {floor}) AS known, \
-                     greatest({clock}, least({here}, {NOW} + {GAP})) AS due) AS it)"
+                     greatest({clock}, {here}) AS due) AS it)"
                 );
                 (base, identity.to_owned())
             }

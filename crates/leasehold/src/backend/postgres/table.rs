@@ -297,7 +297,8 @@ impl Register for Table {
     }
 
     async fn silent(&self) -> Result<Vec<String>, Failure> {
-        self.names("written < clock_timestamp() - interval '10 minutes'")
+        // A random sample, because long minimum holds and job records stay silent.
+        self.names("written < clock_timestamp() - interval '10 minutes' ORDER BY random()")
             .await
     }
 

@@ -116,10 +116,10 @@ async fn an_idle_client_notices_a_sequence_that_went_back() {
     lock_and_release(&idle, "x").await;
     let saved = db.number("SELECT nextval('leasehold.numbers')").await;
     let lost = lock_and_release(&db.client().await, "x").await;
-    let heartbeats = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() \
-        AND state = 'idle' AND query LIKE 'SELECT (date_part%'";
+    let last = "SELECT last_value FROM leasehold.numbers";
     tokio::time::sleep(Duration::from_secs(29)).await;
-    until("a heartbeat", async || db.number(heartbeats).await > 0).await;
+    let follows = async || db.number(last).await > saved + 20_000_000;
+    until("a heartbeat advances the sequence", follows).await;
     db.run(&format!("SELECT setval('leasehold.numbers', {saved})"))
         .await;
     assert!(lock_and_release(&idle, "x").await > lost);
