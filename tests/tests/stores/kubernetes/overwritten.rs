@@ -168,3 +168,29 @@ async fn a_full_lease_refuses_readers_and_still_renews_and_queues_a_writer() {
         Ok(Attempt::Queued(_))
     ));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_minimum_hold_admits_readers_under_a_new_token() {
+    let namespace = Namespace::new();
+    let (old, first) = (store(&namespace, |it| it).await, request(1, Mode::Read, ""));
+    old.acquire(&first).await.unwrap();
+    old.release(&first.name, &first.owner, Some(HOUR))
+        .await
+        .unwrap();
+    let backup = namespace.lease("job");
+    old.force(&first.name, first.owner.as_str()).await.unwrap();
+    let writer = cycle(&namespace.client().await.lock("job")).await;
+    replace(&namespace, backup, true);
+    // These writes remove the signs of the restore from `managedFields`.
+    let mut waiter = request(2, Mode::Exclusive, "");
+    waiter.wait = Some(Wait::new(0, None, HOUR));
+    assert!(matches!(old.acquire(&waiter).await, Ok(Attempt::Queued(_))));
+    old.release(&waiter.name, &waiter.owner, None)
+        .await
+        .unwrap();
+    let reader = attempt(&store(&namespace, |it| it).await, 3, Mode::Read).await;
+    assert!(
+        matches!(reader, Attempt::Granted(it) if it.token > writer),
+        "{reader:?}"
+    );
+}

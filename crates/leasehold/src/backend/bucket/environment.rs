@@ -68,7 +68,7 @@ pub(super) fn check<K: FromStr + PartialEq>(
     let Some(endpoint) = get("aws_endpoint_url_s3").or(get("endpoint")) else {
         return Ok(());
     };
-    if is_on(VIRTUAL) && !is_in_url(VIRTUAL) && !endpoint.contains(&bucket.to_lowercase()) {
+    if is_on(VIRTUAL) && !is_in_url(VIRTUAL) && !names_bucket(&endpoint, &bucket.to_lowercase()) {
         let message =
             "with AWS_VIRTUAL_HOSTED_STYLE_REQUEST, the endpoint must name the URL's bucket";
         return Err(Failure::invalid(message).with_hint(format!(
@@ -87,4 +87,19 @@ pub(super) fn check<K: FromStr + PartialEq>(
         return Err(Failure::invalid(message).with_hint("unset it, or set ?endpoint= in the URL"));
     }
     Ok(())
+}
+
+/// Whether `bucket` is the end of the endpoint's path, or the first labels of its host.
+fn names_bucket(endpoint: &str, bucket: &str) -> bool {
+    let Ok(url) = reqwest::Url::parse(endpoint) else {
+        return false;
+    };
+    let host = format!("{}.", url.host_str().unwrap_or_default());
+    // Other labels before `s3` are the rest of a longer bucket name, or a VPC endpoint.
+    let is_service =
+        |it: &str| it.starts_with("s3") || it.starts_with("bucket.vpce-") || !it.contains(".s3");
+    url.path().trim_end_matches('/').rsplit('/').next() == Some(bucket)
+        || host
+            .strip_prefix(&format!("{bucket}."))
+            .is_some_and(is_service)
 }

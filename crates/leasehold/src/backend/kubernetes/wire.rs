@@ -32,6 +32,9 @@ pub(super) const EVERYONE: &str = "all";
 const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 pub(super) const MANAGER: &str = "leasehold";
 
+/// The managers to which the API server assigns fields whose writer it no longer knows.
+const PLACEHOLDERS: [&str; 2] = ["before-first-apply", "ancient-changes"];
+
 /// The API server's limit on all annotations of an object, in bytes.
 pub(super) const MAX_ANNOTATIONS: usize = 256 << 10;
 
@@ -91,7 +94,9 @@ impl Lease {
         let created = micros(self.metadata("creationTimestamp")).unwrap_or(0);
         let is_copy = |it: &Value| {
             let written = it["time"].as_str().and_then(micros);
-            it["manager"].as_str().is_some_and(|it| it != MANAGER)
+            it["manager"]
+                .as_str()
+                .is_some_and(|it| it != MANAGER && !PLACEHOLDERS.contains(&it))
                 || written.is_some_and(|it| it + MAX_SKEW * 1_000_000 < created)
         };
         let managers = self.0["metadata"]["managedFields"].as_array().into_iter();
@@ -152,8 +157,7 @@ impl Lease {
         };
         if self.is_spec_ours() && !self.entry().is_empty() {
             // Whoever joined a restored holder would inherit its old token.
-            let members = state.entry.members.iter_mut();
-            members.filter(|it| it.mode.is_shared()).for_each(evict);
+            evict(&mut state, |it| it.mode.is_shared());
             return wire::to_text(&state);
         }
         // The other program's writes would otherwise restart the time of these lines.
@@ -164,7 +168,7 @@ impl Lease {
         entry.queue.retain(|it| it.alive_until - WRITTEN > elapsed);
         let members = &mut entry.members;
         members.retain(|it| !is_foreign(it) && it.expires - WRITTEN > elapsed);
-        members.iter_mut().for_each(evict);
+        evict(&mut state, |_| true);
         if !self.holder().is_empty() {
             self.add_foreign_holder(&mut state, first);
         }

@@ -1,8 +1,9 @@
 //! Protects the holders of a value that another program has emptied, deleted or restored.
 //!
-//! On a register that keeps free values, a name's last token never falls. If it does, the holders
-//! that this process saw may still be working. They return to the value as `kept`, which closes the
-//! name and cannot be renewed. A waiter's next heartbeat stores that for all other clients.
+//! On a register that keeps free values, a name's last token never falls, and one machine's writes
+//! never go back in time. If either happens, the holders that this process saw may still be working.
+//! They return to the value as `kept`, which closes the name and cannot be renewed. A waiter's next
+//! heartbeat stores that for all other clients.
 
 use std::{
     collections::HashMap,
@@ -13,7 +14,7 @@ use std::{
 use leasehold_core::{
     Instant, Mode, Name, Owner,
     entry::Member,
-    register::{Age, Here, Known, Stamp, Value, WRITTEN},
+    register::{Age, Desk, Here, Known, Moment, Stamp, Value, WRITTEN},
 };
 
 /// For how long an observation counts. Later, the value may have been freed and cleaned up.
@@ -36,16 +37,25 @@ struct Observation {
 }
 
 /// Where a value is in its name's history.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Position {
     last_token: u64,
     write: u64,
+    moment: Moment,
 }
 
 impl Position {
-    /// One write can show two tokens, because a Lease adds one for another program's holder.
-    const fn is_after(self, value: &Value) -> bool {
-        value.last_token < self.last_token && value.write != self.write
+    fn is_after(&self, value: &Value) -> bool {
+        // Machines that were cloned from one snapshot share an id, so the wall clock must agree.
+        const MAX_SKEW_MICROS: u64 = 1_000_000;
+        let (seen, found) = (&self.moment, &value.moment);
+        let is_earlier = found.machine == seen.machine
+            && found.boot_micros < seen.boot_micros
+            && found.wall_micros < seen.wall_micros.saturating_sub(MAX_SKEW_MICROS);
+        // One write can show two tokens, because a Lease adds one for another program's holder.
+        value.write != self.write
+            && (value.last_token < self.last_token
+                || value.last_token == self.last_token && is_earlier)
     }
 }
 
@@ -56,11 +66,11 @@ impl History {
         names
             .get(name)
             .filter(|it| it.counts(now))
-            .map(|it| it.position)
+            .map(|it| it.position.clone())
     }
 
     /// Records a value that was read, or reinstates its holders if it is older than `expected`.
-    pub(super) fn check<V>(
+    pub(super) fn check<V: Clone + PartialEq>(
         &self,
         name: &Name,
         expected: Option<Position>,
@@ -105,8 +115,11 @@ impl History {
             names.remove(name);
             return;
         }
-        let (last_token, write) = (value.last_token, value.write);
-        let position = Position { last_token, write };
+        let position = Position {
+            last_token: value.last_token,
+            write: value.write,
+            moment: value.moment.clone(),
+        };
         names.insert(
             name.clone(),
             Observation {
@@ -143,7 +156,7 @@ impl Observation {
         }
     }
 
-    fn reinstate<V>(&mut self, known: &mut Known<V>, here: &Here) {
+    fn reinstate<V: Clone + PartialEq>(&mut self, known: &mut Known<V>, here: &Here) {
         let write = *self.rollback.get_or_insert_with(|| {
             // Each may have renewed just before the rollback.
             for it in self.holders.iter_mut().filter(|it| !it.kept) {
@@ -152,6 +165,9 @@ impl Observation {
             }
             here.write
         });
+        // The value's age applies to its own lines, and not to the reinstated ones.
+        known.value.entry = Desk::default().observe(known, WRITTEN);
+        known.age = Some(Age::default());
         let value = &mut known.value;
         for holder in &self.holders {
             let mut holder = holder.clone();
@@ -166,7 +182,7 @@ impl Observation {
             value.stamps.insert(holder.owner.clone(), stamp);
             value.entry.members.push(holder);
         }
-        value.entry.members.iter_mut().for_each(evict);
+        evict(value, |_| true);
         // Without a value there is no floor, and tokens restart from the clock.
         let restart = if known.version.is_none() {
             here.moment.wall_micros
@@ -174,24 +190,42 @@ impl Observation {
             0
         };
         value.last_token = value.last_token.max(self.position.last_token).max(restart);
-        known.age = Some(Age::default());
     }
 }
 
-/// `member` has lost the lock and may not know it yet, so the name stays closed until it expires.
-pub(crate) fn evict(member: &mut Member) {
-    (member.kept, member.mode, member.note) = (true, Mode::Exclusive, None);
+/// The selected members have lost the lock and may not know it yet, so the name stays closed until
+/// they expire. A shared minimum hold, under which nobody works, is only marked for [`stale_token`].
+pub(crate) fn evict(value: &mut Value, is_selected: fn(&Member) -> bool) {
+    let members = &mut value.entry.members;
+    for it in members.iter_mut().filter(|it| is_selected(it)) {
+        if it.kept && it.mode.is_shared() {
+            value
+                .stamps
+                .entry(it.owner.clone())
+                .or_default()
+                .seemed_over = true;
+        } else {
+            (it.kept, it.mode, it.note) = (true, Mode::Exclusive, None);
+        }
+    }
+    // The first member's mode decides who may join.
+    members.sort_by_key(|it| it.mode.is_shared());
 }
 
-/// The holders' newest token, if all who have it seem expired by the wall clocks. The value may then
-/// come from a backup, so nobody should inherit that token.
+/// The newest token that may come from a backup, so that nobody should inherit it: all who have it
+/// seem expired by the wall clocks, or [`evict`] has marked it.
 pub(super) fn stale_token<V>(known: &Known<V>) -> Option<u64> {
     let Value { entry, stamps, .. } = &known.value;
-    let (age, newest) = (known.age?, entry.members.iter().map(|it| it.token).max()?);
+    let newest = entry.members.iter().map(|it| it.token).max()?;
+    let is_marked = |it: &Member| stamps.get(&it.owner).is_some_and(|it| it.seemed_over);
     let seems_expired = |it: &Member| {
-        it.expires - WRITTEN <= age.claimed
-            || stamps.get(&it.owner).is_some_and(|it| it.seemed_over)
+        is_marked(it)
+            || known
+                .age
+                .is_some_and(|age| it.expires - WRITTEN <= age.claimed)
     };
     let mut sharers = entry.members.iter().filter(|it| it.token == newest);
-    sharers.all(seems_expired).then(|| newest.get())
+    let expired = sharers.all(seems_expired).then(|| newest.get());
+    let evicted = entry.members.iter().filter(|it| it.kept && is_marked(it));
+    expired.or_else(|| evicted.map(|it| it.token.get()).max())
 }

@@ -83,3 +83,13 @@ fn a_foreign_holder_comes_first_and_its_record_is_left_alone() {
     assert_eq!(renewed.entry.members[0].token, holder.token);
     assert_ne!(renewed.stamps[&holder.owner], state.stamps[&holder.owner]);
 }
+
+#[test]
+fn the_servers_placeholder_managers_are_no_sign_of_a_restore() {
+    for manager in ["before-first-apply", "ancient-changes", "velero"] {
+        let mut lease = Value::clone(&held().0);
+        lease["metadata"]["managedFields"][0]["manager"] = manager.into();
+        let is_evicted = read(&Lease::new(lease), 0).entry.members[0].kept;
+        assert_eq!(is_evicted, manager == "velero", "{manager}");
+    }
+}

@@ -52,12 +52,16 @@ impl Register for Objects {
 type Store = RegisterStore<Objects>;
 
 fn machines(age: Option<Duration>) -> (Cells, [Store; 3]) {
+    processes(age, ["1", "2", "3"])
+}
+
+fn processes(age: Option<Duration>, machines: [&str; 3]) -> (Cells, [Store; 3]) {
     let (cells, clock) = (Cells::default(), Clock::virtual_time());
     let stores = [1, 2, 3].map(|seed: u64| {
         let settings = Settings::new()
             .with_clock(clock.clone())
             .with_random(Random::seeded(seed))
-            .with_machine(&seed.to_string());
+            .with_machine(machines[seed as usize - 1]);
         RegisterStore::new(Objects(cells.clone(), age), settings)
     });
     (cells, stores)
@@ -153,4 +157,60 @@ async fn a_full_value_has_room_again_after_a_release_or_an_expiry() {
     assert!(try_lock(&other, 21, Mode::Read).await.is_none());
     advance(TTL).await;
     assert!(try_lock(&other, 21, Mode::Read).await.is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_earlier_version_of_the_same_holding_does_not_look_expired() {
+    let (cells, [holder, rival, _]) = processes(None, ["same"; 3]);
+    let held = try_lock(&holder, 1, Mode::Exclusive).await.unwrap();
+    let backup = cells.0.lock().unwrap().values.clone();
+    for _ in 0..3 {
+        advance(TTL / 2).await;
+        assert!(renews(&holder, &held).await);
+    }
+    assert!(try_lock(&rival, 2, Mode::Exclusive).await.is_none());
+    cells.0.lock().unwrap().values = backup;
+    assert!(try_lock(&rival, 2, Mode::Exclusive).await.is_none());
+    advance(TTL).await;
+    assert!(try_lock(&rival, 2, Mode::Exclusive).await.is_some());
+}
+
+/// Leaves a minimum hold of ten TTLs.
+async fn keep(store: &Store, number: u128, mode: Mode) -> Renewal {
+    let held = try_lock(store, number, mode).await.unwrap();
+    let released = store.release(&held.name, &held.owner, Some(TTL * 10)).await;
+    assert_eq!(released.unwrap(), Released::Kept);
+    held
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deleted_minimum_hold_admits_readers_under_a_new_token() {
+    let (cells, [holder, rival, newcomer]) = machines(None);
+    let kept = keep(&holder, 1, Mode::Read).await;
+    try_lock(&holder, 2, Mode::Read).await.unwrap();
+    rival.inspect(&name()).await.unwrap();
+    cells.0.lock().unwrap().values.clear();
+    assert!(try_lock(&rival, 3, Mode::Read).await.is_none());
+    advance(TTL).await;
+    assert!(try_lock(&rival, 3, Mode::Exclusive).await.is_none());
+    let token = try_lock(&rival, 3, Mode::Read).await.unwrap().token;
+    assert!(token > kept.token);
+    assert_eq!(
+        try_lock(&newcomer, 4, Mode::Read).await.unwrap().token,
+        token
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_revives_no_expired_minimum_hold() {
+    let (cells, [holder, rival, _]) = machines(Some(TTL * 20));
+    keep(&holder, 1, Mode::Exclusive).await;
+    let backup = cells.0.lock().unwrap().values.clone();
+    advance(TTL * 20).await;
+    try_lock(&holder, 2, Mode::Exclusive).await.unwrap();
+    rival.inspect(&name()).await.unwrap();
+    cells.0.lock().unwrap().values = backup;
+    let holders = rival.inspect(&name()).await.unwrap().holders;
+    let owners: Vec<_> = holders.iter().map(|it| it.owner().unwrap()).collect();
+    assert_eq!(owners, [owner(2)]);
 }
