@@ -14,7 +14,7 @@ use std::{
 
 use leasehold_testkit::{
     platform,
-    servers::{KubernetesServer, refusing_address},
+    servers::{Authority, KubernetesServer, refusing_address, require},
 };
 use serde_json::json;
 
@@ -198,4 +198,48 @@ fn an_exec_plugin_inherits_no_blocked_signals() {
     let status = fs::read_to_string(status).unwrap();
     let mask = status.lines().find_map(|it| it.strip_prefix("SigBlk:\t"));
     assert_eq!(mask, Some("0000000000000000"));
+}
+
+#[test]
+fn a_pinned_self_signed_certificate_is_verified_under_its_server_name() {
+    let files = Authority::new();
+    files.openssl(
+        "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout own.key -out own.crt \
+         -subj /CN=own -addext basicConstraints=CA:TRUE -addext subjectAltName=IP:127.0.0.2",
+    );
+    for (name, is_accepted) in [("127.0.0.2", true), ("127.0.0.3", false)] {
+        let mut server = Command::new(require("openssl"))
+            .args("s_server -accept 127.0.0.1:0 -naccept 1 -cert own.crt -key own.key".split(' '))
+            .current_dir(files.dir())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
+        let mut lines = BufReader::new(server.stdout.take().unwrap())
+            .lines()
+            .map_while(Result::ok);
+        let address = lines.find_map(|it| it.strip_prefix("ACCEPT ").map(String::from));
+        let cluster = format!("certificate-authority: own.crt, tls-server-name: {name}");
+        let config = CONFIG
+            .replace("0.0.0.0:@PORT", &address.unwrap())
+            .replace("@CLUSTER", &cluster)
+            .replace("@USER", TOKEN);
+        let file = files.dir().join("config");
+        fs::write(&file, config).unwrap();
+        let mut client = leasehold(&["list"])
+            .env("KUBECONFIG", file)
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
+        let request = thread::spawn(move || lines.any(|it| it.starts_with("GET /apis")));
+        super::until("the handshake has ended", || {
+            request.is_finished() || client.try_wait().unwrap().is_some()
+        });
+        for mut child in [client, server] {
+            let _ = child.kill();
+            child.wait().unwrap();
+        }
+        assert_eq!(request.join().unwrap(), is_accepted, "{name}");
+    }
 }

@@ -73,6 +73,7 @@ fn a_ca_file_is_the_only_trust_root() {
         case.env("SSL_CERT_FILE", public.ca())
     };
     let (chain, full) = ("ssl-mode=VERIFY_CA&", "ssl-mode=VERIFY_IDENTITY&");
+    let lone = format!("ssl-cert={}", public.client("x").combined().display());
     let option_file = private.dir().join("my.cnf");
     fs::write(&option_file, "[client]\nssl_verify_server_cert\n").unwrap();
     Table::new(mariadb)
@@ -89,6 +90,10 @@ fn a_ca_file_is_the_only_trust_root() {
         .case(pinned("VERIFY_IDENTITY", full, &right, Connects))
         .case(pinned("VERIFY_IDENTITY, other CA", full, &wrong, UNTRUSTED))
         .case(pinned("only a CA file, other CA", "", &wrong, UNTRUSTED))
+        .case(
+            pinned("a lone ssl-cert with a key", full, &lone, UNTRUSTED)
+                .differs("it is the CA file, as in Prisma"),
+        )
         .case(case("system roots", full, VERIFY, Connects).env("SSL_CERT_FILE", public.ca()))
         .case(
             case("other system roots", full, VERIFY, UNTRUSTED).env("SSL_CERT_FILE", private.ca()),

@@ -49,6 +49,9 @@ pub(crate) struct Tls {
     pub(crate) verify: Verify,
     /// Whether the system's roots are trusted in addition to `ca`.
     pub(crate) system_roots: bool,
+    /// Trusted in place of the system's roots if it has none.
+    #[cfg(feature = "tls")]
+    pub(crate) fallback_roots: &'static [rustls::pki_types::CertificateDer<'static>],
     /// Saves a second hello with a server that accepts only this curve, as PostgreSQL before
     /// version 18 does by default.
     pub(crate) prefers_p256: bool,

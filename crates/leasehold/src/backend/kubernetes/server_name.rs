@@ -6,12 +6,9 @@
 use std::sync::Arc;
 
 use rustls::{
-    ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
-    client::{
-        WebPkiServerVerifier,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    },
-    pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject},
+    ClientConfig, DigitallySignedStruct, Error, SignatureScheme,
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    pki_types::{CertificateDer, ServerName, UnixTime},
 };
 
 use super::credentials::Access;
@@ -22,14 +19,15 @@ use crate::backend::{Failure, common::tls::Verify};
 struct Renamed {
     host: ServerName<'static>,
     name: ServerName<'static>,
-    inner: Arc<WebPkiServerVerifier>,
+    inner: Arc<dyn ServerCertVerifier>,
 }
 
-/// The URL to send requests to, so that `tls` verifies the right name. It may block.
+/// The URL to send requests to, so that `tls` verifies the right name with `inner`, its verifier.
 pub(super) fn apply(
     access: &Access,
     is_proxied: bool,
     tls: &mut ClientConfig,
+    inner: Arc<dyn ServerCertVerifier>,
 ) -> Result<reqwest::Url, Failure> {
     let mut url = access.server.clone();
     let Some(text) = access
@@ -39,14 +37,13 @@ pub(super) fn apply(
     else {
         return Ok(url);
     };
-    let invalid = |problem: &str| {
+    let malformed = || {
+        let origin = &access.origin;
         Failure::invalid(format!(
-            "the tls-server-name of {} {problem}",
-            access.origin
+            "the tls-server-name of {origin} is neither a DNS name nor an IP address"
         ))
         .with_hint("correct the cluster's settings in the kubeconfig")
     };
-    let malformed = || invalid("is neither a DNS name nor an IP address");
     let parse = |it: &str| ServerName::try_from(it.to_owned()).map_err(|_| malformed());
     let name = parse(text)?;
     if !is_proxied && matches!(name, ServerName::DnsName(_)) {
@@ -54,14 +51,6 @@ pub(super) fn apply(
             return Err(malformed());
         }
     } else if access.verify != Verify::None {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(match &access.pem.ca {
-            Some(ca) => CertificateDer::pem_slice_iter(ca).flatten().collect(),
-            None => rustls_native_certs::load_native_certs().certs,
-        });
-        let provider = Arc::clone(tls.crypto_provider());
-        let inner = WebPkiServerVerifier::builder_with_provider(roots.into(), provider).build();
-        let inner = inner.map_err(|_| invalid("needs a certificate-authority"))?;
         let host = parse(access.host())?;
         tls.dangerous()
             .set_certificate_verifier(Arc::new(Renamed { host, name, inner }));

@@ -153,9 +153,9 @@ fn time_until(expiry: SystemTime, config: &Config) -> Duration {
 impl Transport {
     /// Also returns the URL to send requests to. It may block.
     fn new(access: &Access) -> Result<(Self, Url), Failure> {
-        let mut tls = tls::config_from_pem(&access.pem, access.verify)?;
         let proxy = proxy::select(access)?;
-        let base = server_name::apply(access, proxy.is_some(), &mut tls)?;
+        let (mut tls, verifier) = tls::config_from_pem(&access.pem, access.verify)?;
+        let base = server_name::apply(access, proxy.is_some(), &mut tls, verifier)?;
         let resolver = Resolver((base != access.server).then(|| access.host().into()));
         Ok((
             Self {

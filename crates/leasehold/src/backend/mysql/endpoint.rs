@@ -43,6 +43,8 @@ pub(super) enum KeySource {
     None,
     File(PathBuf, Retained),
     Server,
+    /// The server, with a warning: a pool has no setting that allows or forbids it.
+    ServerForPool,
 }
 
 impl Endpoint {
@@ -91,7 +93,7 @@ impl Endpoint {
     }
 
     /// `tls` has the files that were last valid.
-    pub(super) fn from_pool(options: &MySqlConnectOptions, tls: Tls) -> Self {
+    pub(super) fn from_pool(options: &MySqlConnectOptions, mut tls: Tls) -> Self {
         let mode = match options.get_ssl_mode() {
             MySqlSslMode::Disabled => Mode::Disable,
             MySqlSslMode::Preferred => Mode::Prefer,
@@ -113,6 +115,9 @@ impl Endpoint {
         let marked = format!("{:?}", copy.clone().tls_sni_servername(MARKER));
         let has_cleartext = shown != format!("{:?}", copy.enable_cleartext_plugin(false));
         let password = url.password().and_then(|it| decoded(it).ok());
+        let is_pinned = mode >= Mode::VerifyCa && paths[0].is_some();
+        // The pool may rely on the roots that `sqlx` bundles.
+        tls.fallback_roots = webpki_root_certs::TLS_SERVER_ROOT_CERTS;
         Self {
             host: host.into(),
             port: options.get_port(),
@@ -125,9 +130,8 @@ impl Endpoint {
             server_name: server_name(&shown, &marked, host)
                 .or((mode < Mode::VerifyFull).then_some(host))
                 .map(Into::into),
-            allows_cleartext: has_cleartext || mode >= Mode::Require,
-            // As the pool's own connections do.
-            public_key: KeySource::Server,
+            allows_cleartext: has_cleartext || is_pinned,
+            public_key: KeySource::ServerForPool,
         }
     }
 }
@@ -158,7 +162,8 @@ fn server_name<'a>(shown: &'a str, marked: &str, host: &'a str) -> Option<&'a st
 }
 
 /// A file with a certificate and its key is the client's, under either option. A certificate
-/// without a key is the CA, as Prisma names it.
+/// without a key is the CA, as Prisma names it. So is any lone `ssl-cert` in a mode that verifies,
+/// which would otherwise trust the system's roots.
 fn assign_lone_file(mut ssl: ssl::Options) -> ssl::Options {
     // A pipe can be read only once.
     let has = |path: &Path, label: &str| {
@@ -171,7 +176,10 @@ fn assign_lone_file(mut ssl: ssl::Options) -> ssl::Options {
     if ssl.cert.is_none() {
         ssl.cert = ssl.key.take_if(|it| has(it, "CERTIFICATE-----"));
     } else if ssl.key.is_none() && ssl.ca.is_none() && !ssl.is_system {
-        ssl.ca = ssl.cert.take_if(|it| !has(it, "PRIVATE KEY-----"));
+        let verifies = ssl.mode_or(Mode::Prefer) >= Mode::VerifyCa;
+        ssl.ca = ssl
+            .cert
+            .take_if(|it| verifies || !has(it, "PRIVATE KEY-----"));
         ssl.is_lenient = true;
     }
     ssl

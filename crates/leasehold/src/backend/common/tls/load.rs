@@ -10,7 +10,7 @@ use std::{
 use leasehold_core::Instant;
 use rustls::{
     ClientConfig, RootCertStore,
-    client::Resumption,
+    client::{Resumption, danger::ServerCertVerifier},
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     sign::{CertifiedKey, SingleCertAndKey},
 };
@@ -60,11 +60,14 @@ struct Loaded {
 /// CA, certificate and key.
 type Paths = [Option<PathBuf>; 3];
 
+/// The settings, and their verifier.
+type Built = (ClientConfig, Arc<dyn ServerCertVerifier>);
+
 impl Tls {
     /// The settings for one connection, without ALPN.
     pub(crate) async fn client_config(&self) -> Result<ClientConfig, Failure> {
         let tls = self.clone();
-        net::off_runtime(move || tls.build(tls.load()?)).await
+        net::off_runtime(move || Ok(tls.build(tls.load()?)?.0)).await
     }
 
     /// The files for one connection.
@@ -74,7 +77,7 @@ impl Tls {
         net::off_runtime(move || Ok(tls.load()?.pem)).await
     }
 
-    fn build(&self, loaded: Loaded) -> Result<ClientConfig, Failure> {
+    fn build(&self, loaded: Loaded) -> Result<Built, Failure> {
         let Loaded {
             authorities,
             identity,
@@ -84,29 +87,32 @@ impl Tls {
         roots.add_parsable_certificates(authorities.iter().cloned());
         if self.verify != Verify::None && (self.ca.is_none() || self.system_roots) {
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            if roots.is_empty() {
+                roots.add_parsable_certificates(self.fallback_roots.iter().cloned());
+            }
         }
         let provider = match self.prefers_p256 {
             true => provider::preferring_p256(),
             false => provider::current(),
         };
-        let verifier = Verifier {
+        let verifier: Arc<dyn ServerCertVerifier> = Arc::new(Verifier {
             level: self.verify,
             roots,
             pinned: authorities,
             algorithms: provider.signature_verification_algorithms,
-        };
+        });
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|error| Failure::invalid(format!("cannot set up TLS: {error}")))?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
+            .with_custom_certificate_verifier(Arc::clone(&verifier));
         let mut config = match identity.map(SingleCertAndKey::from) {
             Some(identity) => builder.with_client_cert_resolver(Arc::new(identity)),
             None => builder.with_no_client_auth(),
         };
         // A resumed session would outlive a rotated certificate.
         config.resumption = Resumption::disabled();
-        Ok(config)
+        Ok((config, verifier))
     }
 
     fn load(&self) -> Result<Loaded, Failure> {
@@ -153,7 +159,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// The settings for PEM text from a kubeconfig, whose field names the errors use. It may block.
 #[cfg(feature = "kubernetes")]
-pub(crate) fn config_from_pem(pem: &Pem, verify: Verify) -> Result<ClientConfig, Failure> {
+pub(crate) fn config_from_pem(pem: &Pem, verify: Verify) -> Result<Built, Failure> {
     let fields = [
         ("certificate-authority", &pem.ca),
         ("client-certificate", &pem.cert),

@@ -111,7 +111,8 @@ impl Authenticator<'_> {
                 signature.to_bytes().into()
             }
             CLEARTEXT if !self.endpoint.allows_cleartext => {
-                let hint = "enable TLS on the server, and use ssl-mode=VERIFY_IDENTITY or REQUIRED";
+                let hint = "enable TLS on the server, and use ssl-mode=VERIFY_IDENTITY or \
+                    REQUIRED; a pool also needs enable_cleartext_plugin";
                 return Err(denied(
                     "this account's authentication plugin needs TLS",
                     hint,
@@ -132,6 +133,11 @@ impl Authenticator<'_> {
     async fn encrypt(&self, channel: &mut Channel, request: u8) -> Result<Vec<u8>, Error> {
         let mut key = self.key.clone();
         if key.is_none() {
+            if matches!(self.endpoint.public_key, KeySource::ServerForPool) {
+                let warning = "this MySQL login encrypts the password with an unverified RSA key from \
+                    the server: enable TLS, or use Config::from_url with server-public-key-path";
+                warnings::log_once(warning.into());
+            }
             channel.send(&[request]).await?;
             key = channel
                 .receive()

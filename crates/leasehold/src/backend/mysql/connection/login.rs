@@ -11,8 +11,8 @@ use super::{
     packets::{LIMIT, Packets, Reader, malformed, terminated},
 };
 use crate::backend::{
-    Failure,
-    common::{graceful::Graceful, ssl::Mode, tls},
+    Failure, Sent,
+    common::{graceful::Graceful, ssl::Mode, tls, warnings},
     mysql::{endpoint::Endpoint, failure::Error},
 };
 
@@ -62,7 +62,12 @@ pub(super) async fn log_in(
     response.resize(32, 0);
     if let Some(settings) = settings {
         packets.send(&response).await?;
-        let stream = tls::handshake(settings, server_name, packets.stream).await?;
+        let stream = match tls::handshake(settings, server_name, packets.stream).await {
+            Err(error) if endpoint.mode < Mode::Require && endpoint.tls.cert.is_none() => {
+                return Box::pin(retry_without_tls(endpoint, address, error.into())).await;
+            }
+            stream => stream?,
+        };
         packets.stream = Box::new(tls::Alerting::new(stream));
     }
 
@@ -85,6 +90,35 @@ pub(super) async fn log_in(
     channel.send(&response).await?;
     authenticator.finish(&mut channel).await?;
     channel.stream.get_mut().set_quit_message(COM_QUIT);
+    Ok(channel)
+}
+
+/// Old servers offer only TLS versions or ciphers that rustls lacks.
+async fn retry_without_tls(
+    endpoint: &Endpoint,
+    address: Option<SocketAddr>,
+    handshake: Error,
+) -> Result<Channel, Error> {
+    let plain = Endpoint {
+        mode: Mode::Disable,
+        allows_cleartext: false,
+        ..endpoint.clone()
+    };
+    let cause = handshake.failure;
+    let channel = log_in(&plain, address).await.map_err(|error| {
+        // After a dropped connection, a refusal may only mean that the account requires TLS.
+        let kind = if cause.is_passing() {
+            cause.kind()
+        } else {
+            error.failure.kind()
+        };
+        let message = format!("{cause}; without TLS: {}", error.failure);
+        Failure::new(kind, Sent::No, message)
+    })?;
+    warnings::log_once(format!(
+        "this MySQL connection is not encrypted, because the TLS handshake failed ({cause}): set \
+         ssl-mode to REQUIRED or DISABLED"
+    ));
     Ok(channel)
 }
 

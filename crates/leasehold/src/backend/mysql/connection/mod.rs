@@ -18,6 +18,8 @@ use crate::backend::common::graceful::Graceful;
 mod auth;
 mod login;
 mod packets;
+#[cfg(test)]
+mod tests;
 
 const COM_QUERY: u8 = 3;
 /// The status flag that announces the result of another statement.
