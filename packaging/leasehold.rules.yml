@@ -1,15 +1,19 @@
 # Prometheus alerts for periodic jobs, on the metrics of `leasehold serve`.
+# A failed poll has no job metrics, so their alerts keep firing until LeaseholdJobsUnmonitored does.
+# That needs Prometheus 2.42 or later.
 groups:
   - name: leasehold
     rules:
       - alert: LeaseholdJobFailed
         expr: leasehold_job_failed == 1
+        keep_firing_for: 6m
         labels: { severity: warning }
         annotations:
           summary: "The last run of {{ $labels.name }} failed, was terminated or crashed."
       - alert: LeaseholdJobOverdue
         expr: leasehold_job_overdue == 1 unless leasehold_job_running_seconds
         for: 1m
+        keep_firing_for: 6m
         labels: { severity: warning }
         annotations:
           summary: "No host has started {{ $labels.name }} on schedule."
@@ -18,6 +22,7 @@ groups:
           leasehold_job_running_seconds > leasehold_job_period_seconds
           or (leasehold_job_running_seconds and leasehold_job_overdue == 1)
         for: 1m
+        keep_firing_for: 6m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.name }} is still running, and blocks its next run."
@@ -27,12 +32,13 @@ groups:
           (max_over_time(leasehold_job_period_seconds[1d]) unless leasehold_job_period_seconds)
           and ignoring (name) leasehold_jobs_omitted == 0
         for: 1m
+        keep_firing_for: 6m
         labels: { severity: warning }
         annotations:
           summary: "The record of {{ $labels.name }} has expired or was deleted."
       - alert: LeaseholdJobsUnmonitored
-        expr: leasehold_store_answers == 0 or absent(leasehold_store_answers)
+        expr: leasehold_store_answers == 0 or absent(leasehold_store_answers) or leasehold_jobs_denied == 1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "leasehold serve is down or cannot read the store."
+          summary: "leasehold serve is down or cannot read the job records."

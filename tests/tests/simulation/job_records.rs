@@ -322,3 +322,15 @@ fn the_blocking_api_records_a_job() {
     }
     assert_eq!(client.list("").unwrap().len(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_loss_that_only_the_release_finds_terminates_the_run() {
+    let fleet = Fleet::new();
+    let job = fleet.job(HOUR).0;
+    let guard = job.acquire().await.unwrap().unwrap();
+    fleet.rows.lock().unwrap().remove("job");
+    job.complete(&guard);
+    assert_eq!(guard.release().await.unwrap_err().kind(), ErrorKind::Lost);
+    assert_eq!(fleet.outcome().await, JobOutcome::Terminated);
+    assert_eq!(fleet.record().await.last_success, None);
+}

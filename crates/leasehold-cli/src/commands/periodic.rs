@@ -57,10 +57,12 @@ impl Job {
     /// Reports how the command ended, before the release.
     pub(super) fn report(&self, held: &MultiGuard, outcome: Outcome) {
         for guard in held.guards() {
+            // The first result is recorded. Status 0 uses up the period in any case.
+            if outcome.terminated || outcome.told_to_end {
+                self.once_per.abort(guard);
+            }
             if outcome.exit == Exit::YES {
                 self.once_per.complete(guard);
-            } else if outcome.terminated || outcome.told_to_end {
-                self.once_per.abort(guard);
             } else {
                 self.once_per.fail(guard, outcome.exit.get().into());
             }

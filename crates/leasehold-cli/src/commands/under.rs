@@ -114,8 +114,14 @@ impl Under<'_> {
         .await
         {
             Ok(outcome) => {
-                job.inspect(|job| job.report(&held, outcome));
-                Ok(give_back(held, outcome, signals, talk).await)
+                let job = job.inspect(|job| job.report(&held, outcome));
+                let released = give_back(held, outcome, signals, talk).await;
+                // A job's result is reported by now, so a signal no longer changes it.
+                Ok(if job.is_some() && !released.lost {
+                    outcome
+                } else {
+                    released
+                })
             }
             Err(problem) => {
                 // The hold of a manual run is that of the run before it.

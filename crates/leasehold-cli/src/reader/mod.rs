@@ -37,6 +37,9 @@ pub(crate) struct Look {
     pub(crate) locks: Vec<Status>,
     /// The job records, by name.
     pub(crate) jobs: Vec<JobRecord>,
+    /// The error, if the store denies access to them.
+    #[cfg_attr(not(feature = "serve"), allow(dead_code))] // `watch` shows only locks
+    pub(crate) jobs_denied: Option<Error>,
     /// What happened since the last look.
     pub(crate) changes: Vec<Change>,
 }
@@ -90,6 +93,7 @@ impl Reader {
         let Overview {
             mut locks,
             jobs,
+            jobs_denied,
             incomplete,
             ..
         } = overview?;
@@ -106,6 +110,7 @@ impl Reader {
             took,
             locks,
             jobs,
+            jobs_denied,
             changes,
         })
     }

@@ -117,6 +117,42 @@ fn each_way_to_stop_a_run_is_recorded() {
 }
 
 #[test]
+fn a_job_that_exits_with_0_when_told_to_stop_is_terminated() {
+    let store = &Store::new();
+    let script = format!("trap 'exit 0' TERM; {}", store.script());
+    let run = start(store, "--retry-failed", &script);
+    store.wait_begun();
+    run.signal(Signal::SIGTERM);
+    assert_eq!(run.end().code(), 0);
+    assert_eq!(record(store)["summary"], "terminated");
+    assert_eq!(store.status("job")["holders"][0]["kind"], "kept");
+}
+
+#[test]
+fn a_signal_after_the_command_has_ended_leaves_the_jobs_status() {
+    let server = RedisServer::start();
+    let store = &Store::at(&server.url());
+    let run = start(store, "--ttl 1h", &store.script());
+    wait_for(store, "running");
+    wait_until("the start is recorded", || {
+        store
+            .status("leasehold-job.job")
+            .to_string()
+            .contains("kept")
+    });
+    server.cli(&["CONFIG", "RESETSTAT"]);
+    server.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    store.let_end();
+    wait_until("a write is refused", || {
+        server.cli(&["INFO", "errorstats"]).contains("NOREPLICAS")
+    });
+    run.signal(Signal::SIGTERM);
+    server.cli(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+    assert_eq!(run.end().code(), 0);
+    assert_eq!(record(store)["summary"], "succeeded");
+}
+
+#[test]
 fn a_skipped_call_explains_itself_on_a_terminal() {
     let store = &Store::new();
     start(store, "", "exit 3").end();

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use leasehold_core::{
-    lease::Loss,
-    lifecycle::{Event, Refusal},
+    Released,
+    lease::{Loss, State},
+    lifecycle::{Event, Phase, Refusal},
 };
 
 use super::{caller::Caller, progress::InFlightGuard, shared::Shared, state::LockState};
@@ -43,6 +44,24 @@ impl Observer {
             }
             let deadline = self.shared.clock.sleep_until(self.state.deadline());
             tokio::select! { biased; () = changed => {} () = deadline => {} }
+        }
+    }
+
+    /// Waits for the reply to a release that is under way. Returns the loss that it has revealed.
+    pub(crate) async fn released(&self) -> Option<Loss> {
+        loop {
+            let changed = self.state.changed.notified();
+            {
+                let inner = self.state.lock();
+                match (inner.lifecycle.lease().state(), &inner.release) {
+                    (State::Lost(loss), _) => return Some(loss),
+                    (_, Some(Ok(Released::NotOurs))) => return Some(Loss::Missing),
+                    (_, Some(Err(failure))) if !failure.is_passing() => return None,
+                    _ if !matches!(inner.lifecycle.phase(), Phase::Releasing(_)) => return None,
+                    _ => {}
+                }
+            }
+            changed.await;
         }
     }
 

@@ -33,6 +33,8 @@ pub struct Overview {
     pub locks: Vec<Status>,
     /// As from [`Client::jobs`]. Empty if the store has no records or denies access to them.
     pub jobs: Vec<JobRecord>,
+    /// The error, if the store denies access to the records but not to the locks.
+    pub jobs_denied: Option<Error>,
     /// Why some are missing, as from [`Client::list_partial`].
     pub incomplete: Option<Error>,
 }
@@ -81,11 +83,16 @@ impl Client {
     /// Safe: it changes nothing.
     pub async fn overview(&self, prefix: &str) -> Result<Overview> {
         let (mut locks, mut incomplete) = self.scan(prefix).await?;
+        let mut jobs_denied = None;
         let jobs = match prefix {
             "" => self.records(&locks),
             _ => self.jobs(prefix).await.unwrap_or_else(|error| {
-                if !matches!(error.kind(), ErrorKind::Denied | ErrorKind::Unsupported) {
-                    incomplete.get_or_insert(error);
+                match error.kind() {
+                    ErrorKind::Unsupported => {}
+                    ErrorKind::Denied => jobs_denied = Some(error),
+                    _ => {
+                        incomplete.get_or_insert(error);
+                    }
                 }
                 Vec::new()
             }),
@@ -94,6 +101,7 @@ impl Client {
         Ok(Overview {
             locks,
             jobs,
+            jobs_denied,
             incomplete,
         })
     }

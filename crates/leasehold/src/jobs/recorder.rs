@@ -87,22 +87,27 @@ impl Recorder {
             }
         };
         let (outcome, status) = match self.recording.result.get() {
-            _ if loss.is_some() => (JobOutcome::Terminated, None),
             Some(&result) => result,
             None if observer.is_closing() => (JobOutcome::Terminated, None),
             None => (JobOutcome::Failed, None),
         };
-        let revoked = loss == Some(Loss::Revoked);
-        let ended = Entry {
+        let mut ended = Entry {
             status,
-            revoked,
             ..self.entry(Kind::Ended(outcome))
         };
-        let (shared, mut write) = (&self.writer.shared, pin!(self.show_ended(&ended)));
-        let written = shared
-            .clock
-            .within(shared.settings.call_limit, &mut write)
-            .await;
+        let shared = &self.writer.shared;
+        let (clock, limit) = (&shared.clock, shared.settings.call_limit);
+        let until = clock.now().after(limit);
+        let loss = match loss {
+            None => clock.within(limit, observer.released()).await.flatten(),
+            loss => loss,
+        };
+        if let Some(loss) = loss {
+            (ended.kind, ended.status) = (Kind::Ended(JobOutcome::Terminated), None);
+            ended.revoked = loss == Loss::Revoked;
+        }
+        let mut write = pin!(self.show_ended(&ended));
+        let written = clock.within(until - clock.now(), &mut write).await;
         drop((observer, flushed));
         if written.is_none() {
             self.log(&shared.no_answer("the request"));

@@ -40,6 +40,7 @@ struct Known {
     took: Duration,
     locks: BTreeMap<String, Status>,
     jobs: Vec<JobRecord>,
+    jobs_denied: bool,
     /// Why the store does not answer.
     trouble: Option<String>,
     history: History,
@@ -57,6 +58,7 @@ impl Board {
                 took: Duration::ZERO,
                 locks: BTreeMap::new(),
                 jobs: Vec::new(),
+                jobs_denied: false,
                 trouble: Some("waiting for the first poll".into()),
                 history: History::default(),
                 metrics: Metrics::default(),
@@ -76,6 +78,7 @@ impl Board {
         (known.at, known.observed, known.took) = (look.at, wall.before(since), look.took);
         let mut locks = BTreeMap::new();
         let mut changed = Vec::new();
+        known.jobs_denied = look.jobs_denied.is_some();
         let old_jobs = std::mem::replace(&mut known.jobs, look.jobs);
         for lock in look.locks {
             let [old, new] = [&old_jobs, &known.jobs].map(|jobs| records::find(jobs, &lock.name));
@@ -176,9 +179,12 @@ impl Board {
     pub(super) fn metrics(&self) -> String {
         let known = self.known();
         let locks: Vec<&Status> = known.locks.values().collect();
-        known
-            .metrics
-            .text(&locks, &known.jobs, known.trouble.is_none())
+        let answers = known.trouble.is_none();
+        let mut text = known.metrics.text(&locks, &known.jobs, answers);
+        if answers {
+            text += &jobs::metrics(&known.jobs, known.jobs_denied);
+        }
+        text
     }
 
     /// Why the store does not answer, if it does not.

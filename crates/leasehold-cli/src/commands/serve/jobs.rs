@@ -60,7 +60,12 @@ pub(super) fn object(jobs: &[JobRecord]) -> Value {
     json!({ "version": 1, "omitted": jobs.len() - shown.len(), "jobs": shown })
 }
 
-pub(super) fn metrics(jobs: &[JobRecord]) -> String {
+pub(super) fn metrics(jobs: &[JobRecord], is_denied: bool) -> String {
+    let help = "Whether the store denies access to the job records";
+    let mut text = gauge("jobs_denied", help, [(String::new(), u8::from(is_denied))]);
+    if is_denied {
+        return text;
+    }
     // Not `job`, which Prometheus sets for the scrape target.
     let label = |job: &JobRecord| {
         let name = job
@@ -72,7 +77,7 @@ pub(super) fn metrics(jobs: &[JobRecord]) -> String {
     };
     let shown = select(jobs);
     let omitted = [(String::new(), jobs.len() - shown.len())];
-    let mut text = gauge(
+    text += &gauge(
         "jobs_omitted",
         "Jobs beyond the limit, without metrics",
         omitted,

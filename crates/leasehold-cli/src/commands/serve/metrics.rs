@@ -40,7 +40,7 @@ impl Metrics {
         }
     }
 
-    /// All metrics in Prometheus's text format.
+    /// The store's metrics in Prometheus's text format.
     pub(super) fn text(&self, locks: &[&Status], jobs: &[JobRecord], answers: bool) -> String {
         let held = locks.iter().filter(|lock| !lock.is_free()).count();
         let waiting = || locks.iter().map(|lock| lock.waiting());
@@ -88,7 +88,6 @@ impl Metrics {
                 (format!("{{state=\"{}\"}}", state.word()), count)
             });
             text += &gauge("store_holders", "Holders by state", counts);
-            text += &super::jobs::metrics(jobs);
         }
         let name = "leasehold_store_events_total";
         let _ = write!(

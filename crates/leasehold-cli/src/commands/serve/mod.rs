@@ -77,9 +77,14 @@ async fn serve(
             Ok(Exit::YES)
         }
         () = async {
+            let mut has_warned = false;
             while let Some(look) = looks.recv().await {
                 match look {
                     Ok(mut look) => {
+                        if let Some(error) = look.jobs_denied.as_ref().filter(|_| !has_warned) {
+                            talk.say(Level::Warning, format!("job records are not shown: {error}"));
+                            has_warned = true;
+                        }
                         look.jobs.iter_mut().for_each(|job| args.overdue.apply(job));
                         board.take(look);
                     }

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold_testkit::servers::require;
+use leasehold_testkit::servers::{RedisServer, require};
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
@@ -117,4 +117,38 @@ fn metrics_are_valid_and_bounded_and_keep_the_unhealthy_job() {
             .stdin(File::open(file).unwrap()),
     );
     assert_eq!(said.code(), 0, "{said:?}");
+}
+
+#[test]
+#[ignore = "deep: needs promtool"]
+fn a_failed_poll_resolves_no_alert() {
+    let series = [
+        ("store_answers", "1+0x8 0 0"),
+        ("jobs_omitted", "0+0x8 stale"),
+        ("job_failed{name='a'}", "1+0x8 stale"),
+        ("job_overdue{name='b'}", "1+0x8 stale"),
+        ("job_overdue{name='c'}", "1+0x8 stale"),
+        ("job_running_seconds{name='c'}", "1+0x8 stale"),
+        ("job_period_seconds{name='d'}", "1 stale"),
+    ];
+    let series = series
+        .iter()
+        .map(|it| json!({ "series": format!("leasehold_{}", it.0), "values": it.1 }));
+    assert_firing(
+        &series.collect(),
+        &["JobFailed", "JobOverdue", "JobHung", "JobMissing"],
+    );
+}
+
+#[test]
+#[ignore = "deep: needs promtool"]
+fn records_that_serve_may_not_read_raise_an_alert() {
+    let server = RedisServer::start();
+    super::start(&Store::at(&server.url()), "", "false").end();
+    let user = "ACL SETUSER page on >pw +@all &* ~lock:job ~lock:{* ~lock:~*";
+    assert_eq!(server.cli(&user.split(' ').collect::<Vec<_>>()), "OK");
+    let store = Store::at(&server.url().replace("://", "://page:pw@"));
+    let metrics = Page::start(&store, &["job"]).get("/metrics").text;
+    assert!(metrics.contains("\nleasehold_store_locks_held 1\n"));
+    assert_alerts(&metrics, &["JobsUnmonitored"]);
 }
