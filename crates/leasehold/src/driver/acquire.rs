@@ -292,7 +292,10 @@ impl<'a> Acquiring<'a> {
                 let is_transient = failure.is_passing() || self.may_be_rotation(&failure, now);
                 let next = self.machine.failed(now, is_transient, dice);
                 self.telemetry.failed(&failure);
-                if is_transient && self.is_warning_due(now) {
+                if is_transient
+                    && self.is_warning_due(now)
+                    && shared.outage_warnings.admit(&self.spec.name, now)
+                {
                     self.telemetry.fails_long(&failure, now);
                 }
                 self.failure = Some(failure);

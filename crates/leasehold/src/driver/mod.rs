@@ -44,6 +44,7 @@ mod shared;
 pub(crate) mod spec;
 mod state;
 mod telemetry;
+mod throttle;
 mod watchdog;
 
 pub(crate) use self::{

@@ -14,7 +14,7 @@ use tokio::sync::{Notify, mpsc::WeakUnboundedSender};
 
 use super::{
     admission::Admission, keys::Keys, latency::Latencies, meter::Meter, progress::Progress,
-    reaper::Job, registry::Registry, schedule::Schedule,
+    reaper::Job, registry::Registry, schedule::Schedule, throttle::Throttle,
 };
 use crate::{
     backend::{ErasedBackend, Failure, Reply, Status, hedge, register::timing::Latency},
@@ -52,6 +52,8 @@ pub(crate) struct Shared {
     pub(super) schedule: Schedule,
     pub(super) admission: Admission,
     pub(super) latencies: Latencies,
+    pub(super) queue_warnings: Throttle,
+    pub(super) outage_warnings: Throttle,
     /// Kept apart, because reads say little about the latency of writes.
     read_latency: Latency,
     /// Weak, so that the reaper ends with the client.
@@ -95,6 +97,8 @@ impl Shared {
             schedule: Schedule::default(),
             admission: Admission::default(),
             latencies: Latencies::default(),
+            queue_warnings: Throttle::default(),
+            outage_warnings: Throttle::default(),
             read_latency: Latency::default(),
             reaper,
             pending: Arc::default(),

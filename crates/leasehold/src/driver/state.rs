@@ -47,7 +47,7 @@ pub(crate) struct Inner {
     /// Makes a shutdown wait while the phase is pending.
     pending: Option<InFlightGuard>,
     /// When it was granted, until the end of the hold has been reported.
-    held_since: Option<Instant>,
+    pub(super) held_since: Option<Instant>,
 }
 
 impl LockState {

@@ -44,9 +44,8 @@ impl Telemetry {
         if is_own {
             warn!(
                 target: "leasehold", parent: &self.span, holder, waited_ms,
-                "still waiting for a lock that this client holds: locks are not reentrant, and a \
-                 holder cannot finish while waiters fill its thread pool (wait asynchronously, or \
-                 set a timeout)"
+                "still waiting for a lock that this client holds: the holder is slow, or is blocked \
+                 by its waiters (a nested acquire, or a full thread pool)"
             );
         } else {
             warn!(target: "leasehold", parent: &self.span, holder, waited_ms, "still waiting");

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_core::{Attempt, Holder, Instant, acquisition::Stop};
 
-use super::Acquiring;
+use super::{Acquiring, LONG};
 use crate::{
     backend::{Failure, common::duration::rounded},
     error::{Error, ErrorKind},
@@ -19,11 +19,20 @@ impl Acquiring<'_> {
             _ => return,
         };
         self.telemetry.waits(ahead, self.holder.as_ref(), now);
-        if self.is_warning_due(now) {
-            let owner = self.holder.as_ref().and_then(Holder::owner);
-            let is_own = owner.is_some_and(|owner| owner.is_of(&self.driver.shared.client));
+        let warnings = &self.driver.shared.queue_warnings;
+        if self.is_warning_due(now) && warnings.admit(&self.spec.name, now) {
+            let is_own = self.is_stuck_behind_own_guard(now);
             self.telemetry.waits_long(self.holder.as_ref(), is_own, now);
         }
+    }
+
+    /// Whether one guard of this client has held the lock for the whole wait, or for [`LONG`]. That
+    /// rules out a moving queue. It does not prove a self-deadlock: any task may own the guard.
+    fn is_stuck_behind_own_guard(&self, now: Instant) -> bool {
+        let owner = self.holder.as_ref().and_then(Holder::owner);
+        let state = owner.and_then(|owner| self.driver.shared.registry.get(&owner));
+        let since = state.and_then(|state| state.lock().held_since);
+        since.is_some_and(|since| since <= self.began || now >= since.after(LONG))
     }
 
     pub(super) fn is_warning_due(&mut self, now: Instant) -> bool {
@@ -44,6 +53,12 @@ impl Acquiring<'_> {
             return shared.error(unanswered(waited, self.failure.take()));
         }
         match stop {
+            Stop::TimedOut | Stop::Busy if self.is_stuck_behind_own_guard(shared.clock.now()) => {
+                busy(self.holder.take()).with_hint(
+                    "this client holds the lock: if this call is nested in the holder, pass the \
+                     guard down, because locks are not reentrant; otherwise increase the wait",
+                )
+            }
             Stop::TimedOut | Stop::Busy => busy(self.holder.take()),
             Stop::Conflict(0) => Error::new(
                 ErrorKind::Conflict,

@@ -110,12 +110,37 @@ async fn who_waits_for_itself_is_told_so() {
     assert_eq!(error.kind(), ErrorKind::Busy);
     let me = format!("process {}", std::process::id());
     assert!(error.to_string().contains(&me), "{error}");
-    let warning = log.line("locks are not reentrant");
+    let hint = error.hint().expect("a hint");
+    assert!(hint.contains("locks are not reentrant"), "{hint}");
+    let warning = log.line("a nested acquire");
     assert!(
         warning.contains("lock{name=job}") && warning.contains(&me),
         "{warning}"
     );
     assert!(warning.contains("thread pool"), "{warning}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_moving_queue_is_logged_once_per_name_and_not_as_a_deadlock() {
+    let (log, _listens) = Log::listen(LevelFilter::WARN);
+    let client = client(&Memory::new());
+    let mut tasks = tokio::task::JoinSet::new();
+    for name in ["a", "b"].repeat(40) {
+        let lock = client.lock(name).with_wait(Duration::from_secs(30));
+        tasks.spawn(async move {
+            let guard = lock.acquire().await?;
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            guard.release().await
+        });
+    }
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    Log::settle();
+    let error = tasks.join_all().await.into_iter().find_map(Result::err);
+    let error = error.expect("the last ones time out");
+    assert!(error.hint().expect("a hint").starts_with("wait longer"));
+    log.line("lock{name=a}: leasehold: still waiting holder=");
+    log.line("lock{name=b}: leasehold: still waiting holder=");
+    assert_eq!(log.text().matches("still waiting").count(), 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -126,7 +151,7 @@ async fn a_wait_for_an_unavailable_store_is_explained() {
     let lock = client(&memory)
         .lock("job")
         .with_wait(Duration::from_secs(150));
-    let waiter = tokio::spawn(async move { lock.acquire().await });
+    let waiter = tokio::spawn(async move { tokio::join!(lock.acquire(), lock.acquire()).0 });
     tokio::time::sleep(Duration::from_secs(5)).await;
     Log::settle();
     waiter.await.expect("no panic").expect_err("unavailable");
