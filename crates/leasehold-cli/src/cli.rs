@@ -413,6 +413,12 @@ pub(crate) enum Fenced {
     Http,
     /// A shell script using curl, for S3-compatible storage.
     S3,
+    /// The table's model for `sqlalchemy` and Alembic.
+    Sqlalchemy,
+    /// The table's model for Prisma.
+    Prisma,
+    /// The table's model for Drizzle.
+    Drizzle,
 }
 
 /// Whose dialect.

@@ -26,6 +26,18 @@ fn as_holder(token: u64, command: &mut Command) -> Said {
     finish(command.env("LEASEHOLD_FENCING_TOKEN", token.to_string()))
 }
 
+/// The suite `applications` runs the models through their migration tools.
+#[test]
+fn models_have_binary_names_only_on_mysql() {
+    for orm in ["sqlalchemy", "prisma", "drizzle"] {
+        for database in ["postgres", "mysql", "sqlite"] {
+            let model = printed(&[orm, "--database", database]).to_lowercase();
+            assert!(model.contains("fences"), "{model}");
+            assert_eq!(model.contains("varbinary"), database == "mysql", "{model}");
+        }
+    }
+}
+
 #[test]
 fn psql_stops_before_it_commits_what_a_late_holder_did() {
     let server = PostgresServer::start();

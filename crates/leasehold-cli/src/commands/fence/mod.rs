@@ -14,6 +14,8 @@ use crate::{
     output,
 };
 
+mod models;
+
 /// Prints what a resource needs that is to refuse a late holder.
 ///
 /// # Errors
@@ -25,6 +27,9 @@ pub(crate) fn run(args: &Fence) -> Result<Exit, Problem> {
         Fenced::Redis => redis_script(),
         Fenced::Http => include_str!("http.txt").to_owned(),
         Fenced::S3 => include_str!("s3.sh").to_owned(),
+        Fenced::Sqlalchemy => models::sqlalchemy(args.database),
+        Fenced::Prisma => models::prisma(args.database),
+        Fenced::Drizzle => models::drizzle(args.database),
     };
     output::data(&text)?;
     Ok(Exit::YES)
