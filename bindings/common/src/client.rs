@@ -136,10 +136,15 @@ impl Client {
 
     /// Revokes every hold on `name`, in the memory store only.
     pub fn simulate_loss(&self, name: String) -> Call {
-        let is_memory = self.scheme == "memory";
+        let scheme = self.scheme.clone();
         self.call(move |it| async move {
-            if !is_memory {
-                return Err(Failure::new("unsupported", "only memory: simulates a loss"));
+            if scheme != "memory" {
+                let message = format!(
+                    "cannot simulate a loss on a {scheme} store: it would revoke a real lock"
+                );
+                let hint = "in tests, connect to \"memory:\" or use the package's testing module; \
+                            to revoke a real lock, force-release it";
+                return Err(Failure::new("unsupported", message).with("hint", hint));
             }
             let client = it.lazy.get().await?;
             let holders = client.inspect(&name).await?.holders;

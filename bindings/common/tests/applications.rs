@@ -78,6 +78,20 @@ fn node_recipes() {
         .env("LEASEHOLD_TEST_PORT", port.address().port().to_string()));
 }
 
+#[test]
+#[ignore = "deep: needs Django and pytest"]
+fn python_test_runners() {
+    run(unittest(&RedisServer::start(), &PostgresServer::start()).arg("runners"));
+}
+
+#[test]
+#[ignore = "deep: needs Prisma, Drizzle, Kysely and postgres.js"]
+fn node_orms() {
+    let (redis, postgres) = (RedisServer::start(), PostgresServer::start());
+    let mysql = MariadbServer::mysql(&[]);
+    run(node_test("orms", &redis, &postgres.url()).env("LEASEHOLD_TEST_MYSQL", mysql.url()));
+}
+
 fn unittest(redis: &RedisServer, postgres: &PostgresServer) -> Command {
     let mut command = python();
     command.args(["-m", "unittest"]);

@@ -39,6 +39,10 @@ export function tag(value: unknown): string {
   return Object.prototype.toString.call(value).slice('[object '.length, -1)
 }
 
+export function kindOf(value: unknown): string {
+  return (value as object | undefined)?.constructor?.name ?? tag(value)
+}
+
 function entries(options: object | undefined, extra: readonly never[]): [string, unknown][] {
   if (extra.length > 0) throw new TypeError('too many arguments: the options come last')
   if (options === undefined) return []

@@ -5,7 +5,7 @@ import { environment, ready } from './environment'
 import { translated } from './errors'
 import { Guard } from './guard'
 import { type JobRecord, parseRecords } from './jobs'
-import { Job, Lock } from './lock'
+import { defaults, Job, Lock } from './lock'
 import type * as native from './native'
 import { servePasswords } from './passwords'
 import { forwardEvents, forwardLogs, log } from './reports'
@@ -57,6 +57,8 @@ export class Client implements AsyncDisposable {
     }
     void forwardLogs()
     this.#native = translated(() => dispatcher.host.connect(url, encoded, environment()))
+    const { wait, ttl, label } = options ?? {}
+    defaults.set(this.#native, { wait, ttl, label })
     const [feed, message] = [this.#native.events(), this.#native.warning()]
     if (feed && hook) this.#events = forwardEvents(feed, hook)
     const requests = this.#native.passwords()
@@ -140,12 +142,21 @@ export class Client implements AsyncDisposable {
     await settle(ready(this.#native).simulateLoss(lockName(name)))
   }
 
+  /** @internal See `memoryStore`. */
+  redirectOthers(): this {
+    dispatcher.testStores.push(this.#native)
+    return this
+  }
+
   /** Releases all locks and fails all pending and future calls. Runs at exit by itself. */
   async close(): Promise<void> {
+    const { testStores } = dispatcher
+    if (testStores.length > 0 && !testStores.includes(this.#native)) return
     dispatcher.ref()
     try {
       await settle(this.#native.close())
     } finally {
+      dispatcher.testStores = dispatcher.testStores.filter((it) => it !== this.#native)
       await this.#events
       dispatcher.unref()
     }

@@ -1,7 +1,7 @@
 // The state that belongs to a thread: the native host, its callbacks, and the logger.
 
 import * as timers from 'node:timers' // jsdom replaces the global timers
-import { addon, type Completion, type Host } from './native'
+import { addon, type Client, type Completion, type Host } from './native'
 import type { LogRecord } from './types'
 
 export function warn(message: string): void {
@@ -13,6 +13,8 @@ class Dispatcher {
   readonly callbacks = new Map<number, (completion: Completion) => void>()
   readonly host: Host = new addon.Host(() => this.#dispatch())
   logger: (record: LogRecord) => void = (record) => warn(record.message)
+  /** The open stores of `leasehold/testing`. The last one receives the calls of every client. */
+  testStores: Client[] = []
   readonly #keepAlive = timers.setInterval(() => {}, 2 ** 30).unref()
   #active = 0
 

@@ -1,5 +1,6 @@
 // Shows `process.env` to the addon, which refuses changes that the store cannot see.
 
+import { dispatcher } from './dispatcher'
 import { translated } from './errors'
 import type * as native from './native'
 
@@ -12,8 +13,10 @@ export function environment(): string {
 /** The clients that will not read the environment again. */
 const connected = new WeakSet<native.Client>()
 
-/** @internal Returns `client`, for a call to the store. */
+/** @internal Returns `client`, or a test's substitute, for a call to the store. */
 export function ready(client: native.Client): native.Client {
+  const substitute = dispatcher.testStores.at(-1)
+  if (substitute) return substitute
   if (connected.has(client)) return client
   if (client.willConnect()) translated(() => client.checkEnvironment(environment()))
   else connected.add(client)

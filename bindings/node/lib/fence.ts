@@ -1,20 +1,12 @@
 // Makes a SQL database reject the writes of a stale holder. The table and the statements are those
 // of `leasehold fence sql`, so programs in other languages fence each other too.
 
-import { tag } from './arguments'
+import { kindOf, tag } from './arguments'
 import { Invalid, Lost } from './errors'
 import type { Guard } from './guard'
+import { type Connection, type Session, sessionOf } from './sessions'
 
-/** One connection of `pg` or `mysql2`, or a callback for any other driver. */
-export type Connection = { query(...parameters: never[]): unknown } | QueryCallback
-
-/** Runs statements in the caller's transaction. */
-export interface QueryCallback {
-  dialect: 'postgres' | 'mysql' | 'sqlite'
-  /** Returns an array of rows. Placeholders are `$1` on PostgreSQL and `?` elsewhere. */
-  // biome-ignore lint/suspicious/noExplicitAny: each driver has its own type for parameters
-  query(sql: string, values: any[]): unknown
-}
+export type { Connection, QueryCallback } from './sessions'
 
 export interface ClaimOptions {
   /** If false, you guarantee that a MySQL transaction has read nothing yet. */
@@ -57,12 +49,8 @@ export async function claim(
 ): Promise<void> {
   const session = sessionOf(connection)
   const [tokens, checkIsolation] = [tokensOf(guard), checksIsolation(options)]
-  if (session.isPool) {
-    throw new TypeError(
-      'expected one connection, not a pool: take one with connect() or getConnection(), ' +
-        'begin a transaction on it, and pass that',
-    )
-  }
+  if (session.poolHint)
+    throw new TypeError(`expected one connection, not a pool: ${session.poolHint}`)
   const { dialect, first } = session
   const sql = statements[dialect]
   try {
@@ -172,47 +160,6 @@ function judge(name: string, token: number, value: unknown): void {
   )
 }
 
-interface Session {
-  dialect: QueryCallback['dialect']
-  isPool: boolean
-  /** Runs a statement, and returns the values of its first row. */
-  first(sql: string, values?: unknown[]): Promise<unknown[] | undefined>
-  /** Whether a transaction has begun, if the driver can tell without provoking an error. */
-  hasBegun?(): Promise<boolean>
-}
-
-// biome-ignore lint/suspicious/noExplicitAny: the drivers are not dependencies
-function sessionOf(connection: any): Session {
-  const has = (method: string) => typeof connection?.[method] === 'function'
-  const session = (dialect: Session['dialect'], isPool: boolean, query: QueryCallback['query']) => {
-    const first = async (sql: string, values: unknown[] = []) => {
-      const rows = await query(sql, values)
-      return Array.isArray(rows) && rows[0] ? Object.values(rows[0]) : undefined
-    }
-    return { dialect, isPool, first }
-  }
-  if (has('query') && typeof connection.dialect === 'string') {
-    if (Object.hasOwn(statements, connection.dialect))
-      return session(connection.dialect, false, (sql, values) => connection.query(sql, values))
-    throw new TypeError(`dialect must be postgres, mysql or sqlite, not "${connection.dialect}"`)
-  }
-  if (has('query') && (has('escapeLiteral') || (has('connect') && 'idleCount' in connection))) {
-    const query = async (sql: string, values: unknown[]) =>
-      (await connection.query(sql, values)).rows
-    return session('postgres', !has('escapeLiteral'), query)
-  }
-  if (has('query') && has('execute') && has('escapeId')) {
-    const promised = has('promise') ? connection.promise() : connection
-    const query = async (sql: string, values?: unknown[]) =>
-      (await promised.query({ sql, nestTables: false }, values))[0]
-    const hasBegun = async () => ((await query('DO 0')).serverStatus & 1) === 1
-    return { ...session('mysql', has('getConnection'), query), hasBegun }
-  }
-  throw new TypeError(
-    `expected a connection of pg or mysql2, or { dialect, query }, not ${kindOf(connection)}`,
-  )
-}
-
 function isGuard(value: unknown): value is Guard {
   return typeof (value as Guard | undefined)?.fencingTokens === 'object'
 }
@@ -267,8 +214,4 @@ function noTransaction(): Invalid {
 
 function invalid(message: string, hint: string, options?: ErrorOptions): Invalid {
   return Object.assign(new Invalid(message, options), { hint })
-}
-
-function kindOf(value: unknown): string {
-  return (value as object | undefined)?.constructor?.name ?? tag(value)
 }

@@ -1,15 +1,24 @@
+import * as timers from 'node:timers'
 import { checkWork, signalOf } from './arguments'
 import { cancelIfAborted, settle } from './calls'
 import { ready } from './environment'
 import { translated } from './errors'
 import { Guard, type Work } from './guard'
 import type * as native from './native'
-import type { Abortable } from './types'
+import { log } from './reports'
+import type { Abortable, LockOptions } from './types'
+
+/** @internal Each client's lock options, which also apply when a test replaces its store. */
+export const defaults = new WeakMap<native.Client, LockOptions>()
+
+/** The clients that have logged an `await` of a lock. */
+const warned = new WeakSet<native.Client>()
 
 /** A lock's names and options. It can be reused and shared. It is not reentrant. */
 export class Lock {
   readonly #client: native.Client
   readonly #request: native.Request
+  #isUsed = false
 
   /** @internal */
   constructor(client: native.Client, request: native.Request) {
@@ -45,14 +54,42 @@ export class Lock {
   ): Promise<T | null> {
     checkWork(work)
     const signal = signalOf(options, extra)
-    const call = ready(this.#client).acquire(blocking, ...this.#request)
+    const call = this.#send(blocking)
     const grant = await settle(call, signal)
     return grant && (await new Guard(call, grant, true).runUnchecked(work, options?.signal))
   }
 
+  /** @internal `await` reads this. So does the return from an async function, hence the delay. */
+  // biome-ignore lint/suspicious/noThenProperty: it is undefined, so a lock is not a thenable
+  get then(): undefined {
+    if (#client in this) timers.setImmediate(() => this.#warnIfUnused())
+    return undefined
+  }
+
+  #warnIfUnused(): void {
+    if (this.#isUsed || warned.has(this.#client)) return
+    warned.add(this.#client)
+    const [[name], , , period] = this.#request
+    const fix = period ? 'run(work)' : 'run(work) or acquire()'
+    const message = `lock ${JSON.stringify(name)}: awaiting it does not acquire it; call ${fix}`
+    void log({ level: 'warn', message })
+  }
+
+  #send(blocking: boolean): native.Call<native.Grant | null> {
+    this.#isUsed = true
+    const client = ready(this.#client)
+    if (client === this.#client) return client.acquire(blocking, ...this.#request)
+    const [names, encoded, value, period] = this.#request
+    const options = JSON.parse(encoded)
+    for (const [key, it] of Object.entries(defaults.get(this.#client) ?? {})) {
+      if (!(period && key === 'wait')) options[key] ??= it
+    }
+    return client.acquire(blocking, names, JSON.stringify(options), value, period)
+  }
+
   async #acquire(blocking: boolean, options: Abortable | undefined, extra: never[]) {
     const signal = signalOf(options, extra)
-    const call = ready(this.#client).acquire(blocking, ...this.#request)
+    const call = this.#send(blocking)
     const grant = await settle(call, signal)
     // Another caller of the same wake-up may have aborted it.
     cancelIfAborted(call, signal)
@@ -75,6 +112,12 @@ export class Job {
    */
   run<T>(work: Work<T>, options?: Abortable, ...extra: never[]): Promise<T | null> {
     return this.#lock.runIfAcquired(false, work, options, extra)
+  }
+
+  /** @internal */
+  // biome-ignore lint/suspicious/noThenProperty: see `Lock`
+  get then(): undefined {
+    return #lock in this ? this.#lock.then : undefined
   }
 }
 

@@ -27,8 +27,8 @@ export const cli = (...args) =>
 export const isFree = async (locks, name = 'job') =>
   (await locks.inspect(name)).holders.length === 0
 
-export async function until(condition) {
-  for (const end = Date.now() + 30_000; !(await condition()); await sleep(5))
+export async function until(condition, timeout = 30_000) {
+  for (const end = Date.now() + timeout; !(await condition()); await sleep(5))
     assert(Date.now() < end, 'timed out')
 }
 

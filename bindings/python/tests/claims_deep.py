@@ -4,6 +4,7 @@ import asyncio
 import os
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from urllib.parse import urlsplit
 
 import asyncpg
@@ -12,12 +13,14 @@ import psycopg2.extras
 import psycopg_pool
 import pymysql
 import sqlalchemy
+from alembic.autogenerate import compare_metadata
+from alembic.migration import MigrationContext
 from sqlalchemy import orm
 from sqlalchemy.ext import asyncio as sqlalchemy_async
 
 from claims import POSTGRES, Database, DbApi, EveryDriver
 from leasehold.fence import claim, claim_async, create_table_async
-from support import TIMEOUT, until
+from support import TIMEOUT, cli, until
 
 MYSQL = os.environ.get("LEASEHOLD_TEST_MYSQL")
 
@@ -91,6 +94,33 @@ class OnSession(EveryDriver):
         return Alchemy(orm.Session(engine))
 
 
+class Maintenance:
+    def test_alembic_proposes_no_change_with_the_printed_model(self):
+        connection, base = self.admin.raw.connection(), orm.declarative_base()
+        options = {"include_name": lambda name, kind, _: kind != "table" or name == "fences"}
+        context = MigrationContext.configure(connection, opts=options)
+        [(change, _)] = compare_metadata(context, base.metadata)
+        self.assertEqual(change, "remove_table")
+        database = connection.dialect.name.replace("postgresql", "postgres")
+        exec(cli("fence", "sqlalchemy", "--database", database), {"Base": base})
+        self.assertEqual(compare_metadata(context, base.metadata), [])
+        base.metadata.drop_all(connection)
+        base.metadata.create_all(connection)
+        self.open().claim({"A": 2**53, "a": 1})
+
+    def test_the_documented_statements_delete_only_unchanged_rows(self):
+        script = Path("../../docs/fencing.md").read_text().split("```sql prune")[1]
+        save, delete, drop, *_ = script.split(";")
+        self.admin.sql("INSERT INTO fences VALUES ('a', 5), ('b', 1)")
+        self.admin.sql(save)
+        db = self.open()
+        db.claim({"b": 2, "c": 3})
+        db.commit()
+        self.admin.sql(delete)
+        self.admin.sql(drop)
+        self.assertEqual(self.marks(), [2, 3])
+
+
 class OnAsyncSession(EveryDriver):
     def connect(self, autocommit):
         async def connect():
@@ -109,6 +139,10 @@ class Account(orm.declarative_base()):
     __tablename__ = "accounts"
     id = sqlalchemy.Column(sqlalchemy.Integer, primary_key=True)
     balance = sqlalchemy.Column(sqlalchemy.Integer)
+    doubled = orm.column_property(balance * 2, deferred=True)
+    later = orm.relationship(
+        "Account", primaryjoin=orm.remote(orm.foreign(id)) > id, viewonly=True, lazy="raise"
+    )
 
 
 class PostgresPsycopg2(EveryDriver, Database):
@@ -145,7 +179,7 @@ class PostgresAsyncpg(EveryDriver, Database):
         self.assertEqual(self.marks(), [2])
 
 
-class PostgresSession(OnSession, Database):
+class PostgresSession(Maintenance, OnSession, Database):
     database = with_scheme("postgresql+psycopg", POSTGRES)
 
     def test_loaded_objects_are_reloaded_and_new_ones_kept(self):
@@ -180,6 +214,20 @@ class PostgresSession(OnSession, Database):
 class PostgresAsyncSession(OnAsyncSession, Database):
     database = with_scheme("postgresql+asyncpg", POSTGRES)
 
+    def test_loaded_objects_stay_usable_and_are_never_stale(self):
+        self.admin.sql("INSERT INTO accounts (id, balance) VALUES (8, 0)")
+        db = self.open()
+        options = [orm.selectinload(Account.later), orm.undefer(Account.doubled)]
+        account = db.run(db.raw.get(Account, 7, options=options))
+        [deleted] = account.later
+        self.admin.sql("UPDATE accounts SET balance = 5")
+        self.admin.sql("UPDATE accounts SET id = 9 WHERE id = 8")
+        db.claim({"a": 1})
+        self.assertEqual((account.balance, account.doubled), (5, 10))
+        self.assertEqual([(it.id, it.balance) for it in account.later], [(9, 5)])
+        self.assertRaises(sqlalchemy.exc.SQLAlchemyError, getattr, deleted, "balance")
+        self.assertIsNone(db.run(db.raw.get(Account, 8)))
+
     def test_a_connection_and_a_scoped_session_are_accepted(self):
         db = self.open()
         scoped = sqlalchemy_async.async_scoped_session(lambda: db.raw, lambda: 0)
@@ -189,7 +237,7 @@ class PostgresAsyncSession(OnAsyncSession, Database):
         self.assertEqual(self.marks(), [1, 2])
 
 
-class SqliteSession(OnSession, Database):
+class Sqlite(Database):
     scheme = "sqlite"
 
     def setUp(self):
@@ -198,11 +246,15 @@ class SqliteSession(OnSession, Database):
         super().setUp()
 
 
-class SqliteAsyncSession(OnAsyncSession, SqliteSession):
+class SqliteSession(Maintenance, OnSession, Sqlite):
+    pass
+
+
+class SqliteAsyncSession(OnAsyncSession, Sqlite):
     scheme = "sqlite+aiosqlite"
 
 
-class MysqlSession(OnSession, Database):
+class MysqlSession(Maintenance, OnSession, Database):
     database = with_scheme("mysql+pymysql", MYSQL)
 
 

@@ -63,8 +63,8 @@ class Project(Case):
         super().setUp()
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
         page = Path("../../docs/recipes-python.md").read_text()
-        samples = re.findall(r"```python\n(# (\S+)\n.*?)```", page, re.S)
-        self.assertEqual(len(samples), page.count("```python"))
+        samples = re.findall(r"```(?:python|ini)\n(# (\S+)\n.*?)```", page, re.S)
+        self.assertEqual(len(samples), page.count("```") // 2)
         for name, text in [*DJANGO_FILES.items(), *((name, text) for text, name in samples)]:
             self.append(name, text)
 
@@ -77,7 +77,7 @@ class Project(Case):
     def use_database(self, entry):
         self.append("settings.py", f"DATABASES = {{'default': {entry!r}}}")
 
-    def launch(self, *arguments):
+    def launch(self, *arguments, **variables):
         """Start `python -m ARGUMENTS` in the project. `output()` returns what it has printed."""
         environment = {
             **os.environ,
@@ -87,6 +87,7 @@ class Project(Case):
             "DATABASE_URL": POSTGRES,
             "LEASEHOLD_URL": REDIS,
             "REDIS_URL": REDIS,
+            **variables,
         }
         log = self.enterContext(tempfile.NamedTemporaryFile())
         options = {"cwd": self.folder, "env": environment, "stdout": log, "stderr": log}
@@ -96,8 +97,8 @@ class Project(Case):
         self.addCleanup(kill_group, child)
         return child
 
-    def run_module(self, *arguments):
-        child = self.launch(*arguments)
+    def run_module(self, *arguments, **variables):
+        child = self.launch(*arguments, **variables)
         self.assertEqual(child.wait(180), 0, child.output())
         return child.output()
 

@@ -15,12 +15,31 @@ from leasehold.fence import create_table
 from projects import POSTGRES, Project, database_entry
 from support import REDIS, TIMEOUT, until
 
+# Loading the user also loads the account, before the lock is held.
+MODELS = """
+from sqlalchemy import ForeignKey
+from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column, relationship
+
+class Base(DeclarativeBase): pass
+
+class Account(Base):
+    __tablename__ = "accounts"
+    id: Mapped[int] = mapped_column(primary_key=True)
+    balance: Mapped[int]
+
+class User(Base):
+    __tablename__ = "users"
+    id: Mapped[int] = mapped_column(ForeignKey("accounts.id"), primary_key=True)
+    name: Mapped[str]
+    account: Mapped[Account] = relationship(lazy="joined")
+"""
+
 
 class Recipes(Project):
     def setUp(self):
         super().setUp()
         self.db = self.enterContext(psycopg.connect(POSTGRES, autocommit=True))
-        self.db.execute("DROP TABLE IF EXISTS accounts, fences, django_migrations")
+        self.db.execute("DROP TABLE IF EXISTS accounts, exports, users, fences, django_migrations")
         self.locks = self.enterContext(leasehold.connect(REDIS))
         self.socket = str(self.folder / "socket")
         with redis.from_url(REDIS) as server:
@@ -93,26 +112,26 @@ class Recipes(Project):
         server = self.launch("uvicorn", "--uds", self.socket, "api:app")
         self.check_web_server(server, "Waiting for connections to close")
 
-    def test_celery(self):
+    def test_fastapi_with_sqlalchemy(self):
         self.create_tables()
-        self.append(
-            "request.py",
-            "from tasks import request_export\n"
-            "print(request_export(7).id, request_export(7), end='')",
-        )
-        export, duplicate = self.run_module("request").split()[-2:]
-        self.assertEqual((duplicate, self.is_free("exports/7")), ("None", False))
-        [holder] = self.locks.inspect("exports/7").holders
+        self.db.execute("CREATE TABLE users AS SELECT 7 AS id, 'ada' AS name")
+        self.append("models.py", MODELS)
+        self.append("auth.py", "async def authenticated_id(): return 7")
+        server = self.launch("uvicorn", "--uds", self.socket, "orm_api:app")
+        self.check_web_server(server, "Waiting for connections to close")
 
+    def start_celery(self):
         options = ["--concurrency=3", "--without-mingle", "--without-gossip"]
         worker = self.launch("celery", "-A", "tasks", "worker", *options)
-        celery = self.enterContext(Celery(broker=REDIS, backend=REDIS))
-        send, exported = celery.send_task, celery.AsyncResult(export).get(2 * TIMEOUT)
-        self.assertEqual(exported, f"exported 7 with token {holder.fencing_token}")
-        self.assertTrue(self.is_free("exports/7"))
+        return worker, self.enterContext(Celery(broker=REDIS, backend=REDIS))
+
+    def test_celery(self):
+        self.create_tables()
+        worker, celery = self.start_celery()
+        send = celery.send_task
 
         reports = [send("tasks.send_report") for _ in range(3)]
-        self.assertCountEqual([it.get(TIMEOUT) for it in reports], ["sent", None, None])
+        self.assertCountEqual([it.get(2 * TIMEOUT) for it in reports], ["sent", None, None])
 
         with self.locks.lock("accounts/7"):
             retried = send("tasks.deposit", [7])
@@ -123,3 +142,63 @@ class Recipes(Project):
 
         task = self.check_shutdown(worker, "Warm shutdown", lambda: send("tasks.deposit", [7]))
         task.get(TIMEOUT)
+
+    def prepare_exports(self, failures):
+        """The first inserts fail. There is no primary key, so that a repetition would show."""
+        self.create_tables()
+        self.db.execute("DROP SEQUENCE IF EXISTS attempts; CREATE SEQUENCE attempts")
+        check = f"CHECK (nextval('attempts') > {failures})"
+        self.db.execute(f"CREATE TABLE exports (id text, balance integer, {check})")
+        self.append("request.py", "import tasks; print(tasks.request_export(7))")
+
+    def request_export(self):
+        return self.run_module("request").split()[-1]
+
+    def assert_exported(self, tasks):
+        self.assertEqual([it for [it] in self.db.execute("SELECT id FROM exports")], tasks)
+        self.assertEqual(self.locks.list(), [])
+
+    def test_a_unique_task_fails_twice_and_is_done_once(self):
+        self.prepare_exports(failures=2)
+        task = self.request_export()
+        self.assertEqual(self.request_export(), "None")
+        _, celery = self.start_celery()
+        result = celery.AsyncResult(task)
+        until(lambda: result.state == "RETRY" and not self.is_free("queued/exports/7"))
+        result.get(TIMEOUT)
+        self.assertEqual(self.db.execute("SELECT last_value FROM attempts").fetchone(), (3,))
+        self.assert_exported([task])
+
+        result.forget()
+        marker = self.locks.lock("queued/exports/7").acquire().into_lease()
+        celery.send_task("tasks.export", [7, marker], task_id=task).get(TIMEOUT)
+        self.assert_exported([task])
+
+    def test_a_unique_task_survives_a_killed_worker(self):
+        self.prepare_exports(failures=0)
+        worker, celery = self.start_celery()
+        with psycopg.connect(POSTGRES) as blocker:
+            blocker.execute("LOCK exports IN SHARE MODE")
+            task = self.request_export()
+            until(lambda: self.db.execute("SELECT 1 FROM pg_locks WHERE NOT granted").fetchone())
+            self.assertEqual(self.request_export(), "None")
+            [(_, [holder], _)] = self.locks.list()
+            self.assertLessEqual(holder.remaining, 30)
+            pid = int(holder.description.split()[1])
+            self.assertEqual(os.getpgid(pid), worker.pid)
+            os.kill(pid, signal.SIGKILL)
+        celery.AsyncResult(task).get(4 * TIMEOUT)
+        self.assert_exported([task])
+
+    def test_a_failed_enqueue_and_a_final_failure_leave_no_marker(self):
+        self.prepare_exports(failures=100)
+        script = """if True:
+            import psycopg, pytest, tasks
+            with pytest.raises(Exception, match="not JSON serializable"):
+                tasks.request_export(...)
+            with pytest.raises(psycopg.errors.CheckViolation):
+                tasks.export.apply([7, tasks.mark_queued(7)]).get()
+        """
+        self.append("failing.py", script)
+        self.run_module("failing")
+        self.assert_exported([])

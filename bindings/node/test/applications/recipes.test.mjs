@@ -7,27 +7,14 @@ import * as fs from 'node:fs'
 import { request } from 'node:http'
 import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
-import { dirname, resolve } from 'node:path'
 import { after, beforeEach, test } from 'node:test'
 import { connect } from 'leasehold'
 import { createTable } from 'leasehold/fence'
 import pg from 'pg'
 import { exec, redis, until } from '../support.mjs'
+import { database, env, folder, frameworks, project, tool, tsc } from './projects.mjs'
 
-const frameworks = resolve('../../target/frameworks')
-const { LEASEHOLD_TEST_DATABASE: database, LEASEHOLD_TEST_PORT: port } = process.env
-const env = {
-  ...process.env,
-  DATABASE_URL: database,
-  LEASEHOLD_URL: redis,
-  REDIS_URL: redis,
-  NEXT_TELEMETRY_DISABLED: '1',
-}
-const page = fs.readFileSync('../../docs/recipes-node.md', 'utf8')
-const samples = Object.fromEntries(
-  Array.from(page.matchAll(/```[jt]s\n(\/\/ (\S+)\n.*?)```/gs), ([, text, name]) => [name, text]),
-)
-
+const port = process.env.LEASEHOLD_TEST_PORT
 const locks = connect(redis)
 const pool = new pg.Pool({ connectionString: database })
 after(() => pool.end())
@@ -38,34 +25,6 @@ beforeEach(async () => {
 })
 const balance = async () => (await pool.query('SELECT balance FROM accounts')).rows[0].balance
 const isHeld = async () => (await locks.inspect('accounts/7')).holders.length > 0
-
-function folder(t, parent) {
-  const path = fs.mkdtempSync(`${parent}/project-`)
-  t.after(() => fs.rmSync(path, { recursive: true, maxRetries: 5 }))
-  return path
-}
-
-/** A project with these samples, the frameworks, and a copy of the package. */
-async function project(t, names, manifest = {}) {
-  const cwd = folder(t, frameworks)
-  await exec('cp', ['-al', `${frameworks}/node_modules`, cwd])
-  for (const name of ['package.json', 'dist'])
-    fs.cpSync(name, `${cwd}/node_modules/leasehold/${name}`, { recursive: true })
-  fs.writeFileSync(`${cwd}/package.json`, JSON.stringify(manifest))
-  for (const name of ['accounts.ts', ...names]) {
-    fs.mkdirSync(dirname(`${cwd}/${name}`), { recursive: true })
-    fs.writeFileSync(`${cwd}/${name}`, samples[name])
-  }
-  return cwd
-}
-
-const tool = (cwd, name, args) =>
-  exec(`node_modules/.bin/${name}`, args, { cwd, env, timeout: 600_000 }).catch((error) =>
-    assert.fail(`${error.message}${error.stdout}`),
-  )
-
-const tsc = (cwd, args) =>
-  tool(cwd, 'tsc', `--strict --skipLibCheck --target es2022 ${args}`.split(' '))
 
 function launch(t, cwd, file, variables) {
   const child = spawn(process.execPath, [file], { cwd, env: { ...env, ...variables } })
@@ -87,11 +46,11 @@ const post = (address, path = '/accounts/7/deposit') =>
       .end(),
   )
 
-/** Starts a deposit, and calls `interrupt` while it is stuck at its UPDATE. */
-async function interruptDeposit(deposit, interrupt) {
+/** Starts a write, and calls `interrupt` while it is blocked on `table`. */
+async function interruptWrite(write, interrupt, table = 'accounts') {
   const blocker = await pool.connect()
-  await blocker.query('BEGIN; SELECT FROM accounts FOR UPDATE')
-  const outcome = deposit()
+  await blocker.query(`BEGIN; LOCK ${table} IN SHARE MODE`)
+  const outcome = write()
   try {
     await until(async () => (await pool.query('SELECT FROM pg_locks WHERE NOT granted')).rowCount)
     await interrupt()
@@ -104,7 +63,7 @@ async function interruptDeposit(deposit, interrupt) {
 /** SIGTERM lets a running deposit finish under its lock. */
 async function checkShutdown(server, deposit, isStopping) {
   const before = await balance()
-  const outcome = await interruptDeposit(deposit, async () => {
+  const outcome = await interruptWrite(deposit, async () => {
     server.child.kill()
     await until(isStopping)
     assert(await isHeld(), server.output)
@@ -135,14 +94,17 @@ async function checkWebServer(server, address, success) {
   assert.equal(await checkShutdown(server, () => post(address), isStopping), success)
 }
 
-test('leasehold/fence has types under every module resolution', async (t) => {
-  const cwd = await project(t, [])
+test('the subpaths have types under every module resolution', async (t) => {
+  const cwd = await project(t, ['accounts.test.ts'])
   for (const [module, resolution] of [
     ['commonjs', 'node10'],
     ['node16', 'node16'],
     ['esnext', 'bundler'],
   ])
-    await tsc(cwd, `--noEmit --module ${module} --moduleResolution ${resolution} accounts.ts`)
+    await tsc(
+      cwd,
+      `--noEmit --module ${module} --moduleResolution ${resolution} --esModuleInterop accounts.test.ts`,
+    )
 })
 
 test('NestJS', async (t) => {
@@ -170,8 +132,8 @@ test('Next.js standalone', async (t) => {
 })
 
 test('BullMQ', async (t) => {
-  const cwd = await project(t, ['worker.ts', 'enqueue.ts'])
-  await tsc(cwd, '--module nodenext worker.ts enqueue.ts')
+  const cwd = await project(t, ['worker.ts'])
+  await tsc(cwd, '--module nodenext worker.ts')
   const worker = launch(t, cwd, 'worker.js')
   const { Queue } = createRequire(`${frameworks}/`)('bullmq')
   const queue = new Queue('deposits', { connection: { url: redis } })
@@ -186,25 +148,73 @@ test('BullMQ', async (t) => {
   await until(async () => (await queue.getCompletedCount()) === 40)
   assert.equal(await balance(), 40)
 
-  await queue.pause()
-  const producer = `const queue = new (require('bullmq').Queue)('deposits', { connection: { url: '${redis}' } })
-    const request = () => require('./enqueue.js').requestDeposit(queue, '7').then(Boolean).then(console.log)
-    request().then(request).then(() => queue.close())`
-  const { stdout } = await exec(process.execPath, ['-e', producer], { cwd, env })
-  assert.deepEqual([stdout, await isHeld()], ['true\nfalse\n', true])
-  await queue.resume()
-  await until(async () => (await queue.getCompletedCount()) === 41)
-  assert.deepEqual([await balance(), await isHeld()], [41, false])
-
   // A deposit that commits although its lock was lost is not repeated.
-  await interruptDeposit(add, async () => {
+  await interruptWrite(add, async () => {
     const { holders } = await locks.inspect('accounts/7')
     assert(await locks.forceRelease('accounts/7', holders[0].owner))
   })
-  await until(async () => (await queue.getCompletedCount()) === 42)
-  assert.equal(await balance(), 42)
+  await until(async () => (await queue.getCompletedCount()) === 41)
+  assert.equal(await balance(), 41)
 
   // A closing worker drops the connection on which it waits for jobs.
   const job = await checkShutdown(worker, add, async () => (await queue.getWorkersCount()) === 0)
   assert.deepEqual([await job.getState(), worker.child.exitCode], ['completed', 0])
+})
+
+test('the sample tests pass, and leave the real store alone', async (t) => {
+  const cwd = await project(t, ['accounts.test.ts'])
+  await tsc(cwd, '--module nodenext accounts.test.ts')
+  const { stdout } = await exec(process.execPath, ['accounts.test.js'], { cwd, env })
+  assert.match(stdout, /pass 3/)
+  assert.deepEqual(await locks.list('daily-report'), [])
+})
+
+test('a unique BullMQ job is done once through failures and a killed worker', async (t) => {
+  const cwd = await project(t, ['exports.ts'])
+  await tsc(cwd, '--module nodenext exports.ts')
+  fs.writeFileSync(
+    `${cwd}/worker.js`,
+    `const options = { connection: { url: '${redis}' }, lockDuration: 5000, stalledInterval: 1000 }
+    new (require('bullmq').Worker)('exports', require('./exports.js').handleExport, options)`,
+  )
+  // The first two inserts fail. There is no primary key, so that a repetition would show.
+  await pool.query(`CREATE SEQUENCE attempts;
+    CREATE TABLE exports (id text, balance integer, CHECK (nextval('attempts') > 2))`)
+  process.env.LEASEHOLD_URL = redis
+  const require = createRequire(`${cwd}/`)
+  const { requestExport } = require('./exports.js')
+  const queue = new (require('bullmq').Queue)('exports', { connection: { url: redis } })
+  t.after(() => queue.close())
+  const taken = async () => (await locks.list()).filter((it) => it.name.includes('exports/'))
+  const assertExported = async (...jobs) => {
+    await until(() => jobs.at(-1).isCompleted(), 120_000)
+    const { rows } = await pool.query('SELECT id FROM exports')
+    assert.deepEqual([rows, await taken()], [jobs.map(({ id }) => ({ id })), []])
+  }
+
+  await assert.rejects(requestExport(queue, 7n), /BigInt/)
+  const retried = await requestExport(queue, '7')
+  assert.equal(await requestExport(queue, '7'), null)
+  const worker = launch(t, cwd, 'worker.js')
+  await until(async () => (await retried.isDelayed()) && (await locks.list('queued/')).length)
+  await assertExported(retried)
+  assert.equal((await queue.getJob(retried.id)).attemptsMade, 3)
+  await retried.retry('completed')
+  await assertExported(retried)
+
+  const failing = await queue.add('export', { ...retried.data, id: 'not a number' })
+  await until(() => failing.isFailed())
+  await assertExported(retried)
+
+  const kill = async () => {
+    assert.equal(await requestExport(queue, '7'), null)
+    const [{ holders }, ...others] = await taken()
+    assert(holders[0].description.startsWith(`process ${worker.child.pid} `))
+    assert(holders[0].remaining <= 30_000 && others.length === 0)
+    worker.child.kill('SIGKILL')
+    await worker.exited
+  }
+  const killed = await interruptWrite(() => requestExport(queue, '7'), kill, 'exports')
+  launch(t, cwd, 'worker.js')
+  await assertExported(retried, killed)
 })

@@ -49,9 +49,10 @@ class Client:
             renew: If False, the lock expires after `ttl` unless it is extended.
             label: Shown by `inspect` and `leasehold status`.
         """
-        for name in names:
-            string(name, "a lock name", 'write lock("a", "b", wait=5) or @locked("a")')
-        return Lock(self._connection, self._connection.lock(names, encode(options)))
+        for position, name in enumerate(names):
+            if not isinstance(name, str):
+                string(name, "a lock name", _name_hint(name, position))
+        return Lock(self._connection, "lock", (names,), options)
 
     def locked(self, *names: str, **options: Unpack[LockOptions]) -> Callable[[F], F]:
         """Decorate a plain or async function so that each call holds the lock.
@@ -70,8 +71,8 @@ class Client:
             record: Leave a record of each run, for `jobs` and `leasehold jobs`.
             ttl, label, at_most, progress_within: As for `lock`.
         """
-        native = self._connection.job(_name(name), encode({"period": period}), encode(options))
-        return Job(Lock(self._connection, native))
+        arguments = (_name(name), encode({"period": period}))
+        return Job(Lock(self._connection, "job", arguments, options))
 
     def jobs(self, prefix: str = "") -> builtins.list[JobRecord]:
         """Report the records of the periodic jobs whose names begin with `prefix`."""
@@ -163,6 +164,10 @@ class Client:
 
     def close(self) -> None:
         """Release all locks and fail all pending and future calls. Runs at exit by itself."""
+        if not self._connection.is_redirected():
+            self._disconnect()
+
+    def _disconnect(self) -> None:
         try:
             wait(self._connection.close())
         finally:
@@ -172,6 +177,8 @@ class Client:
         """See `close`."""
         import asyncio
 
+        if self._connection.is_redirected():
+            return
         try:
             await wait_async(self._connection.close())
         finally:
@@ -221,6 +228,18 @@ def _url(url: object) -> str:
 
 def _name(name: object) -> str:
     return string(name, "a lock name")
+
+
+def _name_hint(name: object, position: int) -> str:
+    if callable(name):
+        return 'give the decorator a name, as in @locked("a")'
+    if isinstance(name, list | tuple | set | frozenset):
+        return "pass several names as separate arguments, as in lock(*names)"
+    if isinstance(name, bytes):
+        return "decode it"
+    if position > 0:
+        return 'options are keywords, as in lock("a", "b", wait=5)'
+    return 'put it in a name, as in f"invoices/{id}"'
 
 
 def _lease(lease: object) -> str:

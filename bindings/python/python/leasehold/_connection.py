@@ -20,6 +20,9 @@ if TYPE_CHECKING:
 _FLUSH_TIMEOUT = 1
 _MAX_PASSWORD_CALLS = 4
 
+test_stores: list["Connection"] = []
+"""The open stores of `leasehold.testing`. The last one receives the calls of every client."""
+
 
 class Connection:
     def __init__(self, url: str | None, options: Mapping[str, Any]) -> None:
@@ -32,6 +35,7 @@ class Connection:
             options = {**options, "password_file": os.fspath(path)}
         self._password = password if callable(password) else None
         self._native = checked(_native.connect(url, encode(options), _environment()))
+        self._defaults = {key: options.get(key) for key in ("wait", "ttl", "label")}
         self._hook: Callable[[Event], object] | None = hook
         self._forwarder: threading.Thread | None = None
         if warning := self._native.warning():
@@ -42,17 +46,24 @@ class Connection:
                 "support: set WSGIApplicationGroup %{GLOBAL}"
             )
 
-    def lock(self, names: tuple[str, ...], options: str) -> _native.Lock:
-        return checked(self._native.lock(names, options))
-
-    def candidate(self, name: str, value: str, options: str) -> _native.Lock:
-        return checked(self._native.candidate(name, value, options))
-
-    def job(self, name: str, period: str, options: str) -> _native.Lock:
-        return checked(self._native.job(name, period, options))
+    def describe(
+        self, kind: str, arguments: tuple[object, ...], options: Mapping[str, object]
+    ) -> tuple[_native.Client, _native.Lock]:
+        """Validate a `lock`, `candidate` or `job`. Also return the client that it is bound to."""
+        client = self._native
+        if test_stores:
+            client = test_stores[-1]._native
+            keys = ("ttl", "label") if kind == "job" else self._defaults
+            options = {
+                **options,
+                **{it: self._defaults[it] for it in keys if options.get(it) is None},
+            }
+        return client, checked(getattr(client, kind)(*arguments, encode(options)))
 
     def ready(self) -> _native.Client:
         """The native client, for a call to the store."""
+        if test_stores and test_stores[-1] is not self:
+            return test_stores[-1].ready()
         if self._native.will_connect():
             checked(self._native.check_environment(_environment()))
         self._forward()
@@ -66,6 +77,9 @@ class Connection:
             self._forwarder = _start("events", _forward_events, feed, self._hook)
         if self._password is not None and (feed := self._native.passwords()):
             _start("passwords", _serve_passwords, feed, self._password)
+
+    def is_redirected(self) -> bool:
+        return bool(test_stores) and self not in test_stores
 
     def close(self) -> _native.Call:
         self._forward()

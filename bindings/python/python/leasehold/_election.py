@@ -6,7 +6,7 @@ from typing import Unpack
 from ._calls import wait, wait_async
 from ._connection import Connection
 from ._lock import Lock
-from ._types import CandidateOptions, Leader, encode, string, to_leader
+from ._types import CandidateOptions, Leader, string, to_leader
 
 
 class Election:
@@ -18,8 +18,9 @@ class Election:
 
     def candidate(self, value: str, **options: Unpack[CandidateOptions]) -> Lock:
         """A lock whose holder is the leader. The fencing token is its term."""
-        native = self._connection.candidate(self._name, string(value, "the value"), encode(options))
-        return Lock(self._connection, native)
+        return Lock(
+            self._connection, "candidate", (self._name, string(value, "the value")), options
+        )
 
     def leader(self) -> Leader | None:
         """The current leader, if there is one."""

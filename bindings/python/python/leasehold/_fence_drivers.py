@@ -19,16 +19,15 @@ _DJANGO = (
 )
 _MYSQL = ("pymysql.connections.Connection", "MySQLdb.connections.Connection")
 _SESSION = ("sqlalchemy.orm.Session", "sqlalchemy.orm.scoped_session")
-_SQLALCHEMY_ASYNC = (
-    "sqlalchemy.ext.asyncio.AsyncSession",
-    "sqlalchemy.ext.asyncio.AsyncConnection",
-)
+_ASYNC_SESSION = "sqlalchemy.ext.asyncio.AsyncSession"
+_ASYNC_CONNECTION = "sqlalchemy.ext.asyncio.AsyncConnection"
 _ASYNC_SCOPED_SESSION = "sqlalchemy.ext.asyncio.async_scoped_session"
 _ASYNC = (
     "asyncpg.Connection",
     "psycopg.AsyncConnection",
     _ASYNC_SCOPED_SESSION,
-    *_SQLALCHEMY_ASYNC,
+    _ASYNC_SESSION,
+    _ASYNC_CONNECTION,
 )
 
 
@@ -56,7 +55,9 @@ def run(connection: Any, plan: Plan) -> None:
 async def run_async(connection: Any, plan: Plan) -> None:
     if _is(connection, _ASYNC_SCOPED_SESSION):
         connection = connection()
-    if _is(connection, *_SQLALCHEMY_ASYNC):
+    if _is(connection, _ASYNC_SESSION):
+        await connection.run_sync(_run_and_reload, plan)
+    elif _is(connection, _ASYNC_CONNECTION):
         await connection.run_sync(run, plan)
     elif _is(connection, "asyncpg.Connection"):
         await _drive_async(plan(POSTGRES), partial(_execute_asyncpg, connection))
@@ -84,6 +85,22 @@ def _run_in_session(session: Any, plan: Plan) -> None:
     run(session.connection(), plan)
     # The session would otherwise answer later reads with the objects that it loaded earlier.
     session.expire_all()
+
+
+def _run_and_reload(session: Any, plan: Plan) -> None:
+    """An AsyncSession cannot load an expired attribute on access, so reload what it had loaded."""
+    inspect = sys.modules["sqlalchemy"].inspect
+    loaded = [(it, set(inspect(it).dict)) for it in session.identity_map.values()]
+    _run_in_session(session, plan)
+    with session.no_autoflush:
+        for instance, keys in loaded:
+            state = inspect(instance)
+            if not keys & state.unloaded:
+                continue
+            # Unlike `refresh`, this tolerates a deleted row. Its object stays expired.
+            found = session.get(state.mapper, state.identity, identity_token=state.identity_token)
+            if found is instance and (missing := keys & state.unloaded):
+                session.refresh(instance, missing)  # relationships and deferred columns
 
 
 async def _drive_async(steps: Steps, execute: Callable[..., Awaitable[Row]]) -> None:

@@ -2,6 +2,7 @@
 
 import sys
 import threading
+from collections.abc import Mapping
 from types import FrameType
 from typing import Any
 
@@ -18,10 +19,17 @@ class Lock:
     its body as soon as that happens.
     """
 
-    __slots__ = ("_blocks", "_connection", "_native", "_unmatched")
+    __slots__ = ("_blocks", "_connection", "_native", "_request", "_unmatched")
 
-    def __init__(self, connection: Connection, native: _native.Lock) -> None:
-        self._connection, self._native = connection, native
+    def __init__(
+        self,
+        connection: Connection,
+        kind: str,
+        arguments: tuple[object, ...],
+        options: Mapping[str, object],
+    ) -> None:
+        self._connection, self._request = connection, (kind, arguments, options)
+        self._native = connection.describe(kind, arguments, options)
         self._blocks: dict[Guard, tuple[FrameType, object]] = {}
         self._unmatched: dict[object, int] = {}
 
@@ -44,8 +52,11 @@ class Lock:
         return Guard(native) if native else None
 
     def _acquire(self, *, blocking: bool) -> _native.Call:
-        self._connection.ready()
-        return self._native.acquire(blocking)
+        client, native = self._native
+        if self._connection.ready() is not client:
+            # Decorators and module-level locks are created before a test switches the store.
+            _, native = self._connection.describe(*self._request)
+        return native.acquire(blocking)
 
     def __enter__(self) -> Guard:
         block = (sys._getframe(1), _task_or_thread())

@@ -2,10 +2,13 @@
 
 Without a setting, the locks are in the database `default`. The setting `LEASEHOLD` is a dict with
 `DATABASE` (an alias) or `URL`, and the options of `leasehold.connect` in upper case.
+Under a test runner, the store is `TEST_URL`, the test database, or else memory.
 """
 
 import functools
 from collections.abc import Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
 from typing import Any, cast
 
 from django.conf import settings
@@ -17,6 +20,7 @@ from django.db.backends.base.creation import BaseDatabaseCreation
 from . import fence
 from ._client import Client
 from ._connection import Connection
+from ._django_tests import substitute_url
 from ._django_url import connect_arguments
 from ._errors import Invalid
 from ._guard import Guard
@@ -38,7 +42,7 @@ def create_table(apps: object, schema_editor: Any) -> None:
 
 
 _clients: dict[object, Client] = {}
-"""By database name, which the test runner changes."""
+"""By database name and substitute URL, which the test runner changes."""
 
 
 def _current() -> Connection:
@@ -52,13 +56,19 @@ def _current() -> Connection:
     if "URL" not in options and alias not in list(connections):
         raise ImproperlyConfigured(f"LEASEHOLD names {alias!r}, which is not in DATABASES")
     database = None if "URL" in options else connections[alias]
-    key = database and database.settings_dict["NAME"]
+    url = substitute_url(options, database)
+    key = (database and database.settings_dict["NAME"], url)
+    if url:
+        # The password belongs to the real store.
+        kept = {name: it for name, it in options.items() if not name.startswith("PASSWORD")}
+        options, database = {**kept, "URL": url}, None
     # setdefault is atomic. A client that loses the race has not connected yet.
     return (_clients.get(key) or _clients.setdefault(key, _connect(options, database)))._connection
 
 
 def _connect(options: Mapping[str, Any], database: Any) -> Client:
-    given = {key.lower(): it for key, it in options.items() if key not in ("URL", "DATABASE")}
+    stores = ("URL", "TEST_URL", "DATABASE")
+    given = {key.lower(): it for key, it in options.items() if key not in stores}
     if database:
         url, password = connect_arguments(database)
         if "password_file" not in given:
@@ -73,25 +83,8 @@ def _connect(options: Mapping[str, Any], database: Any) -> Client:
         raise ImproperlyConfigured(f"in LEASEHOLD{origin}: {error}{fix}") from error
 
 
-class _LateBound:
-    """Looks a native object up at each use.
-
-    Decorators and module-level locks are created on import, before the test runner switches
-    databases. Bound then, they would lock in the production database during tests.
-    """
-
-    def __init__(self, find: Callable[[], Any]) -> None:
-        find()  # validates
-        self._find = find
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._find(), name)
-
-
 class _LateBoundConnection:
     def __getattr__(self, name: str) -> Any:
-        if name in ("lock", "job", "candidate"):
-            return lambda *arguments: _LateBound(lambda: getattr(_current(), name)(*arguments))
         return getattr(_current(), name)
 
 
@@ -102,7 +95,7 @@ locks._connection = cast(Connection, _LateBoundConnection())
 
 def _disconnect() -> None:
     while _clients:
-        _clients.popitem()[1].close()
+        _clients.popitem()[1]._disconnect()
 
 
 def _on_setting_changed(setting: str, **_: object) -> None:
@@ -119,8 +112,25 @@ def _disconnecting(method: Callable[..., Any]) -> Callable[..., Any]:
     return wrapper
 
 
+def _deleting_locks(destroy: Callable[..., None]) -> Callable[..., None]:
+    """The lock file of a SQLite test database would keep job periods for the next test run."""
+
+    @functools.wraps(destroy)
+    def wrapper(self: Any, test_database_name: str, verbosity: int) -> None:
+        destroy(self, test_database_name, verbosity)
+        if test_database_name and not self.is_in_memory_db(test_database_name):
+            for suffix in ("", "-wal", "-shm"):
+                Path(f"{test_database_name}.locks{suffix}").unlink(missing_ok=True)
+
+    return wrapper
+
+
 setting_changed.connect(_on_setting_changed)
 # PostgreSQL neither copies nor drops a database that has connections. Django sends no signal first,
 # and a test runner of our own would not help under pytest-django.
 for _name in ("clone_test_db", "destroy_test_db"):
     setattr(BaseDatabaseCreation, _name, _disconnecting(getattr(BaseDatabaseCreation, _name)))
+with suppress(ImportError):  # Python can be built without sqlite3
+    from django.db.backends.sqlite3.creation import DatabaseCreation
+
+    DatabaseCreation._destroy_test_db = _deleting_locks(DatabaseCreation._destroy_test_db)

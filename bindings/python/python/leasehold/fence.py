@@ -37,7 +37,10 @@ def claim(
 async def claim_async(
     connection: object, guard: Guard | Mapping[str, int], *, check_isolation: bool = True
 ) -> None:
-    """See `claim`. For asyncpg, and the async connections and sessions of psycopg or SQLAlchemy."""
+    """See `claim`. For asyncpg, and the async connections and sessions of psycopg or SQLAlchemy.
+
+    The loaded objects of an `AsyncSession` are reloaded after the claim.
+    """
     await run_async(connection, _plan(guard, check_isolation))
 
 

@@ -1,0 +1,47 @@
+"""Chooses the store of `leasehold.django` under a test runner."""
+
+import os
+import re
+import sys
+from collections.abc import Mapping
+from typing import Any
+
+from django.conf import UserSettingsHolder, settings
+from django.db.backends.base.creation import TEST_DATABASE_PREFIX
+
+
+def substitute_url(options: Mapping[str, Any], database: Any) -> Any:
+    """The URL to use instead of the configured store, or None if that is the right one."""
+    if not _is_testing() or (not database and options["URL"] != _configured_url()):
+        return None
+    is_safe = database and _is_test_database(database)
+    return options.get("TEST_URL") or (None if is_safe else "memory:")
+
+
+def _is_testing() -> bool:
+    # Every Django runner calls setup_test_environment, which sets this until the teardown.
+    state = getattr(sys.modules.get("django.test.utils"), "_TestState", None)
+    # A server that a test starts inherits pytest's variables, but not its modules.
+    return hasattr(state, "saved_data") or (
+        "_pytest" in sys.modules
+        and ("PYTEST_VERSION" in os.environ or "PYTEST_CURRENT_TEST" in os.environ)
+    )
+
+
+def _configured_url() -> object:
+    """The URL beneath every `override_settings`. Any other one was chosen by a test."""
+    layer = settings._wrapped
+    while isinstance(layer, UserSettingsHolder) and hasattr(
+        layer.default_settings, "SETTINGS_MODULE"
+    ):
+        layer = layer.default_settings
+    return getattr(layer, "LEASEHOLD", {}).get("URL")
+
+
+def _is_test_database(database: Any) -> bool:
+    """A runner creates one only if a selected test needs it, and records just its name."""
+    name = str(database.settings_dict["NAME"])
+    if chosen := database.settings_dict["TEST"].get("NAME"):
+        stem, extension = map(re.escape, os.path.splitext(chosen))
+        return bool(re.fullmatch(rf"{stem}(_\d+)?{extension}", name))  # --parallel adds a number
+    return database.vendor != "sqlite" and name.startswith(TEST_DATABASE_PREFIX)
