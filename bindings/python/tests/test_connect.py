@@ -97,8 +97,11 @@ class Environment(Case):
         self.assertEqual(sum("WSGIApplicationGroup %{GLOBAL}" in it for it in logs.output), 1)
 
     def test_a_variable_need_not_be_unicode(self):
-        with mock.patch.dict(os.environ, {"PGOPTIONS": "\udcff", "OTHER": "\udcff"}):
+        with mock.patch.dict(os.environ, {"SSL_CERT_DIR": "\udcff", "OTHER": "\udcff"}):
             leasehold.connect("postgres://localhost")
+            os.environ["PGOPTIONS"] = "\udcff"  # the server needs this one as text
+            with self.assertRaisesRegex(leasehold.Invalid, "invalid value of PGOPTIONS"):
+                leasehold.connect("postgres://localhost")
 
 
 class FirstConnection(Case):
