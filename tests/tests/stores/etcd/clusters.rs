@@ -1,5 +1,7 @@
 //! URLs whose hosts are not one cluster.
 
+use std::time::Duration;
+
 use leasehold::ErrorKind;
 use leasehold_testkit::{
     proxy::Proxy,
@@ -33,6 +35,32 @@ async fn hosts_of_different_clusters_are_refused() {
     ways[0].cut();
     let error = client.lock("a").acquire().await.unwrap_err();
     assert_error(&error, ErrorKind::Invalid, "different etcd clusters");
+}
+
+/// The hosts are asked beside the first read, but their time to answer starts after it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: it waits out a timeout"]
+async fn an_outage_while_connecting_does_not_skip_the_comparison() {
+    let (first, second) = (EtcdCluster::start(1), EtcdCluster::start(1));
+    let (slow, late) = (
+        Proxy::start(first.address(0)).await,
+        Proxy::start(second.address(0)).await,
+    );
+    slow.black_hole();
+    late.refuse();
+    let url = format!("etcd://{},{}", slow.address(), late.address());
+    let timeout = Duration::from_secs(20);
+    let recover = async {
+        tokio::time::sleep(timeout / 8).await;
+        late.recover();
+        slow.recover();
+    };
+    let (connected, ()) = tokio::join!(patient().connect_timeout(timeout).connect(&url), recover);
+    assert_error(
+        &connected.unwrap_err(),
+        ErrorKind::Invalid,
+        "different etcd clusters",
+    );
 }
 
 /// As two containers with default settings are.

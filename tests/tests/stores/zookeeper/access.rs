@@ -2,9 +2,10 @@
 
 use leasehold::ErrorKind;
 use leasehold_testkit::servers::ZooKeeperEnsemble;
-use leasehold_tests::cluster::LONG;
+use leasehold_tests::{cluster::LONG, topology::shared};
+use zookeeper_client::{Acls, Client, CreateMode};
 
-use crate::common::{assert_error, connect, cycle};
+use crate::common::{assert_error, connect, cycle, retry};
 
 /// With `acl=creator` nobody else can take a node away, and so let two in.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -47,4 +48,27 @@ async fn b17_a_name_whose_node_is_open_to_strangers_is_refused() {
     // Nothing of it stays in a stranger's way.
     cycle(&stranger.lock("a").with_wait(LONG)).await;
     cycle(&client.lock("b")).await;
+}
+
+/// All ancestors are created in one pipeline, and the servers deny that even for those that exist.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_missing_ancestor_needs_the_permission_to_create_it() {
+    let address = shared::zookeeper().0.address(0).to_string();
+    let admin = retry("admin", || Client::connect(&address)).await;
+    let open = CreateMode::Persistent.with_acls(Acls::anyone_all());
+    admin.mkdir("/teams/ours", &open).await.unwrap();
+    admin
+        .set_acl("/teams", &Acls::anyone_read(), None)
+        .await
+        .unwrap();
+
+    let ours = connect(&format!("zookeeper://{address}/teams/ours")).await;
+    cycle(&ours.lock("a")).await;
+    let _both = ours.lock_all(["b", "c"]).acquire().await.unwrap();
+
+    let theirs = connect(&format!("zookeeper://{address}/teams/theirs")).await;
+    let error = theirs.lock("a").try_acquire().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Denied, "{error:?}");
+    let error = theirs.lock_all(["b", "c"]).try_acquire().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Denied, "{error:?}");
 }

@@ -1,11 +1,15 @@
 //! Checks that the hosts of a URL are one cluster. Two clusters would each grant every lock.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-use tokio::{task::JoinSet, time::timeout};
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
 
 use super::{
     members::Members,
@@ -40,16 +44,25 @@ impl ClusterIds {
             return Ok(());
         }
         // The other hosts may have a new ID too.
-        Box::pin(self.refresh(members)).await?;
+        let now = CancellationToken::new();
+        now.cancel();
+        Box::pin(self.refresh(members, &now)).await?;
         self.conflict(members).map_err(Failure::maybe_sent)
     }
 
-    /// Compares all hosts that answer within a tenth of the connect timeout.
-    pub(super) async fn compare(&self, members: &Members) -> Result<(), Failure> {
+    /// Runs the client's first `read`, and compares the hosts beside it. They have a tenth of the
+    /// connect timeout to answer, from when the read has succeeded.
+    pub(super) async fn compare(
+        &self,
+        members: &Members,
+        read: impl Future<Output = Result<(), Failure>> + Send,
+    ) -> Result<(), Failure> {
         if members.config.members.len() < 2 {
-            return Ok(());
+            return read.await;
         }
-        let answers = self.refresh(members).await?;
+        let start = CancellationToken::new();
+        let read = async { read.await.map(|()| start.cancel()) };
+        let ((), answers) = tokio::try_join!(biased; read, self.refresh(members, &start))?;
         self.conflict(members)?;
         // IDs derive from the settings, so separate servers with default settings share them.
         for (index, (first, header)) in answers.iter().enumerate() {
@@ -68,18 +81,33 @@ impl ClusterIds {
         Ok(())
     }
 
-    async fn refresh(&self, members: &Members) -> Result<Vec<(usize, Header)>, Failure> {
+    async fn refresh(
+        &self,
+        members: &Members,
+        start: &CancellationToken,
+    ) -> Result<Vec<(usize, Header)>, Failure> {
         let (mut tasks, mut answers) = (JoinSet::new(), Vec::new());
         for at in 0..members.config.members.len() {
-            let member = members.only(at)?;
-            tasks.spawn(async move { Some((at, identify(member).await?)) });
+            let (member, start) = (members.only(at)?, start.clone());
+            tasks.spawn(async move {
+                if let Some(header) = identify(&member).await {
+                    return Some((at, header));
+                }
+                // An outage that ends before the start must not skip the comparison.
+                start.cancelled().await;
+                Some((at, identify(&member).await?))
+            });
         }
         let collect = async {
             while let Some(done) = tasks.join_next().await {
                 answers.extend(done.ok().flatten());
             }
         };
-        let _ = timeout(patience(members), collect).await;
+        let deadline = async {
+            start.cancelled().await;
+            sleep(patience(members)).await;
+        };
+        tokio::select! { biased; () = collect => {} () = deadline => {} }
         for (at, header) in &answers {
             self.record(*at, header.cluster);
         }
@@ -119,7 +147,7 @@ fn patience(members: &Members) -> Duration {
 }
 
 /// A response header of `member`. A login is slow, and most versions tell their status without.
-async fn identify(member: Arc<Members>) -> Option<Header> {
+async fn identify(member: &Members) -> Option<Header> {
     let anonymous = member.anonymous().ok()?;
     match anonymous.call(rpc::STATUS, &StatusRequest {}).await {
         Ok(Reply::<StatusResponse> { value, .. }) => value.header,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::{join, task::JoinSet, time::timeout};
+use tokio::{join, task::JoinSet, time::timeout, try_join};
 
 use super::{
     failure::is_forbidden,
@@ -91,8 +91,8 @@ const NO_LEASE: i64 = -1;
 /// Sees that a majority answers, that this user may read, that the hosts are one cluster and that
 /// leases can be renewed. Logs what the version is known to break.
 pub(super) async fn check(store: &Store) -> Result<(), Failure> {
-    store.members.fetch_password().await?;
-    ping(store).await?;
+    let members = &store.members;
+    members.first_login().await?;
     let renewal = async {
         store.keep_alive(&[]).await?;
         match store.is_proxied() {
@@ -100,15 +100,16 @@ pub(super) async fn check(store: &Store) -> Result<(), Failure> {
             false => Ok(()),
         }
     };
-    let members = &store.members;
-    let (status, renewal, hosts) = join!(status(members), renewal, store.clusters.compare(members));
+    let hosts = Box::pin(store.clusters.compare(members, ping(store)));
+    let others = async { Ok(join!(status(members), renewal)) };
+    let ((), (status, renewal)) = try_join!(biased; hosts, others)?;
     // Not every user may ask.
     if let Ok(status) = status {
         version(&status.version).log(&"etcd");
     }
     match renewal {
         Err(failure) if failure.kind() == ErrorKind::Unsupported => Err(failure),
-        _ => hosts,
+        _ => Ok(()),
     }
 }
 

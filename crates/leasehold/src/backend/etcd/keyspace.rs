@@ -30,11 +30,11 @@ impl Keyspace {
     /// Asks a member for a sign of life.
     pub(crate) async fn connect(config: &Config) -> Result<Self, Failure> {
         let store = Store::new(config)?;
-        store.members.fetch_password().await?;
+        store.members.first_login().await?;
         let keyspace = Self { store };
-        keyspace.read("~").await?;
+        let read = async { keyspace.read("~").await.map(drop) };
         let store = &keyspace.store;
-        store.clusters.compare(&store.members).await?;
+        Box::pin(store.clusters.compare(&store.members, read)).await?;
         Ok(keyspace)
     }
 

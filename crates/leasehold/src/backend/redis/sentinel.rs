@@ -241,8 +241,8 @@ impl Sentinel {
             return Err(self.name(&silent(RECHECK)));
         };
         let anew = || async {
-            let new = self.connect().await?;
-            Ok::<_, Failure>((self.find(&new).await?, Some(new)))
+            let (found, new) = self.connect().await?;
+            Ok::<_, Failure>((found, Some(new)))
         };
         let first = Box::pin(async {
             match &*line {
@@ -288,8 +288,9 @@ impl Sentinel {
         reply.map_err(|error| self.refusal(&error))
     }
 
-    /// Connects, and subscribes to the news of failovers.
-    async fn connect(&self) -> Result<RawConnection, Failure> {
+    /// Connects, subscribes to failover events and finds the primary. The query is pipelined behind
+    /// the subscriptions, so no event falls between them.
+    async fn connect(&self) -> Result<(Found, RawConnection), Failure> {
         let told = Arc::clone(&self.told);
         let on_push = move |push: PushInfo| {
             if matches!(push.kind, PushKind::Message | PushKind::Disconnection) {
@@ -302,12 +303,13 @@ impl Sentinel {
             let mut connection = line.inner.clone();
             async move { connection.subscribe(channel).await }
         };
-        let _ = tokio::join!(
+        let (.., found) = tokio::join!(biased;
             subscribe("+elected-leader"),
             subscribe("+promoted-slave"),
             subscribe("+switch-master"),
+            self.find(&line),
         );
-        Ok(line)
+        Ok((found?, line))
     }
 
     fn refusal(&self, error: &redis::RedisError) -> Failure {

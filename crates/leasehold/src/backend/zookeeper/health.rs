@@ -56,7 +56,9 @@ pub(super) async fn examine(sessions: &Sessions) -> Result<Vec<Finding>, Failure
     });
     let config = sessions.config();
     if config.servers.contains(',') {
-        for (server, answer) in session.ask_each(config, "/", config.call_timeout / 2).await {
+        let limit = config.call_timeout / 2;
+        let ((), answers) = session.ask_each(config, "/", limit, async {}).await;
+        for (server, answer) in answers {
             let finding = match answer {
                 Ok(_) => SERVER.good("reachable"),
                 Err(it) => SERVER.risk(it.message()).caused_by(it.kind(), it.hint()),

@@ -157,6 +157,33 @@ impl Session {
         }
     }
 
+    /// Creates `path` and its ancestors as containers, which the servers delete once they are empty.
+    ///
+    /// The requests are sent before this returns, so the creation of a child can be pipelined behind
+    /// them. The result only has to be awaited to learn why that child found no parent.
+    pub(super) fn create_containers<'a>(
+        &'a self,
+        path: &'a str,
+    ) -> impl Future<Output = Result<(), Failure>> + Send {
+        let options = CreateMode::Container.with_acls(self.acls());
+        let ends = path.match_indices('/').skip(1).map(|it| it.0);
+        let replies: Vec<_> = ends
+            .chain([path.len()])
+            .map(|end| self.client.create(&path[..end], &[], &options))
+            .collect();
+        async move {
+            // Deepest first: servers check the ACL even for an ancestor that exists.
+            for reply in replies.into_iter().rev() {
+                match reply.await {
+                    Ok(_) | Err(Error::NodeExists) => break,
+                    Err(Error::NoNode) => {}
+                    Err(error) => return Err(from_error(error)),
+                }
+            }
+            Ok(())
+        }
+    }
+
     /// Sees that nobody else may remove a node below `parent`, where only its creator is to. That
     /// is a right at the parent, which another may have made.
     pub(super) async fn is_guarded(&self, parent: &str, node: &str) -> Result<(), Failure> {

@@ -341,7 +341,8 @@ impl Nodes {
         let form = session.sign(&new.form);
         let data = form.write();
         let options = CreateMode::EphemeralSequential.with_acls(session.acls());
-        for _ in 0..TRIES {
+        for attempt in 0..TRIES {
+            let containers = (attempt > 0).then(|| session.create_containers(&parent));
             let create = session.client.create(&stem, &data, &options);
             let list = session.client.list_children(&parent);
             match create.await {
@@ -350,7 +351,11 @@ impl Nodes {
                     let children = list.await.map_err(from_error);
                     return Ok((entry, children.map_err(Failure::maybe_sent)?));
                 }
-                Err(Error::NoNode) => self.make_parent(session, &parent).await?,
+                Err(Error::NoNode) => {
+                    if let Some(containers) = containers {
+                        containers.await?;
+                    }
+                }
                 Err(error) => return Err(from_error(error)),
             }
         }
@@ -365,10 +370,13 @@ impl Nodes {
     ) -> Result<Vec<(Entry, Vec<String>)>, Failure> {
         let session = &new[0].session;
         let options = CreateMode::EphemeralSequential.with_acls(session.acls());
-        for _ in 0..TRIES {
+        let parents = Vec::from_iter(new.iter().map(|new| self.tree.node(new.name.as_str())));
+        for attempt in 0..TRIES {
             let mut writer = session.client.new_multi_writer();
-            for new in new {
-                let stem = format!("{}/{}", self.tree.node(new.name.as_str()), self.stem(new));
+            let mut containers = Vec::new();
+            for (new, parent) in new.iter().zip(&parents) {
+                containers.extend((attempt > 0).then(|| session.create_containers(parent)));
+                let stem = format!("{parent}/{}", self.stem(new));
                 let data = session.sign(&new.form).write();
                 writer
                     .add_create(&stem, &data, &options)
@@ -383,9 +391,8 @@ impl Nodes {
                     source: Error::NoNode,
                     ..
                 }) => {
-                    for new in new {
-                        let parent = self.tree.node(new.name.as_str());
-                        self.make_parent(session, &parent).await?;
+                    for created in containers {
+                        created.await?;
                     }
                 }
                 Err(error) => return Err(from_error(error.into())),
@@ -423,16 +430,6 @@ impl Nodes {
             new.form.mode,
             self.sessions.config().layout,
         )
-    }
-
-    /// Makes the node of a name, and those above it, as containers: they go when they are empty.
-    async fn make_parent(&self, session: &Session, path: &str) -> Result<(), Failure> {
-        let options = CreateMode::Container.with_acls(session.acls());
-        match session.client.mkdir(path, &options).await {
-            // One above was removed just now: the caller tries again.
-            Ok(()) | Err(Error::NoNode) => Ok(()),
-            Err(error) => Err(from_error(error)),
-        }
     }
 }
 

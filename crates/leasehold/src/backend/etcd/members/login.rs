@@ -25,8 +25,19 @@ impl Members {
         *lock(&self.ticket) = None;
     }
 
+    /// Logs in if there is a user, so that concurrent first calls do not each log in.
+    pub(in crate::backend::etcd) async fn first_login(&self) -> Result<(), Failure> {
+        self.fetch_password().await?;
+        let once = |limit| async move {
+            self.request((), limit).await?;
+            Ok(Ok(((), lock(&self.in_use).route)))
+        };
+        self.retrying(once).await?;
+        Ok(())
+    }
+
     /// Asks the password's source, which may take up to the connect timeout.
-    pub(in crate::backend::etcd) async fn fetch_password(&self) -> Result<String, Failure> {
+    async fn fetch_password(&self) -> Result<String, Failure> {
         let source = self.config.password.as_ref();
         let password = password::current(source, self.config.connect_timeout).await?;
         lock(&self.password).clone_from(&password);

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 use zookeeper_client::{CreateMode, Error};
 
 use super::{
@@ -27,56 +28,71 @@ impl Session {
         let (tree, client) = (config.tree()?, &self.client);
         let marker = tree.node(&format!("leasehold-{:x}-marker", self.id));
         let ephemeral = CreateMode::Ephemeral.with_acls(self.acls());
-        let mut created = client.create(&marker, &[], &ephemeral).await;
-        if matches!(created, Err(Error::NoNode)) {
-            let container = CreateMode::Container.with_acls(self.acls());
-            let _ = client.mkdir(tree.root(), &container).await;
-            created = client.create(&marker, &[], &ephemeral).await;
-        }
-        if created.is_err() {
-            return Ok(());
-        }
+        let create = async {
+            let created = client.create(&marker, &[], &ephemeral).await;
+            if !matches!(created, Err(Error::NoNode)) {
+                return created;
+            }
+            drop(self.create_containers(tree.root()));
+            client.create(&marker, &[], &ephemeral).await
+        };
         let limit = config.connect_timeout / 10;
-        let seen = self.ask_each(config, &marker, limit).await;
-        let was_there = client.delete(&marker, None).await.is_ok();
-        match seen
-            .iter()
-            .find(|it| was_there && matches!(it.1, Ok(false)))
-        {
-            Some((server, _)) => Err(Failure::invalid(format!(
+        let (Ok(_), seen) = self.ask_each(config, &marker, limit, create).await else {
+            return Ok(());
+        };
+        // Sent at once. Its reply is only needed as proof that the marker existed throughout.
+        let deleted = client.delete(&marker, None);
+        let Some((server, _)) = seen.iter().find(|it| matches!(it.1, Ok(false))) else {
+            return Ok(());
+        };
+        match deleted.await {
+            Ok(()) => Err(Failure::invalid(format!(
                 "the URL names different ZooKeeper ensembles: {server} lacks a node that was \
                  created through another server"
             ))
             .with_hint("name only servers of one ensemble in the URL")),
-            None => Ok(()),
+            Err(_) => Ok(()),
         }
     }
 
-    /// Whether each server of the URL has `node`, asked in a session of its own.
-    pub(crate) async fn ask_each(
+    /// Whether each server of the URL has `node`, asked in a session of its own. The sessions open
+    /// while `prepare` runs. The questions are sent, and `limit` starts, when it has returned.
+    pub(crate) async fn ask_each<T: Send>(
         &self,
         config: &Config,
         node: &str,
         limit: Duration,
-    ) -> Vec<(String, Result<bool, Failure>)> {
+        prepare: impl Future<Output = T> + Send,
+    ) -> (T, Vec<(String, Result<bool, Failure>)>) {
         let (digest, mut tasks) = (self.digest().await, JoinSet::new());
+        let ready = CancellationToken::new();
         for server in config.servers.split(',').map(str::to_owned) {
             let (config, digest, node) = (config.clone(), digest.clone(), node.to_owned());
+            let ready = ready.clone();
             tasks.spawn(async move {
-                let asked = Box::pin(has_node(&config, &server, digest.as_deref(), &node));
-                let answer = config.clock.within(limit, asked).await;
-                (
-                    server,
-                    answer.unwrap_or_else(|| Err(Failure::unavailable("no response"))),
-                )
+                let asked = Box::pin(has_node(&config, &server, digest.as_deref(), &node, &ready));
+                let deadline = async {
+                    ready.cancelled().await;
+                    config
+                        .clock
+                        .sleep_until(config.clock.now().after(limit))
+                        .await;
+                };
+                let answer = tokio::select! { biased;
+                    answer = asked => answer,
+                    () = deadline => Err(Failure::unavailable("no response")),
+                };
+                (server, answer)
             });
         }
+        let prepared = prepare.await;
+        ready.cancel();
         let mut answers = Vec::new();
         while let Some(done) = tasks.join_next().await {
             answers.extend(done.ok());
         }
         answers.sort_by(|a, b| a.0.cmp(&b.0));
-        answers
+        (prepared, answers)
     }
 }
 
@@ -85,11 +101,13 @@ async fn has_node(
     server: &str,
     digest: Option<&str>,
     node: &str,
+    ready: &CancellationToken,
 ) -> Result<bool, Failure> {
     let dialer = Dialer::new(config, server, Refusals::new(1))?;
     let connector =
         login::with_digest(dialer.connector(), digest).with_session_timeout(config.session_timeout);
     let client = dialer.try_connect(connector).await?;
+    ready.cancelled().await;
     let (synced, stat) = tokio::join!(client.sync("/"), client.check_stat(node));
     Ok(synced.and(stat).map_err(from_error)?.is_some())
 }
