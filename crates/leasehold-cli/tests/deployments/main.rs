@@ -19,4 +19,5 @@ mod kubernetes;
 mod mysql;
 mod postgres;
 mod redis;
+mod round_trips;
 mod zookeeper;

@@ -24,7 +24,7 @@ use crate::harness::{Deployment, block_on, doctor};
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// The settings of `zoo_sample.cfg`.
-fn defaults() -> ZooKeeperOptions {
+pub(crate) fn defaults() -> ZooKeeperOptions {
     let settings = [
         "initLimit=10",
         "minSessionTimeout=-1",
