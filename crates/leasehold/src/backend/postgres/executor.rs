@@ -169,21 +169,16 @@ impl Executor {
     /// Also keeps the sequence near the clock: while this client is idle, another server may be
     /// granting tokens that a failback loses.
     pub(super) async fn heartbeat(&mut self, connection: &mut Connection) -> Result<(), Error> {
-        let sql = sequence::status(&self.config.schema);
-        let rows = match connection.query(&sql).await {
-            // A restore may be under way, and fails if a client recreates the sequence.
-            Err(error) if error.remedy == Remedy::Prepare => return Ok(()),
-            rows => rows?,
-        };
-        let now = self.config.clock.now();
-        let (true, Some(privileges)) = (self.sequence.observe(last(&rows)?, now)?, self.privileges)
-        else {
+        let Some(privileges) = self.privileges else {
             return Ok(());
         };
         let begin = self.settings("LOCAL", false, self.longest_lock_wait());
-        (self.sequence)
-            .catch_up(connection, &self.config, privileges, &begin)
-            .await
+        let followed = (self.sequence).follow_clock(connection, &self.config, privileges, &begin);
+        match followed.await {
+            // The table may be locked, or a restore under way, which fails if a client recreates it.
+            Err(error) if error.remedy != Remedy::Reconnect => Ok(()),
+            other => other,
+        }
     }
 
     /// Executes the first batch in one transaction, or splits it if the server refuses that.

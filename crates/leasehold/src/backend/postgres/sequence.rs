@@ -147,6 +147,26 @@ impl Sequence {
         Ok(self.observe_catch_up(&rows, config)?)
     }
 
+    /// Advances a sequence that is still current. It writes no row, which could collide with a restore.
+    pub(super) async fn follow_clock(
+        &mut self,
+        connection: &mut Connection,
+        config: &Config,
+        mut privileges: Privileges,
+        begin: &str,
+    ) -> Result<(), Error> {
+        privileges.writes_table = false;
+        let [lock, advance, _] = self.sql(config, privileges, TIMELINE);
+        let status = status(&config.schema);
+        for sql in [&status, &format!("{begin}{lock}{advance}{status}")] {
+            let rows = connection.query(sql).await?;
+            if !self.observe(last(&rows)?, config.clock.now())? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Checks the table and catches up in one round trip. The server skips the catch-up unless the
     /// check passes. `None` if the table, a privilege or PL/pgSQL is missing.
     pub(super) async fn check_and_catch_up(

@@ -26,7 +26,8 @@ use crate::backend::{
 /// How many statements go into one transaction.
 const MOST: usize = 1000;
 
-/// How often an idle connection is used, so that no load balancer or NAT drops it.
+/// How often the sequence is read, which renewals do not do. This also keeps a load balancer or NAT
+/// from dropping an idle connection.
 const HEARTBEAT: Duration = Duration::from_secs(30);
 
 /// Between attempts to connect.
@@ -61,7 +62,7 @@ pub(super) struct Session {
     latency: Latency,
     hearing: Hearing,
     executor: Executor,
-    last_used: Instant,
+    last_heartbeat: Instant,
 }
 
 /// Where `client` is told of what concerns it.
@@ -76,7 +77,7 @@ impl Session {
         orders: mpsc::UnboundedReceiver<Order>,
     ) -> Result<Self, Failure> {
         let mut session = Self {
-            last_used: config.clock.now(),
+            last_heartbeat: config.clock.now(),
             id: config.random.bits(),
             executor: Executor::new(Arc::clone(&config)),
             config,
@@ -135,7 +136,8 @@ impl Session {
                         Ok(())
                     }
                 }
-                () = clock.sleep_until(self.last_used.after(HEARTBEAT)) => {
+                () = clock.sleep_until(self.last_heartbeat.after(HEARTBEAT)) => {
+                    self.last_heartbeat = clock.now();
                     self.supervise(Query::Heartbeat, &mut connection).await
                 }
             };
@@ -161,7 +163,6 @@ impl Session {
         connection: &mut Connection,
     ) -> Result<(), Lost> {
         let (config, sent) = (&*self.config, self.config.clock.now());
-        self.last_used = sent;
         let reply = async {
             let done = match query {
                 Query::Batch(work) => return self.executor.step(work, connection).await,
@@ -224,8 +225,8 @@ impl Session {
         connection.send_deferred().await?;
         connection.is_supervised = true;
         self.server = server;
-        self.last_used = self.config.clock.now();
-        self.hearing = Hearing::new(is_direct, self.last_used);
+        self.last_heartbeat = self.config.clock.now();
+        self.hearing = Hearing::new(is_direct, self.last_heartbeat);
         for listener in self.listeners.values() {
             if !is_direct {
                 listener.doubt();

@@ -111,16 +111,48 @@ async fn restricted_roles_keep_working_and_leave_the_jump_to_others() {
 #[tokio::test]
 #[ignore = "deep: waits for a heartbeat"]
 async fn an_idle_client_notices_a_sequence_that_went_back() {
-    let mut db = Database::new("heartbeat").await;
+    let db = Database::new("heartbeat").await;
     let idle = db.client().await;
-    lock_and_release(&idle, "x").await;
+    rewind_after_a_heartbeat(db, &idle).await;
+}
+
+#[tokio::test]
+#[ignore = "deep: waits for a heartbeat"]
+async fn a_client_that_only_renews_notices_a_sequence_that_went_back() {
+    let db = Database::new("renewing").await;
+    let holder = db.client().await;
+    let _guard = holder.lock("held").acquire().await.unwrap();
+    rewind_after_a_heartbeat(db, &holder).await;
+}
+
+/// The dump has that row too, and would fail on a duplicate key.
+#[tokio::test]
+#[ignore = "deep: waits for a heartbeat"]
+async fn a_heartbeat_inserts_no_epoch_into_a_table_that_is_being_restored() {
+    let mut db = Database::new("truncated").await;
+    let _idle = db.client().await;
+    db.run("TRUNCATE leasehold.locks").await;
+    await_heartbeat(&mut db).await;
+    assert_eq!(db.number("SELECT count(*) FROM leasehold.locks").await, 0);
+}
+
+async fn await_heartbeat(db: &mut Database) {
+    let last = "SELECT last_value FROM leasehold.numbers";
+    let before = db.number(last).await;
+    tokio::time::sleep(Duration::from_secs(29)).await;
+    let follows = async || db.number(last).await > before + 20_000_000;
+    until("a heartbeat advances the sequence", follows).await;
+    // Its transaction holds this lock.
+    db.run("SELECT pg_advisory_xact_lock(1818583411, 'leasehold.numbers'::regclass::oid::int4)")
+        .await;
+}
+
+async fn rewind_after_a_heartbeat(mut db: Database, client: &Client) {
+    lock_and_release(client, "x").await;
     let saved = db.number("SELECT nextval('leasehold.numbers')").await;
     let lost = lock_and_release(&db.client().await, "x").await;
-    let last = "SELECT last_value FROM leasehold.numbers";
-    tokio::time::sleep(Duration::from_secs(29)).await;
-    let follows = async || db.number(last).await > saved + 20_000_000;
-    until("a heartbeat advances the sequence", follows).await;
+    await_heartbeat(&mut db).await;
     db.run(&format!("SELECT setval('leasehold.numbers', {saved})"))
         .await;
-    assert!(lock_and_release(&idle, "x").await > lost);
+    assert!(lock_and_release(client, "x").await > lost);
 }
