@@ -7,7 +7,13 @@
 //! server. Its fencing token was chosen before the failover, and a lost commit may have passed it.
 //! The client applies the salt: in a statement, a replica would evaluate it differently.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use super::{
     epoch::{self, Epoch, Standing},
@@ -36,6 +42,8 @@ pub struct Table {
     news: News,
     epoch: Epoch,
     recent: RecentKeys,
+    /// The server has refused `PREPARE`. Each refusal costs a connection.
+    lacks_prepare: AtomicBool,
 }
 
 const NOW: &str = "SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
@@ -58,6 +66,7 @@ impl Table {
             news: News::new(),
             epoch: Epoch::default(),
             recent: RecentKeys::default(),
+            lacks_prepare: AtomicBool::new(false),
         }
     }
 
@@ -113,13 +122,17 @@ impl Table {
     }
 
     async fn select_or_insert(&self, key: &str) -> Result<Option<Found<i64>>, Error> {
-        if self.recent.insert(key, self.link.config().clock.now()) {
+        if !self.lacks_prepare.load(Relaxed)
+            && self.recent.insert(key, self.link.config().clock.now())
+        {
             match self
                 .select(key, true, Some(self.insert_if_missing(key)))
                 .await
             {
                 // It failed before `EXECUTE`, as at the limit of `max_prepared_stmt_count`.
-                Err(error) if error.number.is_some() && matches!(error.completed, 1 | 2) => {}
+                Err(error) if error.number.is_some() && matches!(error.completed, 1 | 2) => {
+                    self.lacks_prepare.store(error.completed == 2, Relaxed);
+                }
                 found => return found,
             }
         }

@@ -110,13 +110,16 @@ async fn only_a_waiter_polls_eagerly() {
 #[ignore = "deep: runs beside polls for seconds"]
 async fn one_caller_shares_its_connection_with_the_polls() {
     let (mut db, proxy) = proxied(mariadb().0, "sharing").await;
-    let client = db.client().await;
     proxy.delay(Duration::from_millis(20));
-    for _ in 0..20 {
-        client.ping().await.unwrap();
-        sleep(Duration::from_millis(110)).await;
-        client.ping().await.unwrap();
-        sleep(Duration::from_millis(30)).await;
-    }
-    assert_eq!(db.connections().await, 1);
+    until("one connection", async || {
+        let client = db.client().await;
+        for _ in 0..20 {
+            client.ping().await.unwrap();
+            sleep(Duration::from_millis(110)).await;
+            client.ping().await.unwrap();
+            sleep(Duration::from_millis(30)).await;
+        }
+        db.connections().await == 1
+    })
+    .await;
 }

@@ -114,7 +114,7 @@ impl Authenticator<'_> {
                 let hint = "enable TLS on the server, and use ssl-mode=VERIFY_IDENTITY or \
                     REQUIRED; a pool also needs enable_cleartext_plugin";
                 return Err(denied(
-                    "this account's authentication plugin needs TLS",
+                    "this account's authentication plugin asks for a cleartext password",
                     hint,
                 ));
             }

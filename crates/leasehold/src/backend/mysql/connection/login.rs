@@ -30,6 +30,14 @@ pub(super) async fn log_in(
     endpoint: &Endpoint,
     address: Option<SocketAddr>,
 ) -> Result<Channel, Error> {
+    attempt(endpoint, address, false).await
+}
+
+async fn attempt(
+    endpoint: &Endpoint,
+    address: Option<SocketAddr>,
+    is_retry: bool,
+) -> Result<Channel, Error> {
     // These come first, because an aborted handshake counts towards `max_connect_errors`.
     let server_name = endpoint.server_name.as_deref().ok_or_else(|| {
         Failure::invalid("cannot read the pool's TLS server name with this version of sqlx")
@@ -64,6 +72,10 @@ pub(super) async fn log_in(
         packets.send(&response).await?;
         let stream = match tls::handshake(settings, server_name, packets.stream).await {
             Err(error) if endpoint.mode < Mode::Require && endpoint.tls.cert.is_none() => {
+                // One dropped connection is no reason to give up encryption.
+                if !is_retry {
+                    return Box::pin(attempt(endpoint, address, true)).await;
+                }
                 return Box::pin(retry_without_tls(endpoint, address, error.into())).await;
             }
             stream => stream?,
@@ -106,14 +118,17 @@ async fn retry_without_tls(
     };
     let cause = handshake.failure;
     let channel = log_in(&plain, address).await.map_err(|error| {
-        // After a dropped connection, a refusal may only mean that the account requires TLS.
+        // After a dropped connection, these refusals may only mean that the account requires TLS.
+        if error.number.is_some_and(|it| !matches!(it, 1045 | 3159)) {
+            return error;
+        }
         let kind = if cause.is_passing() {
             cause.kind()
         } else {
             error.failure.kind()
         };
         let message = format!("{cause}; without TLS: {}", error.failure);
-        Failure::new(kind, Sent::No, message)
+        Failure::new(kind, Sent::No, message).into()
     })?;
     warnings::log_once(format!(
         "this MySQL connection is not encrypted, because the TLS handshake failed ({cause}): set \

@@ -42,6 +42,7 @@ async fn log_in(options: MySqlConnectOptions, reply: &[u8]) -> Result<Connection
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let greeting = [&b"\x0a5.7\0"[..], &[1; 13], &[0xff; 2], &[0; 30]].concat();
     let serve = async {
+        let mut handshakes = 0;
         loop {
             let stream = listener.accept().await.unwrap().0;
             let mut client = Packets {
@@ -50,7 +51,9 @@ async fn log_in(options: MySqlConnectOptions, reply: &[u8]) -> Result<Connection
             };
             client.send(&greeting).await.unwrap();
             let asks_for_tls = client.receive().await.unwrap().len() == 32;
+            handshakes += u32::from(asks_for_tls);
             if !asks_for_tls {
+                assert_ne!(handshakes, 1, "one failure turned TLS off");
                 client.send(reply).await.unwrap();
                 let _ = client.receive().await;
                 let _ = client.send(&[OK]).await;
@@ -77,6 +80,8 @@ async fn only_optional_tls_falls_back_and_never_to_a_cleartext_password() {
     cleartext(Disabled).await.unwrap();
     let error = cleartext(Preferred).await.unwrap_err();
     assert!(error.failure.is_passing(), "{error:?}");
+    let unknown_database = log_in(options(Preferred), b"\xff\x19\x04#42000no").await;
+    assert!(!unknown_database.unwrap_err().failure.is_passing());
 }
 
 #[tokio::test]
