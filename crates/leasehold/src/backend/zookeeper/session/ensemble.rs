@@ -104,10 +104,17 @@ async fn has_node(
     ready: &CancellationToken,
 ) -> Result<bool, Failure> {
     let dialer = Dialer::new(config, server, Refusals::new(1))?;
-    let connector =
-        login::with_digest(dialer.connector(), digest).with_session_timeout(config.session_timeout);
-    let client = dialer.try_connect(connector).await?;
+    let connector = || {
+        login::with_digest(dialer.connector(), digest).with_session_timeout(config.session_timeout)
+    };
+    let opened = dialer.try_connect(connector()).await;
+    let is_early = !ready.is_cancelled();
     ready.cancelled().await;
+    let client = match opened {
+        // The server may have started since.
+        Err(failure) if is_early && failure.is_passing() => dialer.try_connect(connector()).await?,
+        opened => opened?,
+    };
     let (synced, stat) = tokio::join!(client.sync("/"), client.check_stat(node));
     Ok(synced.and(stat).map_err(from_error)?.is_some())
 }
