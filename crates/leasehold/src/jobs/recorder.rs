@@ -99,7 +99,8 @@ impl Recorder {
         let (clock, limit) = (&shared.clock, shared.settings.call_limit);
         let until = clock.now().after(limit);
         let loss = match loss {
-            None => clock.within(limit, observer.released()).await.flatten(),
+            // The other half is left for the write.
+            None => clock.within(limit / 2, observer.released()).await.flatten(),
             loss => loss,
         };
         if let Some(loss) = loss {
