@@ -28,7 +28,8 @@ pub(crate) struct Cli {
 
 const AFTER_HELP: &str = "\
 Exit status: 0 yes, 1 no, 2 error; those of `run` and `elect` are in `leasehold run --help`.
-Durations need a unit: 250ms, 1.5s, 1m30s, 2h.";
+
+Durations: each needs a unit, as in 250ms, 1.5s, 1m30s, 2h.";
 
 /// What every command takes.
 #[derive(Args, Debug)]

@@ -1,8 +1,11 @@
 //! `leasehold man DIR`
 
-use std::{fs, path::Path};
+use std::{fs, io, path::Path};
 
-use clap_mangen::Man;
+use clap_mangen::{
+    Man,
+    roff::{Roff, roman},
+};
 
 use crate::{
     cli::{self, definition},
@@ -37,11 +40,39 @@ pub(crate) fn run(args: &cli::Man) -> Result<Exit, Problem> {
     Ok(Exit::YES)
 }
 
-fn save(command: clap::Command, name: &str, path: &Path) -> std::io::Result<()> {
-    let mut page = Vec::new();
-    Man::new(command)
+fn save(mut command: clap::Command, name: &str, path: &Path) -> io::Result<()> {
+    let source = concat!("leasehold ", env!("CARGO_PKG_VERSION"));
+    let man = Man::new(command.clone())
         .title(name.to_uppercase())
-        .render(&mut page)?;
+        .source(source);
+    let mut page = Vec::new();
+    man.render_title(&mut page)?;
+    man.render_name_section(&mut page)?;
+    // The library's own synopsis omits `--` and the values of options.
+    let usage = command.render_usage().to_string();
+    section(&usage.replacen("Usage", "Synopsis", 1)).to_writer(&mut page)?;
+    man.render_description_section(&mut page)?;
+    man.render_options_section(&mut page)?;
+    if command.has_subcommands() {
+        man.render_subcommands_section(&mut page)?;
+    }
+    let notes = command.get_after_help().map(ToString::to_string);
+    for paragraph in notes.iter().flat_map(|it| it.split("\n\n")) {
+        section(paragraph).to_writer(&mut page)?;
+    }
     fs::create_dir_all(path.parent().unwrap_or(Path::new(".")))?;
     fs::write(path, page)
+}
+
+/// Turns the help's `Title: lines` into a section that keeps the line breaks.
+fn section(paragraph: &str) -> Roff {
+    let (title, body) = paragraph
+        .split_once([':', ','])
+        .unwrap_or(("Notes", paragraph));
+    let mut roff = Roff::new();
+    roff.control("SH", [title.to_uppercase().as_str()]);
+    for line in body.trim().lines() {
+        roff.text([roman(line.trim())]).control("br", []);
+    }
+    roff
 }

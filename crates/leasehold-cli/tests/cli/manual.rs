@@ -50,7 +50,11 @@ fn every_subcommand_has_a_manual_page_with_the_options_of_its_help() {
             .iter()
             .fold(page.clone(), |page, font| page.replace(font, " "));
         assert_eq!(options(&plain.replace('\\', "")), options(&help), "{name}");
-        assert!(page.contains("leasehold"), "{name}");
+        let usage = help.lines().find_map(|it| it.strip_prefix("Usage: "));
+        let synopsis = format!(".SH SYNOPSIS\n{}", usage.unwrap());
+        assert!(page.replace('\\', "").contains(&synopsis), "{page}");
+        let has_statuses = page.contains(".SH \"EXIT STATUS\"");
+        assert_eq!(has_statuses, help.contains("\nExit status:\n"), "{name}");
     }
 }
 
