@@ -67,8 +67,8 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
 fn tests(tree: &Tree) -> BTreeMap<&str, bool> {
     let mut names = BTreeMap::new();
     for file in tree.ending(".rs") {
-        // A macro makes deep tests of the rows of this table.
-        let is_table = file.path.contains("/conditions/");
+        // A macro makes deep tests of the functions in these files.
+        let is_table = file.path.contains("/conditions/") || file.path.ends_with("/on_call.rs");
         let all = is_table || file.path.contains("/conformance/");
         let (mut marked, mut is_deep) = (false, false);
         for line in file.text.lines().map(str::trim) {

@@ -38,6 +38,7 @@ impl OncePer {
     /// # Errors
     ///
     /// As [`Lock::run_once_per`].
+    #[allow(clippy::type_complexity, reason = "that of the async API")]
     pub fn run<T, E>(
         &self,
         work: impl FnOnce(&Guard) -> Result<T, E>,

@@ -117,7 +117,7 @@ impl Scenario {
         });
     }
 
-    fn play(mut self) {
+    fn three_hosts_share_a_crontab(mut self) {
         let (first, period) = (Instant::now(), self.period);
         let sleep_until =
             |tick: u32| thread::sleep((period * tick).saturating_sub(first.elapsed()));
@@ -215,7 +215,7 @@ macro_rules! scenarios {
         #[test]
         #[ignore = "deep: takes four periods, and needs a browser and promtool"]
         fn $name() {
-            Scenario::new(&$url, Duration::from_secs($period)).play();
+            Scenario::new(&$url, Duration::from_secs($period)).three_hosts_share_a_crontab();
         }
     )+};
 }
