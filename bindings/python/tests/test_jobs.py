@@ -1,6 +1,7 @@
 """The records of periodic jobs."""
 
 import asyncio
+import sys
 from datetime import UTC, datetime, timedelta
 
 from support import REDIS, Case, until
@@ -22,3 +23,10 @@ class Records(Case):
         self.assertLess(abs(datetime.now(UTC) - record.last_run.started_at), timedelta(minutes=5))
         self.assertEqual(self.locks.jobs("other"), [])
         self.assertEqual(sorted(it.name for it in self.locks.list()), ["job", "unrecorded"])
+
+    def test_sys_exit_is_recorded_by_its_status(self) -> None:
+        for code, outcome in [(0, "succeeded"), (None, "succeeded"), (3, "failed"), ("", "failed")]:
+            name = f"exit {code!r}"
+            job = self.locks.once_per(name, "1h", record=True)
+            self.assertRaises(SystemExit, job.run, sys.exit, code)
+            self.assertEqual(self.locks.jobs(name)[0].last_run.outcome, outcome)
