@@ -51,14 +51,18 @@ fn table(backends: &Value) -> Result<String> {
     }
     for backend in backends {
         let fields = backend.as_object().context("an object for each backend")?;
-        let known =
-            |field: &str| field == "name" || MEANINGS.iter().any(|(name, _)| *name == field);
+        let known = |field: &str| {
+            UNLISTED.contains(&field) || MEANINGS.iter().any(|(name, _)| *name == field)
+        };
         if let Some(field) = fields.keys().find(|field| !known(field)) {
             bail!("nothing says what the capability `{field}` means: add it to `MEANINGS`");
         }
     }
     Ok(lines.join("\n") + "\n")
 }
+
+/// Fields without a row: the column's heading, and capabilities that only the driver needs.
+const UNLISTED: &[&str] = &["name", "fresh_owners", "reuses_keys"];
 
 const MEANINGS: &[(&str, &str)] = &[
     ("networked", "multiple machines"),
@@ -74,8 +78,6 @@ const MEANINGS: &[(&str, &str)] = &[
     ("permits", "semaphore"),
     ("downgrade", "downgrade to reader"),
     ("many", "multi-lock in one step"),
-    ("fresh_owners", "waiters retry without a queue"),
-    ("reuses_keys", "clients reuse their deleted keys"),
     ("notes", "leader election"),
     ("ttl", "default TTL"),
     ("watch_every_ms", "`watch` and `serve` poll every"),
