@@ -79,6 +79,12 @@
 //!
 //! No lock can stop a process that is paused between a check and a write. Pass the
 //! [`FencingToken`] to the resource, and have it reject stale tokens: see [`fence`].
+//!
+//! # Manual
+//!
+//! The manual is in the folder `docs` of Leasehold's repository, whose `README.md` lists the pages.
+//! It is not part of this reference, so links to it lead here. To follow one, open the store's page
+//! in the repository: `crates/leasehold/src/backend/STORE/README.md`.
 
 pub mod backend;
 #[cfg(feature = "blocking")]

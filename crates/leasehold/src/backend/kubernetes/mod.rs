@@ -1,3 +1,4 @@
+#![doc = include_str!("../rustdoc_links.txt")]
 #![doc = include_str!("README.md")]
 
 pub use self::{config::Config, leases::Leases};
