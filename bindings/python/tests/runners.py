@@ -69,6 +69,25 @@ class Runners(Project):
         self.run_module("django", "test", "test_simple")
         self.assertEqual((self.names(POSTGRES), self.names(REDIS)), ([], ["report"]))
 
+    def test_a_server_that_a_test_starts_keeps_its_store_even_if_it_imports_pytest(self) -> None:
+        self.configure(database_entry(POSTGRES), URL=REDIS)
+        script = "import pytest, test_simple; test_simple.job.run(print)"
+        inherited = {"PYTEST_VERSION": "9.0.0", "PYTEST_CURRENT_TEST": "test_a.py::test (call)"}
+        self.run_module("django", "shell", "-c", script, **inherited)
+        self.assertEqual(self.names(REDIS), ["report"])
+
+    def test_a_test_environment_without_a_runner_warns_once(self) -> None:
+        self.configure(database_entry(POSTGRES), URL=REDIS)
+        script = """if True:
+            import django.test.utils, test_simple
+            django.test.utils.setup_test_environment()
+            test_simple.job.run(print), test_simple.job.run(print)
+        """
+        warning = "exclude no production process"
+        self.assertEqual(self.run_module("django", "shell", "-c", script).count(warning), 1)
+        self.assertNotIn(warning, self.run_module("django", "test", "test_simple"))
+        self.assertEqual(self.names(REDIS), [])
+
     def test_the_pytest_recipe(self):
         project = tomllib.loads(Path("pyproject.toml").read_text())["project"]
         [plugin] = project["entry-points"]["pytest11"].values()

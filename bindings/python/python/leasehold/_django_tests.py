@@ -1,5 +1,7 @@
 """Chooses the store of `leasehold.django` under a test runner."""
 
+import functools
+import logging
 import os
 import re
 import sys
@@ -15,16 +17,32 @@ def substitute_url(options: Mapping[str, Any], database: Any) -> Any:
     if not _is_testing() or (not database and options["URL"] != _configured_url()):
         return None
     is_safe = database and _is_test_database(database)
-    return options.get("TEST_URL") or (None if is_safe else "memory:")
+    url = options.get("TEST_URL") or (None if is_safe else "memory:")
+    if url and not _is_pytest() and "django.test.runner" not in sys.modules:
+        _warn_once()
+    return url
+
+
+@functools.cache
+def _warn_once() -> None:
+    """A shell or script that sets up the test client still writes to the real database."""
+    logging.getLogger("leasehold").warning(
+        "setup_test_environment() was called, so locks use a test store and exclude no production "
+        "process: if this is not a test, call teardown_test_environment() first"
+    )
 
 
 def _is_testing() -> bool:
     # Every Django runner calls setup_test_environment, which sets this until the teardown.
     state = getattr(sys.modules.get("django.test.utils"), "_TestState", None)
-    # A server that a test starts inherits pytest's variables, but not its modules.
-    return hasattr(state, "saved_data") or (
-        "_pytest" in sys.modules
-        and ("PYTEST_VERSION" in os.environ or "PYTEST_CURRENT_TEST" in os.environ)
+    return hasattr(state, "saved_data") or _is_pytest()
+
+
+def _is_pytest() -> bool:
+    # A server that a test starts inherits pytest's variables, and may import pytest. Only a run
+    # loads this plugin, which cannot be disabled.
+    return "_pytest.helpconfig" in sys.modules and (
+        "PYTEST_VERSION" in os.environ or "PYTEST_CURRENT_TEST" in os.environ
     )
 
 
