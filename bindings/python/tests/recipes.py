@@ -1,9 +1,13 @@
 """Runs the files of docs/recipes-python.md under their real servers."""
 
 import os
+import runpy
 import signal
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+from unittest import mock
 
 import httpx
 import psycopg
@@ -11,7 +15,7 @@ import redis
 from celery import Celery
 
 import leasehold
-from leasehold.fence import create_table
+from leasehold.fence import Stale, create_table
 from projects import POSTGRES, Project, database_entry
 from support import REDIS, TIMEOUT, until
 
@@ -34,8 +38,20 @@ class User(Base):
     account: Mapped[Account] = relationship(lazy="joined")
 """
 
+REFUSE_RETRIES = """
+def send_task(*arguments, send=app.send_task, **options):
+    if options.get("retries"):
+        print("refusing a retry")
+        raise ConnectionError("the broker is unreachable")
+    return send(*arguments, **options)
+
+app.send_task = send_task
+"""
+
 
 class Recipes(Project):
+    route = "/accounts/7/deposit"
+
     def setUp(self):
         super().setUp()
         self.db = self.enterContext(psycopg.connect(POSTGRES, autocommit=True))
@@ -55,7 +71,7 @@ class Recipes(Project):
     def post(self):
         transport = httpx.HTTPTransport(uds=self.socket, retries=8)
         with httpx.Client(transport=transport, timeout=TIMEOUT) as client:
-            return client.post("http://localhost/accounts/7/deposit").status_code
+            return client.post(f"http://localhost{self.route}").status_code
 
     @contextmanager
     def blocked_update(self):
@@ -96,6 +112,36 @@ class Recipes(Project):
             request = self.check_shutdown(server, announcement, lambda: pool.submit(self.post))
             self.assertEqual(request.result(), 200)
 
+    def test_an_overtaken_export_never_replaces_the_newer_file(self) -> None:
+        self.create_tables()
+        self.db.execute("INSERT INTO accounts SELECT generate_series(8, 2500), 0")
+        self.db.execute("CREATE TABLE published (name text PRIMARY KEY, path text)")
+        publish = runpy.run_path(str(self.folder / "publish.py"))["publish"]
+        self.addCleanup(self.db.execute, "DROP TABLE published")
+        paused = self.enterContext(psycopg.connect(POSTGRES, autocommit=True))
+        other = self.enterContext(leasehold.connect(REDIS))
+
+        def assert_published(balance: int) -> None:
+            [[path]] = self.db.execute("SELECT path FROM published")
+            rows = {f"{it},{balance}" for it in range(7, 2501)}
+            self.assertCountEqual(Path(path).read_text().split(), rows)
+
+        def overtake() -> Any:
+            self.assertEqual(paused.info.transaction_status.name, "IDLE")
+            self.assertRaises(leasehold.Busy, publish, other, self.db, self.folder)
+            assert_published(0)
+            [holder] = other.inspect("publish/accounts").holders
+            other.force_release("publish/accounts", holder.owner)
+            self.db.execute("UPDATE accounts SET balance = 2")
+            publish(other, self.db, self.folder)
+            return psycopg.Connection.transaction(paused)
+
+        publish(self.locks, self.db, self.folder)
+        self.db.execute("UPDATE accounts SET balance = 1")
+        with mock.patch.object(paused, "transaction", overtake), self.assertRaises(Stale):
+            publish(self.locks, paused, self.folder)
+        assert_published(2)
+
     def test_django(self):
         self.use_database({**database_entry(POSTGRES), "ATOMIC_REQUESTS": True})
         self.append("settings.py", "DEBUG = True  # logs errors")
@@ -115,6 +161,7 @@ class Recipes(Project):
     def test_fastapi_with_sqlalchemy(self):
         self.create_tables()
         self.db.execute("CREATE TABLE users AS SELECT 7 AS id, 'ada' AS name")
+        self.route = f"/orm{self.route}"
         self.append("models.py", MODELS)
         self.append("auth.py", "async def authenticated_id(): return 7")
         server = self.launch("uvicorn", "--uds", self.socket, "orm_api:app")
@@ -172,6 +219,15 @@ class Recipes(Project):
         result.forget()
         marker = self.locks.lock("queued/exports/7").acquire().into_lease()
         celery.send_task("tasks.export", [7, marker], task_id=task).get(TIMEOUT)
+        self.assert_exported([task])
+
+    def test_a_unique_task_survives_a_retry_that_cannot_be_queued(self) -> None:
+        self.prepare_exports(failures=1)
+        self.append("tasks.py", REFUSE_RETRIES)
+        task = self.request_export()
+        worker, celery = self.start_celery()
+        celery.AsyncResult(task).get(2 * TIMEOUT)
+        self.assertIn("refusing a retry", worker.output())
         self.assert_exported([task])
 
     def test_a_unique_task_survives_a_killed_worker(self):
