@@ -39,6 +39,11 @@ struct LockTypes;
 #[doc = include_str!("../../docs/credentials.md")]
 struct Credentials;
 
+/// The program of the getting-started page.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/getting-started.md")]
+struct GettingStarted;
+
 /// The README's example.
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]

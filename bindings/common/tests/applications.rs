@@ -3,13 +3,13 @@
 
 #![allow(clippy::unwrap_used)]
 
-use std::process::Command;
+use std::{env, process::Command};
 
 use leasehold::fence::sql::{MYSQL, POSTGRES, SQLITE};
-use leasehold_testkit::servers::{MariadbServer, Port, PostgresServer, RedisServer};
+use leasehold_testkit::servers::{MariadbServer, Port, PostgresServer, RedisServer, require};
 use serde_json::{Value, json};
 
-use self::support::{node, python, run};
+use self::support::{node, prepared, python, run};
 
 mod support;
 
@@ -90,6 +90,20 @@ fn node_orms() {
     let (redis, postgres) = (RedisServer::start(), PostgresServer::start());
     let mysql = MariadbServer::mysql(&[]);
     run(node_test("orms", &redis, &postgres.url()).env("LEASEHOLD_TEST_MYSQL", mysql.url()));
+}
+
+#[test]
+#[ignore = "deep: installs the packages of `cargo xtask dist`, and builds a Rust program"]
+fn getting_started() {
+    let programs = ["node", "python3", "sqlite3", "musl-gcc", "dpkg-deb"].map(require);
+    let packages = prepared("target").join("packages");
+    assert!(packages.exists(), "run `cargo xtask dist` first");
+    let folders = programs.map(|it| it.parent().unwrap().to_owned());
+    let path = env::var_os("PATH").unwrap();
+    let path = env::join_paths(env::split_paths(&path).chain(folders)).unwrap();
+    run(unittest(&RedisServer::start(), &PostgresServer::start())
+        .env("PATH", path)
+        .arg("getting_started"));
 }
 
 fn unittest(redis: &RedisServer, postgres: &PostgresServer) -> Command {

@@ -7,6 +7,7 @@ from unittest.mock import AsyncMock, Mock
 
 import redis
 
+from leasehold.fence import create_table
 from support import REDIS, samples
 
 
@@ -15,6 +16,7 @@ class Docs(unittest.IsolatedAsyncioTestCase):
         code = "".join(it for it in samples() if "on_event" not in it)  # see integrations.py
         db = self.enterContext(closing(sqlite3.connect(":memory:")))
         db.execute("CREATE TABLE invoices AS SELECT 42 AS id, 'open' AS state")
+        create_table(db)
         names = {"db": db, "charge": Mock(), "charge_async": AsyncMock()}
         names["redis_client"] = self.enterContext(redis.from_url(REDIS))
         self.enterContext(redirect_stdout(io.StringIO()))

@@ -135,6 +135,11 @@ pub(super) const DEEP: &[Server] = &[
         conda: Some("mysql-client=8.4"),
     },
     Server {
+        programs: &["sqlite3"],
+        debian: Some("sqlite3"),
+        conda: Some("sqlite"),
+    },
+    Server {
         programs: &["promtool"],
         debian: Some("prometheus"),
         conda: None,

@@ -106,7 +106,13 @@ fn the_shell_examples_of_the_readme_run() {
             .0
     };
     let store = Store::new();
-    let demo = between("$ cargo run --release -- ", "\n");
+    let (script, shown) = between("```console\n$ ", "```").split_once('\n').unwrap();
+    let (first, second) = shown.split_at(shown.len() / 2);
+    let said = shell(&store, script).end();
+    let orders = [shown.to_owned(), format!("{second}{first}")];
+    assert!(orders.contains(&said.stdout), "{said:?}");
+    assert_eq!(said.stderr, "");
+    let demo = between("$ cargo run -- ", "\n");
     let said = shell(&store, &format!("leasehold {demo}")).end();
     let token = said.stdout.trim().strip_prefix("demo ");
     assert!(
@@ -115,7 +121,9 @@ fn the_shell_examples_of_the_readme_run() {
     );
     let jobs = between("```sh\n", "```").replace("./", "echo ");
     let said = shell(&store, &jobs.repeat(2)).end();
-    assert_eq!(said.stdout, "deploy.sh\nreport.sh\ndeploy.sh\n", "{said:?}");
+    let (ran, table): (Vec<_>, Vec<_>) = said.stdout.lines().partition(|it| it.contains(".sh"));
+    assert_eq!(ran, ["deploy.sh", "report.sh", "deploy.sh"], "{said:?}");
+    assert!(table[1].contains("succeeded"), "{said:?}");
 }
 
 /// The name and options of a sample's `leasehold run`, in a shell, a systemd unit or a manifest.
