@@ -212,7 +212,7 @@ fn unusual_server_certificates() {
         )
         .run();
 
-    let server = MariadbServer::start();
+    let server = MariadbServer::start_with(&["--skip-grant-tables", "--skip-networking=0"]);
     let case = cases(&server, "root");
     Table::new(mariadb)
         .case(case("no TLS", "", "", Connects))
