@@ -131,10 +131,11 @@ impl Hook {
             None => (Some(&self.whole), self.waiting.as_ref()),
             Some(_) => (Some(self.lease()), None),
         };
-        whole.into_iter().chain(waiting)
+        waiting.into_iter().chain(whole)
     }
 
-    /// The same, after the unused lease if its revocation has failed.
+    /// The same, after the unused lease if its revocation has failed. [`Self::lease`] comes last,
+    /// because a failed revocation is not retried once that one has ended.
     pub fn leases_to_retire(&self) -> impl Iterator<Item = &Lease> {
         let unused = self.waits.get().and_then(|it| it.1.as_ref());
         unused
