@@ -99,8 +99,7 @@ impl Recorder {
         let (clock, limit) = (&shared.clock, shared.settings.call_limit);
         let until = clock.now().after(limit);
         let loss = match loss {
-            // The other half is left for the write.
-            None => clock.within(limit / 2, observer.released()).await.flatten(),
+            None => clock.within(limit, observer.released()).await.flatten(),
             loss => loss,
         };
         if let Some(loss) = loss {
@@ -108,7 +107,9 @@ impl Recorder {
             ended.revoked = loss == Loss::Revoked;
         }
         let mut write = pin!(self.show_ended(&ended));
-        let written = clock.within(until - clock.now(), &mut write).await;
+        // A slow release must leave time for the write.
+        let left = (until - clock.now()).max(limit / 2);
+        let written = clock.within(left, &mut write).await;
         drop((observer, flushed));
         if written.is_none() {
             self.log(&shared.no_answer("the request"));
