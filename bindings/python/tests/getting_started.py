@@ -1,4 +1,4 @@
-"""Follows docs/getting-started.md in two terminals, outside the checkout, with the built packages."""
+"""Follows docs/getting-started.md in two terminals, with the built packages."""
 
 import os
 import pty
