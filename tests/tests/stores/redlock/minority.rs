@@ -1,11 +1,11 @@
 //! Fewer than half of the nodes are dead, hung, cut off or slow.
 
-use std::time::{Duration, Instant};
+use std::{sync::mpsc, time::Duration};
 
 use leasehold::{Client, ErrorKind, Renew};
 use leasehold_testkit::{proxy::Proxy, servers::Data};
 
-use super::{Nodes, is_deep, size, until};
+use super::{Nodes, size, until};
 use crate::common::connect_with_defaults;
 
 const TTL: Duration = Duration::from_secs(10);
@@ -143,36 +143,25 @@ async fn b21_without_a_majority_each_node_s_cause_is_named_and_the_lock_is_lost(
     assert!(client.ping().await.is_err());
 }
 
-/// How long it takes to have a lock and to give it up again.
-async fn timed(client: &Client) -> Duration {
-    let begun = Instant::now();
-    let guard = client.lock("timed").acquire().await.unwrap();
-    let took = begun.elapsed();
-    guard.release().await.unwrap();
-    took
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+/// With the runtime's timers stopped, even the shortest wait for the node never ends.
+#[tokio::test]
 async fn b16_a_hung_node_makes_acquiring_no_slower() {
-    let rounds = size(100, 2_000);
-    let (well, mut hung) = (Nodes::start(3), Nodes::start(3));
-    let clients = [well.client().await, hung.client().await];
-    hung.server(1).pause();
-    let mut took = [Vec::new(), Vec::new()];
-    // In turn, so that what else the machine does befalls both.
-    for _ in 0..rounds {
-        for (client, took) in clients.iter().zip(&mut took) {
-            took.push(timed(client).await);
+    let mut nodes = Nodes::start(3);
+    let client = nodes.client().await;
+    let early = client.lock("early").acquire().await.unwrap();
+    nodes.all_have("early", early.owner().as_str()).await;
+    nodes.server(1).pause();
+    // A blocking task keeps tokio from advancing its paused clock.
+    let (_running, ended) = mpsc::channel::<()>();
+    let timeout = tokio::task::spawn_blocking(move || ended.recv_timeout(TTL * 3));
+    tokio::time::pause();
+    let acquire = async {
+        for name in 0..size(100, 2_000) {
+            drop(client.lock(name.to_string()).acquire().await.unwrap());
         }
-    }
-    let median = |took: &mut Vec<Duration>| {
-        took.sort_unstable();
-        took[took.len() / 2].as_secs_f64() * 1e6
     };
-    let [well, hung] = took.each_mut().map(median);
-    let ratio = hung / well;
-    eprintln!("{rounds} each: {well:.0} us, with one of three hung {hung:.0} us: {ratio:.2} times");
-    if is_deep() {
-        assert!(ratio <= 1.3, "{ratio:.2}");
+    tokio::select! { biased;
+        _ = timeout => panic!("an acquire waits for a timer"),
+        () = acquire => {}
     }
 }
