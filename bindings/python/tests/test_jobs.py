@@ -24,9 +24,11 @@ class Records(Case):
         self.assertEqual(self.locks.jobs("other"), [])
         self.assertEqual(sorted(it.name for it in self.locks.list()), ["job", "unrecorded"])
 
-    def test_sys_exit_is_recorded_by_its_status(self) -> None:
-        for code, outcome in [(0, "succeeded"), (None, "succeeded"), (3, "failed"), ("", "failed")]:
+    def test_sys_exit_leaves_the_period_for_a_retry(self):
+        """A SIGTERM handler may exit with 0 in the middle of the job."""
+        for code in (0, None, 3, ""):
             name = f"exit {code!r}"
-            job = self.locks.once_per(name, "1h", record=True)
+            job = self.locks.once_per(name, "1h", record=True, retry_failed=True)
             self.assertRaises(SystemExit, job.run, sys.exit, code)
-            self.assertEqual(self.locks.jobs(name)[0].last_run.outcome, outcome)
+            self.assertEqual(self.locks.jobs(name)[0].last_run.outcome, "failed")
+            self.assertTrue(self.is_free(name))

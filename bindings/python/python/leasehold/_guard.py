@@ -137,7 +137,7 @@ class Guard:
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         try:
-            wait(self._release(succeeded=_is_success(error)))
+            wait(self._release(succeeded=error is None))
         except Lost as lost:
             if _yields_to_loss(error):
                 raise lost from error
@@ -151,7 +151,7 @@ class Guard:
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         canceller, self._canceller = self._canceller, None
-        release = self._release(succeeded=_is_success(error))
+        release = self._release(succeeded=error is None)
         if canceller and canceller.is_loop_closed():
             return  # the task is being garbage-collected, and cannot wait
         cancelled_by = canceller.stop(error) if canceller else None
@@ -183,14 +183,6 @@ class Guard:
 
     def __repr__(self) -> str:
         return f"<leasehold.Guard {self.fencing_tokens} held={self.held}>"
-
-
-def _is_success(error: BaseException | None) -> bool:
-    """Whether a block ended normally, or by `sys.exit` with status 0."""
-    # At interpreter exit, `wait` itself ends a thread with SystemExit.
-    if isinstance(error, SystemExit) and not is_exiting():
-        return error.code is None or (isinstance(error.code, int) and error.code == 0)
-    return error is None
 
 
 def _yields_to_loss(error: BaseException | None) -> bool:
