@@ -8,6 +8,7 @@ mod failures;
 mod fixture;
 mod sessions;
 mod takeover;
+mod wakeups;
 
 #[test]
 fn schedules_pass() {

@@ -72,6 +72,14 @@ impl<S: Steps> Handle<S> {
         lock(&self.shared)
     }
 
+    /// Completes when the task next gives its entry up, or ends without having owned one.
+    pub(super) fn given_up(self: Arc<Self>) -> impl Future<Output = ()> {
+        let gone = self.shared().gone.clone();
+        async move {
+            gone.run_until_cancelled(self.mailbox.closed()).await;
+        }
+    }
+
     /// Sends a message, which is lost if the task has ended.
     pub(super) fn send(&self, message: Message<S>) {
         let _ = self.mailbox.send(Box::new(message));

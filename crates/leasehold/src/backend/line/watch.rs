@@ -6,6 +6,7 @@ use tokio::task::AbortHandle;
 
 use super::{
     Blocker, Entry, Steps,
+    registry::Handle,
     task::{Message, Task},
 };
 
@@ -34,15 +35,24 @@ impl<S: Steps> Task<S> {
                 .and_then(|it| line.registry.find(&name, &it.owner)),
             _ => None,
         };
-        let gone = local.map(|handle| handle.shared().gone.clone());
+        // A task of this client reports when it gives its entry up, but not when it rewrites it.
+        let delay = match local {
+            Some(_) if !blocker.writes => SETTLED,
+            _ => Duration::ZERO,
+        };
+        let given_up = local.map(Handle::given_up);
         self.watch(async move {
             line.clock.sleep_until(line.clock.now().after(pause)).await;
-            let is_gone = match gone {
-                Some(gone) => line.clock.within(SETTLED, gone.cancelled()).await.is_some(),
-                None => false,
-            };
-            if !is_gone {
+            let changed = async {
+                line.clock.sleep_until(line.clock.now().after(delay)).await;
                 line.steps.watch(&name, &blocker).await;
+            };
+            match given_up {
+                Some(given_up) => tokio::select! { biased;
+                    () = given_up => {}
+                    () = changed => {}
+                },
+                None => changed.await,
             }
             Message::Changed(None)
         })

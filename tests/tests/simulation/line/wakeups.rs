@@ -1,0 +1,86 @@
+//! A waiter behind an entry of its own client is woken as promptly as any other.
+
+use std::time::Duration;
+
+use leasehold::backend::{Backend, Event, Events};
+use leasehold_core::{Attempt, ClientId, Mode, Request, Wait};
+use leasehold_tests::line::{Etcd, Fault, Protocol, Rpc, ZooKeeper};
+use tokio::time::{sleep, timeout};
+
+use super::fixture::*;
+
+const PROMPTLY: Duration = Duration::from_millis(20);
+
+async fn enqueue(store: &impl Backend, number: u128, mode: Mode) -> Request {
+    let mut request = request(number, mode);
+    request.wait = Some(Wait::new(0, None, TTL));
+    let attempt = store.acquire(&request).await.unwrap();
+    assert!(!matches!(attempt, Attempt::Granted(_)));
+    request
+}
+
+async fn assert_granted(events: &mut Events, waiter: &Request) {
+    let event = timeout(PROMPTLY, events.recv()).await;
+    assert!(
+        matches!(&event, Ok(Some(Event::Granted { owner, .. })) if *owner == waiter.owner),
+        "{event:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_downgrade_wakes_a_reader() {
+    async fn on<P: Protocol>() {
+        let (_, store) = start::<P>();
+        let mut events = store.attach(&ClientId::new(1));
+        let lease = take(&store, &writer(1)).await;
+        let reader = enqueue(&store, 2, Mode::Read).await;
+        store.downgrade(&lease).await.unwrap();
+        assert_granted(&mut events, &reader).await;
+    }
+    on::<Etcd>().await;
+    on::<ZooKeeper>().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_free_permits_wake_two_waiters() {
+    async fn on<P: Protocol>() {
+        let (_, store) = start::<P>();
+        let mut events = store.attach(&ClientId::new(1));
+        let [one, both] = [1, 2].map(|count| Mode::permits(2, count).unwrap());
+        let held = take(&store, &request(1, both)).await;
+        let waiters = [enqueue(&store, 2, one).await, enqueue(&store, 3, one).await];
+        store.release(&held.name, &held.owner, None).await.unwrap();
+        for waiter in &waiters {
+            assert_granted(&mut events, waiter).await;
+        }
+    }
+    on::<Etcd>().await;
+    on::<ZooKeeper>().await;
+}
+
+/// The waiter finds a task for the holder's entry, but that task never owns the entry.
+#[tokio::test(start_paused = true)]
+async fn a_release_elsewhere_wakes_a_waiter_that_queued_during_a_hand_over() {
+    let (cluster, store) = etcd();
+    let (other, mut events) = (cluster.handle(2), store.attach(&ClientId::new(1)));
+    let held = take(&other, &writer(1)).await;
+    let slow_writes = |rpc| (rpc == Rpc::Write).then_some(Fault::Delayed(PROMPTLY));
+    store.link.script(slow_writes);
+    let (detached, waiter) = tokio::join!(store.detach(&held), enqueue(&store, 2, Mode::Exclusive));
+    detached.unwrap();
+    other.release(&held.name, &held.owner, None).await.unwrap();
+    assert_granted(&mut events, &waiter).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_wakes_a_reader_whose_watch_is_slow() {
+    let (_, store) = etcd();
+    let mut events = store.attach(&ClientId::new(1));
+    let slow_watches = |rpc| (rpc == Rpc::Watch).then_some(Fault::Delayed(TTL));
+    store.link.script(slow_watches);
+    let held = take(&store, &writer(1)).await;
+    let reader = enqueue(&store, 2, Mode::Read).await;
+    sleep(secs(1) / 2).await;
+    store.release(&held.name, &held.owner, None).await.unwrap();
+    assert_granted(&mut events, &reader).await;
+}
