@@ -5,8 +5,8 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use leasehold::backend::{Backend, Failure, Sent};
-use leasehold_core::{Attempt, Mode, Renewal, Request, Ttl, Wait};
+use leasehold::backend::{Backend, Event, Failure, Sent};
+use leasehold_core::{Attempt, ClientId, Mode, Renewal, Request, Ttl, Wait};
 use leasehold_tests::line::{Cluster, Etcd, Fault, Handle, Protocol, Rpc, ZooKeeper};
 use tokio::time::sleep;
 
@@ -107,6 +107,36 @@ async fn a_failed_revocation_is_retried_before_a_late_create_arrives() {
         is_blocked.push(has_entry(&cluster, &request));
     }
     assert_eq!(is_blocked, [false, false]);
+}
+
+/// The first key was on the holder's lease, and the retry creates one on the waiter's short lease.
+#[tokio::test(start_paused = true)]
+async fn a_key_that_a_retry_recreates_lasts_as_long_as_its_grant() {
+    let (cluster, store) = etcd();
+    let (other, request) = (cluster.handle(2), waiter(2));
+    store.link.fail_next(Rpc::Create, Fault::ReplyLost);
+    store.acquire(&request).await.unwrap_err();
+    store.link.fail_next(Rpc::Revoke, Fault::Refused);
+    store.acquire(&request).await.unwrap_err();
+    delete_first(&cluster);
+    let held = take(&other, &writer(1)).await;
+    let mut events = store.attach(&ClientId::new(1));
+    for _ in 0..2 {
+        store.acquire(&request).await.unwrap();
+    }
+    other.release(&held.name, &held.owner, None).await.unwrap();
+    let Some(Event::Granted { token, .. }) = events.recv().await else {
+        panic!("not granted")
+    };
+    let lease = Renewal::new(
+        request.name,
+        request.owner,
+        request.mode,
+        token,
+        request.ttl,
+    );
+    assert_renews(&store, &lease).await;
+    assert!(remaining(&cluster) >= TTL, "{:?}", remaining(&cluster));
 }
 
 /// Every call of one owner, up to the first failure.

@@ -145,7 +145,7 @@ impl Hook {
     }
 
     /// The entry was seen on the lease `id`. The other one, if there was a choice; `Err` if it is
-    /// on neither.
+    /// on neither, or was seen on the other before: a retry has then recreated a deleted entry.
     #[allow(clippy::result_unit_err)] // public only for the simulation
     pub fn settle(&self, id: i64) -> Result<Option<Lease>, ()> {
         let waits = id != self.whole.id();
@@ -159,6 +159,9 @@ impl Hook {
         };
         let tainted = other.filter(|it| it.0.is_tainted.load(Ordering::Relaxed));
         let is_first = self.waits.set((waits, tainted.cloned())).is_ok();
+        if self.lease().id() != id {
+            return Err(());
+        }
         Ok(other.filter(|_| is_first).cloned())
     }
 }
