@@ -1,4 +1,4 @@
-//! A waiter behind an entry of its own client is woken as promptly as any other.
+//! Waiters are woken promptly, also behind an entry of their own client.
 
 use std::time::Duration;
 
@@ -83,4 +83,24 @@ async fn a_release_wakes_a_reader_whose_watch_is_slow() {
     sleep(secs(1) / 2).await;
     store.release(&held.name, &held.owner, None).await.unwrap();
     assert_granted(&mut events, &reader).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_permit_whose_first_reply_was_lost_wakes_the_next_waiter() {
+    async fn on<P: Protocol>() {
+        let (cluster, store) = start::<P>();
+        let (other, mut events) = (cluster.handle(2), store.attach(&ClientId::new(1)));
+        let [one, both] = [1, 2].map(|count| Mode::permits(2, count).unwrap());
+        let held = take(&other, &request(1, both)).await;
+        let mut first = waiter(2);
+        first.mode = one;
+        other.link.fail_next(Rpc::Create, Fault::ReplyLost);
+        other.acquire(&first).await.unwrap_err();
+        let second = enqueue(&store, 3, one).await;
+        other.release(&held.name, &held.owner, None).await.unwrap();
+        take(&other, &first).await;
+        assert_granted(&mut events, &second).await;
+    }
+    on::<Etcd>().await;
+    on::<ZooKeeper>().await;
 }

@@ -44,7 +44,8 @@ impl<S: Steps> Task<S> {
             };
             let phase = queue.phase(at);
             // Those behind a permit learn from its write that it came in.
-            let is_watched = waiter.blocked.is_some() && matches!(mode, Mode::Permit { .. });
+            let may_have_successor = waiter.blocked.is_some() || at + 1 < queue.entries.len();
+            let is_watched = may_have_successor && matches!(mode, Mode::Permit { .. });
             if phase.source.is_none() && (!is_watched || form.phase.is_some()) {
                 return Ok(Position::Holds(phase.token));
             }
