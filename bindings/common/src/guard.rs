@@ -71,7 +71,11 @@ impl Guard {
     /// was lost while the caller was not scheduled.
     pub fn deliver(&self) -> Result<()> {
         let held = self.held()?;
-        if let Err(lost) = self.check() {
+        if let Err(mut lost) = self.check() {
+            // Only `close` releases a guard that nobody has yet.
+            if lost.get("reason") == Some("released") {
+                lost = Failure::closed();
+            }
             drop(self.take());
             if let Some(timeline) = held.take_timeline() {
                 timeline.end(&Event::failed("not_acquired", &lost, "code"));

@@ -18,6 +18,18 @@ testOn(redis)('a grant lost in a blocked event loop is not delivered', async (lo
   await Promise.all([released, assert.rejects(waiter, { name: 'Lost', reason: 'expired' })])
 })
 
+testOn(redis)('close() before the delivery of a grant is not a loss', async (locks, script) => {
+  const blockUntil = (count) => {
+    const poll = script(`while ((await locks.inspect('job')).holders.length !== ${count});`)
+    execFileSync(process.execPath, ['-e', poll], { timeout: 60_000 })
+  }
+  const acquired = locks.lock('job').acquire()
+  blockUntil(1)
+  const closed = locks.close()
+  blockUntil(0)
+  await Promise.all([closed, assert.rejects(acquired, { code: 'closed' })])
+})
+
 test('every call on a lost guard reports the loss', async (locks) => {
   const guard = await locks.election('job').candidate('a').acquire()
   await locks.simulateLoss('job')
