@@ -1,5 +1,7 @@
 //! First come, first served, by the tickets the store gave.
 
+use leasehold_core::store::line::holders;
+
 use super::{Check, Violation, hold::Op};
 
 /// How much later than one behind it a waiter may be told that both were served together.
@@ -39,5 +41,9 @@ pub(super) fn check(ops: &[&Op], found: &mut Vec<Violation>) {
 fn are_together(one: &Op, other: &Op) -> bool {
     let tokens = [one, other].map(|op| op.grant.as_ref().map(|grant| grant.token));
     let is_one_phase = tokens[1].is_none() || tokens[0] == tokens[1];
-    is_one_phase && one.manner.mode().joins(other.manner.mode())
+    let modes = [other, one].map(|op| op.manner.mode());
+    // On etcd and ZooKeeper, each admitted waiter joins the phase itself. If that has ended by
+    // then, the next one has the ticket of its first entry as its token.
+    let missed_phase = tokens[1] <= other.ticket.map(|it| it.0) && holders(&modes) == 2;
+    (is_one_phase || missed_phase) && modes[1].joins(modes[0])
 }

@@ -248,6 +248,18 @@ fn overtaking_is_caught() {
 }
 
 #[test]
+fn a_slow_reader_may_begin_the_next_phase_only_with_the_token_of_its_entry() {
+    let history = |token| {
+        format!(
+            "0 a asks\n1 a has 5 100\n2 b reads\n3 b ticket 7\n4 c reads\n5 c ticket 8
+             10 a gives 100\n11 c has 6 100\n12 c gives 100\n13 b has {token} 100\n14 b gives 100"
+        )
+    };
+    assert_eq!(failed(&history(7), &STRICT), []);
+    assert_eq!(failed(&history(9), &STRICT), [Check::Overtaken]);
+}
+
+#[test]
 fn waiting_for_a_free_name_is_caught() {
     let slow = "0 a asks\n1 a has 5 100\n2 b asks\n10 a gives 100\n90 b has 6 200\n91 b gives 200";
     assert_eq!(failed(slow, &STRICT), [Check::NotServed]);
