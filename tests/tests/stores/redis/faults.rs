@@ -172,6 +172,8 @@ async fn a_hung_server_costs_one_limit_and_nothing_is_lost() {
 #[tokio::test]
 async fn an_overtaken_connection_is_ended_at_the_server() {
     let server = RedisServer::start();
+    // Before Redis 7, `INFO commandstats` does not count subcommands.
+    server.cli(&["CONFIG", "SET", "slowlog-log-slower-than", "0"]);
     let proxy = Proxy::start(server.address()).await;
     let config = Config::from_url(&format!("redis://{}", proxy.address())).unwrap();
     let connect = || Peer::connect(config.clone().with_call_timeout(LONG));
@@ -184,7 +186,7 @@ async fn an_overtaken_connection_is_ended_at_the_server() {
         .unwrap_err();
     assert_eq!(failure.sent(), Sent::Maybe);
     peer.take("b").await;
-    assert!(server.cli(&["INFO", "commandstats"]).contains("kill"));
+    assert!(server.cli(&["SLOWLOG", "GET", "128"]).contains("KILL"));
 }
 
 /// Of thousands that ask together some are asked for, and all get their answer, though the first
