@@ -334,7 +334,8 @@ impl Guard {
     }
 
     /// Stops renewal and releases the lock, with retries while the store is unavailable. It waits
-    /// for the store's response for at most the client's call timeout.
+    /// for the store's response for at most the client's call timeout. Writing a job's record can
+    /// add half of that.
     ///
     /// # Errors
     ///

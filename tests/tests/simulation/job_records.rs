@@ -246,6 +246,20 @@ async fn a_record_delays_no_start_and_its_failure_changes_no_result() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_result_is_recorded_before_a_release_that_times_out_returns() {
+    let fleet = Fleet::new();
+    let (job, link) = fleet.job(HOUR);
+    let work = async |_: &_| {
+        sleep(Duration::from_secs(1)).await;
+        link.block(Some("job"));
+        Ok::<_, ()>(())
+    };
+    let _ = job.run(work).await;
+    assert!(fleet.start.elapsed() > Duration::from_secs(5));
+    assert!(fleet.rows.lock().unwrap()[RECORD].1.contains("succeeded"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_dropped_guard_has_failed_and_a_shutdown_terminates() {
     let fleet = Fleet::new();
     let client = fleet.client();
