@@ -1,5 +1,7 @@
 //! First come, first served, by the tickets the store gave.
 
+use std::ptr;
+
 use leasehold_core::store::line::holders;
 
 use super::{Check, Violation, hold::Op};
@@ -15,16 +17,16 @@ pub(super) fn check(ops: &[&Op], found: &mut Vec<Violation>) {
     for (op, ticket, queued) in &waiters {
         let Some(grant) = &op.grant else { continue };
         let overtaken = waiters.iter().find(|(other, earlier, since)| {
-            let served = if are_together(op, other) {
-                grant.at + TOGETHER
-            } else {
-                grant.at
+            let waits_at = |time| {
+                other.settled.is_none_or(|at| at > time)
+                    && other.withdrawn.is_none_or(|at| at > time)
             };
+            let is_admitted = || are_together(op, other) || missed_phase(ops, op, other, grant.at);
             earlier < ticket
                 // Where clocks differ, tickets only order those who wait together.
                 && since < queued
-                && other.settled.is_none_or(|at| at > served)
-                && other.withdrawn.is_none_or(|at| at > served)
+                && waits_at(grant.at)
+                && (waits_at(grant.at + TOGETHER) || !is_admitted())
         });
         if let Some((other, ..)) = overtaken {
             let seen = format!("{other} waits in front of {op}");
@@ -41,9 +43,16 @@ pub(super) fn check(ops: &[&Op], found: &mut Vec<Violation>) {
 fn are_together(one: &Op, other: &Op) -> bool {
     let tokens = [one, other].map(|op| op.grant.as_ref().map(|grant| grant.token));
     let is_one_phase = tokens[1].is_none() || tokens[0] == tokens[1];
-    let modes = [other, one].map(|op| op.manner.mode());
-    // On etcd and ZooKeeper, each admitted waiter joins the phase itself. If that has ended by
-    // then, the next one has the ticket of its first entry as its token.
-    let missed_phase = tokens[1] <= other.ticket.map(|it| it.0) && holders(&modes) == 2;
-    (is_one_phase || missed_phase) && modes[1].joins(modes[0])
+    is_one_phase && one.manner.mode().joins(other.manner.mode())
+}
+
+/// Whether `other` had room beside `one` and all holders at `at`, but found their phase ended.
+/// On etcd and ZooKeeper, each admitted waiter joins the phase itself, and the token of a phase is
+/// the ticket of its first entry.
+fn missed_phase(ops: &[&Op], one: &Op, other: &Op, at: u64) -> bool {
+    let holds = |op: &Op| (op.grant.as_ref()).is_some_and(|it| (it.at..it.end()).contains(&at));
+    let sharing = (ops.iter()).filter(|op| ptr::eq(**op, one) || ptr::eq(**op, other) || holds(op));
+    let modes: Vec<_> = sharing.map(|op| op.manner.mode()).collect();
+    let token = other.grant.as_ref().map(|it| it.token);
+    token <= other.ticket.map(|it| it.0) && holders(&modes) == modes.len()
 }

@@ -260,6 +260,13 @@ fn a_slow_reader_may_begin_the_next_phase_only_with_the_token_of_its_entry() {
 }
 
 #[test]
+fn taking_the_last_permit_ahead_of_a_waiter_is_caught() {
+    let overtaken = "0 a permit\n1 a has 5 100\n2 b permit\n3 b ticket 7\n4 c permit\n5 c ticket 8
+                     9 c has 5 100\n10 a gives 100\n12 c gives 100\n13 b has 7 100\n14 b gives 100";
+    assert_eq!(failed(overtaken, &STRICT), [Check::Overtaken]);
+}
+
+#[test]
 fn waiting_for_a_free_name_is_caught() {
     let slow = "0 a asks\n1 a has 5 100\n2 b asks\n10 a gives 100\n90 b has 6 200\n91 b gives 200";
     assert_eq!(failed(slow, &STRICT), [Check::NotServed]);
