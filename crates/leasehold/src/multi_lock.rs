@@ -58,7 +58,9 @@ impl Client {
             asks => Box::pin(take_all(self, asks, wait)).await?,
         };
         if let Some(value) = &request.leader_value {
-            guard.proclaim(value).await?;
+            let published = guard.proclaim(value).await;
+            // A shutdown is not a loss to a caller that never had the guard.
+            self.driver().check_usable().and(published)?;
         }
         Ok(guard)
     }
@@ -163,6 +165,7 @@ async fn take_in_turn(client: &Client, asks: &[LockSpec], wait: Duration) -> Res
             return Ok(taken);
         };
         let _ = taken.release().await;
+        client.driver().check_usable()?;
         if clock.now() >= give_up {
             return Err(error);
         }

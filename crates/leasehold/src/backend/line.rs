@@ -191,8 +191,8 @@ pub enum Entered {
     In(Vec<(Entry, Queue)>),
     /// Nothing was created: these are the queues.
     Out(Vec<Queue>),
-    /// Nothing was created: the owner has an entry on an unknown session, as after a move whose reply
-    /// was lost, or another owner has its key. It has to be released.
+    /// The owner has an entry on an unexpected session, as after a move whose reply was lost,
+    /// or another owner has its key. It has to be released.
     Orphaned,
 }
 

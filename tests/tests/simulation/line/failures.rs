@@ -5,7 +5,10 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use leasehold::backend::{Backend, Event, Failure, Sent};
+use leasehold::{
+    Client, ErrorKind,
+    backend::{Backend, Event, Failure, Sent},
+};
 use leasehold_core::{Attempt, ClientId, Mode, Renewal, Request, Ttl, Wait};
 use leasehold_tests::line::{Cluster, Etcd, Fault, Handle, Protocol, Rpc, ZooKeeper};
 use tokio::time::sleep;
@@ -137,6 +140,21 @@ async fn a_key_that_a_retry_recreates_lasts_as_long_as_its_grant() {
     );
     assert_renews(&store, &lease).await;
     assert!(remaining(&cluster) >= TTL, "{:?}", remaining(&cluster));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_while_a_campaign_publishes_its_value_is_not_a_loss() {
+    let (cluster, store) = etcd();
+    store.link.fail_next(Rpc::Write, Fault::RequestLost);
+    let client = Client::new(store).unwrap();
+    let election = client.election("n");
+    let (campaign, _) = tokio::join!(election.campaign("a"), async {
+        sleep(secs(1) / 2).await;
+        assert_eq!(entries(&cluster).len(), 1);
+        client.shutdown(TTL).await
+    });
+    assert_eq!(campaign.unwrap_err().kind(), ErrorKind::Unavailable);
+    assert_eq!(entries(&cluster), []);
 }
 
 /// Every call of one owner, up to the first failure.
