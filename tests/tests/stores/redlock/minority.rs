@@ -96,10 +96,11 @@ async fn what_a_hung_node_was_given_late_is_taken_back() {
 async fn what_one_late_node_has_is_not_what_is_seen() {
     let mut nodes = Nodes::start(3);
     let (client, operator) = (nodes.client().await, nodes.client().await);
-    // A node that was not greeted before it stops is asked nothing.
-    let early = client.lock("early").acquire().await.unwrap();
+    // The client skips a node that it has not connected to, or that owes it a reply. So `early` is
+    // neither renewed nor released.
+    let early = client.lock("early").with_renew(Renew::Never);
+    let early = early.acquire().await.unwrap();
     nodes.all_have("early", early.owner().as_str()).await;
-    early.release().await.unwrap();
     nodes.server(2).pause();
     let lock = client.lock("late").with_ttl(Duration::from_secs(60));
     let guard = lock.with_renew(Renew::Never).acquire().await.unwrap();
