@@ -92,15 +92,22 @@ async fn what_a_hung_node_was_given_late_is_taken_back() {
 
 /// A node that votes when the lock is had gives a later fencing token of its own, and one that
 /// gives up late has a lease that is over: neither is what the nodes say together.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+///
+/// It runs on one thread, where every vote is sent before a majority can cancel the rest.
+#[tokio::test]
 async fn what_one_late_node_has_is_not_what_is_seen() {
     let mut nodes = Nodes::start(3);
     let (client, operator) = (nodes.client().await, nodes.client().await);
-    // The client skips a node that it has not connected to, or that owes it a reply. So `early` is
-    // neither renewed nor released.
-    let early = client.lock("early").with_renew(Renew::Never);
-    let early = early.acquire().await.unwrap();
-    nodes.all_have("early", early.owner().as_str()).await;
+    // The client skips a node that it has not connected to, or that owes it a reply. So these locks
+    // are neither renewed nor released.
+    let mut early = Vec::new();
+    until("every node votes", async || {
+        let name = early.len().to_string();
+        let lock = client.lock(&name).with_ttl(Duration::from_secs(60));
+        early.push(lock.with_renew(Renew::Never).acquire().await.unwrap());
+        nodes.values(&name).iter().all(|it| it != "(nil)")
+    })
+    .await;
     nodes.server(2).pause();
     let lock = client.lock("late").with_ttl(Duration::from_secs(60));
     let guard = lock.with_renew(Renew::Never).acquire().await.unwrap();
