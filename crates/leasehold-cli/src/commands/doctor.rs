@@ -33,6 +33,7 @@ const DESCENDANTS: Check = Check::new(
 ///
 /// It is not clear which store is meant.
 pub(crate) async fn run(global: &Global, talk: &Talk) -> Result<Exit, Problem> {
+    let advice = output::events::collect_advice();
     let store = Store::find(global, talk)?;
     let mut findings = match store.connect().await {
         Ok(client) => client.diagnose().await,
@@ -41,6 +42,12 @@ pub(crate) async fn run(global: &Global, talk: &Talk) -> Result<Exit, Problem> {
             vec![finding.caused_by(problem.kind(), problem.hint.as_deref())]
         }
     };
+    // Advice that is no finding does not change the exit status.
+    for advice in advice.try_iter() {
+        if !findings.iter().any(|it| advice.ends_with(&it.to_string())) {
+            talk.say(Level::Warning, advice);
+        }
+    }
     if !os::FINDS_ALL_DESCENDANTS {
         findings.push(DESCENDANTS.unknown(
             "on this system, `run` can miss an orphan outside the command's own process group",

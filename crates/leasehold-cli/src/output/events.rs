@@ -2,7 +2,10 @@
 
 use std::{
     fmt::{Debug, Write as _},
-    sync::{Mutex, PoisonError},
+    sync::{
+        Mutex, PoisonError,
+        mpsc::{self, Receiver, Sender},
+    },
     time::Duration,
 };
 
@@ -29,6 +32,31 @@ pub(crate) fn listen(talk: Talk) {
     let subscriber = Registry::default().with(Listener(talk));
     // Fails only when there is a subscriber already, and then that one is told.
     let _ = tracing::subscriber::set_global_default(subscriber);
+}
+
+/// From now on, collects the library's standing advice, and drops its other events.
+pub(crate) fn collect_advice() -> Receiver<String> {
+    let (sender, advice) = mpsc::channel();
+    let _ = tracing::subscriber::set_global_default(Registry::default().with(Collector(sender)));
+    advice
+}
+
+struct Collector(Sender<String>);
+
+impl<S: Subscriber> Layer<S> for Collector {
+    fn enabled(&self, metadata: &tracing::Metadata<'_>, _: Context<'_, S>) -> bool {
+        is_advice(metadata)
+    }
+
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let mut fields = Fields::default();
+        event.record(&mut fields);
+        let _ = self.0.send(fields.message);
+    }
+}
+
+fn is_advice(metadata: &tracing::Metadata<'_>) -> bool {
+    metadata.target() == "leasehold::advice"
 }
 
 /// Why the store does not grant a lock, if it refused just now: for those who wait and see nobody
@@ -85,6 +113,13 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Listener {
             // This program says itself what it waits for.
             "still waiting" => return,
             "acquired" => Level::Info,
+            // Cron would mail it after every run.
+            _ if is_advice(event.metadata())
+                && !self.0.is_watched()
+                && !self.0.says(Level::Info) =>
+            {
+                return;
+            }
             _ => level(*event.metadata().level()),
         };
         if self.0.says(level) {

@@ -95,7 +95,7 @@ impl Case {
         let end = now() + LIMIT;
         loop {
             let (mut command, home) = on_new_machine(&self.url);
-            command.args(["run", lock, "--no-wait", "--", "true"]);
+            command.args(["run", "-v", lock, "--no-wait", "--", "true"]);
             let output = self.output(&mut command, home.path());
             if !String::from_utf8_lossy(&output.stderr).contains("timed out") || now() > end {
                 return output;

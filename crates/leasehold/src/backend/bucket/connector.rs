@@ -84,7 +84,7 @@ fn client(
     let span = |key| get(key).map(|it| parse_duration(&it)).transpose();
     for key in [Key::AllowInvalidCertificates, Key::Http2Only] {
         if is_on(key) {
-            warnings::log_once(format!("the option {} is not supported", key.as_ref()));
+            warnings::advise(format!("the option {} is not supported", key.as_ref()));
         }
     }
     let mut trusted = match is_on(Key::NoSystemCertificates) {

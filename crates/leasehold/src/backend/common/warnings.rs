@@ -39,12 +39,21 @@ pub(crate) fn of(url: &str) -> Vec<Finding> {
 
 /// Logs `warning` once in this process, however often connecting is retried.
 pub(crate) fn log_once(warning: String) {
-    static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    // Never waits: in a forked child the mutex may stay locked.
-    if LOGGED
-        .try_lock()
-        .map_or(true, |mut it| it.insert(warning.clone()))
-    {
+    if is_new(&warning) {
         tracing::warn!("{warning}");
     }
+}
+
+/// The same for standing advice, such as a setting that is ignored. It has its own target, so that
+/// a program which runs from cron can leave it out.
+pub(crate) fn advise(advice: String) {
+    if is_new(&advice) {
+        tracing::warn!(target: "leasehold::advice", "{advice}");
+    }
+}
+
+fn is_new(message: &str) -> bool {
+    static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    // Never waits: in a forked child the mutex may stay locked.
+    (LOGGED.try_lock()).map_or(true, |mut it| it.insert(message.into()))
 }

@@ -22,6 +22,7 @@ use super::{
 use crate::{
     backend::{
         Failure,
+        common::warnings,
         health::{Check, Finding},
     },
     error::ErrorKind,
@@ -78,6 +79,7 @@ const PROXY: Check = Check::new(
     "connect to the members",
 );
 
+const DIVERGES: &str = "can let its members diverge";
 const STALE_READS: &str = "can serve stale reads after a process pause or a leader change";
 
 /// With fewer revisions, auto-compaction may simply not have run yet.
@@ -105,7 +107,12 @@ pub(super) async fn check(store: &Store) -> Result<(), Failure> {
     let ((), (status, renewal)) = try_join!(biased; hosts, others)?;
     // Not every user may ask.
     if let Ok(status) = status {
-        version(&status.version).log(&"etcd");
+        let finding = version(&status.version);
+        match weakness(&status.version) {
+            Some(DIVERGES) => finding.log(&"etcd"),
+            Some(_) => warnings::advise(finding.to_string()),
+            None => {}
+        }
     }
     match renewal {
         Err(failure) if failure.kind() == ErrorKind::Unsupported => Err(failure),
@@ -310,7 +317,7 @@ fn weakness(version: &str) -> Option<&'static str> {
         line.map_or(version < fixed[0], |&fixed| version < fixed)
     };
     if ((3, 5, 0)..=(3, 5, 2)).contains(&version) {
-        Some("can let its members diverge")
+        Some(DIVERGES)
     } else if before([(3, 4, 31), (3, 5, 13), (3, 6, 0)]) {
         Some("can revoke live leases after a leader stalls")
     } else if before([(3, 4, 38), (3, 5, 23), (3, 6, 5)]) {
