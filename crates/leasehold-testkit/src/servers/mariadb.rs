@@ -1,6 +1,6 @@
 //! A MariaDB or MySQL server.
 
-use std::{env, net::SocketAddr, path::PathBuf, process::Command};
+use std::{env, fs, net::SocketAddr, path::PathBuf, process::Command};
 
 use super::{
     Port,
@@ -8,6 +8,11 @@ use super::{
     member::Member,
     require,
 };
+
+const INSTALL: (&str, &[&str]) = (
+    "mariadb-install-db",
+    &["--auth-root-authentication-method=normal", "--skip-test-db"],
+);
 
 /// A server of this test's own, with one database `test` and no password.
 #[derive(Debug)]
@@ -35,8 +40,14 @@ impl MariadbServer {
     /// Starts MariaDB with its shipped defaults and `options` such as `--log-bin`.
     #[must_use]
     pub fn start_with(options: &[&str]) -> Self {
-        let install = ["--auth-root-authentication-method=normal", "--skip-test-db"];
-        Self::launch(("mariadb-install-db", &install), ("mariadbd", options))
+        Self::launch(INSTALL, ("mariadbd", options), None)
+    }
+
+    /// The same with `hosts` in place of `/etc/hosts`. The server counts connection errors only for
+    /// addresses that it can resolve.
+    #[must_use]
+    pub fn with_hosts(hosts: &str, options: &[&str]) -> Self {
+        Self::launch(INSTALL, ("mariadbd", options), Some(hosts))
     }
 
     /// Starts MySQL 8.4, or the server that `LEASEHOLD_MYSQL` names, with its shipped defaults and
@@ -57,11 +68,15 @@ impl MariadbServer {
             path.with_file_name("../lib/plugin").display()
         );
         let options = [&["--loose-mysqlx=OFF", &plugins], options].concat();
-        Self::launch((&program, &["--initialize-insecure"]), (&program, &options))
+        Self::launch(
+            (&program, &["--initialize-insecure"]),
+            (&program, &options),
+            None,
+        )
     }
 
     /// Each of the two is a program and its options.
-    fn launch(install: (&str, &[&str]), serve: (&str, &[&str])) -> Self {
+    fn launch(install: (&str, &[&str]), serve: (&str, &[&str]), hosts: Option<&str>) -> Self {
         let mut process = Member::new("mariadb-", false);
         let account = Account::of("mysql", process.folder());
         let folder = process.folder().display().to_string();
@@ -77,6 +92,15 @@ impl MariadbServer {
             .args(install.1));
         let port = Port::reserve();
         let mut words = account.prefix(&require(serve.0));
+        if let Some(hosts) = hosts {
+            fs::write(format!("{folder}/hosts"), hosts).expect("a file of ours");
+            let variables = [
+                "env".into(),
+                "LD_PRELOAD=libnss_wrapper.so".into(),
+                format!("NSS_WRAPPER_HOSTS={folder}/hosts"),
+            ];
+            words.splice(..0, variables);
+        }
         words.extend(places);
         words.extend([
             format!("--socket={folder}/socket"),
@@ -96,6 +120,16 @@ impl MariadbServer {
         let mut create = self.client("CREATE DATABASE IF NOT EXISTS test");
         self.process
             .wait_until(|| create.output().is_ok_and(|it| it.status.success()))
+    }
+
+    /// Stops the process. The kernel still accepts connections.
+    pub fn pause(&self) {
+        self.process.pause();
+    }
+
+    /// Continues after [`pause`](Self::pause).
+    pub fn resume(&self) {
+        self.process.resume();
     }
 
     /// Kills the server and starts it again on its data.

@@ -54,7 +54,7 @@ pub(crate) fn host_name() -> String {
 /// Sets `TCP_USER_TIMEOUT` where it exists.
 #[cfg(feature = "redis")]
 pub(crate) fn set_user_timeout(
-    _socket: &redis::io::tcp::socket2::Socket,
+    _socket: &socket2::Socket,
     _timeout: std::time::Duration,
 ) -> std::io::Result<()> {
     #[cfg(any(target_os = "linux", target_os = "android"))]

@@ -174,9 +174,12 @@ fn mysql_with_a_cold_password_cache_and_no_tls() {
         let case = cases(&server, &account())(name, &query, &options, outcome);
         Table::new(mysql).case(case).run();
     }
-    assert!(refusal(&url).contains(fetch));
+    let logged = Run::holding(&url.replace("app:", &format!("{}:", account())), "y -v");
+    assert!(logged.0.finish().contains("unverified RSA key"));
+    let without_key = format!("{url}&get-server-public-key=false");
+    assert!(refusal(&without_key).contains(fetch));
     let (holder, _) = Run::holding(&format!("{url}&{fetch}"), "x --ttl=5m");
-    let logged = Run::holding(&url, "y").0.finish();
+    let logged = Run::holding(&without_key, "y -v").0.finish();
     assert!(logged.contains("will fail after a restart"), "{logged}");
     server.crash_and_restart();
     holder.finish();

@@ -18,6 +18,7 @@ mod logins;
 mod neighbours;
 mod replicas;
 mod settings;
+mod stall;
 mod tls;
 
 /// Outlasts a restart or a short maintenance.

@@ -113,6 +113,19 @@ pub(crate) async fn staggered<T, E: Send, F: Future<Output = Result<T, E>> + Sen
     }
 }
 
+/// Makes the kernel end `stream` about ten seconds after its peer has vanished. A stalled server's
+/// kernel still answers.
+#[cfg(any(feature = "mysql", feature = "redis"))]
+pub(crate) fn keep_alive(stream: &tokio::net::TcpStream) -> io::Result<socket2::SockRef<'_>> {
+    let keepalive = socket2::TcpKeepalive::new()
+        .with_time(Duration::from_secs(5))
+        .with_interval(Duration::from_secs(2));
+    #[cfg(not(windows))]
+    let keepalive = keepalive.with_retries(3);
+    let socket = socket2::SockRef::from(stream);
+    socket.set_tcp_keepalive(&keepalive).map(|()| socket)
+}
+
 /// Runs blocking `work`, such as reading a file, on a thread of its own, as [`resolve`] does.
 pub(crate) async fn off_runtime<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Failure> + Send + 'static,

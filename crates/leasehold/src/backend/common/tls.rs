@@ -49,6 +49,8 @@ pub(crate) struct Tls {
     pub(crate) verify: Verify,
     /// Whether the system's roots are trusted in addition to `ca`.
     pub(crate) system_roots: bool,
+    /// Whether a certificate without a `subjectAltName` may name its host in the common name.
+    pub(crate) accepts_common_name: bool,
     /// Trusted in place of the system's roots if it has none.
     #[cfg(feature = "tls")]
     pub(crate) fallback_roots: &'static [rustls::pki_types::CertificateDer<'static>],

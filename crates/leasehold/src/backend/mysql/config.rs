@@ -4,7 +4,7 @@ use std::{fmt, panic::AssertUnwindSafe, sync::Arc};
 
 use sqlx::MySqlPool;
 
-use super::{client_defaults, endpoint::Endpoint};
+use super::{client_defaults, endpoint::Endpoint, logins::Logins};
 use crate::backend::{
     Failure, Finding,
     common::{
@@ -35,6 +35,7 @@ config! {
         pool: Option<Arc<AssertUnwindSafe<MySqlPool>>> = None,
         /// About settings that are not applied.
         warnings: Vec<Finding> = Vec::new(),
+        logins: Arc<Logins> = Arc::default(),
         requires_semi_sync: bool = false,
         prefix: String = String::new(),
         machine: Option<String> = None,

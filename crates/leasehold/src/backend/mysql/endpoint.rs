@@ -43,8 +43,8 @@ pub(super) enum KeySource {
     None,
     File(PathBuf, Retained),
     Server,
-    /// The server, with a warning: a pool has no setting that allows or forbids it.
-    ServerForPool,
+    /// The server, with a warning: nothing allows or forbids it.
+    Unspecified,
 }
 
 impl Endpoint {
@@ -118,6 +118,8 @@ impl Endpoint {
         let is_pinned = mode >= Mode::VerifyCa && paths[0].is_some();
         // The pool may rely on the roots that `sqlx` bundles.
         tls.fallback_roots = webpki_root_certs::TLS_SERVER_ROOT_CERTS;
+        // It may also rely on `native-tls`, which follows the vendors' clients in this.
+        tls.accepts_common_name = true;
         Self {
             host: host.into(),
             port: options.get_port(),
@@ -131,7 +133,7 @@ impl Endpoint {
                 .or((mode < Mode::VerifyFull).then_some(host))
                 .map(Into::into),
             allows_cleartext: has_cleartext || is_pinned,
-            public_key: KeySource::ServerForPool,
+            public_key: KeySource::Unspecified,
         }
     }
 }
@@ -144,7 +146,8 @@ impl KeySource {
         Ok(match (path, fetches) {
             (Some(path), _) => Self::File(absolute(path.into()), Retained::default()),
             (None, Some(true)) => Self::Server,
-            (None, _) => Self::None,
+            (None, Some(false)) => Self::None,
+            (None, None) => Self::Unspecified,
         })
     }
 }

@@ -14,6 +14,7 @@ mod epoch;
 mod failure;
 mod health;
 mod link;
+mod logins;
 mod news;
 mod pool;
 mod recent;
@@ -44,7 +45,7 @@ impl Mysql {
         config
             .warnings
             .iter()
-            .for_each(|it| warnings::log_once(format!("{config}: {it}")));
+            .for_each(|it| warnings::advise(format!("{config}: {it}")));
         let settings = config.settings();
         let link = Arc::new(link::Link::new(config));
         schema::prepare(&link).await?;

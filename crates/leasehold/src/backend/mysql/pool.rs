@@ -243,8 +243,7 @@ impl Pool {
         }
     }
 
-    /// Goes on for a while if the caller leaves: the pool must grow on a slow server too, and an
-    /// aborted handshake counts towards the server's `max_connect_errors`.
+    /// Goes on for a while if the caller leaves: the pool must grow on a slow server too.
     async fn log_in(self: Arc<Self>, mut caller: oneshot::Sender<Result<Session, Error>>) {
         let (clock, begun) = (&self.config.clock, self.config.clock.now());
         let abandoned = async {

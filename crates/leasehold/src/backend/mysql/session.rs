@@ -1,12 +1,12 @@
 //! Opens a connection to a writable server, and sets it up.
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use super::{
     config::Config,
     connection::Connection,
-    endpoint::Endpoint,
     failure::Error,
+    logins::Ticket,
     replication, semi_sync,
     server::{Server, UPTIME, VARIABLES, Variables},
 };
@@ -45,10 +45,17 @@ impl Session {
     pub(super) async fn open(config: &Config, latency: Duration) -> Result<Self, Error> {
         let endpoint = &config.current_endpoint().await?;
         if endpoint.socket.is_some() {
-            return Self::open_at(config, endpoint, None).await;
+            return Self::set_up(config, Connection::open(endpoint, None).await?).await;
         }
+        let open = |address| async move {
+            let (ticket, endpoint) = (Ticket::new(&config.logins, address), endpoint.clone());
+            let login = ticket.run(&config.clock, |ticket| async move {
+                Connection::open(&endpoint, Some(&ticket)).await
+            });
+            Self::set_up(config, login.await?).await
+        };
         let attempt = |address| async move {
-            match Self::open_at(config, endpoint, Some(address)).await {
+            match open(address).await {
                 Err(error) if error.failure.is_passing() => Err(io::Error::other(error.failure)),
                 opened => Ok(opened),
             }
@@ -58,12 +65,7 @@ impl Session {
         staggered(&config.clock, overdue, || Box::pin(race())).await
     }
 
-    async fn open_at(
-        config: &Config,
-        endpoint: &Endpoint,
-        address: Option<SocketAddr>,
-    ) -> Result<Self, Error> {
-        let mut connection = Connection::open(endpoint, address).await?;
+    async fn set_up(config: &Config, mut connection: Connection) -> Result<Self, Error> {
         let script = format!(
             "{SETUP}; {}; {VARIABLES}; {UPTIME}; {WHO}",
             semi_sync::STATUS

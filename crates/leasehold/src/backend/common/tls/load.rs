@@ -97,6 +97,7 @@ impl Tls {
         };
         let verifier: Arc<dyn ServerCertVerifier> = Arc::new(Verifier {
             level: self.verify,
+            accepts_common_name: self.accepts_common_name,
             roots,
             pinned: authorities,
             algorithms: provider.signature_verification_algorithms,

@@ -18,6 +18,7 @@ use super::Verify;
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) level: Verify,
+    pub(super) accepts_common_name: bool,
     pub(super) roots: RootCertStore,
     /// The certificates of the CA file.
     pub(super) pinned: Vec<CertificateDer<'static>>,
@@ -39,7 +40,14 @@ impl ServerCertVerifier for Verifier {
         let parsed = ParsedCertificate::try_from(certificate)?;
         let (roots, all) = (&self.roots, self.algorithms.all);
         let host = match self.level {
-            Verify::Full => verify_server_name(&parsed, name),
+            Verify::Full => verify_server_name(&parsed, name).or_else(|error| {
+                let is_named = self.accepts_common_name
+                    && matches!(&error, Error::InvalidCertificate(
+                        CertificateError::NotValidForNameContext { presented, .. }
+                    ) if presented.is_empty())
+                    && common_name(certificate).is_some_and(|it| covers(it, &name.to_str()));
+                is_named.then_some(()).ok_or(error)
+            }),
             _ => Ok(()),
         };
         match verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, all) {
@@ -107,15 +115,44 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// The encoded `SubjectPublicKeyInfo` of a certificate of any version (RFC 5280, section 4.1).
-pub(super) fn public_key_info(certificate: &[u8]) -> Option<&[u8]> {
+/// The fields of a certificate of any version, from its subject on (RFC 5280, section 4.1).
+fn from_subject(certificate: &[u8]) -> Option<&[u8]> {
     const VERSION: u8 = 0xa0;
     let mut fields = element(element(certificate)?.0)?.0;
-    // Serial number, signature algorithm, issuer, validity and subject come before it.
-    for _ in 0..5 + usize::from(*fields.first()? == VERSION) {
+    // Serial number, signature algorithm, issuer and validity come before it.
+    for _ in 0..4 + usize::from(*fields.first()? == VERSION) {
         fields = element(fields)?.1;
     }
+    Some(fields)
+}
+
+/// The encoded `SubjectPublicKeyInfo`.
+pub(super) fn public_key_info(certificate: &[u8]) -> Option<&[u8]> {
+    let fields = element(from_subject(certificate)?)?.1;
     Some(&fields[..fields.len() - element(fields)?.1.len()])
+}
+
+fn common_name(certificate: &[u8]) -> Option<&str> {
+    const OID: &[u8] = &[0x55, 4, 3];
+    let mut names = element(from_subject(certificate)?)?.0;
+    loop {
+        let (set, rest) = element(names)?;
+        if let (OID, value) = element(element(set)?.0)? {
+            return str::from_utf8(element(value)?.0).ok();
+        }
+        names = rest;
+    }
+}
+
+/// Whether `pattern` is `host`, or has a wildcard for its first label.
+fn covers(pattern: &str, host: &str) -> bool {
+    let is_name = host.parse::<std::net::IpAddr>().is_err();
+    match (pattern.strip_prefix("*."), host.split_once('.')) {
+        (Some(domain), Some((_, parent))) => {
+            is_name && domain.contains('.') && domain.eq_ignore_ascii_case(parent)
+        }
+        _ => pattern.eq_ignore_ascii_case(host),
+    }
 }
 
 /// The content of a certificate's `signatureAlgorithm`.
@@ -149,7 +186,7 @@ mod tests {
     #[test]
     fn any_certificate_is_read_or_refused() {
         bolero::check!().for_each(|der: &[u8]| {
-            let _ = super::public_key(der);
+            let _ = (super::public_key(der), super::common_name(der));
         });
     }
 }

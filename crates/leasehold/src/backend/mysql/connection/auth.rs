@@ -59,10 +59,12 @@ impl Authenticator<'_> {
                 [OK, ..] => return Ok(()),
                 [MORE_DATA, WAS_CACHED] => {
                     if needs_cache {
-                        warnings::log_once(format!(
+                        warnings::advise(format!(
                             "this MySQL login depends on the server's password cache, and will \
                              fail after a restart: {KEY_HINT}"
                         ));
+                    } else if !is_secure {
+                        self.advise_on_key();
                     }
                     continue;
                 }
@@ -129,15 +131,20 @@ impl Authenticator<'_> {
         })
     }
 
+    fn advise_on_key(&self) {
+        if matches!(self.endpoint.public_key, KeySource::Unspecified) {
+            warnings::advise(format!(
+                "unless the server has cached it, this MySQL login encrypts the password with an \
+                 unverified RSA key from the server: {KEY_HINT}"
+            ));
+        }
+    }
+
     /// The password under the server's RSA key. Without a key file, `request` fetches the key.
     async fn encrypt(&self, channel: &mut Channel, request: u8) -> Result<Vec<u8>, Error> {
         let mut key = self.key.clone();
         if key.is_none() {
-            if matches!(self.endpoint.public_key, KeySource::ServerForPool) {
-                let warning = "this MySQL login encrypts the password with an unverified RSA key from \
-                    the server: enable TLS, or use Config::from_url with server-public-key-path";
-                warnings::log_once(warning.into());
-            }
+            self.advise_on_key();
             channel.send(&[request]).await?;
             key = channel
                 .receive()

@@ -1,7 +1,7 @@
 //! The connection phase: greeting, TLS, authentication. Nothing is sent before TLS but the request
 //! for it.
 
-use std::{io, net::SocketAddr};
+use std::io;
 
 use tokio::{io::BufReader, net::TcpStream};
 
@@ -12,8 +12,8 @@ use super::{
 };
 use crate::backend::{
     Failure, Sent,
-    common::{graceful::Graceful, ssl::Mode, tls, warnings},
-    mysql::{endpoint::Endpoint, failure::Error},
+    common::{graceful::Graceful, net, ssl::Mode, tls, warnings},
+    mysql::{endpoint::Endpoint, failure::Error, logins::Ticket},
 };
 
 const CLIENT_SSL: u32 = 1 << 11;
@@ -26,16 +26,13 @@ const UTF8MB4: u8 = 45;
 /// With its packet header.
 const COM_QUIT: &[u8] = &[1, 0, 0, 0, 1];
 
-pub(super) async fn log_in(
-    endpoint: &Endpoint,
-    address: Option<SocketAddr>,
-) -> Result<Channel, Error> {
-    attempt(endpoint, address, false).await
+pub(super) async fn log_in(endpoint: &Endpoint, ticket: Option<&Ticket>) -> Result<Channel, Error> {
+    attempt(endpoint, ticket, false).await
 }
 
 async fn attempt(
     endpoint: &Endpoint,
-    address: Option<SocketAddr>,
+    ticket: Option<&Ticket>,
     is_retry: bool,
 ) -> Result<Channel, Error> {
     // These come first, because an aborted handshake counts towards `max_connect_errors`.
@@ -49,7 +46,7 @@ async fn attempt(
         _ => Some(endpoint.tls.client_config().await?),
     };
 
-    let stream = dial(endpoint, address).await?;
+    let stream = dial(endpoint, ticket).await?;
     let mut packets = Packets {
         stream,
         sequence: 0,
@@ -74,9 +71,9 @@ async fn attempt(
             Err(error) if endpoint.mode < Mode::Require && endpoint.tls.cert.is_none() => {
                 // One dropped connection is no reason to give up encryption.
                 if !is_retry {
-                    return Box::pin(attempt(endpoint, address, true)).await;
+                    return Box::pin(attempt(endpoint, ticket, true)).await;
                 }
-                return Box::pin(retry_without_tls(endpoint, address, error.into())).await;
+                return Box::pin(retry_without_tls(endpoint, ticket, error.into())).await;
             }
             stream => stream?,
         };
@@ -108,7 +105,7 @@ async fn attempt(
 /// Old servers offer only TLS versions or ciphers that rustls lacks.
 async fn retry_without_tls(
     endpoint: &Endpoint,
-    address: Option<SocketAddr>,
+    ticket: Option<&Ticket>,
     handshake: Error,
 ) -> Result<Channel, Error> {
     let plain = Endpoint {
@@ -117,7 +114,7 @@ async fn retry_without_tls(
         ..endpoint.clone()
     };
     let cause = handshake.failure;
-    let channel = log_in(&plain, address).await.map_err(|error| {
+    let channel = log_in(&plain, ticket).await.map_err(|error| {
         // After a dropped connection, these refusals may only mean that the account requires TLS.
         if error.number.is_some_and(|it| !matches!(it, 1045 | 3159)) {
             return error;
@@ -130,19 +127,21 @@ async fn retry_without_tls(
         let message = format!("{cause}; without TLS: {}", error.failure);
         Failure::new(kind, Sent::No, message).into()
     })?;
-    warnings::log_once(format!(
+    warnings::advise(format!(
         "this MySQL connection is not encrypted, because the TLS handshake failed ({cause}): set \
          ssl-mode to REQUIRED or DISABLED"
     ));
     Ok(channel)
 }
 
-async fn dial(endpoint: &Endpoint, address: Option<SocketAddr>) -> io::Result<Box<dyn Stream>> {
-    match (&endpoint.socket, address) {
+async fn dial(endpoint: &Endpoint, ticket: Option<&Ticket>) -> io::Result<Box<dyn Stream>> {
+    match (&endpoint.socket, ticket) {
         #[cfg(unix)]
         (Some(path), _) => Ok(Box::new(tokio::net::UnixStream::connect(path).await?)),
-        (None, Some(address)) => {
-            let stream = TcpStream::connect(address).await?;
+        (None, Some(ticket)) => {
+            let stream = TcpStream::connect(ticket.address).await?;
+            ticket.established();
+            net::keep_alive(&stream)?;
             stream.set_nodelay(true)?;
             Ok(Box::new(stream))
         }

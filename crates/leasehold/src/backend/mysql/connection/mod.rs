@@ -3,7 +3,7 @@
 //! `sqlx` always trusts the system's roots in addition to a CA file, and `mysql_async` cannot verify a
 //! chain without the host name on current rustls.
 
-use std::{fmt, net::SocketAddr};
+use std::fmt;
 
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 
@@ -11,6 +11,7 @@ use self::packets::{EOF, OK, Packets, Reader};
 use super::{
     endpoint::Endpoint,
     failure::Error,
+    logins::Ticket,
     statement::{ResultSet, Row},
 };
 use crate::backend::common::graceful::Graceful;
@@ -38,13 +39,10 @@ trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + Sync> Stream for S {}
 
 impl Connection {
-    /// `address` is `None` for the endpoint's Unix socket.
-    pub(super) async fn open(
-        endpoint: &Endpoint,
-        address: Option<SocketAddr>,
-    ) -> Result<Self, Error> {
+    /// `ticket` is `None` for the endpoint's Unix socket.
+    pub(super) async fn open(endpoint: &Endpoint, ticket: Option<&Ticket>) -> Result<Self, Error> {
         Ok(Self {
-            channel: Box::pin(login::log_in(endpoint, address)).await?,
+            channel: Box::pin(login::log_in(endpoint, ticket)).await?,
             deferred: None,
         })
     }

@@ -61,8 +61,9 @@ async fn log_in(options: MySqlConnectOptions, reply: &[u8]) -> Result<Connection
         }
     };
     let endpoint = endpoint(&options);
+    let ticket = Ticket::new(&Default::default(), listener.local_addr().unwrap());
     tokio::select! { biased;
-        opened = Connection::open(&endpoint, listener.local_addr().ok()) => opened,
+        opened = Connection::open(&endpoint, Some(&ticket)) => opened,
         never = serve => never,
     }
 }

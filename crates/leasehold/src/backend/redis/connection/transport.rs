@@ -6,7 +6,6 @@ use redis::{
     AsyncConnectionConfig, Cmd, ProtocolVersion, PushInfo, RedisConnectionInfo, RedisError,
     RedisResult,
     aio::{MultiplexedConnection, PubSub, SendError},
-    io::tcp::socket2::{SockRef, TcpKeepalive},
 };
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
@@ -186,13 +185,7 @@ async fn dial_tcp(config: &Config, host: &str, port: u16) -> io::Result<TcpStrea
     const SECOND: Duration = Duration::from_secs(1);
     let stream = net::race(host, port, TcpStream::connect).await?;
     stream.set_nodelay(true)?;
-    let keepalive = TcpKeepalive::new()
-        .with_time(SECOND * 5)
-        .with_interval(SECOND * 2);
-    #[cfg(not(windows))]
-    let keepalive = keepalive.with_retries(3);
-    let socket = SockRef::from(&stream);
-    socket.set_tcp_keepalive(&keepalive)?;
+    let socket = net::keep_alive(&stream)?;
     // This bounds TCP acknowledgements, which the kernel of a slow server still sends at once.
     crate::os::set_user_timeout(&socket, config.call_timeout.clamp(SECOND * 10, SECOND * 60))?;
     Ok(stream)

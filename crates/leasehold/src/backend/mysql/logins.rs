@@ -1,0 +1,222 @@
+//! Keeps a client's logins from getting its host blocked.
+//!
+//! The server counts each connection that ends before its handshake is complete. After
+//! `max_connect_errors` in a row, 100 by default, it blocks the whole host, other programs included.
+//! So a login whose connection is established outlives its caller, and new logins back off while
+//! earlier ones are pending or were aborted.
+
+use std::{
+    collections::BTreeMap,
+    net::SocketAddr,
+    sync::{Arc, Mutex, OnceLock, PoisonError},
+    time::Duration,
+};
+
+use leasehold_core::Instant;
+use tokio::sync::{Notify, oneshot};
+
+use super::failure::Error;
+use crate::{
+    backend::{Failure, hedge, register::catch_panic},
+    clock::Clock,
+};
+
+/// How many handshakes in a row this client may abort before it backs off, as during the rotation
+/// of a certificate.
+const FREE_ABORTS: u32 = 8;
+
+/// How long a login stays pending once a later one has succeeded, which resets the server's count.
+const OVERTAKEN: Duration = Duration::from_secs(60);
+
+/// The logins of one `Config` and its clones, which outlast a failed attempt to connect.
+#[derive(Debug, Default)]
+pub(super) struct Logins {
+    servers: Mutex<BTreeMap<SocketAddr, Tally>>,
+    /// A login has ended.
+    ended: Notify,
+}
+
+/// What has happened at one address since the last complete handshake.
+#[derive(Debug, Default)]
+struct Tally {
+    /// How many handshakes were complete before.
+    round: u64,
+    pending: u32,
+    aborted: u32,
+    /// Why the last one was aborted.
+    refusal: Option<Failure>,
+    last_start: Option<Instant>,
+}
+
+/// A login's handle, with which it reports that its connection is established.
+#[derive(Debug)]
+pub(super) struct Ticket {
+    pub(super) address: SocketAddr,
+    logins: Arc<Logins>,
+    /// The round in which it was established.
+    round: OnceLock<u64>,
+}
+
+impl Tally {
+    /// The second login follows soon, because a load balancer may have sent the first to a dead
+    /// server. Then the delay is 4 s, and doubles: an hour's stall costs eleven connections.
+    fn next_start(&self) -> Instant {
+        let delay = match self.pending + self.aborted.saturating_sub(FREE_ABORTS) {
+            0 => Duration::ZERO,
+            1 => hedge::DELAY,
+            count => hedge::DELAY * (1 << count.min(16)),
+        };
+        (self.last_start).map_or(Instant::ORIGIN, |it| it.after(delay))
+    }
+}
+
+impl Ticket {
+    pub(super) fn new(logins: &Arc<Logins>, address: SocketAddr) -> Self {
+        Self {
+            address,
+            logins: Arc::clone(logins),
+            round: OnceLock::new(),
+        }
+    }
+
+    pub(super) fn established(&self) {
+        self.tally(|tally| {
+            if self.round.set(tally.round).is_ok() {
+                tally.pending += 1;
+            }
+        });
+    }
+
+    /// Runs `login` when the backoff allows it. Dropping the future cancels it only until its
+    /// connection is established.
+    pub(super) async fn run<T, F>(
+        self,
+        clock: &Clock,
+        login: impl FnOnce(Arc<Self>) -> F + Send,
+    ) -> Result<T, Error>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        self.admit(clock).await?;
+        let (ticket, clock) = (Arc::new(self), clock.clone());
+        let login = catch_panic(login(Arc::clone(&ticket)));
+        let (mut caller, outcome) = oneshot::channel();
+        tokio::spawn(async move {
+            let abandoned = async {
+                caller.closed().await;
+                ticket.obsolete(&clock).await;
+            };
+            let outcome = tokio::select! { biased;
+                outcome = login => outcome.unwrap_or_else(|panic| Err(panic.into())),
+                () = abandoned => return,
+            };
+            ticket.finish(outcome.as_ref().err());
+            let _ = caller.send(outcome);
+        });
+        outcome.await.unwrap_or_else(|_| Err(Error::timed_out()))
+    }
+
+    async fn admit(&self, clock: &Clock) -> Result<(), Failure> {
+        let first_round = self.tally(|it| it.round);
+        loop {
+            let (ended, now) = (self.logins.ended.notified(), clock.now());
+            let wait = self.tally(|tally| {
+                let next = tally.next_start();
+                // All who waited for a server that has answered go at once.
+                if next <= now || tally.round != first_round {
+                    tally.last_start = Some(now);
+                    return Ok(None);
+                }
+                let refusal = tally.refusal.clone().filter(|_| tally.pending == 0);
+                refusal.map_or(Ok(Some(next)), Err)
+            });
+            let Some(until) = wait? else {
+                return Ok(());
+            };
+            tokio::select! { biased; () = ended => {} () = clock.sleep_until(until) => {} }
+        }
+    }
+
+    /// Returns when dropping the login does no harm.
+    async fn obsolete(&self, clock: &Clock) {
+        let Some(&round) = self.round.get() else {
+            return;
+        };
+        loop {
+            let ended = self.logins.ended.notified();
+            if self.tally(|it| it.round != round) {
+                return clock.sleep_until(clock.now().after(OVERTAKEN)).await;
+            }
+            ended.await;
+        }
+    }
+
+    fn finish(&self, error: Option<&Error>) {
+        let Some(&round) = self.round.get() else {
+            return;
+        };
+        self.tally(|tally| {
+            if round == tally.round {
+                tally.pending -= 1;
+            }
+            match error {
+                None => {
+                    *tally = Tally {
+                        round: tally.round + 1,
+                        ..Tally::default()
+                    };
+                }
+                // The server has refused the login, or the peer has closed the connection, as a
+                // load balancer without a server does. Recovery from those must be prompt.
+                Some(error) if error.number.is_some() || error.failure.is_passing() => {}
+                Some(error) => {
+                    tally.aborted += 1;
+                    tally.refusal = Some(error.failure.clone());
+                }
+            }
+        });
+        self.logins.ended.notify_waiters();
+    }
+
+    fn tally<T>(&self, change: impl FnOnce(&mut Tally) -> T) -> T {
+        let servers = self.logins.servers.lock();
+        let mut servers = servers.unwrap_or_else(PoisonError::into_inner);
+        change(servers.entry(self.address).or_default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
+    use super::*;
+    use crate::backend::Reply;
+
+    /// Attempts a login about once a second for an hour. Returns how many reached the server.
+    async fn connections(handshake: fn() -> Reply<'static, Result<(), Error>>) -> u32 {
+        let (clock, logins) = (Clock::virtual_time(), Arc::default());
+        let (second, count) = (Duration::from_secs(1), AtomicU32::new(0));
+        for _ in 0..3600 {
+            let next = clock.now().after(second);
+            let ticket = Ticket::new(&logins, ([127, 0, 0, 1], 1).into());
+            let login = ticket.run(&clock, |ticket| {
+                count.fetch_add(1, Relaxed);
+                ticket.established();
+                handshake()
+            });
+            clock.within(second, login).await;
+            clock.sleep_until(next).await;
+        }
+        count.load(Relaxed)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_logins_that_the_server_would_count_back_off() {
+        assert_eq!(connections(|| Box::pin(std::future::pending())).await, 11);
+        let aborted = connections(|| Box::pin(async { Err(Error::no_tls()) })).await;
+        assert_eq!(aborted, FREE_ABORTS + 11);
+        let closed = || Box::pin(async { Err(Failure::unavailable("closed").into()) }) as _;
+        assert_eq!(connections(closed).await, 3600);
+    }
+}
