@@ -408,12 +408,7 @@ impl Client {
     ///
     /// Safe: releases that began go on in the background.
     pub async fn shutdown(&self, limit: Duration) -> Result<()> {
-        if self.driver.shut_down(limit).await? {
-            return Ok(());
-        }
-        let reason = format!("some releases were not confirmed within {limit:?}");
-        Err(Error::new(ErrorKind::Ambiguous, reason)
-            .with_hint("those locks stay held until their TTL expires"))
+        self.driver.shut_down(limit).await
     }
 
     /// For the CLI and language bindings: how long a shutdown needs, by the store's latency.

@@ -117,27 +117,35 @@ impl Driver {
     }
 
     /// Stops giving locks, releases what is held, and waits for the queued releases and for those
-    /// that were still acquiring. `false` when some are not confirmed, or not within `limit`.
-    pub(crate) async fn shut_down(&self, limit: Duration) -> Result<bool> {
+    /// that were still acquiring. Fails if some are not confirmed, or not within `limit`.
+    pub(crate) async fn shut_down(&self, limit: Duration) -> Result<()> {
         let shared = &self.shared;
         if shared.is_forked() {
             self.check_usable()?;
         }
-        let unconfirmed = || shared.unconfirmed.load(Ordering::Acquire);
-        let before = unconfirmed();
+        let (begun, before) = (shared.clock.now(), shared.unconfirmed().0);
         shared.closing.store(true, Ordering::Release);
         shared.broadcast(Event::Shutdown);
-        let until = shared.clock.now().after(limit);
-        let is_confirmed = tokio::select! { biased;
-            () = shared.pending.idle() => unconfirmed() == before,
-            () = shared.clock.sleep_until(until) => false,
+        let until = begun.after(limit);
+        shared.clock.within(limit, shared.pending.idle()).await;
+        let mut pending = shared.registry.all();
+        pending.retain(|it| it.lock().lifecycle.phase().is_pending());
+        let (given_up, cause) = shared.unconfirmed().clone();
+        let cause = match pending.first() {
+            Some(state) => Some(release::last_failure(state)),
+            None => Some(cause).filter(|_| given_up > before),
         };
+        let spent = shared.clock.now() - begun;
         // Job records get the remaining time, and cannot fail the shutdown.
         shared
             .clock
             .within(until - shared.clock.now(), shared.observers.idle())
             .await;
-        Ok(is_confirmed)
+        cause.map_or(Ok(()), |cause| {
+            let reason = format!("some releases were not confirmed after {spent:.1?}: {cause}");
+            Err(Error::new(ErrorKind::Ambiguous, reason)
+                .with_hint("those locks stay held until their TTL expires"))
+        })
     }
 }
 

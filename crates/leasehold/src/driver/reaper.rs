@@ -1,10 +1,7 @@
 //! Sends the releases that no caller sends: of dropped guards, cancelled acquisitions and lost
 //! leases, and those that a caller's attempts left unconfirmed.
 
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use leasehold_core::{Instant, lifecycle::Event};
 use tokio::{
@@ -12,7 +9,11 @@ use tokio::{
     task::JoinSet,
 };
 
-use super::{release::Attempts, shared::Shared, state::LockState};
+use super::{
+    release::{self, Attempts},
+    shared::Shared,
+    state::LockState,
+};
 
 /// How many releases are in flight at once.
 const AT_ONCE: usize = 256;
@@ -41,7 +42,8 @@ impl Job {
         let Self(shared, state) = &self;
         let mut attempts = Attempts::new(shared, state);
         let lifetime = attempts.lifetime + LONGEST_PATIENCE;
-        let until = shared.clock.now().after(lifetime);
+        let begun = shared.clock.now();
+        let until = begun.after(lifetime);
         loop {
             // One permit per attempt, so that a release that backs off delays no other.
             let permit = permits.acquire().await;
@@ -55,6 +57,7 @@ impl Job {
             if !may_pass || shared.clock.now() >= until {
                 tracing::warn!(
                     target: "leasehold", name = %state.name, error = %failure,
+                    tried_ms = super::millis(shared.clock.now() - begun),
                     "release unconfirmed; the lock may stay held until its TTL expires"
                 );
                 return;
@@ -68,7 +71,10 @@ impl Drop for Job {
     fn drop(&mut self) {
         let Self(shared, state) = self;
         if state.lock().lifecycle.phase().is_pending() {
-            shared.unconfirmed.fetch_add(1, Ordering::AcqRel);
+            let cause = release::last_failure(state);
+            let mut unconfirmed = shared.unconfirmed();
+            *unconfirmed = (unconfirmed.0 + 1, cause);
+            drop(unconfirmed);
             shared.report(state, Event::Released);
             state.changed.notify_waiters();
         }

@@ -13,7 +13,7 @@ use leasehold_core::{
     Instant, Released,
     backoff::Backoff,
     lease::{Loss, State},
-    lifecycle::Event,
+    lifecycle::{Event, Phase},
 };
 
 use super::{
@@ -54,6 +54,16 @@ pub(super) fn outcome(
             }
             Err(error)
         }
+    }
+}
+
+/// Why the release of `state` is not confirmed yet, with the lock's name.
+pub(super) fn last_failure(state: &LockState) -> String {
+    let (name, inner) = (state.name.as_str(), state.lock());
+    match (&inner.release, inner.lifecycle.phase()) {
+        (Some(Err(failure)), _) => format!("lock {name:?}: {failure}"),
+        (_, Phase::Releasing(_)) => format!("lock {name:?}: no reply to the release yet"),
+        _ => format!("lock {name:?}: an earlier call is still in flight"),
     }
 }
 

@@ -3,8 +3,8 @@
 use std::{
     slice,
     sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
@@ -62,8 +62,8 @@ pub(crate) struct Shared {
     pub(super) pending: Arc<Progress>,
     /// The tasks that record a job's run.
     pub(super) observers: Arc<Progress>,
-    /// How many releases were given up, over all time.
-    pub(super) unconfirmed: AtomicUsize,
+    /// How many releases were given up, over all time, and why the last one was.
+    unconfirmed: Mutex<(usize, String)>,
     /// Ends the backoff of releases.
     pub(super) reconnected: Notify,
     /// Renewals that were decided on and that the store has not been given yet.
@@ -103,7 +103,7 @@ impl Shared {
             reaper,
             pending: Arc::default(),
             observers: Arc::default(),
-            unconfirmed: AtomicUsize::new(0),
+            unconfirmed: Mutex::default(),
             reconnected: Notify::new(),
             renewing: Arc::default(),
             host: crate::os::host_name(),
@@ -195,6 +195,10 @@ impl Shared {
     /// What a caller is told of `failure`.
     pub(crate) fn error(&self, failure: Failure) -> Error {
         Error::from(failure).with_store(self.settings.store.as_ref())
+    }
+
+    pub(super) fn unconfirmed(&self) -> MutexGuard<'_, (usize, String)> {
+        (self.unconfirmed.lock()).unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether the tasks are gone with their runtime.

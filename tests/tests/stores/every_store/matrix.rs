@@ -63,13 +63,15 @@ async fn fail_step(site: &Site, operation: Operation, fault: Fault, step: usize)
     // A late request does most harm after the client has cleaned up. But the cleanup may have to
     // wait for it, if it is part of a transaction.
     let mut cleanup = tokio::spawn(async move { client.shutdown(SOON).await });
-    let is_done = timeout(CALL_TIMEOUT, &mut cleanup).await.is_ok();
+    let early = timeout(CALL_TIMEOUT, &mut cleanup).await;
     for proxy in &proxies {
         proxy.deliver_late().await;
     }
-    if !is_done {
-        cleanup.await.unwrap().expect(&case.name);
-    }
+    let shutdown = match early {
+        Ok(shutdown) => shutdown,
+        Err(_) => cleanup.await,
+    };
+    shutdown.unwrap().expect(&case.name);
     case.assert_clean().await;
     was_hit
 }

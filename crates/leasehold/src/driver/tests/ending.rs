@@ -94,7 +94,14 @@ async fn shutdown_tells_of_a_release_that_was_refused() {
     let _guard = client.lock("job").acquire().await.expect("free");
     (0..1_000).for_each(|_| shaky.plan(Call::Release, Fate::Denied));
     let told = client.shutdown(Duration::from_secs(300)).await;
-    assert_eq!(told.expect_err("refused").kind(), ErrorKind::Ambiguous);
+    let error = told.expect_err("refused");
+    assert_eq!(error.kind(), ErrorKind::Ambiguous);
+    // It gives up once the lease has expired, long before the limit.
+    let message = error.to_string();
+    assert!(
+        message.contains("after 39.") && message.contains("lock \"job\": "),
+        "{message}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
