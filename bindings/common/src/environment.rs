@@ -6,6 +6,7 @@ use std::{
     str::FromStr,
 };
 
+use leasehold::backend::postgres::{self, Influence};
 use object_store::{aws::AmazonS3ConfigKey, azure::AzureConfigKey, gcp::GoogleConfigKey};
 
 use crate::failure::{Failure, Result};
@@ -51,21 +52,22 @@ impl<'a> Environment<'a> {
         let real = env::vars_os().map(|(name, value)| (lossy(name), lossy(value)));
         let real: BTreeMap<_, _> = real.collect();
         let names = real.keys().map(String::as_str);
-        let differing: BTreeSet<_> = names
-            .chain(self.0.keys().copied())
+        let differing: Vec<_> = BTreeSet::from_iter(names.chain(self.0.keys().copied()))
+            .into_iter()
             .filter(|name| self.get(name) != real.get(*name).map(String::as_str))
             .filter(|name| self.is_read(name, url.trim(), has_password))
             .collect();
         if differing.is_empty() {
             return Ok(());
         }
-        let names = Vec::from_iter(differing).join(", ");
+        let names = differing.join(", ");
         let message = format!("the store cannot see this program's change to {names}");
         let hint = "workers, Jest and Bun change only a copy of the environment: set variables \
                     before the process starts, or put the setting in the URL";
         Err(Failure::new("invalid", message).with("hint", hint))
     }
 
+    /// Whether a changed variable matters. Logs one that is read, but safe to ignore.
     fn is_read(&self, name: &str, url: &str, has_password: bool) -> bool {
         match &*scheme(url) {
             "file" => {
@@ -103,7 +105,16 @@ impl<'a> Environment<'a> {
                 (is_source || name.starts_with("KUBERNETES_SERVICE_"))
                     && !url.contains("kubeconfig=")
             }
-            "postgres" | "postgresql" => is_read_by_postgres(name, url, has_password),
+            "postgres" | "postgresql" => {
+                let influence = postgres::influence(name, url, has_password);
+                if influence == Influence::Minor {
+                    tracing::warn!(
+                        target: "leasehold::advice",
+                        "the store cannot see this program's change to {name}, and ignores it"
+                    );
+                }
+                influence == Influence::Decisive
+            }
             _ => false,
         }
     }
@@ -131,27 +142,4 @@ fn is_read_by_bucket<K: FromStr + PartialEq>(
         .filter_map(|it| parse(it.split_once('=')?.0));
     name.starts_with(prefix)
         && parse(name).is_some_and(|key| !fixed.contains(&key) && !options.any(|it| it == key))
-}
-
-/// The `PG…` variables supply only what the URL leaves out.
-fn is_read_by_postgres(name: &str, url: &str, has_password: bool) -> bool {
-    fn split<'a>(text: &'a str, at: &str) -> (&'a str, &'a str) {
-        text.split_once(at).unwrap_or((text, ""))
-    }
-    let (address, query) = split(split(url, "://").1, "?");
-    let (login, place) = address.rsplit_once('@').unwrap_or(("", address));
-    let ((user, password), (hosts, database)) = (split(login, ":"), split(place, "/"));
-    let lacks = |option: &str| query.split('&').all(|it| split(it, "=").0 != option);
-    match name {
-        "PGHOST" | "PGHOSTADDR" => hosts.is_empty() && lacks("host"),
-        "PGPORT" => !hosts.contains(':') && lacks("port"),
-        "PGDATABASE" => database.is_empty() && lacks("dbname"),
-        "PGUSER" => user.is_empty() && lacks("user"),
-        "PGPASSWORD" | "PGPASSFILE" => !has_password && password.is_empty() && lacks("password"),
-        "PGCHANNELBINDING" => lacks("channel_binding"),
-        "PGGSSENCMODE" => lacks("gssencmode"),
-        "PGOPTIONS" | "PGREQUIREAUTH" | "PGREQUIREPEER" => true,
-        "PGREQUIRESSL" => lacks("sslmode"),
-        _ => name.starts_with("PGSSL") && lacks(&name[2..].to_ascii_lowercase()),
-    }
 }

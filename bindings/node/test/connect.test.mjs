@@ -64,6 +64,12 @@ test('the environment is checked until the store has read it', unixOnly, async (
   assert.deepEqual(messages, [...Array(6).fill(refusal), undefined, undefined])
 })
 
+test("a worker's PGSERVICE is refused only if it could select the server", async () => {
+  const code = (url) => `process.env.PGSERVICE = 'reports'; connect('${url}'); return 'ok'`
+  assert.equal(await inWorker(code('postgres://app@db/shop')), 'ok')
+  assert.match(await inWorker(code('postgres:///shop')), /cannot see .* PGSERVICE/)
+})
+
 test('a variable that no bucket reads may differ', async () => {
   const code = `process.env.AWS_LAMBDA_FUNCTION_NAME = 'job'; connect('s3://bucket'); return 'ok'`
   assert.equal(await inWorker(code), 'ok')

@@ -85,7 +85,9 @@ class Runners(Project):
         """
         warning = "exclude no production process"
         self.assertEqual(self.run_module("django", "shell", "-c", script).count(warning), 1)
-        self.assertNotIn(warning, self.run_module("django", "test", "test_simple"))
+        output = self.run_module("django", "test", "test_simple")
+        self.assertNotIn(warning, output)
+        self.assertEqual(output.count("TEST_URL"), 1)
         self.assertEqual(self.names(REDIS), [])
 
     def test_the_pytest_recipe(self):

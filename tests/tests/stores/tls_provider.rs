@@ -53,24 +53,30 @@ async fn offered_groups(url: &str, listener: &TcpListener) -> Vec<NamedGroup> {
 }
 
 #[tokio::test]
-async fn the_provider_of_the_process_is_used_unchanged_and_ring_is_never_installed() {
-    if env::var_os(CHILD).is_none() {
-        let mut child = Command::new(env::current_exe().unwrap());
-        child.args(["--exact", thread::current().name().unwrap()]);
-        let output = child.env_clear().env(CHILD, "1").output().unwrap();
-        let report = String::from_utf8_lossy(&output.stdout);
-        assert!(report.contains("ok. 1 passed"), "{report}");
+async fn the_provider_of_the_process_is_used_unchanged_and_only_redis_installs_one() {
+    let Some(case) = env::var_os(CHILD) else {
+        for case in ["none", "own"] {
+            let mut child = Command::new(env::current_exe().unwrap());
+            child.args(["--exact", thread::current().name().unwrap()]);
+            let output = child.env_clear().env(CHILD, case).output().unwrap();
+            let report = String::from_utf8_lossy(&output.stdout);
+            assert!(report.contains("ok. 1 passed"), "{report}");
+        }
         return;
-    }
+    };
     // They stay open, because a dropped client may still dial.
     let mut listeners = Vec::new();
     let mut offered = async |url: &str| {
         listeners.push(TcpListener::bind("127.0.0.1:0").await.unwrap());
         offered_groups(url, listeners.last().unwrap()).await
     };
-    for (url, first) in STORES {
-        assert_eq!(offered(url).await[0], first, "{url}");
-        assert!(CryptoProvider::get_default().is_none(), "{url}");
+    if case == "none" {
+        for (url, first) in STORES.into_iter().rev() {
+            assert_eq!(offered(url).await[0], first, "{url}");
+            let is_installed = CryptoProvider::get_default().is_some();
+            assert_eq!(is_installed, url.starts_with("rediss"), "{url}");
+        }
+        return;
     }
     let mut provider = ring::default_provider();
     provider.kx_groups = vec![ring::kx_group::SECP384R1, ring::kx_group::SECP256R1];

@@ -160,6 +160,11 @@ pub(super) const DEEP: &[Server] = &[
         conda: None,
     },
     Server {
+        programs: &["strace"],
+        debian: Some("strace libnss-wrapper"),
+        conda: None,
+    },
+    Server {
         programs: &["chromium"],
         debian: Some("chromium"),
         conda: None,

@@ -20,7 +20,17 @@ def substitute_url(options: Mapping[str, Any], database: Any) -> Any:
     url = options.get("TEST_URL") or (None if is_safe else "memory:")
     if url and not _is_pytest() and "django.test.runner" not in sys.modules:
         _warn_once()
+    elif not database and not options.get("TEST_URL") and options["URL"] != url:
+        _name_test_url_once()
     return url
+
+
+@functools.cache
+def _name_test_url_once() -> None:
+    logging.getLogger("leasehold").warning(
+        'under a test runner, locks are in memory and not at LEASEHOLD["URL"]: set '
+        'LEASEHOLD["TEST_URL"] to a server that other processes share, or to "memory:"'
+    )
 
 
 @functools.cache

@@ -9,7 +9,7 @@ use crate::harness::{Deployment, block_on};
 
 mod environment;
 mod secrets;
-mod service;
+pub(crate) mod service;
 
 fn lock_once(url: &str) -> leasehold::Result<()> {
     block_on(async {

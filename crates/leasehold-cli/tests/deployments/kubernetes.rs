@@ -19,7 +19,7 @@ use tempfile::TempDir;
 
 use crate::harness::{Deployment, doctor};
 
-mod kubeconfig;
+pub(crate) mod kubeconfig;
 
 const PAGE: &str = include_str!("../../../../docs/kubernetes.md");
 const FLOW_CONTROL: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";

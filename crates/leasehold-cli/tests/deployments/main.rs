@@ -20,4 +20,5 @@ mod mysql;
 mod postgres;
 mod redis;
 mod round_trips;
+mod settings;
 mod zookeeper;

@@ -16,7 +16,7 @@ const ROWS: &[(&str, &str, Result<&str, &str>)] = &[
     ("s3://locks?endpoint=@URL&region=here", "AWS_REGION=there", Ok("/here/")),
     ("s3://locks?endpoint=@URL&default_region=here", "AWS_DEFAULT_REGION=there", Ok("/here/")),
     ("s3://locks?endpoint=@URL/locks", "AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true", Ok("")),
-    ("s3://locks?endpoint=@OTHER", "AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true", Err("AWS_VIRTUAL")),
+    ("s3://locks?endpoint=http://s3.amazonaws.com&proxy_url=@OTHER", "AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true", Err("AWS_VIRTUAL")),
     ("s3://locks?endpoint=@OTHER/locks-staging", "AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true", Err("AWS_VIRTUAL")),
     ("s3://locks?endpoint=http://locks-staging.s3.test&proxy_url=@OTHER", "AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true", Err("AWS_VIRTUAL")),
     ("s3://locks?endpoint=http://locks.staging.s3.test&proxy_url=@OTHER", "AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true", Err("AWS_VIRTUAL")),

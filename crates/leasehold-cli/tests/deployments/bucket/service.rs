@@ -9,13 +9,13 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-pub(super) struct Service {
+pub(crate) struct Service {
     address: SocketAddr,
     state: Arc<Mutex<State>>,
 }
 
 #[derive(Default)]
-pub(super) struct State {
+pub(crate) struct State {
     /// A write within this time of the last one to the same object gets 429.
     pub(super) write_interval: Duration,
     pub(super) throttled: usize,
@@ -26,6 +26,8 @@ pub(super) struct State {
     pub(super) object_lock: bool,
     /// The status and error code of all writes.
     pub(super) rejection: Option<(u16, &'static str)>,
+    /// What the scope of each signature must contain.
+    pub(crate) region: &'static str,
     pub(super) forbids_listing: bool,
     pub(super) writes: usize,
     /// Writes are confirmed and not stored.
@@ -41,7 +43,7 @@ type Headers = HashMap<String, String>;
 type Response = (u16, usize, String);
 
 impl Service {
-    pub(super) fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let service = Self {
             address: listener.local_addr().unwrap(),
@@ -62,11 +64,11 @@ impl Service {
         format!("s3://locks/app?endpoint={at}&metadata_endpoint={at}&look_every=200ms")
     }
 
-    pub(super) fn origin(&self) -> String {
+    pub(crate) fn origin(&self) -> String {
         format!("http://{}", self.address)
     }
 
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap()
     }
 }
@@ -93,6 +95,7 @@ fn serve(mut stream: &TcpStream, state: &Mutex<State>) -> io::Result<()> {
     state.requests.push(shown.clone());
     let (status, etag, body) = match request.split(' ').collect::<Vec<_>>()[..] {
         [_, path, _] if path.starts_with("/latest/") => state.credentials(path),
+        _ if !authorization.contains(state.region) => error(400, "AuthorizationHeaderMalformed"),
         ["POST", ..] => (401, 0, shown),
         ["GET", path, _] if state.forbids_listing && path.contains("list-type") => {
             error(403, "AccessDenied")

@@ -80,7 +80,7 @@ const USERS: &[&str] = &[
 ];
 
 /// An HTTP proxy to `server`, and whether it was asked for the kubeconfig's address.
-fn proxy(server: SocketAddr) -> (SocketAddr, Arc<AtomicBool>) {
+pub(crate) fn proxy(server: SocketAddr) -> (SocketAddr, Arc<AtomicBool>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let was_used = Arc::new(AtomicBool::new(false));
     let proxy = (listener.local_addr().unwrap(), Arc::clone(&was_used));

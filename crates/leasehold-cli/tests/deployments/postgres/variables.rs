@@ -120,12 +120,8 @@ fn invalid_and_unsupported_variables_are_refused_by_name() {
         refused("/ PGHOSTADDR=bad"),
         refused("/ PGHOST=$dir,$dir PGHOSTADDR=127.0.0.1"),
         refused("/ PGHOST=$dir,$dir PGHOSTADDR=,,"),
-        refused("/ PGCONNECT_TIMEOUT=bad"),
         refused("/ PGDATABASE=").env("PGDATABASE", OsStr::from_bytes(b"\xff")),
         refused("/ PGSSLMODE=").env("PGSSLMODE", OsStr::from_bytes(b"require\xff")),
-        refused("/ PGSSLMAXPROTOCOLVERSION=TLSv1.2").differs("it cannot be enforced"),
-        refused("/ PGSSLNEGOTIATION=direct PGSSLMODE=require").differs("it is not supported"),
-        refused("/ PGMINPROTOCOLVERSION=3.2 PGUSER=nobody"),
         refused("/ PGSERVICE=shop PGSERVICEFILE=$dir/services PGUSER=postgres")
             .differs("service files are not read, and this one names another database"),
     ]);

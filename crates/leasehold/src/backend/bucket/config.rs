@@ -26,6 +26,8 @@ config! {
         address: String,
     }
     optional {
+        /// The bucket in the URL's `default_region`, if `AWS_REGION` overrides that.
+        fallback: Option<Arc<dyn ObjectStore>> = None,
         look_every: Duration = LOOK_EVERY,
         prefix: String = String::new(),
         machine: Option<String> = None,
@@ -58,7 +60,9 @@ impl Config {
                 return Err(malformed("has no bucket", "s3://BUCKET/FOLDER"));
             }
             let look_every = url.span("look_every", 0)?.unwrap_or(LOOK_EVERY);
+            let fallback = provider::open_in_default_region(url, bucket)?;
             let mut config = Self::from_store(provider::open(url, bucket)?, &folder)?;
+            config.fallback = fallback;
             config.address = format!("{}://{bucket}/{folder}", url.parts.scheme);
             config.with_look_every(look_every).with_common(url)
         })

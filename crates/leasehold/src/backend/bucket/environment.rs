@@ -10,7 +10,7 @@ use crate::backend::{
 /// An option, and the other settings that `object_store` prefers to it.
 const OUTRANKED: [(&str, &str); 4] = [
     ("endpoint", "aws_endpoint_url_s3 use_emulator"),
-    ("default_region", "region default_region"),
+    ("default_region", "default_region"),
     ("service_account", "service_account_key bearer_token"),
     (
         "application_credentials",
@@ -44,7 +44,7 @@ pub(super) fn settings<K: FromStr + PartialEq>(
             {
                 // Earlier versions obey the variable, and so may use another store.
                 if options.iter().all(|it| it.1 != value) && !is_in("0 false", &value) {
-                    warnings::log_once(format!("{name} is ignored, because the URL sets {option}"));
+                    warnings::advise(format!("{name} is ignored, because the URL sets {option}"));
                 }
                 return None;
             }
@@ -68,12 +68,21 @@ pub(super) fn check<K: FromStr + PartialEq>(
     let Some(endpoint) = get("aws_endpoint_url_s3").or(get("endpoint")) else {
         return Ok(());
     };
-    if is_on(VIRTUAL) && !is_in_url(VIRTUAL) && !names_bucket(&endpoint, &bucket.to_lowercase()) {
-        let message =
-            "with AWS_VIRTUAL_HOSTED_STYLE_REQUEST, the endpoint must name the URL's bucket";
-        return Err(Failure::invalid(message).with_hint(format!(
-            "correct the endpoint, or set ?{VIRTUAL}= in the URL"
-        )));
+    let bucket = bucket.to_lowercase();
+    if is_on(VIRTUAL) && !is_in_url(VIRTUAL) {
+        match names_bucket(&endpoint, &bucket) {
+            Some(true) => {}
+            Some(false) => {
+                let message = "with AWS_VIRTUAL_HOSTED_STYLE_REQUEST, the endpoint must name the URL's bucket";
+                return Err(Failure::invalid(message).with_hint(format!(
+                    "correct the endpoint, or set ?{VIRTUAL}= in the URL"
+                )));
+            }
+            None => warnings::advise(format!(
+                "with AWS_VIRTUAL_HOSTED_STYLE_REQUEST, the endpoint selects the bucket: check \
+                 that it is an alias of {bucket}, and confirm that with ?{VIRTUAL}=true in the URL"
+            )),
+        }
     }
     let account = get("account_name").filter(|_| is_in_url("account_name"));
     let is_elsewhere = endpoint.contains(".blob.")
@@ -89,17 +98,20 @@ pub(super) fn check<K: FromStr + PartialEq>(
     Ok(())
 }
 
-/// Whether `bucket` is the end of the endpoint's path, or the first labels of its host.
-fn names_bucket(endpoint: &str, bucket: &str) -> bool {
-    let Ok(url) = reqwest::Url::parse(endpoint) else {
-        return false;
-    };
-    let host = format!("{}.", url.host_str().unwrap_or_default());
+/// Whether `bucket` is the end of the endpoint's path, or the first labels of its host. `None` if the
+/// endpoint names no bucket, and may be an alias.
+fn names_bucket(endpoint: &str, bucket: &str) -> Option<bool> {
+    let url = reqwest::Url::parse(endpoint).ok()?;
+    let (host, path) = (url.host_str()?, url.path().trim_end_matches('/'));
     // Other labels before `s3` are the rest of a longer bucket name, or a VPC endpoint.
     let is_service =
         |it: &str| it.starts_with("s3") || it.starts_with("bucket.vpce-") || !it.contains(".s3");
-    url.path().trim_end_matches('/').rsplit('/').next() == Some(bucket)
-        || host
-            .strip_prefix(&format!("{bucket}."))
-            .is_some_and(is_service)
+    let rest = format!("{host}.");
+    if path.rsplit('/').next() == Some(bucket)
+        || (rest.strip_prefix(&format!("{bucket}."))).is_some_and(is_service)
+    {
+        return Some(true);
+    }
+    let is_aws = host.starts_with("s3") && host.ends_with(".amazonaws.com");
+    (!path.is_empty() || host.contains(".s3") || is_aws).then_some(false)
 }

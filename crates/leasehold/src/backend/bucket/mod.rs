@@ -2,7 +2,7 @@
 #![doc = include_str!("README.md")]
 
 pub use self::{config::Config, objects::Objects};
-use crate::backend::{Failure, register::RegisterStore};
+use crate::backend::{Failure, common::warnings, register::RegisterStore};
 
 mod canary;
 mod config;
@@ -33,6 +33,18 @@ impl Bucket {
     ///
     /// Safe: the object `~canary` may have been written.
     pub async fn connect(config: Config) -> Result<Self, Failure> {
+        let opened = Self::open(config.clone()).await;
+        let (Err(_), Some(store)) = (&opened, config.fallback.clone()) else {
+            return opened;
+        };
+        let Ok(bucket) = Self::open(Config { store, ..config }).await else {
+            return opened;
+        };
+        warnings::advise("AWS_REGION is ignored: the bucket is in the URL's default_region".into());
+        Ok(bucket)
+    }
+
+    async fn open(config: Config) -> Result<Self, Failure> {
         let settings = config.settings();
         let (clock, limit) = (config.clock.clone(), config.connect_timeout);
         let objects = Objects::new(config);

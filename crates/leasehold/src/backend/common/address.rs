@@ -92,6 +92,7 @@ pub(crate) fn variable(name: &str) -> Option<String> {
 }
 
 /// The parts of a URL, still percent-encoded. Any string can be split.
+#[derive(Clone)]
 pub(crate) struct Parts<'a> {
     /// In lower case, without a driver such as `+psycopg2`. Empty if there is none.
     pub(crate) scheme: String,

@@ -14,6 +14,7 @@ use super::{
 use crate::backend::Failure;
 
 /// A URL that is being read. Lists of names are separated by spaces.
+#[derive(Clone)]
 pub(crate) struct Url<'a> {
     pub(crate) parts: Parts<'a>,
     /// Those not taken yet, still percent-encoded.

@@ -34,6 +34,18 @@ impl Kubernetes {
     ///
     /// Safe: nothing is written.
     pub async fn connect(config: Config) -> Result<Self, Failure> {
+        let opened = Self::open(config.clone()).await;
+        if !opened.as_ref().is_err_and(Failure::is_passing) || !proxy::has_fallback() {
+            return opened;
+        }
+        let config = Config {
+            uses_all_proxy: true,
+            ..config
+        };
+        Self::open(config).await.or(opened)
+    }
+
+    async fn open(config: Config) -> Result<Self, Failure> {
         let settings = config.settings();
         let (clock, limit) = (config.clock.clone(), config.connect_timeout);
         let api = api::Api::open(config).await?;

@@ -81,8 +81,8 @@ impl Session {
             let left = left.unwrap_or(RELOAD_EVERY * 60 * 24);
             lifetime = left.saturating_sub(RELOAD_PAUSE * 3).max(RELOAD_PAUSE);
         }
-        let own = access.clone();
-        let transport = read_files(config, move || Transport::new(&own)).await;
+        let (own, uses_all_proxy) = (access.clone(), config.uses_all_proxy);
+        let transport = read_files(config, move || Transport::new(&own, uses_all_proxy)).await;
         let (transport, base) = transport.inspect_err(|_| config.plugins.reset())?;
         Ok(Self {
             base,
@@ -152,8 +152,8 @@ fn time_until(expiry: SystemTime, config: &Config) -> Duration {
 
 impl Transport {
     /// Also returns the URL to send requests to. It may block.
-    fn new(access: &Access) -> Result<(Self, Url), Failure> {
-        let proxy = proxy::select(access)?;
+    fn new(access: &Access, uses_all_proxy: bool) -> Result<(Self, Url), Failure> {
+        let proxy = proxy::select(access, uses_all_proxy)?;
         let (mut tls, verifier) = tls::config_from_pem(&access.pem, access.verify)?;
         let base = server_name::apply(access, proxy.is_some(), &mut tls, verifier)?;
         let resolver = Resolver((base != access.server).then(|| access.host().into()));

@@ -66,7 +66,7 @@ impl Config {
                 .iter()
                 .any(|it| it.0.ends_with("connect_timeout"));
             let mut config = Self::new(Server::from_url(url)?).with_common(url)?;
-            if !has_timeout && let Some(timeout) = environment::connect_timeout()? {
+            if !has_timeout && let Some(timeout) = environment::connect_timeout() {
                 config.connect_timeout = timeout;
             }
             config.with_schema(schema.as_deref().unwrap_or(Self::SCHEMA))
@@ -83,6 +83,15 @@ impl Config {
         let mut config = Self::new(vec![Server::from_pool(&pool.connect_options())]);
         config.pool = Some(Arc::new(AssertUnwindSafe(pool.clone())));
         config
+    }
+
+    /// The same with only the URL's `options`, as libpq has them, if `PGOPTIONS` adds any.
+    pub(super) fn without_inherited_options(&self) -> Option<Self> {
+        let mut config = self.clone();
+        for server in &mut config.servers {
+            server.options = Some(server.own_options.take()?).filter(|it| !it.is_empty());
+        }
+        Some(config)
     }
 
     /// The current settings for one of the servers.

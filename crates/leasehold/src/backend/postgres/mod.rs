@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 
+#[doc(hidden)]
+pub use self::connection::environment::{Influence, influence};
 pub use self::{config::Config, table::Table};
 use crate::backend::{Failure, common::warnings, register::RegisterStore};
 
@@ -37,11 +39,27 @@ impl Postgres {
     ///
     /// Safe: the connection is closed. The table may have been made.
     pub async fn connect(config: Config) -> Result<Self, Failure> {
+        for finding in &config.server(0).security.findings {
+            warnings::advise(finding.to_string());
+        }
+        let fallback = config.without_inherited_options();
+        let opened = Self::open(config).await;
+        let (Err(failure), Some(fallback)) = (&opened, fallback) else {
+            return opened;
+        };
+        if failure.is_passing() && failure.message() != failure::read_only().message() {
+            return opened;
+        }
+        let Ok(store) = Self::open(fallback).await else {
+            return opened;
+        };
+        warnings::advise(format!("PGOPTIONS is ignored, because with it: {failure}"));
+        Ok(store)
+    }
+
+    async fn open(config: Config) -> Result<Self, Failure> {
         let (orders, received) = mpsc::unbounded_channel();
         let (settings, config) = (config.settings(), Arc::new(config));
-        for finding in &config.server(0).security.findings {
-            warnings::log_once(finding.to_string());
-        }
         let session = session::Session::open(Arc::clone(&config), received).await?;
         let table = Table::new(config, orders, session.bounds());
         tokio::spawn(session.run());

@@ -23,8 +23,8 @@ pub(super) fn preferring_p256() -> Arc<CryptoProvider> {
     })
 }
 
-/// Installs `aws-lc-rs` if the program has enabled it in rustls and installed nothing. rustls would
-/// do that by itself, but panics instead because this crate also enables `ring`.
+/// Unless the program has installed a provider, installs `aws-lc-rs` if it has enabled that in
+/// rustls, and `ring` otherwise. With both features, rustls would panic instead of choosing.
 #[allow(
     unused_imports,
     dead_code,
@@ -44,6 +44,7 @@ pub(crate) fn restore_default() {
         use rustls::crypto::*;
         install(aws_lc_rs::default_provider());
     }
+    install(ring::default_provider());
 }
 
 fn installed() -> Option<Arc<CryptoProvider>> {

@@ -1,5 +1,5 @@
 //! The variables of libpq that say where and how to connect. Each is read only if the URL leaves
-//! its setting out, and an invalid one is refused by name.
+//! its setting out. An invalid one is refused by name if ignoring it could select another server.
 
 use std::{
     env::{self, VarError},
@@ -9,7 +9,14 @@ use std::{
     time::Duration,
 };
 
-use crate::backend::{Failure, common::address::trimmed};
+use super::security::IGNORED;
+use crate::backend::{
+    Failure,
+    common::{
+        address::{Parts, options, trimmed},
+        warnings,
+    },
+};
 
 const DEFAULT_PORT: u16 = 5432;
 
@@ -86,11 +93,72 @@ pub(super) fn unless_given(given: Option<String>, name: &str) -> Result<Option<S
 }
 
 /// `None` unless it is positive.
-pub(crate) fn connect_timeout() -> Result<Option<Duration>, Failure> {
+pub(crate) fn connect_timeout() -> Option<Duration> {
     const NAME: &str = "PGCONNECT_TIMEOUT";
-    let seconds = text(NAME)?.map_or(Ok(0), |it| trimmed(&it).parse::<i32>());
-    let seconds = seconds.map_err(|_| invalid(NAME, "whole seconds"))?;
-    Ok((seconds > 0).then(|| Duration::from_secs(seconds.unsigned_abs().into())))
+    let parse = |it: String| (trimmed(&it).parse()).map_err(|_| invalid(NAME, "whole seconds"));
+    let seconds: i32 = or_ignored(text(NAME).and_then(|it| it.map(parse).transpose()))?;
+    (seconds > 0).then(|| Duration::from_secs(seconds.unsigned_abs().into()))
+}
+
+/// The value of a variable that can be ignored safely if it is invalid.
+pub(super) fn or_ignored<T>(value: Result<Option<T>, Failure>) -> Option<T> {
+    value.unwrap_or_else(|failure| {
+        let hint = failure.hint().unwrap_or_default();
+        warnings::advise(format!("ignoring the {failure}: {hint}"));
+        None
+    })
+}
+
+/// How much a variable matters for a URL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Influence {
+    /// It is not read.
+    None,
+    /// Another value leads to the same server, with the same security.
+    Minor,
+    /// It can select the server, the login or the security.
+    Decisive,
+}
+
+/// For language bindings whose host has its own copy of the environment. `has_password`: the client
+/// has a password apart from the URL.
+#[must_use]
+pub fn influence(name: &str, url: &str, has_password: bool) -> Influence {
+    let parts = Parts::of(url);
+    let lacks = |option: &str| options(parts.query).all(|it| it.0 != option);
+    let Some(node) = parts.nodes.first() else {
+        return Influence::None;
+    };
+    let (user, password) = node.credentials();
+    let lacks_host = node.hosts.is_empty() && lacks("host");
+    let (is_read, is_minor) = match name {
+        "PGHOST" | "PGHOSTADDR" => (lacks_host, false),
+        "PGSERVICE" => (true, !lacks_host || !lacks("hostaddr")),
+        "PGPORT" => (!node.hosts.contains(':') && lacks("port"), false),
+        "PGDATABASE" => (node.path.len() <= 1 && lacks("dbname"), false),
+        "PGUSER" => (user.is_empty() && lacks("user"), false),
+        "PGPASSWORD" | "PGPASSFILE" => {
+            let is_empty = password.is_none_or(str::is_empty);
+            (!has_password && is_empty && lacks("password"), false)
+        }
+        "PGCHANNELBINDING" => (lacks("channel_binding"), false),
+        "PGGSSENCMODE" => (lacks("gssencmode"), false),
+        "PGOPTIONS" | "PGREQUIREAUTH" | "PGREQUIREPEER" => (true, false),
+        "PGREQUIRESSL" => (lacks("sslmode"), false),
+        "PGAPPNAME" => (lacks("application_name"), true),
+        "PGCONNECT_TIMEOUT" => (lacks("connect_timeout"), true),
+        _ if IGNORED.iter().any(|it| it.0 == name) => (true, true),
+        _ => (
+            name.starts_with("PGSSL") && lacks(&name[2..].to_ascii_lowercase()),
+            false,
+        ),
+    };
+    match (is_read, is_minor) {
+        (false, _) => Influence::None,
+        (true, true) => Influence::Minor,
+        (true, false) => Influence::Decisive,
+    }
 }
 
 /// A value that is trimmed and in lower case.
@@ -107,5 +175,25 @@ fn text(name: &str) -> Result<Option<String>, Failure> {
     match env::var(name) {
         Err(VarError::NotUnicode(_)) => Err(invalid(name, "UTF-8")),
         value => Ok(value.ok().filter(|it| !it.is_empty())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_variable_that_is_read_has_an_influence() {
+        let sources = [
+            include_str!("environment.rs"),
+            include_str!("pgpass.rs"),
+            include_str!("security.rs"),
+            include_str!("server.rs"),
+        ];
+        let is_name = |it: &&str| it.starts_with("PG") && !it.contains(' ') && it.len() > 2;
+        for name in sources.iter().flat_map(|it| it.split('"')).filter(is_name) {
+            let found = influence(name, "postgres://", false);
+            assert_ne!(found, Influence::None, "{name}");
+        }
     }
 }

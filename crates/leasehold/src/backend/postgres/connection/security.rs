@@ -20,24 +20,28 @@ use crate::backend::{
 
 /// Settings that this client cannot honour: the variable, the URL option that overrides it, and
 /// the values that ask for nothing more than it does.
-const UNSUPPORTED: [(&str, &str, &str); 9] = [
+const UNSUPPORTED: [(&str, &str, &str); 6] = [
     ("PGGSSENCMODE", "gssencmode", "disable prefer"),
-    ("PGMINPROTOCOLVERSION", "min_protocol_version", "3.0"),
     ("PGREQUIREAUTH", "require_auth", ""),
     ("PGREQUIREPEER", "requirepeer", ""),
     ("PGSSLCERTMODE", "sslcertmode", "allow"),
-    (
-        "PGSSLMAXPROTOCOLVERSION",
-        "ssl_max_protocol_version",
-        "tlsv1.3",
-    ),
     (
         "PGSSLMINPROTOCOLVERSION",
         "ssl_min_protocol_version",
         "tlsv1 tlsv1.1 tlsv1.2",
     ),
-    ("PGSSLNEGOTIATION", "sslnegotiation", "postgres"),
     ("PGSSLSNI", "sslsni", "1"),
+];
+
+/// The same for settings without which a connection is no less secure.
+pub(super) const IGNORED: [(&str, &str, &str); 3] = [
+    ("PGMINPROTOCOLVERSION", "min_protocol_version", "3.0"),
+    (
+        "PGSSLMAXPROTOCOLVERSION",
+        "ssl_max_protocol_version",
+        "tlsv1.3",
+    ),
+    ("PGSSLNEGOTIATION", "sslnegotiation", "postgres"),
 ];
 
 const UNUSED_CA: &str = "the CA file is not used in this SSL mode";
@@ -148,7 +152,7 @@ impl Security {
                 let mut tls = self.tls.clone();
                 (tls.cert, tls.key) = (None, None);
                 let config = tls.client_config().await?;
-                warnings::log_once(format!("sending no client certificate: {failure}"));
+                warnings::advise(format!("sending no client certificate: {failure}"));
                 Ok(config)
             }
             config => config,
@@ -158,13 +162,21 @@ impl Security {
 
 fn refuse_unsupported(url: &Url<'_>) -> Result<(), Failure> {
     files::check_variables("PGPASSFILE PGSSLCERT PGSSLKEY PGSSLROOTCERT")?;
-    for (name, option, harmless) in UNSUPPORTED {
+    let asks_for_more = |(name, option, harmless): (&str, &str, &str)| {
         let is_overridden = address::options(url.parts.query).any(|it| it.0 == option);
-        if !is_overridden && keyword(name)?.is_some_and(|it| !is_in(harmless, &it)) {
+        Ok::<_, Failure>(!is_overridden && keyword(name)?.is_some_and(|it| !is_in(harmless, &it)))
+    };
+    for setting @ (name, ..) in UNSUPPORTED {
+        if asks_for_more(setting)? {
             let failure = Failure::invalid(format!("this value of {name} is not supported"));
             return Err(failure.with_hint(
                 "unset it for this process, and authenticate the server with sslmode=verify-full",
             ));
+        }
+    }
+    for setting @ (name, ..) in IGNORED {
+        if asks_for_more(setting).unwrap_or(true) {
+            warnings::advise(format!("{name} is not supported, and is ignored"));
         }
     }
     Ok(())

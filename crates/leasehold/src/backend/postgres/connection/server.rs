@@ -6,7 +6,7 @@ use sqlx::{ConnectOptions, postgres::PgConnectOptions};
 
 use super::{
     Security,
-    environment::{self, Position, is_valid_host, unless_given},
+    environment::{self, Position, is_valid_host, or_ignored, unless_given},
     pgpass,
 };
 use crate::backend::{
@@ -33,7 +33,9 @@ pub(crate) struct Server {
     pub(super) files: Retained,
     pub(crate) database: Option<String>,
     pub(super) application_name: Option<String>,
-    pub(super) options: Option<String>,
+    pub(crate) options: Option<String>,
+    /// The URL's `options`, if those of `PGOPTIONS` come before them.
+    pub(crate) own_options: Option<String>,
     pub(crate) security: Security,
 }
 
@@ -60,6 +62,7 @@ impl Server {
             database: options.get_database().map(Into::into),
             application_name: options.get_application_name().map(Into::into),
             options: options.get_options().map(Into::into),
+            own_options: None,
             security: Security::from_pool(options.get_ssl_mode(), files),
         }
     }
@@ -74,14 +77,14 @@ impl Server {
         let text = |it: &str| decoded(&it.replace('+', " "));
         let name = url.take_all("application_name").pop().map(text);
         let options = Some(url.take_all("options")).filter(|it| !it.is_empty());
-        let options = options.map(|it| text(&it.join(" ")));
+        let own = options.map(|it| text(&it.join(" "))).transpose()?;
+        let inherited = unless_given(None, "PGOPTIONS")?;
+        let options = Vec::from_iter(inherited.iter().chain(&own).cloned()).join(" ");
         let endpoints = Endpoint::from_url(url)?;
-        let is_complete = database.is_some() && endpoints.iter().all(Endpoint::is_complete);
-        if !is_complete && environment::keyword("PGSERVICE")?.is_some() {
+        let has_hosts = (endpoints.iter()).all(|it| it.host.is_some() || it.address.is_some());
+        if !has_hosts && environment::keyword("PGSERVICE")?.is_some() {
             let failure = Failure::invalid("PGSERVICE is set, and service files are not supported");
-            return Err(
-                failure.with_hint("name the host, port and database in the URL, or unset it")
-            );
+            return Err(failure.with_hint("name the host in the URL, or unset it"));
         }
         let system_user = || whoami::username().unwrap_or_else(|_| "unknown".into());
         let shared = Self {
@@ -89,11 +92,12 @@ impl Server {
             address: None,
             port: 0,
             user: unless_given(given(user), "PGUSER")?.unwrap_or_else(system_user),
-            password: unless_given(given(password), "PGPASSWORD")?,
+            password: or_ignored(unless_given(given(password), "PGPASSWORD")),
             files: Retained::default(),
             database: unless_given(database, "PGDATABASE")?,
-            application_name: unless_given(name.transpose()?, "PGAPPNAME")?,
-            options: unless_given(options.transpose()?, "PGOPTIONS")?,
+            application_name: or_ignored(unless_given(name.transpose()?, "PGAPPNAME")),
+            options: given(Some(options)),
+            own_options: inherited.and(own),
             security,
         };
         let count = endpoints.len();
@@ -106,7 +110,10 @@ impl Server {
         let is_socket = |host: &String| host.starts_with('/');
         self.port = endpoint.port.map_or_else(|| position.port(), Ok)?;
         self.address = match endpoint.address {
-            None if !endpoint.host.as_ref().is_some_and(is_socket) => position.address()?,
+            None if endpoint.host.is_none() => position.address()?,
+            None if !endpoint.host.as_ref().is_some_and(is_socket) => {
+                or_ignored(position.address())
+            }
             address => address,
         };
         let host = match endpoint.host {
@@ -200,10 +207,6 @@ impl Endpoint {
                 port => Some(port.parse().ok()?),
             },
         })
-    }
-
-    const fn is_complete(&self) -> bool {
-        (self.host.is_some() || self.address.is_some()) && self.port.is_some()
     }
 }
 

@@ -1,4 +1,4 @@
-//! Opens sessions through the relay.
+//! Opens sessions through the relay, or directly if the process may not listen.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,13 +8,14 @@ use zookeeper_client::{Client, Connector, Error};
 use super::{relay::Relay, spawn};
 use crate::backend::{
     Failure,
+    common::warnings,
     zookeeper::{Config, failure::from_error},
 };
 
 /// Tells of each failure to connect that a retry would not cure.
 pub(super) type Refusals = broadcast::Sender<Failure>;
 
-/// How often the relay is listed as a server. The library doubles its backoff after each round
+/// How long the list of servers is made by repeating it. The library doubles its backoff after each round
 /// through its list, without limit: after an outage of 20 s it would take up to 20 s more to be
 /// back. In a longer list the rounds are fewer, and the attempts within one close together.
 const ROUND: usize = 24;
@@ -22,25 +23,45 @@ const ROUND: usize = 24;
 /// The way to some servers.
 #[derive(Debug)]
 pub(super) struct Dialer {
-    relay: Arc<Relay>,
+    /// What the client library connects to.
+    addresses: String,
+    relay: Option<Arc<Relay>>,
     refusals: Refusals,
 }
 
 impl Dialer {
     /// `servers` is a list of `host:port`.
     pub(super) fn new(config: &Config, servers: &str, refusals: Refusals) -> Result<Self, Failure> {
-        let relay = Arc::new(Relay::start(config, servers, refusals.clone())?);
-        Ok(Self { relay, refusals })
+        let (addresses, relay) = match Relay::start(config, servers, refusals.clone()) {
+            Ok(relay) => (relay.address.to_string(), Some(Arc::new(relay))),
+            Err(failure) if config.tls => return Err(failure),
+            Err(failure) => {
+                warnings::advise(format!(
+                    "connecting to ZooKeeper directly, which detects a dead connection later: \
+                     {failure}"
+                ));
+                (servers.into(), None)
+            }
+        };
+        Ok(Self {
+            addresses,
+            relay,
+            refusals,
+        })
     }
 
     /// The settings of a session, to be completed and passed to this dialer.
     pub(super) fn connector(&self) -> Connector {
-        self.relay.admit(Client::connector())
+        match &self.relay {
+            Some(relay) => relay.admit(Client::connector()),
+            None => Client::connector(),
+        }
     }
 
     /// Retries until the session's timeout.
     pub(super) async fn connect(&self, connector: Connector) -> Result<Client, Failure> {
-        self.open(connector, ROUND).await
+        let count = self.addresses.split(',').count();
+        self.open(connector, ROUND.div_ceil(count)).await
     }
 
     /// Makes one attempt.
@@ -49,12 +70,12 @@ impl Dialer {
     }
 
     async fn open(&self, connector: Connector, round: usize) -> Result<Client, Failure> {
-        let addresses = vec![self.relay.address.to_string(); round].join(",");
+        let addresses = vec![&*self.addresses; round].join(",");
         let mut refusals = self.refusals.subscribe();
         tokio::select! { biased;
             Ok(refusal) = refusals.recv() => Err(refusal),
             // The relay keeps its port for as long as the library may connect to it.
-            client = spawn::connect(connector, &addresses, Arc::clone(&self.relay)) => {
+            client = spawn::connect(connector, &addresses, self.relay.clone()) => {
                 client.map_err(refused)
             }
         }

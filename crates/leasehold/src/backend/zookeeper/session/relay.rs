@@ -92,6 +92,8 @@ impl Relay {
         let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(failed)?;
         listener.set_nonblocking(true).map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
+        // A sandbox may allow the listener, and filter the loopback interface.
+        std::net::TcpStream::connect_timeout(&address, net::HEDGE_DELAY).map_err(failed)?;
         let servers = servers.split(',').filter_map(host_and_port);
         let upstream = Arc::new(Upstream {
             servers: Vec::from_iter(servers.map(|it| (it.0.into(), it.1.unwrap_or(2181)))),
