@@ -89,7 +89,11 @@ pub(crate) fn timeout(url: &str, own: Duration) -> Duration {
 pub(crate) async fn open(url: &str, options: Options) -> Result<Arc<dyn ErasedBackend>> {
     let connecting = prepare(url, &options)?;
     for warning in warnings::of(url) {
-        warnings::log_once(warning.to_string());
+        // For libpq, a URL without a host is the usual way to reach the local server.
+        match Parts::of(url).scheme.starts_with("postgres") {
+            true => warnings::advise(warning.to_string()),
+            false => warnings::log_once(warning.to_string()),
+        }
     }
     connecting.await.map_err(|error| explained(error, url))
 }

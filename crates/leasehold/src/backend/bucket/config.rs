@@ -60,8 +60,10 @@ impl Config {
                 return Err(malformed("has no bucket", "s3://BUCKET/FOLDER"));
             }
             let look_every = url.span("look_every", 0)?.unwrap_or(LOOK_EVERY);
-            let fallback = provider::open_in_default_region(url, bucket)?;
-            let mut config = Self::from_store(provider::open(url, bucket)?, &folder)?;
+            let mut fallback = provider::open_in_default_region(url, bucket)?;
+            let store = provider::open(url, bucket);
+            let store = store.or_else(|failure| fallback.take().ok_or(failure))?;
+            let mut config = Self::from_store(store, &folder)?;
             config.fallback = fallback;
             config.address = format!("{}://{bucket}/{folder}", url.parts.scheme);
             config.with_look_every(look_every).with_common(url)

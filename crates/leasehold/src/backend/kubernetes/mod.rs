@@ -2,7 +2,7 @@
 #![doc = include_str!("README.md")]
 
 pub use self::{config::Config, leases::Leases};
-use crate::backend::{Failure, register::RegisterStore};
+use crate::backend::{Failure, common::warnings, register::RegisterStore};
 
 mod api;
 mod config;
@@ -42,7 +42,9 @@ impl Kubernetes {
             uses_all_proxy: true,
             ..config
         };
-        Self::open(config).await.or(opened)
+        let store = Self::open(config).await.or(opened)?;
+        warnings::advise("using ALL_PROXY, because a direct connection to the API server failed: set HTTPS_PROXY".into());
+        Ok(store)
     }
 
     async fn open(config: Config) -> Result<Self, Failure> {

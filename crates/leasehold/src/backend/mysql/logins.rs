@@ -25,6 +25,9 @@ use crate::{
 /// of a certificate.
 const FREE_ABORTS: u32 = 8;
 
+/// The longest backoff after such handshakes. It takes half a day to reach the default limit.
+const MAX_ABORT_DELAY: Duration = Duration::from_secs(600);
+
 /// How long a login stays pending once a later one has succeeded, which resets the server's count.
 const OVERTAKEN: Duration = Duration::from_secs(60);
 
@@ -41,10 +44,12 @@ pub(super) struct Logins {
 struct Tally {
     /// How many handshakes were complete before.
     round: u64,
-    pending: u32,
+    /// When each pending login began, in order.
+    pending: Vec<Instant>,
     aborted: u32,
-    /// Why the last one was aborted.
-    refusal: Option<Failure>,
+    /// When the last aborted login began, and why it was aborted.
+    refusal: Option<(Instant, Failure)>,
+    /// When a login last began, also one that reached no server.
     last_start: Option<Instant>,
 }
 
@@ -53,20 +58,34 @@ struct Tally {
 pub(super) struct Ticket {
     pub(super) address: SocketAddr,
     logins: Arc<Logins>,
+    begun: Instant,
     /// The round in which it was established.
     round: OnceLock<u64>,
 }
 
+/// The second login follows soon, because a load balancer may have sent the first to a dead server.
+/// Then the delay is 4 s, and doubles: an hour's stall costs eleven connections.
+fn backoff(count: usize) -> Duration {
+    hedge::DELAY * if count < 2 { 1 } else { 1 << count.min(16) }
+}
+
 impl Tally {
-    /// The second login follows soon, because a load balancer may have sent the first to a dead
-    /// server. Then the delay is 4 s, and doubles: an hour's stall costs eleven connections.
-    fn next_start(&self) -> Instant {
-        let delay = match self.pending + self.aborted.saturating_sub(FREE_ABORTS) {
-            0 => Duration::ZERO,
-            1 => hedge::DELAY,
-            count => hedge::DELAY * (1 << count.min(16)),
-        };
-        (self.last_start).map_or(Instant::ORIGIN, |it| it.after(delay))
+    /// Fails while aborted handshakes forbid a login.
+    fn next_start(&self, now: Instant) -> Result<Instant, Failure> {
+        if let Some((begun, refusal)) = &self.refusal
+            && let Some(excess @ 1..) = self.aborted.checked_sub(FREE_ABORTS)
+            && now < begun.after(backoff(excess as usize).min(MAX_ABORT_DELAY))
+        {
+            return Err(refusal.clone());
+        }
+        // The logins of a pool that grows at once count as one.
+        let waves = self.pending.chunk_by(|a, b| *b - *a < hedge::DELAY / 2);
+        Ok(match (self.pending.last(), self.last_start) {
+            (Some(pending), Some(last)) => {
+                (pending.after(backoff(waves.count()))).max(last.after(hedge::DELAY))
+            }
+            _ => now,
+        })
     }
 }
 
@@ -75,6 +94,7 @@ impl Ticket {
         Self {
             address,
             logins: Arc::clone(logins),
+            begun: Instant::ORIGIN,
             round: OnceLock::new(),
         }
     }
@@ -82,7 +102,8 @@ impl Ticket {
     pub(super) fn established(&self) {
         self.tally(|tally| {
             if self.round.set(tally.round).is_ok() {
-                tally.pending += 1;
+                tally.pending.push(self.begun);
+                tally.pending.sort();
             }
         });
     }
@@ -90,7 +111,7 @@ impl Ticket {
     /// Runs `login` when the backoff allows it. Dropping the future cancels it only until its
     /// connection is established.
     pub(super) async fn run<T, F>(
-        self,
+        mut self,
         clock: &Clock,
         login: impl FnOnce(Arc<Self>) -> F + Send,
     ) -> Result<T, Error>
@@ -98,7 +119,7 @@ impl Ticket {
         T: Send + 'static,
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
-        self.admit(clock).await?;
+        self.begun = self.admit(clock).await?;
         let (ticket, clock) = (Arc::new(self), clock.clone());
         let login = catch_panic(login(Arc::clone(&ticket)));
         let (mut caller, outcome) = oneshot::channel();
@@ -117,23 +138,24 @@ impl Ticket {
         outcome.await.unwrap_or_else(|_| Err(Error::timed_out()))
     }
 
-    async fn admit(&self, clock: &Clock) -> Result<(), Failure> {
+    async fn admit(&self, clock: &Clock) -> Result<Instant, Failure> {
         let first_round = self.tally(|it| it.round);
         loop {
             let (ended, now) = (self.logins.ended.notified(), clock.now());
-            let wait = self.tally(|tally| {
-                let next = tally.next_start();
+            let until = self.tally(|tally| {
                 // All who waited for a server that has answered go at once.
-                if next <= now || tally.round != first_round {
+                let next = match tally.round == first_round {
+                    true => tally.next_start(now)?,
+                    false => now,
+                };
+                if next <= now {
                     tally.last_start = Some(now);
-                    return Ok(None);
                 }
-                let refusal = tally.refusal.clone().filter(|_| tally.pending == 0);
-                refusal.map_or(Ok(Some(next)), Err)
-            });
-            let Some(until) = wait? else {
-                return Ok(());
-            };
+                Ok::<_, Failure>(next)
+            })?;
+            if until <= now {
+                return Ok(now);
+            }
             tokio::select! { biased; () = ended => {} () = clock.sleep_until(until) => {} }
         }
     }
@@ -157,8 +179,9 @@ impl Ticket {
             return;
         };
         self.tally(|tally| {
-            if round == tally.round {
-                tally.pending -= 1;
+            let at = tally.pending.iter().position(|it| *it == self.begun);
+            if let Some(at) = at.filter(|_| round == tally.round) {
+                tally.pending.remove(at);
             }
             match error {
                 None => {
@@ -172,7 +195,7 @@ impl Ticket {
                 Some(error) if error.number.is_some() || error.failure.is_passing() => {}
                 Some(error) => {
                     tally.aborted += 1;
-                    tally.refusal = Some(error.failure.clone());
+                    tally.refusal = Some((self.begun, error.failure.clone()));
                 }
             }
         });
@@ -215,8 +238,23 @@ mod tests {
     async fn only_logins_that_the_server_would_count_back_off() {
         assert_eq!(connections(|| Box::pin(std::future::pending())).await, 11);
         let aborted = connections(|| Box::pin(async { Err(Error::no_tls()) })).await;
-        assert_eq!(aborted, FREE_ABORTS + 11);
+        assert_eq!(aborted, FREE_ABORTS + 14);
         let closed = || Box::pin(async { Err(Failure::unavailable("closed").into()) }) as _;
         assert_eq!(connections(closed).await, 3600);
+    }
+
+    #[test]
+    fn neither_a_burst_nor_a_refused_connection_prolongs_the_backoff() {
+        let at = |millis| Instant::ORIGIN.after(Duration::from_millis(millis));
+        let mut tally = Tally {
+            pending: (0..12).map(at).collect(),
+            last_start: Some(at(11)),
+            ..Tally::default()
+        };
+        assert_eq!(tally.next_start(at(20)).unwrap(), at(1011));
+        tally.pending.push(at(1011));
+        assert_eq!(tally.next_start(at(1020)).unwrap(), at(5011));
+        tally.last_start = Some(at(5011));
+        assert_eq!(tally.next_start(at(5020)).unwrap(), at(6011));
     }
 }

@@ -13,6 +13,9 @@ use rustls::{
 
 use super::Verify;
 
+/// The encoded OID 2.5.29.30.
+const NAME_CONSTRAINTS: [u8; 5] = [6, 3, 0x55, 0x1d, 0x1e];
+
 /// Handshake signatures are checked at every level, against the bare public key: rustls's parser
 /// refuses X.509 v1 certificates, which libpq accepts where it does not verify.
 #[derive(Debug)]
@@ -41,7 +44,10 @@ impl ServerCertVerifier for Verifier {
         let (roots, all) = (&self.roots, self.algorithms.all);
         let host = match self.level {
             Verify::Full => verify_server_name(&parsed, name).or_else(|error| {
+                // Name constraints are checked only against the `subjectAltName`.
+                let mut issuers = self.pinned.iter().chain(intermediates);
                 let is_named = self.accepts_common_name
+                    && !issuers.any(|it| it.windows(5).any(|it| it == NAME_CONSTRAINTS))
                     && matches!(&error, Error::InvalidCertificate(
                         CertificateError::NotValidForNameContext { presented, .. }
                     ) if presented.is_empty())

@@ -61,7 +61,9 @@ pub(crate) async fn dial(config: &Config, id: u64) -> Result<(usize, Connection)
     }
     // That one is away says less than that another refuses.
     let is_outage = |it: &Failure| it.kind() == ErrorKind::Unavailable;
-    let reason = reasons.into_iter().min_by_key(is_outage);
+    let read_only = failure::read_only();
+    let reason =
+        (reasons.into_iter()).min_by_key(|it| (is_outage(it), it.message() != read_only.message()));
     Err(reason.unwrap_or_else(|| Failure::invalid("the URL names no server")))
 }
 

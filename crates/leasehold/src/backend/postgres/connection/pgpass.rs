@@ -28,7 +28,7 @@ fn read(path: &Path, files: &files::Retained) -> Option<String> {
     {
         if path.is_file() {
             let warning = format!("ignoring {path:?}, which others can access: chmod 600 it");
-            warnings::log_once(warning);
+            warnings::advise(warning);
         }
         return None;
     }
