@@ -248,8 +248,8 @@ impl Way {
         if roll(faults.refused) {
             return Err(Failure::unavailable("refused by the simulation"));
         }
-        let there = dice.millis(faults.latency) + late(faults.late);
-        let back = dice.millis(faults.latency);
+        let there = self.weather.transit(dice) + late(faults.late);
+        let back = self.weather.transit(dice);
         let (is_lost, is_unheard) = (
             roll(faults.request_lost) || is_cut_off,
             roll(faults.reply_lost),

@@ -18,6 +18,7 @@ pub mod checker;
 pub mod conformance;
 pub mod history;
 pub mod platform;
+pub mod progress;
 pub mod proxy;
 pub mod pushes;
 pub mod servers;

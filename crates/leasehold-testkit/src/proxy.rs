@@ -10,7 +10,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -29,6 +29,8 @@ use tokio::{
 pub use self::trap::Fault;
 use self::trap::{Stage, Trap};
 
+#[cfg(test)]
+mod tests;
 mod trap;
 
 /// A proxy in front of one server. Its tasks end when it is dropped.
@@ -55,6 +57,8 @@ enum Rule {
     SwallowRepliesTo(&'static str),
     /// Connections are closed as soon as they are accepted.
     Refuse,
+    /// New connections are accepted and never answered.
+    Ignore,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -66,6 +70,8 @@ struct State {
     cuts: u64,
     /// Raised to end the server's side of all connections that exist.
     server_cuts: u64,
+    /// Whether a client whose server is lost learns that with its next request.
+    resets: bool,
     /// Raised to end the client's side of all connections that exist.
     client_cuts: u64,
     /// Raised to leave the next new connection unanswered.
@@ -94,6 +100,7 @@ impl Proxy {
             rule: Rule::Pass,
             cuts: 0,
             server_cuts: 0,
+            resets: false,
             client_cuts: 0,
             silenced: 0,
             handshake: Duration::ZERO,
@@ -169,7 +176,33 @@ impl Proxy {
     /// The server is gone without a word: its side of the existing connections is closed, the
     /// client's stays open and silent. New connections are served.
     pub fn lose_server(&self) {
-        self.state.send_modify(|state| state.server_cuts += 1);
+        self.drop_server_side(false);
+    }
+
+    /// As [`Proxy::lose_server`], but a connection is closed at its next request, as by a NAT that
+    /// has forgotten it.
+    pub fn forget(&self) {
+        self.drop_server_side(true);
+    }
+
+    /// As [`Proxy::lose_server`], and until [`Proxy::recover`] new connections are closed at once
+    /// if it `refuses`. Otherwise they stay silent for ever.
+    pub fn strand(&self, refuses: bool) {
+        self.set(if refuses { Rule::Refuse } else { Rule::Ignore });
+        self.lose_server();
+    }
+
+    /// How many connections and requests have come, in the sense of [`Proxy::inject`].
+    #[must_use]
+    pub fn traffic(&self) -> (u64, u64) {
+        let count = |it: &AtomicU64| it.load(Ordering::Relaxed);
+        (count(&self.trap.connections), count(&self.trap.requests))
+    }
+
+    fn drop_server_side(&self, resets: bool) {
+        self.state.send_modify(|state| {
+            (state.server_cuts, state.resets) = (state.server_cuts + 1, resets)
+        });
     }
 
     /// The client is gone without a word: its side of the existing connections is closed, the
@@ -227,8 +260,13 @@ async fn accept(listener: TcpListener, state: watch::Receiver<State>, trap: Arc<
             sleep(Duration::from_millis(10)).await;
             continue;
         };
-        let wanted = state.borrow().silenced;
-        if silenced != wanted {
+        trap.connections.fetch_add(1, Ordering::Relaxed);
+        let State {
+            silenced: wanted,
+            rule,
+            ..
+        } = *state.borrow();
+        if silenced != wanted || rule == Rule::Ignore {
             silenced = wanted;
             unanswered.push(client);
             continue;
@@ -275,12 +313,16 @@ async fn serve(client: TcpStream, state: watch::Receiver<State>, trap: Arc<Trap>
         _ => return,
     };
     // The halves of the side that is lost go; those of the other stay, unread, until the next cut.
-    let client_side = (requests.from, replies.to);
+    let mut client_side = (requests.from, replies.to);
     let server_side = (replies.from, requests.to);
     let mut state = state;
     if server_lost {
         drop(server_side);
-        until_cut(&mut state, begun.cuts).await;
+        let resets = state.borrow().resets;
+        tokio::select! { biased;
+            () = until_cut(&mut state, begun.cuts) => {}
+            _ = client_side.0.read_u8(), if resets => {}
+        }
         drop(client_side);
     } else {
         drop(client_side);
@@ -374,128 +416,5 @@ impl Pipe {
                 }
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use tokio::time::timeout;
-
-    const SOON: Duration = Duration::from_millis(100);
-    const LONG: Duration = Duration::from_secs(5);
-
-    /// A server that answers every byte with itself, and a proxy in front of it.
-    async fn echo() -> Proxy {
-        let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
-        let address = listener.local_addr().unwrap();
-        tokio::spawn(async move {
-            while let Ok((mut stream, _)) = listener.accept().await {
-                tokio::spawn(async move {
-                    let (mut from, mut to) = stream.split();
-                    let _ = tokio::io::copy(&mut from, &mut to).await;
-                });
-            }
-        });
-        Proxy::start(address).await
-    }
-
-    async fn ask(stream: &mut TcpStream, limit: Duration) -> Option<io::Result<u8>> {
-        stream.write_all(b"x").await.ok()?;
-        timeout(limit, stream.read_u8()).await.ok()
-    }
-
-    async fn connect(proxy: &Proxy) -> TcpStream {
-        TcpStream::connect(proxy.address()).await.unwrap()
-    }
-
-    #[tokio::test]
-    async fn passes_then_cuts_then_serves_new_connections() {
-        let proxy = echo().await;
-        let mut stream = connect(&proxy).await;
-        assert_eq!(ask(&mut stream, LONG).await.unwrap().unwrap(), b'x');
-        proxy.cut();
-        assert!(timeout(LONG, stream.read_u8()).await.unwrap().is_err());
-        let mut stream = connect(&proxy).await;
-        assert_eq!(ask(&mut stream, LONG).await.unwrap().unwrap(), b'x');
-    }
-
-    #[tokio::test]
-    async fn a_black_hole_is_silent_and_loses_nothing() {
-        let proxy = echo().await;
-        let mut stream = connect(&proxy).await;
-        assert!(ask(&mut stream, LONG).await.is_some());
-        proxy.black_hole();
-        assert!(ask(&mut stream, SOON).await.is_none());
-        proxy.recover();
-        assert_eq!(
-            timeout(LONG, stream.read_u8()).await.unwrap().unwrap(),
-            b'x'
-        );
-    }
-
-    #[tokio::test]
-    async fn swallowed_replies_end_the_connection_on_recovery() {
-        let proxy = echo().await;
-        let mut stream = connect(&proxy).await;
-        assert!(ask(&mut stream, LONG).await.is_some());
-        proxy.swallow_replies();
-        assert!(ask(&mut stream, SOON).await.is_none());
-        proxy.recover();
-        assert!(timeout(LONG, stream.read_u8()).await.unwrap().is_err());
-    }
-
-    #[tokio::test]
-    async fn only_replies_to_what_is_named_are_swallowed() {
-        let proxy = echo().await;
-        let mut stream = connect(&proxy).await;
-        proxy.swallow_replies_to("ab");
-        assert!(ask(&mut stream, LONG).await.is_some());
-        stream.write_all(b"ab").await.unwrap();
-        assert!(timeout(SOON, stream.read_u8()).await.is_err());
-        assert!(ask(&mut connect(&proxy).await, LONG).await.is_some());
-        proxy.recover();
-        assert!(timeout(LONG, stream.read_u8()).await.unwrap().is_err());
-    }
-
-    #[tokio::test]
-    async fn delays_each_way() {
-        let proxy = echo().await;
-        let mut stream = connect(&proxy).await;
-        assert!(ask(&mut stream, LONG).await.is_some());
-        proxy.delay(SOON);
-        let begun = Instant::now();
-        assert!(ask(&mut stream, LONG).await.is_some());
-        assert!(begun.elapsed() >= 2 * SOON);
-    }
-
-    #[tokio::test]
-    async fn a_lost_server_leaves_the_client_waiting() {
-        let proxy = echo().await;
-        let mut stream = connect(&proxy).await;
-        assert!(ask(&mut stream, LONG).await.is_some());
-        proxy.lose_server();
-        assert!(ask(&mut stream, SOON).await.is_none());
-        assert!(ask(&mut connect(&proxy).await, LONG).await.is_some());
-        proxy.cut();
-        assert!(timeout(LONG, stream.read_u8()).await.unwrap().is_err());
-    }
-
-    #[tokio::test]
-    async fn only_the_next_connection_is_silenced() {
-        let proxy = echo().await;
-        proxy.silence_next();
-        assert!(ask(&mut connect(&proxy).await, SOON).await.is_none());
-        assert!(ask(&mut connect(&proxy).await, LONG).await.is_some());
-    }
-
-    #[tokio::test]
-    async fn refuses_until_recovery() {
-        let proxy = echo().await;
-        proxy.refuse();
-        let mut stream = connect(&proxy).await;
-        assert!(timeout(LONG, stream.read_u8()).await.unwrap().is_err());
-        proxy.recover();
-        assert!(ask(&mut connect(&proxy).await, LONG).await.is_some());
     }
 }

@@ -263,7 +263,7 @@ impl Link {
     }
 
     fn latency(&self) -> Duration {
-        self.dice.millis(self.network.weather.faults().latency)
+        self.network.weather.transit(&self.dice)
     }
 
     fn lateness(&self, (odds, most): (u32, u64)) -> Duration {

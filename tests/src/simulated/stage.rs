@@ -116,8 +116,10 @@ impl Net {
     }
 
     pub(super) fn latency(&self) -> Duration {
-        let most = self.weather.faults().latency;
-        self.dice.millis(if self.is_open() { most } else { 0 })
+        match self.is_open() {
+            true => self.weather.transit(&self.dice),
+            false => self.dice.millis(0),
+        }
     }
 
     pub(super) fn late(&self, (odds, most): (u32, u64)) -> Duration {

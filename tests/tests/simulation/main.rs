@@ -11,6 +11,7 @@ mod job_records;
 mod line;
 mod memory;
 mod once_per;
+mod progress;
 mod redis;
 mod register;
 mod scenarios;

@@ -1,7 +1,10 @@
 //! A fault that hits one chosen request, so that a test can fail each step of an operation in turn.
 
 use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -44,6 +47,8 @@ pub(super) enum Stage {
 #[derive(Debug, Default)]
 pub(super) struct Trap {
     pub(super) stage: watch::Sender<Stage>,
+    pub(super) connections: AtomicU64,
+    pub(super) requests: AtomicU64,
     late: Mutex<Option<Request>>,
 }
 
@@ -54,6 +59,7 @@ struct Request(Vec<u8>, OwnedWriteHalf, OwnedReadHalf);
 impl Trap {
     /// Counts a request, and returns the fault that hits it.
     pub(super) fn count(&self) -> Option<Fault> {
+        self.requests.fetch_add(1, Ordering::Relaxed);
         let mut hit = None;
         self.stage.send_modify(|stage| match *stage {
             Stage::Armed(fault, 0) => {

@@ -7,7 +7,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::plan::Faults;
+use super::{dice::Dice, plan::Faults};
 
 /// What goes wrong, until it clears up.
 #[derive(Debug)]
@@ -21,6 +21,9 @@ struct Schedule {
     /// When the random faults end; `None` until that is decided.
     faults_end: Option<Instant>,
     outages: Vec<(usize, Instant, Instant)>,
+    /// What every message takes, in addition to its random latency.
+    lag: Duration,
+    messages: u64,
 }
 
 impl Weather {
@@ -33,6 +36,8 @@ impl Weather {
         let schedule = Mutex::new(Schedule {
             faults_end: None,
             outages: outages.collect(),
+            lag: Duration::ZERO,
+            messages: 0,
         });
         Self { faults, schedule }
     }
@@ -54,6 +59,21 @@ impl Weather {
     pub(crate) fn cut_off(&self, client: usize, span: Duration) {
         let now = Instant::now();
         self.schedule().outages.push((client, now, now + span));
+    }
+
+    pub(crate) fn set_lag(&self, lag: Duration) {
+        self.schedule().lag = lag;
+    }
+
+    pub(crate) fn messages(&self) -> u64 {
+        self.schedule().messages
+    }
+
+    /// Counts one message in either direction, and returns how long it takes.
+    pub fn transit(&self, dice: &Dice) -> Duration {
+        let mut schedule = self.schedule();
+        schedule.messages += 1;
+        schedule.lag + dice.millis(self.faults.latency)
     }
 
     /// What goes wrong.

@@ -29,7 +29,11 @@ pub(super) struct Deployment {
 
 impl Deployment {
     pub(super) fn each_proxy(&self, action: impl FnMut(&Proxy)) {
-        self.hosts.iter().chain(&self.primary).for_each(action);
+        self.proxies().for_each(action);
+    }
+
+    pub(super) fn proxies(&self) -> impl Iterator<Item = &Proxy> {
+        self.hosts.iter().chain(&self.primary)
     }
 
     fn new() -> Self {

@@ -1,0 +1,65 @@
+//! The rules of progress, on every networked store.
+
+use leasehold::{Client, ClientBuilder};
+use leasehold_testkit::{
+    progress::{self, Condition, Network, Symptom},
+    proxy::Proxy,
+};
+
+use super::deployment::{self, Deployment};
+
+table!(releases_are_confirmed holders_reconnect calls_survive_a_dropped_connection);
+table!(a_stall_causes_little_traffic);
+
+async fn releases_are_confirmed(store: Deployment) {
+    progress::releases_are_confirmed(&Proxied::new(&store)).await;
+}
+
+async fn holders_reconnect(store: Deployment) {
+    // A silent login to MySQL stays pending, and delays the next, so that the host is not blocked.
+    let count = if store.url.starts_with("mysql") { 1 } else { 2 };
+    let symptoms = &[Symptom::Reset, Symptom::Silence][..count];
+    progress::holders_reconnect(&Proxied::new(&store), symptoms).await;
+}
+
+async fn calls_survive_a_dropped_connection(store: Deployment) {
+    progress::calls_survive_a_dropped_connection(&Proxied::new(&store)).await;
+}
+
+async fn a_stall_causes_little_traffic(store: Deployment) {
+    progress::a_stall_causes_little_traffic(&Proxied::new(&store)).await;
+}
+
+struct Proxied<'a> {
+    url: &'a str,
+    proxies: Vec<&'a Proxy>,
+}
+
+impl<'a> Proxied<'a> {
+    fn new(store: &'a Deployment) -> Self {
+        let (url, proxies) = (&store.url, store.proxies().collect());
+        Self { url, proxies }
+    }
+}
+
+impl Network for Proxied<'_> {
+    async fn connect(&self, builder: ClientBuilder) -> Client {
+        builder.connect(self.url).await.unwrap()
+    }
+
+    fn set(&self, condition: Condition) {
+        self.proxies.iter().for_each(|proxy| match condition {
+            Condition::Healthy => proxy.recover(),
+            Condition::Slow(round_trip) => proxy.delay(round_trip / 2),
+            Condition::Dropped(Symptom::Reset) => proxy.forget(),
+            Condition::Dropped(Symptom::Silence) => proxy.lose_server(),
+            Condition::Outage(symptom) => proxy.strand(symptom == Symptom::Reset),
+            Condition::Stalled => proxy.swallow_replies(),
+        });
+    }
+
+    fn traffic(&self) -> (u64, u64) {
+        let all = self.proxies.iter().map(|it| it.traffic());
+        all.fold((0, 0), |most, it| (most.0.max(it.0), most.1.max(it.1)))
+    }
+}
