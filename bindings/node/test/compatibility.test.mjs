@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import * as leasehold from 'leasehold'
 import { claim, createTable, Stale } from 'leasehold/fence'
+import { memoryStore } from 'leasehold/testing'
 
 const { Busy, Client, Election, Guard, Invalid, Job, LeaseholdError, Lock, Lost } = leasehold
 const { signal } = new AbortController()
@@ -193,4 +194,34 @@ test('a fence', async (t) => {
     [stale.lock, stale.reason, stale.fencingToken, stale.seen],
     ['job', 'taken', 1, fence],
   )
+})
+
+// What commit 0436469 added. `applications/orms.test.mjs` calls `claim` with each ORM.
+
+test('job records', async (t) => {
+  const locks = client(t)
+  const job = locks.oncePer('report', '1h', { record: true })
+  const token = await job.run((guard) => guard.fencingToken)
+  const [{ name, period, failed, overdue, dueAt, lastRun, lastSuccess }] = await locks.jobs()
+  assert.deepEqual([name, period, failed, overdue], ['report', 3_600_000, false, false])
+  assert.deepEqual(lastSuccess, lastRun)
+  const { outcome, status, host, pid, startedAt, duration, fencingToken, manual } = lastRun
+  assert.deepEqual(
+    [outcome, status, pid, fencingToken, manual],
+    ['succeeded', null, process.pid, token, false],
+  )
+  assert.deepEqual([typeof host, typeof duration], ['string', 'number'])
+  assert.equal(dueAt.getTime() - startedAt.getTime(), period)
+  assert.deepEqual(await locks.jobs('other', { signal }), [])
+})
+
+test('memoryStore', async (t) => {
+  const lock = client(t).lock('job')
+  const store = memoryStore()
+  try {
+    const [{ name }] = await lock.run(() => store.list())
+    assert.equal(name, 'job')
+  } finally {
+    await store.close()
+  }
 })

@@ -20,6 +20,7 @@ import redis
 import leasehold
 import leasehold.fence
 import leasehold.redis
+import leasehold.testing
 from support import REDIS, TIMEOUT, until
 
 
@@ -276,3 +277,28 @@ class Released011(unittest.TestCase):
         """
         output = subprocess.check_output([sys.executable, "-c", program], timeout=TIMEOUT)
         self.assertEqual(output.strip(), b"600")
+
+
+class Released012(unittest.TestCase):
+    """What commit 0436469 added. `runners.py` has the pytest fixture."""
+
+    def test_job_records(self) -> None:
+        locks = self.enterContext(leasehold.connect("memory:", prefix=self.id()))
+        self.assertEqual(locks.once_per("report", "1h", record=True).run(abs, -7), 7)
+        [record] = locks.jobs()
+        self.assertEqual(asyncio.run(locks.jobs_async(prefix="r")), [record])
+        self.assertEqual(locks.jobs(prefix="other"), [])
+        run = record.last_run
+        due = run.started_at + timedelta(hours=1)
+        self.assertEqual(record[:7], ("report", 3600, False, False, due, run, run))
+        self.assertEqual((run.outcome, run.status, run.manual), ("succeeded", None, False))
+        self.assertEqual((run.pid, run.started_at.utcoffset()), (os.getpid(), timedelta(0)))
+        fields = "name period failed overdue due_at last_run last_success"
+        self.assertEqual(leasehold.JobRecord._fields[:7], tuple(fields.split()))
+        fields = "outcome status host pid started_at duration fencing_token manual"
+        self.assertEqual(leasehold.JobRun._fields[:8], tuple(fields.split()))
+
+    def test_memory_store(self) -> None:
+        locks = self.enterContext(leasehold.connect("memory:", prefix=self.id()))
+        with leasehold.testing.memory_store() as store, locks.lock("job"):
+            self.assertEqual([it.name for it in store.list()], ["job"])

@@ -31,6 +31,7 @@ mod queue;
 mod recipes;
 mod redis;
 mod redlock;
+#[cfg(feature = "serve")]
 mod released;
 mod run;
 #[cfg(feature = "serve")]

@@ -13,12 +13,15 @@ use leasehold_testkit::{
 };
 use serde_json::Value;
 
-use super::kit::{Running, Said, Store, finish, wait_until};
+use super::{
+    kit::{Running, Said, Store, finish, wait_until},
+    serve::Page,
+};
 
 /// A released version.
 struct Release {
     commit: &'static str,
-    /// The calls that it was the first to accept.
+    /// The calls that it was the first to accept, and requests to its dashboard.
     calls: &'static [&'static str],
     /// The lines that it added to [`interface`].
     snapshot: &'static str,
@@ -26,7 +29,7 @@ struct Release {
 }
 
 /// Oldest first.
-const RELEASES: [Release; 3] = [
+const RELEASES: [Release; 4] = [
     Release {
         commit: "be79a49",
         calls: &CALLS,
@@ -58,6 +61,36 @@ const RELEASES: [Release; 3] = [
         snapshot: include_str!("released/0b86c38.txt"),
         has_kubernetes: true,
     },
+    Release {
+        commit: "0436469",
+        calls: &[
+            "run backup --once-per 1d -- true",
+            "jobs --check backup",
+            "run backup --once-per 1d --now -- false",
+            "jobs --check backup --overdue-after 2h --json",
+            "jobs backup",
+            "status backup --json",
+            "list backup --json",
+            "GET /api/jobs",
+            "GET /api/locks",
+            "GET /api/lock?name=backup",
+            "GET /metrics",
+            "GET /healthz",
+            "run unrecorded --once-per 1d --no-record --call-timeout 30s -- true",
+            "jobs --check unrecorded --json",
+            "acquire busy --ttl 1h",
+            "run busy --once-per 1d --now -- true",
+            "run busy --now -- true",
+            "jobs --forget backup --json",
+            "jobs --forget backup",
+            "jobs --check --url DOWN",
+            "fence sqlalchemy",
+            "fence prisma",
+            "fence drizzle",
+        ],
+        snapshot: include_str!("released/0436469.txt"),
+        has_kubernetes: true,
+    },
 ];
 
 #[test]
@@ -71,7 +104,8 @@ fn released_flags_json_fields_and_exit_codes_remain() {
 #[test]
 #[ignore = "deep: needs builds of the released CLIs"]
 fn the_snapshots_describe_the_released_clis() {
-    for (index, release) in RELEASES.iter().enumerate() {
+    // The newest first, so that its file is written even if an older CLI is missing.
+    for (index, release) in RELEASES.iter().enumerate().rev() {
         let mut lines = interface(&Cli::released(release), &RELEASES[..=index]);
         for earlier in RELEASES[..index].iter().flat_map(|it| it.snapshot.lines()) {
             lines.remove(earlier);
@@ -211,7 +245,7 @@ fn contend(store: &Store, [a, b]: [&Cli; 2]) {
     assert!(tokens.len() == 10 && rising, "{}: {tokens:?}", store.url());
 }
 
-/// One line for each flag, JSON field, environment variable and exit code.
+/// One line for each flag, JSON field, environment variable, exit code, route and metric.
 fn interface(cli: &Cli, releases: &[Release]) -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
     let store = Store::new();
@@ -230,6 +264,10 @@ fn interface(cli: &Cli, releases: &[Release]) -> BTreeSet<String> {
 
     let (quorum, _nodes) = redlock(cli);
     for call in releases.iter().flat_map(|it| it.calls) {
+        if let Some(path) = call.strip_prefix("GET ") {
+            route(cli, &store, path, &mut lines);
+            continue;
+        }
         let typed = call
             .replace("DOWN", &format!("redis://{}", refusing_address()))
             .replace("REDLOCK", &quorum.url())
@@ -239,6 +277,22 @@ fn interface(cli: &Cli, releases: &[Release]) -> BTreeSet<String> {
         json_lines(call, &(said.stdout + &said.stderr), &mut lines);
     }
     lines
+}
+
+/// Asks a new dashboard, because a running one shows the store as of its last poll.
+fn route(cli: &Cli, store: &Store, path: &str, lines: &mut BTreeSet<String>) {
+    let server = Running::start(&mut cli.command(store, "serve --listen 127.0.0.1:0"));
+    let answer = Page::of(server).get(path);
+    lines.insert(format!("status GET {path}: {}", answer.status));
+    json_lines(&format!("GET {path}"), &answer.text, lines);
+    let samples = answer
+        .text
+        .lines()
+        .filter(|it| it.starts_with("leasehold_"));
+    let series = samples.filter_map(|it| Some(it.rsplit_once(' ')?.0));
+    // Every job has the same series.
+    let series = series.filter(|it| !it.contains("name=") || it.contains("name=\"backup\""));
+    lines.extend(series.map(|it| format!("metric {it}")));
 }
 
 /// In this order. `held` has a holder, whose lease is `LEASE`, and a waiter.

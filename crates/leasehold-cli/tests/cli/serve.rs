@@ -18,14 +18,18 @@ pub(crate) struct Page {
 }
 
 pub(crate) struct Answer {
-    status: u16,
+    pub(crate) status: u16,
     pub(crate) text: String,
 }
 
 impl Page {
     pub(crate) fn start(store: &Store, options: &[&str]) -> Self {
         let arguments = [&["serve", "--listen", "127.0.0.1:0"], options].concat();
-        let server = store.start(arguments);
+        Self::of(store.start(arguments))
+    }
+
+    /// Waits until `server` has polled the store.
+    pub(crate) fn of(server: Running) -> Self {
         let address = || {
             let said = server.stderr();
             let (address, _) = said.split_once("http://")?.1.split_once(' ')?;

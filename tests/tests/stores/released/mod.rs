@@ -16,11 +16,12 @@ use tempfile::tempdir;
 
 use crate::common::connect;
 
+mod jobs;
 mod restore;
 
 #[tokio::test]
 async fn file_store() {
-    for format in ["file", "fe9baf5/file"] {
+    for format in ["file", "fe9baf5/file", "0436469/file"] {
         let folder = tempdir().unwrap();
         let path = folder.path().join("locks.db");
         restore::sqlite(&path, format);
@@ -34,6 +35,13 @@ async fn redis() {
     restore::redis(&server, "redis");
     check_locks(&server[0].url(), "redis").await;
     check_mark(&server[0].url()).await;
+
+    server[0].cli(&["FLUSHALL"]);
+    restore::redis(&server, "0436469/redis");
+    check_locks(&server[0].url(), "0436469/redis").await;
+    let client = connect(&server[0].url()).await;
+    let hashed = client.job(&"x".repeat(500)).await.unwrap();
+    assert!(hashed.is_some(), "a long name has the same hash");
 }
 
 #[tokio::test]
@@ -49,7 +57,12 @@ async fn redlock() {
 async fn postgres() {
     let server = PostgresServer::start();
     let url = |at| format!("postgres://postgres@{}/release_{at}", server.address());
-    let formats = ["postgres", "fe9baf5/postgres", "0b86c38/postgres"];
+    let formats = [
+        "postgres",
+        "fe9baf5/postgres",
+        "0b86c38/postgres",
+        "0436469/postgres",
+    ];
     for (at, format) in formats.into_iter().enumerate() {
         server.sql(&format!("CREATE DATABASE release_{at}"));
         restore::postgres(&url(at), format).await;
@@ -62,7 +75,7 @@ async fn postgres() {
 async fn mysql() {
     let server = MariadbServer::start();
     let url = |at| format!("mysql://root@{}/release_{at}", server.address());
-    let formats = ["mysql", "fe9baf5/mysql", "0b86c38/mysql"];
+    let formats = ["mysql", "fe9baf5/mysql", "0b86c38/mysql", "0436469/mysql"];
     for (at, format) in formats.into_iter().enumerate() {
         server.sql(&format!("CREATE DATABASE release_{at}"));
         restore::mysql(&url(at), format).await;
@@ -73,15 +86,21 @@ async fn mysql() {
 
 #[tokio::test]
 async fn kubernetes() {
-    let ((server, namespace), format) = (shared::kubernetes(), "0b86c38/kubernetes");
-    restore::kubernetes(server, &namespace, format);
-    check_locks(&server.url_at(server.address(), &namespace), format).await;
+    for format in ["0b86c38/kubernetes", "0436469/kubernetes"] {
+        let (server, namespace) = shared::kubernetes();
+        restore::kubernetes(server, &namespace, format);
+        check_locks(&server.url_at(server.address(), &namespace), format).await;
+    }
 }
 
 #[tokio::test]
 async fn bucket() {
     let (server, _) = shared::s3();
-    for (folder, format) in [("released", "bucket"), ("fe9baf5", "fe9baf5/bucket")] {
+    for (folder, format) in [
+        ("released", "bucket"),
+        ("fe9baf5", "fe9baf5/bucket"),
+        ("0436469", "0436469/bucket"),
+    ] {
         restore::bucket(&server.url(""), format).await;
         check_locks(&server.url(folder), format).await;
     }
@@ -90,11 +109,18 @@ async fn bucket() {
 
 #[tokio::test]
 async fn etcd() {
-    let server = EtcdCluster::start(1);
-    restore::etcd(&server, &["etcd", "0b86c38/etcd"]);
+    let mut server = EtcdCluster::start(1);
+    restore::etcd(&server, &["etcd", "0b86c38/etcd", "0436469/etcd"]);
     check_locks(&server.url(), "etcd").await;
     check_locks(&format!("{}?prefix=0b86c38/", server.url()), "0b86c38/etcd").await;
     check_mark(&server.url()).await;
+    let url = format!("{}?prefix=0436469/", server.url());
+    check_locks(&url, "0436469/etcd").await;
+
+    // The stored end of a minimum hold counts once a restart has prolonged its lease.
+    server.restart(0);
+    let status = connect(&url).await.inspect("kept").await.unwrap();
+    assert_eq!(status.holders[0].remaining, Some(Duration::ZERO));
 }
 
 #[tokio::test]
@@ -115,7 +141,7 @@ async fn fence_marks_in_files_and_sqlite() {
     check_mark(&format!("sqlite:{}", path.display())).await;
 }
 
-/// Every holder and waiter is there and is respected, and a printed lease still works.
+/// Every holder, waiter and job record is there and is respected, and a printed lease still works.
 async fn check_locks(url: &str, format: &str) {
     let fixture = restore::fixture(format);
     let client = connect(url).await;
@@ -125,6 +151,9 @@ async fn check_locks(url: &str, format: &str) {
     for lock in &locks {
         let guard = client.lock(&lock.name).try_acquire().await.unwrap();
         assert!(guard.is_none(), "{} is taken", lock.name);
+    }
+    if fixture["jobs"].is_array() {
+        return jobs::check(&client, &fixture["jobs"], format).await;
     }
     // ZooKeeper has no leases that outlive a process.
     let Some(printed) = fixture["lease"].as_str() else {
