@@ -11,7 +11,7 @@ use alloc::collections::VecDeque;
 use core::time::Duration;
 
 use crate::{
-    Attempt, FencingToken, Grant, Instant, Renewed, Ttl, Wait,
+    Attempt, FencingToken, Grant, Instant, Renewed, Request, Ttl, Wait,
     backoff::{Backoff, jittered},
     validity::{self, Drift},
 };
@@ -98,6 +98,18 @@ pub struct Acquisition {
     repeats: u32,
     backoff: Backoff,
     last: Last,
+    min_hold: MinHold,
+}
+
+/// Whether the store knows the minimum hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum MinHold {
+    /// It does, or there is none.
+    Sent,
+    /// The last attempt left it out.
+    Owed,
+    /// The lock is granted, and the next attempt adds it.
+    Starting,
 }
 
 /// How the last attempt ended: it decides what a caller is told whose time is up.
@@ -123,6 +135,7 @@ impl Acquisition {
             repeats: 0,
             backoff: Backoff::new(BASE, CAP),
             last: Last::Unanswered,
+            min_hold: MinHold::Sent,
         }
     }
 
@@ -144,6 +157,37 @@ impl Acquisition {
         self.terms
             .waits
             .then(|| Wait::new(seq, self.ticket, patience(self.terms.ttl)))
+    }
+
+    /// [`call`](Self::call) for `request`. If the store `keeps_holds`, a waiter queues without its
+    /// minimum hold: otherwise a hand-off to a dead process would block the name for all of it.
+    pub fn prepare(&mut self, now: Instant, request: &mut Request, keeps_holds: bool) {
+        request.wait = self.call(now).filter(|_| !self.starts_min_hold());
+        let defers = |_: &mut _| keeps_holds && request.wait.is_some();
+        if request.min_hold.take_if(defers).is_some() {
+            self.min_hold = MinHold::Owed;
+        }
+    }
+
+    /// What to do in place of `next`: a grant counts only once the store knows its minimum hold.
+    pub const fn proceed(&mut self, next: Next) -> Next {
+        let is_granted = matches!(next, Next::Hold { .. } | Next::Confirm(_));
+        match (self.min_hold, is_granted) {
+            (MinHold::Owed, true) => {
+                self.min_hold = MinHold::Starting;
+                return Next::Call;
+            }
+            (MinHold::Starting, true) => self.min_hold = MinHold::Sent,
+            (MinHold::Starting, false) => self.min_hold = MinHold::Owed,
+            _ => {}
+        }
+        next
+    }
+
+    /// Whether the next attempt repeats a granted one, to add its minimum hold.
+    #[must_use]
+    pub const fn starts_min_hold(&self) -> bool {
+        matches!(self.min_hold, MinHold::Starting)
     }
 
     /// The answer to the last attempt.

@@ -26,6 +26,9 @@ pub mod lease;
 pub mod lifecycle;
 pub mod quorum;
 pub mod register;
+#[doc(hidden)] // public only for the driver
+#[allow(clippy::exhaustive_enums)]
+pub mod release;
 pub mod store;
 pub mod validity;
 

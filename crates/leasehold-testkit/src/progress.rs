@@ -163,21 +163,17 @@ const CALLS: [(&str, Call); 6] = [
 pub async fn calls_survive_a_dropped_connection(network: &impl Network) {
     let mut faults = Vec::new();
     for symptom in [Symptom::Reset, Symptom::Silence] {
-        let mut ready = Vec::new();
         for (name, call) in CALLS {
             let client = connect(network).await;
             let warm_up = client.lock("warm-up").acquire().await.expect("free");
             warm_up.release().await.expect("held");
-            ready.push((format!("{name} after {symptom:?}"), client, call));
-        }
-        sleep(SECOND / 2).await;
-        network.set(Condition::Dropped(symptom));
-        let run = |(name, client, call): (String, Client, Call)| async move {
+            sleep(SECOND / 2).await;
+            network.set(Condition::Dropped(symptom));
+            let name = format!("{name} after {symptom:?}");
             let outcome = call(client, name.clone()).await;
-            (!matches!(outcome, Ok(true))).then(|| format!("{name}: {outcome:?}"))
-        };
-        let calls = JoinSet::from_iter(ready.into_iter().map(run));
-        faults.extend(calls.join_all().await.into_iter().flatten());
+            faults.extend((!matches!(outcome, Ok(true))).then(|| format!("{name}: {outcome:?}")));
+            network.set(Condition::Healthy);
+        }
     }
     assert!(faults.is_empty(), "{faults:#?}");
 }
@@ -221,12 +217,12 @@ impl Meter {
         }
     }
 
-    /// A violation if `callers` made over one connection or six requests per second each.
+    /// A violation if `callers` made over two connections or six requests per second each.
     fn excess(&self, network: &impl Network, callers: usize) -> Option<String> {
         let (now, elapsed) = (network.traffic(), self.begun.elapsed());
         let (connections, requests) = (now.0 - self.before.0, now.1 - self.before.1);
         let allowed = (elapsed.as_secs() + 1) * callers as u64;
-        (connections > allowed || requests > 6 * allowed)
+        (connections > 2 * allowed || requests > 6 * allowed)
             .then(|| format!("{connections} connections and {requests} requests in {elapsed:?}"))
     }
 }

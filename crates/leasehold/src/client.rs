@@ -202,7 +202,7 @@ impl Client {
         let (mut entries, mut missing) = (Vec::new(), None);
         let mut after: Option<String> = None;
         loop {
-            let call = shared.backend.list(prefix, after.as_deref());
+            let call = shared.read(|| shared.backend.list(prefix, after.as_deref()));
             let page = match self.bounded(async { Ok(call.await) }, "list").await? {
                 Ok(page) => page,
                 Err(mut failure) => {
@@ -366,7 +366,8 @@ impl Client {
     ///
     /// Safe.
     pub async fn ping(&self) -> Result<()> {
-        self.bounded(self.driver.shared.backend.ping(), "ping")
+        let shared = &self.driver.shared;
+        self.bounded(shared.read(|| shared.backend.ping()), "ping")
             .await
     }
 

@@ -8,7 +8,6 @@ use leasehold_core::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    clock::Clock,
     driver::{caller::Caller, convert, extend, release},
     error::Result,
     jobs::Recording,
@@ -429,10 +428,6 @@ impl Guard {
 }
 
 impl Hold for Guard {
-    fn clock(&self) -> Clock {
-        self.caller.driver.shared.clock.clone()
-    }
-
     fn check(&self) -> Result<()> {
         Self::check(self)
     }

@@ -3,7 +3,7 @@ use std::{future::poll_fn, task::Poll, time::Duration};
 use leasehold_core::{Instant, Name, Ttl, lease::Loss};
 
 use crate::{
-    clock::Clock,
+    driver::release,
     error::Result,
     guard::Guard,
     run::{self, Hold, RunError},
@@ -134,7 +134,7 @@ impl MultiGuard {
     }
 
     /// Releases through a shared reference, as [`run`](Self::run) does after its work: it waits up
-    /// to a second for the store, then retries in the background.
+    /// to the call timeout for the store, then logs a warning and retries in the background.
     ///
     /// # Errors
     ///
@@ -145,6 +145,14 @@ impl MultiGuard {
     /// Safe: once polled, the releases go on in the background.
     pub async fn finish(&self) -> Result<()> {
         run::finish(self).await
+    }
+
+    /// For the CLI: about how long the locks stay taken if no release arrives.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn remainder(&self) -> Duration {
+        let each = self.guards.iter().map(|it| release::remainder(&it.caller));
+        each.max().unwrap_or_default()
     }
 
     /// Publishes `value` as the leader of each name.
@@ -165,10 +173,6 @@ impl MultiGuard {
 }
 
 impl Hold for MultiGuard {
-    fn clock(&self) -> Clock {
-        self.guards.first().map_or_else(Clock::system, Hold::clock)
-    }
-
     fn check(&self) -> Result<()> {
         Self::check(self)
     }

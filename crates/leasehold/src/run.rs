@@ -1,19 +1,11 @@
 //! Work under a lock, from its beginning to the release.
 
-use std::{error::Error as StdError, fmt, time::Duration};
+use std::{error::Error as StdError, fmt};
 
-use crate::{
-    clock::Clock,
-    error::{Error, ErrorKind, Result},
-};
-
-/// How long finished work waits for the store to confirm the release, which then goes on in the
-/// background: a store that hangs keeps no result from its caller.
-const FAREWELL: Duration = Duration::from_secs(1);
+use crate::error::{Error, ErrorKind, Result};
 
 /// One lock or several that are held.
 pub(crate) trait Hold: Sized + Sync {
-    fn clock(&self) -> Clock;
     fn check(&self) -> Result<()>;
     fn over(&self) -> impl Future<Output = ()> + Send;
     fn give_back(&self) -> impl Future<Output = Result<()>> + Send;
@@ -45,17 +37,17 @@ where
 /// Releases what was held by work that has ended. It fails only if the lock had been lost: that the
 /// store does not confirm the release does not change how the work ended.
 pub(crate) async fn finish<H: Hold>(held: &H) -> Result<()> {
-    let clock = held.clock();
     let state = held.check();
-    let until = clock.now().after(FAREWELL);
-    let released = tokio::select! { biased;
-        released = held.give_back() => released,
-        () = clock.sleep_until(until) => Ok(()),
-    };
+    let released = held.give_back().await;
     held.flush().await;
     match released {
         // The store knew of the loss before the holder's clock did.
         Err(error) if error.kind() == ErrorKind::Lost => state.and(Err(error)),
+        Err(error) if state.is_ok() => {
+            let hint = error.hint().unwrap_or_default();
+            tracing::warn!(target: "leasehold", %error, %hint, "the release is not confirmed");
+            Ok(())
+        }
         _ => state,
     }
 }

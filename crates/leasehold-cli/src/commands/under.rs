@@ -246,7 +246,7 @@ async fn give_back(
     signals: &mut Signals,
     talk: &Talk,
 ) -> Outcome {
-    let left = held.remaining();
+    let left = held.remainder();
     let mut release = std::pin::pin!(held.release());
     let mut signal: Option<Signal> = None;
     loop {
@@ -290,5 +290,5 @@ async fn give_back(
 
 fn unreleased(left: Duration) -> String {
     let left = duration::show(left);
-    format!("the release is not confirmed, and the lock may stay taken for up to {left}")
+    format!("the release is not confirmed, and the lock may stay taken for about {left}")
 }

@@ -1,9 +1,24 @@
-//! Hedged requests: a call that is safe to repeat is sent again while its reply is overdue.
+//! Decides when a request is repeated. [`stall`](super::common::stall) decides when a connection
+//! is replaced.
 //!
 //! A slow store and a silent connection look the same until a reply arrives. So the first request
 //! stays alive for a late reply, and the backend sends the repeats over another connection.
+//! Acquires, hand-overs and downgrades are never hedged, because their order matters.
+//!
+//! A request's [`Context`] is task-local, because it has to reach connection pools through public
+//! traits and client libraries.
 
-use std::{future::poll_fn, task::Poll, time::Duration};
+// Each store uses its own subset.
+#![cfg_attr(not(feature = "mysql"), allow(dead_code))]
+
+use std::{
+    collections::VecDeque,
+    future::poll_fn,
+    mem,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    task::Poll,
+    time::Duration,
+};
 
 use super::{Failure, Reply, Sent};
 use crate::clock::Clock;
@@ -11,11 +26,81 @@ use crate::clock::Clock;
 /// How long a store that is usually fast may take before a call is repeated. It ends no request.
 pub(crate) const DELAY: Duration = Duration::from_secs(1);
 
+/// How long a client gets to reconnect before the second attempt of a call.
+pub(crate) const RECONNECT: Duration = Duration::from_millis(250);
+
+tokio::task_local! {
+    static CONTEXT: Context;
+}
+
+/// What a request is sent for.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Context {
+    /// How long a reply stays useful, whatever the configured timeouts are: a renewal's TTL.
+    pub(crate) lifetime: Option<Duration>,
+    /// It repeats an unanswered request, so the usual connections may be dead.
+    pub(crate) is_repeat: bool,
+}
+
+impl Context {
+    pub(crate) fn current() -> Self {
+        CONTEXT.try_with(|it| *it).unwrap_or_default()
+    }
+
+    /// The current one, for a request whose reply is useful for `lifetime`.
+    pub(crate) fn lasting(lifetime: Duration) -> Self {
+        let lifetime = Some(lifetime);
+        Self {
+            lifetime,
+            ..Self::current()
+        }
+    }
+
+    /// Applies to the requests that `work` sends.
+    pub(crate) fn scope<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+        CONTEXT.scope(self, work)
+    }
+
+    /// The timeout of a step for which the user has `configured` one.
+    pub(crate) fn timeout(self, configured: Duration) -> Duration {
+        configured.max(self.lifetime.unwrap_or_default())
+    }
+}
+
+/// The shorter of the last two response times, so that one outage or pause does not count.
+#[derive(Debug, Default)]
+pub(crate) struct Latency([AtomicU64; 2]);
+
+impl Latency {
+    pub(crate) fn record(&self, sample: Duration) {
+        let micros = u64::try_from(sample.as_micros()).unwrap_or(u64::MAX);
+        self.0[1].store(self.0[0].swap(micros, Relaxed), Relaxed);
+    }
+
+    pub(crate) fn get(&self) -> Duration {
+        Duration::from_micros(self.0[0].load(Relaxed).min(self.0[1].load(Relaxed)))
+    }
+
+    pub(crate) fn last(&self) -> Duration {
+        Duration::from_micros(self.0[0].load(Relaxed))
+    }
+
+    /// After how long a reply is overdue.
+    pub(crate) fn overdue(&self) -> Duration {
+        delay(1, self.get())
+    }
+}
+
+/// How long to wait after `count` copies of a request that usually takes `latency`.
+pub(crate) fn delay(count: u32, latency: Duration) -> Duration {
+    DELAY.max(latency * 2) * count.min(2)
+}
+
 /// The first success of the calls that `send` makes, or the last failure once none is in flight.
 ///
 /// `delay` says how long to wait after so many calls. It is asked again before each repeat, because
 /// other replies may have shown meanwhile that the store is slow.
-pub(crate) async fn hedged<'a, T>(
+pub(crate) async fn hedged<'a, T: 'a>(
     clock: &Clock,
     delay: impl Fn(u32) -> Duration + Send + Sync,
     mut send: impl FnMut() -> Reply<'a, Result<T, Failure>> + Send,
@@ -51,8 +136,100 @@ pub(crate) async fn hedged<'a, T>(
                 was_sent |= free.is_none();
                 let replaced = if count.is_power_of_two() { 1 } else { 2 };
                 calls[free.unwrap_or(replaced)..].rotate_left(1);
-                calls[2] = Some(send());
+                let mut context = Context::current();
+                context.is_repeat = true;
+                calls[2] = Some(Box::pin(context.scope(send())));
             }
         }
+    }
+}
+
+/// [`hedged`] for a read or a login, which also ends when its first attempt fails.
+pub(crate) async fn backed_up<T, E, F>(
+    clock: &Clock,
+    latency: Duration,
+    first: impl Future<Output = Result<T, E>> + Send,
+    mut backup: impl FnMut() -> F + Send,
+) -> Result<T, E>
+where
+    T: Send,
+    E: From<Failure> + Into<Failure> + Send,
+    F: Future<Output = Result<T, E>> + Send,
+{
+    let mut first = Some(first);
+    let send = || -> Reply<'_, Result<Result<T, E>, Failure>> {
+        if let Some(first) = first.take() {
+            return Box::pin(async { Ok(first.await) });
+        }
+        let backup = backup();
+        Box::pin(async { backup.await.map(Ok).map_err(Into::into) })
+    };
+    hedged(clock, |count| delay(count, latency), send).await?
+}
+
+/// The first success among `count` targets, or the last error once all have failed. The next
+/// attempt starts when one fails, or after `delay`. While one is silent, the failed ones are tried
+/// again. The caller sets the timeout.
+pub(crate) async fn staggered<T, E: Send, F: Future<Output = Result<T, E>> + Send>(
+    clock: &Clock,
+    delay: Duration,
+    count: usize,
+    attempt: impl Fn(usize) -> F + Send,
+) -> Result<T, Option<E>> {
+    let (mut fresh, mut failed) = (0..count, VecDeque::new());
+    let (mut running, mut error, mut is_due) = (Vec::new(), None, false);
+    loop {
+        let next = (fresh.next()).or_else(|| mem::take(&mut is_due).then(|| failed.pop_front())?);
+        running.extend(next.map(|at| (at, Box::pin(attempt(at)))));
+        if running.is_empty() {
+            return Err(error);
+        }
+        let ended = poll_fn(|context| {
+            for slot in 0..running.len() {
+                if let Poll::Ready(result) = running[slot].1.as_mut().poll(context) {
+                    return Poll::Ready((running.remove(slot).0, result));
+                }
+            }
+            Poll::Pending
+        });
+        let pause = if fresh.is_empty() { DELAY } else { delay };
+        tokio::select! { biased;
+            (at, result) = ended => match result {
+                Ok(found) => return Ok(found),
+                Err(cause) => {
+                    error = Some(cause);
+                    failed.push_back(at);
+                }
+            },
+            () = clock.sleep_until(clock.now().after(pause)) => is_due = fresh.is_empty(),
+        }
+    }
+}
+
+/// Whether a call that fails after `elapsed`, and has left nothing in the store, is worth a second
+/// attempt. An idle connection may have been dropped, but a timeout must not be spent twice.
+pub(crate) fn is_worth_a_retry(failure: &Failure, elapsed: Duration, timeout: Duration) -> bool {
+    failure.is_passing() && elapsed < timeout / 4 * 3
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_target_does_not_hide_one_that_recovers() {
+        let clock = Clock::virtual_time();
+        let back = clock.now().after(10 * DELAY);
+        let attempt = |at| {
+            let is_back = clock.now() >= back;
+            async move {
+                match at {
+                    0 => is_back.then_some(()).ok_or(()),
+                    _ => std::future::pending().await,
+                }
+            }
+        };
+        let found = clock.within(12 * DELAY, staggered(&clock, DELAY / 4, 2, attempt));
+        assert_eq!(found.await, Some(Ok(())));
     }
 }

@@ -6,7 +6,7 @@
 //! A store implements [`Steps`]. In a client, one task owns each entry and makes all of its writes,
 //! so a cancelled caller cannot interrupt or overlap one. Start with `task.rs`.
 
-use std::{fmt, future::Future, sync::Arc, time::Duration};
+use std::{fmt, future::Future, sync::Arc};
 
 use leasehold_core::{Instant, Name, Ttl};
 use tokio::runtime::Handle;
@@ -26,6 +26,7 @@ use super::{ClientId, Event, Events, Failure, common::listeners::Listeners};
 use crate::clock::Clock;
 
 mod acquire;
+mod copies;
 mod delegate;
 mod inspect;
 mod queue;
@@ -40,12 +41,6 @@ mod wire;
 
 /// How often a queue may change between a look at it and what follows from that.
 const ROUNDS: usize = 16;
-
-tokio::task_local! {
-    /// The TTL of the renewal that a step is part of. A response is of use for that long, whatever
-    /// the call timeout.
-    pub(crate) static RENEWAL_TTL: Duration;
-}
 
 /// What a store with ordered queues can do. Each step is one request, or few; none waits for a
 /// lock.

@@ -81,8 +81,9 @@ pub mod zookeeper;
 /// # Slow replies
 ///
 /// A renewal is awaited until its lease ends, so a backend should not time it out. While a reply to
-/// [`renew`](Self::renew), [`release`](Self::release) or [`inspect`](Self::inspect) is overdue, the
-/// call is repeated beside the first. A backend should send the repeat over another connection.
+/// [`renew`](Self::renew), [`release`](Self::release) or a read is overdue, the call is repeated
+/// beside the first. A backend should send the repeat over another connection, and must not let
+/// repeats queue up. A renewal may not be answered with the reply to an earlier request.
 pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// What this store can do, as data: tests, documents and errors read it.
     fn capabilities(&self) -> Capabilities;

@@ -17,7 +17,6 @@ pub(crate) mod rollback;
 mod store;
 #[cfg(test)]
 mod tests;
-pub(crate) mod timing;
 mod unwind;
 pub(crate) mod wire;
 mod work;

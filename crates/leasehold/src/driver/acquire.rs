@@ -1,9 +1,9 @@
 //! Takes a lock: runs the core's acquisition against the backend, in the caller's task.
 
-use std::{mem, sync::Arc, time::Duration};
+use std::{mem, slice, sync::Arc, time::Duration};
 
 use leasehold_core::{
-    Attempt, FencingToken, Holder, Instant, Renewal,
+    Attempt, FencingToken, Holder, Instant, Owner, Renewal,
     acquisition::{Acquisition, Next, Stop, Terms},
     lease::Renew,
     lifecycle::Event,
@@ -12,7 +12,7 @@ use tokio::sync::SemaphorePermit;
 use tracing::Instrument;
 
 use super::{
-    Driver, admission::MIN_WINDOW, caller::Caller, latency::Latency, release, spec::LockSpec,
+    Driver, admission::MIN_WINDOW, caller::Caller, latency::Load, release, spec::LockSpec,
     telemetry::Telemetry,
 };
 use crate::{
@@ -65,17 +65,14 @@ async fn run(
     let mut acquiring = Acquiring::new(driver, spec, wait, telemetry)?;
     let mut next = Next::Call;
     loop {
-        next = match next {
+        next = match acquiring.machine.proceed(next) {
             Next::Call => match acquiring.admit().await {
                 Ok(permit) => {
                     driver.check_open()?;
-                    acquiring.call(permit, false).await
+                    acquiring.call(permit).await
                 }
                 Err(next) => next,
             },
-            Next::Hold { .. } | Next::Confirm(_) if acquiring.owes_min_hold => {
-                acquiring.start_min_hold().await
-            }
             Next::Sleep(until) => acquiring.rest(until).await,
             Next::Confirm(token) => acquiring.confirm(token).await,
             Next::StartOver(pause) => acquiring.start_over(pause).await?,
@@ -86,6 +83,7 @@ async fn run(
                     .apply(Event::Granted { grant, sent, dice })?;
                 return Ok(acquiring.caller);
             }
+            Next::Stop(Stop::Failed) if Box::pin(acquiring.retry()).await? => Next::Call,
             Next::Stop(stop) => return Err(acquiring.stop(stop).await),
         };
         driver.check_usable()?;
@@ -108,8 +106,8 @@ struct Acquiring<'a> {
     is_queued: bool,
     /// The time was up while a request was under way.
     is_cut_off: bool,
-    /// The minimum hold was left out of the last request.
-    owes_min_hold: bool,
+    /// The owner of a failed first attempt, if a call without a wait has made a second.
+    withdrawn: Option<Owner>,
     /// The store has accepted this client's credentials.
     was_answered: bool,
     /// The first denial since the last answer.
@@ -154,7 +152,7 @@ impl<'a> Acquiring<'a> {
             is_first: true,
             is_queued: false,
             is_cut_off: false,
-            owes_min_hold: false,
+            withdrawn: None,
             was_answered: false,
             denied_at: None,
             failure: None,
@@ -168,7 +166,7 @@ impl<'a> Acquiring<'a> {
     async fn admit(&mut self) -> Result<Option<SemaphorePermit<'a>>, Next> {
         let shared = &self.driver.shared;
         let until = match self.waits {
-            _ if self.is_queued => return Ok(None),
+            _ if self.is_queued || self.machine.starts_min_hold() => return Ok(None),
             true if self.is_first => self.machine.give_up().max(self.began.after(FIRST_ANSWER)),
             true => self.machine.give_up(),
             false => self.began.after(shared.settings.call_limit),
@@ -185,27 +183,16 @@ impl<'a> Acquiring<'a> {
         })
     }
 
-    /// Repeats a granted request with its minimum hold. A waiter queues without it: otherwise a
-    /// hand-off to a paused or dead process would block the name for the whole hold.
-    async fn start_min_hold(&mut self) -> Next {
-        self.is_first = true;
-        let next = self.call(None, true).await;
-        self.owes_min_hold = !matches!(next, Next::Hold { .. } | Next::Confirm(_));
-        next
-    }
-
-    async fn call(&mut self, mut permit: Option<SemaphorePermit<'_>>, is_granted: bool) -> Next {
+    async fn call(&mut self, mut permit: Option<SemaphorePermit<'_>>) -> Next {
         let shared = &self.driver.shared;
         // Read before anything is sent: the validity of what is granted counts from here.
         let sent = shared.clock.now();
         let mut request = self.spec.request(&self.caller.owner);
-        request.wait = self.machine.call(sent).filter(|_| !is_granted);
-        let can_defer =
-            |_: &mut _| request.wait.is_some() && shared.backend.capabilities().min_hold;
-        self.owes_min_hold = request.min_hold.take_if(can_defer).is_some();
+        let keeps_holds = request.min_hold.is_some() && shared.backend.capabilities().min_hold;
+        self.machine.prepare(sent, &mut request, keeps_holds);
         self.caller.report(Event::Send);
         let mut limit = self.machine.give_up();
-        if self.is_first {
+        if self.is_first || self.machine.starts_min_hold() {
             limit = limit.max(sent.after(FIRST_ANSWER));
         }
         self.is_first = false;
@@ -232,7 +219,7 @@ impl<'a> Acquiring<'a> {
                         if wake < limit {
                             // A hung attempt must not starve those for other shards.
                             if let Some(hung) = permit.take_if(|_| !shared.latencies.blames_load()) {
-                                shared.admission.answered(hung, Latency::High);
+                                shared.admission.answered(hung, Load::High);
                             }
                             wake = limit;
                             continue;
@@ -361,17 +348,23 @@ impl<'a> Acquiring<'a> {
         Ok(self.machine.woke(clock.now()))
     }
 
-    /// Releases what this owner may have in the store, if anything, and says whether the store has
-    /// confirmed that. Otherwise the release goes on in the background.
+    /// Gives a call without a wait one more attempt, because its idle connection may have been
+    /// dropped.
+    async fn retry(&mut self) -> Result<bool> {
+        let is_first = !self.waits && self.withdrawn.is_none();
+        let Some(failure) = self.failure.as_ref().filter(|_| is_first) else {
+            return Ok(false);
+        };
+        if !release::clear_for_retry(slice::from_ref(&self.caller), failure, self.began).await {
+            return Ok(false);
+        }
+        self.withdrawn = Some(self.caller.owner.clone());
+        self.caller = self.spec.begin(self.driver, self.telemetry)?;
+        self.machine.renew_owner();
+        Ok(true)
+    }
+
     async fn withdraw(&self) -> Option<bool> {
-        self.caller.apply(Event::Release).ok()?;
-        Some(
-            Box::pin(release::send(
-                &self.caller,
-                self.driver.shared.cleanup_timeout(),
-            ))
-            .await
-            .is_ok(),
-        )
+        release::withdraw(&self.caller, self.driver.shared.cleanup_timeout()).await
     }
 }

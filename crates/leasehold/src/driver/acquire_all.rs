@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use leasehold_core::{Grant, Instant, Request, lifecycle::Event, validity};
 
-use super::{Driver, caller::Caller, spec::LockSpec, telemetry::Telemetry};
+use super::{Driver, caller::Caller, release, spec::LockSpec, telemetry::Telemetry};
 use crate::{
-    backend::Sent,
+    backend::{Failure, Sent},
     error::{Error, ErrorKind, Result},
 };
 
@@ -17,6 +17,33 @@ pub(crate) async fn try_all(
     driver: &Arc<Driver>,
     specs: &[LockSpec],
 ) -> Result<Option<Vec<Caller>>> {
+    let (shared, begun) = (&driver.shared, driver.shared.clock.now());
+    let (mut callers, mut sent, mut answer) = attempt(driver, specs).await?;
+    if let Err(failure) = &answer
+        && Box::pin(release::clear_for_retry(&callers, failure, begun)).await
+    {
+        (callers, sent, answer) = Box::pin(attempt(driver, specs)).await?;
+    }
+    let Some(grants) = answer.map_err(|it| shared.error(it))? else {
+        return Ok(None);
+    };
+    if grants.len() != specs.len() || !are_fresh(driver, sent, &grants) {
+        let reason = "granted too late: too little of the TTL was left";
+        return Err(Error::new(ErrorKind::Unavailable, reason)
+            .with_hint("the locks were released; increase the TTL or check network latency"));
+    }
+    driver.check_usable()?;
+    for (caller, grant) in callers.iter().zip(grants) {
+        let dice = shared.random.dice();
+        caller.apply(Event::Granted { grant, sent, dice })?;
+    }
+    Ok(Some(callers))
+}
+
+/// The owners of one request, when it was sent, and its answer.
+type Attempted = (Vec<Caller>, Instant, Result<Option<Vec<Grant>>, Failure>);
+
+async fn attempt(driver: &Arc<Driver>, specs: &[LockSpec]) -> Result<Attempted> {
     driver.check_usable()?;
     let shared = &driver.shared;
     let until = shared.clock.now().after(shared.settings.call_limit);
@@ -54,20 +81,7 @@ pub(crate) async fn try_all(
     for request in requests.iter().filter(|_| answer.is_err()) {
         shared.retire_key(&request.name, &request.owner);
     }
-    let Some(grants) = answer.map_err(|it| shared.error(it))? else {
-        return Ok(None);
-    };
-    if grants.len() != specs.len() || !are_fresh(driver, sent, &grants) {
-        let reason = "granted too late: too little of the TTL was left";
-        return Err(Error::new(ErrorKind::Unavailable, reason)
-            .with_hint("the locks were released; increase the TTL or check network latency"));
-    }
-    driver.check_usable()?;
-    for (caller, grant) in callers.iter().zip(grants) {
-        let dice = shared.random.dice();
-        caller.apply(Event::Granted { grant, sent, dice })?;
-    }
-    Ok(Some(callers))
+    Ok((callers, sent, answer))
 }
 
 /// Whether enough validity is left of each.

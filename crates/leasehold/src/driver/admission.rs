@@ -9,7 +9,7 @@ use leasehold_core::Instant;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{
-    latency::Latency,
+    latency::Load,
     progress::{InFlightGuard, Progress},
 };
 use crate::{backend::Failure, clock::Clock};
@@ -60,12 +60,12 @@ impl Admission {
 
     /// Returns the permit of an attempt that was answered or hangs. That of one that failed is just
     /// dropped, so that an unavailable shard does not shrink the window for the others.
-    pub(super) fn answered(&self, permit: SemaphorePermit<'_>, latency: Latency) {
+    pub(super) fn answered(&self, permit: SemaphorePermit<'_>, latency: Load) {
         let unused = self.permits.available_permits();
         let mut window = self.window();
-        if latency == Latency::High || unused > window.wanted * 3 / 4 {
+        if latency == Load::High || unused > window.wanted * 3 / 4 {
             window.wanted = (window.wanted - 1).max(MIN_WINDOW);
-        } else if latency == Latency::Low && unused < window.wanted / 2 {
+        } else if latency == Load::Low && unused < window.wanted / 2 {
             window.wanted = (window.wanted + 1).min(MAX_WINDOW);
         }
         if window.issued > window.wanted {

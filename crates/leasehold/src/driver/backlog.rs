@@ -14,7 +14,7 @@ use leasehold_core::{Instant, Renewal};
 
 use super::{
     admission::{Admission, MAX_WINDOW, MIN_WINDOW},
-    latency::Latency,
+    latency::Load,
     progress::InFlightGuard,
     state::LockState,
 };
@@ -94,12 +94,12 @@ pub(super) struct InFlight {
 
 impl InFlight {
     /// Adapts the window to how long the batch took, whether it was answered or not.
-    pub(super) fn finish(self, latency: Latency) {
+    pub(super) fn finish(self, latency: Load) {
         let mut window = lock(&self.window);
         let Window { size, in_flight } = *window;
         let size = match latency {
-            Latency::Low if in_flight >= size => size + self.count,
-            Latency::High => size.min(in_flight).saturating_sub(self.count.div_ceil(2)),
+            Load::Low if in_flight >= size => size + self.count,
+            Load::High => size.min(in_flight).saturating_sub(self.count.div_ceil(2)),
             _ => size,
         };
         window.size = size.clamp(MIN_WINDOW, MAX_WINDOW);

@@ -15,7 +15,7 @@ const MAX_HUNG: usize = 4 * MIN_WINDOW;
 
 /// How the queueing delay of a request compares with the time after which a renewal is overdue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Latency {
+pub(super) enum Load {
     /// Twice the load would do no harm.
     Low,
     Fair,
@@ -48,23 +48,23 @@ impl Observed {
         self.lowest.unwrap_or_default().min(target(ttl) * 2)
     }
 
-    fn classify(&self, took: Duration, ttl: Ttl) -> Latency {
+    fn classify(&self, took: Duration, ttl: Ttl) -> Load {
         match took.saturating_sub(self.baseline(ttl)) {
-            delay if delay > target(ttl) => Latency::High,
-            delay if delay > target(ttl) / 2 => Latency::Fair,
-            _ => Latency::Low,
+            delay if delay > target(ttl) => Load::High,
+            delay if delay > target(ttl) / 2 => Load::Fair,
+            _ => Load::Low,
         }
     }
 }
 
 impl Latencies {
     /// Records and classifies a response.
-    pub(super) fn answered(&self, sent: Instant, now: Instant, ttl: Ttl) -> Latency {
+    pub(super) fn answered(&self, sent: Instant, now: Instant, ttl: Ttl) -> Load {
         let (mut seen, took) = (self.observed(), now - sent);
         seen.lowest = Some(seen.lowest.unwrap_or(took).min(took));
         let latency = seen.classify(took, ttl);
         (seen.hung, seen.last) = (0, took);
-        seen.is_loaded = latency != Latency::Low;
+        seen.is_loaded = latency != Load::Low;
         if !seen.is_loaded {
             // It overtook the earlier requests that are still in flight.
             seen.excused_until = seen.excused_until.max(Some(sent));
@@ -73,14 +73,14 @@ impl Latencies {
     }
 
     /// Records and classifies a batch of renewals that failed, entirely or `partly`.
-    pub(super) fn failed(&self, sent: Instant, now: Instant, ttl: Ttl, partly: bool) -> Latency {
+    pub(super) fn failed(&self, sent: Instant, now: Instant, ttl: Ttl, partly: bool) -> Load {
         let mut seen = self.observed();
         if partly {
             // The failed renewals are retried, in batches of their own, until they expire.
             seen.excused_until = seen.excused_until.max(Some(now.after(ttl.get())));
         }
         match seen.classify(now - sent, ttl) {
-            Latency::High if Some(sent) < seen.excused_until => Latency::Fair,
+            Load::High if Some(sent) < seen.excused_until => Load::Fair,
             latency => latency,
         }
     }

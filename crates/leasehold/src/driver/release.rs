@@ -1,19 +1,13 @@
 //! Sends releases, in the caller's task or in the background.
 
-use std::{
-    mem,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use leasehold_core::{
     Instant, Released,
     backoff::Backoff,
     lease::{Loss, State},
     lifecycle::{Event, Phase},
+    release::{Reply, Verdict},
 };
 
 use super::{
@@ -22,13 +16,14 @@ use super::{
     state::LockState,
 };
 use crate::{
-    backend::{Failure, Sent},
+    backend::{Failure, Sent, common::duration::rounded, hedge},
     error::Result,
 };
 
 /// Releases a guard's lock, and waits for the store's reply.
 pub(crate) async fn release(guard: &Caller) -> Result<()> {
     let call = guard.call(Event::Release)?;
+    guard.lock().copies.await_verdict();
     let answer = send(&call, guard.driver.shared.settings.call_limit).await;
     if let State::Lost(loss) = guard.lock().lifecycle.lease().state() {
         return Err(lost(&guard.name, loss));
@@ -42,6 +37,14 @@ pub(super) fn outcome(
     state: &LockState,
     answer: Result<Released, Failure>,
 ) -> Result<()> {
+    if state.lock().copies.verdict() == Verdict::Unknown {
+        tracing::warn!(
+            target: "leasehold", name = %state.name,
+            "the release's outcome is unknown: its reply never arrived, so the lock may have been \
+             lost earlier"
+        );
+        return Ok(());
+    }
     match answer {
         Ok(Released::Released | Released::Kept) => Ok(()),
         Ok(Released::NotOurs) => Err(lost(&state.name, Loss::Missing)),
@@ -49,12 +52,22 @@ pub(super) fn outcome(
             let is_retried = failure.is_passing() && state.lock().lifecycle.phase().is_pending();
             let mut error = shared.error(failure).with_lock_name(state.name.as_str());
             if is_retried {
-                error = error
-                    .with_hint("the release is retried in the background until the TTL expires");
+                error = error.with_hint(format!(
+                    "the release is retried in the background; without it, the lock stays taken \
+                     for about {:?}",
+                    rounded(remainder(state))
+                ));
             }
             Err(error)
         }
     }
+}
+
+/// About how long the lock stays taken if no release arrives: its TTL, or its minimum hold.
+pub(crate) fn remainder(state: &LockState) -> Duration {
+    let lifecycle = &state.lock().lifecycle;
+    let min_hold = lifecycle.terms().min_hold.unwrap_or_default();
+    lifecycle.lease().longest().get().max(min_hold)
 }
 
 /// Why the release of `state` is not confirmed yet, with the lock's name.
@@ -85,6 +98,34 @@ pub(super) async fn send(call: &Caller, limit: Duration) -> Result<Released, Fai
             return answer;
         }
     }
+}
+
+/// Releases what an acquisition may have left in the store, if anything, and says whether the store
+/// has confirmed that within `limit`. Otherwise the release goes on in the background.
+pub(super) async fn withdraw(caller: &Caller, limit: Duration) -> Option<bool> {
+    caller.apply(Event::Release).ok()?;
+    Some(Box::pin(send(caller, limit)).await.is_ok())
+}
+
+/// Withdraws the failed attempt of a call without a wait, and says whether a second one may follow:
+/// only if the first is provably unsent, or withdrawn.
+pub(super) async fn clear_for_retry(callers: &[Caller], failure: &Failure, begun: Instant) -> bool {
+    let Some(shared) = callers.first().map(|it| &it.driver.shared) else {
+        return false;
+    };
+    let mut is_unsent = true;
+    for caller in callers.iter().filter(|_| failure.is_passing()) {
+        let left = begun.after(shared.settings.call_limit) - shared.clock.now();
+        match withdraw(caller, left.max(shared.cleanup_timeout())).await {
+            Some(false) => return false,
+            withdrawn => is_unsent &= withdrawn.is_none(),
+        }
+    }
+    if is_unsent && shared.is_worth_a_retry(failure, begun) {
+        shared.pause(hedge::RECONNECT).await;
+        return true;
+    }
+    !is_unsent
 }
 
 /// The attempts of one release.
@@ -123,20 +164,20 @@ impl<'a> Attempts<'a> {
             *last = earlier.clone().map(|it| Err(it.maybe_sent()));
             earlier
         };
-        let answer = self.request(limit).await;
+        let answer = shared.hedged(limit, "the release", || Box::pin(self.copy()));
+        let answer = answer.await;
         let answer = {
             let mut inner = state.lock();
             inner.release_attempts += 1;
-            let may_be_done = earlier.as_ref().is_some_and(|it| it.sent() == Sent::Maybe);
-            let answer = match answer {
-                // An earlier attempt has released it.
-                Ok(Released::NotOurs) if may_be_done => Ok(Released::Released),
+            let answer = match (inner.copies.verdict(), answer) {
+                (Verdict::Lost, _) => Ok(Released::NotOurs),
+                (Verdict::Released | Verdict::Unknown, _) => Ok(Released::Released),
                 // An earlier failure tells the caller more than a timeout.
-                Err(timeout) if shared.clock.now() >= limit => {
+                (_, Err(timeout)) if shared.clock.now() >= limit => {
                     Err(earlier.unwrap_or(timeout).maybe_sent())
                 }
-                Err(failure) if may_be_done => Err(failure.maybe_sent()),
-                answer => answer,
+                (Verdict::Unconfirmed, answer) => answer.map_err(Failure::maybe_sent),
+                (Verdict::Unsent, answer) => answer,
             };
             inner.release.insert(answer).clone()
         };
@@ -147,47 +188,34 @@ impl<'a> Attempts<'a> {
         answer
     }
 
-    /// Sends the release, and repeats it while its reply is overdue. The lease was lost only if no
-    /// copy can have released it.
-    async fn request(&self, limit: Instant) -> Result<Released, Failure> {
+    /// Sends one copy of the release.
+    async fn copy(&self) -> Result<Released, Failure> {
         let Self { shared, state, .. } = *self;
-        let (mut is_first, was_missing) = (true, &AtomicBool::new(false));
-        // A failure that was not sent makes the hedge wait for the other copies.
-        let skip = || Err(Failure::unavailable("nothing to release"));
-        let answer = shared.hedged(limit, "the release", || {
-            let is_first = mem::take(&mut is_first);
-            Box::pin(async move {
-                if was_missing.load(Ordering::Relaxed) {
-                    return skip();
-                }
-                let release = shared
-                    .backend
-                    .release(&state.name, &state.owner, self.min_hold);
-                match release.await {
-                    Ok(Released::NotOurs) if is_first || was_missing.load(Ordering::Relaxed) => {
-                        was_missing.store(true, Ordering::Relaxed);
-                        skip()
-                    }
-                    Ok(Released::NotOurs) => Ok(Released::Released),
-                    answer => answer,
-                }
-            })
+        // A failure makes the hedge wait for the other copies.
+        let wait = || Err(Failure::unavailable("nothing to release"));
+        if !state.lock().copies.send() {
+            return wait();
+        }
+        let release = (shared.backend).release(&state.name, &state.owner, self.min_hold);
+        let answer = release.await;
+        let copies = &mut state.lock().copies;
+        copies.ended(match &answer {
+            Ok(Released::Released | Released::Kept) => Reply::Released,
+            Ok(Released::NotOurs) => Reply::NotOurs,
+            Err(failure) if failure.sent() == Sent::No => Reply::Unsent,
+            Err(_) => Reply::Unanswered,
         });
-        match answer.await {
-            Err(failure) if was_missing.load(Ordering::Relaxed) => Ok(match failure.sent() {
-                Sent::No => Released::NotOurs,
-                _ => Released::Released,
-            }),
-            answer => answer,
+        if copies.is_undecided() {
+            wait()
+        } else {
+            answer
         }
     }
 
     /// Backs off, but not beyond `limit` or a reconnect.
     pub(super) async fn pause(&mut self, limit: Instant) {
         let shared = self.shared;
-        let reconnected = shared.reconnected.notified();
         let pause = self.backoff.next(shared.random.dice());
-        let until = shared.clock.now().after(pause).min(limit);
-        tokio::select! { biased; () = reconnected => {} () = shared.clock.sleep_until(until) => {} }
+        shared.pause(pause.min(limit - shared.clock.now())).await;
     }
 }

@@ -17,7 +17,10 @@ use super::{
     reaper::Job, registry::Registry, schedule::Schedule, throttle::Throttle,
 };
 use crate::{
-    backend::{ErasedBackend, Failure, Reply, Status, hedge, register::timing::Latency},
+    backend::{
+        ErasedBackend, Failure, Reply, Status,
+        hedge::{self, Context, Latency},
+    },
     clock::Clock,
     error::Error,
     process,
@@ -133,33 +136,54 @@ impl Shared {
     }
 
     /// [`timeout`](Self::timeout) for a request that is safe to repeat.
-    pub(crate) async fn hedged<'a, T>(
+    pub(crate) async fn hedged<'a, T: 'a>(
         &self,
         until: Instant,
         what: &str,
         send: impl FnMut() -> Reply<'a, Result<T, Failure>> + Send,
     ) -> Result<T, Failure> {
-        let delay = |count: u32| (hedge::DELAY * count.min(2)).max(2 * self.latencies.last());
+        let delay = |count| hedge::delay(count, self.latencies.last());
         self.timeout(until, what, hedge::hedged(&self.clock, delay, send))
             .await
     }
 
-    /// Reads the status of `name`, and repeats the read while it is overdue. It measures its own
+    /// Repeats a read while it is overdue, and once after an early failure. It measures its own
     /// latency, or a client that only reads would send every read to a slow store several times.
+    pub(crate) async fn read<T: Send, F: Future<Output = Result<T, Failure>> + Send>(
+        &self,
+        send: impl Fn() -> F + Send + Sync,
+    ) -> Result<T, Failure> {
+        let read = || async {
+            let sent = self.clock.now();
+            // With a lifetime, the backend leaves the repeats to this layer.
+            let found = Context::lasting(Duration::ZERO).scope(send()).await?;
+            self.read_latency.record(self.clock.now() - sent);
+            Ok(found)
+        };
+        let latency = self.latencies.last().max(self.read_latency.last());
+        let attempt = || Box::pin(hedge::backed_up(&self.clock, latency, read(), read));
+        let begun = self.clock.now();
+        match attempt().await {
+            Err(failure) if self.is_worth_a_retry(&failure, begun) => {
+                self.pause(hedge::RECONNECT).await;
+                attempt().await
+            }
+            answer => answer,
+        }
+    }
+
     pub(crate) async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
-        let delay = |count: u32| {
-            let latency = self.latencies.last().max(self.read_latency.last());
-            (hedge::DELAY * count.min(2)).max(2 * latency)
-        };
-        let read = || -> Reply<'_, Result<Status, Failure>> {
-            Box::pin(async move {
-                let sent = self.clock.now();
-                let status = self.backend.inspect(name).await?;
-                self.read_latency.record(self.clock.now() - sent);
-                Ok(status)
-            })
-        };
-        hedge::hedged(&self.clock, delay, read).await
+        self.read(|| self.backend.inspect(name)).await
+    }
+
+    /// Waits for `span`, but not beyond a reconnect.
+    pub(super) async fn pause(&self, span: Duration) {
+        self.clock.within(span, self.reconnected.notified()).await;
+    }
+
+    /// Whether a call that was `begun` then, and has left nothing in the store, is tried again.
+    pub(super) fn is_worth_a_retry(&self, failure: &Failure, begun: Instant) -> bool {
+        hedge::is_worth_a_retry(failure, self.clock.now() - begun, self.settings.call_limit)
     }
 
     /// Renews one lease.

@@ -13,6 +13,7 @@ use leasehold_core::{
     Instant, Name, Owner, Released, Renewal, Ttl,
     lease::{Renew, State},
     lifecycle::{Actions, Event, Lifecycle, Phase, Refusal, Terms},
+    release::Copies,
 };
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -44,6 +45,7 @@ pub(crate) struct Inner {
     /// The result of the last attempt to release.
     pub(super) release: Option<Result<Released, Failure>>,
     pub(super) release_attempts: u64,
+    pub(super) copies: Copies,
     /// Makes a shutdown wait while the phase is pending.
     pending: Option<InFlightGuard>,
     /// When it was granted, until the end of the hold has been reported.
@@ -70,6 +72,7 @@ impl LockState {
                 note: None,
                 release: None,
                 release_attempts: 0,
+                copies: Copies::default(),
                 pending: None,
                 held_since: None,
             }),

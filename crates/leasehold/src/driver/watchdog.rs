@@ -6,7 +6,10 @@ use std::{
     mem,
     panic::{AssertUnwindSafe, catch_unwind},
     pin::pin,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     task::Poll,
     time::Duration,
 };
@@ -20,7 +23,7 @@ use tokio::task::JoinSet;
 
 use super::{
     backlog::{Backlog, Due, InFlight},
-    latency::Latency,
+    latency::Load,
     progress::InFlightGuard,
     shared::Shared,
     state::LockState,
@@ -180,12 +183,19 @@ async fn request(shared: &Arc<Shared>, mut batch: Batch) -> Result<Answered, Fai
     }
 }
 
-/// How long to wait for a reply to `batch` after so many requests.
-fn delay(shared: &Shared, batch: &Batch) -> impl Fn(u32) -> Duration {
+/// How long to wait for a reply to `batch` after so many requests. A repeat that `has_failed` has
+/// left no load on the store, so the next follows soon.
+fn delay(shared: &Shared, batch: &Batch, has_failed: &AtomicBool) -> impl Fn(u32) -> Duration {
     let left = batch.held[0].deadline() - shared.clock.now();
     let shortest_ttl = batch.renewals.iter().map(|it| it.ttl.get()).min();
     let longest = batch.limit.max(shortest_ttl.unwrap_or_default() / 20);
+    let soon = batch.limit;
     move |count| {
+        let longest = if has_failed.load(Relaxed) {
+            soon
+        } else {
+            longest
+        };
         let factor = 1 << count.min(16);
         let backoff = longest.min(hedge::DELAY * factor / 2).max(SHORTEST_DELAY);
         // A store that is known to be slow gets no more load, while time remains for a repeat.
@@ -213,18 +223,20 @@ async fn await_answers(shared: &Arc<Shared>, batch: &Batch, in_flight: InFlight)
             in_flight.finish(latency);
             shared.schedule.sooner.notify_one();
         }
-        if latency == Latency::High {
+        if latency == Load::High {
             shared.admission.back_off();
         }
     };
-    let (delay, mut is_repeat) = (delay(shared, batch), false);
+    let has_failed = &AtomicBool::new(false);
+    let delay = delay(shared, batch, has_failed);
     let overdue = begun.after(batch.limit.max(delay(1)));
     let answered = hedge::hedged(clock, delay, || {
-        let is_repeat = mem::replace(&mut is_repeat, true);
+        has_failed.store(false, Relaxed);
         Box::pin(async move {
             let answered = request(shared, batch.clone()).await;
             // The first request may hang until the deadline, and hide a refused login.
-            if let (Err(failure), true) = (&answered, is_repeat) {
+            if let (Err(failure), true) = (&answered, hedge::Context::current().is_repeat) {
+                has_failed.store(true, Relaxed);
                 warn(failure);
             }
             answered

@@ -52,7 +52,11 @@ fn jobs_that_wait_out_a_stall_do_not_get_their_host_blocked() {
     let logins = "SELECT id FROM information_schema.processlist WHERE command = 'Connect'";
     until("all logins have ended", || server.sql(logins).is_empty());
     let aborted = server.sql("SHOW GLOBAL STATUS LIKE 'Aborted_connects'");
-    assert_eq!(aborted, "Aborted_connects\t0");
+    // The server itself times out a login that it had begun before it was stopped.
+    assert!(
+        aborted.ends_with("\t0") || aborted.ends_with("\t1"),
+        "{aborted}"
+    );
     cycle(&url, "later");
     holder.finish();
 }

@@ -13,10 +13,7 @@ use super::{
     keys,
     objects::{Objects, Version},
 };
-use crate::backend::{
-    Failure, hedge,
-    register::{Found, timing::staggered},
-};
+use crate::backend::{Failure, hedge, register::Found};
 
 /// What the object says of a provider that has passed. A version that the object had before
 /// follows.
@@ -37,9 +34,8 @@ pub(super) async fn prove(objects: &Objects) -> Result<(), Failure> {
     let path = &keys::canary(&objects.config.folder)?;
     let mut refusals = 0;
     for _ in 0..TRIES {
-        let read = staggered(&objects.config.clock, hedge::DELAY, || {
-            Box::pin(objects.get(path))
-        });
+        let read = || objects.get(path);
+        let read = hedge::backed_up(&objects.config.clock, Duration::ZERO, read(), read);
         let Some(Found { version, text, .. }) = read.await? else {
             // If it conflicts, another client has created it.
             let _ = objects.put(path, None, &attempt(objects)).await?;

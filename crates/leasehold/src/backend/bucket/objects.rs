@@ -21,7 +21,8 @@ use object_store::{
 use super::{config::Config, connector::AnsweredAt, failure, keys};
 use crate::backend::{
     Failure, Sent,
-    register::{Change, Found, Pace, Register, Written, http::InFlight, timing::Context},
+    hedge::Context,
+    register::{Change, Found, Pace, Register, Written, http::InFlight},
 };
 
 /// The objects of one folder.

@@ -1,24 +1,21 @@
 //! Resolving host names and racing connection attempts.
 
 use std::{
-    future::poll_fn,
     io,
     net::{SocketAddr, ToSocketAddrs},
-    task::Poll,
     thread,
     time::Duration,
 };
 
 use tokio::sync::oneshot;
 
-use crate::{backend::Failure, clock::Clock};
+use crate::{
+    backend::{Failure, hedge},
+    clock::Clock,
+};
 
 /// The connection attempt delay of RFC 8305.
 const STAGGER: Duration = Duration::from_millis(250);
-
-/// How long a silent host or connection delays the next attempt. The first attempt goes on, so this
-/// is no timeout.
-pub(crate) const HEDGE_DELAY: Duration = crate::backend::hedge::DELAY;
 
 /// Resolves `host` on a thread of its own. In tokio's blocking pool the lookup would queue behind
 /// the application's work, and a lock could expire while its client waits to reconnect.
@@ -49,68 +46,11 @@ pub(crate) async fn race_from<T, F: Future<Output = io::Result<T>> + Send>(
 ) -> io::Result<T> {
     let addresses = resolve(host, port).await?;
     let (clock, count) = (Clock::system(), addresses.len());
-    let first = staggered(&clock, STAGGER, count, move |at| {
+    let first = hedge::staggered(&clock, STAGGER, count, move |at| {
         attempt(addresses[(at + offset) % count])
     })
     .await;
     first.map_err(|last| last.unwrap_or_else(|| io::Error::other("the host name has no address")))
-}
-
-/// The result of `first`, unless a `backup` succeeds earlier. Backups run one at a time, from
-/// [`HEDGE_DELAY`] on. The caller sets the timeout.
-pub(crate) async fn hedged<T: Send, E: Send, F: Future<Output = Result<T, E>> + Send>(
-    clock: &Clock,
-    first: impl Future<Output = Result<T, E>> + Send,
-    backup: impl Fn() -> F + Send,
-) -> Result<T, E> {
-    let backups = async move {
-        let (mut start, mut limit) = (clock.now().after(HEDGE_DELAY), HEDGE_DELAY * 2);
-        loop {
-            clock.sleep_until(start).await;
-            start = clock.now().after(limit);
-            if let Some(Ok(found)) = clock.within(limit, Box::pin(backup())).await {
-                return found;
-            }
-            limit = HEDGE_DELAY * 4;
-        }
-    };
-    tokio::select! { biased;
-        result = first => result,
-        found = backups => Ok(found),
-    }
-}
-
-/// The first success of `count` attempts, or the last error. The next attempt starts when one fails,
-/// or after `delay`. The caller sets the timeout.
-pub(crate) async fn staggered<T, E: Send, F: Future<Output = Result<T, E>> + Send>(
-    clock: &Clock,
-    delay: Duration,
-    count: usize,
-    attempt: impl Fn(usize) -> F + Send,
-) -> Result<T, Option<E>> {
-    let (mut waiting, mut running, mut error) = (0..count, Vec::new(), None);
-    loop {
-        running.extend(waiting.next().map(|at| Box::pin(attempt(at))));
-        if running.is_empty() {
-            return Err(error);
-        }
-        let ended = poll_fn(|context| {
-            for at in 0..running.len() {
-                if let Poll::Ready(result) = running[at].as_mut().poll(context) {
-                    running.remove(at);
-                    return Poll::Ready(result);
-                }
-            }
-            Poll::Pending
-        });
-        tokio::select! { biased;
-            result = ended => match result {
-                Ok(connection) => return Ok(connection),
-                Err(failed) => error = Some(failed),
-            },
-            () = clock.sleep_until(clock.now().after(delay)), if !waiting.is_empty() => {}
-        }
-    }
 }
 
 /// Makes the kernel end `stream` about ten seconds after its peer has vanished. A stalled server's

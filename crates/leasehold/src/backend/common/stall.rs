@@ -1,6 +1,6 @@
-//! Tells a dead connection from a slow server.
+//! Decides when a connection is replaced.
 //!
-//! No timeout can: both are silent. So a stalled connection stays in use while a probe connects
+//! No timeout can tell a dead connection from a slow server: both are silent. So a stalled connection stays in use while a probe connects
 //! anew. A slow server answers the older request first, and a dead connection loses the race.
 
 use std::{
@@ -19,13 +19,47 @@ use tokio::{
     sync::Notify,
 };
 
-use crate::clock::Clock;
+use crate::{
+    backend::{Failure, hedge},
+    clock::Clock,
+};
 
 /// The silence after which a connection is probed. It fails no request, so it can be fixed.
 pub(crate) const THRESHOLD: Duration = Duration::from_millis(700);
 
 /// Silence is counted in ticks, so requests read no clock and a paused process counts none.
 const TICK: Duration = Duration::from_millis(100);
+
+/// The connection that replaces a silent one, unless the caller's reply arrives first. A failed
+/// `probe` is repeated for as long as the caller waits. A probe hedges its own attempts, so that no
+/// connect timeout delays the recovery from an outage.
+pub(crate) async fn replacement<T: Send, F: Future<Output = Option<T>> + Send>(
+    clock: &Clock,
+    probe: impl Fn() -> F + Send,
+) -> T {
+    loop {
+        if let Some(found) = Box::pin(probe()).await {
+            return found;
+        }
+        clock.sleep_until(clock.now().after(THRESHOLD)).await;
+    }
+}
+
+/// The first of `count` hosts at which `attempt` succeeds, or `None` if all fail. Silent hosts are
+/// tried again, because each may be a load balancer.
+pub(crate) async fn race<T: Send, E: Send, F: Future<Output = Result<T, E>> + Send>(
+    clock: &Clock,
+    stagger: Duration,
+    count: usize,
+    attempt: impl Fn(usize) -> F + Send + Sync,
+) -> Option<T> {
+    let round = || async {
+        let found = hedge::staggered(clock, stagger, count, &attempt).await;
+        found.map_err(|_| Failure::unavailable("no host responds"))
+    };
+    let found = hedge::backed_up(clock, Duration::ZERO, round(), round);
+    found.await.ok()
+}
 
 /// Observes a connection on which every request has a response.
 #[derive(Debug, Default)]
@@ -49,8 +83,7 @@ impl StallDetector {
         self.is_urgent.store(true, Relaxed);
     }
 
-    /// The result of the first `probe` that succeeds while the connection stays silent. Probes run
-    /// one at a time.
+    /// The result of the first `probe` that succeeds while the connection stays silent.
     pub(crate) async fn overtaken<T: Send, F: Future<Output = Option<T>> + Send>(
         &self,
         clock: &Clock,
@@ -70,16 +103,11 @@ impl StallDetector {
             };
             let probed = async {
                 let mut silence = Duration::ZERO;
-                loop {
+                while silence < self.threshold(latency) {
                     sleep(TICK).await;
                     silence += TICK;
-                    if silence >= self.threshold(latency) {
-                        match Box::pin(probe()).await {
-                            Some(found) => return found,
-                            None => silence = Duration::ZERO,
-                        }
-                    }
                 }
+                replacement(clock, &probe).await
             };
             tokio::select! { biased;
                 () = answered => {}

@@ -26,7 +26,7 @@ use super::{
     stream::{HalfClose, Outgoing, read},
     wire::{StatusRequest, StatusResponse},
 };
-use crate::backend::{Failure, line::RENEWAL_TTL};
+use crate::backend::{Failure, hedge::Context};
 
 mod login;
 mod probe;
@@ -228,8 +228,7 @@ impl Members {
 
     /// How long a call may take, with all its tries.
     pub(super) fn timeout(&self) -> Duration {
-        let ttl = RENEWAL_TTL.try_with(|ttl| *ttl).unwrap_or_default();
-        self.config.call_timeout.max(ttl)
+        Context::current().timeout(self.config.call_timeout)
     }
 
     async fn unary<Q, A>(

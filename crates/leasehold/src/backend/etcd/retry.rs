@@ -9,7 +9,7 @@ use super::{
     failure::{self, Remedy},
     members::Route,
 };
-use crate::backend::{Failure, Sent, common::tls};
+use crate::backend::{Failure, Sent, common::tls, hedge::Context};
 
 /// How often one call may log in again. Each change to a user or role invalidates all JWTs.
 const LOGINS: u32 = 16;
@@ -65,7 +65,12 @@ impl Tries {
         let members = u32::try_from(config.members.len()).unwrap_or(1);
         let has_login = config.username.is_some();
         Self {
-            left: members.max(2),
+            // The original of a repeat moves on by itself.
+            left: if Context::current().is_repeat {
+                1
+            } else {
+                members.max(2)
+            },
             logins: if has_login { LOGINS } else { 0 },
             // A single member has the whole limit, for there is nobody else to ask.
             limit: config.call_timeout / members.clamp(1, 3),

@@ -25,7 +25,7 @@ use super::{
     },
 };
 use crate::{
-    backend::{Failure, line::RENEWAL_TTL},
+    backend::{Failure, hedge::Context},
     error::ErrorKind,
 };
 
@@ -106,7 +106,7 @@ impl Store {
             for (at, &id) in ids.by_ref().take(AT_ONCE - tasks.len()) {
                 let (members, request) = (Arc::clone(&self.members), TimeToLiveRequest { id });
                 let call = async move { (at, members.call(rpc::TIME_TO_LIVE, &request).await) };
-                tasks.spawn(RENEWAL_TTL.scope(self.members.timeout(), call));
+                tasks.spawn(Context::lasting(self.members.timeout()).scope(call));
             }
             let Some(done) = tasks.join_next().await else {
                 return Ok(answers);

@@ -22,11 +22,7 @@ use super::{
     failure, health,
     session::{RELOAD_PAUSE, Session},
 };
-use crate::backend::{
-    Failure, Sent,
-    common::warnings,
-    register::{http::InFlight, timing::Context},
-};
+use crate::backend::{Failure, Sent, common::warnings, hedge::Context, register::http::InFlight};
 
 /// Each request in flight has a connection of its own.
 const IN_FLIGHT: usize = 32;

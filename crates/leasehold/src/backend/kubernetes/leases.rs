@@ -14,7 +14,7 @@ use super::{
 use crate::{
     backend::{
         ClientId, Failure, Finding, hedge,
-        register::{self, Change, Found, Listener, Pace, Register, Written, timing::staggered},
+        register::{self, Change, Found, Listener, Pace, Register, Written},
     },
     error::ErrorKind,
 };
@@ -35,7 +35,7 @@ impl Leases {
     /// Checks the credentials and the namespace, as far as the Role allows.
     pub(super) async fn connect(api: Arc<Api>) -> Result<Self, Failure> {
         let list = || api.get("list", api.leases("?limit=1"), &[403]);
-        let list = staggered(&api.config.clock, hedge::DELAY, || Box::pin(list())).await?;
+        let list = hedge::backed_up(&api.config.clock, Duration::ZERO, list(), list).await?;
         if list.status == 200 && list.body["items"][0].is_null() {
             let path = format!("/api/v1/namespaces/{}", api.namespace);
             if api.get("get", path, &[403, 404]).await?.status == 404 {

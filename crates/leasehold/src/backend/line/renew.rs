@@ -6,11 +6,11 @@ use leasehold_core::{Instant, Renewal, Renewed};
 use tokio::{join, sync::Semaphore};
 
 use super::{
-    Line, RENEWAL_TTL, Session as _, Steps,
+    Line, Session as _, Steps,
     task::Message,
     update::{Edit, Update},
 };
-use crate::backend::Failure;
+use crate::backend::{Failure, hedge::Context};
 
 /// How many renewals of a batch may read and write their entries at a time.
 const AT_ONCE: usize = 32;
@@ -44,8 +44,8 @@ pub async fn renew<S: Steps>(
         .max()
         .unwrap_or_default();
     let (kept, same) = join!(
-        RENEWAL_TTL.scope(longest, line.steps.renew(&sessions, sent)),
-        RENEWAL_TTL.scope(longest, line.steps.check(&entries))
+        Context::lasting(longest).scope(line.steps.renew(&sessions, sent)),
+        Context::lasting(longest).scope(line.steps.check(&entries))
     );
     let outcome = kept.and_then(|kept| Ok((kept, same?)));
     let mut answers = Vec::with_capacity(renewals.len());
@@ -114,6 +114,7 @@ fn prepare<S: Steps>(line: &Line<S>, renewal: &Renewal, edit: Edit, sent: Instan
         renewal: renewal.clone(),
         edit,
         sent,
+        is_repeat: Context::current().is_repeat,
         gone: handle.map(|it| it.shared().gone.clone()),
         permits: None,
     }

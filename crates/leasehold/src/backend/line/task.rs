@@ -8,8 +8,8 @@ use leasehold_core::{
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
-    Entry, Line, Queue, Session, Steps, queue::Behind, registry::Handle, update::Update,
-    watch::Watch,
+    Entry, Line, Queue, Session, Steps, copies::Served, queue::Behind, registry::Handle,
+    update::Update, watch::Watch,
 };
 use crate::backend::{Event, Failure, register::catch_panic};
 
@@ -133,15 +133,20 @@ impl<S: Steps> Task<S> {
     }
 
     async fn run(mut self) {
+        let mut served = Served::default();
         while let Some(message) = self.next().await {
+            let Some(message) = served.answer_copy(*message) else {
+                continue;
+            };
             // A request whose caller has gone is not begun, except for a first release.
-            match *message {
+            match message {
                 Message::Acquire(.., reply) if reply.is_closed() => {}
                 Message::Update(_, reply) if reply.is_closed() => {}
                 Message::Release(_, reply)
                     if reply.is_closed() && matches!(self.stage, Stage::Removing(_)) => {}
                 Message::Acquire(request, sent, reply) => {
-                    answer(reply, catch_panic(self.acquire(&request, sent)).await);
+                    let result = catch_panic(self.acquire(&request, sent)).await;
+                    let _ = reply.send(result.unwrap_or_else(Err));
                 }
                 Message::Update(update, mut reply) => {
                     let _permit = match &update.permits {
@@ -151,10 +156,18 @@ impl<S: Steps> Task<S> {
                         },
                         None => None,
                     };
-                    answer(reply, catch_panic(self.update(&update)).await);
+                    let result = catch_panic(self.update(&update)).await.unwrap_or_else(Err);
+                    let is_answered = result.is_ok();
+                    if reply.send(result).is_ok() && is_answered {
+                        served = Served::renewal(update.renewal.ttl, self.mailbox.len());
+                    }
                 }
                 Message::Release(min_hold, reply) => {
-                    answer(reply, catch_panic(self.release(min_hold)).await);
+                    let result = catch_panic(self.release(min_hold))
+                        .await
+                        .unwrap_or_else(Err);
+                    served = Served::release(min_hold, &result, self.mailbox.len());
+                    let _ = reply.send(result);
                 }
                 Message::Lend(reply) => match reply.send(Ok(self)) {
                     Err(Ok(task)) => self = task,
@@ -240,8 +253,4 @@ impl<S: Steps> Drop for Task<S> {
     fn drop(&mut self) {
         self.line.registry.remove_if(self, || true);
     }
-}
-
-fn answer<T>(reply: Reply<T>, result: Result<Result<T, Failure>, Failure>) {
-    let _ = reply.send(result.unwrap_or_else(Err));
 }

@@ -14,17 +14,19 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Entry, Form, Queue, RENEWAL_TTL, ROUNDS, Session as _, Steps,
+    Entry, Form, Queue, ROUNDS, Session as _, Steps,
     release::is_kept,
     task::{Cause, Stage, Task},
 };
-use crate::backend::Failure;
+use crate::backend::{Failure, hedge::Context};
 
 /// A request to renew.
 pub(super) struct Update {
     pub(super) renewal: Renewal,
     pub(super) edit: Edit,
     pub(super) sent: Instant,
+    /// It repeats an overdue renewal.
+    pub(super) is_repeat: bool,
     /// Cancelled if the entry was given up after the call. It must not be taken back then.
     pub(super) gone: Option<CancellationToken>,
     /// Limits the concurrency of a batch.
@@ -48,7 +50,9 @@ impl<S: Steps> Task<S> {
             return Ok(lost(&self.line.queue(&self.name).await?));
         }
         let renewed = self.renew(&update.renewal, &update.edit, update.sent);
-        RENEWAL_TTL.scope(update.renewal.ttl.get(), renewed).await
+        Context::lasting(update.renewal.ttl.get())
+            .scope(renewed)
+            .await
     }
 
     /// Renews from `sent` on. After a version mismatch it rereads the entry and attaches it again.

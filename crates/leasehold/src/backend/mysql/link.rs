@@ -18,7 +18,7 @@ use super::{
 };
 use crate::backend::{
     Failure, Sent,
-    register::timing::{Context, staggered},
+    hedge::{self, Context},
 };
 
 /// How long the server waits for a transaction's next request, beyond two round trips. Otherwise a
@@ -139,12 +139,10 @@ impl Link {
         };
         let _polling = self.polling.acquire().await;
         // A ping may come first.
-        let (clock, latency) = (&self.config().clock, &self.pool.latency);
-        let overdue = latency.overdue() + latency.get();
+        let (clock, latency) = (&self.config().clock, self.pool.latency.get() * 3 / 2);
+        let poll = || self.retrying(Request::Poll(statement));
         context
-            .scope(staggered(clock, overdue, || {
-                Box::pin(self.retrying(Request::Poll(statement)))
-            }))
+            .scope(hedge::backed_up(clock, latency, poll(), poll))
             .await
             .map(Reply::of_last_statement)
     }

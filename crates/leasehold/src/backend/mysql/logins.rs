@@ -143,8 +143,8 @@ impl Ticket {
         loop {
             let (ended, now) = (self.logins.ended.notified(), clock.now());
             let until = self.tally(|tally| {
-                // All who waited for a server that has answered go at once.
-                let next = match tally.round == first_round {
+                // All who need a connection go at once when the server has answered.
+                let next = match tally.round == first_round || hedge::Context::current().is_repeat {
                     true => tally.next_start(now)?,
                     false => now,
                 };

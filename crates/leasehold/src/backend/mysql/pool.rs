@@ -24,12 +24,9 @@ use super::{
 };
 use crate::backend::{
     Failure,
-    common::text::one_line,
-    hedge,
-    register::{
-        catch_panic,
-        timing::{Context, Latency},
-    },
+    common::{stall, text::one_line},
+    hedge::{self, Context, Latency},
+    register::catch_panic,
 };
 
 /// How many there are at most. What is committed at the same time shares one write to disk.
@@ -199,7 +196,7 @@ impl Pool {
         let ping = clock.within(limit, idle.session.connection.run("DO 0".into()));
         let other = async {
             self.sleep(self.latency.overdue()).await;
-            self.open(context).await
+            stall::replacement(clock, || async { self.open(context).await.ok() }).await
         };
         let other = tokio::select! { biased;
             pong = ping => match pong {
@@ -209,7 +206,7 @@ impl Pool {
                 }
                 _ => None,
             },
-            Ok(other) = other => Some(other),
+            other = other => Some(other),
         };
         self.clear_until(idle.used);
         match other {

@@ -14,7 +14,6 @@ use crate::backend::{
     Failure,
     common::{net, warnings},
     hedge,
-    register::timing::staggered,
 };
 
 /// Overrides the server's defaults. `READ COMMITTED` would fail with a statement-based binary log.
@@ -61,8 +60,7 @@ impl Session {
             }
         };
         let race = || async { net::race(&endpoint.host, endpoint.port, attempt).await? };
-        let overdue = hedge::DELAY.max(latency * ROUND_TRIPS);
-        staggered(&config.clock, overdue, || Box::pin(race())).await
+        hedge::backed_up(&config.clock, latency * ROUND_TRIPS / 2, race(), race).await
     }
 
     async fn set_up(config: &Config, mut connection: Connection) -> Result<Self, Error> {

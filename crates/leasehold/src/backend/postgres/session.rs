@@ -20,7 +20,8 @@ use super::{
 };
 use crate::backend::{
     ClientId, Failure,
-    register::{Listener, catch_panic, timing::Latency},
+    hedge::Latency,
+    register::{Listener, catch_panic},
 };
 
 /// How many statements go into one transaction.

@@ -24,7 +24,8 @@ use super::{
 use crate::backend::{
     ClientId, Failure, Finding, Sent,
     common::skew,
-    register::{Change, Claim, Claimed, Found, Listener, Register, Written, timing::Context},
+    hedge::Context,
+    register::{Change, Claim, Claimed, Found, Listener, Register, Written},
 };
 
 /// How often a request is repeated after it was rolled back in favour of another.

@@ -6,7 +6,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use leasehold_core::Instant;
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 
 use super::{
     backlog, batch,
@@ -16,7 +16,7 @@ use super::{
     failure::{self, Error, Remedy},
     session::Order,
 };
-use crate::backend::{Failure, Sent, hedge};
+use crate::backend::{Failure, Sent, common::stall, hedge};
 
 /// The orders that a session has not begun.
 pub(super) struct Inbox {
@@ -76,10 +76,14 @@ pub(super) async fn replacement(
     let clock = &config.clock;
     let has_timed_out = || clock.now() - sent >= config.call_timeout;
     let pause = |span: Duration| clock.sleep_until(clock.now().after(span));
-    while !inbox.is_closed() {
-        if inbox.is_empty() && !has_timed_out() {
+    let inbox = Mutex::new(inbox);
+    let probe = || async {
+        let mut inbox = inbox.lock().await;
+        while inbox.is_empty() && !inbox.is_closed() && !has_timed_out() {
             pause(hedge::DELAY / 20).await;
-            continue;
+        }
+        if inbox.is_closed() {
+            return Some(None);
         }
         let attempt = async {
             let (server, mut connection) = hosts::dial(config, id).await?;
@@ -88,17 +92,16 @@ pub(super) async fn replacement(
             {
                 pause(hedge::DELAY / 4).await;
             }
-            Ok::<_, Failure>((server, connection))
+            Ok::<_, Failure>(Some((server, connection)))
         };
-        match attempt.await {
-            Ok(replacement) => return Some(replacement),
-            // Renewals go on waiting, because the old connection may only be slow.
-            Err(failure) if has_timed_out() => inbox.refuse(&failure, |it| !it.renews),
-            Err(_) => {}
+        let attempt = attempt.await;
+        // Renewals go on waiting, because the old connection may only be slow.
+        if let (Err(failure), true) = (&attempt, has_timed_out()) {
+            inbox.refuse(failure, |it| !it.renews);
         }
-        pause(hedge::DELAY).await;
-    }
-    None
+        attempt.ok()
+    };
+    stall::replacement(clock, probe).await
 }
 
 /// Waits for the reply to the writes and claims of a replaced connection, while their callers do.

@@ -12,7 +12,7 @@ use super::{
     together::Deed,
     wire,
 };
-use crate::backend::{Failure, common::net::HEDGE_DELAY};
+use crate::backend::{Failure, hedge};
 
 /// How many locks one step takes at most: about two milliseconds of the server's time.
 const MOST: usize = 256;
@@ -134,7 +134,7 @@ impl Redis {
                         continue;
                     }
                     let subscribed = connection.subscribe(&channel);
-                    if clock.within(HEDGE_DELAY, subscribed).await.is_none() {
+                    if clock.within(hedge::DELAY, subscribed).await.is_none() {
                         silent.push(connection.address.clone());
                     }
                 }
@@ -147,7 +147,7 @@ impl Redis {
         if let Some(channel) = self.router.forget(owner) {
             for connection in self.servers.current() {
                 let unsubscribed = connection.unsubscribe(&channel);
-                Box::pin(self.config.clock.within(HEDGE_DELAY, unsubscribed)).await;
+                Box::pin(self.config.clock.within(hedge::DELAY, unsubscribed)).await;
             }
         }
     }

@@ -19,10 +19,7 @@ use super::{
     topology::{Address, Topology},
 };
 use crate::{
-    backend::{
-        Failure, Finding, Sent,
-        common::net::{self, HEDGE_DELAY},
-    },
+    backend::{Failure, Finding, Sent, hedge},
     clock::Clock,
     error::ErrorKind,
 };
@@ -177,7 +174,7 @@ impl Watch {
             }
             // Once one has responded, the others get as long again, or time for a new connection.
             if !found.is_empty() || refused.as_ref().is_some_and(|it| !it.is_passing()) {
-                limit = limit.min((HEDGE_DELAY + GRACE).max(self.clock.now() - began));
+                limit = limit.min((hedge::DELAY + GRACE).max(self.clock.now() - began));
             }
             // Going back to an earlier state takes everybody's answer, or their timeouts.
             let best = found.iter().map(Found::rank).max();
@@ -250,7 +247,9 @@ impl Sentinel {
                 None => anew().await,
             }
         });
-        let answer = clock.within(limit, net::hedged(clock, first, anew)).await;
+        let answer = clock
+            .within(limit, hedge::backed_up(clock, Duration::ZERO, first, anew))
+            .await;
         match answer.unwrap_or_else(|| Err(silent(limit))) {
             Ok((found, new)) => {
                 *line = new.or_else(|| line.take());

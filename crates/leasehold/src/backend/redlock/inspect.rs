@@ -27,6 +27,9 @@ where
     /// For those that are being connected to. They are left out afterwards, and go on connecting.
     const COMING: Duration = Duration::from_millis(300);
     nodes.settle(COMING).await;
+    if nodes.sessions().iter().flatten().count() < nodes.size.majority() {
+        nodes.settle(nodes.round_timeout).await;
+    }
     let mut round = Round::ask(nodes, nodes.sessions(), |_, session| question(session));
     let mut limit = Limit::new(&nodes.settings.clock, nodes.round_timeout);
     let mut said = 0;

@@ -12,7 +12,7 @@ use super::{
     round::{Limit, Round, absent},
     seat::{NoVote, Seat},
 };
-use crate::backend::{Failure, common::net::HEDGE_DELAY};
+use crate::backend::{Failure, hedge};
 
 /// The answers of one node to all leases of a round.
 type Answers = Vec<Result<Renewed, Failure>>;
@@ -57,7 +57,7 @@ pub(super) async fn many(nodes: &Arc<Nodes>, renewals: &[Renewal]) -> Answers {
     while poll.verdicts.iter().any(Option::is_none) {
         // A lease that depends on a silent node must not hold back the others.
         if poll.verdicts.iter().any(Option::is_some) {
-            limit.shorten_to(ttls().map(|ttl| ttl / 8).fold(HEDGE_DELAY, Ord::min));
+            limit.shorten_to(ttls().map(|ttl| ttl / 8).fold(hedge::DELAY, Ord::min));
         }
         match poll.answers.within(&mut limit).await {
             Some((at, answers)) => poll.take_in(at, answers),

@@ -14,7 +14,7 @@ use leasehold_core::{Instant, quorum::Nodes as Set};
 use super::{member::lock, nodes::Nodes, seat::Seat};
 use crate::{
     backend::{
-        common::net::HEDGE_DELAY,
+        hedge,
         node::{Reply, Session},
     },
     clock::Clock,
@@ -217,7 +217,7 @@ impl<'a> Limit<'a> {
 
     /// Enough nodes have responded. The others get a second, or as long again as that took.
     pub(super) fn shorten(&mut self) {
-        self.shorten_to(HEDGE_DELAY);
+        self.shorten_to(hedge::DELAY);
     }
 
     /// The same with another grace period.

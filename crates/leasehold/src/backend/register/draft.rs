@@ -13,11 +13,14 @@ use super::{
     interface::{Change, Found, Register},
     rollback::stale_token,
     store::Shared,
-    timing::{Context, staggered},
     wire,
 };
 use crate::{
-    backend::{Attempt, Failure, Grant, Name, Reply, Request, Sent, common::wire::Letter},
+    backend::{
+        Attempt, Failure, Grant, Name, Request, Sent,
+        common::wire::Letter,
+        hedge::{self, Context},
+    },
     error::ErrorKind,
 };
 
@@ -90,23 +93,21 @@ impl<R: Register> Shared<R> {
         key: &str,
         opens: bool,
     ) -> Result<Option<Found<R::Version>>, Failure> {
-        let read = || -> Reply<'_, Result<_, Failure>> {
-            Box::pin(async move {
-                let sent = self.clock.now();
-                let found = match opens {
-                    true => self.register.open(key).await?,
-                    false => self.register.read(key).await?,
-                };
-                self.latency.record(self.clock.now() - sent);
-                Ok(found)
-            })
+        let read = || async move {
+            let sent = self.clock.now();
+            let found = match opens {
+                true => self.register.open(key).await?,
+                false => self.register.read(key).await?,
+            };
+            self.latency.record(self.clock.now() - sent);
+            Ok(found)
         };
         let context = Context::current();
         // The driver repeats these calls as a whole.
         if context.is_repeat || context.lifetime.is_some() {
-            return read().await;
+            return Box::pin(read()).await;
         }
-        staggered(&self.clock, self.latency.overdue(), read).await
+        hedge::backed_up(&self.clock, self.latency.get(), Box::pin(read()), read).await
     }
 
     /// The patience of waiters on a store so slow that their heartbeats, if all were written, would

@@ -13,9 +13,11 @@ use std::{
 use leasehold_core::Instant;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::timing::Context;
 use crate::{
-    backend::{common::net, hedge},
+    backend::{
+        common::net,
+        hedge::{self, Context},
+    },
     clock::Clock,
 };
 

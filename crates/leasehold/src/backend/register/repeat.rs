@@ -11,11 +11,10 @@ use super::{
     interface::{Register, Written},
     queue::{Round, owner},
     store::Shared,
-    timing::Context,
     unwind::catch_panic,
     work::Patience,
 };
-use crate::backend::{Failure, Name};
+use crate::backend::{Failure, Name, hedge::Context};
 
 /// Whether `command` repeats the last `pending` one of its owner, and may pass all of those.
 pub(super) fn is_repeat<'a>(command: &Command, pending: impl Iterator<Item = &'a Command>) -> bool {

@@ -14,7 +14,6 @@ use super::{
     overflow::Overflow,
     queue::{Caller, Names},
     rollback::History,
-    timing::Latency,
     unwind::catch_panic,
 };
 use crate::{
@@ -22,6 +21,7 @@ use crate::{
         Attempt, Backend, Capabilities, ClientId, Events, Failure, Finding, Grant, Name, Owner,
         Page, Released, Renewal, Renewed, Request, Status,
         common::{listeners::Listeners, setters::setters},
+        hedge::Latency,
     },
     clock::Clock,
     error::ErrorKind,

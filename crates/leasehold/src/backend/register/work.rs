@@ -17,10 +17,11 @@ use super::{
     queue::{Caller, Pause, Round, Step, Worker},
     repeat::lifetime,
     store::{Shared, closed},
-    timing::Context,
     unwind::catch_panic,
 };
-use crate::backend::{Event, Failure, Grant, Name, Request, Sent, common::listeners::event};
+use crate::backend::{
+    Event, Failure, Grant, Name, Request, Sent, common::listeners::event, hedge::Context,
+};
 
 /// How long to retry a write that others overtake. A slow store gets [`ROUND_TRIPS`] instead.
 const LIMIT: Duration = Duration::from_secs(10);

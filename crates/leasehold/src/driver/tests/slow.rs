@@ -29,7 +29,8 @@ async fn a_late_reply_counts_from_before_its_own_request() {
 
 #[tokio::test(start_paused = true)]
 async fn a_silent_connection_delays_a_call_by_a_second() {
-    for fate in [Fate::Swallowed, Fate::NoAnswer] {
+    // If the silent release was executed, only its own reply can tell that from a loss.
+    for (fate, seconds) in [(Fate::Swallowed, 2), (Fate::NoAnswer, 6)] {
         let (store, client) = connect(0);
         let guard = client.lock("job").acquire().await.unwrap();
         store.plan(Call::Renew, fate);
@@ -37,7 +38,7 @@ async fn a_silent_connection_delays_a_call_by_a_second() {
         let begun = client.clock().now();
         guard.extend(60 * SECOND).await.unwrap();
         guard.release().await.unwrap();
-        assert_eq!((client.clock().now() - begun).as_secs(), 2);
+        assert_eq!((client.clock().now() - begun).as_secs(), seconds);
     }
 }
 
@@ -69,6 +70,36 @@ async fn a_slow_release_still_reports_a_loss() {
     sleep(60 * SECOND).await;
     (0..9).for_each(|_| store.plan(Call::Release, Fate::Late(2 * SECOND)));
     assert!(client.release(lease).await.unwrap_err().loss().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_reply_to_a_release_counts_although_a_repeat_passes_it() {
+    for is_lost in [false, true] {
+        let (store, client) = connect(0);
+        store.plan(Call::Release, Fate::Late(4 * SECOND));
+        let work = async |_: &_| is_lost.then(|| store.memory.lose("job"));
+        let outcome = client.lock("job").run(work).await;
+        assert_eq!(outcome.is_err(), is_lost);
+        assert_eq!(store.released(), 2, "nothing is sent after a \"not ours\"");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_without_a_wait_is_retried_once_after_its_withdrawal() {
+    let (store, client) = connect(0);
+    let job = |name| client.lock(name).once_per(3600 * SECOND);
+    store.plan(Call::Acquire, Fate::Cut);
+    assert!(job("lost grant").acquire().await.unwrap().is_some());
+
+    (0..2).for_each(|_| store.plan(Call::Acquire, Fate::Cut));
+    job("twice").acquire().await.unwrap_err();
+    assert!(client.inspect("twice").await.unwrap().is_free());
+
+    store.break_off("not withdrawn");
+    store.plan(Call::Acquire, Fate::Cut);
+    store.plan(Call::Acquire, Fate::Denied);
+    let error = job("not withdrawn").acquire().await.unwrap_err();
+    assert!(error.to_string().contains("cut"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

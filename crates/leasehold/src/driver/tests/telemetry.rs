@@ -70,6 +70,26 @@ impl Write for Log {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_release_that_is_unconfirmed_or_of_unknown_outcome_is_logged() {
+    let (log, _listens) = Log::listen(LevelFilter::WARN);
+    let store = Shaky::new(&Memory::new());
+    let client = Client::new(store.clone()).expect("a runtime is there");
+    tracing::warn!("listening");
+    Log::settle();
+    store.plan(Call::Release, Fate::Cut);
+    client
+        .lock("cut")
+        .run(async |_| ())
+        .await
+        .expect("released");
+    assert!(log.line("outcome is unknown").contains("name=cut"));
+    store.break_off("job");
+    let lock = client.lock("job").with_min_hold(Duration::from_secs(900));
+    lock.run(async |_| ()).await.expect("the work is done");
+    assert!(log.line("not confirmed").contains("for about 900s"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_late_lock_is_explained_in_the_caller_s_span() {
     let (log, _listens) = Log::listen(LevelFilter::DEBUG);
     let memory = Memory::new();

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use http::uri::PathAndQuery;
 use leasehold_core::Instant;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tonic::{Status, client::Grpc};
 use tonic_prost::ProstCodec;
 
 use super::{InUse, Members, lock, with_headers};
 use crate::{
     backend::{
-        common::{net, stall},
+        common::stall,
         etcd::{
             connection::Connection,
             failure::{self, Remedy},
@@ -70,26 +70,27 @@ impl Members {
     async fn probe(&self, used: &InUse, stagger: Duration) -> Health {
         let (clock, count) = (Clock::system(), self.endpoints.len());
         let attempt = |step: usize| async move {
-            if step == 0 {
-                return self.read(&used.connection).await.map(|()| None);
-            }
-            let at = (used.route.at + step) % count;
+            let at = (used.route.at + 1 + step) % count;
             let connection = Connection::new(&self.endpoints[at], &self.config);
             // Twice, because a cluster that resumes answers all pending reads at once.
             self.read(&connection).await?;
-            self.read(&connection).await?;
-            Ok(Some((at, connection)))
+            self.read(&connection).await.map(|()| (at, connection))
         };
-        // A single host gets two new connections: it may be a load balancer.
-        let first = net::staggered(&clock, stagger, count.max(2) + 1, attempt);
+        let probe = || stall::race(&clock, stagger, count, attempt);
+        let other = async {
+            sleep(stagger).await;
+            stall::replacement(&clock, probe).await
+        };
         let began = clock.now();
-        match timeout(self.config.connect_timeout, first).await {
-            Ok(Ok(Some((at, connection)))) => {
-                self.switch(used.route.moves, |_| (at, connection));
+        tokio::select! { biased;
+            Ok(()) = self.read(&used.connection) => match clock.now() - began < stagger {
+                true => Health::Fast,
+                false => Health::Slow,
+            },
+            other = other => {
+                self.switch(used.route.moves, |_| other);
                 Health::Dead
             }
-            Ok(Ok(None)) if clock.now() - began < stagger => Health::Fast,
-            _ => Health::Slow,
         }
     }
 

@@ -1,6 +1,6 @@
 //! Finds the primary among the hosts of a URL, and checks that they are one store.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use leasehold_core::Instant;
 use tokio::task::JoinSet;
@@ -11,6 +11,7 @@ use crate::{
         Failure, Finding,
         common::skew,
         health::Check,
+        hedge,
         postgres::{config::Config, failure, sequence::NOW},
     },
     error::ErrorKind,
@@ -104,16 +105,32 @@ fn judge(config: &Config, survey: &Survey) -> Finding {
 async fn survey(config: &Config, id: u64, mut end: Instant, grace: Duration) -> Survey {
     let (clock, mut probes, mut survey) = (&config.clock, JoinSet::new(), Survey::new());
     let begun = clock.now();
-    for index in 0..config.servers.len() {
+    let probe = |index, pause| {
         let config = config.clone();
-        probes.spawn(async move { (index, probe(&config, index, id).await) });
+        async move {
+            config
+                .clock
+                .sleep_until(config.clock.now().after(pause))
+                .await;
+            (index, probe(&config, index, id).await)
+        }
+    };
+    for index in 0..config.servers.len() {
+        probes.spawn(probe(index, Duration::ZERO));
         survey.push(Err(Failure::unavailable("timed out")));
     }
-    while let Some(Some(joined)) = clock.within(end - clock.now(), probes.join_next()).await {
+    let mut silent = BTreeSet::from_iter(0..survey.len());
+    while !silent.is_empty()
+        && let Some(Some(joined)) = clock.within(end - clock.now(), probes.join_next()).await
+    {
         let Ok((index, host)) = joined else { continue };
+        silent.remove(&index);
         if host.as_ref().is_ok_and(|it| it.is_writable) {
             let now = clock.now();
             end = end.min(now.after((now - begun).min(LONGEST_GRACE).max(grace)));
+        } else if end == Instant::MAX && host.as_ref().err().is_none_or(Failure::is_passing) {
+            // It may restart or be promoted long before a silent host times out.
+            probes.spawn(probe(index, hedge::DELAY));
         }
         survey[index] = host;
     }

@@ -18,7 +18,7 @@ use super::{
     failure::{self, Error},
 };
 use crate::{
-    backend::{Failure, Reply, Sent, common::password, hedge, register::timing::staggered},
+    backend::{Failure, Reply, Sent, common::password, hedge},
     clock::Clock,
     error::ErrorKind,
 };
@@ -74,7 +74,7 @@ impl Connection {
                 None => server.password().await?,
             };
             let login = || transport::login(&server, &password);
-            staggered(&config.clock, hedge::DELAY, || Box::pin(login())).await
+            hedge::backed_up(&config.clock, Duration::ZERO, login(), login).await
         };
         let login = config.clock.within(config.connect_timeout, Box::pin(login));
         let (client, driver, ends) = login.await.ok_or_else(|| failure::timed_out(Sent::No))??;

@@ -15,8 +15,7 @@ use tokio::{sync::Notify, task::JoinSet};
 
 use super::slot::SLOTS;
 use crate::backend::{
-    Event, Failure, Sent,
-    common::net::{self, HEDGE_DELAY},
+    Event, Failure, Sent, hedge,
     redis::{
         config::Config,
         connection::{ConnectionManager, RawConnection},
@@ -236,8 +235,13 @@ impl SlotMap {
                 None => inquire(self.config.at(addresses[at - connections.len()].clone())).await,
             }
         };
-        let view =
-            net::staggered(clock, HEDGE_DELAY, connections.len() + addresses.len(), ask).await;
+        let view = hedge::staggered(
+            clock,
+            hedge::DELAY,
+            connections.len() + addresses.len(),
+            ask,
+        )
+        .await;
         view.map_err(|last| {
             last.unwrap_or_else(|| Failure::unavailable("no cluster node responds"))
         })
@@ -260,7 +264,7 @@ impl SlotMap {
                 Ok(answer) => answer,
                 Err(refused) => {
                     if !refused.is_passing() {
-                        limit = limit.min(HEDGE_DELAY.max(elapsed()));
+                        limit = limit.min(hedge::DELAY.max(elapsed()));
                     }
                     // A permanent error says more than a transient one.
                     failure = if failure.is_passing() {
@@ -341,7 +345,7 @@ async fn inquire(member: Config) -> Result<View, Failure> {
             .map_err(|error| failure::from_error(&error, Sent::No))?;
         read(&replies, &member.address)
     };
-    let view = net::hedged(&member.clock, Box::pin(ask()), ask);
+    let view = hedge::backed_up(&member.clock, Duration::ZERO, ask(), ask);
     member
         .clock
         .within(member.connect_timeout, view)

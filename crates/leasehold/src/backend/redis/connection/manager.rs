@@ -15,8 +15,7 @@ use super::{
 };
 use crate::{
     backend::{
-        Event, Failure, Sent,
-        common::net,
+        Event, Failure, Sent, hedge,
         redis::{config::Config, failure, push::Router, sentinel::Watch},
     },
     clock::Clock,
@@ -240,7 +239,7 @@ impl Reconnector {
             };
             let config = found.as_ref().unwrap_or(&self.config);
             let open = || Connection::open(config, &self.router, before);
-            match net::hedged(&config.clock, Box::pin(open()), open).await {
+            match hedge::backed_up(&config.clock, Duration::ZERO, open(), open).await {
                 // Once a connection has worked, a closed one is an outage.
                 Err(failure) if before.is_none() && failure.message() == failure::CLOSED => {
                     Err(handshake::find_filter(config).await.unwrap_or(failure))

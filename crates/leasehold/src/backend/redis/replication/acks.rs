@@ -10,8 +10,7 @@ use redis::{Pipeline, Value};
 use tokio::sync::Mutex;
 
 use crate::backend::{
-    Failure, Sent,
-    common::net,
+    Failure, Sent, hedge,
     redis::{
         config::Config,
         connection::RawConnection,
@@ -70,7 +69,7 @@ impl AckCounter {
         });
         let answer = clock.within(
             WAIT_TIMEOUT.saturating_add(limit),
-            net::hedged(clock, first, anew),
+            hedge::backed_up(clock, Duration::ZERO, first, anew),
         );
         let count = match answer.await {
             Some(Ok((connection, count))) => {

@@ -5,7 +5,7 @@ use std::future::pending;
 use tokio::time::{sleep, timeout};
 
 use super::*;
-use crate::{Client, backend::register::timing::Context};
+use crate::{Client, backend::hedge::Context};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -111,7 +111,8 @@ async fn a_renewal_outlasts_the_request_timeout() {
 
 #[tokio::test(start_paused = true)]
 async fn a_silent_connection_costs_each_call_a_second_and_blocks_no_later_one() {
-    for loss in [Loss::Requests, Loss::WriteReplies] {
+    // If the silent release was executed, only its own reply can tell that from a loss.
+    for (loss, seconds) in [(Loss::Requests, 2), (Loss::WriteReplies, 6)] {
         let remote = Remote::default();
         let client = remote.client(1);
         let begun = client.clock().now();
@@ -121,7 +122,11 @@ async fn a_silent_connection_costs_each_call_a_second_and_blocks_no_later_one() 
         guard.release().await.unwrap();
         remote.lose(None);
         assert!(client.lock("x").try_acquire().await.unwrap().is_some());
-        assert_eq!((client.clock().now() - begun).as_secs(), 2, "{loss:?}");
+        assert_eq!(
+            (client.clock().now() - begun).as_secs(),
+            seconds,
+            "{loss:?}"
+        );
     }
 }
 

@@ -33,7 +33,13 @@ use super::dialer::{Refusals, silence_timeout};
 use crate::{
     backend::{
         Failure,
-        common::{address::host_and_port, net, stall::StallDetector, tls},
+        common::{
+            address::host_and_port,
+            net,
+            stall::{self, StallDetector},
+            tls,
+        },
+        hedge,
         zookeeper::Config,
     },
     clock::Clock,
@@ -93,7 +99,7 @@ impl Relay {
         listener.set_nonblocking(true).map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
         // A sandbox may allow the listener, and filter the loopback interface.
-        std::net::TcpStream::connect_timeout(&address, net::HEDGE_DELAY).map_err(failed)?;
+        std::net::TcpStream::connect_timeout(&address, hedge::DELAY).map_err(failed)?;
         let servers = servers.split(',').filter_map(host_and_port);
         let upstream = Arc::new(Upstream {
             servers: Vec::from_iter(servers.map(|it| (it.0.into(), it.1.unwrap_or(2181)))),
@@ -239,9 +245,8 @@ impl Upstream {
             let attempt = attempt(at);
             async move { attempt.await.map(|found| (at, found)) }
         };
-        // A single host is tried twice: it may be a load balancer.
-        let found = net::staggered(&clock, net::HEDGE_DELAY / 2, count.max(2), attempt);
-        timeout(self.connect_timeout, found).await.ok()?.ok()
+        let found = stall::race(&clock, hedge::DELAY / 2, count, attempt);
+        timeout(self.connect_timeout, found).await.ok()?
     }
 
     async fn dial(&self, at: usize) -> io::Result<Box<dyn Stream>> {
