@@ -1,4 +1,4 @@
-//! A simulated etcd and ZooKeeper in virtual time, under the shipped `backend::line`.
+//! A simulated etcd and ZooKeeper in virtual time, under the shipped steps of both stores.
 
 // Part of tests: panics when it is asked for what it is not made for.
 #![allow(clippy::unwrap_used, clippy::missing_panics_doc)]
@@ -59,13 +59,13 @@ fn longest_lease(plan: &Plan) -> Duration {
     Duration::from_secs(seconds + seconds.div_ceil(10))
 }
 
-/// The client side of a simulated store: [`Etcd`] or [`ZooKeeper`].
+/// The shipped client of a simulated store: [`Etcd`] or [`ZooKeeper`].
 pub trait Protocol: Steps {
     /// Those of the real store.
     fn capabilities() -> Capabilities;
 
     /// A client on `link`. Its sessions, if it has any, time out after `session`.
-    fn connect(link: Arc<Link>, session: Duration) -> Self;
+    fn connect(link: Arc<Link>, session: Duration) -> Arc<Line<Self>>;
 }
 
 /// One simulated store and its network. Client 0 is an observer, free of faults and latency.
@@ -121,8 +121,8 @@ impl<P: Protocol> Cluster<P> {
     pub fn handle(&self, client: usize) -> Handle<P> {
         let clock = self.clocks.get(client).unwrap_or(&self.clocks[0]).clone();
         let (server, network) = (Arc::clone(&self.server), self.network.clone());
-        let link = Arc::new(Link::new(client, clock.clone(), server, network));
-        let line = Line::new(P::connect(Arc::clone(&link), self.session), clock);
+        let link = Arc::new(Link::new(client, clock, server, network));
+        let line = P::connect(Arc::clone(&link), self.session);
         let weak = Arc::downgrade(&line);
         link.attach(line.stop.clone(), move |event| {
             if let Some(line) = Weak::upgrade(&weak) {
@@ -170,7 +170,7 @@ impl<P: Protocol> Stage for Cluster<P> {
     /// Waits for the last lease of a crashed client, and for a minimum hold, which are rounded up.
     async fn left(&self) -> Vec<(String, String)> {
         tokio::time::sleep(Duration::from_secs(4)).await;
-        let queues = self.server.with(|state| state.queues("")).into_iter();
+        let queues = self.server.with(|state| state.queues()).into_iter();
         queues
             .map(|queue| (queue.name, format!("{:?}", queue.entries)))
             .collect()
@@ -218,12 +218,4 @@ impl<P: Protocol> Backend for Handle<P> {
     fn clock(&self) -> Option<Clock> {
         Some(self.line.clock.clone())
     }
-}
-
-/// What both stores can do.
-fn capabilities(name: &'static str) -> Capabilities {
-    let mut it = Capabilities::new(name);
-    (it.shared, it.permits, it.fair, it.hand_off) = (true, true, true, true);
-    (it.many, it.downgrade, it.notes, it.networked) = (true, true, true, true);
-    it
 }

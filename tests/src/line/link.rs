@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::server::{Change, Server, State};
 
-/// The kinds of request.
+/// The kinds of request. A batch of etcd transactions is of the kind of its first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, missing_docs)] // tests name them
 pub enum Rpc {
@@ -130,13 +130,13 @@ impl Link {
         self.send(rpc, false, request).await
     }
 
-    /// Sends a request that is executed after all earlier ordered ones.
-    pub(super) async fn call_in_order<T: Send + 'static>(
+    /// Sends a request at once, which is executed after all earlier ordered ones.
+    pub(super) fn call_in_order<T: Send + 'static>(
         &self,
         rpc: Rpc,
         request: impl FnOnce(&mut State) -> T + Send + 'static,
-    ) -> Result<T, Failure> {
-        self.send(rpc, true, request).await
+    ) -> impl Future<Output = Result<T, Failure>> + Send {
+        self.send(rpc, true, request)
     }
 
     /// As [`call`](Self::call), sometimes after a first try whose connection broke; whether so.
@@ -186,16 +186,38 @@ impl Link {
         self.notify(Event::Reconnected);
     }
 
-    async fn send<T: Send + 'static>(
+    fn send<T: Send + 'static>(
         &self,
         rpc: Rpc,
         is_ordered: bool,
         request: impl FnOnce(&mut State) -> T + Send + 'static,
-    ) -> Result<T, Failure> {
-        self.freeze_if_killed().await;
+    ) -> impl Future<Output = Result<T, Failure>> + Send {
+        let is_alive = !self.network.lives.is_killed(self.client);
+        let reply = is_alive.then(|| self.transmit(rpc, is_ordered, request));
+        let timeout = time::sleep(self.network.timeout);
+        async move {
+            let result = match reply.flatten() {
+                None => Err(Failure::unavailable("refused by the simulation")),
+                Some(reply) => tokio::select! { biased;
+                    Ok(result) = reply => Ok(result),
+                    () = timeout => Err(Failure::no_answer("lost by the simulation")),
+                },
+            };
+            self.freeze_if_killed().await;
+            result
+        }
+    }
+
+    /// `None` if the request is refused.
+    fn transmit<T: Send + 'static>(
+        &self,
+        rpc: Rpc,
+        is_ordered: bool,
+        request: impl FnOnce(&mut State) -> T + Send + 'static,
+    ) -> Option<oneshot::Receiver<T>> {
         let fault = self.fault(rpc, is_ordered);
         let (there, back) = match fault {
-            Some(Fault::Refused) => return Err(Failure::unavailable("refused by the simulation")),
+            Some(Fault::Refused) => return None,
             Some(Fault::Delayed(delay)) => (self.latency() + delay, self.latency()),
             _ => (self.latency(), self.latency()),
         };
@@ -219,12 +241,7 @@ impl Link {
                 let _ = sender.send(result);
             }
         });
-        let result = tokio::select! { biased;
-            Ok(result) = reply => Ok(result),
-            () = time::sleep(self.network.timeout) => Err(Failure::no_answer("lost by the simulation")),
-        };
-        self.freeze_if_killed().await;
-        result
+        Some(reply)
     }
 
     fn fault(&self, rpc: Rpc, is_ordered: bool) -> Option<Fault> {

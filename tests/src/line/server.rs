@@ -1,7 +1,7 @@
 //! The data of a simulated store: keys with revisions, on leases that expire.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     future::pending,
     sync::{Arc, Mutex},
     time::Duration,
@@ -14,6 +14,9 @@ use leasehold::{
 use leasehold_core::Instant;
 use tokio::sync::Notify;
 
+/// How long ZooKeeper keeps an empty container.
+const LINGER: Duration = Duration::from_secs(10);
+
 /// A linearizable store. A ZooKeeper session is a lease with many keys.
 #[derive(Debug)]
 pub struct Server {
@@ -25,10 +28,15 @@ pub struct Server {
 #[derive(Debug)]
 pub struct State {
     now: Instant,
-    /// Rises with every put and deletion.
+    /// Rises with every transaction that writes.
     pub revision: i64,
-    /// The keys with their lock names, in the order of their creation.
-    keys: Vec<(String, Entry)>,
+    /// The revision that the running transaction began at.
+    began: i64,
+    /// In the order of their creation.
+    pub(super) keys: Vec<Key>,
+    /// When ZooKeeper's container of each name was last created.
+    containers: BTreeMap<String, Instant>,
+    started: Instant,
     /// Each lease's TTL and expiry.
     leases: BTreeMap<i64, (Duration, Instant)>,
     last_lease: i64,
@@ -38,11 +46,20 @@ pub struct State {
     watches: BTreeMap<String, Arc<Notify>>,
 }
 
+/// A key of etcd, or an ephemeral node of ZooKeeper.
+#[derive(Debug)]
+pub(super) struct Key {
+    name: String,
+    pub(super) entry: Entry,
+    pub(super) value: Vec<u8>,
+    /// How often it was rewritten.
+    pub(super) rewrites: i32,
+}
+
 /// A put or a deletion.
 #[derive(Debug)]
 pub(super) struct Change {
     revision: i64,
-    pub(super) name: String,
     pub(super) key: String,
     pub(super) is_put: bool,
 }
@@ -52,7 +69,10 @@ impl Server {
         let state = State {
             now: clock.now(),
             revision: 1,
+            began: 1,
             keys: Vec::new(),
+            containers: BTreeMap::new(),
+            started: clock.now(),
             leases: BTreeMap::new(),
             last_lease: 0,
             log: Vec::new(),
@@ -70,8 +90,10 @@ impl Server {
         state.now = self.clock.now();
         let expired = state.leases.iter().filter(|(_, it)| it.1 <= state.now);
         for id in expired.map(|(id, _)| *id).collect::<Vec<_>>() {
+            state.began = state.revision;
             state.revoke(id);
         }
+        state.began = state.revision;
         transaction(&mut state)
     }
 
@@ -91,8 +113,8 @@ impl Server {
                     .iter()
                     .rev()
                     .take_while(|it| it.revision > revision);
-                let keys = state.keys.iter().filter(|(of, _)| of == name);
-                let expiries = keys.filter_map(|(_, it)| Some(state.leases.get(&it.session)?.1));
+                let keys = state.keys.iter().filter(|it| it.name == name);
+                let expiries = keys.filter_map(|it| Some(state.leases.get(&it.entry.session)?.1));
                 (new.any(&matches), expiries.min())
             });
             if is_found {
@@ -113,65 +135,70 @@ impl State {
     /// The keys of `name`.
     #[must_use]
     pub fn queue(&self, name: &str) -> Queue {
-        let keys = self.keys.iter().filter(|(of, _)| of == name);
+        let keys = self.keys.iter().filter(|it| it.name == name);
         Queue {
             name: name.into(),
             revision: self.revision,
-            entries: keys.map(|(_, entry)| entry.clone()).collect(),
+            entries: keys.map(|it| it.entry.clone()).collect(),
         }
     }
 
-    /// The queues whose names begin with `prefix`.
-    pub(super) fn queues(&self, prefix: &str) -> Vec<Queue> {
-        let names = self.keys.iter().map(|(name, _)| name);
-        let mut names: Vec<_> = names.filter(|name| name.starts_with(prefix)).collect();
-        names.sort();
-        names.dedup();
+    /// The queues of all names.
+    pub(super) fn queues(&self) -> Vec<Queue> {
+        let names = BTreeSet::from_iter(self.keys.iter().map(|it| &it.name));
         names.into_iter().map(|name| self.queue(name)).collect()
     }
 
-    pub(super) fn get(&self, key: &str) -> Option<&Entry> {
-        self.keys.iter().map(|it| &it.1).find(|it| it.key == key)
+    pub(super) fn get(&self, key: &str) -> Option<&Key> {
+        self.keys.iter().find(|it| it.entry.key == key)
     }
 
-    pub(super) fn is_unchanged(&self, entry: &Entry) -> bool {
-        self.get(&entry.key)
-            .is_some_and(|it| it.version == entry.version)
-    }
-
-    /// Creates or overwrites keys, each with its name, value and lease, at one revision.
-    pub(super) fn put(&mut self, keys: &[(&str, &str, &Form, i64)]) {
-        self.revision += 1;
-        for &(name, key, form, lease) in keys {
-            assert!(self.leases.contains_key(&lease), "the caller checks that");
-            let entry = Entry {
+    /// Creates or overwrites a key of the lock `name`.
+    pub(super) fn put(&mut self, name: &str, key: &str, value: &[u8], lease: i64) {
+        self.record(name, key.into(), true);
+        let (form, old) = (Form::read(value).unwrap(), self.get(key));
+        let new = Key {
+            name: name.into(),
+            value: value.into(),
+            rewrites: old.map_or(0, |it| it.rewrites + 1),
+            entry: Entry {
                 key: key.into(),
                 unique: Some(unique(&form.owner).into()),
                 mode: form.mode,
-                created: self.get(key).map_or(self.revision, |old| old.created),
+                created: old.map_or(self.revision, |it| it.entry.created),
                 version: self.revision,
                 session: lease,
-                who: Who::Ours(Form::read(&form.write()).unwrap()),
+                who: Who::Ours(form),
                 left: None,
-            };
-            match self.keys.iter_mut().find(|(_, old)| old.key == key) {
-                Some((_, old)) => *old = entry,
-                None => self.keys.push((name.into(), entry)),
-            }
-            self.record(name.into(), key.into(), true);
+            },
+        };
+        match self.keys.iter_mut().find(|it| it.entry.key == key) {
+            Some(old) => *old = new,
+            None => self.keys.push(new),
         }
     }
 
     /// Deletes the key of `entry`, unless it was created anew; whether it did.
     pub fn delete(&mut self, entry: &Entry) -> bool {
-        let is_it = |it: &Entry| it.key == entry.key && [0, it.created].contains(&entry.created);
-        let Some(at) = self.keys.iter().position(|(_, it)| is_it(it)) else {
-            return false;
-        };
-        let (name, entry) = self.keys.remove(at);
-        self.revision += 1;
-        self.record(name, entry.key, false);
-        true
+        let key = self.get(&entry.key);
+        key.is_some_and(|it| it.entry.created == entry.created) && self.remove(&entry.key)
+    }
+
+    pub(super) fn remove(&mut self, key: &str) -> bool {
+        let at = self.keys.iter().position(|it| it.entry.key == key);
+        let key = at.map(|at| self.keys.remove(at));
+        key.map(|it| self.record(&it.name, it.entry.key, false))
+            .is_some()
+    }
+
+    pub(super) fn create_container(&mut self, name: String) {
+        self.containers.insert(name, self.now);
+    }
+
+    /// A new store has the containers of all names.
+    pub(super) fn has_container(&self, name: &str) -> bool {
+        let created = self.containers.get(name).unwrap_or(&self.started);
+        self.now - *created < LINGER || self.keys.iter().any(|it| it.name == name)
     }
 
     pub(super) fn grant(&mut self, ttl: Duration) -> i64 {
@@ -198,8 +225,8 @@ impl State {
     /// Ends a lease and deletes its keys.
     pub fn revoke(&mut self, id: i64) {
         self.leases.remove(&id);
-        let attached = self.keys.iter().filter(|(_, it)| it.session == id);
-        for entry in attached.map(|it| it.1.clone()).collect::<Vec<_>>() {
+        let attached = self.keys.iter().filter(|it| it.entry.session == id);
+        for entry in attached.map(|it| it.entry.clone()).collect::<Vec<_>>() {
             self.delete(&entry);
         }
     }
@@ -209,20 +236,15 @@ impl State {
         self.leases.remove(&id);
     }
 
-    fn record(&mut self, name: String, key: String, is_put: bool) {
-        if let Some(watches) = self.watches.get(&name) {
+    fn record(&mut self, name: &str, key: String, is_put: bool) {
+        self.revision = self.began + 1;
+        if let Some(watches) = self.watches.get(name) {
             watches.notify_waiters();
         }
         self.log.push(Change {
             revision: self.revision,
-            name,
             key,
             is_put,
         });
     }
-}
-
-/// The lock name in a key `NAME/SUFFIX`.
-pub(super) fn name_of(key: &str) -> &str {
-    key.rsplit_once('/').unwrap().0
 }

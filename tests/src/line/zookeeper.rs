@@ -1,7 +1,7 @@
-//! The requests of `backend/zookeeper/steps.rs` on the simulated server: sessions, ordered
-//! requests, and waiters' nodes that are listed but not read.
+//! ZooKeeper's sessions and requests on the simulated server.
 
 use std::{
+    collections::BTreeSet,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -10,22 +10,25 @@ use std::{
 };
 
 use leasehold::backend::{
-    Capabilities, Event, Failure,
-    line::{
-        self, Blocker, Entered, Entry, Form, New, On, Queue, Removed, Session as _, Steps, Who,
+    Capabilities, Event, Failure, Sent,
+    line::{self, Line, Session as _},
+    zookeeper::{
+        self,
+        transport::{self, Nodes, Reply, Requests, Transport, decode},
     },
 };
-use leasehold_core::{Instant, Mode, Name, Ttl};
+use leasehold_core::Ttl;
 use tokio::{sync::Mutex, time::sleep};
+use zookeeper_client::{Error, MultiReadResult, MultiWriteResult, Stat};
 
-use super::{
-    Link, Protocol, Rpc, State,
-    server::{Change, name_of},
-};
+use super::{Link, Protocol, Rpc, State, server::Change};
 
 /// A client of the simulated ZooKeeper.
+pub type ZooKeeper = Nodes<Sessions>;
+
+/// Opens a session when there is none.
 #[derive(Debug)]
-pub struct ZooKeeper {
+pub struct Sessions {
     link: Arc<Link>,
     timeout: Duration,
     current: Mutex<Option<Session>>,
@@ -42,15 +45,18 @@ pub struct Session {
 
 impl Protocol for ZooKeeper {
     fn capabilities() -> Capabilities {
-        super::capabilities("zookeeper")
+        zookeeper::capabilities()
     }
 
-    fn connect(link: Arc<Link>, timeout: Duration) -> Self {
-        Self {
+    fn connect(link: Arc<Link>, timeout: Duration) -> Arc<Line<Self>> {
+        let config = zookeeper::Config::from_url("zookeeper://simulated").unwrap();
+        let (clock, current) = (link.clock.clone(), Mutex::default());
+        let sessions = Sessions {
             link,
             timeout,
-            current: Mutex::default(),
-        }
+            current,
+        };
+        transport::start(Arc::new(sessions), &config, clock).unwrap()
     }
 }
 
@@ -74,18 +80,24 @@ impl line::Session for Session {
 
 impl Session {
     /// Sends a request, which also keeps the session alive.
-    async fn call<T: Send + 'static>(
+    fn call<T: Send + 'static>(
         &self,
         rpc: Rpc,
-        request: impl FnOnce(&mut State) -> T + Send + 'static,
-    ) -> Result<T, Failure> {
+        request: impl FnOnce(&mut State) -> Result<T, Error> + Send + 'static,
+    ) -> impl Reply<T> {
         let id = self.id;
         let request = move |state: &mut State| state.keep_alive(id).map(|_| request(state));
-        let result = self.link.call_in_order(rpc, request).await?;
-        if result.is_none() && !self.is_over.swap(true, Ordering::Relaxed) {
-            self.link.notify(Event::SessionLost);
+        let reply = self.link.call_in_order(rpc, request);
+        async {
+            let result = reply.await.map_err(|it| match it.sent() {
+                Sent::No => Error::Throttled,
+                _ => Error::ConnectionLoss,
+            })?;
+            if result.is_none() && !self.is_over.swap(true, Ordering::Relaxed) {
+                self.link.notify(Event::SessionLost);
+            }
+            result.unwrap_or(Err(Error::SessionExpired))
         }
-        result.ok_or_else(|| Failure::unavailable("the session has expired"))
     }
 
     /// Sends heartbeats until the session expires, or closes it with its handle.
@@ -93,22 +105,24 @@ impl Session {
         let heartbeats = async {
             while !self.is_over() {
                 sleep(self.timeout.get() / 3).await;
-                while self.call(Rpc::KeepAlive, |_| ()).await.is_err() && !self.is_over() {
+                while self.exists("/").await.is_err() && !self.is_over() {
                     self.link.reconnect().await;
                 }
             }
             self.link.reconnect().await;
         };
-        let id = self.id;
+        let (id, link) = (self.id, &self.link);
         tokio::select! { biased;
-            () = self.link.closed() => drop(self.call(Rpc::Revoke, move |it| it.revoke(id)).await),
+            () = link.closed() => drop(link.call_in_order(Rpc::Revoke, move |it| it.revoke(id)).await),
             () = heartbeats => {}
         }
     }
 }
 
-impl ZooKeeper {
-    async fn session(&self) -> Result<Session, Failure> {
+impl Transport for Sessions {
+    type Session = Session;
+
+    async fn current(&self) -> Result<Session, Failure> {
         let mut current = self.current.lock().await;
         if let Some(session) = current.clone().filter(|it| !it.is_over()) {
             return Ok(session);
@@ -128,178 +142,172 @@ impl ZooKeeper {
     }
 }
 
-impl Steps for ZooKeeper {
-    type Session = Session;
-
-    const MOVES: bool = false;
-
-    async fn session(&self, _: Ttl, _: Option<Ttl>) -> Result<Session, Failure> {
-        self.session().await
+impl Requests for Session {
+    fn timeout(&self) -> Ttl {
+        self.timeout
     }
 
-    async fn keep(&self, sessions: &[Session], _: Instant) -> Result<Vec<bool>, Failure> {
-        for same in sessions.chunk_by(|a, b| a.id == b.id) {
-            if !same[0].is_over()
-                && let Err(failure) = same[0].call(Rpc::KeepAlive, |_| ()).await
-                && !same[0].is_over()
-            {
-                return Err(failure);
-            }
-        }
-        Ok(sessions.iter().map(|it| !it.is_over()).collect())
+    fn exists(&self, _: &str) -> impl Reply<Option<Stat>> {
+        self.call(Rpc::KeepAlive, |_| Ok(None))
     }
 
-    async fn retire(&self, _: Session) -> Result<(), Failure> {
-        Ok(())
+    fn sync(&self, _: &str) -> impl Reply<()> {
+        self.call(Rpc::Read, |_| Ok(()))
     }
 
-    async fn read(&self, names: &[Name], in_full: bool) -> Result<Vec<Queue>, Failure> {
-        let names = names.to_vec();
-        let request = move |state: &mut State| {
-            let queues = names.iter().map(|name| state.queue(name.as_str()));
-            queues.map(|it| listed(it, |_| in_full)).collect()
+    fn list(&self, path: &str) -> impl Reply<Vec<String>> {
+        let path = path.to_owned();
+        self.call(Rpc::Read, move |it| Ok(children(it, &path)))
+    }
+
+    fn list_all(&self, paths: &[String]) -> impl Reply<Vec<MultiReadResult>> {
+        let paths = paths.to_vec();
+        self.call(Rpc::Read, move |state| {
+            let lists = paths.iter().map(|path| children(state, path));
+            Ok(lists
+                .map(|children| MultiReadResult::Children { children })
+                .collect())
+        })
+    }
+
+    fn get_all(&self, paths: &[String]) -> impl Reply<Vec<MultiReadResult>> {
+        let paths = paths.to_vec();
+        self.call(Rpc::Check, move |state| {
+            let results = paths.iter().map(|path| match get(state, path) {
+                Ok((data, stat)) => MultiReadResult::Data { data, stat },
+                Err(err) => MultiReadResult::Error { err },
+            });
+            Ok(results.collect())
+        })
+    }
+
+    async fn get_and_watch(&self, path: &str) -> Result<(Vec<u8>, Stat, impl Future), Error> {
+        let (node, name) = (path.to_owned(), name_of(path));
+        let request = move |it: &mut State| Ok((get(it, &node)?, it.revision));
+        let ((data, stat), began) = self.call(Rpc::Watch, request).await?;
+        let event = async move { self.link.event(&name, began, |it| it.key == path).await };
+        Ok((data, stat, event))
+    }
+
+    async fn list_and_watch(&self, path: &str) -> Result<(Vec<String>, impl Future), Error> {
+        let (parent, name) = (path.to_owned(), name_of(path));
+        let request = move |it: &mut State| Ok((children(it, &parent), it.revision));
+        let (children, began) = self.call(Rpc::Watch, request).await?;
+        let old = children.clone();
+        let matches = move |it: &Change| {
+            child(path, &it.key).is_some_and(|node| !it.is_put || !old.contains(&node))
         };
-        self.session().await?.call(Rpc::Read, request).await
+        Ok((children, async move {
+            self.link.event(&name, began, matches).await
+        }))
     }
 
-    async fn enter(&self, new: &[New<Session>], on: On<'_>) -> Result<Entered, Failure> {
-        let session = &new[0].session;
-        if let [new] = new
-            && new.again
-        {
-            let name = new.name.clone();
-            let queue = session.call(Rpc::Read, move |it| it.queue(name.as_str()));
-            let queue = listed(queue.await?, |_| true);
-            let is_own = |it: &&Entry| it.is_of(&new.form.owner) && it.session == session.id;
-            if let Some(own) = queue.entries.iter().find(is_own).cloned() {
-                return Ok(Entered::In(vec![(own, queue)]));
-            }
-        }
-        if let On::Free = on {
-            let names: Vec<Name> = new.iter().map(|new| new.name.clone()).collect();
-            let queues = self.read(&names, false).await?;
-            if queues.iter().any(|queue| !queue.entries.is_empty()) {
-                return Ok(Entered::Out(queues));
-            }
-        }
-        let (id, timeout) = (session.id, Some(session.timeout));
-        let node = |new: &New<Session>| {
-            let mut form = new.form.clone();
-            form.session = timeout;
-            (new.name.to_string(), form)
-        };
-        let nodes: Vec<(String, Form)> = new.iter().map(node).collect();
-        let request = move |state: &mut State| {
-            let create = |(name, form): &(String, Form)| {
-                let key = format!("{name}/{}", state.revision);
-                state.put(&[(name, &key, form, id)]);
-                let queue = listed(state.queue(name), |it| it.key == key);
-                (queue.entries.last().unwrap().clone(), queue)
-            };
-            Entered::In(nodes.iter().map(create).collect())
-        };
-        session.call(Rpc::Create, request).await
+    fn create<'a>(&'a self, stem: &'a str, data: &[u8]) -> impl Reply<(String, Stat)> {
+        let (nodes, id) = ([(stem.to_owned(), data.to_vec())], self.id);
+        self.call(Rpc::Create, move |it| Ok(create(it, &nodes, id)?.remove(0)))
     }
 
-    async fn write(
+    fn create_all(&self, nodes: &[(String, Vec<u8>)]) -> impl Reply<Vec<MultiWriteResult>> {
+        let (nodes, id) = (nodes.to_vec(), self.id);
+        self.call(Rpc::Create, move |state| {
+            let created = create(state, &nodes, id)?.into_iter();
+            Ok(created
+                .map(|(path, stat)| MultiWriteResult::Create { path, stat })
+                .collect())
+        })
+    }
+
+    fn create_containers<'a>(&'a self, path: &'a str) -> impl Reply<(), Failure> {
+        let name = name_of(path);
+        self.link
+            .call_in_order(Rpc::Create, |it| it.create_container(name))
+    }
+
+    fn set(
         &self,
-        entry: &Entry,
-        form: &Form,
-        session: Option<&Session>,
-        source: Option<&Entry>,
-    ) -> Result<Option<Entry>, Failure> {
-        let (old, form, source) = (entry.clone(), form.clone(), source.cloned());
-        let request = move |state: &mut State| {
-            let is_same =
-                state.is_unchanged(&old) && source.is_none_or(|it| state.is_unchanged(&it));
-            is_same.then(|| {
-                state.put(&[(name_of(&old.key), &old.key, &form, old.session)]);
-                state.get(&old.key).unwrap().clone()
-            })
-        };
-        session.unwrap().call(Rpc::Write, request).await
+        node: (&str, i32),
+        data: &[u8],
+        check: Option<(&str, i32)>,
+    ) -> impl Reply<Vec<MultiWriteResult>> {
+        let (path, data) = (node.0.to_owned(), data.to_vec());
+        let checks = Vec::from_iter(
+            check
+                .into_iter()
+                .chain([node])
+                .map(|it| (it.0.to_owned(), it.1)),
+        );
+        self.call(Rpc::Write, move |state| {
+            for (path, version) in checks {
+                if get(state, &path)?.1.version != version {
+                    return Err(Error::BadVersion);
+                }
+            }
+            let owner = get(state, &path)?.1.ephemeral_owner;
+            state.put(&name_of(&path), &path, &data, owner);
+            let stat = get(state, &path)?.1;
+            Ok(vec![MultiWriteResult::SetData { stat }])
+        })
     }
 
-    async fn remove(&self, entry: &Entry, _: bool) -> Result<Removed, Failure> {
-        let entry = entry.clone();
-        let request = move |state: &mut State| Removed {
-            was_there: state.delete(&entry),
-            then: None,
-        };
-        self.session().await?.call(Rpc::Delete, request).await
-    }
-
-    async fn check(&self, entries: &[Entry]) -> Result<Vec<bool>, Failure> {
-        if entries.is_empty() {
-            return Ok(Vec::new());
-        }
-        let entries = entries.to_vec();
-        let request =
-            move |state: &mut State| entries.iter().map(|it| is_as_seen(state, it)).collect();
-        self.session().await?.call(Rpc::Check, request).await
-    }
-
-    async fn find(&self, name: &Name) -> Result<Queue, Failure> {
-        Ok(self
-            .read(std::slice::from_ref(name), false)
-            .await?
-            .remove(0))
-    }
-
-    async fn watch(&self, name: &Name, blocker: &Blocker) {
-        let entries = blocker.entries.clone();
-        let request = move |state: &mut State| {
-            let is_same = match &entries[..] {
-                [entry] => is_as_seen(state, entry),
-                several => several.iter().all(|it| state.get(&it.key).is_some()),
-            };
-            is_same.then_some(state.revision)
-        };
-        let matches = |change: &Change| match &blocker.entries[..] {
-            [entry] => change.key == entry.key,
-            _ => change.name == name.as_str(),
-        };
-        match async { self.session().await?.call(Rpc::Watch, request).await }.await {
-            Ok(Some(began)) => drop(self.link.event(name.as_str(), began, matches).await),
-            Ok(None) => {}
-            Err(_) => sleep(Duration::from_millis(200)).await,
-        }
-    }
-
-    async fn list(
-        &self,
-        prefix: &str,
-        _: Option<&str>,
-    ) -> Result<(Vec<Queue>, Option<String>), Failure> {
-        let prefix = prefix.to_owned();
-        let request = move |state: &mut State| {
-            let queues = state.queues(&prefix).into_iter();
-            (queues.map(|it| listed(it, |_| true)).collect(), None)
-        };
-        self.session().await?.call(Rpc::Read, request).await
+    fn delete(&self, path: &str) -> impl Reply<()> {
+        let path = path.to_owned();
+        self.call(Rpc::Delete, move |it| {
+            it.remove(&path).then_some(()).ok_or(Error::NoNode)
+        })
     }
 }
 
-/// The queue as a client sees it that reads the holders' nodes, and those that are `wanted`.
-fn listed(mut queue: Queue, wanted: impl Fn(&Entry) -> bool) -> Queue {
-    let holders = queue.holders();
-    for (at, entry) in queue.entries.iter_mut().enumerate() {
-        if at < holders || wanted(entry) {
-            entry.left = entry.form().and_then(|form| Some(form.session?.get()));
-        } else {
-            (entry.created, entry.version, entry.session) = (0, 0, 0);
-            entry.who = Who::Unread;
-        }
+fn create(
+    state: &mut State,
+    nodes: &[(String, Vec<u8>)],
+    session: i64,
+) -> Result<Vec<(String, Stat)>, Error> {
+    if !nodes.iter().all(|it| state.has_container(&name_of(&it.0))) {
+        return Err(Error::NoNode);
     }
-    queue.revision = 0;
-    queue
+    let number = state.revision;
+    let create = |(stem, data): &(String, Vec<u8>)| {
+        let path = format!("{stem}{number:010}");
+        state.put(&name_of(stem), &path, data, session);
+        get(state, &path).map(|it| (path, it.1))
+    };
+    nodes.iter().map(create).collect()
 }
 
-/// Whether nothing was written since `seen`. A node that was unread had never been written.
-fn is_as_seen(state: &State, seen: &Entry) -> bool {
-    if seen.who != Who::Unread {
-        return state.is_unchanged(seen);
-    }
-    let form = state.get(&seen.key).and_then(Entry::form);
-    form.is_some_and(|it| it.phase.is_none() && (it.mode != Mode::Read || seen.mode == Mode::Read))
+fn get(state: &State, path: &str) -> Result<(Vec<u8>, Stat), Error> {
+    let key = state.get(path).ok_or(Error::NoNode)?;
+    let stat = Stat {
+        czxid: key.entry.created,
+        mzxid: key.entry.version,
+        version: key.rewrites,
+        ephemeral_owner: key.entry.session,
+        pzxid: 0,
+        ctime: 0,
+        mtime: 0,
+        cversion: 0,
+        aversion: 0,
+        data_length: 0,
+        num_children: 0,
+    };
+    Ok((key.value.clone(), stat))
+}
+
+/// Not in the order of their creation, as on a real server.
+fn children(state: &State, parent: &str) -> Vec<String> {
+    let children = state
+        .keys
+        .iter()
+        .filter_map(|it| child(parent, &it.entry.key));
+    BTreeSet::from_iter(children).into_iter().collect()
+}
+
+/// The child of `parent` that `path` is, or is below.
+fn child(parent: &str, path: &str) -> Option<String> {
+    let below = path.strip_prefix(parent)?.strip_prefix('/')?;
+    below.split('/').next().map(Into::into)
+}
+
+/// The lock name in a path `/locks/NAME` or `/locks/NAME/NODE`.
+fn name_of(path: &str) -> String {
+    decode(&child("/locks", path).unwrap()).unwrap()
 }

@@ -17,9 +17,10 @@ use tokio::{
 
 use super::{
     failure,
-    keys::Span,
+    keys::{Prefix, Span},
     retry::{Reply, Trouble},
-    store::{Store, get, nested, txn_of, whole},
+    store::{get, nested, txn_of, whole},
+    transport::Transport,
     wire::{TxnRequest, TxnResponse},
 };
 use crate::backend::{Failure, Sent};
@@ -36,8 +37,9 @@ const MOST: usize = 56;
 type Outcome = Result<Reply<TxnResponse>, Trouble>;
 
 #[derive(Debug)]
-pub(super) struct Batcher {
-    store: Arc<Store>,
+pub(super) struct Batcher<T> {
+    store: Arc<T>,
+    prefix: Prefix,
     turns: Semaphore,
     collected: Mutex<Vec<Part>>,
 }
@@ -58,16 +60,17 @@ enum Shared {
     Refused(Sent),
 }
 
-impl Batcher {
-    pub(super) fn new(store: Arc<Store>) -> Arc<Self> {
+impl<T: Transport> Batcher<T> {
+    pub(super) fn new(store: Arc<T>, prefix: Prefix) -> Arc<Self> {
         Arc::new(Self {
             store,
+            prefix,
             turns: Semaphore::new(IN_FLIGHT),
             collected: Mutex::default(),
         })
     }
 
-    /// As [`Store::txn`], for a transaction on one name that writes one key, which its first
+    /// As [`Transport::txn`], for a transaction on one name that writes one key, which its first
     /// operation names.
     pub(super) async fn txn(self: &Arc<Self>, name: &str, txn: &TxnRequest) -> Outcome {
         let turn = self.turns.try_acquire();
@@ -91,7 +94,7 @@ impl Batcher {
 
     /// Adds a transaction to the next batch, unless its keys overlap with those of another.
     fn join(self: &Arc<Self>, name: &str, txn: &TxnRequest) -> Option<oneshot::Receiver<Shared>> {
-        let span = self.store.prefix.queue(name);
+        let span = self.prefix.queue(name);
         let mut collected = self.collected();
         let overlaps = |it: &Part| it.span.from < span.to && span.from < it.span.to;
         if collected.iter().any(overlaps) {

@@ -7,12 +7,12 @@ use tokio::{join, task::JoinSet, time::timeout, try_join};
 use super::{
     failure::is_forbidden,
     keys::Span,
-    leases::LeaseApi as _,
     members::Members,
     retry::{Reply, Trouble},
     rpc,
     steps::Keys,
     store::{Store, empty_read, revision, status},
+    transport::Transport as _,
     watch::News,
     wire::{
         MemberListRequest, MemberListResponse, RangeRequest, RevokeRequest, RevokeResponse,
@@ -149,7 +149,7 @@ pub(super) async fn ping(store: &Store) -> Result<(), Failure> {
 }
 
 /// What each member says of itself, and what the optional RPCs do.
-pub(super) async fn examine(keys: &Keys) -> Vec<Finding> {
+pub(super) async fn examine(keys: &Keys<Store>) -> Vec<Finding> {
     let store = &keys.store;
     let (mut findings, quorum, compaction, watch, leases) = join!(
         each_member(&store.members),
@@ -265,7 +265,7 @@ async fn compaction(store: &Store) -> Finding {
     }
 }
 
-async fn watch(keys: &Keys) -> Finding {
+async fn watch(keys: &Keys<Store>) -> Finding {
     let key = empty_read(&keys.store.prefix).key;
     let mut watched = keys.watcher.watch(Span::of(&key), false);
     let limit = keys.store.members.config.call_timeout / 2;

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
-    sync::Arc,
     time::Duration,
 };
 
@@ -11,7 +10,9 @@ use super::{
     leases::told,
     read,
     retry::Trouble,
-    store::{Store, get, range_of, revision, whole},
+    steps::Keys,
+    store::{get, range_of, revision, whole},
+    transport::Transport,
     wire::{KeyValue, RangeRequest, TxnRequest},
 };
 use crate::{
@@ -29,11 +30,11 @@ const BATCH: usize = 100;
 /// All pages are read at the revision of the first, so a name is on exactly one of them: that of
 /// its first key. Names that lie below another (`a/b` and `a`) have their keys in between.
 pub(super) async fn list(
-    store: &Arc<Store>,
+    keys: &Keys<impl Transport>,
     prefix: &str,
     after: Option<&str>,
 ) -> Result<(Vec<Queue>, Option<String>), Failure> {
-    let Span { from, to } = store.prefix.names(prefix);
+    let Span { from, to } = keys.prefix.names(prefix);
     let cursor = after.and_then(Cursor::read);
     let mut range = RangeRequest {
         key: cursor.as_ref().map_or_else(|| from.clone(), Cursor::start),
@@ -42,10 +43,10 @@ pub(super) async fn list(
         revision: cursor.as_ref().map_or(0, |cursor| cursor.revision),
         ..RangeRequest::default()
     };
-    let answer = match store.range(&range).await {
+    let answer = match keys.store.range(&range).await {
         Err(Trouble::Compacted) => {
             range.revision = 0;
-            store.range(&range).await?
+            keys.store.range(&range).await?
         }
         answer => answer?,
     };
@@ -69,8 +70,8 @@ pub(super) async fn list(
             .filter(|_| answer.more)
             .map(|kv| &kv.key[..]),
     };
-    let mut queues = queues(store, prefix, at, &answer.kvs, &seen).await?;
-    ask_what_is_left(store, &mut queues).await?;
+    let mut queues = queues(keys, prefix, at, &answer.kvs, &seen).await?;
+    ask_what_is_left(&*keys.store, &mut queues).await?;
     Ok((queues, next))
 }
 
@@ -92,7 +93,7 @@ impl Window<'_> {
 
 /// The queues of those names whose first key is on this page.
 async fn queues(
-    store: &Store,
+    keys: &Keys<impl Transport>,
     prefix: &str,
     at: i64,
     kvs: &[KeyValue],
@@ -100,7 +101,7 @@ async fn queues(
 ) -> Result<Vec<Queue>, Failure> {
     let mut by_name: BTreeMap<&str, Vec<KeyValue>> = BTreeMap::new();
     for kv in kvs {
-        if let Some((name, _)) = store.prefix.split(&kv.key)
+        if let Some((name, _)) = keys.prefix.split(&kv.key)
             && name.starts_with(prefix)
         {
             by_name.entry(name).or_default().push(kv.clone());
@@ -108,15 +109,15 @@ async fn queues(
     }
     let (mut queues, mut partial) = (Vec::new(), Vec::new());
     for (name, kvs) in by_name {
-        if seen.covers(&store.prefix.queue(name)) {
-            queues.push(read::queue(&store.prefix, name, at, kvs));
+        if seen.covers(&keys.prefix.queue(name)) {
+            queues.push(read::queue(&keys.prefix, name, at, kvs));
         } else {
             partial.push(name);
         }
     }
     for names in partial.chunks(BATCH) {
         let range = |name: &&str| {
-            let mut range = whole(store.prefix.queue(name));
+            let mut range = whole(keys.prefix.queue(name));
             range.revision = at;
             get(range)
         };
@@ -124,10 +125,10 @@ async fn queues(
             success: names.iter().map(range).collect(),
             ..TxnRequest::default()
         };
-        let answer = store.txn(&txn).await?.value;
+        let answer = keys.store.txn(&txn).await?.value;
         for (index, name) in names.iter().enumerate() {
             let kvs = range_of(&answer.responses, index)?.kvs.clone();
-            let queue = read::queue(&store.prefix, name, at, kvs);
+            let queue = read::queue(&keys.prefix, name, at, kvs);
             let first = queue.entries.iter().map(|entry| entry.key.as_bytes()).min();
             if first.is_some_and(|first| first >= seen.from) {
                 queues.push(queue);
@@ -169,7 +170,7 @@ impl Cursor {
 
 /// Fills in how long the entries are kept at most, by what their leases have left.
 pub(super) async fn ask_what_is_left(
-    store: &Arc<Store>,
+    store: &impl Transport,
     queues: &mut [Queue],
 ) -> Result<(), Failure> {
     let entries = queues.iter().flat_map(|queue| &queue.entries);

@@ -28,9 +28,9 @@ impl Default for Prefix {
 
 /// All keys from `from` on and before `to`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Span {
-    pub(super) from: Vec<u8>,
-    pub(super) to: Vec<u8>,
+pub struct Span {
+    pub from: Vec<u8>,
+    pub to: Vec<u8>,
 }
 
 impl Span {

@@ -7,6 +7,7 @@ use leasehold_core::{Name, Owner};
 use super::{
     config::Config,
     store::{Store, get, put, range_of, revision, single, unchanged},
+    transport::Transport as _,
     wire::{KeyValue, TxnRequest, TxnResponse},
 };
 use crate::backend::Failure;

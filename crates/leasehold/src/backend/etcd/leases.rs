@@ -18,6 +18,7 @@ use std::{
 use leasehold_core::{Instant, Ttl};
 use tokio::try_join;
 
+use super::transport::Transport;
 use crate::{
     backend::{Failure, Sent, line::Session},
     clock::Clock,
@@ -33,22 +34,9 @@ const SLACK: Duration = Duration::from_millis(500);
 /// How many of one length are kept for later.
 const SPARE: usize = 1024;
 
-/// etcd's lease service.
-pub trait LeaseApi: Sync {
-    /// A new lease of at least `seconds`: its id and what it has.
-    fn grant(&self, seconds: i64) -> impl Future<Output = Result<(i64, i64), Failure>> + Send;
-
-    /// Renews leases. Returns the seconds that each has at least, from the start of this call; not
-    /// above zero when it is over.
-    fn keep_alive(&self, ids: &[i64]) -> impl Future<Output = Result<Vec<i64>, Failure>> + Send;
-
-    /// Ends a lease and deletes its keys; also if it is over already.
-    fn revoke(&self, id: i64) -> impl Future<Output = Result<(), Failure>> + Send;
-}
-
 /// A lease in the store.
 #[derive(Clone, Debug)]
-pub struct Lease(Arc<Inner>);
+pub(super) struct Lease(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -73,16 +61,16 @@ impl Lease {
         }))
     }
 
-    pub fn id(&self) -> i64 {
+    pub(super) fn id(&self) -> i64 {
         self.0.id
     }
 
     /// Known to be over.
-    pub fn end(&self) {
+    pub(super) fn end(&self) {
         *self.kept() = None;
     }
 
-    pub fn taint(&self) {
+    pub(super) fn taint(&self) {
         self.0.is_tainted.store(true, Ordering::Relaxed);
     }
 
@@ -104,7 +92,7 @@ impl Lease {
 /// What an entry hangs on, or will once it is there.
 #[derive(Clone, Debug)]
 pub struct Hook {
-    pub whole: Lease,
+    pub(super) whole: Lease,
     /// For one that has to wait.
     waiting: Option<Lease>,
     /// Whether it had to, and the other lease if that needs revoking; unset until the entry is seen.
@@ -113,7 +101,7 @@ pub struct Hook {
 
 impl Hook {
     /// The lease that it hangs on, as far as is known.
-    pub fn lease(&self) -> &Lease {
+    pub(super) fn lease(&self) -> &Lease {
         match (&self.waiting, self.waits.get()) {
             (Some(waiting), Some((true, _))) => waiting,
             _ => &self.whole,
@@ -121,12 +109,12 @@ impl Hook {
     }
 
     /// The lease for one that has to wait.
-    pub fn waiting(&self) -> &Lease {
+    pub(super) fn waiting(&self) -> &Lease {
         self.waiting.as_ref().unwrap_or(&self.whole)
     }
 
     /// Those that something hangs on, or may.
-    pub fn leases(&self) -> impl Iterator<Item = &Lease> {
+    pub(super) fn leases(&self) -> impl Iterator<Item = &Lease> {
         let (whole, waiting) = match self.waits.get() {
             None => (Some(&self.whole), self.waiting.as_ref()),
             Some(_) => (Some(self.lease()), None),
@@ -136,7 +124,7 @@ impl Hook {
 
     /// The same, after the unused lease if its revocation has failed. [`Self::lease`] comes last,
     /// because a failed revocation is not retried once that one has ended.
-    pub fn leases_to_retire(&self) -> impl Iterator<Item = &Lease> {
+    pub(super) fn leases_to_retire(&self) -> impl Iterator<Item = &Lease> {
         let unused = self.waits.get().and_then(|it| it.1.as_ref());
         unused
             .filter(|it| it.kept().is_some())
@@ -146,8 +134,7 @@ impl Hook {
 
     /// The entry was seen on the lease `id`. The other one, if there was a choice; `Err` if it is
     /// on neither, or was seen on the other before: a retry has then recreated a deleted entry.
-    #[allow(clippy::result_unit_err)] // public only for the simulation
-    pub fn settle(&self, id: i64) -> Result<Option<Lease>, ()> {
+    pub(super) fn settle(&self, id: i64) -> Result<Option<Lease>, ()> {
         let waits = id != self.whole.id();
         if waits && id != self.waiting().id() {
             return Err(());
@@ -187,13 +174,13 @@ impl Session for Hook {
 
 /// Leases that nothing hangs on, by their seconds.
 #[derive(Debug, Default)]
-pub struct Leases(Mutex<HashMap<u64, Vec<Lease>>>);
+pub(super) struct Leases(Mutex<HashMap<u64, Vec<Lease>>>);
 
 impl Leases {
     /// What an entry for `ttl` can hang on, or one for `waiting` if it has to wait.
-    pub async fn hook(
+    pub(super) async fn hook(
         &self,
-        store: &impl LeaseApi,
+        store: &impl Transport,
         clock: &Clock,
         ttl: Ttl,
         waiting: Option<Ttl>,
@@ -216,7 +203,7 @@ impl Leases {
     /// A lease for `ttl`: the last that was let go, or a new one.
     async fn lease(
         &self,
-        store: &impl LeaseApi,
+        store: &impl Transport,
         clock: &Clock,
         ttl: Ttl,
     ) -> Result<Lease, Failure> {
@@ -238,9 +225,9 @@ impl Leases {
 
     /// Sends a keepalive for those that may not last for their locks' TTL from `since` on, or for
     /// all if there is no `since`; which of them live.
-    pub async fn keep(
+    pub(super) async fn keep(
         &self,
-        store: &impl LeaseApi,
+        store: &impl Transport,
         clock: &Clock,
         hooks: &[Hook],
         since: Option<Instant>,
@@ -276,7 +263,7 @@ impl Leases {
     }
 
     /// Nothing known hangs on the lease: it is for the next, unless something may still come.
-    pub async fn retire(&self, store: &impl LeaseApi, lease: Lease) -> Result<(), Failure> {
+    pub(super) async fn retire(&self, store: &impl Transport, lease: Lease) -> Result<(), Failure> {
         if lease.0.is_tainted.load(Ordering::Relaxed) {
             store.revoke(lease.id()).await?;
             lease.end();
@@ -300,7 +287,7 @@ impl Leases {
 
 /// What an entry with this TTL has, whose lease has so much left. The tenth more that its lease was
 /// asked for is not worth telling; what the server added is.
-pub fn told(left: Duration, ttl: Ttl) -> Duration {
+pub(super) fn told(left: Duration, ttl: Ttl) -> Duration {
     if left.as_secs() > longer(seconds(ttl)) {
         left
     } else {

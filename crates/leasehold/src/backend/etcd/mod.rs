@@ -7,7 +7,7 @@ use tokio_util::sync::DropGuard;
 
 pub use self::config::Config;
 pub(crate) use self::keyspace::Keyspace;
-use self::{leases::Leases, steps::Keys, store::Store, watch::Watcher};
+use self::{steps::Keys, store::Store};
 use crate::{
     backend::{
         self, Backend, Capabilities, Failure, Finding,
@@ -23,24 +23,30 @@ mod connection;
 mod failure;
 mod health;
 mod inspect;
+#[allow(missing_docs, clippy::exhaustive_enums, clippy::exhaustive_structs)] // see `transport`
 mod keys;
 mod keyspace;
-#[doc(hidden)] // public only for the simulated etcd of this project's tests
-pub mod leases;
+mod leases;
 mod members;
 mod read;
+#[allow(missing_docs, clippy::exhaustive_enums, clippy::exhaustive_structs)] // see `transport`
 mod retry;
 mod rpc;
 mod steps;
 mod store;
 mod stream;
+#[doc(hidden)] // public only for the simulated etcd of this project's tests
+pub mod transport;
+#[allow(missing_docs, clippy::exhaustive_enums, clippy::exhaustive_structs)] // see `transport`
 mod watch;
-mod wire;
+#[doc(hidden)] // likewise
+#[allow(clippy::exhaustive_enums, clippy::exhaustive_structs)]
+pub mod wire;
 
 /// A store on an etcd cluster.
 pub struct Etcd {
     config: Config,
-    line: Arc<Line<Keys>>,
+    line: Arc<Line<Keys<Store>>>,
     /// Ends the tasks.
     _stop: DropGuard,
 }
@@ -64,16 +70,7 @@ impl Etcd {
         let limit = config.connect_timeout;
         let answer = tokio::time::timeout(limit, Box::pin(health::check(&store))).await;
         answer.map_err(|_| Failure::unavailable("connecting timed out"))??;
-        let (watcher, hearing) = Watcher::new();
-        let clock = Clock::system();
-        let keys = Keys {
-            batcher: batch::Batcher::new(Arc::clone(&store)),
-            store: Arc::clone(&store),
-            leases: Leases::default(),
-            watcher,
-            clock: clock.clone(),
-        };
-        let line = Line::new(keys, clock);
+        let (line, hearing) = transport::start(Arc::clone(&store), &config, Clock::system());
         tokio::spawn(hearing.run(store, Arc::clone(&line.listeners)));
         Ok(Self {
             _stop: line.stop.clone().drop_guard(),
@@ -83,22 +80,28 @@ impl Etcd {
     }
 }
 
+#[doc(hidden)] // public only for the simulated etcd
+#[must_use]
+pub fn capabilities() -> Capabilities {
+    Capabilities {
+        shared: true,
+        permits: true,
+        fair: true,
+        hand_off: true,
+        detach: true,
+        min_hold: true,
+        many: true,
+        downgrade: true,
+        notes: true,
+        reuses_keys: true,
+        networked: true,
+        ..Capabilities::new("etcd")
+    }
+}
+
 impl Backend for Etcd {
     fn capabilities(&self) -> Capabilities {
-        Capabilities {
-            shared: true,
-            permits: true,
-            fair: true,
-            hand_off: true,
-            detach: true,
-            min_hold: true,
-            many: true,
-            downgrade: true,
-            notes: true,
-            reuses_keys: true,
-            networked: true,
-            ..Capabilities::new("etcd")
-        }
+        capabilities()
     }
 
     line::delegate!();

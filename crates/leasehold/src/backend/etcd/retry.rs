@@ -16,14 +16,14 @@ const LOGINS: u32 = 16;
 
 /// An answer, and whether an earlier try of the same call may have been executed too.
 #[derive(Debug)]
-pub(super) struct Reply<T> {
-    pub(super) value: T,
-    pub(super) repeated: bool,
+pub struct Reply<T> {
+    pub value: T,
+    pub repeated: bool,
 }
 
 /// Why a call has no answer.
 #[derive(Debug)]
-pub(super) enum Trouble {
+pub enum Trouble {
     /// The lease named in it does not exist; nothing was executed.
     LeaseGone,
     /// The revision named in it can no longer be read.

@@ -7,13 +7,15 @@ use leasehold_core::{Instant, Name, Ttl};
 use super::{
     batch::Batcher,
     inspect,
+    keys::{Prefix, Span},
     leases::{Hook, Lease, Leases},
     read,
     retry::{Reply, Trouble},
     store::{
-        Store, created_at, delete, first, get, nested, nothing_after, put, range_of, revision,
-        single, txn_of, unchanged, whole,
+        created_at, delete, first, get, nested, nothing_after, put, range_of, revision, single,
+        txn_of, unchanged, whole,
     },
+    transport::Transport,
     watch::{News, Watcher},
     wire::{RangeResponse, TxnRequest, TxnResponse},
 };
@@ -36,15 +38,16 @@ const BATCH: usize = 100;
 
 /// The keys of an etcd.
 #[derive(Debug)]
-pub(super) struct Keys {
-    pub(super) store: Arc<Store>,
-    pub(super) batcher: Arc<Batcher>,
+pub struct Keys<T> {
+    pub(super) store: Arc<T>,
+    pub(super) prefix: Prefix,
+    pub(super) batcher: Arc<Batcher<T>>,
     pub(super) leases: Leases,
     pub(super) watcher: Watcher,
     pub(super) clock: Clock,
 }
 
-impl Steps for Keys {
+impl<T: Transport> Steps for Keys<T> {
     type Session = Hook;
 
     const MOVES: bool = true;
@@ -80,7 +83,7 @@ impl Steps for Keys {
     async fn read(&self, names: &[Name], in_full: bool) -> Result<Vec<Queue>, Failure> {
         let mut queues = Vec::with_capacity(names.len());
         for names in names.chunks(BATCH) {
-            let span = |name: &Name| get(whole(self.store.prefix.queue(name.as_str())));
+            let span = |name: &Name| get(whole(self.prefix.queue(name.as_str())));
             let txn = TxnRequest {
                 success: names.iter().map(span).collect(),
                 ..TxnRequest::default()
@@ -89,7 +92,7 @@ impl Steps for Keys {
             queues.extend(self.queues(names, &answer)?);
         }
         if in_full {
-            inspect::ask_what_is_left(&self.store, &mut queues).await?;
+            inspect::ask_what_is_left(&*self.store, &mut queues).await?;
         }
         Ok(queues)
     }
@@ -171,7 +174,7 @@ impl Steps for Keys {
     }
 
     async fn remove(&self, entry: &Entry, if_unchanged: bool) -> Result<Removed, Failure> {
-        let (key, prefix) = (entry.key.as_bytes(), &self.store.prefix);
+        let (key, prefix) = (entry.key.as_bytes(), &self.prefix);
         let name = prefix.split(key).map_or("", |(name, _)| name);
         // Reading who is next pays only under contention: if this entry had to wait itself.
         let waited = entry.form().is_some_and(|form| form.since.is_none());
@@ -233,8 +236,8 @@ impl Steps for Keys {
     /// So it is looked what happened before it stood.
     async fn watch(&self, name: &Name, blocker: &Blocker) {
         let span = match &blocker.entries[..] {
-            [entry] => super::keys::Span::of(entry.key.as_bytes()),
-            _ => self.store.prefix.queue(name.as_str()),
+            [entry] => Span::of(entry.key.as_bytes()),
+            _ => self.prefix.queue(name.as_str()),
         };
         let mut news = self
             .watcher
@@ -262,7 +265,7 @@ impl Steps for Keys {
         prefix: &str,
         after: Option<&str>,
     ) -> Result<(Vec<Queue>, Option<String>), Failure> {
-        inspect::list(&self.store, prefix, after).await
+        inspect::list(self, prefix, after).await
     }
 }
 
@@ -284,7 +287,7 @@ fn leases(new: &[New<Hook>]) -> impl Iterator<Item = &Lease> {
     new.iter().flat_map(|new| new.session.leases())
 }
 
-impl Keys {
+impl<T: Transport> Keys<T> {
     /// Sends a transaction that may create these entries.
     async fn submit(&self, new: &[New<Hook>], txn: &TxnRequest) -> Result<TxnResponse, Failure> {
         let answer = match new {
@@ -312,7 +315,7 @@ impl Keys {
     async fn append(&self, new: &[New<Hook>], names: &[Name]) -> Result<Vec<Queue>, Failure> {
         let mut txn = TxnRequest::default();
         for new in new {
-            let key = self.store.prefix.entry(&new.name, &new.form.owner);
+            let key = self.prefix.entry(&new.name, &new.form.owner);
             let value = self.holding(&new.form).write();
             txn.compare.push(created_at(&key, 0));
             txn.success.push(put(&key, value, new.session.whole.id()));
@@ -329,7 +332,7 @@ impl Keys {
     }
 
     fn entry_into(&self, new: &[New<Hook>], on: On<'_>) -> TxnRequest {
-        let prefix = &self.store.prefix;
+        let prefix = &self.prefix;
         let mut txn = TxnRequest::default();
         for (at, new) in new.iter().enumerate() {
             let span = prefix.queue(new.name.as_str());
@@ -397,7 +400,7 @@ impl Keys {
     }
 
     fn created(&self, new: &New<Hook>, now: i64) -> Entry {
-        let key = self.store.prefix.entry(&new.name, &new.form.owner);
+        let key = self.prefix.entry(&new.name, &new.form.owner);
         Entry {
             key: String::from_utf8_lossy(&key).into_owned(),
             unique: Some(unique(&new.form.owner).into()),
@@ -415,12 +418,7 @@ impl Keys {
     }
 
     fn queue(&self, name: &Name, revision: i64, range: &RangeResponse) -> Queue {
-        read::queue(
-            &self.store.prefix,
-            name.as_str(),
-            revision,
-            range.kvs.clone(),
-        )
+        read::queue(&self.prefix, name.as_str(), revision, range.kvs.clone())
     }
 
     /// The queues that a transaction has read, name by name.

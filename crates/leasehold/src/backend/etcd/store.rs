@@ -12,11 +12,11 @@ use super::{
     config::Config,
     failure::{garbage, no_answer},
     keys::{Prefix, Span},
-    leases::LeaseApi,
     members::Members,
     retry::{Reply, Trouble},
     rpc,
     stream::HalfClose,
+    transport::Transport,
     wire::{
         Compare, DeleteRequest, Done, GrantRequest, GrantResponse, Header, KeepAliveRequest,
         KeepAliveResponse, Op, Operand, PutRequest, RangeRequest, RangeResponse, Relation,
@@ -59,29 +59,11 @@ impl Store {
         self.is_proxied.load(Ordering::Relaxed)
     }
 
-    /// The Raft term of the last reply. A restart or an election raises it, and restarts every lease.
-    pub(super) fn term(&self) -> u64 {
-        self.term.load(Ordering::Relaxed)
-    }
-
     async fn observe(&self, member: usize, header: Option<&Header>) -> Result<(), Trouble> {
         self.clusters.check(&self.members, member, header).await?;
         self.term
             .store(header.map_or(0, |it| it.term), Ordering::Relaxed);
         Ok(())
-    }
-
-    pub(super) async fn txn(&self, txn: &TxnRequest) -> Result<Reply<TxnResponse>, Trouble> {
-        let (reply, route): (Reply<TxnResponse>, _) = self.members.routed(rpc::TXN, txn).await?;
-        self.observe(route.at, reply.value.header.as_ref()).await?;
-        Ok(reply)
-    }
-
-    pub(super) async fn range(&self, range: &RangeRequest) -> Result<RangeResponse, Trouble> {
-        let (reply, route): (Reply<RangeResponse>, _) =
-            self.members.routed(rpc::RANGE, range).await?;
-        self.observe(route.at, reply.value.header.as_ref()).await?;
-        Ok(reply.value)
     }
 
     async fn send_keepalives(
@@ -94,12 +76,27 @@ impl Store {
             .exchange(rpc::KEEP_ALIVE, &requests, half_close)
             .await
     }
+}
 
-    /// What each lease has left, in whole seconds; not above zero when it is over.
-    pub(super) async fn times_to_live(
-        &self,
-        ids: &[i64],
-    ) -> Result<Vec<TimeToLiveResponse>, Failure> {
+impl Transport for Store {
+    fn term(&self) -> u64 {
+        self.term.load(Ordering::Relaxed)
+    }
+
+    async fn txn(&self, txn: &TxnRequest) -> Result<Reply<TxnResponse>, Trouble> {
+        let (reply, route): (Reply<TxnResponse>, _) = self.members.routed(rpc::TXN, txn).await?;
+        self.observe(route.at, reply.value.header.as_ref()).await?;
+        Ok(reply)
+    }
+
+    async fn range(&self, range: &RangeRequest) -> Result<RangeResponse, Trouble> {
+        let (reply, route): (Reply<RangeResponse>, _) =
+            self.members.routed(rpc::RANGE, range).await?;
+        self.observe(route.at, reply.value.header.as_ref()).await?;
+        Ok(reply.value)
+    }
+
+    async fn times_to_live(&self, ids: &[i64]) -> Result<Vec<TimeToLiveResponse>, Failure> {
         let mut answers = vec![TimeToLiveResponse::default(); ids.len()];
         let (mut ids, mut tasks) = (ids.iter().enumerate(), JoinSet::new());
         loop {
@@ -115,9 +112,7 @@ impl Store {
             answers[at] = answer?.value;
         }
     }
-}
 
-impl LeaseApi for Store {
     async fn grant(&self, seconds: i64) -> Result<(i64, i64), Failure> {
         let request = GrantRequest { ttl: seconds };
         let answer: Reply<GrantResponse> = self.members.call(rpc::GRANT, &request).await?;

@@ -33,7 +33,7 @@ const POLLING: Duration = Duration::from_secs(10);
 
 /// What is heard of something watched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum News {
+pub enum News {
     /// From now on, and this is the store's revision; again whenever the stream was opened anew.
     Began(i64),
     Changed,
@@ -49,18 +49,18 @@ pub(super) struct Watcher {
 }
 
 #[derive(Debug)]
-enum Command {
+pub enum Command {
     Watch(i64, Watch),
     Unwatch(i64),
 }
 
 /// Something watched.
 #[derive(Debug)]
-struct Watch {
-    span: Span,
+pub struct Watch {
+    pub span: Span,
     /// Also when it is rewritten, not only when it is gone.
-    puts: bool,
-    news: mpsc::UnboundedSender<News>,
+    pub puts: bool,
+    pub news: mpsc::UnboundedSender<News>,
     /// Its ID on the current stream.
     stream_id: i64,
     /// The current stream has confirmed it.
@@ -135,7 +135,7 @@ impl Watch {
 
 /// What is to be watched, on its way.
 #[derive(Debug)]
-pub(super) struct Hearing(mpsc::UnboundedReceiver<Command>);
+pub struct Hearing(pub mpsc::UnboundedReceiver<Command>);
 
 impl Hearing {
     /// Runs until the handle is gone.

@@ -7,107 +7,107 @@ use prost::{Enumeration, Message, Oneof};
 
 /// What every answer says about the store.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Header {
+pub struct Header {
     #[prost(uint64, tag = "1")]
-    pub(super) cluster: u64,
+    pub cluster: u64,
     #[prost(uint64, tag = "2")]
-    pub(super) member: u64,
+    pub member: u64,
     #[prost(int64, tag = "3")]
-    pub(super) revision: i64,
+    pub revision: i64,
     #[prost(uint64, tag = "4")]
-    pub(super) term: u64,
+    pub term: u64,
 }
 
 /// A key as it is stored.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct KeyValue {
+pub struct KeyValue {
     #[prost(bytes = "vec", tag = "1")]
-    pub(super) key: Vec<u8>,
+    pub key: Vec<u8>,
     #[prost(int64, tag = "2")]
-    pub(super) created: i64,
+    pub created: i64,
     #[prost(int64, tag = "3")]
-    pub(super) modified: i64,
+    pub modified: i64,
     #[prost(bytes = "vec", tag = "5")]
-    pub(super) value: Vec<u8>,
+    pub value: Vec<u8>,
     #[prost(int64, tag = "6")]
-    pub(super) lease: i64,
+    pub lease: i64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 #[repr(i32)]
-pub(super) enum SortOrder {
+pub enum SortOrder {
     None = 0,
     Ascending = 1,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 #[repr(i32)]
-pub(super) enum SortTarget {
+pub enum SortTarget {
     Key = 0,
     Created = 2,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct RangeRequest {
+pub struct RangeRequest {
     #[prost(bytes = "vec", tag = "1")]
-    pub(super) key: Vec<u8>,
+    pub key: Vec<u8>,
     #[prost(bytes = "vec", tag = "2")]
-    pub(super) range_end: Vec<u8>,
+    pub range_end: Vec<u8>,
     #[prost(int64, tag = "3")]
-    pub(super) limit: i64,
+    pub limit: i64,
     #[prost(int64, tag = "4")]
-    pub(super) revision: i64,
+    pub revision: i64,
     #[prost(enumeration = "SortOrder", tag = "5")]
-    pub(super) sort_order: i32,
+    pub sort_order: i32,
     #[prost(enumeration = "SortTarget", tag = "6")]
-    pub(super) sort_target: i32,
+    pub sort_target: i32,
     #[prost(bool, tag = "9")]
-    pub(super) count_only: bool,
+    pub count_only: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct RangeResponse {
+pub struct RangeResponse {
     #[prost(message, optional, tag = "1")]
-    pub(super) header: Option<Header>,
+    pub header: Option<Header>,
     #[prost(message, repeated, tag = "2")]
-    pub(super) kvs: Vec<KeyValue>,
+    pub kvs: Vec<KeyValue>,
     #[prost(bool, tag = "3")]
-    pub(super) more: bool,
+    pub more: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct PutRequest {
+pub struct PutRequest {
     #[prost(bytes = "vec", tag = "1")]
-    pub(super) key: Vec<u8>,
+    pub key: Vec<u8>,
     #[prost(bytes = "vec", tag = "2")]
-    pub(super) value: Vec<u8>,
+    pub value: Vec<u8>,
     #[prost(int64, tag = "3")]
-    pub(super) lease: i64,
+    pub lease: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct PutResponse {}
+pub struct PutResponse {}
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct DeleteRequest {
+pub struct DeleteRequest {
     #[prost(bytes = "vec", tag = "1")]
-    pub(super) key: Vec<u8>,
+    pub key: Vec<u8>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct DeleteResponse {
+pub struct DeleteResponse {
     #[prost(int64, tag = "2")]
-    pub(super) deleted: i64,
+    pub deleted: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct RequestOp {
+pub struct RequestOp {
     #[prost(oneof = "Op", tags = "1, 2, 3, 4")]
-    pub(super) op: Option<Op>,
+    pub op: Option<Op>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-pub(super) enum Op {
+pub enum Op {
     #[prost(message, tag = "1")]
     Range(RangeRequest),
     #[prost(message, tag = "2")]
@@ -119,13 +119,13 @@ pub(super) enum Op {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct ResponseOp {
+pub struct ResponseOp {
     #[prost(oneof = "Done", tags = "1, 2, 3, 4")]
-    pub(super) done: Option<Done>,
+    pub done: Option<Done>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-pub(super) enum Done {
+pub enum Done {
     #[prost(message, tag = "1")]
     Range(RangeResponse),
     #[prost(message, tag = "2")]
@@ -138,7 +138,7 @@ pub(super) enum Done {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 #[repr(i32)]
-pub(super) enum Relation {
+pub enum Relation {
     Equal = 0,
     Greater = 1,
     Less = 2,
@@ -147,7 +147,7 @@ pub(super) enum Relation {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 #[repr(i32)]
-pub(super) enum Target {
+pub enum Target {
     Version = 0,
     Created = 1,
     Modified = 2,
@@ -156,21 +156,21 @@ pub(super) enum Target {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Compare {
+pub struct Compare {
     #[prost(enumeration = "Relation", tag = "1")]
-    pub(super) relation: i32,
+    pub relation: i32,
     #[prost(enumeration = "Target", tag = "2")]
-    pub(super) target: i32,
+    pub target: i32,
     #[prost(bytes = "vec", tag = "3")]
-    pub(super) key: Vec<u8>,
+    pub key: Vec<u8>,
     #[prost(oneof = "Operand", tags = "5, 6")]
-    pub(super) operand: Option<Operand>,
+    pub operand: Option<Operand>,
     #[prost(bytes = "vec", tag = "64")]
-    pub(super) range_end: Vec<u8>,
+    pub range_end: Vec<u8>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-pub(super) enum Operand {
+pub enum Operand {
     #[prost(int64, tag = "5")]
     Created(i64),
     #[prost(int64, tag = "6")]
@@ -178,82 +178,82 @@ pub(super) enum Operand {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct TxnRequest {
+pub struct TxnRequest {
     #[prost(message, repeated, tag = "1")]
-    pub(super) compare: Vec<Compare>,
+    pub compare: Vec<Compare>,
     #[prost(message, repeated, tag = "2")]
-    pub(super) success: Vec<RequestOp>,
+    pub success: Vec<RequestOp>,
     #[prost(message, repeated, tag = "3")]
-    pub(super) failure: Vec<RequestOp>,
+    pub failure: Vec<RequestOp>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct TxnResponse {
+pub struct TxnResponse {
     #[prost(message, optional, tag = "1")]
-    pub(super) header: Option<Header>,
+    pub header: Option<Header>,
     #[prost(bool, tag = "2")]
-    pub(super) succeeded: bool,
+    pub succeeded: bool,
     #[prost(message, repeated, tag = "3")]
-    pub(super) responses: Vec<ResponseOp>,
+    pub responses: Vec<ResponseOp>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct GrantRequest {
+pub struct GrantRequest {
     #[prost(int64, tag = "1")]
-    pub(super) ttl: i64,
+    pub ttl: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct GrantResponse {
+pub struct GrantResponse {
     #[prost(int64, tag = "2")]
-    pub(super) id: i64,
+    pub id: i64,
     #[prost(int64, tag = "3")]
-    pub(super) ttl: i64,
+    pub ttl: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct KeepAliveRequest {
+pub struct KeepAliveRequest {
     #[prost(int64, tag = "1")]
-    pub(super) id: i64,
+    pub id: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct KeepAliveResponse {
+pub struct KeepAliveResponse {
     #[prost(int64, tag = "3")]
-    pub(super) ttl: i64,
+    pub ttl: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct TimeToLiveRequest {
+pub struct TimeToLiveRequest {
     #[prost(int64, tag = "1")]
-    pub(super) id: i64,
+    pub id: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct RevokeRequest {
+pub struct RevokeRequest {
     #[prost(int64, tag = "1")]
-    pub(super) id: i64,
+    pub id: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct RevokeResponse {}
+pub struct RevokeResponse {}
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct TimeToLiveResponse {
+pub struct TimeToLiveResponse {
     #[prost(int64, tag = "3")]
-    pub(super) ttl: i64,
+    pub ttl: i64,
     #[prost(int64, tag = "4")]
-    pub(super) granted: i64,
+    pub granted: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct WatchRequest {
+pub struct WatchRequest {
     #[prost(oneof = "WatchCall", tags = "1, 2")]
-    pub(super) call: Option<WatchCall>,
+    pub call: Option<WatchCall>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-pub(super) enum WatchCall {
+pub enum WatchCall {
     #[prost(message, tag = "1")]
     Create(WatchCreate),
     #[prost(message, tag = "2")]
@@ -261,103 +261,103 @@ pub(super) enum WatchCall {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct WatchCreate {
+pub struct WatchCreate {
     #[prost(bytes = "vec", tag = "1")]
-    pub(super) key: Vec<u8>,
+    pub key: Vec<u8>,
     #[prost(bytes = "vec", tag = "2")]
-    pub(super) range_end: Vec<u8>,
+    pub range_end: Vec<u8>,
     #[prost(enumeration = "WatchFilter", repeated, tag = "5")]
-    pub(super) filters: Vec<i32>,
+    pub filters: Vec<i32>,
     #[prost(int64, tag = "7")]
-    pub(super) watch_id: i64,
+    pub watch_id: i64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 #[repr(i32)]
-pub(super) enum WatchFilter {
+pub enum WatchFilter {
     NoPut = 0,
     NoDelete = 1,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct WatchCancel {
+pub struct WatchCancel {
     #[prost(int64, tag = "1")]
-    pub(super) watch_id: i64,
+    pub watch_id: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct WatchResponse {
+pub struct WatchResponse {
     #[prost(message, optional, tag = "1")]
-    pub(super) header: Option<Header>,
+    pub header: Option<Header>,
     #[prost(int64, tag = "2")]
-    pub(super) watch_id: i64,
+    pub watch_id: i64,
     #[prost(bool, tag = "3")]
-    pub(super) created: bool,
+    pub created: bool,
     #[prost(bool, tag = "4")]
-    pub(super) canceled: bool,
+    pub canceled: bool,
     /// Above zero when what was to be watched is forgotten.
     #[prost(int64, tag = "5")]
-    pub(super) compacted: i64,
+    pub compacted: i64,
     #[prost(message, repeated, tag = "11")]
-    pub(super) events: Vec<WatchEvent>,
+    pub events: Vec<WatchEvent>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct WatchEvent {
+pub struct WatchEvent {
     /// 0: written, 1: deleted.
     #[prost(int32, tag = "1")]
-    pub(super) kind: i32,
+    pub kind: i32,
     #[prost(message, optional, tag = "2")]
-    pub(super) kv: Option<KeyValue>,
+    pub kv: Option<KeyValue>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct LoginRequest {
+pub struct LoginRequest {
     #[prost(string, tag = "1")]
-    pub(super) name: String,
+    pub name: String,
     #[prost(string, tag = "2")]
-    pub(super) password: String,
+    pub password: String,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct LoginResponse {
+pub struct LoginResponse {
     #[prost(string, tag = "2")]
-    pub(super) ticket: String,
+    pub ticket: String,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct StatusRequest {}
+pub struct StatusRequest {}
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct StatusResponse {
+pub struct StatusResponse {
     #[prost(message, optional, tag = "1")]
-    pub(super) header: Option<Header>,
+    pub header: Option<Header>,
     #[prost(string, tag = "2")]
-    pub(super) version: String,
+    pub version: String,
     /// The bytes of the database file, which count against the quota.
     #[prost(int64, tag = "3")]
-    pub(super) size: i64,
+    pub size: i64,
     /// Alarms, and that there is no leader.
     #[prost(string, repeated, tag = "8")]
-    pub(super) errors: Vec<String>,
+    pub errors: Vec<String>,
     #[prost(bool, tag = "10")]
-    pub(super) is_learner: bool,
+    pub is_learner: bool,
     /// Since 3.6; 0 if not told.
     #[prost(int64, tag = "12")]
-    pub(super) quota: i64,
+    pub quota: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct MemberListRequest {}
+pub struct MemberListRequest {}
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct MemberListResponse {
+pub struct MemberListResponse {
     #[prost(message, repeated, tag = "2")]
-    pub(super) members: Vec<Member>,
+    pub members: Vec<Member>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Member {
+pub struct Member {
     #[prost(bool, tag = "5")]
-    pub(super) is_learner: bool,
+    pub is_learner: bool,
 }

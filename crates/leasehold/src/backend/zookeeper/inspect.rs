@@ -2,7 +2,7 @@
 
 use leasehold_core::Name;
 
-use super::{keys, read, steps::Nodes};
+use super::{keys, read, steps::Nodes, transport::Transport};
 use crate::backend::{
     Failure,
     line::{Queue, Steps as _},
@@ -12,12 +12,12 @@ use crate::backend::{
 const PAGE: usize = 200;
 
 pub(super) async fn list(
-    nodes: &Nodes,
+    nodes: &Nodes<impl Transport>,
     prefix: &str,
     after: Option<&str>,
 ) -> Result<(Vec<Queue>, Option<String>), Failure> {
     let session = nodes.sessions.current().await?;
-    let children = read::children_now(&session.client, nodes.tree.root()).await?;
+    let children = read::children_now(&session, nodes.tree.root()).await?;
     let mut names: Vec<String> = children.iter().filter_map(|it| keys::decode(it)).collect();
     names.retain(|name| name.starts_with(prefix) && after.is_none_or(|after| **name > *after));
     names.sort_unstable();

@@ -9,7 +9,7 @@ use crate::backend::line::unique;
 
 /// The node under which the names are.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Tree {
+pub struct Tree {
     /// Without a slash at the end; empty for the root.
     base: String,
 }
@@ -68,7 +68,8 @@ pub(super) fn encode(name: &str) -> String {
 }
 
 /// The name of a node, if it is one that [`encode`] writes.
-pub(super) fn decode(node: &str) -> Option<String> {
+#[must_use]
+pub fn decode(node: &str) -> Option<String> {
     let name = percent_decode_str(node).decode_utf8().ok()?.into_owned();
     (encode(&name) == node).then_some(name)
 }

@@ -26,10 +26,12 @@ mod keys;
 mod read;
 mod session;
 mod steps;
+#[doc(hidden)] // public only for the simulated ZooKeeper of this project's tests
+pub mod transport;
 
 /// Locks as ephemeral nodes of a ZooKeeper.
 pub struct ZooKeeper {
-    line: Arc<Line<Nodes>>,
+    line: Arc<Line<Nodes<Sessions>>>,
     /// Ends the tasks, and with them the session.
     _stop: DropGuard,
 }
@@ -49,14 +51,9 @@ impl ZooKeeper {
     /// Safe: the session is closed.
     pub async fn connect(config: Config) -> Result<Self, Failure> {
         config.check()?;
-        let tree = config.tree()?;
-        let clock = config.clock.clone();
-        let sessions = Arc::new(Sessions::open(config).await?);
-        let nodes = Nodes {
-            sessions: Arc::clone(&sessions),
-            tree,
-        };
-        let line = Line::new(nodes, clock);
+        config.tree()?;
+        let sessions = Arc::new(Sessions::open(config.clone()).await?);
+        let line = transport::start(Arc::clone(&sessions), &config, config.clock.clone())?;
         let (listeners, stop) = (Arc::clone(&line.listeners), line.stop.clone());
         tokio::spawn(async move {
             let tell = |change| match change {
@@ -83,18 +80,24 @@ impl fmt::Debug for ZooKeeper {
     }
 }
 
+#[doc(hidden)] // public only for the simulated ZooKeeper
+#[must_use]
+pub fn capabilities() -> Capabilities {
+    let mut capabilities = Capabilities::new("zookeeper");
+    capabilities.shared = true;
+    capabilities.permits = true;
+    capabilities.fair = true;
+    capabilities.hand_off = true;
+    capabilities.many = true;
+    capabilities.downgrade = true;
+    capabilities.notes = true;
+    capabilities.networked = true;
+    capabilities
+}
+
 impl Backend for ZooKeeper {
     fn capabilities(&self) -> Capabilities {
-        let mut capabilities = Capabilities::new("zookeeper");
-        capabilities.shared = true;
-        capabilities.permits = true;
-        capabilities.fair = true;
-        capabilities.hand_off = true;
-        capabilities.many = true;
-        capabilities.downgrade = true;
-        capabilities.notes = true;
-        capabilities.networked = true;
-        capabilities
+        capabilities()
     }
 
     line::delegate!();

@@ -1,11 +1,12 @@
 //! Reading nodes, several in one request, and the queue that they make.
 
 use leasehold_core::{Mode, store::line};
-use zookeeper_client::{Client, Error, MultiReadResult, Stat};
+use zookeeper_client::{Error, MultiReadResult, Stat};
 
 use super::{
     failure::{from_error, protocol},
     keys::Child,
+    transport::Requests,
 };
 use crate::backend::{
     Failure,
@@ -88,7 +89,7 @@ pub(super) fn own(path: String, form: Form, stat: &Stat) -> Entry {
 /// The numbers in the nodes' names give the order, until the counter behind them comes to its end.
 /// From there on it is asked when each was created.
 pub(super) async fn queue(
-    client: &Client,
+    session: &impl Requests,
     parent: &str,
     children: Vec<String>,
     own: Option<&Entry>,
@@ -130,7 +131,7 @@ pub(super) async fn queue(
         };
         for (path, seen) in unread[..step]
             .iter()
-            .zip(nodes(client, &unread[..step]).await?)
+            .zip(nodes(session, &unread[..step]).await?)
         {
             let at = entries.iter().position(|entry| entry.key == *path);
             match (at, seen) {
@@ -164,16 +165,12 @@ fn unread(key: String, child: &Child) -> Entry {
 }
 
 /// The nodes at these paths in their order; none for one that is gone.
-pub(super) async fn nodes(client: &Client, paths: &[String]) -> Result<Vec<Option<Seen>>, Failure> {
-    let mut answers = Vec::with_capacity(paths.len().div_ceil(BATCH));
-    for paths in paths.chunks(BATCH) {
-        let mut reader = client.new_multi_reader();
-        for path in paths {
-            reader.add_get_data(path).map_err(from_error)?;
-        }
-        // Sent here and now, so that all are on their way before the first is awaited.
-        answers.push(reader.commit());
-    }
+pub(super) async fn nodes(
+    session: &impl Requests,
+    paths: &[String],
+) -> Result<Vec<Option<Seen>>, Failure> {
+    // All are on their way before the first is awaited.
+    let answers = Vec::from_iter(paths.chunks(BATCH).map(|it| session.get_all(it)));
     let mut seen = Vec::with_capacity(paths.len());
     for answer in answers {
         for result in answer.await.map_err(from_error)? {
@@ -190,19 +187,13 @@ pub(super) async fn nodes(client: &Client, paths: &[String]) -> Result<Vec<Optio
     }
     Ok(seen)
 }
+
 /// The children of the nodes at these paths in their order; none for a node that is not there.
 pub(super) async fn children(
-    client: &Client,
+    session: &impl Requests,
     paths: &[String],
 ) -> Result<Vec<Vec<String>>, Failure> {
-    let mut answers = Vec::with_capacity(paths.len().div_ceil(BATCH));
-    for paths in paths.chunks(BATCH) {
-        let mut reader = client.new_multi_reader();
-        for path in paths {
-            reader.add_get_children(path).map_err(from_error)?;
-        }
-        answers.push(reader.commit());
-    }
+    let answers = Vec::from_iter(paths.chunks(BATCH).map(|it| session.list_all(it)));
     let mut lists = Vec::with_capacity(paths.len());
     for answer in answers {
         for result in answer.await.map_err(from_error)? {
@@ -221,8 +212,11 @@ pub(super) async fn children(
 }
 
 /// The children of one node; none if it is not there.
-pub(super) async fn children_of(client: &Client, path: &str) -> Result<Vec<String>, Failure> {
-    match client.list_children(path).await {
+pub(super) async fn children_of(
+    session: &impl Requests,
+    path: &str,
+) -> Result<Vec<String>, Failure> {
+    match session.list(path).await {
         Ok(children) => Ok(children),
         Err(Error::NoNode) => Ok(Vec::new()),
         Err(error) => Err(from_error(error)),
@@ -231,13 +225,11 @@ pub(super) async fn children_of(client: &Client, path: &str) -> Result<Vec<Strin
 
 /// As [`children_of`], not older than this call: other clients' changes that were answered before
 /// it are in.
-pub(super) async fn children_now(client: &Client, path: &str) -> Result<Vec<String>, Failure> {
-    let sync = client.sync(path);
-    let children = client.list_children(path);
-    sync.await.map_err(from_error)?;
-    match children.await {
-        Ok(children) => Ok(children),
-        Err(Error::NoNode) => Ok(Vec::new()),
-        Err(error) => Err(from_error(error)),
-    }
+pub(super) async fn children_now(
+    session: &impl Requests,
+    path: &str,
+) -> Result<Vec<String>, Failure> {
+    // `sync` is sent by the call, and the listing when it is first polled.
+    let (sync, children) = tokio::join!(session.sync(path), children_of(session, path));
+    sync.map_err(from_error).and(children)
 }

@@ -21,7 +21,7 @@ use self::{
 };
 use super::{config::Config, failure::from_error, keys::Tree};
 use crate::{
-    backend::{Failure, Sent, line::Form},
+    backend::{Failure, Sent},
     clock::Clock,
     error::ErrorKind,
 };
@@ -30,6 +30,7 @@ mod dialer;
 mod ensemble;
 mod login;
 mod relay;
+mod requests;
 mod spawn;
 mod window;
 
@@ -139,15 +140,6 @@ impl Session {
         Ok(())
     }
 
-    /// What an entry says that hangs on this session: those who look on are told how long it stays
-    /// if its process dies, whatever its TTL.
-    pub(super) fn sign(&self, form: &Form) -> Form {
-        Form {
-            session: Some(self.timeout),
-            ..form.clone()
-        }
-    }
-
     /// Who may touch what this session creates.
     pub(super) const fn acls(&self) -> Acls<'static> {
         if self.creator_only {
@@ -157,10 +149,7 @@ impl Session {
         }
     }
 
-    /// Creates `path` and its ancestors as containers, which the servers delete once they are empty.
-    ///
-    /// The requests are sent before this returns, so the creation of a child can be pipelined behind
-    /// them. The result only has to be awaited to learn why that child found no parent.
+    /// Sends a request for `path` and for each ancestor before it returns.
     pub(super) fn create_containers<'a>(
         &'a self,
         path: &'a str,

@@ -3,20 +3,21 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold_core::{Instant, Name, Ttl};
-use zookeeper_client::{CreateMode, Error, MultiWriteError, MultiWriteResult};
+use zookeeper_client::{Error, MultiWriteResult};
 
 use super::{
     failure::{from_error, is_no_auth, protocol},
     inspect,
-    keys::{Tree, stem},
+    keys::{Layout, Tree, stem},
     read::{self, Seen},
-    session::{Session, Sessions},
+    transport::{Requests, Transport},
 };
-use crate::backend::{
-    Failure,
-    line::{
-        self, Blocker, Entered, Entry, Form, New, On, Queue, Removed, Session as _, Steps, Who,
+use crate::{
+    backend::{
+        Failure,
+        line::{Blocker, Entered, Entry, Form, New, On, Queue, Removed, Session as _, Steps, Who},
     },
+    clock::Clock,
 };
 
 /// How often a name's node may vanish between being made and being used: containers are removed
@@ -28,53 +29,36 @@ const AGAIN: Duration = Duration::from_millis(200);
 
 /// The nodes of a ZooKeeper.
 #[derive(Debug)]
-pub(super) struct Nodes {
-    pub(super) sessions: Arc<Sessions>,
+pub struct Nodes<T> {
+    pub(super) sessions: Arc<T>,
     pub(super) tree: Tree,
+    pub(super) layout: Layout,
+    pub(super) clock: Clock,
 }
 
-/// Entries are ephemeral: they end with the session that created them.
-impl line::Session for Arc<Session> {
-    fn id(&self) -> i64 {
-        self.id
-    }
-
-    fn in_effect(&self, ttl: Ttl) -> Ttl {
-        self.effective(ttl)
-    }
-
-    fn serves(&self, _: Ttl) -> bool {
-        true
-    }
-
-    fn is_over(&self) -> bool {
-        self.client.state().is_terminated()
-    }
-}
-
-impl Steps for Nodes {
-    type Session = Arc<Session>;
+impl<T: Transport> Steps for Nodes<T> {
+    type Session = T::Session;
 
     const MOVES: bool = false;
 
-    async fn session(&self, _: Ttl, _: Option<Ttl>) -> Result<Arc<Session>, Failure> {
+    async fn session(&self, _: Ttl, _: Option<Ttl>) -> Result<T::Session, Failure> {
         self.sessions.current().await
     }
 
     /// The client keeps its session alive by itself. That it lived when it was asked shows in an
     /// answer on that very session.
-    async fn keep(&self, sessions: &[Arc<Session>], _: Instant) -> Result<Vec<bool>, Failure> {
+    async fn keep(&self, sessions: &[T::Session], _: Instant) -> Result<Vec<bool>, Failure> {
         let mut kept: Vec<bool> = Vec::with_capacity(sessions.len());
         for (at, session) in sessions.iter().enumerate() {
-            session.check_usable()?;
-            let before = sessions[..at].last().filter(|last| last.id == session.id);
+            let before = sessions[..at]
+                .last()
+                .filter(|last| last.id() == session.id());
             kept.push(match before {
                 Some(_) => kept[at - 1],
                 None if session.is_over() => false,
-                None => match session.client.check_stat("/").await {
+                None => match session.exists("/").await {
                     Ok(_) => {
-                        session.recheck_standalone(&self.tree).await?;
-                        session.check_usable()?;
+                        session.check_window(&self.tree).await?;
                         true
                     }
                     Err(Error::SessionExpired) => false,
@@ -86,7 +70,7 @@ impl Steps for Nodes {
     }
 
     /// Requests of a session are carried out in their order, so nothing comes late.
-    async fn retire(&self, _: Arc<Session>) -> Result<(), Failure> {
+    async fn retire(&self, _: T::Session) -> Result<(), Failure> {
         Ok(())
     }
 
@@ -94,14 +78,14 @@ impl Steps for Nodes {
         self.authorized(|| async move {
             let session = self.sessions.current().await?;
             // Other clients' changes that were answered before this call are in.
-            let sync = session.client.sync(self.tree.root());
+            let sync = session.sync(self.tree.root());
             let lists = self.children(&session, names);
             let (sync, lists) = tokio::join!(sync, lists);
             sync.map_err(from_error)?;
             let mut queues = Vec::with_capacity(names.len());
             for (name, children) in names.iter().zip(lists?) {
                 let parent = self.tree.node(name.as_str());
-                let queue = read::queue(&session.client, &parent, children, None, in_full);
+                let queue = read::queue(&session, &parent, children, None, in_full);
                 queues.push(named(name, queue.await?));
             }
             Ok(queues)
@@ -109,7 +93,7 @@ impl Steps for Nodes {
         .await
     }
 
-    async fn enter(&self, new: &[New<Arc<Session>>], on: On<'_>) -> Result<Entered, Failure> {
+    async fn enter(&self, new: &[New<T::Session>], on: On<'_>) -> Result<Entered, Failure> {
         self.authorized(|| async move {
             let session = &new[0].session;
             let names: Vec<Name> = new.iter().map(|new| new.name.clone()).collect();
@@ -117,11 +101,9 @@ impl Steps for Nodes {
                 && new.again
                 && let Some(found) = self.left_by_the_last(new).await?
             {
-                session
-                    .observe(found.0.created)
-                    .await
-                    .map_err(Failure::maybe_sent)?;
-                session.check_usable().map_err(Failure::maybe_sent)?;
+                let parent = self.tree.node(new.name.as_str());
+                let checked = session.check_node(&parent, &found.0).await;
+                checked.map_err(Failure::maybe_sent)?;
                 return Ok(Entered::In(vec![found]));
             }
             if let On::Free = on {
@@ -138,11 +120,9 @@ impl Steps for Nodes {
                 let mut entered = Vec::with_capacity(new.len());
                 for (name, (entry, children)) in names.iter().zip(created.clone()) {
                     let parent = self.tree.node(name.as_str());
-                    session.observe(entry.created).await?;
-                    session.check_usable()?;
-                    session.is_guarded(&parent, &entry.key).await?;
-                    let client = &session.client;
-                    let queue = read::queue(client, &parent, children, Some(&entry), false).await?;
+                    session.check_node(&parent, &entry).await?;
+                    let queue =
+                        read::queue(session, &parent, children, Some(&entry), false).await?;
                     entered.push((entry, named(name, queue)));
                 }
                 Ok(entered)
@@ -166,20 +146,14 @@ impl Steps for Nodes {
         &self,
         entry: &Entry,
         form: &Form,
-        session: Option<&Arc<Session>>,
+        session: Option<&T::Session>,
         source: Option<&Entry>,
     ) -> Result<Option<Entry>, Failure> {
         self.authorized(|| async move {
             let session = session.ok_or_else(|| protocol("a node of another session"))?;
-            let mut writer = session.client.new_multi_writer();
             // A server may lag: what it said is checked where writes are put in order.
-            if let Some(source) = source {
-                let checked = writer.add_check_version(&source.key, version(source));
-                checked.map_err(from_error)?;
-            }
-            let added = writer.add_set_data(&entry.key, &form.write(), Some(version(entry)));
-            added.map_err(from_error)?;
-            match writer.commit().await {
+            let (check, data) = (source.map(versioned), form.write());
+            match session.set(versioned(entry), &data, check).await {
                 Ok(mut results) => match results.pop() {
                     Some(MultiWriteResult::SetData { stat }) => Ok(Some(Entry {
                         mode: form.mode,
@@ -189,11 +163,8 @@ impl Steps for Nodes {
                     })),
                     _ => Err(protocol("unexpected response to setData")),
                 },
-                Err(MultiWriteError::OperationFailed {
-                    source: Error::NoNode | Error::BadVersion,
-                    ..
-                }) => Ok(None),
-                Err(error) => Err(from_error(error.into())),
+                Err(Error::NoNode | Error::BadVersion) => Ok(None),
+                Err(error) => Err(from_error(error)),
             }
         })
         .await
@@ -202,7 +173,7 @@ impl Steps for Nodes {
     async fn remove(&self, entry: &Entry, _: bool) -> Result<Removed, Failure> {
         self.authorized(|| async move {
             let session = self.sessions.current().await?;
-            let was_there = match session.client.delete(&entry.key, None).await {
+            let was_there = match session.delete(&entry.key).await {
                 Ok(()) => true,
                 Err(Error::NoNode) => false,
                 Err(error) => return Err(from_error(error)),
@@ -219,7 +190,7 @@ impl Steps for Nodes {
         self.authorized(|| async move {
             let session = self.sessions.current().await?;
             let paths: Vec<String> = entries.iter().map(|entry| entry.key.clone()).collect();
-            let seen = read::nodes(&session.client, &paths).await?;
+            let seen = read::nodes(&session, &paths).await?;
             let is_same = |(entry, seen): (&Entry, Option<Seen>)| {
                 seen.is_some_and(|seen| seen.is_as_in(entry))
             };
@@ -234,8 +205,8 @@ impl Steps for Nodes {
         self.authorized(|| async move {
             let session = self.sessions.current().await?;
             let parent = self.tree.node(name.as_str());
-            let children = read::children_of(&session.client, &parent).await?;
-            let queue = read::queue(&session.client, &parent, children, None, false);
+            let children = read::children_of(&session, &parent).await?;
+            let queue = read::queue(&session, &parent, children, None, false);
             Ok(named(name, queue.await?))
         })
         .await
@@ -246,10 +217,10 @@ impl Steps for Nodes {
             return;
         };
         let failed = match &blocker.entries[..] {
-            [entry] => match session.client.get_and_watch_data(&entry.key).await {
+            [entry] => match session.get_and_watch(&entry.key).await {
                 Ok((data, stat, watch)) => {
                     if Seen::new(&data, stat).is_as_in(entry) {
-                        watch.changed().await;
+                        watch.await;
                     }
                     false
                 }
@@ -257,14 +228,14 @@ impl Steps for Nodes {
             },
             several => {
                 let parent = self.tree.node(name.as_str());
-                match session.client.list_and_watch_children(&parent).await {
+                match session.list_and_watch(&parent).await {
                     Ok((children, watch)) => {
                         let is_there = |entry: &Entry| {
                             let node = entry.key.rsplit('/').next();
                             children.iter().any(|child| Some(child.as_str()) == node)
                         };
                         if several.iter().all(is_there) {
-                            watch.changed().await;
+                            watch.await;
                         }
                         false
                     }
@@ -273,8 +244,7 @@ impl Steps for Nodes {
             }
         };
         if failed {
-            let clock = self.sessions.clock();
-            clock.sleep_until(clock.now().after(AGAIN)).await;
+            self.clock.sleep_until(self.clock.now().after(AGAIN)).await;
         }
     }
 
@@ -287,12 +257,12 @@ impl Steps for Nodes {
     }
 }
 
-impl Nodes {
+impl<T: Transport> Nodes<T> {
     /// Runs `step`, and again with the current password if an ACL denies it.
-    async fn authorized<T: Send, F: Future<Output = Result<T, Failure>> + Send>(
+    async fn authorized<R: Send, F: Future<Output = Result<R, Failure>> + Send>(
         &self,
         step: impl Fn() -> F + Send + Sync,
-    ) -> Result<T, Failure> {
+    ) -> Result<R, Failure> {
         let denied = match step().await {
             Err(failure) if is_no_auth(&failure) => failure,
             done => return done,
@@ -305,49 +275,45 @@ impl Nodes {
 
     async fn children(
         &self,
-        session: &Session,
+        session: &T::Session,
         names: &[Name],
     ) -> Result<Vec<Vec<String>>, Failure> {
         let node = |name: &Name| self.tree.node(name.as_str());
         let paths: Vec<String> = names.iter().map(node).collect();
-        read::children(&session.client, &paths).await
+        read::children(session, &paths).await
     }
 
     /// The entry that an attempt without an answer created: one of this owner that hangs on this
     /// very session. One of an earlier session may still be there, and is about to go.
     async fn left_by_the_last(
         &self,
-        new: &New<Arc<Session>>,
+        new: &New<T::Session>,
     ) -> Result<Option<(Entry, Queue)>, Failure> {
-        let client = &new.session.client;
+        let session = &new.session;
         let parent = self.tree.node(new.name.as_str());
         // Another server may have taken the request than answers now.
-        let sync = client.sync(&parent);
-        let children = read::children_of(client, &parent);
-        let (sync, children) = tokio::join!(sync, children);
-        sync.map_err(from_error)?;
-        let queue = read::queue(client, &parent, children?, None, true).await?;
+        let children = read::children_now(session, &parent).await?;
+        let queue = read::queue(session, &parent, children, None, true).await?;
         let mut entries = queue.entries.iter();
         let own =
-            entries.find(|entry| entry.is_of(&new.form.owner) && entry.session == new.session.id);
+            entries.find(|entry| entry.is_of(&new.form.owner) && entry.session == new.session.id());
         Ok(own.cloned().map(|own| (own, named(&new.name, queue))))
     }
 
     /// Creates the node, and lists its siblings in the same breath.
-    async fn create(&self, new: &New<Arc<Session>>) -> Result<(Entry, Vec<String>), Failure> {
+    async fn create(&self, new: &New<T::Session>) -> Result<(Entry, Vec<String>), Failure> {
         let session = &new.session;
         let parent = self.tree.node(new.name.as_str());
-        let stem = format!("{parent}/{}", self.stem(new));
-        let form = session.sign(&new.form);
+        let stem = self.stem(&parent, new);
+        let form = signed(new);
         let data = form.write();
-        let options = CreateMode::EphemeralSequential.with_acls(session.acls());
         for attempt in 0..TRIES {
             let containers = (attempt > 0).then(|| session.create_containers(&parent));
-            let create = session.client.create(&stem, &data, &options);
-            let list = session.client.list_children(&parent);
+            let create = session.create(&stem, &data);
+            let list = session.list(&parent);
             match create.await {
-                Ok((stat, number)) => {
-                    let entry = read::own(format!("{stem}{number}"), form, &stat);
+                Ok((path, stat)) => {
+                    let entry = read::own(path, form, &stat);
                     let children = list.await.map_err(from_error);
                     return Ok((entry, children.map_err(Failure::maybe_sent)?));
                 }
@@ -366,36 +332,26 @@ impl Nodes {
     /// created.
     async fn create_all(
         &self,
-        new: &[New<Arc<Session>>],
+        new: &[New<T::Session>],
     ) -> Result<Vec<(Entry, Vec<String>)>, Failure> {
         let session = &new[0].session;
-        let options = CreateMode::EphemeralSequential.with_acls(session.acls());
         let parents = Vec::from_iter(new.iter().map(|new| self.tree.node(new.name.as_str())));
+        let node = |(new, parent)| (self.stem(parent, new), signed(new).write());
+        let nodes = Vec::from_iter(new.iter().zip(parents.iter().map(String::as_str)).map(node));
         for attempt in 0..TRIES {
-            let mut writer = session.client.new_multi_writer();
-            let mut containers = Vec::new();
-            for (new, parent) in new.iter().zip(&parents) {
-                containers.extend((attempt > 0).then(|| session.create_containers(parent)));
-                let stem = format!("{parent}/{}", self.stem(new));
-                let data = session.sign(&new.form).write();
-                writer
-                    .add_create(&stem, &data, &options)
-                    .map_err(from_error)?;
-            }
-            match writer.commit().await {
+            let missing = parents.iter().filter(|_| attempt > 0);
+            let containers = Vec::from_iter(missing.map(|it| session.create_containers(it)));
+            match session.create_all(&nodes).await {
                 Ok(results) => {
                     let created = self.created(session, new, results).await;
                     return created.map_err(Failure::maybe_sent);
                 }
-                Err(MultiWriteError::OperationFailed {
-                    source: Error::NoNode,
-                    ..
-                }) => {
+                Err(Error::NoNode) => {
                     for created in containers {
                         created.await?;
                     }
                 }
-                Err(error) => return Err(from_error(error.into())),
+                Err(error) => return Err(from_error(error)),
             }
         }
         Err(vanishes())
@@ -403,8 +359,8 @@ impl Nodes {
 
     async fn created(
         &self,
-        session: &Session,
-        new: &[New<Arc<Session>>],
+        session: &T::Session,
+        new: &[New<T::Session>],
         results: Vec<MultiWriteResult>,
     ) -> Result<Vec<(Entry, Vec<String>)>, Failure> {
         let path = |result| match result {
@@ -412,24 +368,29 @@ impl Nodes {
             _ => Err(protocol("unexpected response to create")),
         };
         let paths: Vec<String> = results.into_iter().map(path).collect::<Result<_, _>>()?;
-        let seen = read::nodes(&session.client, &paths).await?;
+        let seen = read::nodes(session, &paths).await?;
         let names: Vec<Name> = new.iter().map(|new| new.name.clone()).collect();
         let lists = self.children(session, &names).await?;
         let mut created = Vec::with_capacity(new.len());
         for (((path, seen), new), children) in paths.into_iter().zip(seen).zip(new).zip(lists) {
             let gone = || Failure::no_answer("another client deleted the new node");
             let stat = seen.ok_or_else(gone)?.stat;
-            created.push((read::own(path, session.sign(&new.form), &stat), children));
+            created.push((read::own(path, signed(new), &stat), children));
         }
         Ok(created)
     }
 
-    fn stem(&self, new: &New<Arc<Session>>) -> String {
-        stem(
-            &new.form.owner,
-            new.form.mode,
-            self.sessions.config().layout,
-        )
+    fn stem(&self, parent: &str, new: &New<T::Session>) -> String {
+        let node = stem(&new.form.owner, new.form.mode, self.layout);
+        format!("{parent}/{node}")
+    }
+}
+
+/// The node's data, which tells readers how long it stays if its process dies, whatever its TTL.
+fn signed(new: &New<impl Requests>) -> Form {
+    Form {
+        session: Some(new.session.timeout()),
+        ..new.form.clone()
     }
 }
 
@@ -438,8 +399,8 @@ pub(super) fn named(name: &Name, mut queue: Queue) -> Queue {
     queue
 }
 
-fn version(entry: &Entry) -> i32 {
-    i32::try_from(entry.version).unwrap_or_default()
+fn versioned(entry: &Entry) -> (&str, i32) {
+    (&entry.key, i32::try_from(entry.version).unwrap_or_default())
 }
 
 fn vanishes() -> Failure {

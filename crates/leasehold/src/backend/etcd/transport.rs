@@ -1,0 +1,72 @@
+//! The RPCs under the steps. This project's simulator implements them too, in virtual time.
+
+use std::{fmt, sync::Arc};
+
+use super::{
+    batch::Batcher,
+    config::Config,
+    leases::Leases,
+    watch::Watcher,
+    wire::{RangeRequest, RangeResponse, TimeToLiveResponse, TxnRequest, TxnResponse},
+};
+pub use super::{
+    keys::Span,
+    retry::{Reply, Trouble},
+    steps::Keys,
+    watch::{Command, Hearing, News, Watch},
+};
+use crate::{
+    backend::{Failure, line::Line},
+    clock::Clock,
+};
+
+/// etcd's key-value and lease services.
+pub trait Transport: fmt::Debug + Send + Sync + 'static {
+    /// The Raft term of the last reply. A restart or an election raises it, and restarts every lease.
+    fn term(&self) -> u64;
+
+    fn txn(
+        &self,
+        txn: &TxnRequest,
+    ) -> impl Future<Output = Result<Reply<TxnResponse>, Trouble>> + Send;
+
+    fn range(
+        &self,
+        range: &RangeRequest,
+    ) -> impl Future<Output = Result<RangeResponse, Trouble>> + Send;
+
+    /// A new lease of at least `seconds`: its id and what it has.
+    fn grant(&self, seconds: i64) -> impl Future<Output = Result<(i64, i64), Failure>> + Send;
+
+    /// Renews leases. Returns the seconds that each has at least, from the start of this call; not
+    /// above zero when it is over.
+    fn keep_alive(&self, ids: &[i64]) -> impl Future<Output = Result<Vec<i64>, Failure>> + Send;
+
+    /// Ends a lease and deletes its keys; also if it is over already.
+    fn revoke(&self, id: i64) -> impl Future<Output = Result<(), Failure>> + Send;
+
+    /// What each lease has left, in whole seconds; not above zero when it is over.
+    fn times_to_live(
+        &self,
+        ids: &[i64],
+    ) -> impl Future<Output = Result<Vec<TimeToLiveResponse>, Failure>> + Send;
+}
+
+/// Starts a client on `transport`. The caller serves its watches.
+pub fn start<T: Transport>(
+    transport: Arc<T>,
+    config: &Config,
+    clock: Clock,
+) -> (Arc<Line<Keys<T>>>, Hearing) {
+    let (watcher, hearing) = Watcher::new();
+    let keys = Keys {
+        batcher: Batcher::new(Arc::clone(&transport), config.prefix.clone()),
+        store: Arc::clone(&transport),
+        prefix: config.prefix.clone(),
+        leases: Leases::default(),
+        watcher,
+        clock: clock.clone(),
+    };
+    let line = Line::new(keys, clock);
+    (line, hearing)
+}
