@@ -6,6 +6,7 @@ use super::seeds;
 
 mod failures;
 mod fixture;
+mod revocations;
 mod sessions;
 mod takeover;
 mod wakeups;

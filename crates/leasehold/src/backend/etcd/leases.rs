@@ -16,9 +16,9 @@ use std::{
 };
 
 use leasehold_core::{Instant, Ttl};
-use tokio::try_join;
+use tokio::{sync::mpsc, try_join};
 
-use super::transport::Transport;
+use super::{revoker::Abandoned, transport::Transport};
 use crate::{
     backend::{Failure, Sent, line::Session},
     clock::Clock,
@@ -34,35 +34,44 @@ const SLACK: Duration = Duration::from_millis(500);
 /// How many of one length are kept for later.
 const SPARE: usize = 1024;
 
-/// A lease in the store.
+/// One use of a lease in the store. If a request that names it may still be under way when the last
+/// clone is dropped, it is revoked in the background.
 #[derive(Clone, Debug)]
 pub(super) struct Lease(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    id: i64,
-    /// What a lock on it can have.
-    ttl: Duration,
+    terms: Terms,
     clock: Clock,
     /// Until when the store keeps it at least; none when the lease is over.
     kept: Mutex<Option<Instant>>,
     /// A request that names it may still be under way, and create something.
     is_tainted: AtomicBool,
+    abandon: mpsc::UnboundedSender<Abandoned>,
+}
+
+/// What the store has granted.
+#[derive(Clone, Copy, Debug)]
+struct Terms {
+    id: i64,
+    /// What a lock on it can have.
+    ttl: Duration,
+    /// How long it lasts after a keepalive.
+    length: Duration,
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        if *self.is_tainted.get_mut() {
+            let (id, expiry) = (self.terms.id, self.clock.now().after(self.terms.length));
+            let _ = self.abandon.send(Abandoned { id, expiry });
+        }
+    }
 }
 
 impl Lease {
-    fn new(id: i64, ttl: u64, seconds: i64, clock: &Clock, sent: Instant) -> Self {
-        Self(Arc::new(Inner {
-            id,
-            ttl: Duration::from_secs(ttl),
-            clock: clock.clone(),
-            kept: Mutex::new(Some(sent.after(span(seconds)))),
-            is_tainted: AtomicBool::new(false),
-        }))
-    }
-
     pub(super) fn id(&self) -> i64 {
-        self.0.id
+        self.0.terms.id
     }
 
     /// Known to be over.
@@ -74,14 +83,8 @@ impl Lease {
         self.0.is_tainted.store(true, Ordering::Relaxed);
     }
 
-    /// How long the store keeps it at least.
-    fn left(&self) -> Duration {
-        let until = *self.kept();
-        until.map_or(Duration::ZERO, |until| until - self.0.clock.now())
-    }
-
     fn is_over(&self) -> bool {
-        self.left().is_zero()
+        self.kept().is_none_or(|until| until <= self.0.clock.now())
     }
 
     fn kept(&self) -> MutexGuard<'_, Option<Instant>> {
@@ -122,14 +125,10 @@ impl Hook {
         waiting.into_iter().chain(whole)
     }
 
-    /// The same, after the unused lease if its revocation has failed. [`Self::lease`] comes last,
-    /// because a failed revocation is not retried once that one has ended.
+    /// The same, after the unused lease if that needs revoking.
     pub(super) fn leases_to_retire(&self) -> impl Iterator<Item = &Lease> {
         let unused = self.waits.get().and_then(|it| it.1.as_ref());
-        unused
-            .filter(|it| it.kept().is_some())
-            .into_iter()
-            .chain(self.leases())
+        unused.into_iter().chain(self.leases())
     }
 
     /// The entry was seen on the lease `id`. The other one, if there was a choice; `Err` if it is
@@ -164,7 +163,7 @@ impl Session for Hook {
     }
 
     fn serves(&self, ttl: Ttl) -> bool {
-        self.lease().0.ttl >= ttl.get()
+        self.lease().0.terms.ttl >= ttl.get()
     }
 
     fn is_over(&self) -> bool {
@@ -172,11 +171,22 @@ impl Session for Hook {
     }
 }
 
-/// Leases that nothing hangs on, by their seconds.
-#[derive(Debug, Default)]
-pub(super) struct Leases(Mutex<HashMap<u64, Vec<Lease>>>);
+/// Grants, reuses and revokes leases.
+#[derive(Debug)]
+pub(super) struct Leases {
+    /// Those that nothing hangs on, by their seconds, and until when they are kept.
+    spare: Mutex<Spare>,
+    abandon: mpsc::UnboundedSender<Abandoned>,
+}
+
+type Spare = HashMap<u64, Vec<(Terms, Instant)>>;
 
 impl Leases {
+    pub(super) fn new(abandon: mpsc::UnboundedSender<Abandoned>) -> Self {
+        let spare = Mutex::default();
+        Self { spare, abandon }
+    }
+
     /// What an entry for `ttl` can hang on, or one for `waiting` if it has to wait.
     pub(super) async fn hook(
         &self,
@@ -208,10 +218,9 @@ impl Leases {
         ttl: Ttl,
     ) -> Result<Lease, Failure> {
         let seconds = seconds(ttl);
-        if let Some(spare) = self.spare().get_mut(&seconds).and_then(Vec::pop)
-            && spare.left() > SLACK
-        {
-            return Ok(spare);
+        let spare = self.spare().get_mut(&seconds).and_then(Vec::pop);
+        if let Some((terms, kept)) = spare.filter(|it| it.1 - clock.now() > SLACK) {
+            return Ok(self.begin(terms, kept, clock));
         }
         let sent = clock.now();
         let longer = i64::try_from(longer(seconds)).unwrap_or(i64::MAX);
@@ -220,7 +229,19 @@ impl Leases {
             let message = format!("etcd gives a lease of {granted} s where {seconds} s are needed");
             return Err(Failure::new(ErrorKind::Protocol, Sent::No, message));
         }
-        Ok(Lease::new(id, seconds, granted, clock, sent))
+        let (ttl, length) = (Duration::from_secs(seconds), span(granted));
+        Ok(self.begin(Terms { id, ttl, length }, sent.after(length), clock))
+    }
+
+    /// Begins a use of a lease. It shares nothing with the clones of an earlier use.
+    fn begin(&self, terms: Terms, kept: Instant, clock: &Clock) -> Lease {
+        Lease(Arc::new(Inner {
+            terms,
+            clock: clock.clone(),
+            kept: Mutex::new(Some(kept)),
+            is_tainted: AtomicBool::new(false),
+            abandon: self.abandon.clone(),
+        }))
     }
 
     /// Sends a keepalive for those that may not last for their locks' TTL from `since` on, or for
@@ -233,7 +254,7 @@ impl Leases {
         since: Option<Instant>,
     ) -> Result<Vec<bool>, Failure> {
         let is_old = |lease: &&Lease| {
-            let is_short = |until| since.is_none_or(|since| until < since.after(lease.0.ttl));
+            let is_short = |until| since.is_none_or(|since| until < since.after(lease.0.terms.ttl));
             lease.kept().is_some_and(is_short)
         };
         let leases = hooks.iter().flat_map(Hook::leases);
@@ -250,7 +271,7 @@ impl Leases {
                     .filter(|_| left > 0)
                     .map(|it| it.max(sent.after(span(left))));
                 drop(kept);
-                is_short |= left > 0 && span(left) < lease.0.ttl;
+                is_short |= left > 0 && span(left) < lease.0.terms.ttl;
             }
             if is_short {
                 return Err(Failure::no_answer(
@@ -267,21 +288,25 @@ impl Leases {
         if lease.0.is_tainted.load(Ordering::Relaxed) {
             store.revoke(lease.id()).await?;
             lease.end();
-        } else if !lease.is_over() {
+            lease.0.is_tainted.store(false, Ordering::Relaxed);
+            return Ok(());
+        }
+        let kept = *lease.kept();
+        if let Some(kept) = kept.filter(|it| *it > lease.0.clock.now()) {
             let mut spare = self.spare();
-            let seconds = lease.0.ttl.as_secs();
+            let seconds = lease.0.terms.ttl.as_secs();
             let spare = spare.entry(seconds).or_default();
             // The oldest ends first.
             if spare.len() >= SPARE {
                 spare.remove(0);
             }
-            spare.push(lease);
+            spare.push((lease.0.terms, kept));
         }
         Ok(())
     }
 
-    fn spare(&self) -> MutexGuard<'_, HashMap<u64, Vec<Lease>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn spare(&self) -> MutexGuard<'_, Spare> {
+        self.spare.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -313,6 +338,12 @@ fn seconds(ttl: Ttl) -> u64 {
 mod tests {
     use super::*;
 
+    fn lease(ttl: i64, length: i64) -> Lease {
+        let (clock, id, ttl, length) = (Clock::system(), 1, span(ttl), span(length));
+        let all = Leases::new(mpsc::unbounded_channel().0);
+        all.begin(Terms { id, ttl, length }, clock.now().after(length), &clock)
+    }
+
     #[test]
     fn b03_seconds_are_rounded_up() {
         for (millis, expected) in [(100, 2), (1999, 2), (2000, 2), (2001, 3), (30_000, 30)] {
@@ -342,11 +373,11 @@ mod tests {
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let config = Config::from_url(&format!("etcd://{}", socket.local_addr().unwrap())).unwrap();
         let store = Store::new(&config).unwrap();
-        let (all, clock) = (Leases::default(), Clock::system());
-        let lease = Lease::new(1, 600, 660, &clock, clock.now());
-        all.retire(&store, lease.clone()).await.unwrap();
-        let hook = || all.hook(&store, &clock, Ttl::clamped(lease.0.ttl), None);
+        let (all, clock) = (Leases::new(mpsc::unbounded_channel().0), Clock::system());
+        all.retire(&store, lease(600, 660)).await.unwrap();
+        let hook = || all.hook(&store, &clock, Ttl::clamped(span(600)), None);
         let hooks = [hook().await.unwrap()];
+        let lease = hooks[0].lease();
         let (kept, later) = (*lease.kept(), clock.now().after(Duration::from_secs(61)));
         all.keep(&store, &clock, &hooks, Some(later))
             .await
@@ -360,11 +391,9 @@ mod tests {
 
     #[test]
     fn a_lease_ends_for_us_no_later_than_in_the_store() {
-        let clock = Clock::system();
-        let lease = Lease::new(1, 27, 30, &clock, clock.now());
-        assert!(lease.left() <= Duration::from_secs(30) && !lease.is_over());
-        let old = Lease::new(1, 0, 0, &clock, clock.now());
-        assert!(old.is_over());
+        assert!(lease(0, 0).is_over());
+        let lease = lease(27, 30);
+        assert!(!lease.is_over());
         lease.end();
         assert!(lease.is_over());
     }

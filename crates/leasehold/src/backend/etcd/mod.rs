@@ -31,6 +31,7 @@ mod members;
 mod read;
 #[allow(missing_docs, clippy::exhaustive_enums, clippy::exhaustive_structs)] // see `transport`
 mod retry;
+mod revoker;
 mod rpc;
 mod steps;
 mod store;

@@ -2,10 +2,13 @@
 
 use std::{fmt, sync::Arc};
 
+use tokio::sync::mpsc;
+
 use super::{
     batch::Batcher,
     config::Config,
     leases::Leases,
+    revoker,
     watch::Watcher,
     wire::{RangeRequest, RangeResponse, TimeToLiveResponse, TxnRequest, TxnResponse},
 };
@@ -59,14 +62,18 @@ pub fn start<T: Transport>(
     clock: Clock,
 ) -> (Arc<Line<Keys<T>>>, Hearing) {
     let (watcher, hearing) = Watcher::new();
+    let (abandon, abandoned) = mpsc::unbounded_channel();
     let keys = Keys {
         batcher: Batcher::new(Arc::clone(&transport), config.prefix.clone()),
         store: Arc::clone(&transport),
         prefix: config.prefix.clone(),
-        leases: Leases::default(),
+        leases: Leases::new(abandon),
         watcher,
         clock: clock.clone(),
     };
-    let line = Line::new(keys, clock);
+    let line = Line::new(keys, clock.clone());
+    // A client that stops drops its leases, whose holders may still count on them.
+    let revoker = revoker::run(transport, clock, abandoned);
+    tokio::spawn(line.stop.clone().run_until_cancelled_owned(revoker));
     (line, hearing)
 }
