@@ -4,14 +4,14 @@ use std::{path::Path, time::Duration};
 
 use leasehold::{
     ErrorKind,
-    backend::{Backend, Released},
+    backend::{Backend, ClientId, Event, Released, Renewed, Sent},
 };
 use leasehold_testkit::{
     servers::{RedisCluster, RedisServer},
     sim::dice::Dice,
 };
 use leasehold_tests::chaos::{Crew, now};
-use tokio::runtime::Runtime;
+use tokio::{runtime::Runtime, time::timeout};
 
 use super::{
     access::documented,
@@ -96,6 +96,34 @@ async fn b15_locks_of_different_servers_are_had_and_follow_their_slots() {
 #[ignore = "deep: a failover takes seconds"]
 async fn b20_what_a_promoted_member_lacks_is_lost_at_once() {
     failover::what_the_new_primary_lacks_is_lost_at_once(RedisCluster::start()).await;
+}
+
+/// The former primary answers when it resumes, before it learns of its successor.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: a failover takes seconds"]
+async fn b20_a_late_renewal_from_a_replaced_primary_does_not_count() {
+    let cluster = RedisCluster::of(1, 1);
+    let (former, successor) = (cluster.server(0), cluster.server(1));
+    let holder = Peer::join(&cluster.url()).await;
+    let lease = holder.take("a").await;
+    let mut events = holder.redis.attach(&ClientId::new(1));
+    former.pause();
+    let fail_over = async {
+        successor.cli(&["CLUSTER", "FAILOVER", "TAKEOVER"]);
+        // As if the lock had not been replicated.
+        until(async || successor.try_cli(&["FLUSHALL"]), Result::is_ok)
+            .await
+            .unwrap();
+        let event = timeout(SOON, events.recv()).await;
+        assert_eq!(event.unwrap(), Some(Event::Reconnected));
+        successor.pause();
+        former.resume();
+    };
+    let (late, ()) = tokio::join!(biased; holder.renew(&lease), fail_over);
+    assert_eq!(late.unwrap_err().sent(), Sent::Maybe);
+    successor.resume();
+    let next = until(async || holder.renew(&lease).await, Result::is_ok).await;
+    assert_eq!(next.unwrap(), Renewed::Missing);
 }
 
 /// Such members announce `?` as their host, in CLUSTER SLOTS and in redirections.

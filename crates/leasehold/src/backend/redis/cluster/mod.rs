@@ -120,7 +120,7 @@ impl Cluster {
 
     /// The connection to the primary that has `key`.
     pub(super) async fn connection(&self, key: &str) -> Result<Arc<Connection>, Failure> {
-        self.reach(slot::of(key.as_bytes())).await
+        Ok(self.reach(slot::of(key.as_bytes())).await?.1)
     }
 
     /// Pings all primaries at once: the connections to those that respond, and a failure that
@@ -199,18 +199,18 @@ impl Cluster {
     /// Runs a script where its keys are, and sends it after them once.
     pub(super) async fn run_once(&self, call: &Call) -> Result<Value, Fault> {
         let slot = slot::of(call.key());
-        let answer = self.reach(slot).await?.run(call).await;
+        let answer = self.run_at(slot, call).await;
         let Err(Fault::Refused(error)) = &answer else {
             return answer;
         };
         match Elsewhere::read(error) {
             Some(Elsewhere::Moved(there)) => {
                 self.slots.moved(slot, &there);
-                self.reach(slot).await?.run(call).await
+                self.run_at(slot, call).await
             }
             Some(Elsewhere::Ask(there)) => {
                 let node = self.slots.at(slot, &there);
-                node.manager.connection().await?.run_asking(call).await
+                node.accept(node.manager.connection().await?.run_asking(call).await)
             }
             Some(Elsewhere::Between) => {
                 self.slots.doubt();
@@ -218,6 +218,11 @@ impl Cluster {
             }
             None => answer,
         }
+    }
+
+    async fn run_at(&self, slot: u16, call: &Call) -> Result<Value, Fault> {
+        let (node, connection) = self.reach(slot).await?;
+        node.accept(connection.run(call).await)
     }
 
     /// Runs scripts, in one go at each primary; one result for each.
@@ -288,24 +293,29 @@ impl Cluster {
                     Ok(connection) => connection.run_all(&some, timeouts).await,
                     Err(failure) => vec![Err(Fault::Disconnected(failure)); group.len()],
                 };
-                group.into_iter().zip(answers).collect::<Vec<_>>()
+                (node, Vec::from_iter(group.into_iter().zip(answers)))
             });
         }
         let clock = &self.slots.config().clock;
         let (began, mut limit) = (clock.now(), Duration::MAX);
-        while let Some(Some(group)) = clock.within(limit, asked.join_next()).await {
-            let group = group.unwrap_or_default();
+        let mut answered = Vec::new();
+        while let Some(Some(done)) = clock.within(limit, asked.join_next()).await {
+            let Ok((node, group)) = done else { continue };
             if group.iter().any(|(_, answer)| answer.is_ok()) {
                 limit = limit.min(timeouts.grace.max(clock.now() - began));
             }
-            answers.extend(group);
+            answered.push((node, group));
+        }
+        // Only now: a primary may have been replaced while another shard was awaited.
+        for (node, group) in answered {
+            answers.extend(group.into_iter().map(|(at, it)| (at, node.accept(it))));
         }
         answers
     }
 
-    /// The connection to the primary that has the slot. When it cannot be had, another may have
-    /// taken that one's place.
-    async fn reach(&self, slot: u16) -> Result<Arc<Connection>, Failure> {
+    /// The primary that has the slot, and the connection to it. When that cannot be had, another
+    /// may have taken its place.
+    async fn reach(&self, slot: u16) -> Result<(Arc<Node>, Arc<Connection>), Failure> {
         if self.watcher.is_finished() {
             return Err(Failure::panicked());
         }
@@ -318,7 +328,7 @@ impl Cluster {
                         return Err(failure);
                     }
                 }
-                found => return found,
+                Ok(connection) => return Ok((node, connection)),
             }
         }
     }

@@ -6,7 +6,10 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -19,7 +22,7 @@ use crate::backend::{
     common::net::{self, HEDGE_DELAY},
     redis::{
         config::Config,
-        connection::{ConnectionManager, RawConnection},
+        connection::{ConnectionManager, Fault, RawConnection},
         failure,
         push::Router,
         reply::{array, entry, number, string},
@@ -41,6 +44,24 @@ const NOBODY: u16 = u16::MAX;
 pub(super) struct Node {
     address: Address,
     pub(super) manager: ConnectionManager,
+    is_replaced: AtomicBool,
+}
+
+impl Node {
+    /// Its `answer`, unless it has been replaced meanwhile: the successor may lack what it did.
+    pub(super) fn accept<T>(&self, answer: Result<T, Fault>) -> Result<T, Fault> {
+        if answer.is_ok() && self.is_replaced.load(Ordering::SeqCst) {
+            let message = format!("{} is no longer a primary", self.address);
+            return Err(Failure::no_answer(message).into());
+        }
+        answer
+    }
+
+    /// Fails the requests in flight, so that they are retried at the successor.
+    fn replace(&self) {
+        self.is_replaced.store(true, Ordering::SeqCst);
+        self.manager.current().inspect(|it| it.close());
+    }
 }
 
 #[derive(Debug)]
@@ -175,6 +196,7 @@ impl SlotMap {
         Arc::new(Node {
             address: address.clone(),
             manager: ConnectionManager::start(config, Arc::clone(&self.router)),
+            is_replaced: AtomicBool::new(false),
         })
     }
 
@@ -201,14 +223,16 @@ impl SlotMap {
         }
         let old = std::mem::replace(&mut *map, fresh);
         let is_there = |node: &Arc<Node>| map.nodes.iter().any(|it| Arc::ptr_eq(it, node));
-        let mut owners = old
-            .owners
-            .iter()
-            .filter_map(|&it| old.nodes.get(usize::from(it)));
-        let gone = owners.find(|node| !is_there(node)).map(Arc::clone);
+        // One without slots is the target of a migration.
+        let had_slots = |at: usize| old.owners.iter().any(|it| usize::from(*it) == at);
+        let nodes = old.nodes.iter().enumerate();
+        let gone = Vec::from_iter(nodes.filter(|(at, node)| !is_there(node) && had_slots(*at)));
         drop(map);
-        if let Some(node) = gone {
+        for (_, node) in &gone {
             tracing::info!(former = %node.address, "another server is the primary");
+            node.replace();
+        }
+        if !gone.is_empty() {
             self.router.listeners.tell(Event::Reconnected);
         }
     }
