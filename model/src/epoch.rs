@@ -1,14 +1,15 @@
 //! Fencing tokens of the SQL stores through restarts, failovers and restores.
 //!
 //! Each call is one step here; [`sequence`](crate::sequence) and [`claim`](crate::claim) interleave
-//! statements. Tokens are chosen by the core's [`Entry`]. Leases are left out: the holders of the
-//! one name can vanish at any time. One client lives throughout, and any call can come from a new
-//! process, which remembers nothing.
+//! statements. Tokens are chosen by the core's [`Entry`], and epochs by its [`tokens`]. Leases are
+//! left out: the holders of the one name can vanish at any time. One client lives throughout, and
+//! any call can come from a new process, which remembers nothing.
 
 use leasehold_core::{
     Attempt, ClientId, Counter, FencingToken, Instant, Label, Mode, Name, Owner, Request, Ttl,
     entry::{Entry, Member, Turn},
     register::Everyone,
+    store::tokens::{self, Margins},
 };
 use stateright::{Model, Property};
 
@@ -21,6 +22,11 @@ const INCREMENT: u64 = 2;
 const TICK: u64 = 16;
 /// The size of a jump, 2^32 in the stores.
 pub const GAP: u64 = 256;
+/// At this scale, the stores' tolerance of a second rounds to zero.
+const MARGINS: Margins = Margins {
+    gap: GAP,
+    tolerance: 0,
+};
 /// What [`Design::ClockOnly`] skips when the server has changed, 1000 draws in the store.
 const SKIP: u64 = 64;
 
@@ -177,6 +183,11 @@ impl State {
 }
 
 impl Data {
+    const fn epoch(&self) -> tokens::Epoch<u64> {
+        let (base, since) = (self.base, self.since);
+        tokens::Epoch { base, since }
+    }
+
     const fn draw(&mut self) -> u64 {
         self.sequence += INCREMENT;
         self.sequence
@@ -228,8 +239,7 @@ impl Epoch {
     fn token_time(&self, data: &Data, clock: u64) -> u64 {
         match self.design {
             Design::NoSlew | Design::ClockOnly => clock.max(data.base),
-            _ if data.base == 0 => clock,
-            _ => clock.max(data.base + clock.saturating_sub(data.since) / 2),
+            _ => data.epoch().token_time(clock),
         }
     }
 
@@ -238,10 +248,7 @@ impl Epoch {
         let (data, clock) = (&state.data, state.clock(state.offset));
         let time = self.token_time(data, clock);
         let known = data.sequence.max(data.last_token).max(client.floor);
-        let due = self.token_time(
-            data,
-            state.clock(self.client_offset).clamp(clock, clock + GAP),
-        );
+        let due = MARGINS.due(data.epoch(), clock, state.clock(self.client_offset));
         let is_same = data.identity == state.identity;
         match self.design {
             Design::JumpAtStart if !is_same || data.started > data.since => {
@@ -251,8 +258,7 @@ impl Epoch {
             Design::ClockOnly => None,
             Design::AlwaysJump => Some(known.max(time) + GAP),
             Design::NoMargin => Some(known.max(time)),
-            _ if known > due => Some(known + GAP),
-            _ => Some(due),
+            _ => Some(MARGINS.next_base(known, due, 0)),
         }
     }
 

@@ -1,3 +1,6 @@
 //! What a store decides.
 
 pub mod line;
+#[doc(hidden)] // public only for the SQL stores and the model checker
+#[allow(clippy::exhaustive_structs)]
+pub mod tokens;

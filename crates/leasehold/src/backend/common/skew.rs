@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
+use leasehold_core::store::tokens::Margins;
+
 use crate::{
     backend::health::{Check, Finding},
     clock::Clock,
 };
 
 /// By how many microseconds a clock or a token may be ahead before that counts as skew.
-pub(crate) const TOLERANCE: u64 = 1_000_000;
+pub(crate) const TOLERANCE: u64 = Margins::SHIPPED.tolerance;
 
 /// The entry that an operator stores in the epoch row to force a jump.
 pub(crate) const RESTORED: &str = "restored";

@@ -1,12 +1,7 @@
 //! Keeps fencing tokens rising when a failover or restore has lost commits.
 //!
-//! Tokens follow the server's clock in microseconds. The row `~removed` records which server and
-//! table the locks were last used on. A client that finds another one sets a new *base*: the later
-//! of the server's clock and its own. It *jumps* by 2^32 only if tokens are ahead of both. So correct
-//! clocks never put tokens ahead of the time, and a rollback need not be detected.
-//!
-//! From a base that is ahead, tokens rise at half the clock's speed until the clock has overtaken
-//! them. So time still covers commits that are lost meanwhile.
+//! The row `~removed` records which server and table the locks were last used on. A client that
+//! finds another one sets a new *base*, by the rule in the core's `store::tokens`.
 
 use std::{
     sync::{
@@ -16,7 +11,10 @@ use std::{
     time::Duration,
 };
 
-use leasehold_core::{Counter, FencingToken, Instant};
+use leasehold_core::{
+    FencingToken, Instant,
+    store::tokens::{self, Margins},
+};
 
 use super::{
     failure::Error,
@@ -98,23 +96,20 @@ impl<'a> Stored<'a> {
             now: positive(row.get(4)?),
             floor: positive(number(2)),
         };
-        stored.floor = stored.floor.max(stored.token_time(stored.now));
+        stored.floor = stored.floor.max(stored.rule().token_time(stored.now));
         Ok(stored)
     }
 
-    /// The token that corresponds to a `time` of the server's clock.
-    fn token_time(&self, time: u64) -> u64 {
-        let elapsed = time.saturating_sub(self.now.saturating_sub_signed(self.age));
-        let slewed = (self.base > 0).then_some(self.base + elapsed / 2);
-        time.max(slewed.unwrap_or(0))
+    const fn rule(&self) -> tokens::Epoch<u64> {
+        let (base, since) = (self.base, self.now.saturating_sub_signed(self.age));
+        tokens::Epoch { base, since }
     }
 
     /// The base of a new epoch, given the highest `known` token and the client's clock.
     fn next_base(&self, known: u64, client: u64) -> u64 {
-        let due = self.token_time(client.clamp(self.now, self.now + Counter::RESTART_GAP));
-        let jumps = known > due + TOLERANCE || self.entry == Some(RESTORED);
-        let gap = if jumps { Counter::RESTART_GAP } else { 0 };
-        (known.max(due) + gap).min(FencingToken::MAX.get())
+        let due = Margins::SHIPPED.due(self.rule(), self.now, client);
+        let base = Margins::SHIPPED.next_base(known, due, (self.entry == Some(RESTORED)).into());
+        base.min(FencingToken::MAX.get())
     }
 
     /// The identity, and the number of recent jumps.
@@ -163,7 +158,7 @@ impl Epoch {
         // A start in the future is a clock step.
         if server.started <= stored.now {
             self.started
-                .store(stored.token_time(server.started), SeqCst);
+                .store(stored.rule().token_time(server.started), SeqCst);
         }
         if stored.epoch().is_none() && !memory.is_known {
             return Ok((stored.floor, Standing::Unrecorded));

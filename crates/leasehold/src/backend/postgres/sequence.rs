@@ -6,11 +6,8 @@
 //! - The sequence is advanced to the server's clock, in microseconds. In between it falls behind,
 //!   so the clock bounds the tokens that were lost.
 //! - The row [`EPOCH`] records which server and sequence were last in use. If they differ, or the
-//!   sequence has gone back, a new epoch begins at the later of the server's clock and the client's.
-//!   It jumps by [`GAP`] only if tokens are ahead of both. That value is the *base*: no token at or
-//!   below it is handed out again, not even that of a restored shared lock.
-//!
-//! So correct clocks never put tokens ahead of the time, and a rollback need not be detected.
+//!   sequence has gone back, a new epoch begins, by the rule in the core's `store::tokens`. No token
+//!   at or below its *base* is handed out again, not even that of a restored shared lock.
 
 use std::{
     fmt::Display,
@@ -20,7 +17,10 @@ use std::{
     },
 };
 
-use leasehold_core::{Counter, Instant};
+use leasehold_core::{
+    Instant,
+    store::tokens::{Epoch, Margins, Number},
+};
 
 use super::{
     batch::literal,
@@ -40,7 +40,7 @@ pub(super) const NOW: &str = "(date_part('epoch', clock_timestamp()) * 1000000):
 /// The reserved row: `version` is the base, `written` when it was set, `entry` the identity.
 pub(super) const EPOCH: &str = "~epoch";
 
-pub(super) const GAP: i64 = Counter::RESTART_GAP.cast_signed();
+pub(super) const GAP: i64 = Margins::SHIPPED.gap.cast_signed();
 
 /// The first key of the advisory lock, "leas" in ASCII. The second is the sequence's OID.
 const LOCK_CLASS: i32 = 0x6c65_6173;
@@ -250,11 +250,10 @@ impl Sequence {
         let numbers = format!("'{schema}.numbers'");
         let identity = format!("format('%s %s', {timeline}, {numbers}::regclass::oid)");
         let clock = token_time(schema, "clock_timestamp()");
-        let clock = format!("greatest({clock}, {})", in_epoch(schema, "version"));
         let mut epoch =
             format!("SELECT pg_advisory_xact_lock({LOCK_CLASS}, {numbers}::regclass::oid::int4); ");
         if privileges.writes_table {
-            epoch += &self.begin_epoch(config, privileges, &identity, &clock);
+            epoch += &self.begin_epoch(config, privileges, &identity);
         }
         let mut advance = String::new();
         if privileges.sets_sequence {
@@ -277,25 +276,18 @@ impl Sequence {
     }
 
     /// Creates the epoch row, and sets a new base if necessary. The sequence follows afterwards.
-    fn begin_epoch(
-        &self,
-        config: &Config,
-        privileges: Privileges,
-        identity: &str,
-        clock: &str,
-    ) -> String {
+    fn begin_epoch(&self, config: &Config, privileges: Privileges, identity: &str) -> String {
         let (schema, here) = (&config.schema, config.clock.wall_micros());
         let (draw, floor) = (format!("nextval('{schema}.numbers')"), self.floor());
         let forced = format!("substring(entry FROM '{RESTORED}$')");
         let (base, entry) = match privileges.sets_sequence {
             true => {
-                let here = format!("to_timestamp(least({here}, {NOW} + {GAP}) / 1e6)");
-                let here = token_time(schema, &here);
+                let due = Margins::SHIPPED.due(stored(), NOW.into(), here.into());
+                let forced = Sql(format!("({forced} IS NOT NULL)::int4"));
+                let base = Margins::SHIPPED.next_base("known".into(), "due".into(), forced);
                 let base = format!(
-                    "(SELECT greatest(known, due) + CASE WHEN known > due + {TOLERANCE} \
-                     OR {forced} IS NOT NULL THEN {GAP} ELSE 0 END \
-                     FROM (SELECT greatest({draw}, {floor}) AS known, \
-                     greatest({clock}, {here}) AS due) AS it)"
+                    "(SELECT {} FROM (SELECT greatest({draw}, {floor}) AS known, {} AS due) AS it)",
+                    base.0, due.0
                 );
                 (base, identity.to_owned())
             }
@@ -319,15 +311,66 @@ impl Sequence {
     }
 }
 
-/// The token that corresponds to the server's `time`. From a base that is ahead of the clock, it
-/// rises at half speed until the clock overtakes it, so elapsed time covers lost commits then too.
+/// The token that corresponds to the server's `time`, a timestamp.
 fn token_time(schema: &str, time: &str) -> String {
-    let slewed = format!(
-        "CASE WHEN version > 0 THEN \
-         version + (date_part('epoch', {time} - written) * 500000)::int8 END"
-    );
-    let slewed = in_epoch(schema, &slewed);
-    format!("greatest((date_part('epoch', {time}) * 1000000)::int8, {slewed})")
+    let time = micros(time);
+    let token = in_epoch(schema, &stored().token_time(time.clone()).0);
+    format!("coalesce({token}, {})", time.0)
+}
+
+/// The epoch, in a statement on its row.
+fn stored() -> Epoch<Sql> {
+    let (base, since) = ("version".into(), micros("written"));
+    Epoch { base, since }
+}
+
+fn micros(timestamp: &str) -> Sql {
+    Sql(format!("(date_part('epoch', {timestamp}) * 1000000)::int8"))
+}
+
+/// An integer expression.
+#[derive(Clone)]
+struct Sql(String);
+
+impl From<&str> for Sql {
+    fn from(expression: &str) -> Self {
+        Self(expression.into())
+    }
+}
+
+impl From<u64> for Sql {
+    fn from(number: u64) -> Self {
+        Self(number.to_string())
+    }
+}
+
+impl Number for Sql {
+    fn plus(self, other: Self) -> Self {
+        Self(format!("({} + {})", self.0, other.0))
+    }
+
+    fn minus(self, other: Self) -> Self {
+        Self(format!("greatest({} - {}, 0)", self.0, other.0))
+    }
+
+    fn half(self) -> Self {
+        Self(format!("({} / 2)", self.0))
+    }
+
+    fn greatest(self, other: Self) -> Self {
+        Self(format!("greatest({}, {})", self.0, other.0))
+    }
+
+    fn least(self, other: Self) -> Self {
+        Self(format!("least({}, {})", self.0, other.0))
+    }
+
+    fn if_above(self, value: Self, limit: Self) -> Self {
+        Self(format!(
+            "CASE WHEN {} > {} THEN {} ELSE 0 END",
+            value.0, limit.0, self.0
+        ))
+    }
 }
 
 /// An expression on the epoch row; `NULL` if there is none.
