@@ -66,6 +66,7 @@ pub struct Link {
     network: Network,
     dice: Dice,
     script: Mutex<Option<Script>>,
+    repeat: Mutex<Option<Rpc>>,
     /// Closes when the last ordered request has been executed or lost.
     last: Mutex<Option<oneshot::Receiver<()>>>,
     handle: OnceLock<(CancellationToken, Notifier)>,
@@ -81,6 +82,11 @@ impl Link {
     pub fn fail_next(&self, rpc: Rpc, fault: Fault) {
         let mut fault = Some(fault);
         self.script(move |it| fault.take_if(|_| it == rpc));
+    }
+
+    /// Makes etcd's client send the next request of this kind twice, and see only the second reply.
+    pub fn repeat_next(&self, rpc: Rpc) {
+        *self.repeat.lock().unwrap() = Some(rpc);
     }
 
     pub(super) fn new(
@@ -99,6 +105,7 @@ impl Link {
             dice: Dice::new(network.seed.rotate_left(17) ^ client as u64),
             network,
             script: Mutex::default(),
+            repeat: Mutex::default(),
             last: Mutex::default(),
             handle: OnceLock::new(),
         }
@@ -145,7 +152,8 @@ impl Link {
         rpc: Rpc,
         request: impl FnOnce(&mut State) -> T + Clone + Send + 'static,
     ) -> Result<(T, bool), Failure> {
-        if !self.roll(self.network.weather.faults().repeated) {
+        let scripted = self.repeat.lock().unwrap().take_if(|it| *it == rpc);
+        if scripted.is_none() && !self.roll(self.network.weather.faults().repeated) {
             return Ok((self.call(rpc, request).await?, false));
         }
         let _ = time::timeout(self.latency(), self.call(rpc, request.clone())).await;

@@ -89,6 +89,25 @@ async fn a_withdrawal_is_retried_until_it_is_confirmed() {
     assert!(!has_entry(&cluster, &request));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_repeated_deletion_that_finds_nothing_has_an_unknown_outcome() {
+    for was_lost in [true, false] {
+        let (cluster, store) = etcd();
+        let lease = take(&store, &writer(1)).await;
+        let session = entries(&cluster)[0].session;
+        if was_lost {
+            delete_first(&cluster);
+        }
+        store.link.repeat_next(Rpc::Delete);
+        let released = store.release(&lease.name, &lease.owner, None).await;
+        assert_eq!(released.unwrap_err().sent(), Sent::Maybe);
+        // The lease is retired without another call.
+        sleep(secs(1)).await;
+        take(&store, &writer(2)).await;
+        assert_eq!(entries(&cluster)[0].session, session);
+    }
+}
+
 /// Only the revocation of its lease rejects a create request that is still on its way.
 #[tokio::test(start_paused = true)]
 async fn a_failed_revocation_is_retried_before_a_late_create_arrives() {

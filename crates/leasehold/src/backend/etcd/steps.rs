@@ -190,6 +190,12 @@ impl<T: Transport> Steps for Keys<T> {
             failure: Vec::new(),
         };
         let Reply { value, repeated } = self.batcher.txn(name, &txn).await?;
+        // The first try may have removed it, or somebody else before.
+        if repeated && !value.succeeded && !if_unchanged {
+            return Err(Failure::no_answer(
+                "the first try of a deletion had no reply",
+            ));
+        }
         let mut then = None;
         if value.succeeded && waited {
             let now = revision(value.header.as_ref())?;
@@ -197,8 +203,7 @@ impl<T: Transport> Steps for Keys<T> {
             then = Some(read::queue(prefix, name, now, kvs));
         }
         Ok(Removed {
-            // The first try of a repeated one may have removed it.
-            was_there: value.succeeded || (repeated && !if_unchanged),
+            was_there: value.succeeded,
             then,
         })
     }
