@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::server::{Change, Server, State};
 
-/// The kinds of request.
+/// The kinds of request. A batch of etcd transactions is of the kind of its first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, missing_docs)] // tests name them
 pub enum Rpc {
@@ -66,6 +66,7 @@ pub struct Link {
     network: Network,
     dice: Dice,
     script: Mutex<Option<Script>>,
+    repeat: Mutex<Option<Rpc>>,
     /// Closes when the last ordered request has been executed or lost.
     last: Mutex<Option<oneshot::Receiver<()>>>,
     handle: OnceLock<(CancellationToken, Notifier)>,
@@ -81,6 +82,11 @@ impl Link {
     pub fn fail_next(&self, rpc: Rpc, fault: Fault) {
         let mut fault = Some(fault);
         self.script(move |it| fault.take_if(|_| it == rpc));
+    }
+
+    /// Makes etcd's client send the next request of this kind twice, and see only the second reply.
+    pub fn repeat_next(&self, rpc: Rpc) {
+        *self.repeat.lock().unwrap() = Some(rpc);
     }
 
     pub(super) fn new(
@@ -99,6 +105,7 @@ impl Link {
             dice: Dice::new(network.seed.rotate_left(17) ^ client as u64),
             network,
             script: Mutex::default(),
+            repeat: Mutex::default(),
             last: Mutex::default(),
             handle: OnceLock::new(),
         }
@@ -130,13 +137,13 @@ impl Link {
         self.send(rpc, false, request).await
     }
 
-    /// Sends a request that is executed after all earlier ordered ones.
-    pub(super) async fn call_in_order<T: Send + 'static>(
+    /// Sends a request at once, which is executed after all earlier ordered ones.
+    pub(super) fn call_in_order<T: Send + 'static>(
         &self,
         rpc: Rpc,
         request: impl FnOnce(&mut State) -> T + Send + 'static,
-    ) -> Result<T, Failure> {
-        self.send(rpc, true, request).await
+    ) -> impl Future<Output = Result<T, Failure>> + Send {
+        self.send(rpc, true, request)
     }
 
     /// As [`call`](Self::call), sometimes after a first try whose connection broke; whether so.
@@ -145,7 +152,8 @@ impl Link {
         rpc: Rpc,
         request: impl FnOnce(&mut State) -> T + Clone + Send + 'static,
     ) -> Result<(T, bool), Failure> {
-        if !self.roll(self.network.weather.faults().repeated) {
+        let scripted = self.repeat.lock().unwrap().take_if(|it| *it == rpc);
+        if scripted.is_none() && !self.roll(self.network.weather.faults().repeated) {
             return Ok((self.call(rpc, request).await?, false));
         }
         let _ = time::timeout(self.latency(), self.call(rpc, request.clone())).await;
@@ -186,16 +194,38 @@ impl Link {
         self.notify(Event::Reconnected);
     }
 
-    async fn send<T: Send + 'static>(
+    fn send<T: Send + 'static>(
         &self,
         rpc: Rpc,
         is_ordered: bool,
         request: impl FnOnce(&mut State) -> T + Send + 'static,
-    ) -> Result<T, Failure> {
-        self.freeze_if_killed().await;
+    ) -> impl Future<Output = Result<T, Failure>> + Send {
+        let is_alive = !self.network.lives.is_killed(self.client);
+        let reply = is_alive.then(|| self.transmit(rpc, is_ordered, request));
+        let timeout = time::sleep(self.network.timeout);
+        async move {
+            let result = match reply.flatten() {
+                None => Err(Failure::unavailable("refused by the simulation")),
+                Some(reply) => tokio::select! { biased;
+                    Ok(result) = reply => Ok(result),
+                    () = timeout => Err(Failure::no_answer("lost by the simulation")),
+                },
+            };
+            self.freeze_if_killed().await;
+            result
+        }
+    }
+
+    /// `None` if the request is refused.
+    fn transmit<T: Send + 'static>(
+        &self,
+        rpc: Rpc,
+        is_ordered: bool,
+        request: impl FnOnce(&mut State) -> T + Send + 'static,
+    ) -> Option<oneshot::Receiver<T>> {
         let fault = self.fault(rpc, is_ordered);
         let (there, back) = match fault {
-            Some(Fault::Refused) => return Err(Failure::unavailable("refused by the simulation")),
+            Some(Fault::Refused) => return None,
             Some(Fault::Delayed(delay)) => (self.latency() + delay, self.latency()),
             _ => (self.latency(), self.latency()),
         };
@@ -219,12 +249,7 @@ impl Link {
                 let _ = sender.send(result);
             }
         });
-        let result = tokio::select! { biased;
-            Ok(result) = reply => Ok(result),
-            () = time::sleep(self.network.timeout) => Err(Failure::no_answer("lost by the simulation")),
-        };
-        self.freeze_if_killed().await;
-        result
+        Some(reply)
     }
 
     fn fault(&self, rpc: Rpc, is_ordered: bool) -> Option<Fault> {
