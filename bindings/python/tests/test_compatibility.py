@@ -280,7 +280,7 @@ class Released011(unittest.TestCase):
 
 
 class Released012(unittest.TestCase):
-    """What commit 0436469 added. `runners.py` has the pytest fixture."""
+    """What commit 0436469 added."""
 
     def test_job_records(self) -> None:
         locks = self.enterContext(leasehold.connect("memory:", prefix=self.id()))
