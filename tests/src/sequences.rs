@@ -27,7 +27,6 @@ pub fn suite(store: &str, seeds: Range<u64>) -> Suite<'_> {
             differences.clients_time_expiry = true;
         }
         "etcd" => (differences.coarse_leases, differences.deletion_is_revoked) = (true, true),
-        "redis" => differences.values_expire = true,
         "zookeeper" => {
             let seconds = if store == "zookeeper" {
                 [100, 300]

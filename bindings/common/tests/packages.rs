@@ -61,14 +61,12 @@ fn node_consumers() {
 
 /// The same random sequences as in Rust, against the same reference model.
 mod sequences {
-    use leasehold_testkit::spec::{Differences, Suite, seeds};
+    use leasehold_testkit::spec::{Suite, seeds};
 
     use super::*;
 
     fn check(package: &str, interpreter: fn() -> Command, adapter: &str) {
-        let (server, mut differences) = (RedisServer::start(), Differences::default());
-        differences.values_expire = true;
-        let suite = Suite::new(package, seeds(4, 80)).with_differences(differences);
+        let (server, suite) = (RedisServer::start(), Suite::new(package, seeds(4, 80)));
         let suite = suite.with_known_failures(include_str!("../../../tests/known-failures.txt"));
         suite.run_package(&server.url(), || {
             let mut command = interpreter();

@@ -38,6 +38,8 @@ pub enum Rpc {
 pub enum Fault {
     /// It fails without being sent.
     Refused,
+    /// A full store refuses it. As on etcd, the error does not rule out that it was executed.
+    NoSpace,
     /// It never arrives.
     RequestLost,
     /// It is executed, and its caller times out.
@@ -196,6 +198,7 @@ impl Link {
         let fault = self.fault(rpc, is_ordered);
         let (there, back) = match fault {
             Some(Fault::Refused) => return Err(Failure::unavailable("refused by the simulation")),
+            Some(Fault::NoSpace) => return Err(Failure::no_answer("the store is full")),
             Some(Fault::Delayed(delay)) => (self.latency() + delay, self.latency()),
             _ => (self.latency(), self.latency()),
         };
@@ -232,7 +235,13 @@ impl Link {
             return script(rpc);
         }
         let faults = self.network.weather.faults();
-        if self.roll(faults.refused) {
+        // A write can find a lease that was granted before the store was full.
+        let needs_space = || {
+            matches!(rpc, Rpc::Create | Rpc::Write) || rpc == Rpc::Grant && self.dice.chance(500)
+        };
+        if self.network.weather.is_full() && needs_space() {
+            Some(Fault::NoSpace)
+        } else if self.roll(faults.refused) {
             Some(Fault::Refused)
         } else if self.network.weather.is_cut_off(self.client) {
             Some(Fault::RequestLost)

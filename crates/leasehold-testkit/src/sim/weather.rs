@@ -21,6 +21,7 @@ struct Schedule {
     /// When the random faults end; `None` until that is decided.
     faults_end: Option<Instant>,
     outages: Vec<(usize, Instant, Instant)>,
+    full_until: Instant,
 }
 
 impl Weather {
@@ -33,6 +34,7 @@ impl Weather {
         let schedule = Mutex::new(Schedule {
             faults_end: None,
             outages: outages.collect(),
+            full_until: now,
         });
         Self { faults, schedule }
     }
@@ -54,6 +56,18 @@ impl Weather {
     pub(crate) fn cut_off(&self, client: usize, span: Duration) {
         let now = Instant::now();
         self.schedule().outages.push((client, now, now + span));
+    }
+
+    /// Makes the store [full](Self::is_full) for `span`.
+    pub(crate) fn fill(&self, span: Duration) {
+        let end = &mut self.schedule().full_until;
+        *end = (*end).max(Instant::now() + span);
+    }
+
+    /// Whether the store refuses writes now. It still renews and removes leases.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        Instant::now() < self.schedule().full_until
     }
 
     /// What goes wrong.

@@ -206,6 +206,9 @@ impl Backend for Wire {
     }
 
     async fn annotate(&self, renewal: &Renewal, note: Option<&str>) -> Result<Renewed, Failure> {
+        if self.weather.is_full() {
+            return Err(Failure::unavailable("the store is full"));
+        }
         let call = Annotate(renewal.clone(), note.map(Into::into));
         self.carry(&[&renewal.owner], call, true).await?
     }

@@ -9,7 +9,7 @@ use super::{
 use crate::sim::dice::Dice;
 
 /// Each call with its weight.
-const CALLS: [(Call, usize); 27] = [
+const CALLS: [(Call, usize); 28] = [
     (Call::Acquire, 14),
     (Call::Abort, 4),
     (Call::Extend, 14),
@@ -35,6 +35,7 @@ const CALLS: [(Call, usize); 27] = [
     (Call::Crash, 1),
     (Call::Outage, 4),
     (Call::Faults, 5),
+    (Call::Full, 1),
     (Call::Suspend, 1),
     (Call::Sleep, 8),
 ];
@@ -75,8 +76,12 @@ pub(super) struct Generator {
     /// Per thousand.
     cancel_odds: u32,
     overlap_odds: u32,
+    linger_odds: u32,
+    /// The steps that follow, the next one last.
+    planned: Vec<Step>,
     left: u64,
     last_lock: usize,
+    last_client: usize,
 }
 
 impl Generator {
@@ -94,20 +99,30 @@ impl Generator {
         let others = [Kind::Leader, Kind::Job, Kind::RetriedJob];
         let mut kinds = vec![Kind::Mutex; 2];
         kinds.extend(shared.iter().chain(&others).filter(|_| dice.chance(350)));
+        if dice.chance(250) {
+            // Only a leader has a value to lose.
+            kinds.extend([Kind::Leader; 8]);
+        }
         Self {
             calls: calls.collect(),
             kinds,
             names: dice.pick(&[&["a"][..], &["a"], &["a", "b"], &["a", "b", "a,b"]]),
             cancel_odds: dice.pick(&[0, 100, 300]),
             overlap_odds: dice.pick(&[0, 200, 500]),
+            linger_odds: dice.pick(&[0, 1000]),
+            planned: Vec::new(),
             left: 15 + dice.below(25),
             last_lock: 0,
+            last_client: 1,
             dice,
         }
     }
 
     pub(super) fn next(&mut self, model: &Model) -> Option<Step> {
         self.left = self.left.checked_sub(1)?;
+        if let Some(step) = self.planned.pop() {
+            return Some(step);
+        }
         let mut candidates = repeat_with(|| self.any(model));
         let step = candidates.find(|it| model.allows(it) && self.is_worthwhile(it, model))?;
         self.last_lock = if step.lock > 0 {
@@ -115,7 +130,28 @@ impl Generator {
         } else {
             self.last_lock
         };
+        if step.client > 0 {
+            self.last_client = step.client;
+        }
+        let may_linger = model.is_virtual() && step.call.renews() && step.overlap.is_none();
+        if may_linger && self.dice.chance(self.linger_odds) {
+            self.linger(step);
+            return self.planned.pop();
+        }
         Some(step)
+    }
+
+    /// Plans `step`, perhaps on a full store, and then a long sleep. What a call has done to a lease
+    /// shows only one TTL later, and by then random steps have mostly ended it.
+    fn linger(&mut self, step: Step) {
+        let lasting = |call| Step {
+            call,
+            span: 35_000,
+            ..Step::default()
+        };
+        self.planned = vec![lasting(Call::Sleep), step];
+        self.planned
+            .extend(self.dice.chance(500).then(|| lasting(Call::Full)));
     }
 
     /// Calls that can only fail are tested too, but seldom.
@@ -134,7 +170,7 @@ impl Generator {
         };
         match call {
             Call::Acquire => step = self.acquisition(model.locks() + 1, &durations),
-            Call::Sleep | Call::Outage | Call::Faults | Call::Suspend => {
+            Call::Sleep | Call::Outage | Call::Faults | Call::Full | Call::Suspend => {
                 step.span = dice.pick(durations.spans);
             }
             Call::Crash | Call::Shutdown => {}
@@ -148,11 +184,20 @@ impl Generator {
             Call::Adopt => (step.renew, step.span) = self.policy(&durations),
             _ => {}
         }
-        if matches!(call, Call::Sleep | Call::Faults | Call::Suspend) {
+        if matches!(
+            call,
+            Call::Sleep | Call::Faults | Call::Full | Call::Suspend
+        ) {
             return step;
         }
         if !call.takes_guard() && call != Call::Abort {
-            step.client = any_client;
+            // Calls on one lease collide only within a client.
+            let is_same = call.takes_lease() && dice.chance(600);
+            step.client = if is_same {
+                self.last_client
+            } else {
+                any_client
+            };
         }
         if !call.is_fault() && !call.is_query() && call != Call::Abort {
             if dice.chance(self.cancel_odds) {

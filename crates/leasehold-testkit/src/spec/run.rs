@@ -187,6 +187,7 @@ impl Runner {
             Call::Crash => setting.lives.kill(step.client, step.client > 1),
             Call::Outage => setting.weather.cut_off(step.client, span),
             Call::Faults => setting.weather.inject_faults(span),
+            Call::Full => setting.weather.fill(span),
             _ => setting.clocks.iter().for_each(|clock| clock.leap(span)),
         }
     }

@@ -83,6 +83,8 @@ pub(super) enum Call {
     Outage,
     /// Loses, delays and repeats the messages of all clients.
     Faults,
+    /// The store refuses writes, but still renews and removes leases.
+    Full,
     /// Suspends every machine.
     Suspend,
     #[default]
@@ -108,6 +110,16 @@ impl Call {
             || matches!(self, Self::Extend | Self::Proclaim | Self::Progress)
     }
 
+    /// Whether its client has or gets a guard during the call.
+    pub(super) const fn claims_lease(self) -> bool {
+        self.converts_guard() || matches!(self, Self::Adopt)
+    }
+
+    /// Whether it renews a lease beside the background renewals.
+    pub(super) const fn renews(self) -> bool {
+        self.claims_lease() || matches!(self, Self::Extend | Self::Proclaim | Self::Renew)
+    }
+
     pub(super) const fn takes_lease(self) -> bool {
         matches!(self, Self::Adopt | Self::Renew | Self::ReleaseLease)
     }
@@ -122,7 +134,7 @@ impl Call {
     pub(super) const fn is_fault(self) -> bool {
         matches!(
             self,
-            Self::Crash | Self::Outage | Self::Faults | Self::Suspend
+            Self::Crash | Self::Outage | Self::Faults | Self::Full | Self::Suspend
         )
     }
 }

@@ -72,6 +72,9 @@ impl Model {
         if !step.is_job() {
             self.note_latency(call.began + step.wait + step.stall, now);
         }
+        if step.call.claims_lease() {
+            self.lock(id).claims.push((step.client, now));
+        }
         let is_supported = self.supports(step);
         match reply {
             Reply::Cancelled => self.abandon(call, now),
@@ -176,8 +179,8 @@ impl Model {
                 }
             }
             (Call::Extend, _) => {
-                lock.promised = lock.promised.max(began + at_least(step.ttl));
                 lock.guards[call.guard].lasts(began, step.ttl);
+                lock.promised = lock.promised.max(lock.guards[call.guard].floor);
             }
             (Call::Proclaim, _) => {
                 let values = &mut lock.values;
@@ -403,20 +406,25 @@ impl Model {
     }
 
     /// A call on a lease is refused as `lost` if that may have ended, and as a `conflict` if the
-    /// same client is using it.
+    /// same client has a guard for it.
     fn check_lease_refusal(&mut self, call: &Begun, now: Ms, code: &str, reason: &str) -> Checked {
         let (step, id) = (&call.step, call.step.lock);
         let lock = &self.locks[&id];
         let own = lock.guards.last().filter(|it| it.client == step.client);
         if code == "conflict" {
-            let was_lost = own.is_some_and(|it| it.invalid.is_some_and(|at| at < call.began));
-            let is_busy = self.calls_of(id).any(|it| it.step.client == step.client);
-            let is_true = is_busy || !was_lost || own.is_some_and(|it| !it.is_open);
+            let has_guard = |it: &Guard| it.is_open && it.invalid.is_none_or(|at| at >= call.began);
+            let claims = |it: &Begun| it.step.client == step.client && it.step.call.claims_lease();
+            // A package cleans up after a cancelled call in the background.
+            let lag = if self.is_virtual() { 0 } else { SLOW };
+            let is_recent = |&(by, at): &(usize, Ms)| by == step.client && at + lag >= call.began;
+            let is_true = own.is_some_and(has_guard)
+                || self.calls_of(id).any(claims)
+                || lock.claims.iter().any(is_recent);
             require!(
                 is_true,
                 Outcome,
                 id,
-                "a conflict, although its guard is lost"
+                "a conflict, although its client has no guard"
             );
             return Ok(());
         }
@@ -457,9 +465,12 @@ impl Model {
 
     /// Ends the newest guard of a lock. Its last renewal may be on its way.
     fn close(&mut self, id: usize, now: Ms) {
-        let guard = self.lock(id).guards.last_mut().unwrap();
+        let lock = self.lock(id);
+        let guard = lock.guards.last_mut().unwrap();
         let client = guard.client;
+        lock.is_undermined |= guard.may_be_capped(now);
         if std::mem::take(&mut guard.is_open) {
+            lock.claims.push((client, now));
             self.may_renew(id, client, now, 0);
         }
     }

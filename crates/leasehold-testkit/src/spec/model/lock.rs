@@ -44,6 +44,8 @@ pub(super) struct Lock {
     pub(super) expires: Ms,
     /// The clients that have begun to release it, and when.
     pub(super) releases: Vec<(usize, Ms)>,
+    /// The clients that have adopted it or closed its guard, and when that ended.
+    pub(super) claims: Vec<(usize, Ms)>,
     /// Somebody other than its newest guard may have released it.
     pub(super) is_undermined: bool,
     pub(super) is_forced: bool,
@@ -92,6 +94,11 @@ pub(super) fn are_compatible(modes: &[Mode]) -> bool {
 impl Guard {
     pub(super) fn is_live(&self) -> bool {
         self.is_open && self.invalid.is_none()
+    }
+
+    /// Whether its client may have released the lock at the end of the maximum hold.
+    pub(super) fn may_be_capped(&self, now: Ms) -> bool {
+        self.is_open && self.policy == Policy::AtMost && now >= self.began + at_least(self.span)
     }
 
     pub(super) fn check_floor(&self, id: usize, deadline: Ms) -> Checked {
@@ -173,6 +180,7 @@ impl Model {
         let is_converting = self.calls_of(id).any(|it| it.step.call.converts_guard());
         now < lock.promised
             && lock.releases.is_empty()
+            && !lock.guards.last().is_some_and(|it| it.may_be_capped(now))
             && !(is_converting || self.may_be_forced(id) || self.may_be_undermined(id))
     }
 
@@ -269,6 +277,16 @@ impl Model {
                 let from = now.saturating_sub(lock.terms.ttl / 2).max(guard.began);
                 let was_cut_off = self.was_always_faulty(guard.client, from, guard.last_valid);
                 guard.check_floor(id, now)?;
+                // A minimum hold and a lease that was handed over can need a write to be renewed.
+                let needs_space = lock.terms.hold > 0 || lock.guards.len() > 1;
+                let mut faults = self.faults_between(guard.client, lock.began, now);
+                let was_renewable = !needs_space && faults.all(|it| it.kind == Call::Full);
+                require!(
+                    now >= policy_ends || !was_cut_off || !was_renewable,
+                    HarmlessRefusal,
+                    id,
+                    "lost although the store refused only writes"
+                );
                 now >= policy_ends || was_cut_off
             }
             "session_ended" => self.was_faulty(guard.client, guard.began, now),

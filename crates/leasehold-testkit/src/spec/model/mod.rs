@@ -48,7 +48,8 @@ pub enum Rule {
     FullTtl,
     /// Every loss has a cause in the history, and its reason is true.
     LossHasCause,
-    /// What was lost, released or force-released stays so.
+    /// What was lost, released or force-released stays so. A release, hand-over or downgrade with an
+    /// unknown outcome ends its guard too.
     EndIsFinal,
     /// A force-release reaches every live guard.
     Notified,
@@ -56,7 +57,7 @@ pub enum Rule {
     TermsSurvive,
     /// The name stays taken for the minimum hold of a grant that reached its caller.
     MinimumHold,
-    /// A cancelled call, a release and a shutdown leave nothing else in the store.
+    /// A cancelled call, a release, a maximum hold and a shutdown leave nothing else in the store.
     NoLeftover,
     /// A lease that nobody renews ends with its TTL, and a dead waiter within seconds.
     Expiry,
@@ -66,6 +67,9 @@ pub enum Rule {
     Progress,
     /// A call returns what the state of its lock implies.
     Outcome,
+    /// An `extend` or `proclaim` that the store refuses costs no lock that doing nothing would have
+    /// kept.
+    HarmlessRefusal,
 }
 
 impl Rule {
@@ -140,6 +144,14 @@ struct Client {
     has_crashed: bool,
 }
 
+struct Fault {
+    kind: Call,
+    /// Zero is everybody.
+    client: usize,
+    /// It includes the recovery.
+    span: RangeInclusive<Ms>,
+}
+
 pub(super) struct Model {
     environment: Environment,
     able: Capabilities,
@@ -148,8 +160,7 @@ pub(super) struct Model {
     calls: BTreeMap<usize, Begun>,
     last_call: usize,
     clients: [Client; CLIENTS + 1],
-    /// Whom each fault hits, zero being everybody, and when, with the recovery.
-    faults: Vec<(usize, RangeInclusive<Ms>)>,
+    faults: Vec<Fault>,
     /// Until then the observer's own requests fail.
     blind_until: Ms,
     /// What the observer saw last.
@@ -247,7 +258,7 @@ impl Model {
         if step.call == Call::Suspend {
             // Messages in flight and other faults stand still too.
             let delay = |end: Ms| if end >= now { end + step.span } else { end };
-            for (_, span) in &mut self.faults {
+            for Fault { span, .. } in &mut self.faults {
                 *span = *span.start()..=delay(*span.end());
             }
             self.blind_until = delay(self.blind_until);
@@ -255,8 +266,11 @@ impl Model {
                 .values_mut()
                 .for_each(|it| it.expires = delay(it.expires));
         }
-        self.faults
-            .push((step.client, now..=now + step.span + RECOVERY));
+        self.faults.push(Fault {
+            kind: step.call,
+            client: step.client,
+            span: now..=now + step.span + RECOVERY,
+        });
         if step.call == Call::Faults {
             self.blind_until = self.blind_until.max(now + step.span);
         }
@@ -276,21 +290,26 @@ impl Model {
     /// A real machine or server that stalls excuses what an outage would.
     pub(super) fn note_latency(&mut self, expected: Ms, now: Ms) {
         if !self.is_virtual() && now > expected + SLOW {
-            self.faults.push((0, expected..=now + RECOVERY));
+            self.faults.push(Fault {
+                kind: Call::Outage,
+                client: 0,
+                span: expected..=now + RECOVERY,
+            });
         }
     }
 
     fn faults_of(&self, client: usize) -> impl Iterator<Item = &RangeInclusive<Ms>> {
-        let own = self
-            .faults
-            .iter()
-            .filter(move |it| it.0 == 0 || it.0 == client);
-        own.map(|(_, span)| span)
+        self.faults_between(client, 0, Ms::MAX).map(|it| &it.span)
+    }
+
+    fn faults_between(&self, client: usize, from: Ms, to: Ms) -> impl Iterator<Item = &Fault> {
+        let own = move |it: &&Fault| it.client == 0 || it.client == client;
+        let overlaps = move |it: &&Fault| *it.span.start() <= to && *it.span.end() >= from;
+        self.faults.iter().filter(own).filter(overlaps)
     }
 
     fn was_faulty(&self, client: usize, from: Ms, to: Ms) -> bool {
-        let mut faults = self.faults_of(client);
-        faults.any(|it| *it.start() <= to && *it.end() >= from)
+        self.faults_between(client, from, to).next().is_some()
     }
 
     /// Whether faults hit `client` without a break from `from` to `to`.
@@ -302,7 +321,7 @@ impl Model {
 
     /// When the last injected fault has no more effects.
     pub(super) fn calm_from(&self) -> Ms {
-        let ends = self.faults.iter().map(|(_, span)| span.end() + 1);
+        let ends = self.faults.iter().map(|it| it.span.end() + 1);
         ends.max().filter(|_| self.is_virtual()).unwrap_or(0)
     }
 
@@ -315,7 +334,7 @@ impl Model {
         } else {
             30_000
         };
-        let ends = self.faults.iter().map(|(_, span)| *span.end());
+        let ends = self.faults.iter().map(|it| *it.span.end());
         ends.fold(since, Ms::max).min(since + 120_000) + patience
     }
 

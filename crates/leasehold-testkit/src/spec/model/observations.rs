@@ -43,6 +43,16 @@ impl Model {
             if guard.is_live() {
                 self.check_loss(id, at, reason, now)?;
                 self.may_renew(id, guard.client, now, 0);
+                let is_calm = !self.was_faulty(guard.client, guard.began, now);
+                let lock = self.lock(id);
+                // The names of a multi-lock reach their maximum hold at different times.
+                if reason == "expired"
+                    && guard.may_be_capped(now)
+                    && is_calm
+                    && !lock.terms.is_multi()
+                {
+                    lock.releases.push((guard.client, now));
+                }
             }
             self.lock(id).guards[at].invalid.get_or_insert(now);
             return Ok(());
