@@ -73,6 +73,55 @@ async fn an_unanswered_move_cannot_arrive_after_a_later_renewal() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_refused_write_does_not_stop_the_renewals() {
+    for (refused, min_hold) in [
+        (Rpc::Grant, None),
+        (Rpc::Write, None),
+        (Rpc::Write, Some(TTL * 4)),
+    ] {
+        let ((cluster, store), mut request) = (etcd(), writer(1));
+        request.min_hold = min_hold;
+        let mut lease = take(&store, &request).await;
+        let is_refused = move |it| it == refused || it == Rpc::Write;
+        store
+            .link
+            .script(move |it| is_refused(it).then_some(Fault::NoSpace));
+        lease.ttl = Ttl::clamped(TTL * 5);
+        extend(&store, &lease).await.unwrap_err();
+        lease.ttl = Ttl::DEFAULT;
+        for _ in 0..6 {
+            sleep(TTL / 3).await;
+            assert_renews(&store, &lease).await;
+            assert!(remaining(&cluster) >= TTL);
+            store.annotate(&lease, Some("value")).await.unwrap_err();
+        }
+    }
+}
+
+/// Whichever of them lands, its lease has been kept alive.
+#[tokio::test(start_paused = true)]
+async fn renewals_on_a_full_store_cover_every_unanswered_move() {
+    for delayed in [0, 1] {
+        let (cluster, store) = etcd();
+        let (lease, mut writes) = (take(&store, &writer(1)).await, 0..);
+        store.link.script(move |it| match it {
+            Rpc::Write if writes.next() == Some(delayed) => Some(Fault::Delayed(secs(25))),
+            Rpc::Write => Some(Fault::NoSpace),
+            _ => None,
+        });
+        for _ in 0..3 {
+            extend(&store, &lease).await.unwrap_err();
+        }
+        sleep(secs(22)).await;
+        assert_renews(&store, &lease).await;
+        let before = entries(&cluster);
+        sleep(secs(4)).await;
+        assert_ne!(entries(&cluster), before, "the write has landed");
+        assert!(remaining(&cluster) >= TTL - secs(4), "{delayed}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_slow_move_covers_a_renewal_that_overtook_it() {
     let (cluster, store) = etcd();
     let lease = take(&store, &writer(1)).await;

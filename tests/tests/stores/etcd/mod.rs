@@ -20,6 +20,7 @@ mod compaction;
 mod cost;
 mod credentials;
 mod filter;
+mod full;
 mod nested;
 mod orphan;
 mod proxies;

@@ -57,9 +57,10 @@ pub(super) struct Holder<L> {
     /// Set while the session is sized for a minimum hold: it lasts until then without a keepalive.
     /// A keepalive would restart the whole hold, and a crashed holder would block the next period.
     pub(super) hold_until: Option<Instant>,
-    /// A write may still land and move the entry. Only a successful write rules that out, so
-    /// nothing is promised before one.
+    /// A write may still land and move the entry. Only a successful write rules that out.
     pub(super) in_doubt: bool,
+    /// While in doubt, the sessions that the entry can end up on, its own first. Empty if unknown.
+    pub(super) possible_sessions: Vec<L>,
     pub(super) _watch: Watch,
 }
 
@@ -220,6 +221,7 @@ impl<S: Steps> Task<S> {
     pub(super) fn begin_write(&mut self) {
         if let Stage::Held(holder) = &mut self.stage {
             holder.in_doubt = true;
+            holder.possible_sessions.clear();
             self.publish();
         }
     }

@@ -159,6 +159,7 @@ impl<S: Steps> Task<S> {
             since: (now, age),
             hold_until: None,
             in_doubt: false,
+            possible_sessions: Vec::new(),
         };
         self.set(Stage::Held(holder), now);
     }

@@ -2,12 +2,12 @@
 //!
 //! Whichever delayed write lands, the entry's session outlasts every promised deadline:
 //!
-//! - Every write compares the version, and a task promises only on a version that it wrote itself,
-//!   with no later write of its own unanswered.
+//! - Every write compares the version, and a task promises only on a version that it wrote itself.
+//!   If a later write of its own is unanswered, the promise covers that write's session too.
 //! - A move names a session that was kept alive after the last promise on the compared version.
 //!   For an entry on a foreign session, that takes a first write which only changes the version.
 
-use std::{slice, sync::Arc, time::Duration};
+use std::{mem, slice, sync::Arc, time::Duration};
 
 use leasehold_core::{Instant, Mode, Renewal, Renewed, Ttl};
 use tokio::sync::Semaphore;
@@ -58,6 +58,11 @@ impl<S: Steps> Task<S> {
         edit: &Edit,
         sent: Instant,
     ) -> Result<Renewed, Failure> {
+        if *edit == Edit::None
+            && let Some(ttl) = self.renew_in_doubt(renewal, sent).await?
+        {
+            return Ok(Renewed::Renewed(ttl));
+        }
         let mut cached = match &self.stage {
             Stage::Held(it) if it.token == renewal.token && !it.in_doubt => Some(it.entry.clone()),
             _ => None,
@@ -84,6 +89,38 @@ impl<S: Steps> Task<S> {
             }
         }
         Err(super::changes_too_fast())
+    }
+
+    /// Renews an entry whose last write has failed and not landed. This takes no write, because a
+    /// full store refuses them and still accepts keepalives.
+    async fn renew_in_doubt(
+        &mut self,
+        renewal: &Renewal,
+        sent: Instant,
+    ) -> Result<Option<Ttl>, Failure> {
+        let (Stage::Held(holder), steps) = (&self.stage, &self.line.steps) else {
+            return Ok(None);
+        };
+        let (sessions, ttl) = (
+            &holder.possible_sessions,
+            holder.session.in_effect(renewal.ttl),
+        );
+        if sessions.is_empty() || holder.token != renewal.token || holder.session.is_over() {
+            return Ok(None);
+        }
+        let lasts = match holder.hold_until {
+            // A move would keep the minimum hold.
+            Some(until) => until - sent >= ttl.get(),
+            // A move to a session that has ended is refused from now on, so the check settles it.
+            None if sessions.iter().all(|it| it.serves(ttl)) => {
+                steps.keep(sessions, sent).await?[0]
+            }
+            None => false,
+        };
+        let is_renewed = lasts && steps.check(slice::from_ref(&holder.entry)).await? == [true];
+        Ok(is_renewed
+            .then_some(ttl)
+            .inspect(|ttl| self.prolong(ttl.get())))
     }
 
     /// An entry that another process has released under a minimum hold is no longer this task's to
@@ -139,7 +176,7 @@ impl<S: Steps> Task<S> {
                 let renewed = is_same.then_some(needed);
                 return Ok(renewed.inspect(|ttl| self.prolong(ttl.get())));
             }
-            self.begin_write();
+            self.begin_update(&entry, None);
             form.ttl = ttl;
             let write = line.steps.write(&entry, &form, Some(&session), None);
             write.await?.map(|entry| (entry, session))
@@ -159,9 +196,9 @@ impl<S: Steps> Task<S> {
         match &mut self.stage {
             _ if *edit == Edit::Detach => self.forget(),
             Stage::Held(it) if it.token == renewal.token => {
-                (it.entry, it.session, it.in_doubt) = (entry, session, false);
+                it.session = session;
                 it.hold_until = hold_until.filter(|_| is_covered && old.is_none());
-                self.publish();
+                self.finish_update(entry);
             }
             _ => self.hold(entry, session, renewal.token, self.age(&form)),
         }
@@ -184,18 +221,53 @@ impl<S: Steps> Task<S> {
         let (line, Some(stored), true) = (Arc::clone(&self.line), entry.form(), S::MOVES) else {
             return Ok(None);
         };
-        self.begin_write();
-        let fenced = if is_foreign {
-            line.steps.write(entry, stored, None, None).await?
-        } else {
-            Some(entry.clone())
-        };
-        let Some(fenced) = fenced else {
-            return Ok(None);
-        };
+        let has_pending_move =
+            matches!(&self.stage, Stage::Held(it) if it.possible_sessions.len() > 1);
+        let mut entry = entry.clone();
+        // A new version also ends an earlier move, so that failed ones do not pile up.
+        if is_foreign || has_pending_move {
+            self.begin_update(&entry, None);
+            let Some(fenced) = line.steps.write(&entry, stored, None, None).await? else {
+                return Ok(None);
+            };
+            entry = fenced;
+            if !is_foreign {
+                self.finish_update(entry.clone());
+            }
+        }
+        // Batched renewals go on meanwhile, so the session is kept alive again after the last.
         let session = self.new_session(form.ttl).await?;
-        let write = line.steps.write(&fenced, form, Some(&session), None);
+        self.begin_update(&entry, Some(&session));
+        if !line.keeps(&session, line.clock.now()).await? {
+            return Ok(None);
+        }
+        let write = line.steps.write(&entry, form, Some(&session), None);
         Ok(write.await?.map(|entry| (entry, session)))
+    }
+
+    /// Notes that a write is sent that compares `entry`, and may move it to `target`.
+    fn begin_update(&mut self, entry: &Entry, target: Option<&S::Session>) {
+        let mut sessions = match &mut self.stage {
+            Stage::Held(it) if it.entry.version == entry.version => match it.in_doubt {
+                true => mem::take(&mut it.possible_sessions),
+                false => vec![it.session.clone()],
+            },
+            _ => Vec::new(),
+        };
+        self.begin_write();
+        if let (Stage::Held(holder), false) = (&mut self.stage, sessions.is_empty()) {
+            sessions.extend(target.cloned());
+            holder.possible_sessions = sessions;
+        }
+    }
+
+    /// Notes that `entry` was written, so that no earlier write can land.
+    fn finish_update(&mut self, entry: Entry) {
+        if let Stage::Held(holder) = &mut self.stage {
+            (holder.entry, holder.in_doubt) = (entry, false);
+            holder.possible_sessions.clear();
+            self.publish();
+        }
     }
 
     fn edited(&self, stored: &Form, edit: &Edit) -> Form {
