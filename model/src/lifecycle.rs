@@ -25,7 +25,7 @@ const MIN_HOLD: Option<Duration> = Some(Duration::from_secs(5));
 const RULES: [&str; 11] = [
     "one guard per owner",
     "one release in flight",
-    "no guard or request while a release is pending",
+    "no guard or new request while a release is pending",
     "the minimum hold survives, if the guard reached its caller",
     "every possible grant is released or handed over",
     "a lease that was handed over is only released on request",
@@ -106,6 +106,8 @@ enum Caller {
     /// Whether the store may have had the owner before this request.
     Attempts(bool),
     Adopts,
+    /// A release of the lease began during its adoption.
+    Overtaken,
     HasGuard,
     Converts(Conversion),
     Releases,
@@ -203,7 +205,7 @@ impl Owner {
             Some(Caller::Attempts(_)) => {
                 vec![Event::Send, Event::Release, Event::Rejected, granted]
             }
-            Some(Caller::Adopts) => vec![granted],
+            Some(Caller::Adopts | Caller::Overtaken) => vec![granted],
             Some(Caller::HasGuard) if !self.was_delivered => vec![Event::Deliver, Event::Release],
             Some(Caller::HasGuard) => vec![
                 Event::Release,
@@ -215,7 +217,8 @@ impl Owner {
             Some(Caller::Converts(_)) => OUTCOMES.map(converted).into(),
             Some(Caller::Releases) => vec![Event::Released],
         };
-        if self.was_delivered && self.caller != Some(Caller::HasGuard) {
+        if self.was_delivered && !matches!(self.caller, Some(Caller::HasGuard | Caller::Overtaken))
+        {
             // Another task shares the guard.
             events.extend([Event::Release, Event::Convert(Conversion::HandOver)]);
         }
@@ -253,6 +256,8 @@ impl State {
                 self.is_stored = was_stored;
                 Some(Caller::Waits)
             }
+            (Event::ReleaseLease, Some(Caller::Adopts), true) => Some(Caller::Overtaken),
+            (Event::Granted { .. }, Some(Caller::Overtaken), false) => Some(Caller::Overtaken),
             (Event::Granted { .. }, ..) => Some(Caller::HasGuard),
             (Event::Convert(conversion), _, true) => Some(Caller::Converts(conversion)),
             (Event::Converted { outcome, .. }, Some(Caller::Converts(conversion)), _) => {
@@ -296,6 +301,13 @@ impl State {
         }
         let is_second = event == Event::Reserve && before.caller.is_some();
         self.require(!is_second || actions.refusal.is_some(), Rule::OneGuard);
+        let is_reserved = old.phase() == Phase::Reserved;
+        let is_refused = event == Event::ReleaseLease && actions.refusal.is_some();
+        self.require(!(is_reserved && is_refused), Rule::NoLeak);
+        self.require(
+            !is_reserved || new.phase() == Phase::Reserved || actions.wake,
+            Rule::Wake,
+        );
         let has_cause = match event {
             Event::Release | Event::ReleaseLease | Event::CallerGone | Event::Shutdown => true,
             Event::Convert(_) | Event::Converted { .. } => !new.is_held(),

@@ -61,12 +61,13 @@ impl Lifecycle {
             self.abandon(now);
         }
         let is_lost = lease.is_held() && matches!(self.lease.state(), State::Lost(_));
+        let is_unreserved = phase == Phase::Reserved && self.phase != phase;
         let entered = |it| self.phase == it && phase != it;
         Actions {
             refusal,
             release: entered(Phase::Releasing(Sender::Background)),
             reschedule: self.wake_at() != wake_at,
-            wake: was_held && !self.is_held() || self.inbox.is_newer(inbox),
+            wake: was_held && !self.is_held() || is_unreserved || self.inbox.is_newer(inbox),
             signal_loss: is_lost || is_shut_down,
             forget: entered(Phase::Done),
         }
@@ -77,6 +78,9 @@ impl Lifecycle {
             Event::Acquire => self.begin(Phase::Acquiring(Stored::No))?,
             Event::Reserve => self.begin(Phase::Reserved)?,
             Event::ReleaseLease if matches!(self.phase, Phase::Releasing(_)) => {}
+            Event::ReleaseLease if self.phase == Phase::Reserved => {
+                self.phase = Phase::Releasing(Sender::Background);
+            }
             Event::ReleaseLease => self.begin(Phase::Releasing(Sender::Background))?,
             Event::Send => {
                 // The reply will be newer than any notification so far, but an unread grant is not.
@@ -146,11 +150,10 @@ impl Lifecycle {
                 self.phase = first;
                 Ok(())
             }
-            Phase::Acquiring(_)
-            | Phase::Reserved
-            | Phase::Granted(_)
-            | Phase::Held
-            | Phase::Converting(_) => Err(Refusal::InUse),
+            Phase::Reserved => Err(Refusal::Busy),
+            Phase::Acquiring(_) | Phase::Granted(_) | Phase::Held | Phase::Converting(_) => {
+                Err(Refusal::InUse)
+            }
             Phase::Lost | Phase::Releasing(_) => Err(self.ended()),
             Phase::Done => Err(Refusal::Forgotten),
         }

@@ -142,7 +142,8 @@ pub enum Event {
     Acquire,
     /// A caller begins to adopt or renew a lease that was handed over.
     Reserve,
-    /// A caller releases a lease that was handed over, or joins the release that is pending.
+    /// A caller releases a lease that was handed over, or joins the release that is pending. It
+    /// does not wait for an adoption or a renewal in flight.
     ReleaseLease,
     /// An acquisition is about to send a request.
     Send,
@@ -198,8 +199,10 @@ pub enum Event {
 /// Why a caller may not go on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Refusal {
-    /// Another call or guard of this client has the owner.
+    /// A guard of this client has the owner.
     InUse,
+    /// Another call is adopting or renewing the lease. Its end wakes those who wait.
+    Busy,
     /// The lease was lost.
     Lost(Loss),
     /// The lease was released or handed over, or there is nothing to release.
@@ -220,7 +223,7 @@ pub struct Actions {
     pub release: bool,
     /// Read [`wake_at`](super::Lifecycle::wake_at) again.
     pub reschedule: bool,
-    /// Wake those who wait for a notification or for the end of the guard.
+    /// Wake those who wait for a notification, or for the end of the guard or of a reservation.
     pub wake: bool,
     /// Cancel the guard's loss signal.
     pub signal_loss: bool,

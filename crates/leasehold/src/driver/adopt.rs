@@ -5,7 +5,7 @@ use std::sync::Arc;
 use leasehold_core::{
     Grant, Instant, Renewed, Ttl,
     lease::{Loss, Renew},
-    lifecycle::{Event, Terms},
+    lifecycle::{Event, Phase, Terms},
     validity,
 };
 
@@ -13,16 +13,20 @@ use super::{
     Driver,
     caller::{Caller, lost},
     release,
-    state::LockState,
+    state::{Inner, LockState},
     telemetry::Telemetry,
 };
-use crate::{backend::Failure, error::Result, lease::Lease};
+use crate::{
+    backend::Failure,
+    error::{ErrorKind, Result},
+    lease::Lease,
+};
 
 /// Renews `lease` and takes it over. Dropping the future leaves the lease as it was, or extended
 /// once.
 pub(crate) async fn adopt(driver: &Arc<Driver>, lease: &Lease, renew: Renew) -> Result<Caller> {
     let shared = &driver.shared;
-    let caller = Caller::new(driver, begin(driver, lease, renew, Event::Reserve)?);
+    let caller = reserve(driver, lease, renew).await?;
     let sent = shared.clock.now();
     let ttl = detach(driver, lease, sent, "the adoption").await?;
     let left = validity::deadline(sent, ttl, shared.settings.drift) - shared.clock.now();
@@ -38,9 +42,9 @@ pub(crate) async fn adopt(driver: &Arc<Driver>, lease: &Lease, renew: Renew) -> 
 
 /// Renews `lease` without taking it over.
 pub(crate) async fn renew(driver: &Arc<Driver>, lease: &Lease, ttl: Ttl) -> Result<Lease> {
-    let _caller = Caller::new(driver, begin(driver, lease, Renew::Never, Event::Reserve)?);
     let mut lease = lease.clone();
     lease.ttl = lease.ttl.max(ttl);
+    let _caller = reserve(driver, &lease, Renew::Never).await?;
     lease.ttl = detach(driver, &lease, driver.shared.clock.now(), "the renewal").await?;
     Ok(lease)
 }
@@ -64,6 +68,30 @@ pub(crate) async fn release(driver: &Driver, lease: &Lease) -> Result<()> {
     let answer = state.lock().release.clone();
     let answer = answer.unwrap_or_else(|| Err(shared.no_answer("the release")));
     release::outcome(shared, &state, answer)
+}
+
+/// Waits until no other call of this client adopts or renews `lease`. A renewal beside an adoption
+/// would unbind the lease from the new guard.
+async fn reserve(driver: &Arc<Driver>, lease: &Lease, renew: Renew) -> Result<Caller> {
+    let shared = &driver.shared;
+    let reserved = async {
+        loop {
+            match begin(driver, lease, renew, Event::Reserve) {
+                Err(error) if error.kind() == ErrorKind::Busy => {}
+                state => return Ok(Caller::new(driver, state?)),
+            }
+            if let Some(other) = shared.registry.get(&lease.owner) {
+                let is_over = |it: &mut Inner| it.lifecycle.phase() != Phase::Reserved;
+                other.wait_for(|it| is_over(it).then_some(())).await;
+            }
+        }
+    };
+    let reason = "the store has not answered the earlier calls on this lease";
+    let reserved = shared
+        .clock
+        .within(shared.settings.call_limit, reserved)
+        .await;
+    reserved.unwrap_or_else(|| Err(shared.error(Failure::unavailable(reason))))
 }
 
 fn begin(driver: &Driver, lease: &Lease, renew: Renew, event: Event) -> Result<Arc<LockState>> {

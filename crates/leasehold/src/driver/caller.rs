@@ -128,6 +128,7 @@ fn refused(name: &Name, refusal: Refusal) -> Error {
         Refusal::Lost(loss) => return lost(name, loss),
         Refusal::Released | Refusal::Forgotten => Error::new(ErrorKind::Lost, "already released"),
         Refusal::Closed => Error::new(ErrorKind::Unavailable, super::SHUT_DOWN),
+        Refusal::Busy => Error::new(ErrorKind::Busy, "another call is using the lease"),
         Refusal::InUse => Error::new(
             ErrorKind::Conflict,
             "this client has adopted the lease already",

@@ -155,7 +155,10 @@ impl Shared {
         } else {
             inner.pending.take()
         };
-        if let Event::Granted { .. } = event {
+        // A release can overtake an adoption.
+        let is_granted =
+            matches!(event, Event::Granted { .. }) && actions.refusal != Some(Refusal::Released);
+        if is_granted {
             inner.held_since = Some(now);
         }
         let gives_up = matches!(event, Event::Release | Event::CallerGone | Event::Shutdown);
@@ -182,7 +185,7 @@ impl Shared {
         // Loggers and recorders come after the release, because they may panic, and before the
         // wakers, because a program may exit once it learns of a loss.
         let telemetry = &state.telemetry;
-        if let Event::Granted { grant, .. } = event {
+        if let (Event::Granted { grant, .. }, true) = (event, is_granted) {
             telemetry.acquired(grant.token, now);
         }
         match (before, after) {
