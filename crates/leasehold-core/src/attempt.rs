@@ -177,6 +177,8 @@ pub struct Renewal {
     pub token: FencingToken,
     /// How long it is to live from now; a lease is only ever lengthened.
     pub ttl: Ttl,
+    /// Whether the holder may have a note. A store that keeps it apart from the lease renews both.
+    pub may_have_note: bool,
 }
 
 impl Renewal {
@@ -189,6 +191,7 @@ impl Renewal {
             mode,
             token,
             ttl,
+            may_have_note: false,
         }
     }
 }

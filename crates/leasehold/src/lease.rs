@@ -49,7 +49,10 @@ impl Lease {
 
     pub(crate) fn renewal(&self) -> Renewal {
         let (name, owner) = (self.name.clone(), self.owner.clone());
-        Renewal::new(name, owner, self.mode, self.token, self.ttl)
+        let mut renewal = Renewal::new(name, owner, self.mode, self.token, self.ttl);
+        // The text does not say whether it is a leader's.
+        renewal.may_have_note = true;
+        renewal
     }
 }
 

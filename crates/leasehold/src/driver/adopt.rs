@@ -27,6 +27,7 @@ use crate::{
 pub(crate) async fn adopt(driver: &Arc<Driver>, lease: &Lease, renew: Renew) -> Result<Caller> {
     let shared = &driver.shared;
     let caller = reserve(driver, lease, renew).await?;
+    caller.lock().is_adopted = true;
     let sent = shared.clock.now();
     let ttl = detach(driver, lease, sent, "the adoption").await?;
     let left = validity::deadline(sent, ttl, shared.settings.drift) - shared.clock.now();

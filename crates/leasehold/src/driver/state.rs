@@ -41,6 +41,8 @@ pub(crate) struct Inner {
     pub(crate) lifecycle: Lifecycle,
     /// A leader's value, which is published again with each renewal.
     pub(super) note: Option<String>,
+    /// An adopted lease may have a value that this client does not know.
+    pub(super) is_adopted: bool,
     /// The result of the last attempt to release.
     pub(super) release: Option<Result<Released, Failure>>,
     pub(super) release_attempts: u64,
@@ -68,6 +70,7 @@ impl LockState {
             inner: Mutex::new(Inner {
                 lifecycle: Lifecycle::new(terms),
                 note: None,
+                is_adopted: false,
                 release: None,
                 release_attempts: 0,
                 pending: None,
@@ -93,9 +96,11 @@ impl LockState {
 
     /// The request that renews the lease in its current mode.
     pub(super) fn renewal(&self, ttl: Ttl) -> Renewal {
-        let lifecycle = &self.lock().lifecycle;
-        let (name, owner) = (self.name.clone(), self.owner.clone());
-        Renewal::new(name, owner, lifecycle.terms().mode, lifecycle.token(), ttl)
+        let inner = self.lock();
+        let (mode, token) = (inner.lifecycle.terms().mode, inner.lifecycle.token());
+        let mut renewal = Renewal::new(self.name.clone(), self.owner.clone(), mode, token, ttl);
+        renewal.may_have_note = inner.note.is_some() || inner.is_adopted;
+        renewal
     }
 
     /// Waits until `read` finds something. Dropping the future loses nothing.

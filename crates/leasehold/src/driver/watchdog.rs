@@ -285,8 +285,8 @@ fn report(
     }
 }
 
-/// Keeps what a holder published alive with its lease. That it fails changes nothing for the lease:
-/// it is done again with the next renewal.
+/// Publishes a leader's value again, in case a `proclaim` failed or a failover lost it. A failure
+/// changes nothing for the lease.
 async fn republish(shared: &Arc<Shared>, held: &Arc<LockState>) {
     let Some(note) = held.lock().note.clone() else {
         return;

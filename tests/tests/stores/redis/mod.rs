@@ -13,6 +13,7 @@ mod faults;
 mod full;
 mod health;
 mod loading;
+mod notes;
 mod odd_names;
 mod peer;
 mod refused;

@@ -38,7 +38,7 @@ impl Redis {
         };
         let calls: Vec<Call> = batches.iter().map(call).collect();
         self.listen_for(renewals).await;
-        let replies = self.servers.run_all(calls, Timeouts::of(renewals)).await;
+        let replies = self.run_with_notes(calls, renewals).await;
         let mut answers: Vec<Result<Renewed, Failure>> = renewals
             .iter()
             .map(|_| Err(Failure::unavailable("not asked")))
@@ -51,6 +51,27 @@ impl Redis {
         answers
     }
 
+    /// Runs `calls`, which renew `renewals`, and renews their notes in the same round trip. The notes
+    /// go first, so that no lease is renewed without its note, and their replies do not count.
+    async fn run_with_notes(
+        &self,
+        calls: Vec<Call>,
+        renewals: &[Renewal],
+    ) -> Vec<Result<Value, Failure>> {
+        let noted = renewals.iter().filter(|it| it.may_have_note);
+        let mut all: Vec<Call> = noted.map(|it| self.note_call(it)).collect();
+        let notes = all.len();
+        all.extend(calls);
+        let mut replies = self.servers.run_all(all, Timeouts::of(renewals)).await;
+        replies.split_off(notes)
+    }
+
+    fn note_call(&self, renewal: &Renewal) -> Call {
+        Call::new(&ANNOTATE, &[self.keys(&renewal.name).notes()])
+            .arg(renewal.owner.as_str())
+            .number(renewal.ttl.as_millis())
+    }
+
     pub(super) async fn renew_one(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
         let mut renewed = self.renew_in_batches(std::slice::from_ref(renewal)).await;
         renewed.pop().unwrap_or(Ok(Renewed::Missing))
@@ -59,7 +80,7 @@ impl Redis {
     /// Turns an exclusive lease into a reader's.
     pub(super) async fn become_reader(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
         let keys = self.keys(&renewal.name);
-        let call = with_lease(Call::new(&DOWNGRADE, &keys.for_acquire()), renewal);
+        let call = with_lease(Call::new(&DOWNGRADE, &keys.all()), renewal);
         self.run_for_lease(&call, renewal).await
     }
 

@@ -12,6 +12,15 @@
 --
 -- Why a script: a note must not be written by one that holds no more.
 
+-- With the notes as its only key, it makes the note of ARGV[1] live for ARGV[2] ms. That call goes
+-- with a renewal, which must not name a key that may be missing: see renew.lua.
+if #KEYS == 1 then
+  if redis.call('HGET', KEYS[1], ARGV[1]) and redis.call('PTTL', KEYS[1]) < tonumber(ARGV[2]) then
+    redis.call('PEXPIRE', KEYS[1], ARGV[2])
+  end
+  return 'r'
+end
+
 -- include common.lua
 -- include lease.lua
 
@@ -25,7 +34,8 @@ if ARGV[5] then
   -- What former holders left.
   if state.kind == 'exclusive' then call('DEL', notes) end
   call('HSET', notes, owner, ARGV[5])
-  if call('PTTL', notes) < ttl then call('PEXPIREAT', notes, int(until_ms)) end
+  -- An extension may have made the lease longer than its TTL.
+  call('PEXPIREAT', notes, int(now + math.max(ttl, call('PTTL', lock))))
 else
   call('HDEL', notes, owner)
 end

@@ -3,6 +3,7 @@
 --
 -- KEYS[1]  lock      KEYS[2]  fence     KEYS[3]  queue     KEYS[4]  waiters   KEYS[5]  held
 --                    what they hold: common.lua
+-- KEYS[6]  notes     hash: holder -> its note
 -- ARGV[1]  owner     ARGV[2]  token     ARGV[3]  weight    ARGV[4]  ttl
 --                    the lease: lease.lua
 --
@@ -23,6 +24,7 @@ if result == 'r' and state.kind == 'exclusive' then
   call('DEL', held)
   call('SET', lock, '~shared:0;' .. token, 'PXAT', int(expiry))
   call('ZADD', held, int(expiry), owner .. '1')
+  call('PEXPIREAT', KEYS[6], int(expiry))
   follow_holders()
 end
 if queued then settle(look()) end
