@@ -13,13 +13,15 @@ use std::{
 
 use leasehold_core::{
     FencingToken, Grant, Instant, Mode, Renewed, Ttl,
-    lease::{self, Outcome, Renew},
+    lease::{self, Loss, Outcome, Renew},
     lifecycle::{Actions, Conversion, Event, Lifecycle, Notification, Phase, Terms},
     validity::Drift,
 };
 use stateright::{Model, Property};
 
 const MIN_HOLD: Option<Duration> = Some(Duration::from_secs(5));
+/// Shorter than the TTL.
+const MAX_HOLD: Duration = Duration::from_secs(10);
 
 /// What must hold, in the order of [`Rule`].
 const RULES: [&str; 11] = [
@@ -29,7 +31,7 @@ const RULES: [&str; 11] = [
     "the minimum hold survives, if the guard reached its caller",
     "every possible grant is released or handed over",
     "a lease that was handed over is only released on request",
-    "only a caller, a shutdown or the store's reply starts a release",
+    "only a caller, a shutdown, a maximum hold or the store's reply starts a release",
     "the end of a guard is final, and announced",
     "a guard ends at its deadline, and when the store says so",
     "no guard is valid after a shutdown",
@@ -69,6 +71,8 @@ pub struct State {
     /// Time passes once, beyond every deadline so far.
     is_late: bool,
     is_closed: bool,
+    /// The policy of every guard.
+    renew: Renew,
     /// The store may have the owner's lease or its place in the queue.
     is_stored: bool,
     /// A hand-over has returned the lease's text.
@@ -141,12 +145,12 @@ fn variant(value: impl Debug) -> String {
 }
 
 impl Owner {
-    fn new() -> Self {
+    fn new(renew: Renew) -> Self {
         Self {
             lifecycle: Lifecycle::new(Terms {
                 mode: Mode::Exclusive,
                 ttl: Ttl::DEFAULT,
-                renew: Renew::UntilReleased,
+                renew,
                 min_hold: MIN_HOLD,
                 drift: Drift::DEFAULT,
             }),
@@ -243,7 +247,7 @@ impl State {
     }
 
     /// What `event` means for the caller and the store. `is_accepted` unless it was refused.
-    fn follow(&mut self, at: usize, event: Event, is_accepted: bool) {
+    fn follow(&mut self, at: usize, event: Event, is_accepted: bool, before: Phase) {
         let owner = &mut self.owners[at];
         owner.caller = match (event, owner.caller, is_accepted) {
             (Event::Acquire, _, true) => Some(Caller::Waits),
@@ -276,7 +280,7 @@ impl State {
             // A pushed grant that is still unread can be taken instead of the reply.
             Event::Send => owner.was_overtaken &= owner.lifecycle.inbox().grant.is_some(),
             Event::Deliver => {
-                owner.was_delivered = owner.lifecycle.phase().has_guard();
+                owner.was_delivered = before.has_guard();
                 self.is_handed_over &= !owner.was_delivered;
             }
             Event::ReleaseLease if is_accepted => {
@@ -308,6 +312,8 @@ impl State {
             !is_reserved || new.phase() == Phase::Reserved || actions.wake,
             Rule::Wake,
         );
+        let is_capped =
+            now >= new.lease().cap() && new.lease().state() == lease::State::Lost(Loss::Expired);
         let has_cause = match event {
             Event::Release | Event::ReleaseLease | Event::CallerGone | Event::Shutdown => true,
             Event::Convert(_) | Event::Converted { .. } => !new.is_held(),
@@ -315,9 +321,10 @@ impl State {
             _ => owner.was_missing && !before.was_missing,
         };
         self.require(
-            has_cause || owner.releases() <= before.releases(),
+            has_cause || is_capped || owner.releases() <= before.releases(),
             Rule::ReleaseHasCause,
         );
+        self.require(!is_capped || new.phase() != Phase::Lost, Rule::NoLeak);
         let (was, is) = (old.lease().state(), new.lease().state());
         let is_granted = matches!(event, Event::Granted { .. });
         self.require(was.is_held() || was == is || is_granted, Rule::EndIsFinal);
@@ -402,7 +409,12 @@ impl Lifecycles {
         if actions.forget && state.registered == Some(at) {
             state.registered = None;
         }
-        state.follow(at, event, actions.refusal.is_none());
+        state.follow(
+            at,
+            event,
+            actions.refusal.is_none(),
+            before.lifecycle.phase(),
+        );
         state.check_step(at, &before, event, actions);
         let (before, after) = (&before.lifecycle, &state.owners[at].lifecycle);
         // A deadline or an earlier shutdown can take effect with any event.
@@ -434,7 +446,7 @@ impl Lifecycles {
         }
         let at = *state.registered.get_or_insert(state.owners.len());
         if at == state.owners.len() {
-            state.owners.push(Owner::new());
+            state.owners.push(Owner::new(state.renew));
         }
         self.apply(state, at, event);
     }
@@ -445,9 +457,17 @@ impl Model for Lifecycles {
     type Action = Step;
 
     fn init_states(&self) -> Vec<State> {
-        let mut state = State::default();
-        self.begin(&mut state, Event::Acquire);
-        vec![state]
+        let state = |renew| {
+            let mut state = State {
+                renew,
+                ..State::default()
+            };
+            self.begin(&mut state, Event::Acquire);
+            state
+        };
+        [Renew::UntilReleased, Renew::AtMost(MAX_HOLD)]
+            .map(state)
+            .into()
     }
 
     fn actions(&self, state: &State, steps: &mut Vec<Step>) {

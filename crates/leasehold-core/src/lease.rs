@@ -25,7 +25,8 @@ pub enum Renew {
     /// Until it is released or lost.
     #[default]
     UntilReleased,
-    /// Until this long after the grant, 100 ms at least; then the lease ends.
+    /// Until this long after the grant, 100 ms at least. Then the guard is lost and the lock is
+    /// released, whatever its TTL or extension.
     AtMost(Duration),
     /// Not at all: the lease lasts one TTL, or what `extend` makes of it.
     Never,
@@ -110,6 +111,8 @@ pub struct Lease {
     deadline: Instant,
     /// Where [`Renew::AtMost`] ends the lease.
     cap: Instant,
+    /// The store has promised the lease until the cap, so nothing else explains an expiry.
+    covers_cap: bool,
     state: State,
     /// When the next renewal is due; none while one is under way, or when none are wanted.
     due: Option<Instant>,
@@ -148,10 +151,11 @@ impl Lease {
         };
         let mut lease = Self {
             ttl,
-            longest: ttl.max(first),
+            longest: ttl,
             drift,
-            deadline: validity::deadline(sent, first, drift).min(cap),
+            deadline: Instant::ORIGIN,
             cap,
+            covers_cap: false,
             state: State::Held,
             due: None,
             renews: renew != Renew::Never,
@@ -159,6 +163,7 @@ impl Lease {
             progress,
             stalled: false,
         };
+        lease.prolong(sent, first);
         lease.plan(sent.after(jittered(ttl.min(first).get() / 3, dice)));
         lease
     }
@@ -171,6 +176,7 @@ impl Lease {
             drift: Drift::DEFAULT,
             deadline: Instant::ORIGIN,
             cap: Instant::MAX,
+            covers_cap: false,
             state: State::Released,
             due: None,
             renews: false,
@@ -213,6 +219,18 @@ impl Lease {
     #[must_use]
     pub const fn cap(&self) -> Instant {
         self.cap
+    }
+
+    /// Whether it has expired because of [`Renew::AtMost`].
+    #[must_use]
+    pub const fn has_reached_cap(&self) -> bool {
+        self.covers_cap && matches!(self.state, State::Lost(Loss::Expired))
+    }
+
+    /// As much of `ttl` as the holder can use from `now` on.
+    #[must_use]
+    pub fn capped(&self, ttl: Ttl, now: Instant) -> Ttl {
+        ttl.min(Ttl::clamped(self.cap - now))
     }
 
     /// Where the lease stands at `now`. Asking is what notices a deadline: no timer is needed.
@@ -356,6 +374,8 @@ impl Lease {
         self.asks(ttl);
         let fresh = validity::deadline(sent, ttl, self.drift).min(self.cap);
         self.deadline = self.deadline.max(fresh);
+        // A TTL has whole milliseconds.
+        self.covers_cap |= sent.after(ttl.get() + Duration::from_millis(1)) >= self.cap;
     }
 
     fn plan(&mut self, due: Instant) {

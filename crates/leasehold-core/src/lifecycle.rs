@@ -326,6 +326,10 @@ impl Lifecycle {
         if !self.lease.observe(now).is_held() && self.phase == Phase::Held {
             self.phase = Phase::Lost;
         }
+        // The store may keep the lease for much longer: none is ever shortened.
+        if self.phase == Phase::Lost && self.lease.has_reached_cap() {
+            self.abandon(now);
+        }
     }
 
     const fn check(&self) -> Result<(), Refusal> {

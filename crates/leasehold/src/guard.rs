@@ -297,7 +297,7 @@ impl Guard {
     }
 
     /// Extends the lease once, to `ttl` from now, and returns the new deadline. It never shortens
-    /// the lease.
+    /// the lease, and does not go beyond a [maximum hold](crate::Renew::AtMost).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

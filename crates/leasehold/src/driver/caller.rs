@@ -12,7 +12,11 @@ use leasehold_core::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Driver, state::LockState, telemetry::Telemetry};
+use super::{
+    Driver,
+    state::LockState,
+    telemetry::{CAPPED, Telemetry},
+};
 use crate::error::{Error, ErrorKind, Result};
 
 /// Reports [`Event::CallerGone`] when it is dropped, which is all that cancellation takes.
@@ -45,7 +49,7 @@ impl Driver {
             match self.shared.apply(&state, event) {
                 Ok(()) => break state,
                 Err(Refusal::Forgotten) => registry.remove(&state),
-                Err(refusal) => return Err(refused(name, refusal)),
+                Err(refusal) => return Err(refused(&state, refusal)),
             }
         };
         if self.shared.closing.load(Ordering::Acquire) {
@@ -74,7 +78,7 @@ impl Caller {
             return self.driver.check_usable();
         }
         let outcome = self.driver.shared.apply(&self.state, event);
-        outcome.map_err(|refusal| refused(&self.name, refusal))
+        outcome.map_err(|refusal| refused(&self.state, refusal))
     }
 
     /// [`apply`](Self::apply) for an event that cannot be refused.
@@ -123,8 +127,12 @@ impl Drop for Caller {
     }
 }
 
-fn refused(name: &Name, refusal: Refusal) -> Error {
+fn refused(state: &LockState, refusal: Refusal) -> Error {
+    let name = &state.name;
     let error = match refusal {
+        Refusal::Lost(loss) if state.lock().lifecycle.lease().has_reached_cap() => {
+            Error::new(ErrorKind::Lost, format!("lost: {CAPPED}")).with_loss(loss)
+        }
         Refusal::Lost(loss) => return lost(name, loss),
         Refusal::Released | Refusal::Forgotten => Error::new(ErrorKind::Lost, "already released"),
         Refusal::Closed => Error::new(ErrorKind::Unavailable, super::SHUT_DOWN),

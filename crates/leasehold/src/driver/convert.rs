@@ -35,8 +35,12 @@ pub(crate) async fn downgrade(guard: Caller) -> Result<Caller> {
 
 async fn send(call: &Caller, conversion: Conversion) -> Result<()> {
     let shared = &call.driver.shared;
-    let renewal = call.renewal(call.ttl());
     let sent = shared.clock.now();
+    let renewal = match conversion {
+        // The maximum hold is this guard's, and does not go with the lease.
+        Conversion::HandOver => call.renewal(call.ttl()),
+        Conversion::Downgrade => call.capped_renewal(call.ttl(), sent),
+    };
     let until = sent.after(shared.settings.call_limit).min(call.deadline());
     // A renewal that was decided on before goes first.
     shared.renewing.idle().await;

@@ -7,8 +7,11 @@ use crate::{backend::Failure, error::Result};
 
 /// Extends the lease once, and returns the new deadline.
 pub(crate) async fn extend(guard: &Caller, ttl: Ttl) -> Result<Instant> {
-    guard.apply(Event::Extend(ttl))?;
-    let (shared, renewal) = (&guard.driver.shared, guard.renewal(ttl));
+    // In a forked child, before the first mutex.
+    guard.apply(Event::Check)?;
+    let shared = &guard.driver.shared;
+    let renewal = guard.capped_renewal(ttl, shared.clock.now());
+    guard.apply(Event::Extend(renewal.ttl))?;
     let request = shared.hedged(Instant::MAX, "the extension", || {
         Box::pin(if_held(guard, shared.renew(&renewal)))
     });
@@ -20,8 +23,9 @@ pub(crate) async fn extend(guard: &Caller, ttl: Ttl) -> Result<Instant> {
 pub(crate) async fn publish(guard: &Caller, note: String) -> Result<()> {
     guard.apply(Event::Check)?;
     guard.lock().note = Some(note.clone());
-    let (backend, renewal) = (&guard.driver.shared.backend, guard.renewal(guard.ttl()));
-    let request = if_held(guard, backend.annotate(&renewal, Some(&note)));
+    let shared = &guard.driver.shared;
+    let renewal = guard.capped_renewal(guard.ttl(), shared.clock.now());
+    let request = if_held(guard, shared.backend.annotate(&renewal, Some(&note)));
     send(guard, "the note", request).await
 }
 

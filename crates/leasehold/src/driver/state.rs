@@ -103,6 +103,12 @@ impl LockState {
         renewal
     }
 
+    /// [`renewal`](Self::renewal) for no longer than the maximum hold allows at `now`.
+    pub(super) fn capped_renewal(&self, ttl: Ttl, now: Instant) -> Renewal {
+        let ttl = self.lock().lifecycle.lease().capped(ttl, now);
+        self.renewal(ttl)
+    }
+
     /// Waits until `read` finds something. Dropping the future loses nothing.
     pub(super) async fn wait_for<T>(&self, read: impl Fn(&mut Inner) -> Option<T>) -> T {
         loop {
@@ -144,7 +150,8 @@ impl Shared {
         if matches!(
             (event, inner.lifecycle.phase()),
             (Event::CallerGone, Phase::Done)
-        ) {
+        ) && inner.held_since.is_none()
+        {
             // Every released guard comes here, and reading the clock would be most of its cost.
             return Ok(());
         }
@@ -152,6 +159,7 @@ impl Shared {
         let before = inner.lifecycle.lease().state();
         let actions = inner.lifecycle.apply(now, event);
         let after = inner.lifecycle.lease().state();
+        let is_capped = inner.lifecycle.lease().has_reached_cap();
         // Dropped last, so that a shutdown returns only after the owner is forgotten.
         let _finished = if inner.lifecycle.phase().is_pending() {
             let begin = || InFlightGuard::new(&self.pending);
@@ -195,7 +203,7 @@ impl Shared {
         }
         match (before, after) {
             (State::Held | State::Suspect { .. }, State::Lost(loss)) => {
-                telemetry.lost(loss, state.renew)
+                telemetry.lost(loss, state.renew, is_capped)
             }
             (State::Suspect { .. }, State::Held) => telemetry.renewals_recovered(),
             _ => {}

@@ -1,7 +1,7 @@
 //! What is told of one lock, from the first request to its release: to the logs, in a span of its
 //! own that nests in the caller's, and to metrics.
 
-use std::time::Duration;
+use std::{fmt::Display, time::Duration};
 
 use leasehold_core::{
     FencingToken, Holder, Instant, Name, Renewed,
@@ -11,6 +11,9 @@ use tracing::{Span, debug, error, field::Empty, trace, warn};
 
 use super::meter::Meter;
 use crate::{backend::Failure, error::Error};
+
+/// The cause of a loss under [`Renew::AtMost`].
+pub(super) const CAPPED: &str = "its maximum hold is over";
 
 /// The span and the series of one lock.
 ///
@@ -105,11 +108,12 @@ impl Telemetry {
     }
 
     /// The expiry of a lease that was never to be renewed is what its holder asked for.
-    pub(super) fn lost(&self, loss: Loss, renew: Renew) {
+    pub(super) fn lost(&self, loss: Loss, renew: Renew, is_capped: bool) {
         if (loss, renew) == (Loss::Expired, Renew::Never) {
             debug!(target: "leasehold", parent: &self.span, "expired");
         } else {
-            error!(target: "leasehold", parent: &self.span, reason = %loss, "lost");
+            let reason: &dyn Display = if is_capped { &CAPPED } else { &loss };
+            error!(target: "leasehold", parent: &self.span, %reason, "lost");
         }
         self.meter.lost(loss);
     }

@@ -296,7 +296,7 @@ async fn republish(shared: &Arc<Shared>, held: &Arc<LockState>) {
     if shared.apply(held, Event::Check).is_err() {
         return;
     }
-    let renewal = held.renewal(held.ttl());
+    let renewal = held.capped_renewal(held.ttl(), now);
     let until = now.after(shared.settings.call_limit).min(held.deadline());
     tokio::select! { biased;
         _ = decided.until_polled(caught(shared.backend.annotate(&renewal, Some(&note)))) => {}

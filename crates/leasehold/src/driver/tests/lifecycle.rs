@@ -59,13 +59,79 @@ async fn a_lease_whose_release_has_failed_cannot_be_adopted() {
 async fn a_lease_whose_guard_is_lost_is_reported_as_lost() {
     let memory = Memory::new();
     let (lease, client) = (lease(&memory).await, client(&memory));
-    let guard = client.adopt_with(lease.clone(), Renew::AtMost(SECOND));
+    let guard = client.adopt_with(lease.clone(), Renew::Never);
     let guard = guard.await.expect("held");
+    // Another process keeps the lease in the store beyond the guard's deadline.
+    let other = super::client(&memory);
+    other.renew(&lease, 600 * SECOND).await.expect("held");
     guard.lost().await;
     let again = client.adopt(lease.clone()).await;
     assert_eq!(again.expect_err("lost").loss(), Some(Loss::Expired));
     let released = client.release(lease).await;
     assert_eq!(released.expect_err("lost").loss(), Some(Loss::Expired));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_overtakes_a_renewal_or_an_adoption_of_its_lease() {
+    let memory = Memory::new();
+    let shaky = Shaky::new(&memory);
+    let client = Client::new(shaky.clone()).expect("a runtime is there");
+    let release = async |lease| {
+        let begun = client.clock().now();
+        client.release(lease).await.expect("released");
+        assert!(client.clock().now() - begun < SECOND);
+        assert!(client.inspect("job").await.expect("answered").is_free());
+    };
+    let first = lease(&memory).await;
+    shaky.plan(Call::Detach, Fate::Late(SECOND));
+    let (renewed, ()) = tokio::join!(biased; client.renew(&first, SECOND), release(first.clone()));
+    renewed.expect("it came first");
+    let second = lease(&memory).await;
+    shaky.plan(Call::Detach, Fate::Late(SECOND));
+    let (adopted, ()) = tokio::join!(biased; client.adopt(second.clone()), release(second));
+    assert_eq!(adopted.expect_err("released").kind(), ErrorKind::Lost);
+}
+
+#[tokio::test(start_paused = true)]
+async fn renewals_and_adoptions_of_one_lease_take_turns() {
+    let memory = Memory::new();
+    let (lease, shaky) = (lease(&memory).await, Shaky::new(&memory));
+    let client = Client::new(shaky.clone()).expect("a runtime is there");
+    let renew = || client.renew(&lease, SECOND);
+    shaky.plan(Call::Detach, Fate::Late(SECOND));
+    let (first, second) = tokio::join!(biased; renew(), renew());
+    first.and(second).expect("renewed");
+    shaky.plan(Call::Detach, Fate::Late(SECOND));
+    let (renewed, guard) = tokio::join!(biased; renew(), client.adopt(lease.clone()));
+    let guard = renewed.and(guard).expect("adopted");
+    guard.into_lease().await.expect("handed over");
+    shaky.plan(Call::Detach, Fate::Late(SECOND));
+    let adopt = || client.adopt(lease.clone());
+    let (guard, twice) = tokio::join!(biased; adopt(), adopt());
+    assert!(guard.expect("adopted").is_held());
+    assert_eq!(twice.expect_err("in use").kind(), ErrorKind::Conflict);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_maximum_hold_frees_the_name_whatever_the_ttl() {
+    let client = client(&Memory::new());
+    for (ttl, min_hold) in [(1, 0), (30, 0), (30, 5)] {
+        let lock = client.lock("job").with_ttl(ttl * SECOND);
+        let capped = lock.clone().with_renew(Renew::AtMost(2 * SECOND));
+        let guard = capped.with_min_hold(min_hold * SECOND).acquire().await;
+        let (guard, begun) = (guard.expect("free"), client.clock().now());
+        guard.extend(60 * SECOND).await.expect("held");
+        // So a crash does not leave the extension in the store either.
+        let left = lock.inspect().await.expect("answered").holders[0].remaining;
+        assert!(left <= Some(ttl.max(2) * SECOND), "{left:?}");
+        let next = lock.acquire().await.expect("its turn");
+        let waited = (client.clock().now() - begun).as_secs_f64();
+        assert_eq!(waited.round() as u32, min_hold.max(2));
+        let error = guard.check().expect_err("capped");
+        assert_eq!(error.loss(), Some(Loss::Expired));
+        assert!(error.to_string().contains("maximum hold"), "{error}");
+        next.release().await.expect("held");
+    }
 }
 
 #[tokio::test(start_paused = true)]

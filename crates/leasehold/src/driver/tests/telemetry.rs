@@ -171,6 +171,7 @@ async fn only_an_expiry_that_was_not_asked_for_is_an_error() {
         guard.lost_signal().cancelled().await;
     }
     assert!(log.line("lost").contains("capped"));
+    log.line("reason=its maximum hold is over");
     assert!(!log.text().contains("unrenewed"), "{}", log.text());
 }
 
