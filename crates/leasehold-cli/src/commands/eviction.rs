@@ -16,6 +16,10 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// After how long people are told what is waited for.
 const SILENCE: Duration = Duration::from_secs(1);
 
+/// How often the request is repeated. The store does not keep it, so a process that is still
+/// acquiring, adopting or reconnecting misses it.
+const REPEAT: Duration = Duration::from_secs(1);
+
 /// Asks `holder` of `name` to let go and waits until it has. Ends its lease if it has not in time,
 /// or cannot be asked. Whether it held at all. What people should know meanwhile goes to `say`.
 ///
@@ -30,7 +34,7 @@ pub(super) async fn evict(
 ) -> Result<bool, Error> {
     let begun = CLOCK.now();
     if client.ask_to_release(name, &holder.value).await? {
-        let mut said = false;
+        let (mut said, mut asked) = (false, begun);
         let mut pause = Duration::from_millis(5);
         while CLOCK.now() - begun < PATIENCE {
             CLOCK.sleep_until(CLOCK.now().after(pause)).await;
@@ -43,6 +47,10 @@ pub(super) async fn evict(
                     return client.force_release(name, &it.value).await.map(|_| true);
                 }
                 Some(_) => {}
+            }
+            if CLOCK.now() - asked >= REPEAT {
+                asked = CLOCK.now();
+                client.ask_to_release(name, &holder.value).await?;
             }
             if CLOCK.now() - begun >= SILENCE && !std::mem::replace(&mut said, true) {
                 let most = duration::show(PATIENCE);

@@ -6,7 +6,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use leasehold_testkit::servers::{RedisCluster, RedisServer, SentinelSet, refusing_address};
+use leasehold::blocking::Client;
+use leasehold_testkit::{
+    conformance::client::patient,
+    servers::{RedisCluster, RedisServer, SentinelSet, refusing_address},
+};
 use nix::sys::signal::Signal;
 
 use super::kit::{Marker, Running, Store, assert_in_time, bare, finish, wait_until};
@@ -64,8 +68,27 @@ fn a_command_that_an_operator_ends_is_gone_before_the_next_begins() {
     });
     let said = operator.end();
     assert_eq!(said.code(), 0);
-    assert!(!said.stderr.contains("did not let go"), "{said:?}");
+    assert!(!said.stderr.contains("did not release"), "{said:?}");
     assert_eq!((running.end().code(), next.end().code()), (123, 0));
+}
+
+#[test]
+fn a_force_release_reaches_a_holder_that_missed_its_first_request() {
+    let server = RedisServer::start();
+    let store = Store::at(&server.url());
+    let client = Client::connect_with(patient(), &server.url()).unwrap();
+    // Its client listens, and has no guard to tell.
+    let lease = client.lock("j").acquire().unwrap().into_lease().unwrap();
+    let operator = store.start(["release", "--force", "j", "--yes"]);
+    wait_until("it has asked", || {
+        operator.stderr().contains("waiting up to")
+    });
+    let guard = client.adopt(lease).unwrap();
+    wait_until("the guard is lost", || !guard.is_held());
+    drop(guard);
+    let said = operator.end();
+    assert_eq!(said.code(), 0, "{said:?}");
+    assert!(!said.stderr.contains("did not release"), "{said:?}");
 }
 
 #[test]
