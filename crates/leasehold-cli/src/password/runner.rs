@@ -4,10 +4,11 @@
 //! the job's. The helper starts before any job, so it never counts as a part of one, and it adopts
 //! the command's orphans.
 //!
-//! A request is a line with a number, and an empty line cancels it. A reply is a line of JSON:
+//! A request is a line with a number, and the same line again cancels it. A reply is a line of JSON:
 //! `[number, succeeded, password or error]`.
 
 use std::{
+    collections::BTreeMap,
     ffi::OsStr,
     io::{self, BufRead, Read, Write},
     os::{
@@ -17,7 +18,7 @@ use std::{
     process::{Child, Command, Stdio},
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     thread,
 };
@@ -28,12 +29,9 @@ use nix::{
 };
 use serde_json::json;
 use tokio::{
-    io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines},
-    net::{
-        UnixStream,
-        unix::{OwnedReadHalf, OwnedWriteHalf},
-    },
-    sync::Mutex,
+    io::{AsyncBufReadExt, BufReader},
+    net::{UnixStream, unix::OwnedWriteHalf},
+    sync::broadcast,
 };
 
 use super::LONGEST;
@@ -48,21 +46,24 @@ pub(crate) const ARGUMENT: &str = "__password";
 
 /// The wrapper's handle to the helper, which ends with the last clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Runner(Arc<Mutex<Channel>>);
+pub(crate) struct Runner(Arc<Channel>);
 
 #[derive(Debug)]
 struct Channel {
     requests: OwnedWriteHalf,
-    replies: Lines<BufReader<OwnedReadHalf>>,
-    last_request: u64,
+    /// Closed when the helper has ended.
+    replies: broadcast::Receiver<Reply>,
+    last_request: AtomicU64,
 }
 
-/// Kills the command if its reply is no longer awaited.
-struct CancelOnDrop<'a>(&'a OwnedWriteHalf);
+type Reply = (u64, bool, String);
+
+/// A request. Dropping it kills the command, unless that has ended.
+struct CancelOnDrop<'a>(&'a OwnedWriteHalf, String);
 
 impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
-        let _ = self.0.try_write(b"\n");
+        let _ = self.0.try_write(self.1.as_bytes());
     }
 }
 
@@ -83,16 +84,23 @@ impl Runner {
                 .spawn()?;
             ours.set_nonblocking(true)?;
             let (replies, requests) = UnixStream::from_std(ours)?.into_split();
-            io::Result::Ok(Self(Arc::new(Mutex::new(Channel {
+            let mut lines = BufReader::new(replies).lines();
+            let (sender, replies) = broadcast::channel(16);
+            tokio::spawn(async move {
+                while let Ok(Some(line)) = lines.next_line().await {
+                    let _ = serde_json::from_str(&line).map(|reply| sender.send(reply));
+                }
+            });
+            io::Result::Ok(Self(Arc::new(Channel {
                 requests,
-                replies: BufReader::new(replies).lines(),
-                last_request: 0,
-            }))))
+                replies,
+                last_request: AtomicU64::new(0),
+            })))
         };
         start().map_err(|error| Problem::usage(format!("cannot start --password-command: {error}")))
     }
 
-    /// Runs the command once.
+    /// Runs the command once. Runs may overlap, so that one that hangs blocks no other.
     ///
     /// # Errors
     ///
@@ -103,17 +111,14 @@ impl Runner {
     /// Safe: the command is killed.
     pub(crate) async fn run(self) -> Result<String, String> {
         const GONE: &str = "the process that runs --password-command has ended";
-        let channel = &mut *self.0.lock().await;
-        channel.last_request += 1;
-        let request = format!("{}\n", channel.last_request);
-        let sent = channel.requests.write_all(request.as_bytes()).await;
-        sent.map_err(|_| GONE)?;
-        let _cancel = CancelOnDrop(&channel.requests);
-        while let Ok(Some(line)) = channel.replies.next_line().await {
-            if let Ok((number, succeeded, text)) =
-                serde_json::from_str::<(u64, bool, String)>(&line)
-                && number == channel.last_request
-            {
+        let (requests, mut replies) = (&self.0.requests, self.0.replies.resubscribe());
+        let own = self.0.last_request.fetch_add(1, Ordering::Relaxed);
+        let request = format!("{own}\n");
+        requests.writable().await.map_err(|_| GONE)?;
+        requests.try_write(request.as_bytes()).map_err(|_| GONE)?;
+        let _cancel = CancelOnDrop(requests, request);
+        while let Ok((number, succeeded, text)) = replies.recv().await {
+            if number == own {
                 return if succeeded { Ok(text) } else { Err(text) };
             }
         }
@@ -136,13 +141,17 @@ fn answer_requests(command: &OsStr) -> io::Result<()> {
     let wrapper = Arc::new(StdUnixStream::from(
         io::stdin().as_fd().try_clone_to_owned()?,
     ));
-    let mut running = None;
+    let mut running = BTreeMap::new();
     for line in io::BufReader::new(&*wrapper).lines() {
-        drop(running.take());
-        if let Ok(number) = line?.parse() {
+        if let Ok(number) = line?.parse()
+            && running.remove(&number).is_none()
+        {
             // Reaps those that have ended.
             orphans.changes();
-            running = Running::start(command, number, Arc::clone(&wrapper));
+            running.insert(
+                number,
+                Running::start(command, number, Arc::clone(&wrapper)),
+            );
         }
     }
     Ok(())

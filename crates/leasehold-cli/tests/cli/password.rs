@@ -107,6 +107,18 @@ fn a_hanging_password_command_costs_no_lock_and_does_not_outlive_the_run() {
 }
 
 #[test]
+fn a_second_run_of_the_password_command_overtakes_a_first_that_hangs() {
+    let (_server, store) = start();
+    // The second run succeeds only while the first is alive.
+    let command =
+        "[ -e pid ] || { echo $$ >pid; exec sleep 600; }; kill -0 $(cat pid) && cat password";
+    let arguments = ["--connect-timeout", "1s", "--password-command", command];
+    // This waits for all that share its stderr, and so for the end of `sleep`.
+    let said = run(&store, &arguments, "true").end();
+    assert_eq!(said.code(), 0, "{said:?}");
+}
+
+#[test]
 #[ignore = "deep: it waits for a warning"]
 fn a_slow_password_command_is_named_and_runs_once() {
     let (_server, store) = start();

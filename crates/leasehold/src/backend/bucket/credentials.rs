@@ -58,9 +58,12 @@ impl<T: Send + Sync + 'static> CredentialProvider for Fallback<T> {
 
     async fn get_credential(&self) -> Result<Arc<T>> {
         let (source, now) = (Arc::clone(&self.source), self.clock.now());
-        let fetch = async move {
-            let fetched = source.get_credential().await;
-            fetched.map_err(|error| failure::from(error, Sent::No))
+        let fetch = move || {
+            let source = Arc::clone(&source);
+            async move {
+                let fetched = source.get_credential().await;
+                fetched.map_err(|error| failure::from(error, Sent::No))
+            }
         };
         // With the default timeout: the provider is built before the client's settings are known.
         let call = || self.fetcher.call(TIMEOUT, fetch);

@@ -1,7 +1,8 @@
-//! Runs a source of credentials in the background, one call at a time.
+//! Runs a source of credentials in the background.
 //!
 //! A call outlives the connection attempt that started it, so a slow source is not restarted: the
-//! next attempt joins the call, or finds its result.
+//! next attempt joins the call, or finds its result. A call that seems to hang runs the source a
+//! second time, beside the first.
 
 use std::{
     mem, process,
@@ -87,11 +88,14 @@ impl<T: Clone + Send + Sync + 'static> Fetcher<T> {
     }
 
     /// The call in progress, or else a new one that runs `fetch`. `timeout` is the connect timeout.
-    pub(crate) fn call(
+    pub(crate) fn call<F>(
         &self,
         timeout: Duration,
-        fetch: impl Future<Output = Result<T, Failure>> + Send + 'static,
-    ) -> Call<T> {
+        fetch: impl Fn() -> F + Send + 'static,
+    ) -> Call<T>
+    where
+        F: Future<Output = Result<T, Failure>> + Send + 'static,
+    {
         let mut current = lock(&self.call);
         // A forked child has no such task, and must not wake its parent's runtime.
         mem::forget(current.take_if(|it| it.process != process::id()));
@@ -106,12 +110,9 @@ impl<T: Clone + Send + Sync + 'static> Fetcher<T> {
             shared: Arc::clone(&shared),
             outcome,
         });
-        // A task contains a panic, and dropping the set aborts it.
-        let mut task = JoinSet::new();
-        task.spawn(fetch);
         tokio::spawn(async move {
             tokio::select! { biased;
-                outcome = shared.supervise(task, timeout) => drop(sender.send(Some(outcome))),
+                outcome = shared.supervise(fetch, timeout) => drop(sender.send(Some(outcome))),
                 () = sender.closed() => {}
             }
         });
@@ -134,31 +135,36 @@ impl<T: Clone + Send + Sync + 'static> Call<T> {
 }
 
 impl<T: Clone + Send + 'static> Shared<T> {
-    async fn supervise(
-        &self,
-        mut task: JoinSet<Result<T, Failure>>,
-        timeout: Duration,
-    ) -> Result<T, Failure> {
+    async fn supervise<F>(&self, fetch: impl Fn() -> F, timeout: Duration) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Failure>> + Send + 'static,
+    {
         let (clock, started) = (&self.clock, self.clock.now());
         let [shortest, longest] =
             [SHORTEST_CALL, LONGEST_CALL].map(|it| timeout.saturating_mul(it));
         let limit = lock(&self.latency).map_or(longest, |it| (it * 2).clamp(shortest, longest));
-        let mut joined = clock.within(share_of(timeout), task.join_next()).await;
-        let is_slow = joined.is_none();
+        let overdue = lock(&self.last)
+            .as_ref()
+            .map_or(shortest, |it| shortest.max(it.latency * 2));
+        let left = |span| started.after(span) - clock.now();
+        // A task contains a panic, and dropping the set aborts it.
+        let mut runs = JoinSet::new();
+        runs.spawn(fetch());
+        let mut outcome = self.first_success(&mut runs, share_of(timeout)).await;
+        let is_slow = outcome.is_none();
         if is_slow {
             let slow = self.slow(started);
             tracing::warn!(target: "leasehold", "{slow}; {}", slow.hint().unwrap_or_default());
-            let left = started.after(limit) - clock.now();
-            joined = clock.within(left, task.join_next()).await;
+            outcome = self
+                .first_success(&mut runs, left(overdue.min(limit)))
+                .await;
         }
-        let outcome = match joined.flatten() {
-            Some(Ok(outcome)) => outcome,
-            Some(Err(error)) if error.is_panic() => {
-                let message = format!("{} panicked", self.name);
-                Err(Failure::new(ErrorKind::Denied, Sent::No, message).with_hint("check its code"))
-            }
-            _ => Err(self.slow(started)),
-        };
+        if outcome.is_none() && overdue < limit {
+            // The first run goes on, because it may only be slow.
+            runs.spawn(fetch());
+            outcome = self.first_success(&mut runs, left(limit)).await;
+        }
+        let outcome = outcome.unwrap_or_else(|| Err(self.slow(started)));
         let at = clock.now();
         let latency = *lock(&self.latency).insert(at - started);
         let has_last = lock(&self.last).is_some();
@@ -171,6 +177,31 @@ impl<T: Clone + Send + 'static> Shared<T> {
             Err(_) => {}
         }
         outcome
+    }
+
+    /// The first success, or the last failure once all have failed; `None` after `limit`.
+    async fn first_success(
+        &self,
+        runs: &mut JoinSet<Result<T, Failure>>,
+        limit: Duration,
+    ) -> Option<Result<T, Failure>> {
+        let outcome = async {
+            loop {
+                let outcome = match runs.join_next().await? {
+                    Ok(outcome) => outcome,
+                    Err(error) if error.is_panic() => {
+                        let message = format!("{} panicked", self.name);
+                        let failure = Failure::new(ErrorKind::Denied, Sent::No, message);
+                        Err(failure.with_hint("check its code"))
+                    }
+                    Err(_) => Err(Failure::unavailable("the client's runtime has ended")),
+                };
+                if outcome.is_ok() || runs.is_empty() {
+                    return Some(outcome);
+                }
+            }
+        };
+        self.clock.within(limit, outcome).await.flatten()
     }
 
     fn slow(&self, started: Instant) -> Failure {
@@ -202,9 +233,35 @@ mod tests {
         let clock = Clock::virtual_time();
         let fetcher = Fetcher::new("the vault".into(), clock.clone());
         for (needed, given) in [(99, 60), (50, 50), (1, 1), (40, 15), (40, 30), (40, 40)] {
-            let (started, call) = (clock.now(), fetcher.call(TIMEOUT, taking(needed)));
+            let (started, call) = (clock.now(), fetcher.call(TIMEOUT, move || taking(needed)));
             assert_eq!(call.wait(Duration::MAX).await.is_ok(), needed == given);
             assert_eq!((clock.now() - started).as_secs(), given);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_overdue_call_runs_the_source_once_more_and_the_first_success_counts() {
+        // The seconds that each run takes, an odd number being a failure, and when the call ends.
+        let cases = [
+            ([998, 2], 17, true),
+            ([40, 1], 40, true),
+            ([21, 10], 25, true),
+            ([21, 11], 26, false),
+            ([998, 998], 60, false),
+        ];
+        for (runs, end, succeeds) in cases {
+            let clock = Clock::virtual_time();
+            let fetcher = Fetcher::new("the vault".into(), clock.clone());
+            let (started, runs) = (clock.now(), Mutex::new(runs.into_iter()));
+            let call = fetcher.call(TIMEOUT, move || {
+                let seconds = lock(&runs).next().expect("at most two runs");
+                async move {
+                    let is_even = taking(seconds).await? % 2 == 0;
+                    is_even.then_some(()).ok_or(Failure::unavailable("sealed"))
+                }
+            });
+            assert_eq!(call.wait(Duration::MAX).await.is_ok(), succeeds, "{end}");
+            assert_eq!((clock.now() - started).as_secs(), end);
         }
     }
 
@@ -213,7 +270,11 @@ mod tests {
         let clock = Clock::virtual_time();
         let fetcher = Fetcher::new("the vault".into(), clock.clone());
         let (alive, ended) = oneshot::channel::<()>();
-        fetcher.call(TIMEOUT, async move { (alive, taking(99).await).1 });
+        let alive = Arc::new(alive);
+        fetcher.call(TIMEOUT, move || {
+            let alive = Arc::clone(&alive);
+            async move { (alive, taking(99).await).1 }
+        });
         drop(fetcher);
         assert!(clock.within(TIMEOUT, ended).await.is_some());
     }

@@ -137,7 +137,11 @@ impl Password {
             return Ok(last.value.clone());
         }
         let fetch = Arc::clone(&source.fetch);
-        let call = source.fetcher.call(timeout, async move { fetch().await });
+        let call = source.fetcher.call(timeout, move || {
+            // Inside the task, which contains a panic.
+            let fetch = Arc::clone(&fetch);
+            async move { fetch().await }
+        });
         let limit = match last {
             Some(_) => call.started.after(BRIEF_WAIT.min(timeout / 2)) - CLOCK.now(),
             None => limit,

@@ -141,7 +141,7 @@ async fn log_in(
     }
     // A running client has no other way to go on, so it waits until the plugin is cancelled.
     let limit = last.map_or(share_of(config.connect_timeout), |_| Duration::MAX);
-    let call = fetcher.call(config.connect_timeout, plugin.run());
+    let call = fetcher.call(config.connect_timeout, move || plugin.clone().run());
     call.wait(limit).await
 }
 
