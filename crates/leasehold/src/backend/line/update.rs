@@ -58,11 +58,6 @@ impl<S: Steps> Task<S> {
         edit: &Edit,
         sent: Instant,
     ) -> Result<Renewed, Failure> {
-        if *edit == Edit::None
-            && let Some(ttl) = self.renew_in_doubt(renewal, sent).await?
-        {
-            return Ok(Renewed::Renewed(ttl));
-        }
         let mut cached = match &self.stage {
             Stage::Held(it) if it.token == renewal.token && !it.in_doubt => Some(it.entry.clone()),
             _ => None,
@@ -91,8 +86,8 @@ impl<S: Steps> Task<S> {
         Err(super::changes_too_fast())
     }
 
-    /// Renews an entry whose last write has failed and not landed. This takes no write, because a
-    /// full store refuses them and still accepts keepalives.
+    /// Renews an entry whose writes have failed and not landed, without another. A full store
+    /// refuses writes, and still accepts keepalives.
     async fn renew_in_doubt(
         &mut self,
         renewal: &Renewal,
@@ -179,7 +174,13 @@ impl<S: Steps> Task<S> {
             self.begin_update(&entry, None);
             form.ttl = ttl;
             let write = line.steps.write(&entry, &form, Some(&session), None);
-            write.await?.map(|entry| (entry, session))
+            match write.await {
+                Err(failure) if *edit == Edit::None => {
+                    let renewed = self.renew_in_doubt(renewal, sent).await?;
+                    return renewed.map(Some).ok_or(failure);
+                }
+                written => written?.map(|entry| (entry, session)),
+            }
         } else {
             form.ttl = ttl;
             self.move_entry(&entry, &form, is_foreign).await?
