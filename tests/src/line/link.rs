@@ -38,6 +38,8 @@ pub enum Rpc {
 pub enum Fault {
     /// It fails without being sent.
     Refused,
+    /// A full store refuses it. As on etcd, the error does not rule out that it was executed.
+    NoSpace,
     /// It never arrives.
     RequestLost,
     /// It is executed, and its caller times out.
@@ -204,9 +206,9 @@ impl Link {
         let reply = is_alive.then(|| self.transmit(rpc, is_ordered, request));
         let timeout = time::sleep(self.network.timeout);
         async move {
-            let result = match reply.flatten() {
-                None => Err(Failure::unavailable("refused by the simulation")),
-                Some(reply) => tokio::select! { biased;
+            let result = match reply.unwrap_or_else(|| Err(Failure::unavailable("killed"))) {
+                Err(refusal) => Err(refusal),
+                Ok(reply) => tokio::select! { biased;
                     Ok(result) = reply => Ok(result),
                     () = timeout => Err(Failure::no_answer("lost by the simulation")),
                 },
@@ -216,16 +218,17 @@ impl Link {
         }
     }
 
-    /// `None` if the request is refused.
+    /// Fails if the request is refused.
     fn transmit<T: Send + 'static>(
         &self,
         rpc: Rpc,
         is_ordered: bool,
         request: impl FnOnce(&mut State) -> T + Send + 'static,
-    ) -> Option<oneshot::Receiver<T>> {
+    ) -> Result<oneshot::Receiver<T>, Failure> {
         let fault = self.fault(rpc, is_ordered);
         let (there, back) = match fault {
-            Some(Fault::Refused) => return None,
+            Some(Fault::Refused) => return Err(Failure::unavailable("refused by the simulation")),
+            Some(Fault::NoSpace) => return Err(Failure::no_answer("the store is full")),
             Some(Fault::Delayed(delay)) => (self.latency() + delay, self.latency()),
             _ => (self.latency(), self.latency()),
         };
@@ -249,7 +252,7 @@ impl Link {
                 let _ = sender.send(result);
             }
         });
-        Some(reply)
+        Ok(reply)
     }
 
     fn fault(&self, rpc: Rpc, is_ordered: bool) -> Option<Fault> {
@@ -257,7 +260,13 @@ impl Link {
             return script(rpc);
         }
         let faults = self.network.weather.faults();
-        if self.roll(faults.refused) {
+        // A write can find a lease that was granted before the store was full.
+        let needs_space = || {
+            matches!(rpc, Rpc::Create | Rpc::Write) || rpc == Rpc::Grant && self.dice.chance(500)
+        };
+        if self.network.weather.is_full() && needs_space() {
+            Some(Fault::NoSpace)
+        } else if self.roll(faults.refused) {
             Some(Fault::Refused)
         } else if self.network.weather.is_cut_off(self.client) {
             Some(Fault::RequestLost)

@@ -24,6 +24,7 @@ struct Schedule {
     /// What every message takes, in addition to its random latency.
     lag: Duration,
     messages: u64,
+    full_until: Instant,
 }
 
 impl Weather {
@@ -38,6 +39,7 @@ impl Weather {
             outages: outages.collect(),
             lag: Duration::ZERO,
             messages: 0,
+            full_until: now,
         });
         Self { faults, schedule }
     }
@@ -74,6 +76,18 @@ impl Weather {
         let mut schedule = self.schedule();
         schedule.messages += 1;
         schedule.lag + dice.millis(self.faults.latency)
+    }
+
+    /// Makes the store [full](Self::is_full) for `span`.
+    pub(crate) fn fill(&self, span: Duration) {
+        let end = &mut self.schedule().full_until;
+        *end = (*end).max(Instant::now() + span);
+    }
+
+    /// Whether the store refuses writes now. It still renews and removes leases.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        Instant::now() < self.schedule().full_until
     }
 
     /// What goes wrong.

@@ -42,6 +42,8 @@ pub(crate) struct Inner {
     pub(crate) lifecycle: Lifecycle,
     /// A leader's value, which is published again with each renewal.
     pub(super) note: Option<String>,
+    /// An adopted lease may have a value that this client does not know.
+    pub(super) is_adopted: bool,
     /// The result of the last attempt to release.
     pub(super) release: Option<Result<Released, Failure>>,
     pub(super) release_attempts: u64,
@@ -70,6 +72,7 @@ impl LockState {
             inner: Mutex::new(Inner {
                 lifecycle: Lifecycle::new(terms),
                 note: None,
+                is_adopted: false,
                 release: None,
                 release_attempts: 0,
                 copies: Copies::default(),
@@ -96,9 +99,17 @@ impl LockState {
 
     /// The request that renews the lease in its current mode.
     pub(super) fn renewal(&self, ttl: Ttl) -> Renewal {
-        let lifecycle = &self.lock().lifecycle;
-        let (name, owner) = (self.name.clone(), self.owner.clone());
-        Renewal::new(name, owner, lifecycle.terms().mode, lifecycle.token(), ttl)
+        let inner = self.lock();
+        let (mode, token) = (inner.lifecycle.terms().mode, inner.lifecycle.token());
+        let mut renewal = Renewal::new(self.name.clone(), self.owner.clone(), mode, token, ttl);
+        renewal.may_have_note = inner.note.is_some() || inner.is_adopted;
+        renewal
+    }
+
+    /// [`renewal`](Self::renewal) for no longer than the maximum hold allows at `now`.
+    pub(super) fn capped_renewal(&self, ttl: Ttl, now: Instant) -> Renewal {
+        let ttl = self.lock().lifecycle.lease().capped(ttl, now);
+        self.renewal(ttl)
     }
 
     /// Waits until `read` finds something. Dropping the future loses nothing.
@@ -142,7 +153,8 @@ impl Shared {
         if matches!(
             (event, inner.lifecycle.phase()),
             (Event::CallerGone, Phase::Done)
-        ) {
+        ) && inner.held_since.is_none()
+        {
             // Every released guard comes here, and reading the clock would be most of its cost.
             return Ok(());
         }
@@ -150,6 +162,7 @@ impl Shared {
         let before = inner.lifecycle.lease().state();
         let actions = inner.lifecycle.apply(now, event);
         let after = inner.lifecycle.lease().state();
+        let is_capped = inner.lifecycle.lease().has_reached_cap();
         // Dropped last, so that a shutdown returns only after the owner is forgotten.
         let _finished = if inner.lifecycle.phase().is_pending() {
             let begin = || InFlightGuard::new(&self.pending);
@@ -158,7 +171,10 @@ impl Shared {
         } else {
             inner.pending.take()
         };
-        if let Event::Granted { .. } = event {
+        // A release can overtake an adoption.
+        let is_granted =
+            matches!(event, Event::Granted { .. }) && actions.refusal != Some(Refusal::Released);
+        if is_granted {
             inner.held_since = Some(now);
         }
         let gives_up = matches!(event, Event::Release | Event::CallerGone | Event::Shutdown);
@@ -185,12 +201,12 @@ impl Shared {
         // Loggers and recorders come after the release, because they may panic, and before the
         // wakers, because a program may exit once it learns of a loss.
         let telemetry = &state.telemetry;
-        if let Event::Granted { grant, .. } = event {
+        if let (Event::Granted { grant, .. }, true) = (event, is_granted) {
             telemetry.acquired(grant.token, now);
         }
         match (before, after) {
             (State::Held | State::Suspect { .. }, State::Lost(loss)) => {
-                telemetry.lost(loss, state.renew)
+                telemetry.lost(loss, state.renew, is_capped)
             }
             (State::Suspect { .. }, State::Held) => telemetry.renewals_recovered(),
             _ => {}

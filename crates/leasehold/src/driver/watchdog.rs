@@ -297,8 +297,8 @@ fn report(
     }
 }
 
-/// Keeps what a holder published alive with its lease. That it fails changes nothing for the lease:
-/// it is done again with the next renewal.
+/// Publishes a leader's value again, in case a `proclaim` failed or a failover lost it. A failure
+/// changes nothing for the lease.
 async fn republish(shared: &Arc<Shared>, held: &Arc<LockState>) {
     let Some(note) = held.lock().note.clone() else {
         return;
@@ -308,7 +308,7 @@ async fn republish(shared: &Arc<Shared>, held: &Arc<LockState>) {
     if shared.apply(held, Event::Check).is_err() {
         return;
     }
-    let renewal = held.renewal(held.ttl());
+    let renewal = held.capped_renewal(held.ttl(), now);
     let until = now.after(shared.settings.call_limit).min(held.deadline());
     tokio::select! { biased;
         _ = decided.until_polled(caught(shared.backend.annotate(&renewal, Some(&note)))) => {}
