@@ -25,6 +25,7 @@ macro_rules! require {
 mod calls;
 mod lock;
 mod observations;
+mod refusals;
 
 pub(super) const CLIENTS: usize = 3;
 
