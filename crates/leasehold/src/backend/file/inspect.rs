@@ -93,7 +93,8 @@ impl Reader {
         let mut sessions = self.sessions();
         let mut entries = Vec::with_capacity(names.len());
         for name in names {
-            let status = self.status(connection, name, &mut sessions)?;
+            let status = self.status(connection, name, &mut sessions);
+            let status = status.or_else(|failure| damaged(name, failure))?;
             if !status.is_free() || !status.waiters.is_empty() {
                 entries.push(status);
             }
@@ -154,5 +155,20 @@ impl Reader {
 
     fn explain(&self, error: rusqlite::Error) -> Failure {
         failure::sql(&self.place.database, error)
+    }
+}
+
+/// Lists a name with a malformed row as no lock, so that it hides no other name.
+fn damaged(name: &str, failure: Failure) -> Result<Status, Failure> {
+    use leasehold_core::{Holder, HolderKind};
+    use rusqlite::Error::{FromSqlConversionFailure, IntegralValueOutOfRange, InvalidColumnType};
+    match failure.source().as_ref().and_then(|it| it.downcast_ref()) {
+        Some(
+            FromSqlConversionFailure(..) | IntegralValueOutOfRange(..) | InvalidColumnType(..),
+        ) => {
+            let holder = Holder::foreign(HolderKind::WrongType, String::new(), None);
+            Ok(Status::new(name.into(), vec![holder], Vec::new()))
+        }
+        _ => Err(failure),
     }
 }

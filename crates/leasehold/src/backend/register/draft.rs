@@ -65,14 +65,25 @@ impl<R: Register> Shared<R> {
         name: &Name,
         opens: bool,
     ) -> Result<Known<R::Version>, Failure> {
+        Ok(self.look_with_age(name, opens).await?.0)
+    }
+
+    /// [`look`](Self::look), and the value's age by the store's clock alone.
+    pub(super) async fn look_with_age(
+        &self,
+        name: &Name,
+        opens: bool,
+    ) -> Result<(Known<R::Version>, Option<Duration>), Failure> {
         let key = format!("{}{name}", self.prefix);
         let expected = self.history.position(name, self.now());
-        let mut known = self.parse(self.fetch(&key, opens).await?)?;
+        let found = self.fetch(&key, opens).await?;
+        let age = found.as_ref().and_then(|it| it.age);
+        let mut known = self.parse(found)?;
         // Only an acquisition creates a value.
         if self.register.keeps_free_values() && (opens || known.version.is_some()) {
             self.history.check(name, expected, &mut known, &self.here());
         }
-        Ok(known)
+        Ok((known, age))
     }
 
     /// The greatest token that no new holder of `known` may get.

@@ -222,7 +222,7 @@ impl<R: Register> Shared<R> {
     }
 
     async fn status(self: Arc<Self>, name: Name) -> Result<Status, Failure> {
-        let known = catch_panic(self.look(&name, false)).await??;
+        let (known, by_store) = catch_panic(self.look_with_age(&name, false)).await??;
         let now = self.now();
         let look = |desk: &mut Desk<_>| desk.observe(&known, now);
         let entry = if known.value.entry.is_empty() {
@@ -230,7 +230,14 @@ impl<R: Register> Shared<R> {
         } else {
             Some(self.names.at(&name, look))
         };
-        let entry = entry.unwrap_or_default();
+        let mut entry = entry.unwrap_or_default();
+        // A writer's fast clock delays the end of a minimum hold. It must not hide the age too.
+        let claimed = known.age.unwrap_or_default().claimed;
+        for kept in entry.members.iter_mut().filter(|it| it.kept) {
+            kept.granted = kept
+                .granted
+                .before(by_store.unwrap_or_default().saturating_sub(claimed));
+        }
         Ok(entry.status(name.as_str().into(), now, &mut Everyone))
     }
 }
