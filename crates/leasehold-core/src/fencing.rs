@@ -9,6 +9,8 @@ use core::{fmt, num::NonZeroU64};
 pub struct FencingToken(NonZeroU64);
 
 impl FencingToken {
+    /// The smallest: 1.
+    pub const MIN: Self = Self(NonZeroU64::MIN);
     /// The largest: 2^53.
     pub const MAX: Self = Self(NonZeroU64::new(1 << 53).expect("2^53 is not zero"));
 

@@ -192,7 +192,7 @@ impl Client {
     /// Safe: it changes nothing.
     pub async fn list_partial(&self, prefix: &str) -> Result<(Vec<Status>, Option<Error>)> {
         let (mut entries, missing) = self.scan(prefix).await?;
-        entries.retain(|it| !crate::jobs::is_record(it));
+        entries.retain(|it| !crate::jobs::is_companion(it));
         Ok((entries, missing))
     }
 

@@ -35,6 +35,8 @@ struct Virtual {
     drift: AtomicU32,
     leapt: AtomicU64,
     leap: Notify,
+    /// Added to the wall clock for schedules and job records, in microseconds.
+    date: AtomicU64,
 }
 
 impl Clock {
@@ -55,6 +57,7 @@ impl Clock {
             drift: AtomicU32::new(0),
             leapt: AtomicU64::new(0),
             leap: Notify::new(),
+            date: AtomicU64::new(0),
         })))
     }
 
@@ -73,7 +76,7 @@ impl Clock {
         }
     }
 
-    /// The wall clock in microseconds since 1970, which only seeds fencing tokens.
+    /// The wall clock in microseconds since 1970. No holder's validity depends on it.
     #[must_use]
     #[allow(clippy::disallowed_methods)]
     pub fn wall_micros(&self) -> u64 {
@@ -86,6 +89,26 @@ impl Clock {
             }
             Source::Virtual(clock) => clock.common().as_nanos() / 1000,
         }
+    }
+
+    /// The wall clock for schedules and job records.
+    pub(crate) fn wall(&self) -> SystemTime {
+        let date = match &self.0 {
+            Source::System => 0,
+            Source::Virtual(clock) => clock.date.load(Ordering::SeqCst),
+        };
+        UNIX_EPOCH + Duration::from_micros(self.wall_micros().saturating_add(date))
+    }
+
+    /// Makes a virtual clock show today's date to jobs, instead of 1970.
+    pub(crate) fn dated_today(self) -> Self {
+        if let Source::Virtual(clock) = &self.0 {
+            let date = Self::system()
+                .wall_micros()
+                .saturating_sub(self.wall_micros());
+            clock.date.store(date, Ordering::SeqCst);
+        }
+        self
     }
 
     /// Moves a virtual clock forward at once, as a suspended machine's does; the system's stays.

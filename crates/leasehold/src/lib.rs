@@ -30,7 +30,7 @@
 //! | semaphore | [`Client::semaphore`] |
 //! | multi-lock: all names or none | [`Client::lock_all`] |
 //! | leader election | [`Client::election`] |
-//! | a scheduled job that runs on one of many hosts | [`Lock::run_once_per`] |
+//! | a scheduled job that runs on one of many hosts | `Lock::cron`, [`Lock::run_once_per`] |
 //! | when a scheduled job last ran, and its result | [`OncePer::with_record`], [`Client::jobs`] |
 //! | a lock type chosen at run time | [`LockRequest`] |
 //! | a guard instead of a closure | [`Lock::acquire`] |
@@ -62,6 +62,7 @@
 //! | Feature | Adds |
 //! |---|---|
 //! | `blocking` | the same API without `.await` |
+//! | `cron` | jobs on a cron schedule, with a built-in time zone database |
 //! | `metrics` | counters and histograms through the `metrics` facade |
 //! | `serde` | serialization of `Lease` and `FencingToken` |
 //! | `fence-postgres` | fencing checks in PostgreSQL, with `tokio-postgres` |
@@ -96,6 +97,8 @@ pub mod random;
 mod builder;
 mod client;
 mod connect;
+#[cfg(feature = "cron")]
+mod cron;
 mod diagnose;
 mod driver;
 mod election;
@@ -120,6 +123,8 @@ mod terms;
 
 pub use builder::ClientBuilder;
 pub use client::Client;
+#[cfg(feature = "cron")]
+pub use cron::{Cron, Occurrence};
 pub use election::{Election, Leader, Leadership, Observe};
 pub use error::{Error, ErrorKind, Result};
 pub use guard::Guard;

@@ -6,7 +6,7 @@ use crate::{
     client::Client,
     error::Result,
     guard::Guard,
-    once_per::OncePer,
+    once_per::{OncePer, Timing},
     run::RunError,
     terms::{Terms, terms},
 };
@@ -150,7 +150,30 @@ impl Lock {
 
     /// This lock as a periodic job: [`run_once_per`](Self::run_once_per) with more control.
     pub fn once_per(&self, period: Duration) -> OncePer {
-        OncePer::new(self.terms.clone(), period)
+        OncePer::new(self.terms.clone(), Timing::Period(period))
+    }
+
+    /// This lock as a job that starts at most once per occurrence of `schedule`, across all hosts.
+    ///
+    /// It schedules nothing: call it at the scheduled times, or every minute. A call runs the latest
+    /// occurrence if nobody has and its [deadline](crate::Cron::with_deadline) has not passed. A
+    /// call that is up to ten seconds early waits. The client must also be allowed to use the lock
+    /// `leasehold-run.NAME`.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> leasehold::Result<()> {
+    /// # let client = leasehold::Client::connect("memory:").await?;
+    /// # async fn send_report(_: Option<std::time::SystemTime>) -> std::io::Result<()> { Ok(()) }
+    /// let weekdays = leasehold::Cron::new("0 6 * * 1-5", "Europe/Berlin")?;
+    /// let job = client.lock("report").cron(weekdays).with_record(true);
+    /// job.run(async |guard| send_report(guard.occurrence()).await).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[cfg(feature = "cron")]
+    pub fn cron(&self, schedule: crate::Cron) -> OncePer {
+        OncePer::new(self.terms.clone(), Timing::Cron(schedule))
     }
 
     /// Acquires the lock, in FIFO order on stores that have a queue. It waits as long as

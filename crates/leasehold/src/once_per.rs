@@ -1,27 +1,31 @@
 //! Decides which of several hosts runs a periodic job.
 
-use std::time::Duration;
+use std::{env, time::Duration};
 
-use leasehold_core::{Holder, HolderKind, Mode, Ttl, lifecycle::Event};
+use leasehold_core::{Holder, HolderKind, lifecycle::Event};
 
 use crate::{
-    backend::common::warnings,
     error::{Error, ErrorKind, Result},
     guard::Guard,
-    jobs::{JobOutcome, Recording},
+    jobs::{JobOutcome, Plan},
     run::RunError,
-    terms::{self, Terms},
+    terms::Terms,
 };
 
 mod manual;
+#[cfg(feature = "cron")]
+mod occurrence;
+mod period;
 
-/// A job that runs on one host per period. Made by [`Lock::once_per`](crate::Lock::once_per).
+/// A job that runs on one host per period, or per occurrence of a cron schedule. Made by
+/// [`Lock::once_per`](crate::Lock::once_per), or by `Lock::cron` with the feature `cron`. What the
+/// methods say of a period also applies to an occurrence.
 ///
-/// Every host calls on the same schedule, by its own clock. The first gets the lock, and the name
-/// stays taken for half a period (at most a year), however short the job is. All calls for one
-/// period must arrive within half a period, less one TTL; `docs/lock-types.md` has the details for
-/// each store. A TTL that leaves no tolerance is logged as a warning. For interval timers, which
-/// share no schedule, use [`unaligned`](Self::unaligned).
+/// With a period, every host calls on the same schedule, by its own clock. The first gets the lock,
+/// and the name stays taken for half a period (at most a year), however short the job is. All calls
+/// for one period must arrive within half a period, less one TTL; `docs/scheduled-jobs.md` has the
+/// details for each store. A TTL that leaves no tolerance is logged as a warning. For interval
+/// timers, which share no schedule, use [`unaligned`](Self::unaligned).
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -40,32 +44,30 @@ mod manual;
 #[must_use = "a job does nothing until it is run"]
 pub struct OncePer {
     terms: Terms,
-    period: Duration,
+    timing: Timing,
     retry_failed: bool,
     unaligned: bool,
     record: bool,
+    overdue_after: Option<Duration>,
 }
 
-/// What the current holder means for this period.
-enum Verdict {
-    /// The job has run or is running.
-    Skip,
-    /// Something else is in the way, and the caller must hear of it.
-    Blocked,
-    /// The holder may have crashed: its lease will expire or be renewed.
-    Undecided,
-    /// The last run's hold ends after this long, which is worth waiting for.
-    Expiring(Duration),
+/// When a job is due.
+#[derive(Clone, Debug)]
+pub(crate) enum Timing {
+    Period(Duration),
+    #[cfg(feature = "cron")]
+    Cron(crate::Cron),
 }
 
 impl OncePer {
-    pub(crate) const fn new(terms: Terms, period: Duration) -> Self {
+    pub(crate) const fn new(terms: Terms, timing: Timing) -> Self {
         Self {
             terms,
-            period,
+            timing,
             retry_failed: false,
             unaligned: false,
             record: false,
+            overdue_after: None,
         }
     }
 
@@ -112,6 +114,13 @@ impl OncePer {
         self
     }
 
+    /// Sets how late a run may start before the job's record [is overdue](crate::JobRecord::grace).
+    /// The record stays in the store for longer than that, up to 366 days.
+    pub const fn with_overdue_after(mut self, allowance: Duration) -> Self {
+        self.overdue_after = Some(allowance);
+        self
+    }
+
     /// Runs `work` unless another host does in this period; `None` then. `Ok` counts as success.
     ///
     /// # Errors
@@ -135,76 +144,105 @@ impl OncePer {
         guard.run(work).await.map(Some)
     }
 
-    /// Acquires the lock for this period; `None` if the job has run or is running elsewhere.
+    /// [`run`](Self::run) as a [manual run](Self::acquire_now), which is never skipped.
     ///
-    /// It never queues. If the holder may have crashed, it waits about one TTL at most to find out.
+    /// # Errors
+    ///
+    /// As [`Lock::run`](crate::Lock::run), with the errors of [`acquire_now`](Self::acquire_now).
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`acquire_now`](Self::acquire_now). Cancelled work counts as failed.
+    pub async fn run_now<T, E, F>(&self, work: F) -> Result<Result<T, E>, RunError<Result<T, E>>>
+    where
+        F: AsyncFnOnce(&Guard) -> Result<T, E>,
+    {
+        let guard = self.acquire_now().await.map_err(RunError::NotAcquired)?;
+        let work = async move |guard: &Guard| work(guard).await.inspect(|_| self.complete(guard));
+        guard.run(work).await
+    }
+
+    /// Acquires the lock for this period; `None` if the job has run or is running elsewhere, or if
+    /// the occurrence is past its deadline.
+    ///
+    /// It never queues. If the holder may have crashed, it waits about one TTL to find out.
     ///
     /// # Errors
     ///
     /// `Busy` if this period is missed, because an earlier run or a foreign value still blocks the
     /// name, or the caller was paused too long to learn the outcome of this period's run.
     /// `Unsupported` on stores without a minimum hold. `Invalid` for an unaligned period over 366
-    /// days. Otherwise as [`Lock::try_acquire`](crate::Lock::try_acquire).
+    /// days, and inside a `leasehold run` that holds the job's lock. Otherwise as
+    /// [`Lock::try_acquire`](crate::Lock::try_acquire).
     ///
     /// # Cancel safety
     ///
     /// Safe: a grant is undone in the background, and does not use up the period.
     pub async fn acquire(&self) -> Result<Option<Guard>> {
-        let client = &self.terms.client;
-        let mut ask = self.terms.ask(Mode::Exclusive)?;
-        self.check_schedule(ask.ttl.get())?;
-        // A store without a minimum hold is sent one all the same, and rejects it.
-        let defers = self.retry_failed && client.capabilities().min_hold;
-        let clock = client.clock();
-        let (began, mut waited) = (clock.now(), Duration::ZERO);
-        let mut previous = None;
-        loop {
-            let hold = self.hold(waited);
-            ask.min_hold = Some(hold).filter(|hold| !defers && !hold.is_zero());
-            let looked = clock.now();
-            let busy = match terms::take(client, &ask, Duration::ZERO).await {
-                Ok(guard) => {
-                    let _ = guard.caller.completion_hold.set(hold);
-                    return Ok(Some(self.recorded(guard, false)));
-                }
-                Err(error) if error.kind() == ErrorKind::Busy => error,
-                Err(error) => return Err(error),
-            };
-            let holder = match busy.holder().filter(|it| it.held_for.is_some()) {
-                Some(holder) => Some(holder.clone()),
-                None => client.inspect(self.terms.name()).await?.holders.pop(),
-            };
-            if self.clear_prolonged_hold(holder.as_ref()).await? {
-                continue;
-            }
-            let limit = longest_lifetime(ask.ttl.get()).min(self.period);
-            let verdict = match &holder {
-                Some(holder) if holder.seems_expired && waited < self.period => Verdict::Undecided,
-                Some(holder) if self.unaligned && !holder.seems_expired => {
-                    self.judge_unaligned(holder, previous.as_ref(), waited >= limit, ask.ttl.get())
-                }
-                Some(holder) => self.judge(holder, previous.as_ref(), waited >= limit),
-                None if waited < limit => Verdict::Undecided,
-                None => Verdict::Blocked,
-            };
-            let pause = match verdict {
-                Verdict::Skip => return Ok(None),
-                Verdict::Blocked => return Err(missed(busy, holder)),
-                // Any longer, and the delay would add up from period to period. Stores round down.
-                Verdict::Expiring(left) if !left.is_zero() => left + Duration::from_millis(1),
-                Verdict::Expiring(_) | Verdict::Undecided => self.poll(),
-            };
-            previous = holder;
-            clock.sleep_until(clock.now().after(pause)).await;
-            waited = clock.now() - began;
-            let since = clock.now() - looked;
-            if previous
-                .as_ref()
-                .is_some_and(|it| self.lost_track_of(it, since))
-            {
-                return Err(missed(busy, previous));
-            }
+        self.refuse_enclosing_run().await?;
+        match &self.timing {
+            &Timing::Period(period) => period::Call { job: self, period }.acquire().await,
+            #[cfg(feature = "cron")]
+            Timing::Cron(cron) => Box::pin(occurrence::Call::new(self, cron)?.acquire()).await,
         }
+    }
+
+    /// Acquires the job's lock for a manual run, even if the job has run in this period.
+    ///
+    /// A free name is taken without a minimum hold, so the next scheduled run is not affected. The
+    /// hold of a finished run is taken over, and still ends at about the same time. A scheduled
+    /// call during the manual run is skipped.
+    ///
+    /// The manual run of a cron job counts as a run of the latest occurrence. It blocks a later
+    /// occurrence while it lasts.
+    ///
+    /// # Errors
+    ///
+    /// `Busy` if the lock has waiters or is held, even by a run that is recorded as crashed: its
+    /// process may only be paused. Otherwise as [`acquire`](Self::acquire).
+    ///
+    /// # Cancel safety
+    ///
+    /// Not safe: the finished run's hold may be gone, so that a late host runs the job again.
+    pub async fn acquire_now(&self) -> Result<Guard> {
+        self.refuse_enclosing_run().await?;
+        match &self.timing {
+            &Timing::Period(period) => {
+                Box::pin(period::Call { job: self, period }.acquire_now()).await
+            }
+            #[cfg(feature = "cron")]
+            Timing::Cron(cron) => Box::pin(occurrence::Call::new(self, cron)?.acquire_now()).await,
+        }
+    }
+
+    /// Instead of a scheduled call whose work cannot start, records a failure with an exit status.
+    ///
+    /// It takes no lock and uses up no period. It records nothing if the call would be skipped or
+    /// blocked, or without [`with_record`](Self::with_record). Any later run replaces the failure.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::forget_job`](crate::Client::forget_job).
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the failure may have been recorded.
+    pub async fn fail_to_start(&self, status: i32) -> Result<()> {
+        if !self.record {
+            return Ok(());
+        }
+        let (client, name) = (&self.terms.client, self.terms.name());
+        let plan = async {
+            if !client.inspect(name).await?.is_free() {
+                return Ok(None);
+            }
+            match &self.timing {
+                &Timing::Period(period) => Ok(Some(self.plan(period, false))),
+                #[cfg(feature = "cron")]
+                Timing::Cron(cron) => occurrence::Call::new(self, cron)?.plan_if_due().await,
+            }
+        };
+        client.record_unstarted(name, plan, Some(status)).await
     }
 
     /// Marks the run under `guard` as successful, so that its release uses up the period. Only
@@ -215,6 +253,8 @@ impl OncePer {
         if let Some(&hold) = guard.caller.completion_hold.get() {
             guard.caller.report(Event::Complete(hold));
         }
+        #[cfg(feature = "cron")]
+        occurrence::complete(guard);
     }
 
     /// Records the run under `guard` as failed with an exit status. A run that is released without
@@ -228,135 +268,63 @@ impl OncePer {
         set_result(guard, JobOutcome::Terminated, None);
     }
 
-    fn recorded(&self, mut guard: Guard, manual: bool) -> Guard {
-        if self.record {
-            guard.recording = Recording::start(&guard, self.period, self.unaligned, manual);
+    /// For the CLI and language bindings: the work under `guard` never started, so its release
+    /// removes the marker of its occurrence.
+    #[doc(hidden)]
+    pub fn withdraw(&self, guard: &Guard) {
+        if let Some(recording) = &guard.recording {
+            recording.withdrawn.cancel();
         }
-        guard
     }
 
-    /// Removes an earlier period's minimum hold that is over, but that the store has prolonged, as
-    /// etcd does at a restart. Returns whether that hold is gone.
-    async fn clear_prolonged_hold(&self, holder: Option<&Holder>) -> Result<bool> {
-        let least = if self.unaligned {
-            self.period
-        } else {
-            self.period / 4 * 3
+    /// What to record about a run that starts now.
+    fn plan(&self, period: Duration, manual: bool) -> Plan {
+        Plan {
+            unaligned: self.unaligned,
+            manual,
+            grace: self.overdue_after,
+            ..Plan::new(self.terms.client.clock().wall(), period)
+        }
+    }
+
+    /// A job inside `leasehold run NAME` would skip because of its own wrapper, which would then
+    /// report a success.
+    async fn refuse_enclosing_run(&self) -> Result<()> {
+        let (owners, name) = (
+            env::var("LEASEHOLD_HELD").unwrap_or_default(),
+            self.terms.name(),
+        );
+        if owners.trim().is_empty() {
+            return Ok(());
+        }
+        let encloses = |holder: &Holder| {
+            holder.kind == HolderKind::Held && owners.split(' ').any(|it| it == holder.value)
         };
-        let is_old =
-            |it: &&Holder| matches!(it.kind, HolderKind::Kept) && it.held_for > Some(least);
-        let Some(old) = holder.filter(is_old).filter(|it| !it.seems_expired) else {
-            return Ok(false);
-        };
-        let (client, name) = (&self.terms.client, self.terms.name());
-        let holders = client.inspect(name).await?.holders;
-        match holders.iter().find(|it| it.value == old.value) {
-            Some(it) if it.seems_expired || it.remaining != Some(Duration::ZERO) => Ok(false),
-            Some(it) => client.force_release(name, &it.value).await.map(|_| true),
-            None => Ok(true),
+        if !self
+            .terms
+            .client
+            .inspect(name)
+            .await?
+            .holders
+            .iter()
+            .any(encloses)
+        {
+            return Ok(());
         }
+        let message = "held by the leasehold run around this program, so the job cannot run; \
+                       a manual run is run_now (runNow in Node.js)";
+        Err(Error::new(ErrorKind::Invalid, message)
+            .with_lock_name(name)
+            .with_hint("start the program without leasehold run"))
     }
+}
 
-    /// Rejects a period that no store can hold, and warns of a TTL that is too long for it.
-    fn check_schedule(&self, ttl: Duration) -> Result<()> {
-        let period = self.period;
-        if self.unaligned && period > Ttl::MAX_HOLD {
-            let message = "an unaligned period must be at most 366 days";
-            return Err(Error::new(ErrorKind::Invalid, message)
-                .with_hint("run longer periods on a calendar schedule that all hosts share"));
-        }
-        let (limit, risk) = if self.unaligned {
-            (
-                period,
-                "no time to recover from a crash, so later calls may fail",
-            )
-        } else {
-            (
-                period / 2,
-                "no tolerance for clock skew, so a period may be skipped or run twice",
-            )
-        };
-        if ttl >= limit {
-            // Without the lock's name, so that the set of logged warnings stays small.
-            warnings::log_once(format!(
-                "a TTL of {ttl:?} leaves a job with a period of {period:?} {risk}: set the TTL to \
-                 {:?} or less",
-                period / 4
-            ));
-        }
-        Ok(())
-    }
-
-    /// The minimum hold of a run that starts `waited` after its call.
-    fn hold(&self, waited: Duration) -> Duration {
-        if self.unaligned {
-            return self.period;
-        }
-        // A late start must not reach into the next period. Hosts that poll still have to see it.
-        let hold = (self.period / 2).saturating_sub(waited);
-        hold.max(self.period / 10).min(Ttl::MAX_HOLD)
-    }
-
-    fn judge(&self, holder: &Holder, previous: Option<&Holder>, timed_out: bool) -> Verdict {
-        let (age, half) = (holder.held_for.unwrap_or_default(), self.period / 2);
-        let is_alive = timed_out || has_heartbeat(holder, previous);
-        match holder.kind {
-            _ if holder.seems_expired => Verdict::Blocked,
-            HolderKind::Held if age > half && is_alive => Verdict::Blocked,
-            HolderKind::Held if age > half => Verdict::Undecided,
-            // After half a period a success leaves no trace, and would look like a failure.
-            HolderKind::Held if self.retry_failed && !is_alive && age + self.poll() * 2 < half => {
-                Verdict::Undecided
-            }
-            HolderKind::Held => Verdict::Skip,
-            // Stores round a hold up, but not by this much.
-            HolderKind::Kept if age <= self.period / 4 * 3 => Verdict::Skip,
-            // Another lock library, during a migration.
-            HolderKind::Foreign if holder.remaining.is_some() => Verdict::Skip,
-            _ => Verdict::Blocked,
-        }
-    }
-
-    fn judge_unaligned(
-        &self,
-        holder: &Holder,
-        previous: Option<&Holder>,
-        timed_out: bool,
-        ttl: Duration,
-    ) -> Verdict {
-        let age = holder.held_for.unwrap_or_default();
-        let is_alive = timed_out || has_heartbeat(holder, previous);
-        // A timer's next tick comes just before its own hold ends. Skipping it would halve the rate.
-        let left = holder.remaining.unwrap_or(Duration::MAX);
-        let ends_soon = left <= (self.period / 10).min(ttl);
-        match holder.kind {
-            HolderKind::Held if !is_alive && (self.retry_failed || age > self.period) => {
-                Verdict::Undecided
-            }
-            HolderKind::Kept if ends_soon && !timed_out => Verdict::Expiring(left),
-            HolderKind::Held | HolderKind::Kept if age <= longest_lifetime(self.period) => {
-                Verdict::Skip
-            }
-            HolderKind::Foreign if holder.remaining.is_some() => Verdict::Skip,
-            _ => Verdict::Blocked,
-        }
-    }
-
-    /// Whether a run of this period, last seen `since` ago, may have succeeded and its hold expired
-    /// while the caller was paused. An unaligned job is due again by then.
-    fn lost_track_of(&self, holder: &Holder, since: Duration) -> bool {
-        let half = self.period / 2;
-        !self.unaligned
-            && matches!(holder.kind, HolderKind::Held)
-            && since > self.poll() * 2
-            && holder
-                .held_for
-                .is_some_and(|age| age <= half && age + since >= half)
-    }
-
-    fn poll(&self) -> Duration {
-        (self.period / 40).clamp(Duration::from_millis(10), Duration::from_secs(1))
-    }
+/// The holder that made an attempt `busy`, with its age.
+async fn current_holder(terms: &Terms, busy: &Error) -> Result<Option<Holder>> {
+    Ok(match busy.holder().filter(|it| it.held_for.is_some()) {
+        Some(holder) => Some(holder.clone()),
+        None => terms.client.inspect(terms.name()).await?.holders.pop(),
+    })
 }
 
 /// The first result of a run counts.
@@ -374,12 +342,4 @@ fn has_heartbeat(holder: &Holder, previous: Option<&Holder>) -> bool {
 /// How long a lease or hold of `span` can last: etcd adds a tenth, and rounds up.
 fn longest_lifetime(span: Duration) -> Duration {
     span * 5 / 4 + Duration::from_secs(4)
-}
-
-fn missed(busy: Error, holder: Option<Holder>) -> Error {
-    let Some(holder) = holder else { return busy };
-    let message = format!("this period is skipped: still blocked by {holder}");
-    busy.with_holder(message, holder).with_hint(
-        "see how long it has held the lock with leasehold status NAME, and limit the job's run time",
-    )
 }

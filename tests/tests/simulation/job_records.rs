@@ -33,17 +33,24 @@ const HOUR: Duration = Duration::from_secs(3600);
 const RECORD: &str = "leasehold-job.job";
 
 /// The version, text and time of writing of each row.
-type Rows = Arc<Mutex<BTreeMap<String, (u64, String, Instant)>>>;
+pub(crate) type Rows = Arc<Mutex<BTreeMap<String, (u64, String, Instant)>>>;
 
 /// One host's connection to the database.
 #[derive(Clone, Debug)]
-struct Link {
+pub(crate) struct Link {
     rows: Rows,
     /// Keys with this prefix are unavailable.
     blocked: Arc<Mutex<Option<&'static str>>>,
 }
 
 impl Link {
+    pub(crate) fn new(rows: &Rows) -> Self {
+        Self {
+            rows: Arc::clone(rows),
+            blocked: Arc::default(),
+        }
+    }
+
     fn block(&self, prefix: Option<&'static str>) {
         *self.blocked.lock().unwrap() = prefix;
     }
@@ -117,10 +124,7 @@ impl Fleet {
             Clock::virtual_time(),
         );
         clock.leap(self.start.elapsed() + skew);
-        let link = Link {
-            rows: Arc::clone(&self.rows),
-            blocked: Arc::default(),
-        };
+        let link = Link::new(&self.rows);
         let settings = Settings::new()
             .with_clock(clock)
             .with_random(Random::seeded(!seed));
@@ -347,4 +351,17 @@ async fn a_loss_that_only_the_release_finds_terminates_the_run() {
     assert_eq!(guard.release().await.unwrap_err().kind(), ErrorKind::Lost);
     assert_eq!(fleet.outcome().await, JobOutcome::Terminated);
     assert_eq!(fleet.record().await.last_success, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_result_that_is_stored_late_does_not_delay_the_due_time() {
+    let fleet = Fleet::new();
+    let (job, link) = fleet.job(HOUR);
+    link.block(Some(RECORD));
+    succeed(&job).await;
+    sleep(MINUTE * 30).await;
+    link.block(None);
+    assert!(!fleet.is_overdue_at(65).await);
+    assert!(fleet.is_overdue_at(67).await);
+    assert_eq!(fleet.entries().await, 1);
 }

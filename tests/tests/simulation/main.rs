@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use leasehold_tests::schedules::Simulated;
 
+mod cron;
 mod job_records;
 mod line;
 mod memory;

@@ -30,6 +30,7 @@ impl OncePer {
     forward! { OncePer:
         fn with_retry_failed(self, retry: bool) -> Self;
         fn with_record(self, record: bool) -> Self;
+        fn with_overdue_after(self, allowance: Duration) -> Self;
         fn unaligned(self, unaligned: bool) -> Self;
     }
 
@@ -47,9 +48,29 @@ impl OncePer {
         let work = |guard: &Guard| work(guard).inspect(|_| self.0.complete(&guard.0));
         guard.map(|guard| Guard(guard).run(work)).transpose()
     }
+
+    /// Runs `work` as a [manual run](crate::OncePer::acquire_now), which is never skipped.
+    ///
+    /// # Errors
+    ///
+    /// As [`Lock::run`], with the errors of [`crate::OncePer::acquire_now`].
+    pub fn run_now<T, E>(
+        &self,
+        work: impl FnOnce(&Guard) -> Result<T, E>,
+    ) -> Result<Result<T, E>, RunError<Result<T, E>>> {
+        let guard = block_on(self.0.acquire_now()).map_err(RunError::NotAcquired)?;
+        Guard(guard).run(|guard| work(guard).inspect(|_| self.0.complete(&guard.0)))
+    }
+}
+
+#[cfg(feature = "cron")]
+impl Guard {
+    forward! { Guard: #[must_use] fn occurrence(&self) -> Option<std::time::SystemTime>; }
 }
 
 impl Lock {
+    #[cfg(feature = "cron")]
+    forward! { Lock: fn cron(&self, schedule: crate::Cron) -> OncePer => OncePer; }
     forward! { Lock: fn once_per(&self, period: Duration) -> OncePer => OncePer; }
     forward! { Lock: fn with_min_hold(self, span: Duration) -> Self; }
     forward! { Lock:

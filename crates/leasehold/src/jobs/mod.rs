@@ -1,18 +1,29 @@
 //! Records of periodic jobs, built on read locks and minimum holds.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
-use leasehold_core::{FencingToken, Name, Status};
+use leasehold_core::{FencingToken, HolderKind, Name, Status};
 
 pub use self::record::{JobOutcome, JobRecord, JobRun};
-use self::{record::Entries, wire::Entry, writer::Writer};
-pub(crate) use self::{recorder::Recording, wire::is_record};
+#[cfg(feature = "cron")]
+pub(crate) use self::recorder::Flush;
+use self::{
+    record::Entries,
+    wire::{Entry, Kind},
+    writer::Writer,
+};
+pub(crate) use self::{
+    recorder::Recording,
+    wire::{Plan, is_companion},
+};
 use crate::{
     backend::health::{Check, Finding},
     client::Client,
     error::{Error, ErrorKind, Result},
 };
 
+#[cfg(feature = "cron")]
+pub(crate) mod markers;
 mod record;
 mod recorder;
 mod wire;
@@ -40,7 +51,7 @@ pub struct Overview {
 }
 
 impl Client {
-    /// The record of the periodic job `name`; `None` if no run of its last ten periods was
+    /// The record of the periodic job `name`; `None` if it has expired, or no run was
     /// [recorded](crate::OncePer::with_record).
     ///
     /// # Errors
@@ -52,7 +63,7 @@ impl Client {
     /// Safe: it changes nothing.
     pub async fn job(&self, name: &str) -> Result<Option<JobRecord>> {
         self.require_jobs()?;
-        let companion = wire::companion(&Name::new(name)?)?;
+        let companion = wire::companion(wire::PREFIX, &Name::new(name)?)?;
         let status = self.inspect(companion.as_str()).await?;
         Ok(self.records(&[status]).pop())
     }
@@ -67,9 +78,27 @@ impl Client {
     ///
     /// Safe: it changes nothing.
     pub async fn jobs(&self, prefix: &str) -> Result<Vec<JobRecord>> {
+        Ok(self.jobs_partial(prefix).await?.0)
+    }
+
+    /// Like [`jobs`](Self::jobs), and also names the jobs whose records are damaged. SQL databases,
+    /// buckets and Kubernetes do not list those.
+    ///
+    /// # Errors
+    ///
+    /// As [`jobs`](Self::jobs).
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: it changes nothing.
+    pub async fn jobs_partial(&self, prefix: &str) -> Result<(Vec<JobRecord>, Vec<String>)> {
         self.require_jobs()?;
         let (entries, missing) = self.scan(&format!("{}{prefix}", wire::PREFIX)).await?;
-        missing.map_or_else(|| Ok(self.records(&entries)), Err)
+        let damaged = entries
+            .iter()
+            .filter(|it| it.holders.iter().any(|it| it.kind == HolderKind::WrongType))
+            .filter_map(|it| Some(it.name.strip_prefix(wire::PREFIX)?.into()));
+        missing.map_or_else(|| Ok((self.records(&entries), damaged.collect())), Err)
     }
 
     /// Lists both locks and job records. Without a prefix, that takes only one scan of the store.
@@ -97,7 +126,7 @@ impl Client {
                 Vec::new()
             }),
         };
-        locks.retain(|it| !is_record(it));
+        locks.retain(|it| !is_companion(it));
         Ok(Overview {
             locks,
             jobs,
@@ -121,18 +150,52 @@ impl Client {
         let status = self.inspect(writer.name.as_str()).await?;
         let removed = writer.remove(&Entries::of(&status).owners()).await;
         removed.map_err(|failure| writer.shared.error(failure))?;
-        Ok(is_record(&status))
+        Ok(is_companion(&status))
+    }
+
+    /// Records a failed call that has no lock, unless `plan` finds that it was not due.
+    pub(crate) async fn record_unstarted(
+        &self,
+        name: &str,
+        plan: impl Future<Output = Result<Option<Plan>>> + Send,
+        status: Option<i32>,
+    ) -> Result<()> {
+        let writer = self.writer(name)?;
+        // First, so that a run which `plan` does not see has a greater token, and replaces this.
+        let before = self.inspect(writer.name.as_str()).await?;
+        let Some(plan) = plan.await? else {
+            return Ok(());
+        };
+        let before = Entries::of(&before);
+        let entry = Entry {
+            status,
+            ..Entry::new(
+                Kind::Unstarted,
+                before.token().unwrap_or(FencingToken::MIN),
+                plan,
+            )
+        };
+        let write = async {
+            let owner = writer.owner(&entry.label());
+            writer.store(&owner, before.retention_for(&entry)).await?;
+            let after = writer.read().await?;
+            writer.remove(&Entries::of(&after).obsolete(&entry)).await
+        };
+        write.await.map_err(|failure| writer.shared.error(failure))
     }
 
     /// Writes and removes an entry of the record of `name`; `None` if the store has no records.
     pub(crate) async fn diagnose_records(&self, name: &str) -> Option<Finding> {
         let writer = self.writer(name).ok()?;
         // A heartbeat alone is no run, so no monitor sees this.
-        let mut entry = Entry::new(FencingToken::MAX, Duration::ZERO, Duration::ZERO);
-        entry.kind = wire::Kind::Heartbeat;
-        let owner = writer.owner(&entry);
+        let entry = Entry::new(
+            Kind::Heartbeat,
+            FencingToken::MAX,
+            Plan::new(UNIX_EPOCH, Duration::ZERO),
+        );
+        let owner = writer.owner(&entry.label());
         let probe = async {
-            writer.store(&owner, entry.retention()).await?;
+            writer.store(&owner, entry.plan.retention()).await?;
             writer.remove(&[&owner]).await
         };
         Some(match probe.await {
@@ -144,11 +207,20 @@ impl Client {
 
     fn writer(&self, job: &str) -> Result<Writer> {
         self.require_jobs()?;
-        Writer::new(&self.driver().shared, &Name::new(job)?, self.defaults().ttl)
+        let name = wire::companion(wire::PREFIX, &Name::new(job)?)?;
+        Ok(Writer::new(
+            &self.driver().shared,
+            name,
+            self.defaults().ttl,
+        ))
     }
 
     fn records(&self, entries: &[Status]) -> Vec<JobRecord> {
-        let now = Duration::from_micros(self.clock().wall_micros());
+        let now = self
+            .clock()
+            .wall()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
         let entries = entries
             .iter()
             .filter(|it| it.name.starts_with(wire::PREFIX));

@@ -6,62 +6,76 @@ use std::{
     time::Duration,
 };
 
-use leasehold_core::{Instant, Owner, backoff::Backoff, lease::Loss};
+use leasehold_core::{Instant, Owner, lease::Loss};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{
     JobOutcome,
-    wire::{Entry, Kind},
+    record::Entries,
+    wire::{self, Entry, Kind, Plan},
     writer::Writer,
 };
 use crate::{
-    backend::Failure,
     driver::{millis, observer::Observer},
     guard::Guard,
 };
 
-/// What a guard shares with the task that records its run.
+/// An entry that took longer to store is written again, because readers date a run by its age.
+const MAX_LAG: Duration = Duration::from_secs(3);
+
+/// What a guard shares with the tasks that write its run's record and markers.
 #[derive(Debug, Default)]
 pub(crate) struct Recording {
     /// The guard has reached its caller. Until then, nothing has run.
     pub(crate) delivered: CancellationToken,
     /// What the work reported, with its exit status.
     pub(crate) result: OnceLock<(JobOutcome, Option<i32>)>,
+    /// The work never started, although the guard was delivered.
+    pub(crate) withdrawn: CancellationToken,
     /// The result is stored, or no longer worth waiting for.
     pub(crate) flushed: CancellationToken,
+    /// A cron job's occurrence, and when its run started.
+    #[cfg(feature = "cron")]
+    pub(crate) occurrence: OnceLock<(crate::Occurrence, Instant)>,
+    /// The work has used up its occurrence.
+    #[cfg(feature = "cron")]
+    pub(crate) completed: CancellationToken,
 }
 
+/// Held by each task that a release waits for. It is made outside of them, because a runtime that
+/// shuts down may never poll a task.
+pub(crate) type Flush = Arc<DropGuard>;
+
 impl Recording {
-    /// Records the run under `guard`, from now until the guard ends.
-    pub(crate) fn start(
-        guard: &Guard,
-        period: Duration,
-        unaligned: bool,
-        manual: bool,
-    ) -> Option<Arc<Self>> {
-        let shared = &guard.caller.driver.shared;
-        let start = Duration::from_micros(shared.clock.wall_micros());
+    pub(crate) fn new() -> (Arc<Self>, Flush) {
         let recording = Arc::new(Self::default());
-        let recorder = Recorder {
-            writer: Writer::new(shared, guard.name(), guard.ttl()).ok()?,
-            run: Entry {
-                unaligned,
-                manual,
-                ..Entry::new(guard.fencing_token(), start, period)
-            },
-            began: shared.clock.now(),
-            heartbeat: None,
-            recording: Arc::clone(&recording),
-        };
+        let flush = Arc::new(recording.flushed.clone().drop_guard());
+        (recording, flush)
+    }
+
+    /// Ties a recording to `guard`. With a `plan`, it records the run until the guard ends.
+    pub(crate) fn attach(
+        guard: &mut Guard,
+        (recording, flush): (Arc<Self>, Flush),
+        plan: Option<Plan>,
+    ) {
+        let shared = &guard.caller.driver.shared;
         if !shared.settings.defers_delivery {
             recording.delivered.cancel();
         }
-        // Made here, because a runtime that shuts down may never poll the task.
-        let flushed = recording.flushed.clone().drop_guard();
-        guard
-            .caller
-            .observe(|observer| recorder.record(observer, flushed));
-        Some(recording)
+        if let (Some(plan), Ok(name)) = (plan, wire::companion(wire::PREFIX, guard.name())) {
+            let recorder = Recorder {
+                writer: Writer::new(shared, name, guard.ttl()),
+                run: Entry::new(Kind::Started, guard.fencing_token(), plan),
+                began: shared.clock.now(),
+                heartbeat: None,
+                recording: Arc::clone(&recording),
+            };
+            guard
+                .caller
+                .observe(|observer| recorder.record(observer, flush));
+        }
+        guard.recording = Some(recording);
     }
 }
 
@@ -75,7 +89,7 @@ struct Recorder {
 }
 
 impl Recorder {
-    async fn record(mut self, observer: Observer, flushed: DropGuard) {
+    async fn record(mut self, observer: Observer, flush: Flush) {
         tokio::select! { biased;
             () = self.recording.delivered.cancelled() => {}
             _ = observer.ended() => return,
@@ -106,17 +120,30 @@ impl Recorder {
             (ended.kind, ended.status) = (Kind::Ended(JobOutcome::Terminated), None);
             ended.revoked = loss == Loss::Revoked;
         }
-        let mut write = pin!(self.show_ended(&ended));
+        let is_stored = CancellationToken::new();
+        let mut write = pin!(self.show_ended(&ended, &is_stored));
         // A slow release must leave time for the write.
         let left = (until - clock.now()).max(limit / 2);
         let written = clock.within(left, &mut write).await;
-        drop((observer, flushed));
+        if written.is_none() && !is_stored.is_cancelled() {
+            self.warn_of_missing_result(&ended);
+        }
+        drop((observer, flush));
         if written.is_none() {
-            self.log(&shared.no_answer("the request"));
-            shared
-                .clock
-                .within(ended.period.max(self.writer.ttl.get()), write)
-                .await;
+            let limit = ended.plan.period.max(self.writer.ttl.get());
+            clock.within(limit, write).await;
+        }
+    }
+
+    /// Otherwise an operator would believe the record, and run a successful job again.
+    fn warn_of_missing_result(&self, ended: &Entry) {
+        let job = &self.writer.name.as_str()[wire::PREFIX.len()..];
+        if let Kind::Ended(outcome) = ended.kind {
+            tracing::warn!(
+                target: "leasehold",
+                "the run of job {job:?} {outcome}, but the store is unavailable: its record may \
+                 show the run as crashed or missed"
+            );
         }
     }
 
@@ -124,34 +151,41 @@ impl Recorder {
     /// written again.
     async fn show_running(&mut self) {
         let started = self.entry(Kind::Started);
-        let heartbeat = self.writer.owner(&Entry {
-            kind: Kind::Heartbeat,
-            ..started
-        });
+        let heartbeat = self.writer.owner(
+            &Entry {
+                kind: Kind::Heartbeat,
+                ..started.clone()
+            }
+            .label(),
+        );
         self.heartbeat = Some(heartbeat.clone());
         let (writer, clock) = (&self.writer, &self.writer.shared.clock);
-        let (retention, interval) = (started.retention(), writer.ttl.get() / 3);
+        let (retention, interval) = (started.plan.retention(), writer.ttl.get() / 3);
         let mut next = clock.now().after(interval);
         // The heartbeat comes first: a start entry without one is a crash.
-        let Some(grant) = self.retry(|| writer.join(&heartbeat, None)).await.flatten() else {
+        let Some(grant) = writer
+            .retry(|| writer.join(&heartbeat, None))
+            .await
+            .flatten()
+        else {
             return clock.sleep_until(next).await;
         };
         let announce = async {
-            let owner = writer.owner(&started);
-            while self
+            let owner = writer.owner(&started.label());
+            while writer
                 .retry(|| writer.store(&owner, retention))
                 .await
                 .is_none()
             {
                 clock.sleep_until(clock.now().after(interval)).await;
             }
-            self.retry(|| writer.prune(&started)).await;
+            self.prune(&started).await;
         };
         let renew = async {
             loop {
                 clock.sleep_until(next).await;
                 next = clock.now().after(interval);
-                if self.retry(|| writer.renew(&heartbeat, grant)).await == Some(false) {
+                if writer.retry(|| writer.renew(&heartbeat, grant)).await == Some(false) {
                     return;
                 }
             }
@@ -160,14 +194,39 @@ impl Recorder {
         tokio::join!(biased; announce, clock.within(retention / 2, renew));
     }
 
-    async fn show_ended(&self, ended: &Entry) -> Option<()> {
-        let (writer, owner) = (&self.writer, self.writer.owner(ended));
-        self.retry(|| writer.store(&owner, ended.retention()))
+    async fn show_ended(&self, ended: &Entry, is_stored: &CancellationToken) -> Option<()> {
+        let (writer, owner) = (&self.writer, self.writer.owner(&ended.label()));
+        writer
+            .retry(|| writer.store(&owner, ended.plan.retention()))
             .await?;
+        is_stored.cancel();
         if let Some(heartbeat) = &self.heartbeat {
-            self.retry(|| writer.release(heartbeat, None)).await;
+            writer.retry(|| writer.release(heartbeat, None)).await;
         }
-        self.retry(|| writer.prune(ended)).await
+        self.prune(ended).await
+    }
+
+    /// Removes the entries that `written` has made obsolete. First it stores another copy if the
+    /// write was delayed, or if an earlier success would outlast it and so hide a failure.
+    async fn prune(&self, written: &Entry) -> Option<()> {
+        let (writer, mut written) = (&self.writer, written.clone());
+        let mut status = writer.retry(|| writer.read()).await?;
+        let entries = Entries::of(&status);
+        let lag = self
+            .entry(written.kind)
+            .elapsed
+            .saturating_sub(written.elapsed);
+        let is_delayed = lag.saturating_sub(entries.age_of(&written).unwrap_or(lag)) > MAX_LAG;
+        let retention = entries.retention_for(&written);
+        if is_delayed || retention > written.plan.retention() {
+            written.lag = lag.max(Duration::from_millis(1));
+            let copy = writer.owner(&written.label());
+            writer.retry(|| writer.store(&copy, retention)).await?;
+            status = writer.retry(|| writer.read()).await?;
+        }
+        let entries = Entries::of(&status);
+        let obsolete = entries.obsolete(&written);
+        writer.retry(|| writer.remove(&obsolete)).await
     }
 
     fn entry(&self, kind: Kind) -> Entry {
@@ -176,37 +235,7 @@ impl Recorder {
         Entry {
             kind,
             elapsed,
-            ..self.run
+            ..self.run.clone()
         }
-    }
-
-    /// Retries while the store is unavailable; `None` if it refuses.
-    async fn retry<T: Send, F>(&self, request: impl Fn() -> F + Send) -> Option<T>
-    where
-        F: Future<Output = Result<T, Failure>> + Send,
-    {
-        let shared = &self.writer.shared;
-        let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
-        loop {
-            match request().await {
-                Ok(answer) => return Some(answer),
-                Err(failure) if failure.is_passing() => {}
-                Err(failure) => {
-                    self.log(&failure);
-                    return None;
-                }
-            }
-            let pause = backoff.next(shared.random.dice());
-            shared
-                .clock
-                .sleep_until(shared.clock.now().after(pause))
-                .await;
-        }
-    }
-
-    /// Not a warning, which cron would mail after every run.
-    fn log(&self, failure: &Failure) {
-        let name = &self.writer.name;
-        tracing::info!(target: "leasehold", %name, error = %failure, "job record not written");
     }
 }

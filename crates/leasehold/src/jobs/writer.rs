@@ -1,22 +1,22 @@
-//! The requests that change a record.
+//! The requests that change a record or a marker.
 //!
 //! They bypass the driver's lifecycle: a record excludes nobody, and must not show up in the logs,
 //! metrics and hooks of locks.
 
 use std::{sync::Arc, time::Duration};
 
-use leasehold_core::{Attempt, Grant, Mode, Name, Owner, Renewal, Renewed, Request, Status, Ttl};
-
-use super::{
-    record::Entries,
-    wire::{self, Entry},
+use leasehold_core::{
+    Attempt, Grant, Label, Mode, Name, Owner, Renewal, Renewed, Request, Status, Ttl,
+    backoff::Backoff,
 };
+
 use crate::{
     backend::{Failure, Sent},
     driver::Shared,
     error::{ErrorKind, Result},
 };
 
+#[derive(Clone)]
 pub(super) struct Writer {
     pub(super) shared: Arc<Shared>,
     pub(super) name: Name,
@@ -24,14 +24,14 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(shared: &Arc<Shared>, job: &Name, ttl: Ttl) -> Result<Self> {
-        let (shared, name) = (Arc::clone(shared), wire::companion(job)?);
-        Ok(Self { shared, name, ttl })
+    pub(super) fn new(shared: &Arc<Shared>, name: Name, ttl: Ttl) -> Self {
+        let shared = Arc::clone(shared);
+        Self { shared, name, ttl }
     }
 
-    /// A new owner that carries `entry`.
-    pub(super) fn owner(&self, entry: &Entry) -> Owner {
-        let owner = self.shared.new_owner(&self.name, &entry.label());
+    /// A new owner that carries `label`.
+    pub(super) fn owner(&self, label: &Label) -> Owner {
+        let owner = self.shared.new_owner(&self.name, label);
         // Its key may stay in the store after this process has forgotten it.
         self.shared.retire_key(&self.name, &owner);
         owner
@@ -83,12 +83,6 @@ impl Writer {
         self.call(self.shared.inspect(&self.name)).await
     }
 
-    /// Removes the entries that `written` has made obsolete.
-    pub(super) async fn prune(&self, written: &Entry) -> Result<(), Failure> {
-        let status = self.read().await?;
-        self.remove(&Entries::of(&status).obsolete(written)).await
-    }
-
     /// Removes the last of `owners` first, so that an older entry never outlives its successor.
     pub(super) async fn remove(&self, owners: &[&Owner]) -> Result<(), Failure> {
         for owner in owners.iter().rev() {
@@ -96,6 +90,36 @@ impl Writer {
                 .await?;
         }
         Ok(())
+    }
+
+    /// Retries while the store is unavailable; `None` if it refuses.
+    pub(super) async fn retry<T: Send, F>(&self, request: impl Fn() -> F + Send) -> Option<T>
+    where
+        F: Future<Output = Result<T, Failure>> + Send,
+    {
+        let shared = &self.shared;
+        let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+        loop {
+            match request().await {
+                Ok(answer) => return Some(answer),
+                Err(failure) if failure.is_passing() => {}
+                Err(failure) => {
+                    self.log(&failure);
+                    return None;
+                }
+            }
+            let pause = backoff.next(shared.random.dice());
+            shared
+                .clock
+                .sleep_until(shared.clock.now().after(pause))
+                .await;
+        }
+    }
+
+    /// Not a warning, which cron would mail after every run.
+    pub(super) fn log(&self, failure: &Failure) {
+        let name = &self.name;
+        tracing::info!(target: "leasehold", %name, error = %failure, "job record or marker not written");
     }
 
     async fn call<T>(

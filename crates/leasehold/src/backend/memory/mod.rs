@@ -34,7 +34,7 @@ impl Memory {
     #[must_use]
     pub fn new() -> Self {
         let last = Counter::new(Clock::system().wall_micros());
-        Self::on(Clock::virtual_time(), last)
+        Self::on(Clock::virtual_time().dated_today(), last)
     }
 
     /// An empty store on `clock`, for several stores that are to agree on the time.

@@ -1,0 +1,210 @@
+//! The evidence that an occurrence of a cron job has started: readers of a companion name.
+//!
+//! A marker is written under the job's lock, before the work starts. It blocks nothing, so it can
+//! outlast its occurrence without delaying the next. Unlike a record, it decides who runs.
+
+use std::{
+    pin::pin,
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use leasehold_core::{FencingToken, Holder, HolderKind, Label, Name, Owner, Ttl};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    recorder::{Flush, Recording},
+    wire::{self, MARKER_PREFIX, MARKER_VERSION},
+    writer::Writer,
+};
+use crate::{
+    backend::Failure,
+    cron::{Occurrence, span},
+    driver::{Shared, caller::Caller, observer::Observer},
+    error::{Error, ErrorKind, Result},
+};
+
+/// What a run says about its occurrence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Marker {
+    pub(crate) occurrence: SystemTime,
+    /// That of the job's lock, which tells whose run a holder is.
+    pub(crate) token: FencingToken,
+    /// Whether the occurrence is used up even for callers that retry failures.
+    pub(crate) is_final: bool,
+}
+
+impl Marker {
+    fn label(self) -> Label {
+        let kind = if self.is_final { "final" } else { "attempt" };
+        let occurrence = span(UNIX_EPOCH, self.occurrence).as_secs();
+        let token = self.token.get();
+        let text = format!("{MARKER_VERSION},{kind},occurrence={occurrence},token={token}");
+        Label::new(text).unwrap_or_default()
+    }
+
+    /// Ignores unknown fields, and takes an unknown kind as final.
+    fn of(holder: &Holder) -> Option<Self> {
+        let label = holder.owner()?.label();
+        let fields: Vec<_> = label.strip_prefix(MARKER_VERSION)?.split(',').collect();
+        let number = |key: &str| {
+            fields
+                .iter()
+                .find_map(|it| it.strip_prefix(key)?.parse().ok())
+        };
+        Some(Self {
+            occurrence: UNIX_EPOCH.checked_add(Duration::from_secs(number("occurrence=")?))?,
+            token: FencingToken::new(number("token=")?).ok()?,
+            is_final: !fields.contains(&"attempt"),
+        })
+    }
+}
+
+/// The markers of one job.
+#[derive(Clone)]
+pub(crate) struct Markers(Writer);
+
+/// The marker of a run that has its lock, and may not have started yet.
+pub(crate) struct OwnMarker {
+    markers: Markers,
+    marker: Marker,
+    owner: Owner,
+    retention: Duration,
+}
+
+impl Markers {
+    pub(crate) fn new(shared: &Arc<Shared>, job: &Name, ttl: Ttl) -> Result<Self> {
+        let name = wire::companion(MARKER_PREFIX, job)?;
+        Ok(Self(Writer::new(shared, name, ttl)))
+    }
+
+    pub(crate) async fn read(&self) -> Result<Vec<Marker>> {
+        let status = self.0.read().await.map_err(|it| self.error(it))?;
+        Ok(status.holders.iter().filter_map(Marker::of).collect())
+    }
+
+    /// Prepares `marker` for the run under `caller`. From here on, a background task removes it
+    /// unless the guard is delivered, and otherwise keeps it.
+    pub(crate) fn prepare(
+        &self,
+        caller: &Caller,
+        marker: Marker,
+        occurrence: &Occurrence,
+        (recording, flush): (&Arc<Recording>, &Flush),
+    ) -> Arc<OwnMarker> {
+        // Whatever deadline another host has, it ends before the next occurrence.
+        let retention = span(self.0.shared.clock.wall(), occurrence.next) + occurrence.skew;
+        let own = Arc::new(OwnMarker {
+            markers: self.clone(),
+            marker,
+            owner: self.0.owner(&marker.label()),
+            retention: retention.min(Ttl::MAX_HOLD),
+        });
+        let (task, recording, flush) = (Arc::clone(&own), Arc::clone(recording), flush.clone());
+        caller.observe(|observer| task.follow(recording, observer, flush));
+        own
+    }
+
+    fn error(&self, failure: Failure) -> Error {
+        let name = self.0.name.as_str();
+        let error = self.0.shared.error(failure).with_lock_name(name);
+        match error.kind() {
+            ErrorKind::Denied => error.with_hint(format!(
+                "a cron job notes its runs under the lock {name}: allow this client to use it"
+            )),
+            ErrorKind::Busy => error.with_hint("a cron job needs this name: free it"),
+            _ => error,
+        }
+    }
+}
+
+impl OwnMarker {
+    /// Writes the marker, and returns those of other runs. Both requests can be in flight together,
+    /// because the job's lock keeps other writers out.
+    pub(crate) async fn write(&self) -> Result<Vec<Marker>> {
+        let Self { markers, owner, .. } = self;
+        let join = markers.0.join(owner, Some(self.retention));
+        let (joined, others) = tokio::join!(biased; join, markers.read());
+        if joined.map_err(|it| markers.error(it))?.is_none() {
+            return Err(markers.error(Failure::unavailable("the run's marker was not stored")));
+        }
+        let mut others = others?;
+        others.retain(|it| *it != self.marker);
+        Ok(others)
+    }
+
+    /// Removes the marker of a run that was never delivered. A release cannot overtake the write.
+    pub(crate) async fn cancel(&self) -> Result<(), Failure> {
+        self.markers.0.release(&self.owner, None).await
+    }
+
+    async fn follow(self: Arc<Self>, recording: Arc<Recording>, observer: Observer, flush: Flush) {
+        let shared = &self.markers.0.shared;
+        let ended = CancellationToken::new();
+        let mut update = pin!(self.update(&recording, &ended));
+        let timeout = async {
+            observer.ended().await;
+            ended.cancel();
+            let until = shared.clock.now().after(shared.settings.call_limit);
+            shared.clock.sleep_until(until).await;
+        };
+        tokio::select! { biased; () = &mut update => return, () = timeout => {} }
+        // The caller waits no longer, but a process that lives on can still get through.
+        drop((observer, flush));
+        shared.clock.within(self.retention, update).await;
+    }
+
+    async fn update(&self, run: &Recording, ended: &CancellationToken) {
+        let (writer, owner) = (&self.markers.0, &self.owner);
+        if !happens_before(&run.delivered, ended).await {
+            writer.retry(|| self.cancel()).await;
+            return;
+        }
+        let keep = async {
+            let release = || writer.release(owner, Some(self.retention));
+            writer.retry(release).await;
+            if !self.marker.is_final {
+                writer.retry(|| self.prune()).await;
+            }
+        };
+        let complete = async {
+            if !self.marker.is_final && happens_before(&run.completed, ended).await {
+                let marker = Marker {
+                    is_final: true,
+                    ..self.marker
+                };
+                let owner = writer.owner(&marker.label());
+                writer.retry(|| writer.store(&owner, self.retention)).await;
+            }
+        };
+        tokio::join!(biased; keep, complete);
+        if happens_before(&run.withdrawn, ended).await {
+            writer
+                .retry(|| async { writer.remove(&[owner]).await })
+                .await;
+        }
+    }
+
+    /// Removes earlier attempts at this occurrence, which a job that keeps failing would pile up.
+    /// The first stays, in case this one is withdrawn.
+    async fn prune(&self) -> Result<(), Failure> {
+        let mut attempts = Vec::new();
+        for holder in self.markers.0.read().await?.holders {
+            if let (Some(marker), Some(owner)) = (Marker::of(&holder), holder.owner())
+                && holder.kind == HolderKind::Kept
+                && (marker.occurrence, marker.is_final) == (self.marker.occurrence, false)
+                && marker.token < self.marker.token
+            {
+                attempts.push((marker.token, owner));
+            }
+        }
+        attempts.sort_by_key(|it| it.0);
+        let owners: Vec<_> = attempts.iter().skip(1).map(|it| &it.1).collect();
+        self.markers.0.remove(&owners).await
+    }
+}
+
+async fn happens_before(event: &CancellationToken, end: &CancellationToken) -> bool {
+    tokio::select! { biased; () = event.cancelled() => {} () = end.cancelled() => {} }
+    event.is_cancelled()
+}

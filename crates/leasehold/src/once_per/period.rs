@@ -1,0 +1,276 @@
+//! Decides which call runs a job that has a period. The lock's minimum hold is the only evidence.
+
+use std::time::Duration;
+
+use leasehold_core::{Holder, HolderKind, Mode, Ttl};
+
+use super::{OncePer, current_holder, has_heartbeat, longest_lifetime, manual};
+use crate::{
+    backend::common::warnings,
+    error::{Error, ErrorKind, Result},
+    guard::Guard,
+    jobs::Recording,
+    terms,
+};
+
+/// One call of a job with a period.
+pub(super) struct Call<'a> {
+    pub(super) job: &'a OncePer,
+    pub(super) period: Duration,
+}
+
+/// What the current holder means for this period.
+enum Verdict {
+    /// The job has run or is running.
+    Skip,
+    /// Something else is in the way, and the caller must hear of it.
+    Blocked,
+    /// The holder may have crashed: its lease will expire or be renewed.
+    Undecided,
+    /// The last run's hold ends after this long, which is worth waiting for.
+    Expiring(Duration),
+}
+
+impl Call<'_> {
+    pub(super) async fn acquire(&self) -> Result<Option<Guard>> {
+        let client = &self.job.terms.client;
+        let mut ask = self.job.terms.ask(Mode::Exclusive)?;
+        self.check_schedule(ask.ttl.get())?;
+        // A store without a minimum hold is sent one all the same, and rejects it.
+        let defers = self.job.retry_failed && client.capabilities().min_hold;
+        let clock = client.clock();
+        let (began, mut waited) = (clock.now(), Duration::ZERO);
+        let mut previous = None;
+        loop {
+            let hold = self.hold(waited);
+            ask.min_hold = Some(hold).filter(|hold| !defers && !hold.is_zero());
+            let looked = clock.now();
+            let busy = match terms::take(client, &ask, Duration::ZERO).await {
+                Ok(guard) => {
+                    let _ = guard.caller.completion_hold.set(hold);
+                    return Ok(Some(self.recorded(guard, false)));
+                }
+                Err(error) if error.kind() == ErrorKind::Busy => error,
+                Err(error) => return Err(error),
+            };
+            let holder = current_holder(&self.job.terms, &busy).await?;
+            if self.clear_prolonged_hold(holder.as_ref()).await? {
+                continue;
+            }
+            let limit = longest_lifetime(ask.ttl.get()).min(self.period);
+            let verdict = match &holder {
+                Some(holder) if holder.seems_expired && waited < self.period => Verdict::Undecided,
+                Some(holder) if self.job.unaligned && !holder.seems_expired => {
+                    self.judge_unaligned(holder, previous.as_ref(), waited >= limit, ask.ttl.get())
+                }
+                Some(holder) => self.judge(holder, previous.as_ref(), waited >= limit),
+                None if waited < limit => Verdict::Undecided,
+                None => Verdict::Blocked,
+            };
+            let pause = match verdict {
+                Verdict::Skip => return Ok(None),
+                Verdict::Blocked => return Err(self.blocked(busy, holder).await),
+                // Any longer, and the delay would add up from period to period. Stores round down.
+                Verdict::Expiring(left) if !left.is_zero() => left + Duration::from_millis(1),
+                Verdict::Expiring(_) | Verdict::Undecided => self.poll(),
+            };
+            previous = holder;
+            clock.sleep_until(clock.now().after(pause)).await;
+            waited = clock.now() - began;
+            let since = clock.now() - looked;
+            if previous
+                .as_ref()
+                .is_some_and(|it| self.lost_track_of(it, since))
+            {
+                return Err(missed(busy, previous));
+            }
+        }
+    }
+
+    pub(super) async fn acquire_now(&self) -> Result<Guard> {
+        let spec = self.job.terms.ask(Mode::Exclusive)?;
+        self.check_schedule(spec.ttl.get())?;
+        self.job.terms.client.require_jobs()?;
+        let rest_of_hold = |kept: &Holder| self.rest_of_hold(kept);
+        let caller = manual::take(&self.job.terms, spec, self.poll(), rest_of_hold).await?;
+        Ok(self.recorded(Guard::new(caller), true))
+    }
+
+    fn recorded(&self, mut guard: Guard, manual: bool) -> Guard {
+        if self.job.record {
+            let plan = self.job.plan(self.period, manual);
+            Recording::attach(&mut guard, Recording::new(), Some(plan));
+        }
+        guard
+    }
+
+    /// A hold that outlasts its period makes every call miss, so it fails the job's check too.
+    async fn blocked(&self, busy: Error, holder: Option<Holder>) -> Error {
+        let is_kept = |it: &&Holder| it.kind == HolderKind::Kept && !it.seems_expired;
+        let Some(kept) = holder.as_ref().filter(is_kept) else {
+            return missed(busy, holder);
+        };
+        if self.job.record {
+            let plan = async { Ok(Some(self.job.plan(self.period, false))) };
+            let _ = self
+                .job
+                .terms
+                .client
+                .record_unstarted(self.job.terms.name(), plan, None)
+                .await;
+        }
+        let left = kept.remaining.unwrap_or_default().as_secs();
+        let message = format!(
+            "this period is skipped: still blocked by {kept}, whose run is over but keeps the name \
+             for another {left}s, too long for a period of {:?}",
+            self.period
+        );
+        busy.with_holder(message, kept.clone()).with_hint(
+            "if the period was shortened, end the old hold once all hosts have the new one: \
+             leasehold release --force NAME --yes",
+        )
+    }
+
+    /// Without the margin that etcd adds, which would otherwise grow with each manual run.
+    fn rest_of_hold(&self, kept: &Holder) -> Option<Duration> {
+        let (mut rest, age) = (kept.remaining?, kept.held_for.unwrap_or_default());
+        let hold = self.hold(Duration::ZERO);
+        if age + rest <= longest_lifetime(hold) {
+            rest = rest.min(hold.saturating_sub(age));
+        }
+        Some(rest).filter(|it| !it.is_zero())
+    }
+
+    /// Removes an earlier period's minimum hold that is over, but that the store has prolonged, as
+    /// etcd does at a restart. Returns whether that hold is gone.
+    async fn clear_prolonged_hold(&self, holder: Option<&Holder>) -> Result<bool> {
+        let least = if self.job.unaligned {
+            self.period
+        } else {
+            self.period / 4 * 3
+        };
+        let is_old =
+            |it: &&Holder| matches!(it.kind, HolderKind::Kept) && it.held_for > Some(least);
+        let Some(old) = holder.filter(is_old).filter(|it| !it.seems_expired) else {
+            return Ok(false);
+        };
+        let (client, name) = (&self.job.terms.client, self.job.terms.name());
+        let holders = client.inspect(name).await?.holders;
+        match holders.iter().find(|it| it.value == old.value) {
+            Some(it) if it.seems_expired || it.remaining != Some(Duration::ZERO) => Ok(false),
+            Some(it) => client.force_release(name, &it.value).await.map(|_| true),
+            None => Ok(true),
+        }
+    }
+
+    /// Rejects a period that no store can hold, and warns of a TTL that is too long for it.
+    fn check_schedule(&self, ttl: Duration) -> Result<()> {
+        let period = self.period;
+        if self.job.unaligned && period > Ttl::MAX_HOLD {
+            let message = "an unaligned period must be at most 366 days";
+            return Err(Error::new(ErrorKind::Invalid, message)
+                .with_hint("run longer periods on a calendar schedule that all hosts share"));
+        }
+        let (limit, risk) = if self.job.unaligned {
+            (
+                period,
+                "no time to recover from a crash, so later calls may fail",
+            )
+        } else {
+            (
+                period / 2,
+                "no tolerance for clock skew, so a period may be skipped or run twice",
+            )
+        };
+        if ttl >= limit {
+            // Without the lock's name, so that the set of logged warnings stays small.
+            warnings::log_once(format!(
+                "a TTL of {ttl:?} leaves a job with a period of {period:?} {risk}: set the TTL to \
+                 {:?} or less",
+                period / 4
+            ));
+        }
+        Ok(())
+    }
+
+    /// The minimum hold of a run that starts `waited` after its call.
+    fn hold(&self, waited: Duration) -> Duration {
+        if self.job.unaligned {
+            return self.period;
+        }
+        // A late start must not reach into the next period. Hosts that poll still have to see it.
+        let hold = (self.period / 2).saturating_sub(waited);
+        hold.max(self.period / 10).min(Ttl::MAX_HOLD)
+    }
+
+    fn judge(&self, holder: &Holder, previous: Option<&Holder>, timed_out: bool) -> Verdict {
+        let (age, half) = (holder.held_for.unwrap_or_default(), self.period / 2);
+        let is_alive = timed_out || has_heartbeat(holder, previous);
+        match holder.kind {
+            _ if holder.seems_expired => Verdict::Blocked,
+            HolderKind::Held if age > half && is_alive => Verdict::Blocked,
+            HolderKind::Held if age > half => Verdict::Undecided,
+            // After half a period a success leaves no trace, and would look like a failure.
+            HolderKind::Held
+                if self.job.retry_failed && !is_alive && age + self.poll() * 2 < half =>
+            {
+                Verdict::Undecided
+            }
+            HolderKind::Held => Verdict::Skip,
+            // Stores round a hold up, but not by this much.
+            HolderKind::Kept if age <= self.period / 4 * 3 => Verdict::Skip,
+            // Another lock library, during a migration.
+            HolderKind::Foreign if holder.remaining.is_some() => Verdict::Skip,
+            _ => Verdict::Blocked,
+        }
+    }
+
+    fn judge_unaligned(
+        &self,
+        holder: &Holder,
+        previous: Option<&Holder>,
+        timed_out: bool,
+        ttl: Duration,
+    ) -> Verdict {
+        let age = holder.held_for.unwrap_or_default();
+        let is_alive = timed_out || has_heartbeat(holder, previous);
+        // A timer's next tick comes just before its own hold ends. Skipping it would halve the rate.
+        let left = holder.remaining.unwrap_or(Duration::MAX);
+        let ends_soon = left <= (self.period / 10).min(ttl);
+        match holder.kind {
+            HolderKind::Held if !is_alive && (self.job.retry_failed || age > self.period) => {
+                Verdict::Undecided
+            }
+            HolderKind::Kept if ends_soon && !timed_out => Verdict::Expiring(left),
+            HolderKind::Held | HolderKind::Kept if age <= longest_lifetime(self.period) => {
+                Verdict::Skip
+            }
+            HolderKind::Foreign if holder.remaining.is_some() => Verdict::Skip,
+            _ => Verdict::Blocked,
+        }
+    }
+
+    /// Whether a run of this period, last seen `since` ago, may have succeeded and its hold expired
+    /// while the caller was paused. An unaligned job is due again by then.
+    fn lost_track_of(&self, holder: &Holder, since: Duration) -> bool {
+        let half = self.period / 2;
+        !self.job.unaligned
+            && matches!(holder.kind, HolderKind::Held)
+            && since > self.poll() * 2
+            && holder
+                .held_for
+                .is_some_and(|age| age <= half && age + since >= half)
+    }
+
+    fn poll(&self) -> Duration {
+        (self.period / 40).clamp(Duration::from_millis(10), Duration::from_secs(1))
+    }
+}
+
+fn missed(busy: Error, holder: Option<Holder>) -> Error {
+    let Some(holder) = holder else { return busy };
+    let message = format!("this period is skipped: still blocked by {holder}");
+    busy.with_holder(message, holder).with_hint(
+        "see how long it has held the lock with leasehold status NAME, and limit the job's run time",
+    )
+}

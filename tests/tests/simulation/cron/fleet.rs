@@ -1,0 +1,190 @@
+//! Hosts with their own wall clocks, which can crash between any two requests.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicI64, AtomicU64, Ordering::Relaxed},
+    },
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use leasehold::{
+    Client, ErrorKind,
+    backend::{
+        Attempt, Backend, Capabilities, ClientId, Events, Failure, Name, Owner, Page, Released,
+        Renewal, Renewed, Request, Sent, Status,
+        memory::Memory,
+        register::{RegisterStore, Settings},
+    },
+    clock::Clock,
+    random::Random,
+};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::job_records::{Link, Rows};
+
+const LATENCY: Duration = Duration::from_millis(5);
+
+/// 2026-01-01, a Thursday, at 00:00 UTC.
+pub(super) fn new_year() -> SystemTime {
+    UNIX_EPOCH + Duration::from_secs(1_767_225_600)
+}
+
+enum Store {
+    /// Expires leases by its own clock, as Redis does.
+    Memory(Memory),
+    /// Leaves expiry to the clients, as SQL databases, buckets and Kubernetes do.
+    Register(Rows),
+}
+
+pub(super) struct Fleet {
+    store: Store,
+    origin: (Instant, SystemTime),
+    processes: AtomicU64,
+}
+
+/// A new process on a new machine.
+pub(super) struct Process {
+    pub(super) client: Client,
+    requests_left: Arc<AtomicI64>,
+}
+
+impl Fleet {
+    /// One of the two kinds of store, whose true time is now `start`.
+    pub(super) fn new(is_register: bool, start: SystemTime) -> Self {
+        let store = match is_register {
+            true => Store::Register(Rows::default()),
+            false => Store::Memory(Memory::new()),
+        };
+        Self {
+            store,
+            origin: (Instant::now(), start),
+            processes: AtomicU64::new(0),
+        }
+    }
+
+    pub(super) fn now(&self) -> SystemTime {
+        self.origin.1 + self.origin.0.elapsed()
+    }
+
+    pub(super) async fn sleep_until(&self, time: SystemTime) {
+        sleep_until(self.origin.0 + time.duration_since(self.origin.1).unwrap_or_default()).await;
+    }
+
+    pub(super) fn client(&self) -> Client {
+        self.process(self.now()).client
+    }
+
+    /// Starts a process whose wall clock shows `wall`.
+    pub(super) fn process(&self, wall: SystemTime) -> Process {
+        let (seed, clock) = (self.processes.fetch_add(1, Relaxed), Clock::virtual_time());
+        let shown = UNIX_EPOCH + Duration::from_micros(clock.wall_micros());
+        clock.leap(wall.duration_since(shown).unwrap());
+        let requests_left = Arc::new(AtomicI64::new(i64::MAX));
+        let (builder, left) = (
+            Client::builder().random(Random::seeded(seed)),
+            Arc::clone(&requests_left),
+        );
+        let client = match &self.store {
+            Store::Memory(memory) => builder.build(Mortal(memory.clone(), clock, left)),
+            Store::Register(rows) => {
+                let settings = Settings::new()
+                    .with_clock(clock.clone())
+                    .with_random(Random::seeded(!seed))
+                    .with_machine(&seed.to_string());
+                let store = RegisterStore::new(Link::new(rows), settings);
+                builder.build(Mortal(store, clock, left))
+            }
+        };
+        Process {
+            client: client.unwrap(),
+            requests_left,
+        }
+    }
+}
+
+impl Process {
+    /// The store executes `requests` more, and the reply to the last is lost.
+    pub(super) fn crash_after(&self, requests: i64) {
+        self.requests_left.store(requests, Relaxed);
+    }
+
+    pub(super) fn has_crashed(&self) -> bool {
+        self.requests_left.load(Relaxed) <= 0
+    }
+
+    pub(super) fn requests(&self) -> i64 {
+        i64::MAX - self.requests_left.load(Relaxed)
+    }
+}
+
+#[derive(Debug)]
+struct Mortal<B>(B, Clock, Arc<AtomicI64>);
+
+impl<B: Backend> Mortal<B> {
+    async fn send<T>(
+        &self,
+        request: impl Future<Output = Result<T, Failure>> + Send,
+    ) -> Result<T, Failure> {
+        // Not transient, so that the tasks of a dead process end.
+        let dead = || Failure::new(ErrorKind::Protocol, Sent::Maybe, "the process has crashed");
+        sleep(LATENCY).await;
+        match self.2.fetch_sub(1, Relaxed) {
+            ..=0 => Err(dead()),
+            1 => request.await.and(Err(dead())),
+            _ => request.await,
+        }
+    }
+}
+
+impl<B: Backend> Backend for Mortal<B> {
+    fn capabilities(&self) -> Capabilities {
+        self.0.capabilities()
+    }
+
+    fn clock(&self) -> Option<Clock> {
+        Some(self.1.clone())
+    }
+
+    fn attach(&self, client: &ClientId) -> Events {
+        self.0.attach(client)
+    }
+
+    async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
+        self.send(self.0.acquire(request)).await
+    }
+
+    async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
+        let renewed = self.send(async { Ok(self.0.renew(renewals).await) }).await;
+        renewed.unwrap_or_else(|failure| vec![Err(failure); renewals.len()])
+    }
+
+    async fn release(
+        &self,
+        name: &Name,
+        owner: &Owner,
+        hold: Option<Duration>,
+    ) -> Result<Released, Failure> {
+        self.send(self.0.release(name, owner, hold)).await
+    }
+
+    async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
+        self.send(self.0.detach(renewal)).await
+    }
+
+    async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
+        self.send(self.0.inspect(name)).await
+    }
+
+    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
+        self.send(self.0.list(prefix, after)).await
+    }
+
+    async fn force(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+        self.send(self.0.force(name, observed)).await
+    }
+
+    async fn ping(&self) -> Result<(), Failure> {
+        self.send(self.0.ping()).await
+    }
+}
