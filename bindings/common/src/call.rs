@@ -27,13 +27,15 @@ pub enum Output {
     Guard(crate::guard::Guard),
 }
 
-/// As JSON. A guard is an array of its tokens, its TTL and whether it is renewed.
+/// As JSON. A guard is an array of its tokens, its TTL, whether it is renewed, and its occurrence.
 impl fmt::Display for Output {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let json = match self {
             Self::Nothing => return f.write_str("null"),
             Self::Text(text) => serde_json::to_string(text),
-            Self::Guard(it) => serde_json::to_string(&(it.tokens(), it.ttl(), it.is_renewed())),
+            Self::Guard(it) => {
+                serde_json::to_string(&(it.tokens(), it.ttl(), it.is_renewed(), it.occurrence()))
+            }
         };
         f.write_str(&json.map_err(|_| fmt::Error)?)
     }

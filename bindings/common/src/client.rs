@@ -16,6 +16,7 @@ use crate::{
     options::Language,
     password::{self, Requests},
     report,
+    schedule::ManualRuns,
 };
 
 /// Which functions the host has for a client.
@@ -243,6 +244,7 @@ pub(crate) struct Connection {
     pub(crate) closed: CancellationToken,
     /// Has a receiver for each hand-over that may yet have to release its lock.
     pub(crate) hand_overs: watch::Sender<()>,
+    pub(crate) manual_runs: ManualRuns,
 }
 
 impl Connection {
@@ -263,6 +265,7 @@ impl Connection {
             passwords: Mutex::new(passwords),
             closed: CancellationToken::new(),
             hand_overs: watch::Sender::new(()),
+            manual_runs: ManualRuns::default(),
         }))
     }
 

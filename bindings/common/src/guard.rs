@@ -4,6 +4,7 @@ use std::{
     pin::Pin,
     sync::{Arc, Mutex},
     task::{Context, Waker},
+    time::UNIX_EPOCH,
 };
 
 use leasehold::{MultiGuard, OncePer};
@@ -30,6 +31,19 @@ pub struct Guard {
     tokens: Vec<(String, u64)>,
     ttl: f64,
     is_renewed: bool,
+    occurrence: Option<f64>,
+}
+
+/// How the work under a guard ended, for a job's record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Ending {
+    /// It returned.
+    Succeeded,
+    /// It threw an error or was cancelled.
+    Failed,
+    /// The user stopped it, as with Ctrl-C.
+    Interrupted,
 }
 
 /// What the store granted.
@@ -54,7 +68,14 @@ impl Guard {
         timeline: Option<Timeline>,
     ) -> Self {
         let token = |it: &leasehold::Guard| (it.name().as_str().into(), it.fencing_token().get());
+        let occurrence = grant
+            .guards
+            .guards()
+            .first()
+            .and_then(leasehold::Guard::occurrence);
+        let occurrence = occurrence.and_then(|it| it.duration_since(UNIX_EPOCH).ok());
         Self {
+            occurrence: occurrence.map(|it| client.language.number(it)),
             tokens: grant.guards.guards().iter().map(token).collect(),
             ttl: client.language.number(grant.guards.ttl().get()),
             client,
@@ -71,7 +92,18 @@ impl Guard {
     /// was lost while the caller was not scheduled.
     pub fn deliver(&self) -> Result<()> {
         let held = self.held()?;
-        if let Err(mut lost) = self.check() {
+        let deliver = || held.each().for_each(leasehold::Guard::deliver);
+        let delivered = self
+            .check()
+            .map(|()| deliver())
+            .and_then(|()| match &held.grant.job {
+                // A loss just before the delivery has removed the marker of the occurrence.
+                Some(job) => self
+                    .check()
+                    .inspect_err(|_| held.each().for_each(|it| job.withdraw(it))),
+                None => Ok(()),
+            });
+        if let Err(mut lost) = delivered {
             // Only `close` releases a guard that nobody has yet.
             if lost.get("reason") == Some("released") {
                 lost = Failure::closed();
@@ -82,7 +114,6 @@ impl Guard {
             }
             return Err(lost);
         }
-        held.each().for_each(leasehold::Guard::deliver);
         let reported = lock(&held.timeline)
             .as_mut()
             .map(|it| it.acquired(&self.tokens));
@@ -105,6 +136,11 @@ impl Guard {
     /// The shortest TTL that was granted, in the host's unit.
     pub const fn ttl(&self) -> f64 {
         self.ttl
+    }
+
+    /// A cron job's scheduled time since 1970, in the host's unit.
+    pub const fn occurrence(&self) -> Option<f64> {
+        self.occurrence
     }
 
     /// Whether the lock is renewed in the background, so that forgetting it is a mistake.
@@ -177,17 +213,18 @@ impl Guard {
         })
     }
 
-    /// Releases, and fails if the lock had been lost. Later calls in the same process do nothing. A
-    /// job's run is recorded as complete if it `succeeded`.
-    pub fn release(&self, succeeded: bool) -> Call {
+    /// Releases, and fails if the lock had been lost. Later calls in the same process do nothing.
+    pub fn release(&self, ending: Ending) -> Call {
         let (held, is_renewed) = (self.slot(Option::take), self.is_renewed);
         let release = async move {
             let Some(held) = held? else {
                 return Ok(Output::Nothing);
             };
             let Grant { guards, job } = &held.grant;
-            if let (Some(job), [guard], true) = (job, guards.guards(), succeeded) {
-                job.complete(guard);
+            match (job, guards.guards(), ending) {
+                (Some(job), [guard], Ending::Succeeded) => job.complete(guard),
+                (Some(job), [guard], Ending::Interrupted) => job.abort(guard),
+                _ => {}
             }
             let timeline = held.take_timeline();
             let outcome = guards.finish().await.map_err(Failure::from);

@@ -23,13 +23,14 @@ mod logs;
 mod options;
 mod password;
 mod report;
+mod schedule;
 
 pub use call::{Call, Output};
 pub use client::Client;
 pub use failure::{Failure, Result};
 pub use feed::Feed;
 pub use fork::{after_fork, before_fork};
-pub use guard::Guard;
+pub use guard::{Ending, Guard};
 pub use host::Host;
 pub use lock::Lock;
 pub use options::Language;

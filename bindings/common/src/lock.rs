@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{ErrorKind, LockRequest, Mode, OncePer, Renew};
+use leasehold::{ErrorKind, LockRequest, Mode, Renew};
 
 use crate::{
     call::{Call, Output},
@@ -14,6 +14,7 @@ use crate::{
     failure::Result,
     guard::{Grant, Guard},
     options::Options,
+    schedule::Schedule,
 };
 
 const LOCK: &[&str] = &[
@@ -28,30 +29,13 @@ const LOCK: &[&str] = &[
     "renew",
 ];
 const CANDIDATE: &[&str] = &["wait", "ttl", "label", "at_most", "progress_within"];
-const JOB: &[&str] = &[
-    "ttl",
-    "label",
-    "at_most",
-    "progress_within",
-    "retry_failed",
-    "unaligned",
-    "record",
-];
 
 /// A validated request for a lock, a leadership or a periodic job.
 #[derive(Debug)]
 pub struct Lock {
     client: Arc<Client>,
     request: LockRequest,
-    job: Option<Schedule>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Schedule {
-    period: Duration,
-    retry_failed: bool,
-    unaligned: bool,
-    record: bool,
+    job: Option<Arc<Schedule>>,
 }
 
 /// How an acquisition ended without an error.
@@ -76,19 +60,16 @@ impl Client {
         Lock::new(self, request, &options, None)
     }
 
-    /// A job that runs once per period. `period` is JSON: `{"period": …}`.
-    pub fn job(self: &Arc<Self>, name: String, period: &str, options: &str) -> Result<Lock> {
-        let period = Options::parse(self.language, period, &["period"])?;
-        let period = period.required_duration("period")?;
-        OncePer::check_period(period)?;
-        let options = Options::parse(self.language, options, JOB)?;
-        let job = Schedule {
-            period,
-            retry_failed: options.flag("retry_failed")?.unwrap_or(false),
-            unaligned: options.flag("unaligned")?.unwrap_or(false),
-            record: options.flag("record")?.unwrap_or(false),
-        };
-        Lock::new(self, LockRequest::new([name]), &options, Some(job))
+    /// A scheduled job. `timing` is JSON: `{"period": …}` or `{"cron": …}`, with `"now": true` for
+    /// a manual run.
+    pub fn job(self: &Arc<Self>, name: String, timing: &str, options: &str) -> Result<Lock> {
+        let (job, options) = Schedule::parse(self.language, timing, options)?;
+        Lock::new(
+            self,
+            LockRequest::new([name]),
+            &options,
+            Some(Arc::new(job)),
+        )
     }
 
     /// Runs `acquire` for `request`, and reports to the hook. Produces a guard or nothing.
@@ -132,7 +113,7 @@ impl Lock {
         client: &Arc<Client>,
         mut request: LockRequest,
         options: &Options,
-        job: Option<Schedule>,
+        job: Option<Arc<Schedule>>,
     ) -> Result<Self> {
         let shared = (options.flag("shared")? == Some(true)).then_some(Mode::Read);
         let permits = options.integer("permits")?;
@@ -155,7 +136,7 @@ impl Lock {
     /// Produces a guard, or nothing if a job is not due or a non-`blocking` attempt finds the lock
     /// busy.
     pub fn acquire(&self, blocking: bool) -> Call {
-        let (mut request, job) = (self.request.clone(), self.job);
+        let (mut request, job) = (self.request.clone(), self.job.clone());
         if !blocking {
             request.wait = Some(Duration::ZERO);
         }
@@ -178,17 +159,6 @@ impl Lock {
     }
 }
 
-impl Schedule {
-    async fn acquire(self, connection: &Connection, request: &LockRequest) -> Result<Outcome> {
-        let job = once_per(connection.lazy.get().await?, request, self);
-        let Some(guard) = job.acquire().await? else {
-            return Ok(Outcome::Declined("skipped"));
-        };
-        let (guards, job) = (guard.into(), Some(Box::new(job)));
-        Ok(Outcome::Granted(Grant { guards, job }))
-    }
-}
-
 /// The renewal policy among `options`, if there is one.
 pub(crate) fn renewal(options: &Options) -> Result<Option<Renew>> {
     let never = (options.flag("renew")? == Some(false)).then_some(Renew::Never);
@@ -198,19 +168,4 @@ pub(crate) fn renewal(options: &Options) -> Result<Option<Renew>> {
         ("progress_within", progress.map(Renew::WhileProgress)),
         ("renew", never),
     ])
-}
-
-fn once_per(client: &leasehold::Client, request: &LockRequest, schedule: Schedule) -> OncePer {
-    let mut lock = client.lock(request.names().next().unwrap_or_default());
-    if let Some(ttl) = request.ttl {
-        lock = lock.with_ttl(ttl);
-    }
-    if let Some(label) = &request.label {
-        lock = lock.with_label(label);
-    }
-    lock.with_renew(request.renew.unwrap_or_default())
-        .once_per(schedule.period)
-        .with_retry_failed(schedule.retry_failed)
-        .with_record(schedule.record)
-        .unaligned(schedule.unaligned)
 }

@@ -14,6 +14,7 @@ import type {
   AdoptOptions,
   CandidateOptions,
   ClientOptions,
+  CronOptions,
   Duration,
   JobOptions,
   Leader,
@@ -72,10 +73,18 @@ export class Client implements AsyncDisposable {
     return new Lock(this.#native, [all, encode(options, extra)])
   }
 
+  /**
+   * Describes a job that starts at most once per occurrence of a cron `expression`, such as
+   * `'0 6 * * 1-5'`. It schedules nothing: every host calls it at those times, or every minute.
+   */
+  cron(name: string, expression: string, options: CronOptions, ...extra: never[]): Job {
+    const timing = { cron: text(expression, 'the cron expression') }
+    return new Job(this.#native, lockName(name), timing, encode(options, extra))
+  }
+
   /** Describes a job that every host schedules and only one runs in each period. */
   oncePer(name: string, period: Duration, options?: JobOptions, ...extra: never[]): Job {
-    const encoded = encode(options, extra)
-    return new Job(this.#native, [[lockName(name)], encoded, undefined, encode({ period })])
+    return new Job(this.#native, lockName(name), { period }, encode(options, extra))
   }
 
   /** Reports the records of the periodic jobs whose names begin with `prefix`. */

@@ -57,6 +57,12 @@ export class Guard implements AsyncDisposable {
     return Object.fromEntries(this.#grant[0])
   }
 
+  /** The scheduled time of a `cron` job's run, or `null`. It can serve as an idempotency key. */
+  get occurrence(): Date | null {
+    const [, , , occurrence] = this.#grant
+    return occurrence === null ? null : new Date(occurrence)
+  }
+
   /** The TTL that the store granted, in milliseconds. */
   get ttl(): number {
     return this.#grant[1]

@@ -9,13 +9,14 @@ export interface JobRun {
   /** In milliseconds, and unknown after a crash. */
   duration: number | null
   fencingToken: number
-  /** Whether `leasehold run --now` started it. */
+  /** Whether it was started by hand, with `runNow` or `leasehold run --now`. */
   manual: boolean
 }
 
-/** The last run and the last success of a periodic job. The period is in milliseconds. */
+/** The last run and the last success of a periodic job. */
 export interface JobRecord {
   name: string
+  /** In milliseconds. For a `cron` job, it is the time from the last start to the next occurrence. */
   period: number
   /** Whether the last run that is over did not succeed. */
   failed: boolean

@@ -1,9 +1,10 @@
 import * as timers from 'node:timers'
-import { checkWork, signalOf } from './arguments'
+import { checkWork, encode, signalOf } from './arguments'
 import { cancelIfAborted, settle } from './calls'
 import { ready } from './environment'
 import { translated } from './errors'
 import { Guard, type Work } from './guard'
+import { recordingInterrupts } from './interrupt'
 import type * as native from './native'
 import { log } from './reports'
 import type { Abortable, LockOptions } from './types'
@@ -66,6 +67,11 @@ export class Lock {
     return undefined
   }
 
+  /** @internal */
+  markUsed(): void {
+    this.#isUsed = true
+  }
+
   #warnIfUnused(): void {
     if (this.#isUsed || warned.has(this.#client)) return
     warned.add(this.#client)
@@ -97,21 +103,39 @@ export class Lock {
   }
 }
 
-/** Runs work once per period across all hosts. */
+/** Runs work once per occurrence or period across all hosts. */
 export class Job {
   readonly #lock: Lock
+  readonly #manual: () => Lock
+  readonly #isRecorded: boolean
 
   /** @internal */
-  constructor(client: native.Client, request: native.Request) {
-    this.#lock = new Lock(client, request)
+  constructor(client: native.Client, name: string, timing: object, options: string) {
+    const lock = (now: boolean) =>
+      new Lock(client, [[name], options, undefined, encode({ ...timing, now })])
+    this.#lock = lock(false)
+    this.#manual = () => {
+      this.#lock.markUsed()
+      return lock(true)
+    }
+    this.#isRecorded = JSON.parse(options).record === true
   }
 
   /**
-   * As `Lock.run`, but resolves to `null` if the job has run or is running elsewhere in this
-   * period. Rejects with `Busy` if the run of an earlier period still holds the lock.
+   * As `Lock.run`, but resolves to `null` if the job is not due, has run, or is running elsewhere.
+   * Rejects with `Busy` if an earlier run still holds the lock.
    */
   run<T>(work: Work<T>, options?: Abortable, ...extra: never[]): Promise<T | null> {
-    return this.#lock.runIfAcquired(false, work, options, extra)
+    return this.#recorded(() => this.#lock.runIfAcquired(false, work, options, extra))
+  }
+
+  /** Runs `work` by hand, even if the job is not due. Rejects with `Busy` during another run. */
+  runNow<T>(work: Work<T>, options?: Abortable, ...extra: never[]): Promise<T> {
+    return this.#recorded(() => this.#manual().run(work, options, ...extra))
+  }
+
+  #recorded<T>(run: () => Promise<T>): Promise<T> {
+    return this.#isRecorded ? recordingInterrupts(run) : run()
   }
 
   /** @internal */

@@ -32,9 +32,14 @@ export type Completion = [key: number, result?: unknown, failure?: Failure]
 
 export type Failure = { code: string; message: string; hint?: string | null }
 
-export type Grant = [tokens: [name: string, token: number][], ttl: number, isRenewed: boolean]
+export type Grant = [
+  tokens: [name: string, token: number][],
+  ttl: number,
+  isRenewed: boolean,
+  occurrence: number | null,
+]
 
-/** A lock. With a `value` it is a candidate, and with a `period` a job. */
+/** A lock. With a `value` it is a candidate, and with a `period`, or a schedule, a job. */
 export type Request = [names: readonly string[], options: string, value?: string, period?: string]
 
 export interface Client {

@@ -33,12 +33,24 @@ export interface LeaseOptions {
 }
 
 export interface JobOptions extends LeaseOptions {
-  /** Let a later call in the same period run the job if this run fails. */
+  /** Let a later call for the same period or occurrence run the job if this run fails. */
   retryFailed?: boolean
   /** For interval timers that start at different times. All hosts must set it. */
   unaligned?: boolean
   /** Leave a record of each run, for `jobs` and `leasehold jobs`. */
   record?: boolean
+  /** How late a run may be before the record counts as overdue. */
+  overdueAfter?: Duration
+}
+
+export interface CronOptions extends Omit<JobOptions, 'unaligned'> {
+  /** An IANA name, such as `'Europe/Berlin'` or `'UTC'`. */
+  timezone: string
+  /**
+   * How long after an occurrence a late call still runs it. Default: one hour, or half the time to
+   * the next occurrence if that is less.
+   */
+  deadline?: Duration
 }
 
 export interface CandidateOptions extends LeaseOptions {

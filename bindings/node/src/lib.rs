@@ -119,7 +119,12 @@ impl Host {
 
     #[napi(catch_unwind)]
     pub fn release(&self, guard: Key, succeeded: bool) -> Result<Key> {
-        let call = self.1.guard(guard, |it| it.release(succeeded))?;
+        let ending = if succeeded {
+            common::Ending::Succeeded
+        } else {
+            common::Ending::Failed
+        };
+        let call = self.1.guard(guard, |it| it.release(ending))?;
         Ok(self.1.add_ending(call, Some(guard)))
     }
 }

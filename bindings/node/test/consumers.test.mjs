@@ -110,6 +110,8 @@ test('the examples in the docs run', async () => {
   const manual = samples('../../docs/node.md').filter((it) => !it.includes('onEvent'))
   const source = `${stubs}${manual.join('')} console.log(result, await locks.list('report/'))`
   assert.equal(await runModule(source), 'charged\ncharged\nsent []\n')
+  const jobs = samples('../../docs/scheduled-jobs.md').join('')
+  assert.match(await runModule(jobs), /^report of \d{4}-.*\n$/m)
 })
 
 test('the examples for Prometheus and OpenTelemetry record each event', async () => {

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
-import { redis, testOn, until } from './support.mjs'
+import { once } from 'node:events'
+import { cli, exec, redis, testOn, unixOnly, until } from './support.mjs'
 
 const test = testOn(redis)
 
@@ -15,4 +16,46 @@ test('a failure and its retry are recorded only on request', async (locks) => {
   assert.deepEqual([second.failed, second.lastSuccess], [false, second.lastRun])
   assert.equal(second.dueAt.getTime() - second.lastRun.startedAt.getTime(), 3_600_000)
   assert.deepEqual(await locks.jobs('other'), [])
+})
+
+test('an occurrence runs once within its deadline, and again by hand', async (locks) => {
+  const at = new Date((Math.floor(Date.now() / 60_000) - 90) * 60_000)
+  const daily = `${at.getUTCMinutes()} ${at.getUTCHours()} * * *`
+  const occurrence = (guard) => guard.occurrence
+  assert.equal(await locks.cron('job', daily, { timezone: 'UTC' }).run(occurrence), null)
+  const job = locks.cron('job', daily, { timezone: 'UTC', deadline: '2h', record: true })
+  assert.deepEqual([await job.run(occurrence), await job.run(occurrence)], [at, null])
+  await assert.rejects(
+    job.runNow(() => job.run(occurrence)),
+    { name: 'Busy' },
+  )
+  assert.deepEqual(await job.runNow(occurrence), at)
+  const [{ dueAt, failed, lastRun }] = await locks.jobs()
+  assert.deepEqual([dueAt - at, failed, lastRun.manual], [86_400_000, false, true])
+  assert.equal(await locks.oncePer('other', '1h').runNow(occurrence), null)
+  assert.throws(() => locks.cron('job', daily), /timezone is required/)
+  assert.throws(() => locks.cron('job', `0 ${daily}`, { timezone: 'UTC' }), { name: 'Invalid' })
+})
+
+test('a job fails inside its own leasehold run', unixOnly, async (locks, script) => {
+  const store = ['--url', redis, '--prefix', 'a job fails inside its own leasehold run']
+  const job = script(`await locks.oncePer('job', '1h').run(() => {})`)
+  const run = ['run', 'job', '--once-per', '1h', '--now', '--', process.execPath, '-e', job]
+  await assert.rejects(cli(...store, ...run), { stderr: /runNow/ })
+  assert.equal((await locks.jobs())[0].failed, true)
+})
+
+test('Ctrl-C terminates a run, unless the program handles it', unixOnly, async (locks, script) => {
+  const interrupted = async (name, wait) => {
+    const job = `locks.oncePer('${name}', '1h', { record: true })`
+    const code = script(`await ${job}.run(() => { const end = ${wait}; console.log(); return end })`)
+    const done = exec(process.execPath, ['-e', code])
+    await once(done.child.stdout, 'data')
+    done.child.kill('SIGINT')
+    const { signal } = await done.catch((error) => error)
+    return [signal, (await locks.jobs(name))[0].lastRun.outcome]
+  }
+  assert.deepEqual(await interrupted('a', 'new Promise(() => {})'), ['SIGINT', 'terminated'])
+  const handled = `events.once(process, 'SIGINT')`
+  assert.deepEqual(await interrupted('b', handled), [undefined, 'succeeded'])
 })

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold_bindings::{self as common, Host, Language, Output};
+use leasehold_bindings::{self as common, Ending, Host, Language, Output};
 use pyo3::{IntoPyObjectExt, prelude::*, types::PyTuple};
 
 use self::{
@@ -120,8 +120,8 @@ impl Client {
         self.0.candidate(name, value, options).map(Lock).into()
     }
 
-    fn job(&self, name: String, period: &str, options: &str) -> Outcome<Lock> {
-        self.0.job(name, period, options).map(Lock).into()
+    fn job(&self, name: String, timing: &str, options: &str) -> Outcome<Lock> {
+        self.0.job(name, timing, options).map(Lock).into()
     }
 
     fn warning(&self) -> Option<&str> {
@@ -252,8 +252,17 @@ impl Guard {
         New(Call(self.0.proclaim(value)))
     }
 
-    fn release(&self, succeeded: bool) -> New<Call> {
-        New(Call(self.0.release(succeeded)))
+    const fn occurrence(&self) -> Option<f64> {
+        self.0.occurrence()
+    }
+
+    fn release(&self, succeeded: bool, interrupted: bool) -> New<Call> {
+        let ending = match (succeeded, interrupted) {
+            (true, _) => Ending::Succeeded,
+            (false, true) => Ending::Interrupted,
+            (false, false) => Ending::Failed,
+        };
+        New(Call(self.0.release(ending)))
     }
 }
 

@@ -41,7 +41,7 @@ def cli(*arguments):
 
 def samples():
     """The Python code in the docs, on this test's Redis server."""
-    pages = ("../../README.md", "README.md", "../../docs/python.md")
+    pages = ("../../README.md", "README.md", "../../docs/python.md", "../../docs/scheduled-jobs.md")
     text = "".join(Path(it).read_text("utf-8") for it in pages)
     return re.findall(r"```python\n(.*?)```", re.sub(r'"redis://.*?"', repr(REDIS), text), re.S)
 

@@ -1,10 +1,79 @@
-"""The records of periodic jobs."""
+"""Scheduled jobs, their manual runs and their records."""
 
 import asyncio
+import signal
+import subprocess
 import sys
 from datetime import UTC, datetime, timedelta
 
-from support import REDIS, Case, until
+import leasehold
+from support import REDIS, Case, cli, unix_only, until
+
+
+def daily(minutes_ago: int) -> tuple[str, datetime]:
+    """A daily schedule in UTC, and its latest occurrence."""
+    at = datetime.now(UTC).replace(second=0, microsecond=0) - timedelta(minutes=minutes_ago)
+    return f"{at.minute} {at.hour} * * *", at
+
+
+def occurrence() -> datetime | None:
+    return leasehold.current_guard().occurrence
+
+
+class Cron(Case):
+    def test_an_occurrence_runs_once_within_its_deadline(self) -> None:
+        expression, at = daily(90)
+        self.assertIsNone(self.locks.cron("job", expression, timezone="UTC").run(occurrence))
+        job = self.locks.cron("job", expression, timezone="UTC", deadline="2h", record=True)
+        self.assertEqual([job.run(occurrence), job.run(occurrence)], [at, None])
+        self.assertEqual(self.locks.jobs()[0].due_at, at + timedelta(days=1))
+        self.assertEqual(job.run_now(occurrence), at)
+        self.assertIsNone(self.locks.once_per("other", "1h").run_now(occurrence))
+
+    def test_a_wrong_schedule_is_refused_at_once(self) -> None:
+        for expression, zone in (("0 0 6 * * *", "UTC"), ("0 0 30 2 *", "UTC"), ("@daily", "Oz")):
+            self.assertRaises(leasehold.Invalid, self.locks.cron, "job", expression, timezone=zone)
+        with self.assertRaisesRegex(TypeError, "timezone is required"):
+            self.locks.cron("job", "@daily", timezone=None)  # type: ignore[arg-type]
+        with self.assertRaises(leasehold.Invalid) as refused:
+            self.locks.once_per("job", "@daily")
+        self.assertIn("cron()", refused.exception.hint or "")
+
+
+class Manual(Case):
+    url = REDIS
+
+    def test_a_manual_run_does_the_work_of_a_decorated_function(self) -> None:
+        job = self.locks.once_per("job", "1h", record=True)
+
+        @job
+        def divide(by: int) -> float:
+            return 1 / by
+
+        @job
+        async def double(number: int) -> int:
+            return number * 2
+
+        self.assertRaises(ZeroDivisionError, divide, 0)
+        self.assertRaises(leasehold.Busy, job.run_now, lambda: divide(2))
+        self.assertTrue(self.locks.jobs()[0].failed)
+        self.assertEqual(job.run_now(divide, 2), 0.5)
+        self.assertEqual(asyncio.run(job.run_now_async(double, 2)), 4)
+        [record] = self.locks.jobs()
+        self.assertEqual((record.failed, record.last_run.manual, divide(2)), (False, True, None))
+
+    @unix_only
+    def test_a_job_fails_inside_a_leasehold_run_of_its_own_name(self) -> None:
+        client = f"import leasehold; leasehold.connect({REDIS!r}, prefix={self.id()!r})"
+        run = f"--url {REDIS} --prefix {self.id()} run job --once-per 1h --now --".split()
+        not_due = f"cron('job', {daily(90)[0]!r}, timezone='UTC')"
+        for job in ("once_per('job', '1h')", not_due):
+            with self.assertRaises(subprocess.CalledProcessError) as failed:
+                cli(*run, sys.executable, "-c", f"{client}.{job}.run(print)")
+            self.assertIn("run_now", failed.exception.stderr)
+            self.assertTrue(self.locks.jobs()[0].failed)
+        other = f"{client}.once_per('other', '1h').run(print, 'ran')"
+        self.assertEqual(cli(*run, sys.executable, "-c", other), "ran\n")
 
 
 class Records(Case):
@@ -32,3 +101,14 @@ class Records(Case):
             self.assertRaises(SystemExit, job.run, sys.exit, code)
             self.assertEqual(self.locks.jobs(name)[0].last_run.outcome, "failed")
             self.assertTrue(self.is_free(name))
+
+    @unix_only
+    def test_ctrl_c_terminates_a_run(self) -> None:
+        child = self.start("""
+            try:
+                locks.once_per("job", "1h", record=True).run(signal.raise_signal, signal.SIGINT)
+            except KeyboardInterrupt:
+                sys.exit(signal.SIGINT)
+        """)
+        self.finish(child, signal.SIGINT)
+        self.assertEqual(self.locks.jobs()[0].last_run.outcome, "terminated")

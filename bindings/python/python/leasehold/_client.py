@@ -19,6 +19,7 @@ from ._lock import Lock
 from ._types import (
     AdoptOptions,
     ClientOptions,
+    CronOptions,
     Duration,
     JobOptions,
     LockOptions,
@@ -62,6 +63,30 @@ class Client:
         self.lock(*names, **options)  # validates both
         return lambda work: locked(work, names, partial(self.lock, **options))
 
+    def cron(
+        self,
+        name: str,
+        expression: str,
+        *,
+        timezone: str,
+        deadline: Duration | None = None,
+        **options: Unpack[CronOptions],
+    ) -> Job:
+        """Describe a job that starts at most once per occurrence of a cron schedule.
+
+        It schedules nothing: every host calls it at the scheduled times, or every minute.
+
+        Args:
+            expression: Five fields such as "0 6 * * 1-5", or an alias such as "@daily".
+            timezone: An IANA name, such as "Europe/Berlin" or "UTC".
+            deadline: How long after an occurrence a late call still runs it. The default is one
+                hour, or half the time to the next occurrence if that is less.
+            retry_failed, record, overdue_after, ttl, label, at_most, progress_within: As for
+                `once_per`.
+        """
+        timing = {"cron": string(expression, "the cron expression")}
+        return self._job(name, timing, {**options, "timezone": timezone, "deadline": deadline})
+
     def once_per(self, name: str, period: Duration, **options: Unpack[JobOptions]) -> Job:
         """Describe a job that every host schedules and only one runs in each period.
 
@@ -69,10 +94,17 @@ class Client:
             unaligned: For interval timers that start at different times. All hosts must set it.
             retry_failed: Let a later call in the same period run the job if this run fails.
             record: Leave a record of each run, for `jobs` and `leasehold jobs`.
+            overdue_after: How late a run may be before the record counts as overdue.
             ttl, label, at_most, progress_within: As for `lock`.
         """
-        arguments = (_name(name), encode({"period": period}))
-        return Job(Lock(self._connection, "job", arguments, options))
+        return self._job(name, {"period": period}, options)
+
+    def _job(self, name: str, timing: Mapping[str, object], options: Mapping[str, object]) -> Job:
+        def lock(now: bool) -> Lock:
+            arguments = (_name(name), encode({**timing, "now": now}))
+            return Lock(self._connection, "job", arguments, options)
+
+        return Job(lock(False), partial(lock, True))
 
     def jobs(self, prefix: str = "") -> builtins.list[JobRecord]:
         """Report the records of the periodic jobs whose names begin with `prefix`."""

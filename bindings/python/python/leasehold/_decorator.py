@@ -7,7 +7,9 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Gene
 from contextlib import AsyncContextDecorator, ContextDecorator, contextmanager
 from contextvars import ContextVar
 from string import Formatter
+from types import MethodType
 from typing import Any, ParamSpec, TypeVar, cast, overload
+from weakref import WeakSet
 
 from ._errors import Invalid
 from ._guard import Guard
@@ -23,22 +25,23 @@ _current: ContextVar[Guard] = ContextVar("leasehold.guard")
 
 
 def current_guard() -> Guard:
-    """The guard of the innermost running `locked` or `once_per` function."""
+    """The guard of the innermost running `locked`, `cron` or `once_per` function."""
     if guard := _current.get(None):
         return guard
     raise RuntimeError("current_guard() was called outside a `locked` or `once_per` function")
 
 
 class Job:
-    """Runs a function once per period across all hosts. It is also a decorator."""
+    """Runs a function once per occurrence or period across all hosts. It is also a decorator."""
 
-    def __init__(self, lock: Lock) -> None:
-        self._lock = lock
+    def __init__(self, lock: Lock, manual: Callable[[], Lock]) -> None:
+        self._lock, self._manual = lock, manual
+        self._decorated: WeakSet[object] = WeakSet()
 
     def run(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T | None:
-        """Call `work`, or return None if it has run or is running elsewhere in this period.
+        """Call `work`, or return None if it is not due, has run, or is running elsewhere.
 
-        Raises `Busy` if the run of an earlier period still holds the lock.
+        Raises `Busy` if an earlier run still holds the lock.
         """
         if _is_async(work):
             raise TypeError("use run_async() for an async function")
@@ -53,6 +56,30 @@ class Job:
         guard = await self._lock.try_acquire_async()
         return await _run_async(guard, bound) if guard else None
 
+    def run_now(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Call `work` by hand, even if the job is not due. It may be the decorated function.
+
+        Raises `Busy` if another run holds the lock.
+        """
+        if _is_async(work):
+            raise TypeError("use run_now_async() for an async function")
+        bound = functools.partial(self._undecorated(work), *args, **kwargs)
+        return _run(self._manual().acquire(), bound)
+
+    async def run_now_async(
+        self, work: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> T:
+        """See `run_now`."""
+        bound = functools.partial(self._undecorated(work), *args, **kwargs)
+        return await _run_async(await self._manual().acquire_async(), bound)
+
+    def _undecorated(self, work: F) -> F:
+        function = getattr(work, "__func__", work)
+        if not any(it is function for it in self._decorated):
+            return work
+        inner = cast(Any, function).__wrapped__
+        return cast(F, inner if function is work else MethodType(inner, cast(Any, work).__self__))
+
     @overload
     def __call__(
         self, work: Callable[P, Coroutine[Any, Any, T]]
@@ -66,7 +93,9 @@ class Job:
         async def run_async(*args: Any, **kwargs: Any) -> Any:
             return await self.run_async(work, *args, **kwargs)
 
-        return functools.wraps(work)(run_async if _is_async(work) else run)
+        decorated = functools.wraps(work)(run_async if _is_async(work) else run)
+        self._decorated.add(decorated)
+        return decorated
 
 
 def locked(work: F, templates: tuple[str, ...], make_lock: Callable[..., Lock]) -> F:

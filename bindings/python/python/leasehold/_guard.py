@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import warnings
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, NoReturn, Self
 
 from . import _native
@@ -41,6 +42,12 @@ class Guard:
     def fencing_tokens(self) -> dict[str, int]:
         """The fencing token of each name."""
         return dict(json.loads(self._native.tokens()))
+
+    @property
+    def occurrence(self) -> datetime | None:
+        """The scheduled time of a `cron` job's run, in UTC. It can serve as an idempotency key."""
+        seconds = self._native.occurrence()
+        return None if seconds is None else datetime.fromtimestamp(seconds, UTC)
 
     @property
     def ttl(self) -> float:
@@ -127,9 +134,9 @@ class Guard:
         self._released = True
         return call
 
-    def _release(self, *, succeeded: bool) -> _native.Call:
+    def _release(self, *, succeeded: bool, error: BaseException | None = None) -> _native.Call:
         self._released = True
-        return self._native.release(succeeded)
+        return self._native.release(succeeded, isinstance(error, KeyboardInterrupt))
 
     def __enter__(self) -> Self:
         checked(self._native.check())
@@ -137,7 +144,7 @@ class Guard:
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         try:
-            wait(self._release(succeeded=error is None))
+            wait(self._release(succeeded=error is None, error=error))
         except Lost as lost:
             if _yields_to_loss(error):
                 raise lost from error
@@ -151,7 +158,7 @@ class Guard:
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         canceller, self._canceller = self._canceller, None
-        release = self._release(succeeded=error is None)
+        release = self._release(succeeded=error is None, error=error)
         if canceller and canceller.is_loop_closed():
             return  # the task is being garbage-collected, and cannot wait
         cancelled_by = canceller.stop(error) if canceller else None

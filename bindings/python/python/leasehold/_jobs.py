@@ -18,14 +18,15 @@ class JobRun(NamedTuple):
     """In seconds, and unknown after a crash."""
     fencing_token: int
     manual: bool
-    """Whether `leasehold run --now` started it."""
+    """Whether it was started by hand, with `run_now` or `leasehold run --now`."""
 
 
 class JobRecord(NamedTuple):
-    """The last run and the last success of a periodic job. The period is in seconds."""
+    """The last run and the last success of a periodic job."""
 
     name: str
     period: float
+    """In seconds. For a `cron` job, it is the time from the last start to the next occurrence."""
     failed: bool
     """Whether the last run that is over did not succeed."""
     overdue: bool

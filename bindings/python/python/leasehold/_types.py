@@ -51,10 +51,14 @@ class LeaseOptions(TypedDict, total=False):
     progress_within: Duration | None
 
 
-class JobOptions(LeaseOptions, total=False):
+class CronOptions(LeaseOptions, total=False):
     retry_failed: bool
-    unaligned: bool
     record: bool
+    overdue_after: Duration | None
+
+
+class JobOptions(CronOptions, total=False):
+    unaligned: bool
 
 
 class CandidateOptions(LeaseOptions, total=False):
