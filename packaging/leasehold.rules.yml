@@ -1,4 +1,4 @@
-# Prometheus alerts for periodic jobs, on the metrics of `leasehold serve`.
+# Prometheus alerts for scheduled jobs, on the metrics of `leasehold serve`.
 # A failed poll has no job metrics, so their alerts keep firing until LeaseholdJobsUnmonitored does.
 # That needs Prometheus 2.42 or later.
 groups:
@@ -17,6 +17,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "No host has started {{ $labels.name }} on schedule."
+      # The period of a cron job is the time from the start of its run to the next occurrence.
       - alert: LeaseholdJobHung
         expr: >-
           leasehold_job_running_seconds > leasehold_job_period_seconds
@@ -26,7 +27,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.name }} is still running, and blocks its next run."
-      # A record expires after ten periods, which would resolve the alerts above.
+      # A record expires some time after its job stops running, which would resolve the alerts above.
       - alert: LeaseholdJobMissing
         expr: >-
           (max_over_time(leasehold_job_period_seconds[1d]) unless leasehold_job_period_seconds)

@@ -1,6 +1,9 @@
 //! Value parsers for clap: bad input is rejected before any store is opened or created.
 
-use std::{error::Error, time::Duration};
+use std::{
+    error::Error,
+    time::{Duration, SystemTime},
+};
 
 use leasehold::{Election, Name, OncePer, Ttl};
 
@@ -46,13 +49,26 @@ pub(crate) fn at_least(text: &str) -> Parsed<Duration> {
         span if span <= Ttl::MAX.get() => Ok(span),
         _ => reject(
             "--at-least is at most 24 h",
-            "for weekly or monthly jobs use --once-per",
+            "for weekly or monthly jobs use --cron or --once-per",
         ),
     }
 }
 
 pub(crate) fn period(text: &str) -> Parsed<Duration> {
-    let period = duration::parse(text)?;
+    let period = duration::parse(text);
+    let unit = text
+        .trim_start_matches(|it: char| !it.is_alphabetic())
+        .trim_end();
+    let is_calendar = ["mo", "y", "q"]
+        .iter()
+        .any(|it| unit.to_lowercase().starts_with(it));
+    if period.is_err() && (is_calendar || unit == "M" || text.contains(['@', '*'])) {
+        return reject(
+            format!("--once-per takes a fixed duration such as 1h or 7d, not {text:?}"),
+            "for a calendar schedule use --cron, as in --cron @monthly --timezone UTC",
+        );
+    }
+    let period = period?;
     OncePer::check_period(period).map_err(Problem::from)?;
     Ok(period)
 }
@@ -63,4 +79,14 @@ pub(crate) fn wait(text: &str) -> Parsed<Duration> {
         Ok(Ok(seconds)) => Ok(seconds),
         _ => Ok(duration::parse(text)?),
     }
+}
+
+/// A date, or a date and a time, in UTC.
+pub(crate) fn time(text: &str) -> Parsed<SystemTime> {
+    let time = humantime::parse_rfc3339_weak(text);
+    let time = time.or_else(|_| humantime::parse_rfc3339_weak(&format!("{text} 00:00:00")));
+    time.or_else(|_| {
+        let hint = "give a date or a time in UTC, such as 2027-03-28 or 2027-03-28T00:30:00Z";
+        reject(format!("invalid time {text:?}"), hint)
+    })
 }

@@ -4,9 +4,13 @@ use std::{ffi::OsString, net::SocketAddr, path::PathBuf, time::Duration};
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
-pub(crate) use self::jobs::{Jobs, Overdue, Schedule};
+pub(crate) use self::{
+    fence::{Database, Fence, Fenced},
+    jobs::{Jobs, Overdue, Preview, Schedule},
+};
 use crate::{check, child::OnLost, duration, exit::Scheme, output::Format};
 
+mod fence;
 mod jobs;
 
 /// Run commands under distributed locks
@@ -130,6 +134,8 @@ pub(crate) enum Command {
     ///
     /// Exit status: 0, or 1 if --check finds a problem or --forget finds no record; 2 error.
     Jobs(Jobs),
+    /// Check a cron schedule, and print its next occurrences
+    Schedule(Preview),
     /// Show a live table of locks, or stream their events
     ///
     /// On a terminal: arrow keys select a lock, Enter shows its waiters, x force-releases it.
@@ -257,7 +263,7 @@ Exit status:
   the command's own; 128+n if signal n ended it
   122  the store was unavailable
   123  the lock was lost, or --max-hold expired, while the command ran
-  124  timed out waiting for the lock (-E changes it), or --once-per missed its period
+  124  timed out waiting for the lock (-E changes it), or a job's run is blocked
   125  invalid usage or configuration; the command was not run
   126  the command cannot be executed
   127  command not found
@@ -265,10 +271,11 @@ Exit status:
 Environment of the command:
   LEASEHOLD_NAME, LEASEHOLD_OWNER, LEASEHOLD_FENCING_TOKEN, LEASEHOLD_TTL_MS
   LEASEHOLD_FENCING_TOKENS: with --also, those of all its locks in the order given
+  LEASEHOLD_OCCURRENCE: with --cron, the scheduled time in UTC
   LEASEHOLD_HELD: owners of the enclosing runs, to detect a self-deadlock
 
 Example, the same line in the crontabs of several hosts:
-  0 3 * * *  leasehold run nightly --once-per 1d --max-hold 6h -- backup --all";
+  0 3 * * *  leasehold run nightly --cron '0 3 * * *' --timezone UTC --max-hold 6h -- backup";
 
 #[derive(Args, Debug)]
 #[command(after_help = ELECT_AFTER_HELP)]
@@ -393,45 +400,6 @@ pub(crate) struct Doctor {}
 
 #[derive(Args, Debug)]
 pub(crate) struct FirstStart {}
-
-#[derive(Args, Debug)]
-pub(crate) struct Fence {
-    /// The kind of resource to protect
-    pub(crate) resource: Fenced,
-    /// SQL dialect
-    #[arg(long, value_name = "NAME", default_value = "postgres")]
-    pub(crate) database: Database,
-}
-
-/// The kind of resource to protect
-#[derive(Clone, Copy, Debug, ValueEnum)]
-pub(crate) enum Fenced {
-    /// Statements for a transaction in a database.
-    Sql,
-    /// A script for Redis and Valkey.
-    Redis,
-    /// The contract between a client and a service.
-    Http,
-    /// A shell script using curl, for S3-compatible storage.
-    S3,
-    /// The table's model for `sqlalchemy` and Alembic.
-    Sqlalchemy,
-    /// The table's model for Prisma.
-    Prisma,
-    /// The table's model for Drizzle.
-    Drizzle,
-}
-
-/// Whose dialect.
-#[derive(Clone, Copy, Debug, ValueEnum)]
-pub(crate) enum Database {
-    /// MySQL and MariaDB.
-    Mysql,
-    /// PostgreSQL.
-    Postgres,
-    /// SQLite.
-    Sqlite,
-}
 
 #[derive(Args, Debug)]
 pub(crate) struct Completions {

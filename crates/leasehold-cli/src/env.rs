@@ -4,7 +4,7 @@ use std::{env, path::PathBuf};
 
 use leasehold::{Guard, MultiGuard};
 
-use crate::exit::Problem;
+use crate::{exit::Problem, time::Wall};
 
 /// Read: the store, where `--url` is not given.
 pub(crate) const URL: &str = "LEASEHOLD_URL";
@@ -23,6 +23,8 @@ pub(crate) const FENCING_TOKEN: &str = "LEASEHOLD_FENCING_TOKEN";
 pub(crate) const FENCING_TOKENS: &str = "LEASEHOLD_FENCING_TOKENS";
 /// Set for the command of `run`: the TTL in effect, in milliseconds.
 pub(crate) const TTL_MS: &str = "LEASEHOLD_TTL_MS";
+/// Set for the command of `run --cron`: the scheduled time, as RFC 3339 in UTC.
+pub(crate) const OCCURRENCE: &str = "LEASEHOLD_OCCURRENCE";
 /// Set and read: the owners of all the runs around this process, separated by spaces. By it a
 /// nested run of the same name is known.
 pub(crate) const HELD: &str = "LEASEHOLD_HELD";
@@ -115,6 +117,11 @@ pub(crate) fn for_command(lease: &MultiGuard, names: &[String]) -> Vec<(&'static
             (OWNER, first.owner().to_string()),
             (FENCING_TOKEN, first.fencing_token().to_string()),
         ]);
+        variables.extend(
+            first
+                .occurrence()
+                .map(|it| (OCCURRENCE, Wall::from(it).to_seconds())),
+        );
     }
     if tokens.len() > 1 {
         variables.push((FENCING_TOKENS, tokens.join(" ")));

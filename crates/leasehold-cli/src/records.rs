@@ -64,7 +64,7 @@ pub(crate) fn find<'a>(jobs: &'a [JobRecord], name: &str) -> Option<&'a JobRecor
 
 /// The run of `holder`, unless it left no record.
 pub(crate) fn run_of<'a>(holder: &Holder, job: Option<&'a JobRecord>) -> Option<&'a JobRun> {
-    Some(&job?.last_run).filter(|run| holder.token == Some(run.fencing_token))
+    Some(&job?.last_run).filter(|run| !run.unstarted && holder.token == Some(run.fencing_token))
 }
 
 pub(crate) fn is_healthy(job: &JobRecord) -> bool {
@@ -74,6 +74,8 @@ pub(crate) fn is_healthy(job: &JobRecord) -> bool {
 /// For example `failed (status 3)`.
 pub(crate) fn outcome(run: &JobRun) -> String {
     match run.status {
+        Some(status) if run.unstarted => format!("failed to start (status {status})"),
+        None if run.unstarted => "failed to start (blocked by an old hold)".into(),
         Some(status) => format!("{} (status {status})", run.outcome),
         None if run.force_released => format!("{} (force-released)", run.outcome),
         None => run.outcome.to_string(),
@@ -141,8 +143,18 @@ pub(crate) fn text(job: &JobRecord) -> String {
     } else {
         "due"
     };
-    let (when, period) = (relative(job, job.due_at), duration::show(job.period));
-    format!("{text}  next run: {due} {when} (every {period})\n")
+    let every = if job.cron.is_some() { "" } else { "every " };
+    let (when, schedule) = (relative(job, job.due_at), schedule(job));
+    format!("{text}  next run: {due} {when} ({every}{schedule})\n")
+}
+
+/// A cron job's expression and zone, or else the period.
+pub(crate) fn schedule(job: &JobRecord) -> String {
+    match job.cron.as_deref() {
+        Some("") => "cron".into(),
+        Some(cron) => escape(cron),
+        None => duration::show(job.period),
+    }
 }
 
 pub(crate) fn object(job: &JobRecord) -> Value {
@@ -157,6 +169,7 @@ pub(crate) fn object(job: &JobRecord) -> Value {
             "fencing_token": run.fencing_token.get(),
             "manual": run.manual,
             "force_released": run.force_released,
+            "unstarted": run.unstarted,
         })
     };
     json!({
@@ -164,6 +177,8 @@ pub(crate) fn object(job: &JobRecord) -> Value {
         "display_name": word(&job.name),
         "summary": summary(job),
         "period_ms": millis(job.period),
+        "cron": job.cron,
+        "overdue_after_ms": millis(job.grace),
         "failed": job.has_failed(),
         "overdue": job.is_overdue(),
         "due_at": Wall::from(job.due_at).to_string(),

@@ -17,6 +17,11 @@ pub(crate) fn wall() -> Wall {
     Wall(Duration::from_micros(CLOCK.wall_micros()).min(LAST))
 }
 
+/// The wall clock, for schedules.
+pub(crate) fn now() -> SystemTime {
+    SystemTime::UNIX_EPOCH + wall().0
+}
+
 /// The last moment that has a written form, at the end of the year 9999.
 const LAST: Duration = Duration::from_secs(253_402_300_799);
 

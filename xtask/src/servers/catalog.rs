@@ -150,6 +150,11 @@ pub(super) const DEEP: &[Server] = &[
         conda: None,
     },
     Server {
+        programs: &["cron"],
+        debian: Some("cron"),
+        conda: None,
+    },
+    Server {
         programs: &["kubectl-1.34"],
         debian: None,
         conda: Some("kubernetes-client=1.34"),

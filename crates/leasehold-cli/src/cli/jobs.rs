@@ -1,33 +1,101 @@
 //! The options that concern periodic jobs.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use clap::Args;
-use leasehold::JobRecord;
+use clap::{ArgGroup, Args};
+use leasehold::{Cron, JobRecord};
 
-use crate::{check, duration};
+use crate::{check, duration, exit::Problem};
 
-#[derive(Args, Clone, Copy, Debug, Default)]
+#[derive(Args, Clone, Debug)]
+#[command(group = ArgGroup::new("job")
+    .conflicts_with_all(["at_least", "shared", "permits", "also", "wait", "no_wait"]))]
 pub(crate) struct Schedule {
-    /// Run on only one host per period, such as 1h or 7d; the others exit with status 0, silently
-    /// unless on a terminal
-    #[arg(long, value_name = "PERIOD", value_parser = check::period)]
-    #[arg(conflicts_with_all = ["at_least", "shared", "permits", "also", "wait", "no_wait"])]
+    /// Run each occurrence of this schedule, such as '0 6 * * 1-5' or @daily, on only one host; the
+    /// others exit with status 0, silently unless on a terminal
+    #[arg(long, value_name = "EXPR", group = "job")]
+    cron: Option<String>,
+    /// Required with --cron: the schedule's time zone, such as Europe/Berlin or UTC
+    #[arg(
+        long,
+        value_name = "ZONE",
+        requires = "cron",
+        conflicts_with = "once_per"
+    )]
+    timezone: Option<String>,
+    /// With --cron: how long after an occurrence a late call still runs it [default: 1h, or half the
+    /// time to the next occurrence if that is less]
+    #[arg(long, value_name = "DUR", value_parser = duration::parse)]
+    #[arg(requires = "cron", conflicts_with = "once_per")]
+    deadline: Option<Duration>,
+    /// Like --cron, for a fixed period such as 1h or 7d
+    #[arg(long, value_name = "PERIOD", value_parser = check::period, group = "job")]
     pub(crate) once_per: Option<Duration>,
-    /// With --once-per: a failed or crashed run does not use up its period, so a retry runs
-    #[arg(long, requires = "once_per")]
-    pub(crate) retry_failed: bool,
     /// With --once-per: for interval timers that start at different times on each host; runs start
     /// at least one full period apart
-    #[arg(long, requires = "once_per")]
+    #[arg(long, requires = "once_per", conflicts_with = "cron")]
     pub(crate) unaligned: bool,
-    /// With --once-per: run the job by hand, even if it has run in this period, and without using
-    /// up the next; status 124 if its lock is still held
-    #[arg(long, requires = "once_per")]
+    /// For a job: a failed or crashed run does not use up its occurrence or period, so a retry runs
+    #[arg(long, requires = "job")]
+    pub(crate) retry_failed: bool,
+    /// For a job: run it by hand, even if it has run, and without using up the next scheduled run;
+    /// status 124 if its lock is still held
+    #[arg(long, requires = "job")]
     pub(crate) now: bool,
-    /// With --once-per: leave no record for `leasehold jobs`
-    #[arg(long, requires = "once_per")]
+    /// For a job: leave no record for `leasehold jobs`
+    #[arg(long, requires = "job")]
     pub(crate) no_record: bool,
+    /// For a job: how late a run may be before `leasehold jobs` reports it [default: the deadline
+    /// plus the tolerated clock skew, or a tenth of the period]
+    #[arg(long, value_name = "DUR", value_parser = duration::parse)]
+    #[arg(requires = "job", conflicts_with = "no_record")]
+    pub(crate) overdue_after: Option<Duration>,
+}
+
+impl Schedule {
+    pub(crate) fn cron(&self) -> Result<Option<Cron>, Problem> {
+        let parse = |it| parse_cron(it, self.timezone.as_deref(), self.deadline);
+        self.cron.as_deref().map(parse).transpose()
+    }
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Preview {
+    /// Five fields or an alias, in quotes: '0 6 * * 1-5' or @daily
+    #[arg(value_name = "EXPR")]
+    cron: String,
+    /// Required: the schedule's time zone, such as Europe/Berlin or UTC
+    #[arg(long, value_name = "ZONE")]
+    timezone: Option<String>,
+    /// As for `leasehold run`
+    #[arg(long, value_name = "DUR", value_parser = duration::parse)]
+    deadline: Option<Duration>,
+    /// How many occurrences to print
+    #[arg(short = 'n', long, value_name = "N", default_value = "5")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    pub(crate) count: u32,
+    /// Begin after this date or time in UTC: 2027-03-28 or 2027-03-28T00:30:00Z [default: now]
+    #[arg(long, value_name = "TIME", value_parser = check::time)]
+    pub(crate) after: Option<SystemTime>,
+}
+
+impl Preview {
+    pub(crate) fn cron(&self) -> Result<Cron, Problem> {
+        parse_cron(&self.cron, self.timezone.as_deref(), self.deadline)
+    }
+}
+
+fn parse_cron(
+    expression: &str,
+    timezone: Option<&str>,
+    deadline: Option<Duration>,
+) -> Result<Cron, Problem> {
+    let timezone = timezone.ok_or_else(|| {
+        Problem::usage("a cron schedule needs a time zone, so that all hosts agree on it")
+            .hint("add the zone of the crontab, such as --timezone Europe/Berlin or --timezone UTC")
+    })?;
+    let cron = Cron::new(expression, timezone)?;
+    Ok(deadline.into_iter().try_fold(cron, Cron::with_deadline)?)
 }
 
 #[derive(Args, Debug)]
@@ -35,10 +103,16 @@ pub(crate) struct Jobs {
     /// Only these jobs [default: all that have a record]
     #[arg(value_name = "NAME", value_parser = check::name)]
     pub(crate) names: Vec<String>,
+    /// Only jobs whose names begin with this
+    #[arg(long, value_name = "PREFIX", conflicts_with = "names")]
+    pub(crate) name_prefix: Option<String>,
     /// Exit with 1 if a job failed, was terminated, crashed or is overdue, or if a named job has no
     /// record
     #[arg(long)]
     pub(crate) check: bool,
+    /// With --check: also exit with 1 if there is no record at all, as in the wrong store
+    #[arg(long, requires = "check")]
+    pub(crate) fail_if_empty: bool,
     #[command(flatten)]
     pub(crate) overdue: Overdue,
     /// Delete the records of the named jobs, after retiring them
@@ -48,8 +122,8 @@ pub(crate) struct Jobs {
 
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct Overdue {
-    /// How late a run may be before its job is overdue [default: a tenth of the period; for short
-    /// periods a minute, or half the period if that is less]
+    /// How late a run may be before its job is overdue, for all jobs [default: each job's own; see
+    /// `leasehold run --help`]
     #[arg(long, value_name = "DUR", value_parser = duration::parse)]
     overdue_after: Option<Duration>,
 }

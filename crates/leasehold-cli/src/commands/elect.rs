@@ -7,7 +7,7 @@ use leasehold::LockRequest;
 use super::under::Under;
 use crate::{
     child::Ready,
-    cli::{Elect, Global, Schedule},
+    cli::{Elect, Global},
     exit::{Exit, Problem},
     output::{Level, Talk, word},
     signals::Signals,
@@ -33,7 +33,7 @@ pub(crate) async fn run(args: &Elect, global: &Global, talk: &Talk) -> Result<Ex
         global,
         talk,
         begun: CLOCK.now(),
-        schedule: Schedule::default(),
+        timetable: None,
     };
     under.check()?;
     let mut ready = Ready::start(&args.holding.command)?;

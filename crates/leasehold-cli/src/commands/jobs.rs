@@ -1,6 +1,6 @@
 //! `leasehold jobs [NAME]...`
 
-use leasehold::{Client, JobRecord};
+use leasehold::{Client, Error, ErrorKind, JobRecord};
 use serde_json::{Map, json};
 
 use super::table::table;
@@ -24,31 +24,41 @@ pub(crate) async fn run(args: &Jobs, global: &Global, talk: &Talk) -> Result<Exi
     if args.forget {
         return forget(&client, &args.names, global, talk).await;
     }
-    let (mut jobs, mut missing) = (Vec::new(), Vec::new());
+    let (mut jobs, mut missing, mut damaged) = (Vec::new(), Vec::new(), Vec::new());
     if args.names.is_empty() {
-        jobs = client.jobs("").await?;
+        let prefix = args.name_prefix.as_deref().unwrap_or_default();
+        (jobs, damaged) = client.jobs_partial(prefix).await?;
+        for name in &damaged {
+            let message = format!("the record of {} is damaged", word(name));
+            talk.say_hinted(Level::Warning, &message, Some(&repair(name)));
+        }
     }
     for name in &args.names {
-        match client.job(name).await? {
-            Some(job) => jobs.push(job),
-            None => missing.push(name),
+        match client.job(name).await {
+            Ok(Some(job)) => jobs.push(job),
+            Ok(None) => missing.push(name),
+            Err(error) => damaged.push(report_damage(name, error, talk)?),
         }
     }
     jobs.iter_mut().for_each(|job| args.overdue.apply(job));
-    let is_healthy = missing.is_empty() && jobs.iter().all(records::is_healthy);
+    let is_complete =
+        missing.is_empty() && damaged.is_empty() && !(args.fail_if_empty && jobs.is_empty());
+    let is_healthy = is_complete && jobs.iter().all(records::is_healthy);
     if global.json {
         let mut object = store.object();
         object.insert("healthy".into(), is_healthy.into());
         object.insert("jobs".into(), jobs.iter().map(records::object).collect());
         object.insert("missing".into(), json!(missing));
+        object.insert("damaged".into(), json!(damaged));
         output::json(object)?;
     } else {
         let mut text = String::new();
         if !jobs.is_empty() {
             talk.say(Level::Info, format!("jobs in {store}"));
+            let has_cron = jobs.iter().any(|it| it.cron.is_some());
             let head = [
                 "NAME",
-                "PERIOD",
+                if has_cron { "SCHEDULE" } else { "PERIOD" },
                 "STATE",
                 "STARTED",
                 "DURATION",
@@ -62,8 +72,15 @@ pub(crate) async fn run(args: &Jobs, global: &Global, talk: &Talk) -> Result<Exi
                 .map(|job| row(job, global.verbose > 0))
                 .collect();
             text = table("", head, &rows);
-        } else if missing.is_empty() {
-            text = format!("no job has a record in {store}\n");
+        } else if missing.is_empty() && damaged.is_empty() {
+            let which = args
+                .name_prefix
+                .as_ref()
+                .map(|it| format!(" that begins with {}", word(it)));
+            text = format!(
+                "no job{} has a record in {store}\n",
+                which.unwrap_or_default()
+            );
         }
         text.extend(
             missing
@@ -72,18 +89,36 @@ pub(crate) async fn run(args: &Jobs, global: &Global, talk: &Talk) -> Result<Exi
         );
         output::data(&text)?;
     }
-    Ok(if args.check && !is_healthy {
+    Ok(if !args.names.is_empty() && !damaged.is_empty() {
+        Exit::ERROR
+    } else if args.check && !is_healthy {
         Exit::NO
     } else {
         Exit::YES
     })
 }
 
+/// Reports an error that concerns only the record of `name`, and passes on any other.
+fn report_damage(name: &str, error: Error, talk: &Talk) -> Result<String, Problem> {
+    if !matches!(error.kind(), ErrorKind::Invalid | ErrorKind::Protocol) {
+        return Err(error.into());
+    }
+    let problem = Problem::from(error);
+    let hint = problem.hint.clone().unwrap_or_else(|| repair(name));
+    talk.problem(&problem.hint(hint));
+    Ok(name.into())
+}
+
+fn repair(name: &str) -> String {
+    let lock = word(&format!("leasehold-job.{}", JobRecord::listed_name(name)));
+    format!("delete the lock {lock} with the store's own tools; the next run writes a new record")
+}
+
 fn row(job: &JobRecord, verbose: bool) -> [String; 9] {
     let (run, success) = (&job.last_run, job.last_success.as_ref());
     [
         word(&job.name),
-        duration::show(job.period),
+        records::schedule(job),
         records::summary(job),
         records::relative(job, run.started_at),
         run.duration.map_or_else(|| "-".into(), duration::show),
@@ -104,17 +139,26 @@ async fn forget(
     global: &Global,
     talk: &Talk,
 ) -> Result<Exit, Problem> {
-    let mut missing = Vec::new();
+    let (mut missing, mut damaged) = (Vec::new(), Vec::new());
     for name in names {
-        if !client.forget_job(name).await? {
-            talk.say(Level::Note, format!("{} has no record", word(name)));
-            missing.push(name);
+        match client.forget_job(name).await {
+            Ok(true) => {}
+            Ok(false) => {
+                talk.say(Level::Note, format!("{} has no record", word(name)));
+                missing.push(name);
+            }
+            Err(error) => damaged.push(report_damage(name, error, talk)?),
         }
     }
     if global.json {
-        output::json(Map::from_iter([("missing".into(), json!(missing))]))?;
+        output::json(Map::from_iter([
+            ("missing".into(), json!(missing)),
+            ("damaged".into(), json!(damaged)),
+        ]))?;
     }
-    Ok(if missing.is_empty() {
+    Ok(if !damaged.is_empty() {
+        Exit::ERROR
+    } else if missing.is_empty() {
         Exit::YES
     } else {
         Exit::NO

@@ -9,6 +9,7 @@ use crate::{
 pub(crate) mod completions;
 pub(crate) mod fence;
 pub(crate) mod man;
+pub(crate) mod schedule;
 
 mod acquire;
 mod doctor;
@@ -58,6 +59,7 @@ pub(crate) async fn run_async(
         Command::Serve(_) => Err(crate::features::missing("the dashboard", "serve")),
         Command::Doctor(_) => Box::pin(doctor::run(global, talk)).await,
         Command::FirstStart(_) => first_start::run(global, talk).await,
+        Command::Schedule(args) => schedule::run(&args, global, talk),
         Command::Fence(args) => fence::run(&args),
         Command::Completions(args) => completions::run(&args),
         Command::Man(args) => man::run(&args),

@@ -1,51 +1,128 @@
-//! What `run --once-per` adds to a plain run.
+//! What `run --cron` and `run --once-per` add to a plain run.
 
-use leasehold::{Client, HolderKind, Lock, MultiGuard, OncePer};
+use leasehold::{Client, Cron, HolderKind, Lock, MultiGuard, OncePer};
 
 use crate::{
     child::Outcome,
-    cli::Schedule,
+    cli::{Global, Schedule},
     duration,
-    exit::{Exit, Problem},
-    output::{Talk, lock, word},
+    exit::{Exit, Problem, Scheme},
+    output::{Level, Talk, lock, word},
     records::{self, State},
+    store::Store,
+    time,
 };
 
-pub(super) struct Job {
-    once_per: OncePer,
-    name: String,
-    is_manual: bool,
+/// A job's validated options.
+pub(super) struct Timetable<'a> {
+    options: &'a Schedule,
+    cron: Option<Cron>,
 }
 
-impl Job {
-    /// `None` without `--once-per`.
-    pub(super) fn new(lock: &Lock, schedule: Schedule) -> Option<Self> {
-        let once_per = lock
-            .once_per(schedule.once_per?)
-            .with_retry_failed(schedule.retry_failed)
-            .with_record(!schedule.no_record)
-            .unaligned(schedule.unaligned);
-        Some(Self {
-            once_per,
+pub(super) struct Job<'a> {
+    timetable: &'a Timetable<'a>,
+    once_per: OncePer,
+    name: String,
+    talk: &'a Talk,
+}
+
+impl<'a> Timetable<'a> {
+    /// `None` for a plain run.
+    pub(super) fn of(options: &'a Schedule) -> Result<Option<Self>, Problem> {
+        let cron = options.cron()?;
+        Ok((cron.is_some() || options.once_per.is_some()).then_some(Self { options, cron }))
+    }
+
+    pub(super) fn job(&'a self, lock: &Lock, talk: &'a Talk) -> Job<'a> {
+        let options = self.options;
+        let once_per = match &self.cron {
+            Some(cron) => lock.cron(cron.clone()),
+            None => lock.once_per(options.once_per.unwrap_or_default()),
+        };
+        let once_per = once_per
+            .with_retry_failed(options.retry_failed)
+            .with_record(!options.no_record)
+            .unaligned(options.unaligned);
+        Job {
+            timetable: self,
+            once_per: options
+                .overdue_after
+                .into_iter()
+                .fold(once_per, OncePer::with_overdue_after),
             name: lock.name().into(),
-            is_manual: schedule.now,
-        })
+            talk,
+        }
+    }
+
+    /// Why a scheduled call is skipped, if it is too late for its occurrence.
+    pub(super) fn past_deadline(&self, name: &str) -> Option<Problem> {
+        let (cron, now) = (
+            self.cron.as_ref().filter(|_| !self.options.now)?,
+            time::now(),
+        );
+        let latest = cron
+            .occurrence_of_call(now)
+            .ok()
+            .filter(|it| it.deadline < now)?;
+        let [at, next] = [latest.at, latest.next].map(|it| cron.local_time(it));
+        let deadline = duration::show(latest.deadline.duration_since(latest.at).ok()?);
+        let message = format!(
+            "{}: the job is not due: its occurrence of {at} is past the deadline of {deadline}, and \
+             the next is on {next}",
+            lock(name)
+        );
+        Some(Problem::busy(message).hint("to run it anyway, add --now"))
+    }
+
+    /// Records that a scheduled call's command cannot start. The caller reports `problem` itself.
+    pub(super) async fn record_failure(
+        &self,
+        name: &str,
+        problem: &Problem,
+        global: &Global,
+        talk: &Talk,
+    ) {
+        if self.options.now || self.options.no_record {
+            return;
+        }
+        let record = async {
+            let client = Store::find(global, talk)?.connect().await?;
+            let job = self.job(&client.lock(name), talk).once_per;
+            let status = problem.exit(Scheme::Run).get();
+            Ok::<_, Problem>(job.fail_to_start(status.into()).await?)
+        };
+        if let Err(problem) = record.await {
+            talk.say(Level::Info, format!("job record not written: {problem}"));
+        }
+    }
+
+    const fn unit(&self) -> &'static str {
+        if self.cron.is_some() {
+            "occurrence"
+        } else {
+            "period"
+        }
+    }
+}
+
+impl Job<'_> {
+    pub(super) const fn is_scheduled(&self) -> bool {
+        !self.timetable.options.now
     }
 
     /// The inner error says why this call is skipped.
     pub(super) async fn acquire(
         &self,
         client: &Client,
-        talk: &Talk,
     ) -> Result<Result<MultiGuard, Problem>, Problem> {
-        let taken = if self.is_manual {
-            Box::pin(self.once_per.acquire_now()).await.map(Some)
-        } else {
+        let taken = if self.is_scheduled() {
             self.once_per.acquire().await
+        } else {
+            self.once_per.acquire_now().await.map(Some)
         };
         match taken.map_err(Problem::from) {
             Ok(Some(guard)) => Ok(Ok(guard.into())),
-            Ok(None) => Ok(Err(self.skipped(client, talk).await)),
+            Ok(None) => Ok(Err(self.skipped(client).await)),
             Err(mut problem) if problem.is_busy() => {
                 problem.hint = problem.hint.map(|it| it.replace("NAME", &word(&self.name)));
                 Err(problem)
@@ -56,9 +133,21 @@ impl Job {
 
     /// Reports how the command ended, before the release.
     pub(super) fn report(&self, held: &MultiGuard, outcome: Outcome) {
+        let is_stopped = outcome.terminated || outcome.told_to_end;
+        if is_stopped && outcome.exit == Exit::YES && self.timetable.options.retry_failed {
+            let message = format!(
+                "{}: the command was told to stop but exited with 0, which uses up the {}, so it \
+                 is not retried",
+                lock(&self.name),
+                self.timetable.unit()
+            );
+            let hint = "if its work is incomplete, run it again with --now; a command that exits \
+                        with another status is retried";
+            self.talk.say_hinted(Level::Warning, &message, Some(hint));
+        }
         for guard in held.guards() {
             // The first result is recorded. Status 0 uses up the period in any case.
-            if outcome.terminated || outcome.told_to_end {
+            if is_stopped {
                 self.once_per.abort(guard);
             }
             if outcome.exit == Exit::YES {
@@ -69,22 +158,35 @@ impl Job {
         }
     }
 
+    /// Reports that the command could not be started under the lock.
+    pub(super) fn report_unstarted(&self, held: &MultiGuard, outcome: Outcome) {
+        self.report(held, outcome);
+        held.guards()
+            .iter()
+            .for_each(|it| self.once_per.withdraw(it));
+    }
+
     /// The details cost requests, so they are read only for a person at a terminal.
-    async fn skipped(&self, client: &Client, talk: &Talk) -> Problem {
-        let message = format!(
-            "{}: the job already started in this period",
-            lock(&self.name)
-        );
-        if !talk.is_watched() {
+    async fn skipped(&self, client: &Client) -> Problem {
+        if let Some(late) = self.timetable.past_deadline(&self.name) {
+            return late;
+        }
+        let cron = self.timetable.cron.as_ref();
+        let at =
+            cron.and_then(|it| Some(it.local_time(it.occurrence_of_call(time::now()).ok()?.at)));
+        let when = at.map_or_else(|| "in this period".into(), |at| format!("for {at}"));
+        let message = format!("{}: the job already started {when}", lock(&self.name));
+        if !self.talk.is_watched() {
             return Problem::busy(message);
         }
         let rerun = "to run it again, add --now";
         let (status, job) = tokio::join!(client.inspect(&self.name), client.job(&self.name));
-        let Some(holder) = status.ok().and_then(|mut it| it.holders.pop()) else {
-            return Problem::busy(message).hint(rerun);
-        };
         let job = job.ok().flatten();
         let job = job.as_ref();
+        let Some(holder) = status.ok().and_then(|mut it| it.holders.pop()) else {
+            let last = job.map(|it| format!("; last run: {}", records::describe(it, &it.last_run)));
+            return Problem::busy(message + &last.unwrap_or_default()).hint(rerun);
+        };
         let details = match (job.zip(records::run_of(&holder, job)), holder.held_for) {
             (Some((job, run)), _) => records::describe(job, run),
             (None, Some(age)) => format!("{holder}, {} ago", duration::show(age)),

@@ -2,14 +2,16 @@
 
 use leasehold::{LockRequest, Mode};
 
-use super::under::Under;
+use super::{periodic::Timetable, under::Under};
 use crate::{
     child::Ready,
     cli::{Global, Run},
+    env,
     exit::{Exit, Problem},
     output::Talk,
     signals::Signals,
     time::CLOCK,
+    wait,
 };
 
 /// Runs a command while holding a lock.
@@ -27,10 +29,23 @@ pub(crate) async fn run(args: &Run, global: &Global, talk: &Talk) -> Result<Exit
         global,
         talk,
         begun: CLOCK.now(),
-        schedule: args.schedule,
+        timetable: Timetable::of(&args.schedule)?,
     };
     under.check()?;
-    let ready = Ready::start(&args.holding.command)?;
+    let timetable = under.timetable.as_ref();
+    let skip = timetable.and_then(|it| it.past_deadline(&args.name));
+    let ready = match (Ready::start(&args.holding.command), timetable) {
+        (Err(problem), Some(timetable)) if skip.is_none() => {
+            let record = timetable.record_failure(&args.name, &problem, global, talk);
+            wait::unless_signalled(&mut signals, Box::pin(record)).await;
+            return Err(problem);
+        }
+        (ready, _) => ready?,
+    };
+    // Most calls of a job that is called every minute end here, without the store.
+    if let Some(skip) = skip.filter(|_| env::held().is_empty()) {
+        return Ok(under.busy(skip)?.exit);
+    }
     let client = Box::pin(under.connect(&mut signals)).await?;
     let mut request = LockRequest::new(&names);
     request.min_hold = args.at_least;

@@ -5,10 +5,10 @@ use std::{ffi::OsString, time::Duration};
 use leasehold::{Client, ErrorKind, LockRequest, MultiGuard, Ttl};
 use nix::sys::signal::Signal;
 
-use super::periodic::Job;
+use super::periodic::{Job, Timetable};
 use crate::{
     child::{self, Options, Outcome, Ready, plan},
-    cli::{Global, Holding, Schedule, Waiting},
+    cli::{Global, Holding, Waiting},
     duration, env,
     exit::{Exit, Problem, Scheme},
     nested,
@@ -31,7 +31,8 @@ pub(super) struct Under<'a> {
     pub(super) talk: &'a Talk,
     /// From when on it waits, for the store and then for the lock.
     pub(super) begun: Instant,
-    pub(super) schedule: Schedule,
+    /// Only for a scheduled job.
+    pub(super) timetable: Option<Timetable<'a>>,
 }
 
 impl Under<'_> {
@@ -92,7 +93,7 @@ impl Under<'_> {
     ) -> Result<Outcome, Problem> {
         let talk = self.talk;
         let lock = client.lock(&self.names[0]).with_label(self.label());
-        let job = Job::new(&lock, self.schedule);
+        let job = self.timetable.as_ref().map(|it| it.job(&lock, talk));
         let held = match Box::pin(self.acquire(client, request, job.as_ref(), signals)).await? {
             Ok(held) => held,
             Err(busy) => {
@@ -125,13 +126,14 @@ impl Under<'_> {
             }
             Err(problem) => {
                 // The hold of a manual run is that of the run before it.
-                let keeps = request.min_hold.is_some() || job.is_some() && !self.schedule.now;
+                let keeps =
+                    request.min_hold.is_some() || job.as_ref().is_some_and(Job::is_scheduled);
                 let kept = held.guards().iter().filter(|_| keeps);
                 let kept: Vec<_> = kept
                     .map(|guard| (guard.name().to_string(), guard.owner().to_string()))
                     .collect();
                 let outcome = Outcome::of(problem.exit(Scheme::Run));
-                job.inspect(|job| job.report(&held, outcome));
+                job.inspect(|job| job.report_unstarted(&held, outcome));
                 give_back(held, outcome, signals, talk).await;
                 // Nothing ran, so a minimum hold keeps nobody out.
                 for (name, owner) in kept {
@@ -155,7 +157,7 @@ impl Under<'_> {
         &self,
         client: &Client,
         request: &LockRequest,
-        job: Option<&Job>,
+        job: Option<&Job<'_>>,
         signals: &mut Signals,
     ) -> Result<Result<MultiGuard, Problem>, Problem> {
         let (waiting, names) = (self.waiting(), self.names);
@@ -165,7 +167,7 @@ impl Under<'_> {
         // The outer error gets a description of the holders; the inner one is final.
         let taking = async {
             if let Some(job) = job {
-                return Ok(job.acquire(client, self.talk).await);
+                return Ok(job.acquire(client).await);
             }
             let nested = async {
                 CLOCK.sleep_until(CLOCK.now().after(CONTENDED)).await;
@@ -193,8 +195,8 @@ impl Under<'_> {
     }
 
     fn waiting(&self) -> Waiting {
-        self.schedule
-            .once_per
+        self.timetable
+            .as_ref()
             .map_or(self.holding.waiting, |_| Waiting::NOT)
     }
 
@@ -217,15 +219,15 @@ impl Under<'_> {
     }
 
     /// It was not to be had in time. With `-E 0` that is as it should be, and no word is said.
-    fn busy(&self, problem: Problem) -> Result<Outcome, Problem> {
+    pub(super) fn busy(&self, problem: Problem) -> Result<Outcome, Problem> {
         match self
             .holding
             .conflict_exit_code
-            .or(self.schedule.once_per.map(|_| 0))
+            .or(self.timetable.as_ref().map(|_| 0))
         {
             None => Err(problem),
             Some(code) => {
-                if code == 0 && self.schedule.once_per.is_some() && self.talk.is_watched() {
+                if code == 0 && self.timetable.is_some() && self.talk.is_watched() {
                     self.talk
                         .say_hinted(Level::Note, &problem.message, problem.hint.as_deref());
                 } else if code == 0 {

@@ -11,9 +11,12 @@ use crate::{
 
 #[cfg(feature = "serve")]
 mod alerts;
+mod cron;
+mod daemon;
 #[cfg(feature = "serve")]
 mod on_call;
 mod systemd;
+mod verdicts;
 
 fn ask(store: &Store, line: &str) -> Said {
     store.ask(line.split(' '))
@@ -123,7 +126,11 @@ fn a_job_that_exits_with_0_when_told_to_stop_is_terminated() {
     let run = start(store, "--retry-failed", &script);
     store.wait_begun();
     run.signal(Signal::SIGTERM);
-    assert_eq!(run.end().code(), 0);
+    let said = run.end();
+    assert!(
+        said.code() == 0 && said.stderr.contains("again with --now"),
+        "{said:?}"
+    );
     assert_eq!(record(store)["summary"], "terminated");
     assert_eq!(store.status("job")["holders"][0]["kind"], "kept");
 }

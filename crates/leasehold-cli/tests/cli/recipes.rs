@@ -1,13 +1,18 @@
 //! The shell samples of the manual do what their pages say.
 
-use std::{collections::BTreeSet, fs, os::unix::fs::symlink, path::Path, process::Command};
+use std::{
+    collections::BTreeSet, fs, os::unix::fs::symlink, path::Path, process::Command,
+    time::SystemTime,
+};
 
 use super::kit::{Running, Store, wait_until};
 
-/// The blocks of the page that begin so.
+/// The blocks of the two pages that begin so.
 fn blocks(language: &str, with: &str) -> Vec<String> {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/cli.md");
-    let page = fs::read_to_string(page).unwrap();
+    let page = concat!(
+        include_str!("../../../../docs/cli.md"),
+        include_str!("../../../../docs/scheduled-jobs.md")
+    );
     let fence = format!("```{language}\n");
     let blocks = page.split(&fence).skip(1);
     blocks
@@ -75,11 +80,11 @@ fn the_deploy_script_gives_its_lock_back_whatever_happens() {
 #[test]
 fn the_lines_for_crontabs_run_quietly_and_bound_their_jobs() {
     let mut lines = 0;
-    for line in blocks("text", "* * * *")
+    for line in blocks("text", "  leasehold ")
         .iter()
         .flat_map(|block| block.lines())
     {
-        let Some((_, command)) = line.split_once("* * * *  ") else {
+        let Some((_, command)) = line.split_once("  ") else {
             assert!(line.starts_with("LEASEHOLD_URL="), "{line}");
             continue;
         };
@@ -119,7 +124,11 @@ fn the_shell_examples_of_the_readme_run() {
         token.is_some_and(|it| it.parse::<u64>().is_ok()),
         "{said:?}"
     );
+    // The job must be due.
+    let now = humantime::format_rfc3339(SystemTime::now()).to_string();
+    let schedule = format!("{} {} * * *", &now[14..16], &now[11..13]);
     let jobs = between("```sh\n", "```").replace("./", "echo ");
+    let jobs = jobs.replace("0 6 * * 1-5", &schedule);
     let said = shell(&store, &jobs.repeat(2)).end();
     let (ran, table): (Vec<_>, Vec<_>) = said.stdout.lines().partition(|it| it.contains(".sh"));
     assert_eq!(ran, ["deploy.sh", "report.sh", "deploy.sh"], "{said:?}");
@@ -128,7 +137,7 @@ fn the_shell_examples_of_the_readme_run() {
 
 /// The name and options of a sample's `leasehold run`, in a shell, a systemd unit or a manifest.
 fn run_arguments(line: &str) -> Option<String> {
-    let line = line.trim().replace(['"', ','], "");
+    let line = line.trim().replace(',', "");
     let starts = ["leasehold ", "$ leasehold ", "ExecStart=", "command: ["];
     if !starts.iter().any(|start| line.starts_with(start)) {
         return None;

@@ -15,6 +15,8 @@ use serde_json::Value;
 
 use super::kit::{Running, Said, Store, finish, wait_until};
 
+mod cron;
+
 /// A released version.
 struct Release {
     commit: &'static str,

@@ -21,7 +21,10 @@ use crate::harness::{Deployment, doctor};
 
 mod kubeconfig;
 
-const PAGE: &str = include_str!("../../../../docs/kubernetes.md");
+const PAGE: &str = concat!(
+    include_str!("../../../../docs/kubernetes.md"),
+    include_str!("../../../../docs/scheduled-jobs.md")
+);
 const FLOW_CONTROL: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";
 
 /// A namespace to which the documented manifests were applied.
@@ -39,7 +42,11 @@ impl Cluster {
         let blocks = PAGE.split("```yaml\n").skip(1);
         let blocks: Vec<_> = blocks.map(|it| it.split("```").next().unwrap()).collect();
         let manifests = run.path().join("manifests.yaml");
-        fs::write(&manifests, blocks.join("---\n")).unwrap();
+        // The documented job must be due.
+        let now = humantime::format_rfc3339(std::time::SystemTime::now()).to_string();
+        let schedule = format!("{} {} * * *", &now[14..16], &now[11..13]);
+        let text = blocks.join("---\n").replace("0 6 * * 1-5", &schedule);
+        fs::write(&manifests, text).unwrap();
         let mut kubectl = server.kubectl();
         kubectl.args(["apply", "--validate=strict", "-n", &namespace, "-f"]);
         let output = kubectl.arg(manifests).output().unwrap();

@@ -2,7 +2,10 @@
 //!
 //! The expected counts are the table in `docs/performance.md`.
 
-use std::{fs, time::Duration};
+use std::{
+    fs,
+    time::{Duration, SystemTime},
+};
 
 use leasehold_testkit::{
     conformance::client::patient,
@@ -24,8 +27,16 @@ const QUIET: [u64; 12] = [15, 30, 60, 120, 240, 30, 60, 120, 240, 480, 240, 480]
 /// Hosts that are silent for a tenth of the connect timeout are skipped, which would lower the count.
 const PATIENT: &str = "connect_timeout=600s";
 
-/// The flags of the table's columns.
-const FLAGS: [&str; 2] = ["", "--once-per=1h"];
+/// The flags of a column of the table. The cron job is punctual, and `_` stands for a space.
+fn flags(column: usize) -> String {
+    let now = humantime::format_rfc3339(SystemTime::now()).to_string();
+    let cron = format!(
+        "--timezone=UTC --cron={}_{}_*_*_*",
+        &now[14..16],
+        &now[11..13]
+    );
+    ["", "--once-per=1h", &cron][column].into()
+}
 
 /// `None` where the store does not support the column's flag.
 fn documented(row: &str, column: usize) -> Option<u32> {
@@ -41,7 +52,8 @@ fn documented(row: &str, column: usize) -> Option<u32> {
 fn run(network: &Network, url: &str, arguments: &str, quiet: u64) -> Result<u32, String> {
     let (mut command, home) = cli(url);
     let [held, stderr] = ["held", "stderr"].map(|it| home.path().join(it));
-    command.args(format!("run {arguments} -- touch held").split_whitespace());
+    let line = format!("run {arguments} -- touch held");
+    command.args(line.split_whitespace().map(|it| it.replace('_', " ")));
     command.stderr(fs::File::create(&stderr).unwrap());
     let mut child = command.spawn().unwrap();
     let count = network.count(&mut child, Duration::from_millis(quiet), || held.exists());
@@ -53,19 +65,27 @@ fn run(network: &Network, url: &str, arguments: &str, quiet: u64) -> Result<u32,
 
 /// Checks a row. `measure` gets a new lock name, the flags and an entry of [`QUIET`].
 fn check_with(row: &str, measure: impl Fn(&str, &str, u64) -> Result<u32, String>) {
-    for (column, flags) in FLAGS.into_iter().enumerate() {
+    for column in 0..3 {
         let Some(expected) = documented(row, column) else {
             continue;
         };
         let mut counts = Vec::new();
         for (attempt, quiet) in QUIET.into_iter().enumerate() {
-            counts.push(measure(&format!("job-{column}-{attempt}"), flags, quiet));
+            counts.push(measure(
+                &format!("job-{column}-{attempt}"),
+                &flags(column),
+                quiet,
+            ));
             if counts.iter().flatten().any(|it| *it <= expected) {
                 break;
             }
         }
         let lowest = counts.iter().flatten().min();
-        assert_eq!(lowest, Some(&expected), "{row} {flags}: {counts:?}");
+        assert_eq!(
+            lowest,
+            Some(&expected),
+            "{row}, column {column}: {counts:?}"
+        );
     }
 }
 
@@ -73,6 +93,9 @@ fn check_with(row: &str, measure: impl Fn(&str, &str, u64) -> Result<u32, String
 fn check(row: &str, network: &Network, url: &str) {
     check_with(row, |name, flags, quiet| {
         run(network, url, name, 0)?;
+        if flags.contains("--cron") {
+            run(network, url, &format!("leasehold-run.{name}"), 0)?;
+        }
         run(network, url, &format!("{name} {flags}"), quiet)
     });
 }

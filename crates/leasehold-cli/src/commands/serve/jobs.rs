@@ -22,10 +22,22 @@ const OUTCOMES: [JobOutcome; 5] = [
 /// A name, its help text, and its value if that is known.
 type Gauge = (&'static str, &'static str, fn(&JobRecord) -> Option<f64>);
 
-const GAUGES: [Gauge; 7] = [
-    ("job_period_seconds", "The job's period", |job| {
-        Some(job.period.as_secs_f64())
-    }),
+const GAUGES: [Gauge; 9] = [
+    (
+        "job_period_seconds",
+        "The job's period, or the time from a cron job's last start to its next occurrence",
+        |job| Some(job.period.as_secs_f64()),
+    ),
+    (
+        "job_due_timestamp_seconds",
+        "When the next run is due",
+        |job| timestamp(job.due_at),
+    ),
+    (
+        "job_overdue_after_seconds",
+        "How late the next run may be",
+        |job| Some(job.grace.as_secs_f64()),
+    ),
     (
         "job_failed",
         "Whether the last finished run did not succeed",
@@ -57,7 +69,8 @@ const GAUGES: [Gauge; 7] = [
 
 pub(super) fn object(jobs: &[JobRecord]) -> Value {
     let shown: Vec<_> = select(jobs).into_iter().map(records::object).collect();
-    json!({ "version": 1, "omitted": jobs.len() - shown.len(), "jobs": shown })
+    let unhealthy = jobs.iter().filter(|it| !records::is_healthy(it)).count();
+    json!({ "version": 1, "omitted": jobs.len() - shown.len(), "unhealthy": unhealthy, "jobs": shown })
 }
 
 pub(super) fn metrics(jobs: &[JobRecord], is_denied: bool) -> String {

@@ -97,7 +97,7 @@ impl Scenario {
         let holder = self.store.status("job")["holders"][0].take();
         assert_eq!([&holder["kind"], &holder["state"]], [kind, state]);
         self.browser.wait_for(&format!(
-            "rows.get('job').cells[1].textContent.startsWith('{state}: ')"
+            "locks.get('job')?.holders[0].state === '{state}' && jobNames.has('job') && !rows.size"
         ));
         let metrics = self.page.get("/metrics").text;
         assert!(
@@ -244,7 +244,7 @@ fn the_page_fits_a_phone_and_shows_a_force_release() {
     run_on(
         &store,
         "db-1",
-        "run backups/nightly --once-per 1d --label backup",
+        "run backups/nightly --cron @daily --timezone Europe/Berlin --now",
         "sleep 2",
     )
     .end();
@@ -271,6 +271,8 @@ fn the_page_fits_a_phone_and_shows_a_force_release() {
     drop(killed);
     let settled = "by('job-sums').textContent === '2 of 4 failed or overdue'";
     browser.wait_for(settled);
+    browser.wait_for("document.title.startsWith('2 of 4 jobs failed or overdue')");
+    browser.wait_for("by('sums').textContent.startsWith('2 of 4 jobs failed') && !rows.size");
     browser.picture(&pictures().join("jobs.png"));
     let mut phone = Browser::start(375, 1500);
     phone.open(&format!("http://{}/", page.address));
@@ -291,6 +293,16 @@ fn the_page_fits_a_phone_and_shows_a_force_release() {
             .filter_map(|it| serde_json::from_str::<Value>(it).ok());
         events.any(|it| it["event"] == "released" && it["forced"] == true)
     });
+    browser.click("#jobs button");
+    browser.wait_for("by('holders').textContent.startsWith('failed (status 3): ')");
+    let height = "Math.max(...[...by('jobs').rows].map(it => it.offsetHeight))";
+    let before = browser.run(height);
+    ask(
+        &store,
+        &format!("run {} --once-per 1h -- true", "日次レポート".repeat(20)),
+    );
+    browser.wait_for("by('jobs').rows.length === 5");
+    assert_eq!(browser.run(height), before);
     browser.click("#find");
     browser.write("db-");
     browser.wait_for("by('jobs').rows.length === 1");

@@ -10,7 +10,7 @@ use crate::kit::finish;
 #[test]
 #[ignore = "deep: needs systemd-analyze"]
 fn the_units_are_valid_and_leave_signalling_the_command_to_leasehold() {
-    let page = include_str!("../../../../../docs/cli.md");
+    let page = include_str!("../../../../../docs/scheduled-jobs.md");
     let documented = page.split("```").find_map(|it| it.strip_prefix("ini\n"));
     let folder = TempDir::new().unwrap();
     let mut verify = Command::new(require("systemd-analyze"));

@@ -12,7 +12,12 @@ async function pollJobs() {
   } catch {
     // The heartbeat of page.js reports a lost connection.
   }
+  const {jobs, omitted, unhealthy} = jobReport;
+  jobNames.clear();
+  for (const job of jobs) jobNames.add(job.name);
+  jobAlert = unhealthy ? `${unhealthy} of ${jobs.length + omitted} jobs failed or overdue` : '';
   drawJobs();
+  draw();
   setTimeout(pollJobs, 2000);
 }
 
@@ -40,23 +45,30 @@ function fillJob(row, job) {
   };
   const took = run.duration_ms;
   const cells = [
-    [job.display_name],
+    [job.display_name, job.display_name],
     [job.summary],
     time(run.started_at),
     [took === null ? 'unknown' : took < 1000 ? `${took} ms` : span(took)],
     [run.host + (run.manual ? ' (by hand)' : ''), `process ${run.pid}, fencing token ${run.fencing_token}`],
     time(job.last_success?.started_at),
-    [span(job.period_ms)],
+    [job.cron === null ? `every ${span(job.period_ms)}` : job.cron || 'cron'],
     time(job.due_at),
   ];
   const headings = row.closest('table').tHead.rows[0].cells;
   row.className = job.failed || job.overdue ? 'unhealthy' : run.outcome;
   cells.forEach(([text, title = ''], index) => {
     const cell = row.cells[index] ?? row.insertCell();
-    set(cell, text);
+    set(index ? cell : nameButton(cell, job), text);
     cell.title = title;
     cell.dataset.heading = headings[index].textContent;
   });
+}
+
+/** Opens the job's lock, with its holder and history. @param {HTMLElement} cell @param {Record<string, any>} job */
+function nameButton(cell, job) {
+  const button = cell.firstElementChild ?? cell.appendChild(document.createElement('button'));
+  button.onclick = () => choose(job.name);
+  return button;
 }
 
 by('find').addEventListener('input', drawJobs);

@@ -5,6 +5,9 @@
 const by = id => document.getElementById(id);
 const locks = new Map(); // name → what the server said, and when
 const rows = new Map(); // name → the row on the page
+const jobNames = new Set(); // filled by jobs.js, like the next
+let jobAlert = '';
+let title = document.title;
 const STEP = 200; // rows that are added at a time: nobody reads ten thousand
 let shown = STEP;
 let chosen = null;
@@ -43,7 +46,7 @@ function take(news) {
     locks.clear();
     canEnd = news.can_end;
     by('store').textContent = news.store + (news.prefix ? ` (prefix ${news.prefix})` : '');
-    document.title = `Locks in ${news.store}`;
+    title = `Locks in ${news.store}`;
   }
   for (const name of news.gone ?? []) locks.delete(name);
   for (const lock of news.locks) locks.set(lock.name, {...lock, at: now});
@@ -68,8 +71,15 @@ const left = lock => Math.min(...lock.holders.map(it => it.remaining_ms ?? Infin
 const isActive = holder => ['held', 'running'].includes(holder.state);
 const held = lock => Math.max(-1, ...lock.holders.filter(isActive).map(it => it.held_for_ms ?? -1)) + since(lock);
 const STATES = {held: '', kept: 'minimum hold after '};
-const describe = holder => (STATES[holder.state] ?? `${holder.state}: `) + holder.who;
+const describe = (holder, {job}) => {
+  const state = holder.state === 'finished' && job ? job.summary : holder.state;
+  return (STATES[state] ?? `${state}: `) + holder.who;
+};
 const waiting = lock => lock.waiters.length + (lock.more_waiters ?? 0);
+
+// The table of jobs shows a lock that only a recorded run has.
+const isJob = lock => jobNames.has(lock.name) && !waiting(lock) && lock.holders.every(it => !(it.state in STATES));
+const plainLocks = () => [...locks.values()].filter(it => !isJob(it));
 
 const orders = {
   name: (a, b) => a.name < b.name ? -1 : 1,
@@ -82,7 +92,7 @@ function found() {
   const text = by('find').value.toLowerCase();
   const has = lock => lock.name.toLowerCase().includes(text) ||
     [...lock.holders, ...lock.waiters].some(it => it.who.toLowerCase().includes(text));
-  const all = [...locks.values()];
+  const all = plainLocks();
   return (text ? all.filter(has) : all).sort(orders[by('order').value]);
 }
 
@@ -107,11 +117,14 @@ function draw() {
   by('none').hidden = all.length > 0 || frozenAt !== null;
   by('more').hidden = all.length <= shown;
   by('more').textContent = `Show more (${all.length - page.length} left)`;
-  const count = [...locks.values()];
+  const count = plainLocks();
   const sum = count.reduce((sum, lock) => sum + waiting(lock), 0);
   const active = count.filter(it => it.holders.some(isActive)).length;
   const idle = count.filter(it => it.held).length - active;
-  set(by('sums'), `${active} held, ${idle ? `${idle} finished or crashed, ` : ''}${sum} waiting`);
+  const sums = `${active} held, ${idle ? `${idle} finished or crashed, ` : ''}${sum} waiting`;
+  set(by('sums'), jobAlert ? `${jobAlert}. Locks: ${sums}` : sums);
+  by('sums').classList.toggle('unhealthy', Boolean(jobAlert));
+  document.title = jobAlert ? `${jobAlert} · ${title}` : title;
 }
 
 function newRow({name, display_name}) {
@@ -129,7 +142,7 @@ function newRow({name, display_name}) {
 
 function fill(row, lock) {
   const [first, ...others] = lock.holders;
-  const who = first ? describe(first) + (others.length ? ` and ${others.length} more` : '') : 'none';
+  const who = first ? describe(first, lock) + (others.length ? ` and ${others.length} more` : '') : 'none';
   set(row.cells[1], who);
   row.cells[1].title = who;
   row.classList.toggle('idle', !lock.holders.some(isActive));
@@ -177,7 +190,7 @@ async function look() {
   set(by('one-name'), lock.display_name);
   by('holders').replaceChildren(...lock.holders.map(holder => {
     const token = holder.fencing_token ? `, fencing token ${holder.fencing_token}` : '';
-    const item = line(describe(holder), (holder.note ? `value ${holder.note}` : '') + token);
+    const item = line(describe(holder, lock), (holder.note ? `value ${holder.note}` : '') + token);
     if (canEnd) {
       const end = document.createElement('button');
       end.type = 'button';

@@ -1,0 +1,91 @@
+//! Hosts switch one at a time between a released CLI with `--once-per`, and `--cron`.
+
+use std::{
+    thread,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use leasehold_testkit::servers::{EtcdCluster, PostgresServer, RedisServer, require};
+
+use super::Cli;
+use crate::kit::{Running, Store};
+
+const COMMITS: [&str; 4] = ["be79a49", "fe9baf5", "0b86c38", "0436469"];
+
+fn minute() -> u64 {
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap()
+        .as_secs()
+        / 60
+}
+
+/// Each release has a job of its own, and each minute another order of the two hosts.
+fn switch(store: &Store, first: u64) {
+    for (minute, old_is_first) in (first..).zip([true, false, false, true]) {
+        let due = UNIX_EPOCH + Duration::from_secs(minute * 60);
+        thread::sleep(due.duration_since(SystemTime::now()).unwrap());
+        let call = |commit: &str, is_old: bool| {
+            let mut command = match is_old {
+                true => old(commit).command(store, "run --once-per 1m"),
+                false => Cli::current().command(store, "run --timezone UTC --cron"),
+            };
+            command.args((!is_old).then_some("* * * * *"));
+            Running::start(command.args([commit, "--ttl", "10s", "--", "echo", "ran"]))
+        };
+        for (is_old, output) in [(old_is_first, "ran\n"), (!old_is_first, "")] {
+            for said in COMMITS.map(|commit| call(commit, is_old)).map(Running::end) {
+                let context = format!("{} {} {is_old}: {said:?}", store.url(), minute - first);
+                assert_eq!(
+                    (said.code(), said.stdout.as_str()),
+                    (0, output),
+                    "{context}"
+                );
+            }
+        }
+        let check = old("0436469").ask(store, "jobs --check 0436469");
+        assert_eq!(check.code(), 0, "{check:?}");
+    }
+}
+
+fn old(commit: &str) -> Cli {
+    Cli(require(&format!("leasehold-{commit}")))
+}
+
+#[test]
+#[ignore = "deep: takes five minutes, and needs builds of the released CLIs"]
+fn hosts_switch_between_a_released_period_and_a_cron_schedule_in_both_orders() {
+    let servers = (
+        RedisServer::start(),
+        PostgresServer::start(),
+        EtcdCluster::start(1),
+    );
+    let stores = [servers.0.url(), servers.1.url(), servers.2.url()].map(|it| Store::at(&it));
+    let first = minute() + 1;
+    thread::scope(|scope| {
+        for store in &stores {
+            scope.spawn(move || switch(store, first));
+        }
+    });
+}
+
+#[test]
+#[ignore = "deep: needs builds of the released CLIs"]
+fn a_released_reader_knows_when_a_cron_job_is_due_also_after_a_manual_run() {
+    let store = &Store::new();
+    let ran = Cli::current().ask(
+        store,
+        "run job --cron @monthly --timezone UTC --now -- true",
+    );
+    assert_eq!(ran.code(), 0, "{ran:?}");
+    let next = Cli::current().ask(store, "schedule @monthly --timezone UTC --json");
+    let next = next.json()["occurrences"][0]["at"]
+        .as_str()
+        .unwrap()
+        .replace('Z', ".000Z");
+    let said = old("0436469").ask(store, "jobs --check --json job");
+    assert_eq!(
+        (said.code(), &said.json()["jobs"][0]["due_at"]),
+        (0, &next.into())
+    );
+}
