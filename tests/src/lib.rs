@@ -34,6 +34,11 @@ struct RustGuide;
 #[doc = include_str!("../../docs/lock-types.md")]
 struct LockTypes;
 
+/// The examples of the page on scheduled jobs.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/scheduled-jobs.md")]
+struct ScheduledJobs;
+
 /// The example of the page on credentials.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/credentials.md")]
