@@ -48,7 +48,9 @@ test('a job fails inside its own leasehold run', unixOnly, async (locks, script)
 test('Ctrl-C terminates a run, unless the program handles it', unixOnly, async (locks, script) => {
   const interrupted = async (name, wait) => {
     const job = `locks.oncePer('${name}', '1h', { record: true })`
-    const code = script(`await ${job}.run(() => { const end = ${wait}; console.log(); return end })`)
+    const code = script(
+      `await ${job}.run(() => { const end = ${wait}; console.log(); return end })`,
+    )
     const done = exec(process.execPath, ['-e', code])
     await once(done.child.stdout, 'data')
     done.child.kill('SIGINT')

@@ -247,3 +247,13 @@ async fn a_skipped_call_takes_no_lock_and_one_that_is_not_due_sends_nothing() {
     }
     assert_eq!(fleet.record().await.last_run.outcome, JobOutcome::Succeeded);
 }
+
+#[test]
+fn the_blocking_api_runs_todays_occurrence_by_hand_on_the_memory_store() {
+    let client = leasehold::blocking::Client::connect("memory:").unwrap();
+    let job = client
+        .lock("job")
+        .cron(Cron::new("@hourly", "UTC").unwrap());
+    let occurrence = job.run_now(|guard| guard.occurrence().ok_or(()));
+    assert!(occurrence.unwrap().unwrap().elapsed().unwrap_or_default() < HOUR * 2);
+}

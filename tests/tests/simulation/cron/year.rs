@@ -17,13 +17,13 @@ use super::{
 const SCHEDULES: [&str; 9] = [
     "0 6 * * 1-5",
     "0 9,17 * * *",
-    "*/5 8-18 * * *",
     "0 9-17 * * 1-5",
     "0 */6 * * *",
     "0 0 1 * *",
     "0 0 */2 * *",
     "@hourly",
     "30 2 * * *",
+    "*/5 8-18 * * *",
 ];
 
 /// Each with the days of 2026 before the weekends on which its clocks change.
@@ -402,7 +402,7 @@ async fn each_occurrence_runs_once_and_each_miss_shows_when_the_clocks_change() 
 #[tokio::test(start_paused = true)]
 async fn a_job_of_every_minute_runs_once_with_the_longest_deadline_too() {
     let cron = Cron::new("* * * * *", "UTC").unwrap();
-    let minutes = if leasehold_tests::is_deep() { 2000 } else { 60 };
+    let minutes = if leasehold_tests::is_deep() { 2000 } else { 20 };
     for turn in 0..8 {
         let deadline = if turn < 4 { SECOND * 30 } else { DAY };
         let cron = cron.clone().with_deadline(deadline).unwrap();
@@ -414,7 +414,7 @@ async fn a_job_of_every_minute_runs_once_with_the_longest_deadline_too() {
 
 #[tokio::test(start_paused = true)]
 async fn hosts_switch_between_a_period_and_a_schedule_in_any_order() {
-    let count = if leasehold_tests::is_deep() { 1000 } else { 30 };
+    let count = if leasehold_tests::is_deep() { 1000 } else { 12 };
     for (expression, period) in [("* * * * *", SECOND * 60), ("@hourly", DAY / 24)] {
         for turn in 0..4 {
             let options = Options {

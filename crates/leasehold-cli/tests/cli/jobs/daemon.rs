@@ -124,7 +124,8 @@ fn a_year_of_occurrences_agrees_with_systemd_except_when_the_clocks_change() {
             ("0 9,17 * * *", "09,17:00", 740),
             ("*/5 8-18 * * *", "08..18:00/5", 48_400),
             ("0 9-17 * * 1-5", "Mon..Fri 09..17:00", 2400),
-            ("0 */6 * * *", "00/6:00", 1470),
+            // With `00/6`, systemd 252 loops at the gap in Santiago.
+            ("0 */6 * * *", "00,06,12,18:00", 1470),
             ("0 0 1 * *", "*-*-01 00:00", 13),
             ("0 0 */2 * *", "*-*-01/2 00:00", 190),
             ("@hourly", "hourly", 8800),
@@ -135,9 +136,17 @@ fn a_year_of_occurrences_agrees_with_systemd_except_when_the_clocks_change() {
                 systemds(calendar, zone, count),
             );
             assert!(ours.len() > count * 9 / 10, "{expression}");
-            let describe = |at| format!("{zone} {expression} {at} {}", ours.contains(at));
+            let describe = |at| {
+                let who = if ours.contains(at) { "cron" } else { "systemd" };
+                format!("{zone} {expression}: {at} only in {who}")
+            };
             differences.extend(ours.symmetric_difference(&theirs).map(describe));
         }
     }
-    assert_eq!(differences, [""; 0]);
+    let expected = [
+        "Europe/Berlin @hourly: 2026-10-25T01:00:00Z only in cron",
+        "Europe/Berlin 30 2 * * *: 2026-03-29T01:00:00Z only in cron",
+        "America/Santiago @hourly: 2026-04-05T03:00:00Z only in cron",
+    ];
+    assert_eq!(differences, expected);
 }
