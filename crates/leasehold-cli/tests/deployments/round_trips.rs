@@ -39,13 +39,14 @@ fn flags(column: usize) -> String {
 }
 
 /// `None` where the store does not support the column's flag.
-fn documented(row: &str, column: usize) -> Option<u32> {
+fn documented(row: &str, column: usize) -> Option<RangeInclusive<u32>> {
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/performance.md");
     let page = fs::read_to_string(page).unwrap();
     let (_, section) = page.split_once("## Round trips of the first lock").unwrap();
     let (_, cells) = section.split_once(&format!("\n| {row} | ")).unwrap();
     let cell = cells.split(" | ").nth(column).unwrap();
-    (cell != "unsupported").then(|| cell.parse().unwrap())
+    let (least, most) = cell.split_once(" to ").unwrap_or((cell, cell));
+    (cell != "unsupported").then(|| least.parse().unwrap()..=most.parse().unwrap())
 }
 
 /// The count of one process, or its error message.
@@ -76,7 +77,7 @@ fn check_with(row: &str, measure: impl Fn(&str, &str, u64) -> Result<u32, String
                 &flags(column),
                 quiet,
             ));
-            if counts.iter().flatten().any(|it| *it <= expected) {
+            if counts.iter().flatten().any(|it| it <= expected.end()) {
                 break;
             }
         }
