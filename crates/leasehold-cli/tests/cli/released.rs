@@ -18,6 +18,8 @@ use super::{
     serve::Page,
 };
 
+mod cron;
+
 /// A released version.
 struct Release {
     commit: &'static str,
