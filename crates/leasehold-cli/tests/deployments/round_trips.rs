@@ -4,6 +4,7 @@
 
 use std::{
     fs,
+    ops::RangeInclusive,
     time::{Duration, SystemTime},
 };
 
@@ -82,9 +83,8 @@ fn check_with(row: &str, measure: impl Fn(&str, &str, u64) -> Result<u32, String
             }
         }
         let lowest = counts.iter().flatten().min();
-        assert_eq!(
-            lowest,
-            Some(&expected),
+        assert!(
+            lowest.is_some_and(|it| expected.contains(it)),
             "{row}, column {column}: {counts:?}"
         );
     }

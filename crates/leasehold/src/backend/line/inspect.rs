@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_core::{Name, Status};
 
 use super::{Entry, Line, Queue, Steps};
-use crate::backend::{Failure, Page};
+use crate::backend::{Failure, Page, Sent};
 
 /// Who holds `name` and who waits for it.
 pub async fn inspect<S: Steps>(line: &Line<S>, name: &Name) -> Result<Status, Failure> {
@@ -33,10 +33,18 @@ pub async fn force<S: Steps>(line: &Line<S>, name: &Name, observed: &str) -> Res
     let queues = line.steps.read(std::slice::from_ref(name), true).await?;
     let queue = queues.into_iter().next().unwrap_or_default();
     let holders = &queue.entries[..queue.holders()];
-    match holders.iter().find(|entry| entry.is_called(observed)) {
-        // A removal spares a later entry with the same key, so this is what was observed.
-        Some(victim) => Ok(line.steps.remove(victim, false).await?.was_there),
-        None => Ok(false),
+    let Some(victim) = holders.iter().find(|entry| entry.is_called(observed)) else {
+        return Ok(false);
+    };
+    // A removal spares a later entry with the same key, so this is what was observed.
+    match line.steps.remove(victim, false).await {
+        Ok(removed) => Ok(removed.was_there),
+        // Its reply may have been lost. It does not matter who has removed the entry.
+        Err(failure) if failure.sent() == Sent::Maybe => match line.reread(name, victim).await {
+            Ok(None) => Ok(true),
+            _ => Err(failure),
+        },
+        Err(failure) => Err(failure),
     }
 }
 

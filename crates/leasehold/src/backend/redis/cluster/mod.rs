@@ -239,9 +239,10 @@ impl Cluster {
             )))
         });
         let mut left: Vec<usize> = (0..calls.len()).collect();
+        let mut nodes = vec![None; calls.len()];
         for _ in 0..PASSES {
-            for (index, answer) in self.run_some(&calls, &left, timeouts).await {
-                answers[index] = answer;
+            for (index, node, answer) in self.run_some(&calls, &left, timeouts).await {
+                (nodes[index], answers[index]) = (node, answer);
             }
             left.retain(|&index| match &answers[index] {
                 Err(Fault::Refused(error)) => match Elsewhere::read(error) {
@@ -259,20 +260,27 @@ impl Cluster {
         }
         // Few: their slots are on the move at this moment.
         for index in left {
-            answers[index] = self.run_once(&calls[index]).await;
+            (nodes[index], answers[index]) = (None, self.run_once(&calls[index]).await);
         }
-        let answers = answers.into_iter();
+        // Only now: a primary may have been replaced while another shard was awaited.
+        let answers = answers
+            .into_iter()
+            .zip(nodes)
+            .map(|(answer, node)| match node {
+                Some(node) => node.accept(answer),
+                None => answer,
+            });
         answers.map(|answer| answer.map_err(unsettled)).collect()
     }
 
-    /// The answers to those of `calls` that are `chosen`. Once a shard has responded, the others
+    /// The answers to those of `calls` that are `chosen`, with their nodes. Once a shard has responded, the others
     /// have a grace period.
     async fn run_some(
         &self,
         calls: &Arc<[Call]>,
         chosen: &[usize],
         timeouts: Timeouts,
-    ) -> Vec<(usize, Result<Value, Fault>)> {
+    ) -> Vec<(usize, Option<Arc<Node>>, Result<Value, Fault>)> {
         let mut groups: BTreeMap<usize, (Arc<Node>, Vec<usize>)> = BTreeMap::new();
         let mut answers = Vec::new();
         for &index in chosen {
@@ -281,7 +289,7 @@ impl Cluster {
                     let group = groups.entry(number).or_insert_with(|| (node, Vec::new()));
                     group.1.push(index);
                 }
-                Err(failure) => answers.push((index, Err(Fault::Disconnected(failure)))),
+                Err(failure) => answers.push((index, None, Err(Fault::Disconnected(failure)))),
             }
         }
         let mut asked = JoinSet::new();
@@ -298,17 +306,13 @@ impl Cluster {
         }
         let clock = &self.slots.config().clock;
         let (began, mut limit) = (clock.now(), Duration::MAX);
-        let mut answered = Vec::new();
         while let Some(Some(done)) = clock.within(limit, asked.join_next()).await {
             let Ok((node, group)) = done else { continue };
             if group.iter().any(|(_, answer)| answer.is_ok()) {
                 limit = limit.min(timeouts.grace.max(clock.now() - began));
             }
-            answered.push((node, group));
-        }
-        // Only now: a primary may have been replaced while another shard was awaited.
-        for (node, group) in answered {
-            answers.extend(group.into_iter().map(|(at, it)| (at, node.accept(it))));
+            let group = group.into_iter();
+            answers.extend(group.map(|(at, it)| (at, Some(Arc::clone(&node)), it)));
         }
         answers
     }
