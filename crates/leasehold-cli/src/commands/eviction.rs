@@ -50,7 +50,8 @@ pub(super) async fn evict(
             }
             if CLOCK.now() - asked >= REPEAT {
                 asked = CLOCK.now();
-                client.ask_to_release(name, &holder.value).await?;
+                // The next repeat makes up for one that fails.
+                let _ = client.ask_to_release(name, &holder.value).await;
             }
             if CLOCK.now() - begun >= SILENCE && !std::mem::replace(&mut said, true) {
                 let most = duration::show(PATIENCE);

@@ -3,7 +3,7 @@
 use std::{mem, slice, sync::Arc, time::Duration};
 
 use leasehold_core::{
-    Attempt, FencingToken, Holder, Instant, Owner, Renewal,
+    Attempt, FencingToken, Holder, Instant, Renewal,
     acquisition::{Acquisition, Next, Stop, Terms},
     lease::Renew,
     lifecycle::Event,
@@ -107,7 +107,7 @@ struct Acquiring<'a> {
     /// The time was up while a request was under way.
     is_cut_off: bool,
     /// The owner of a failed first attempt, if a call without a wait has made a second.
-    withdrawn: Option<Owner>,
+    withdrawn: Option<Caller>,
     /// The store has accepted this client's credentials.
     was_answered: bool,
     /// The first denial since the last answer.
@@ -358,13 +358,17 @@ impl<'a> Acquiring<'a> {
         if !release::clear_for_retry(slice::from_ref(&self.caller), failure, self.began).await {
             return Ok(false);
         }
-        self.withdrawn = Some(self.caller.owner.clone());
-        self.caller = self.spec.begin(self.driver, self.telemetry)?;
+        let second = self.spec.begin(self.driver, self.telemetry)?;
+        self.withdrawn = Some(mem::replace(&mut self.caller, second));
         self.machine.renew_owner();
         Ok(true)
     }
 
+    /// Releases what this owner may have in the store, if anything, and says whether the store has
+    /// confirmed that. Otherwise the release goes on in the background.
     async fn withdraw(&self) -> Option<bool> {
-        release::withdraw(&self.caller, self.driver.shared.cleanup_timeout()).await
+        self.caller.apply(Event::Release).ok()?;
+        let limit = self.driver.shared.cleanup_timeout();
+        Some(Box::pin(release::send(&self.caller, limit)).await.is_ok())
     }
 }

@@ -22,7 +22,11 @@ pub(crate) async fn try_all(
     if let Err(failure) = &answer
         && Box::pin(release::clear_for_retry(&callers, failure, begun)).await
     {
+        let first = callers;
         (callers, sent, answer) = Box::pin(attempt(driver, specs)).await?;
+        if let Ok(None) = answer {
+            first.iter().for_each(release::withdraw_again);
+        }
     }
     let Some(grants) = answer.map_err(|it| shared.error(it))? else {
         return Ok(None);

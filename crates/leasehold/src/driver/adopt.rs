@@ -60,13 +60,18 @@ pub(crate) async fn release(driver: &Driver, lease: &Lease) -> Result<()> {
     let earlier = pending.map_or(0, |it| it.lock().release_attempts);
     let state = begin(driver, lease, Renew::Never, Event::ReleaseLease)?;
     state.lock().copies.await_verdict();
-    let finished = state.wait_for(|it| {
-        let is_refused = matches!(&it.release, Some(Err(failure)) if !failure.is_passing());
-        let is_done = !it.lifecycle.phase().is_pending();
-        (is_done || is_refused && it.release_attempts > earlier).then_some(())
-    });
-    let until = shared.clock.now().after(shared.settings.call_limit);
-    tokio::select! { biased; () = finished => {} () = shared.clock.sleep_until(until) => {} }
+    let finished = || {
+        state.wait_for(|it| {
+            let is_refused = matches!(&it.release, Some(Err(failure)) if !failure.is_passing());
+            let is_done = !it.lifecycle.phase().is_pending();
+            (is_done || is_refused && it.release_attempts > earlier).then_some(())
+        })
+    };
+    let limit = shared.settings.call_limit;
+    if shared.clock.within(limit, finished()).await.is_none() && state.lock().copies.is_undecided()
+    {
+        shared.clock.within(limit, finished()).await;
+    }
     let answer = state.lock().release.clone();
     let answer = answer.unwrap_or_else(|| Err(shared.no_answer("the release")));
     release::outcome(shared, &state, answer)
@@ -113,7 +118,8 @@ fn begin(driver: &Driver, lease: &Lease, renew: Renew, event: Event) -> Result<A
 async fn detach(driver: &Driver, lease: &Lease, now: Instant, what: &str) -> Result<Ttl> {
     let (shared, renewal) = (&driver.shared, lease.renewal());
     let until = now.after(shared.settings.call_limit);
-    let answer = shared.timeout(until, what, shared.backend.detach(&renewal));
+    let send = || shared.backend.detach(&renewal);
+    let answer = shared.timeout(until, what, shared.retried(send));
     match answer.await.map_err(|it| shared.error(it))? {
         Renewed::Renewed(ttl) => Ok(ttl),
         Renewed::NotOurs => Err(lost(&lease.name, Loss::Taken)),

@@ -1,19 +1,26 @@
 //! Sends releases, in the caller's task or in the background.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use leasehold_core::{
     Instant, Released,
     backoff::Backoff,
     lease::{Loss, State},
-    lifecycle::{Event, Phase},
+    lifecycle::{Event, Phase, Terms},
     release::{Reply, Verdict},
 };
 
 use super::{
     caller::{Caller, lost},
     shared::Shared,
-    state::LockState,
+    state::{Inner, LockState},
 };
 use crate::{
     backend::{Failure, Sent, common::duration::rounded, hedge},
@@ -100,32 +107,47 @@ pub(super) async fn send(call: &Caller, limit: Duration) -> Result<Released, Fai
     }
 }
 
-/// Releases what an acquisition may have left in the store, if anything, and says whether the store
-/// has confirmed that within `limit`. Otherwise the release goes on in the background.
-pub(super) async fn withdraw(caller: &Caller, limit: Duration) -> Option<bool> {
-    caller.apply(Event::Release).ok()?;
-    Some(Box::pin(send(caller, limit)).await.is_ok())
-}
-
 /// Withdraws the failed attempt of a call without a wait, and says whether a second one may follow:
 /// only if the first is provably unsent, or withdrawn.
 pub(super) async fn clear_for_retry(callers: &[Caller], failure: &Failure, begun: Instant) -> bool {
     let Some(shared) = callers.first().map(|it| &it.driver.shared) else {
         return false;
     };
-    let mut is_unsent = true;
-    for caller in callers.iter().filter(|_| failure.is_passing()) {
-        let left = begun.after(shared.settings.call_limit) - shared.clock.now();
-        match withdraw(caller, left.max(shared.cleanup_timeout())).await {
-            Some(false) => return false,
-            withdrawn => is_unsent &= withdrawn.is_none(),
+    if !failure.is_passing() {
+        return false;
+    }
+    // The background task withdraws them side by side.
+    callers.iter().for_each(|it| it.report(Event::CallerGone));
+    let withdrawn = async {
+        for caller in callers {
+            let is_done = |it: &mut Inner| (!it.lifecycle.phase().is_pending()).then_some(());
+            caller.wait_for(is_done).await;
         }
+    };
+    let left = begun.after(shared.settings.call_limit) - shared.clock.now();
+    let limit = left.max(shared.cleanup_timeout());
+    let is_done = shared.clock.within(limit, withdrawn).await.is_some();
+    let results = Vec::from_iter(callers.iter().filter_map(|it| it.lock().release.clone()));
+    if !is_done || !results.is_empty() {
+        return is_done && results.iter().all(std::result::Result::is_ok);
     }
-    if is_unsent && shared.is_worth_a_retry(failure, begun) {
+    let is_early = shared.is_worth_a_retry(failure, begun);
+    if is_early {
         shared.pause(hedge::RECONNECT).await;
-        return true;
     }
-    !is_unsent
+    is_early
+}
+
+/// Withdraws a first attempt once more, in the background. If the second found the lock busy, the
+/// first may have arrived after its withdrawal.
+pub(super) fn withdraw_again(first: &Caller) {
+    let terms = *first.lock().lifecycle.terms();
+    let terms = Terms {
+        min_hold: None,
+        ..terms
+    };
+    let owner = (&first.name, &first.owner);
+    let _ = (first.driver).begin(owner, terms, &first.telemetry, Event::ReleaseLease);
 }
 
 /// The attempts of one release.
@@ -164,8 +186,7 @@ impl<'a> Attempts<'a> {
             *last = earlier.clone().map(|it| Err(it.maybe_sent()));
             earlier
         };
-        let answer = shared.hedged(limit, "the release", || Box::pin(self.copy()));
-        let answer = answer.await;
+        let answer = self.request(limit).await;
         let answer = {
             let mut inner = state.lock();
             inner.release_attempts += 1;
@@ -186,6 +207,27 @@ impl<'a> Attempts<'a> {
         }
         state.changed.notify_waiters();
         answer
+    }
+
+    /// Sends the release, and repeats it while its reply is overdue.
+    async fn request(&self, limit: Instant) -> Result<Released, Failure> {
+        let shared = self.shared;
+        let (began, is_answered) = (shared.clock.now(), &AtomicBool::new(false));
+        let mut copies = pin!(shared.hedged(Instant::MAX, "the release", || {
+            Box::pin(async {
+                let answer = self.copy().await;
+                is_answered.fetch_or(!hedge::Context::current().is_repeat, Relaxed);
+                answer
+            })
+        }));
+        tokio::select! { biased;
+            answer = &mut copies => return answer,
+            () = shared.clock.sleep_until(limit) => {}
+        }
+        // If the first said "not ours" in time, the repeats get as long as it had.
+        let waits = is_answered.load(Relaxed) && self.state.lock().copies.is_undecided();
+        let until = limit.after(if waits { limit - began } else { Duration::ZERO });
+        shared.timeout(until, "the release", copies).await
     }
 
     /// Sends one copy of the release.

@@ -162,14 +162,21 @@ impl Shared {
         };
         let latency = self.latencies.last().max(self.read_latency.last());
         let attempt = || Box::pin(hedge::backed_up(&self.clock, latency, read(), read));
+        self.retried(attempt).await
+    }
+
+    /// Makes an idempotent call once more after an early failure.
+    pub(super) async fn retried<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, Failure> {
         let begun = self.clock.now();
         match attempt().await {
-            Err(failure) if self.is_worth_a_retry(&failure, begun) => {
-                self.pause(hedge::RECONNECT).await;
-                attempt().await
-            }
-            answer => answer,
+            Err(failure) if self.is_worth_a_retry(&failure, begun) => {}
+            answer => return answer,
         }
+        self.pause(hedge::RECONNECT).await;
+        attempt().await
     }
 
     pub(crate) async fn inspect(&self, name: &Name) -> Result<Status, Failure> {

@@ -8,8 +8,12 @@ use leasehold_core::{
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
-    Entry, Line, Queue, Session, Steps, copies::Served, queue::Behind, registry::Handle,
-    update::Update, watch::Watch,
+    Entry, Line, Queue, Session, Steps,
+    copies::Served,
+    queue::Behind,
+    registry::Handle,
+    update::{Edit, Update},
+    watch::Watch,
 };
 use crate::backend::{Event, Failure, register::catch_panic};
 
@@ -158,7 +162,7 @@ impl<S: Steps> Task<S> {
                         None => None,
                     };
                     let result = catch_panic(self.update(&update)).await.unwrap_or_else(Err);
-                    let is_answered = result.is_ok();
+                    let is_answered = result.is_ok() && update.edit == Edit::None;
                     if reply.send(result).is_ok() && is_answered {
                         served = Served::renewal(update.renewal.ttl, self.mailbox.len());
                     }

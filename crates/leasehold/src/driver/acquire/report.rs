@@ -7,6 +7,7 @@ use leasehold_core::{Attempt, Holder, Instant, acquisition::Stop};
 use super::{Acquiring, LONG};
 use crate::{
     backend::{Failure, common::duration::rounded},
+    driver::release,
     error::{Error, ErrorKind},
 };
 
@@ -52,12 +53,12 @@ impl Acquiring<'_> {
             // Neither the last request nor this was answered: who knows whether another holds it.
             return shared.error(unanswered(waited, self.failure.take()));
         }
-        // The withdrawn attempt has arrived after all. It is no rival, and no other host's run.
-        let holder = self.holder.as_ref().and_then(Holder::owner);
-        if let Some(own) = holder.filter(|it| self.withdrawn.as_ref() == Some(it)) {
-            let release = shared.backend.release(&self.spec.name, &own, None);
-            shared.clock.within(shared.cleanup_timeout(), release).await;
-            return shared.error(unanswered(waited, self.failure.take()));
+        if let Some(first) = self.withdrawn.as_ref().filter(|_| stop == Stop::Busy) {
+            release::withdraw_again(first);
+            // Its own late grant is no rival, and no other host's run.
+            if self.holder.as_ref().and_then(Holder::owner).as_ref() == Some(&first.owner) {
+                return shared.error(unanswered(waited, self.failure.take()));
+            }
         }
         match stop {
             Stop::TimedOut | Stop::Busy if self.is_stuck_behind_own_guard(shared.clock.now()) => {

@@ -64,12 +64,14 @@ async fn a_slow_reply_to_a_repeat_counts() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_release_still_reports_a_loss() {
-    let (store, client) = connect(0);
-    let guard = client.lock("job").acquire().await.unwrap();
-    let lease = guard.into_lease().await.unwrap();
-    sleep(60 * SECOND).await;
-    (0..9).for_each(|_| store.plan(Call::Release, Fate::Late(2 * SECOND)));
-    assert!(client.release(lease).await.unwrap_err().loss().is_some());
+    for latency in [2 * SECOND, 4 * SECOND] {
+        let (store, client) = connect(0);
+        let guard = client.lock("job").acquire().await.unwrap();
+        let lease = guard.into_lease().await.unwrap();
+        sleep(60 * SECOND).await;
+        (0..9).for_each(|_| store.plan(Call::Release, Fate::Late(latency)));
+        assert!(client.release(lease).await.unwrap_err().loss().is_some());
+    }
 }
 
 #[tokio::test(start_paused = true)]
