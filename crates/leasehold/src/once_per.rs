@@ -104,7 +104,7 @@ impl OncePer {
     }
 
     /// With `true`, each run leaves a record for [`Client::jobs`](crate::Client::jobs) and
-    /// `leasehold jobs`. Default: `false`, because a record stays in the store for ten periods.
+    /// `leasehold jobs`. Default: `false`, because a record stays for at least ten periods.
     ///
     /// The record is written beside the work, and never affects whether the job runs or what it
     /// returns. The release waits for it, at most for the call timeout. A recorded run ends when

@@ -100,6 +100,28 @@ async fn a_live_run_blocks_the_next_occurrence_until_a_later_call() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_manual_run_just_before_an_occurrence_does_not_pass_for_its_run() {
+    for fleet in fleets() {
+        let manual = job(&fleet.at(MINUTE * 59).await, "@hourly");
+        let _guard = manual.acquire_now().await.unwrap();
+        let late = job(&fleet.at(MINUTE * 80).await, "@hourly");
+        assert_eq!(late.acquire().await.unwrap_err().kind(), ErrorKind::Busy);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_manual_run_belongs_to_an_occurrence_that_a_fast_host_has_started() {
+    for fleet in fleets() {
+        fleet.at(MINUTE * 58).await;
+        let fast = fleet.process(new_year() + HOUR).client;
+        assert_eq!(call(&job(&fast, "@hourly")).await, Some(HOUR));
+        let manual = job(&fleet.at(MINUTE * 59).await, "@hourly");
+        let guard = manual.acquire_now().await.unwrap();
+        assert_eq!(guard.occurrence(), Some(new_year() + HOUR));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn neither_a_crash_nor_a_manual_run_nor_a_force_release_repeats_an_occurrence() {
     for fleet in fleets() {
         let process = fleet.process(fleet.now());

@@ -28,10 +28,10 @@ pub(crate) fn run(args: &Preview, global: &Global, talk: &Talk) -> Result<Exit, 
         all.push(next);
     }
     let after = |it: &Occurrence, time: SystemTime| time.duration_since(it.at).unwrap_or_default();
-    if all.iter().any(|it| after(it, it.next) > Ttl::MAX_HOLD) {
+    if all.iter().any(|it| after(it, it.next) >= Ttl::MAX_HOLD) {
         talk.say(
             Level::Warning,
-            "the schedule pauses for over 366 days, so a job's record expires before the next run",
+            "the schedule pauses for 366 days or more, so a job's record expires before it is overdue",
         );
     }
     let utc = |time: SystemTime| Wall::from(time).to_seconds();

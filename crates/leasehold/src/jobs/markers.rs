@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     backend::Failure,
-    cron::{Occurrence, span},
+    cron::span,
     driver::{Shared, caller::Caller, observer::Observer},
     error::{Error, ErrorKind, Result},
 };
@@ -84,16 +84,15 @@ impl Markers {
     }
 
     /// Prepares `marker` for the run under `caller`. From here on, a background task removes it
-    /// unless the guard is delivered, and otherwise keeps it.
+    /// unless the guard is delivered, and otherwise keeps it `until` then.
     pub(crate) fn prepare(
         &self,
         caller: &Caller,
         marker: Marker,
-        occurrence: &Occurrence,
+        until: SystemTime,
         (recording, flush): (&Arc<Recording>, &Flush),
     ) -> Arc<OwnMarker> {
-        // Whatever deadline another host has, it ends before the next occurrence.
-        let retention = span(self.0.shared.clock.wall(), occurrence.next) + occurrence.skew;
+        let retention = span(self.0.shared.clock.wall(), until);
         let own = Arc::new(OwnMarker {
             markers: self.clone(),
             marker,

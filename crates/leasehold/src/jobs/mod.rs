@@ -17,7 +17,10 @@ pub(crate) use self::{
     wire::{Plan, is_companion},
 };
 use crate::{
-    backend::health::{Check, Finding},
+    backend::{
+        common::warnings,
+        health::{Check, Finding},
+    },
     client::Client,
     error::{Error, ErrorKind, Result},
 };
@@ -78,7 +81,14 @@ impl Client {
     ///
     /// Safe: it changes nothing.
     pub async fn jobs(&self, prefix: &str) -> Result<Vec<JobRecord>> {
-        Ok(self.jobs_partial(prefix).await?.0)
+        let (records, damaged) = self.jobs_partial(prefix).await?;
+        for name in damaged {
+            warnings::log_once(format!(
+                "the record of the job {name:?} is damaged, so it is not listed: see leasehold status {}NAME",
+                wire::PREFIX
+            ));
+        }
+        Ok(records)
     }
 
     /// Like [`jobs`](Self::jobs), and also names the jobs whose records are damaged. SQL databases,

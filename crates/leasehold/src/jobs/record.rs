@@ -31,7 +31,7 @@ pub struct JobRecord {
     pub last_run: JobRun,
     /// The latest run that is over.
     pub last_finished: Option<JobRun>,
-    /// The latest successful run, if there was one in the last ten periods.
+    /// The latest successful run, for at least ten periods after it.
     pub last_success: Option<JobRun>,
     /// When the next run should start: at the next occurrence, or one period after the last run, or
     /// two for an unaligned job. A manual run does not shift an aligned schedule.
@@ -222,7 +222,11 @@ impl<'a> Entries<'a> {
             let key = |it: &Entry| (it.token, it.elapsed, it.lag);
             let is_older = key(&it.entry) < key(written);
             let is_over = it.entry.token == written.token && written.kind != Kind::Started;
-            (is_older || is_over) && relevant.iter().flatten().all(|kept| kept.owner != it.owner)
+            // A call without the lock shares its token with a run that may still be alive.
+            let is_own = written.kind != Kind::Unstarted || it.entry.kind == Kind::Unstarted;
+            (is_older || is_over)
+                && is_own
+                && relevant.iter().flatten().all(|kept| kept.owner != it.owner)
         };
         self.all
             .iter()

@@ -122,12 +122,20 @@ impl<'a> Call<'a> {
         let hold = hold(&self.cron.latest(clock.wall())?, clock.wall());
         let rest_of_hold = |kept: &Holder| kept.remaining.min(hold).filter(|it| !it.is_zero());
         let caller = manual::take(terms, self.spec.clone(), MAX_POLL, rest_of_hold).await?;
-        let occurrence = self.cron.latest(clock.wall())?;
+        let markers = self.markers.read().await?;
+        let mut occurrence = self.cron.latest(clock.wall())?;
+        // A host whose clock is ahead may have started the next one.
+        if span(clock.wall(), occurrence.next) <= occurrence.skew
+            && markers.iter().any(|it| it.occurrence == occurrence.next)
+        {
+            occurrence = self.cron.next_after(occurrence.at)?;
+        }
+        // A run that starts just before the next occurrence must not pass for that one's run.
+        let next = self.cron.next_after(occurrence.at).unwrap_or(occurrence);
+        let until = occurrence.next.max(next.deadline) + next.skew;
         let (run, flush) = Recording::new();
         let marker = marker(&caller, &occurrence, false);
-        let own = self
-            .markers
-            .prepare(&caller, marker, &occurrence, (&run, &flush));
+        let own = self.markers.prepare(&caller, marker, until, (&run, &flush));
         own.write().await?;
         self.deliver(caller, (run, flush), occurrence, true)
     }
@@ -145,9 +153,9 @@ impl<'a> Call<'a> {
     async fn start(&self, caller: Caller, occurrence: Occurrence) -> Result<Option<Guard>> {
         let (run, flush) = Recording::new();
         let marker = marker(&caller, &occurrence, !self.job.retry_failed);
-        let own = self
-            .markers
-            .prepare(&caller, marker, &occurrence, (&run, &flush));
+        // Whatever deadline another host has, it ends before the next occurrence.
+        let until = occurrence.next + occurrence.skew;
+        let own = self.markers.prepare(&caller, marker, until, (&run, &flush));
         let others = own.write().await?;
         // After the read, because a pause before it could outlast the markers.
         let is_too_late = self.job.terms.client.clock().wall() > occurrence.deadline;
@@ -220,10 +228,10 @@ impl<'a> Call<'a> {
 
     fn plan(&self, occurrence: &Occurrence, manual: bool) -> Plan {
         let schedule = self.cron.to_string();
-        if self.job.record && span(occurrence.at, occurrence.next) > Ttl::MAX_HOLD {
+        if self.job.record && span(occurrence.at, occurrence.next) >= Ttl::MAX_HOLD {
             warnings::log_once(format!(
-                "the schedule {schedule} pauses for over 366 days, so the job's record expires \
-                 before the next run is due: monitor that run in another way"
+                "the schedule {schedule} pauses for 366 days or more, so the job's record expires \
+                 before it is overdue: monitor the next run in another way"
             ));
         }
         // A late call is no miss, so the job is overdue only when no host can start it any more.

@@ -228,7 +228,7 @@ fn the_documented_schedule_is_printed_without_zone_files() {
         leap_day.json()["occurrences"][1]["at"],
         "2032-02-29T00:00:00Z"
     );
-    assert!(leap_day.stderr.contains("over 366 days"), "{leap_day:?}");
+    assert!(leap_day.stderr.contains("366 days or more"), "{leap_day:?}");
 }
 
 #[test]
