@@ -28,7 +28,9 @@ def current_guard() -> Guard:
     """The guard of the innermost running `locked`, `cron` or `once_per` function."""
     if guard := _current.get(None):
         return guard
-    raise RuntimeError("current_guard() was called outside a `locked`, `cron` or `once_per` function")
+    raise RuntimeError(
+        "current_guard() was called outside a `locked`, `cron` or `once_per` function"
+    )
 
 
 class Job:
