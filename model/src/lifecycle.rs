@@ -404,7 +404,10 @@ impl Lifecycles {
         let now = state.now();
         let before = state.owners[at].clone();
         let actions = state.owners[at].lifecycle.apply(now, event);
-        state.owners[at].hear(event, &before.lifecycle);
+        // A maximum hold that has passed starts the release before the event counts.
+        let mut current = before.lifecycle.clone();
+        let _ = current.apply(now, Event::Check);
+        state.owners[at].hear(event, &current);
         state.owners[at].has_background_release |= actions.release;
         if actions.forget && state.registered == Some(at) {
             state.registered = None;
