@@ -99,7 +99,7 @@ impl Markers {
             owner: self.0.owner(&marker.label()),
             retention: retention.min(Ttl::MAX_HOLD),
         });
-        let (task, recording, flush) = (Arc::clone(&own), Arc::clone(recording), flush.clone());
+        let (task, recording, flush) = (Arc::clone(&own), Arc::clone(recording), Arc::clone(flush));
         caller.observe(|observer| task.follow(recording, observer, flush));
         own
     }

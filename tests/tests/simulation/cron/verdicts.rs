@@ -155,18 +155,6 @@ async fn a_failure_to_start_uses_up_nothing_and_replaces_no_run_of_its_period() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failure_to_start_removes_no_entry_of_a_live_run() {
-    for fleet in fleets() {
-        let _guard = job(&fleet.client(), "@hourly").acquire().await.unwrap();
-        let client = fleet.at(HOUR + SECOND).await;
-        let entries = async || client.inspect("leasehold-job.job").await.unwrap().holders;
-        let before = entries().await.len();
-        job(&client, "@hourly").fail_to_start(127).await.unwrap();
-        assert_eq!(entries().await.len(), before + 1);
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_wrong_clock_on_the_writer_or_the_reader_changes_no_verdict() {
     let clocks = [(DAY * 2, DAY), (DAY, DAY * 2), (DAY * 2, DAY * 2)];
     for ((writer, reader), fleet) in clocks

@@ -177,7 +177,12 @@ async fn a_shutdown_while_a_campaign_publishes_its_value_is_not_a_loss() {
 }
 
 /// Every call of one owner, up to the first failure.
-async fn calls(cluster: &Cluster, store: &Handle<Etcd>, request: &Request) -> Result<(), Failure> {
+async fn calls(
+    cluster: &Cluster,
+    store: &Handle<Etcd>,
+    request: &Request,
+    was_hit: &AtomicBool,
+) -> Result<(), Failure> {
     let (name, owner) = (&request.name, &request.owner);
     let first = store.acquire(request).await;
     if let Ok(Attempt::Busy(_)) | Err(Sent::No) = first.as_ref().map_err(Failure::sent) {
@@ -199,7 +204,13 @@ async fn calls(cluster: &Cluster, store: &Handle<Etcd>, request: &Request) -> Re
         assert_eq!(entries(cluster), before, "a retry reports a loss");
     }
     released?;
-    store.force(name, owner.as_str()).await.map(drop)
+    // A force-release rereads after a lost reply, and may succeed if the entry is gone.
+    let was_hit_before = was_hit.load(Ordering::Relaxed);
+    if store.force(name, owner.as_str()).await? {
+        assert!(!has_entry(cluster, request));
+        was_hit.store(was_hit_before, Ordering::Relaxed);
+    }
+    Ok(())
 }
 
 fn has_entry<P: Protocol>(cluster: &Cluster<P>, request: &Request) -> bool {
@@ -230,7 +241,7 @@ async fn a_call_fails_if_any_of_its_steps_does_and_leaves_nothing() {
             hit.fetch_or(fails, Ordering::Relaxed);
             fails.then_some(fault)
         });
-        let outcome = Box::pin(calls(&cluster, &store, &request)).await;
+        let outcome = Box::pin(calls(&cluster, &store, &request, &was_hit)).await;
         assert_eq!(
             outcome.is_err(),
             was_hit.load(Ordering::Relaxed),

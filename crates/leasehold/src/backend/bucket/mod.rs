@@ -48,7 +48,7 @@ impl Bucket {
         let settings = config.settings();
         let (clock, limit) = (config.clock.clone(), config.connect_timeout);
         let objects = Objects::new(config);
-        let proved = clock.within(limit, canary::prove(&objects)).await;
+        let proved = clock.within(limit, Box::pin(canary::prove(&objects))).await;
         proved
             .unwrap_or_else(|| Err(objects.timed_out()))
             .map_err(|it| failure::naming(it, &objects.config))?;

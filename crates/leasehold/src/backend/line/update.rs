@@ -144,11 +144,8 @@ impl<S: Steps> Task<S> {
             return Ok(None);
         };
         let mut form = self.edited(stored, edit);
-        let own = self
-            .stage
-            .session()
-            .filter(|it| it.id() == entry.session)
-            .cloned();
+        let own = self.stage.session().filter(|it| it.id() == entry.session);
+        let own = own.cloned();
         let (is_current, hold_until) = match &self.stage {
             Stage::Held(it) if own.is_some() => (
                 !it.in_doubt && it.entry.version == entry.version,
@@ -193,11 +190,8 @@ impl<S: Steps> Task<S> {
             return Ok(None);
         };
         let effective = session.in_effect(renewal.ttl);
-        let old = self
-            .stage
-            .session()
-            .filter(|it| it.id() != session.id())
-            .cloned();
+        let old = self.stage.session().filter(|it| it.id() != session.id());
+        let old = old.cloned();
         match &mut self.stage {
             _ if *edit == Edit::Detach => self.forget(),
             Stage::Held(it) if it.token == renewal.token => {
