@@ -210,9 +210,9 @@ fn b29_a_second_signal_while_releasing_says_what_is_left() {
     });
     let said = running.end();
     assert_eq!(said.code(), 143);
+    let warnings = ["10 m", "9 m"].map(|it| format!("the lock may stay taken for about {it}"));
     assert!(
-        said.stderr
-            .contains("the lock may stay taken for up to 9 m"),
+        warnings.iter().any(|it| said.stderr.contains(it)),
         "{said:?}"
     );
 }

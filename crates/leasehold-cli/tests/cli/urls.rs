@@ -46,7 +46,7 @@ fn security_that_is_not_enforced_gets_one_warning() {
         ("sslrootcert=/dev/null&sslmode=verify-ca", 0),
     ] {
         let store = Store::at(&format!("postgres://{}/d?{options}", refusing_address()));
-        let said = store.ask(["run", "j", "--wait", "200ms", "--", "true"]);
+        let said = store.ask(["run", "j", "-v", "--wait", "200ms", "--", "true"]);
         assert_eq!(
             said.stderr.matches("not enforced").count(),
             count,

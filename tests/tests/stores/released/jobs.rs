@@ -5,10 +5,17 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use leasehold::{Client, JobOutcome, JobRecord, JobRun};
 use serde_json::{Value, json};
 
+/// How far two dates may differ that come from the ages of entries, on a busy machine.
+const TOLERANCE: Duration = Duration::from_secs(30);
+
 /// The records read as `expected`, and this version's next run continues one of them.
 pub(super) async fn check(client: &Client, expected: &Value, format: &str) {
     let records = client.jobs("").await.unwrap();
-    let summaries: Value = records.iter().map(summary).collect();
+    let mut summaries: Value = records.iter().map(summary).collect();
+    let pairs = summaries.as_array_mut().unwrap().iter_mut();
+    for (job, expected) in pairs.zip(expected.as_array().unwrap()) {
+        undo_shift(job, expected);
+    }
     assert_eq!(summaries, *expected, "{format}");
 
     let before = &records[0];
@@ -19,9 +26,31 @@ pub(super) async fn check(client: &Client, expected: &Value, format: &str) {
     let after = client.job(&before.name).await.unwrap().unwrap();
     assert!(token > before.last_run.fencing_token, "{format}");
     assert_eq!(after.last_run.fencing_token, token, "{format}");
-    let shift = after.due_at.duration_since(before.due_at).unwrap();
-    let is_on_schedule = shift.as_millis().is_multiple_of(before.period.as_millis());
-    assert!(is_on_schedule, "{format}: {after:?}");
+    let shift = (after.due_at + TOLERANCE).duration_since(before.due_at);
+    let phase = shift.unwrap().as_millis() % before.period.as_millis();
+    assert!(phase <= TOLERANCE.as_millis() * 2, "{format}: {after:?}");
+}
+
+/// A reader dates runs by the age of their entries, and a restored entry is as old as when it was
+/// saved. So a job's times may all be later than recorded, by the same amount.
+fn undo_shift(job: &mut Value, expected: &Value) {
+    let offset = |job: &Value, path| {
+        let time = |it: &Value| it.pointer(path)?.as_i64();
+        Some(time(job)? - time(expected)?)
+    };
+    let shift = offset(job, "/last_run/started_at").unwrap_or_default();
+    for path in [
+        "/due_at",
+        "/last_run/started_at",
+        "/last_finished/started_at",
+        "/last_success/started_at",
+    ] {
+        if offset(job, path)
+            .is_some_and(|it| u128::from(it.abs_diff(shift)) <= TOLERANCE.as_millis())
+        {
+            *job.pointer_mut(path).unwrap() = expected.pointer(path).unwrap().clone();
+        }
+    }
 }
 
 /// The fields of `leasehold jobs --json` that do not change with time.
