@@ -55,23 +55,7 @@ pub(crate) async fn run(args: &Jobs, global: &Global, talk: &Talk) -> Result<Exi
         let mut text = String::new();
         if !jobs.is_empty() {
             talk.say(Level::Info, format!("jobs in {store}"));
-            let has_cron = jobs.iter().any(|it| it.cron.is_some());
-            let head = [
-                "NAME",
-                if has_cron { "SCHEDULE" } else { "PERIOD" },
-                "STATE",
-                "STARTED",
-                "DURATION",
-                "HOST",
-                "LAST SUCCESS",
-                "DUE",
-                "FENCING TOKEN",
-            ];
-            let rows: Vec<_> = jobs
-                .iter()
-                .map(|job| row(job, global.verbose > 0))
-                .collect();
-            text = table("", head, &rows);
+            text = listing(&jobs, global.verbose > 0);
         } else if missing.is_empty() && damaged.is_empty() {
             let which = args
                 .name_prefix
@@ -96,6 +80,23 @@ pub(crate) async fn run(args: &Jobs, global: &Global, talk: &Talk) -> Result<Exi
     } else {
         Exit::YES
     })
+}
+
+fn listing(jobs: &[JobRecord], is_verbose: bool) -> String {
+    let has_cron = jobs.iter().any(|it| it.cron.is_some());
+    let head = [
+        "NAME",
+        if has_cron { "SCHEDULE" } else { "PERIOD" },
+        "STATE",
+        "STARTED",
+        "DURATION",
+        "HOST",
+        "LAST SUCCESS",
+        "DUE",
+        "FENCING TOKEN",
+    ];
+    let rows: Vec<_> = jobs.iter().map(|job| row(job, is_verbose)).collect();
+    table("", head, &rows)
 }
 
 /// Reports an error that concerns only the record of `name`, and passes on any other.

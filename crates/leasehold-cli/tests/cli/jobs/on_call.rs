@@ -241,13 +241,8 @@ fn the_page_fits_a_phone_and_shows_a_force_release() {
         watch,
         ..
     } = Scenario::new(&server.url(), TTL);
-    run_on(
-        &store,
-        "db-1",
-        "run backups/nightly --cron @daily --timezone Europe/Berlin --now",
-        "sleep 2",
-    )
-    .end();
+    let backup = "run backups/nightly --cron @daily --timezone Europe/Berlin --now";
+    run_on(&store, "db-1", backup, "sleep 2").end();
     run_on(
         &store,
         "web-2",

@@ -48,8 +48,8 @@ const LARGEST: u64 = 1 << 20;
 const THROTTLED: [u64; 5] = [150, 350, 550, 1050, 1050];
 
 /// Pauses in milliseconds between writes that conflict while the object is unchanged. Some
-/// providers reject all of several concurrent writes.
-const UNCHANGED: [u64; 5] = [20, 60, 180, 400, 800];
+/// providers reject all of several concurrent writes. There are few, because the driver retries too.
+const UNCHANGED: [u64; 4] = [30, 130, 400, 900];
 
 /// The new version, or the error by which the provider says that the condition is not met.
 type Conditional = Result<Version, Error>;
