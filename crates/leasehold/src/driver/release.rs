@@ -128,6 +128,10 @@ pub(super) async fn clear_for_retry(callers: &[Caller], failure: &Failure, begun
     let limit = left.max(shared.cleanup_timeout());
     let is_done = shared.clock.within(limit, withdrawn).await.is_some();
     let results = Vec::from_iter(callers.iter().filter_map(|it| it.lock().release.clone()));
+    if is_done && results.iter().any(std::result::Result::is_err) {
+        // A refusal right after a failure may be part of the same incident.
+        callers.iter().for_each(withdraw_again);
+    }
     if !is_done || !results.is_empty() {
         return is_done && results.iter().all(std::result::Result::is_ok);
     }

@@ -348,7 +348,8 @@ async fn any_three_faults_in_a_row_give_no_false_answer_and_leave_nothing() {
         assert!(holder().await.is_some() || guard.is_err(), "{script:?}");
         drop(guard);
         sleep(Duration::from_secs(10)).await;
-        let guard = lock.try_acquire().await.unwrap().expect("nothing is left");
+        let guard = lock.try_acquire().await.unwrap();
+        let guard = guard.unwrap_or_else(|| panic!("something is left: {script:?}"));
         inject();
         let _ = guard.extend(Duration::from_secs(600)).await;
         let stored = holder().await.unwrap().remaining.unwrap();
