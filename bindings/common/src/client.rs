@@ -1,6 +1,9 @@
 //! Clients that survive a fork.
 
-use std::sync::{Arc, Mutex, Weak};
+use std::{
+    sync::{Arc, Mutex, Weak},
+    time::Duration,
+};
 
 use leasehold::{CancellationToken, ClientBuilder, LazyClient};
 use serde_json::Value;
@@ -13,7 +16,7 @@ use crate::{
     failure::{Failure, Result},
     feed::Feed,
     fork::{ProcessLocal, claim_sqlite, lock},
-    options::Language,
+    options::{Language, Options},
     password::{self, Requests},
     report,
     schedule::ManualRuns,
@@ -166,8 +169,49 @@ impl Client {
 
     /// Fails pending and future calls, releases what is held, and disconnects.
     pub fn close(self: &Arc<Self>) -> Call {
+        Call::spawn_uncancellable(self.closing())
+    }
+
+    /// Refuses new acquisitions, waits for open guards, and closes if none remains. The call
+    /// produces the names that are still held, as JSON.
+    pub fn drain(self: &Arc<Self>, timeout: Duration) -> Call {
+        let (connection, close) = (self.connection(), self.closing());
+        Call::spawn(async move {
+            let connection = connection?;
+            let mut held = Vec::new();
+            if let Some(client) = connection.lazy.connected() {
+                held = client.quiesce(timeout).await?;
+                if held.is_empty() {
+                    // Closing would release a lease that is on its way to the caller.
+                    let taken = connection.hand_overs.closed();
+                    let _ = tokio::time::timeout(client.cleanup_timeout(), taken).await;
+                }
+            } else {
+                // Before a call that is connecting can acquire anything.
+                connection.closed.cancel();
+            }
+            if held.is_empty() {
+                // In a task, because cancelling this call must not interrupt it.
+                let closed = tokio::spawn(close).await;
+                closed.unwrap_or_else(|_| Err(Failure::closed()))?;
+            }
+            let names: Value = held.iter().map(leasehold::Name::as_str).collect();
+            Ok(Output::Text(names.to_string()))
+        })
+    }
+
+    /// [`drain`](Self::drain) for JSON: `{"timeout": …}`.
+    pub fn drain_with(self: &Arc<Self>, options: &str) -> Call {
+        let options = Options::parse(self.language, options, &["timeout"]);
+        match options.and_then(|it| it.required_duration("timeout")) {
+            Ok(timeout) => self.drain(timeout),
+            Err(failure) => Call::spawn(async { Err(failure) }),
+        }
+    }
+
+    fn closing(self: &Arc<Self>) -> impl Future<Output = Result<Output>> + Send + use<> {
         let (client, connection) = (Arc::clone(self), self.connection());
-        let close = async move {
+        async move {
             let outcome = connection?.close().await;
             // Locks and released guards keep this client, and must not keep its sockets.
             if let Ok(closed) = Connection::new(&client, false) {
@@ -175,8 +219,7 @@ impl Client {
                 *lock(&client.connection) = ProcessLocal::new(closed);
             }
             outcome
-        };
-        Call::spawn_uncancellable(close)
+        }
     }
 
     /// Runs `work` unless the client is closed first.

@@ -157,10 +157,21 @@ export class Client implements AsyncDisposable {
     return this
   }
 
+  /**
+   * Refuses new acquisitions, waits up to `timeout` for open guards, and then closes. If guards
+   * remain, it resolves to their names and stays open. They are renewed until they are released or
+   * the process ends.
+   */
+  async drain(timeout: Duration): Promise<string[]> {
+    if (this.#isRedirected()) return []
+    const held: string[] = JSON.parse(await settle(this.#native.drain(encode({ timeout }))))
+    if (held.length === 0) await this.close()
+    return held
+  }
+
   /** Releases all locks and fails all pending and future calls. Runs at exit by itself. */
   async close(): Promise<void> {
-    const { testStores } = dispatcher
-    if (testStores.length > 0 && !testStores.includes(this.#native)) return
+    if (this.#isRedirected()) return
     dispatcher.ref()
     try {
       await settle(this.#native.close())
@@ -173,6 +184,11 @@ export class Client implements AsyncDisposable {
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close()
+  }
+
+  #isRedirected(): boolean {
+    const { testStores } = dispatcher
+    return testStores.length > 0 && !testStores.includes(this.#native)
   }
 }
 

@@ -1,6 +1,8 @@
 // Loads the addon and declares its types, which a test compares with the addon.
 // Options, reports and the messages of thrown errors are JSON.
 
+import { platform } from './platform'
+
 export interface Host {
   connect(url: string | null, options: string, environment: string): Client
   /** Like `Client.events`, it returns a feed to the first caller only. */
@@ -63,6 +65,7 @@ export interface Client {
   leader(name: string): Call<string>
   leaders(name: string): Feed
   simulateLoss(name: string): Call<null>
+  drain(options: string): Call<string>
   close(): Call<null>
 }
 
@@ -76,32 +79,19 @@ export interface Feed {
 export const addon = load()
 
 function load(): { Host: new (onReady: () => void) => Host } {
-  const platform = `${process.platform}-${process.arch}${isMusl() ? '-musl' : ''}`
   try {
-    // File tracers, such as that of Next.js, copy what a `path.join` from `__dirname` can match.
+    // File tracers, such as that of Next.js, copy what a `path.join` from `__dirname` can match. In
+    // the package for a registry, that is a `.node.js` file which loads the platform's package.
     const path: typeof import('node:path') = require('node:path')
-    const file = path.join(__dirname, `leasehold.${platform}.node`)
+    const file = path.join(__dirname, `leasehold.${[platform, 'node'].join('.')}`)
     // Indirect, so that a bundler leaves it alone and the error below is the one users see.
     return Reflect.get(module, 'require').call(module, file)
   } catch (cause) {
     throw new Error(
       `leasehold cannot load its native addon for ${platform}. If you use a bundler, mark ` +
         '"leasehold" as external (esbuild: --external:leasehold; Next.js: serverExternalPackages). ' +
-        `Otherwise install the tarball for ${platform}, if docs/platforms.md lists one.`,
+        `Otherwise install leasehold again on ${platform}, with its scripts and optional dependencies.`,
       { cause },
     )
-  }
-}
-
-/** Whether this process uses musl, as on Alpine, instead of glibc. */
-function isMusl(): boolean {
-  if (process.platform !== 'linux') return false
-  try {
-    const fs: typeof import('node:fs') = Reflect.get(module, 'require').call(module, 'node:fs')
-    return /\/ld-musl-|-linux-musl\/libc\.so/.test(fs.readFileSync('/proc/self/maps', 'latin1'))
-  } catch {
-    // The report takes much longer, but needs no access to /proc.
-    const report = process.report?.getReport() as { sharedObjects?: string[] } | undefined
-    return report?.sharedObjects?.some((it) => it.includes('/ld-musl-')) ?? false
   }
 }

@@ -243,6 +243,11 @@ impl Client {
     }
 
     #[napi(catch_unwind)]
+    pub fn drain(&self, options: String) -> Key {
+        self.1.add(self.0.drain_with(&options))
+    }
+
+    #[napi(catch_unwind)]
     pub fn close(&self) -> Key {
         self.1.add(self.0.close())
     }

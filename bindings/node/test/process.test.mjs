@@ -127,3 +127,19 @@ test('loading the package many times causes no warning and no repeated log', asy
     locks.lock('job').run(() => locks.simulateLoss('job'), { signal }).catch(() => locks.ping())`
   assert.deepEqual(await node(code), { stdout: '1\n', stderr: '' })
 })
+
+test('drain waits for running work, refuses new work, and then closes', async (locks, script) => {
+  const guard = await locks.lock('job').acquire()
+  const waiter = assert.rejects(locks.lock('job').acquire(), /shutting down/)
+  assert.deepEqual(await locks.drain('10ms'), ['job'])
+  await waiter
+  await assert.rejects(locks.lock('other').acquire(), { code: 'unavailable' })
+  const drained = locks.drain('1m')
+  await guard.release()
+  assert.deepEqual(await drained, [])
+  await assert.rejects(locks.ping(), { code: 'closed' })
+  await assert.rejects(locks.drain(), TypeError)
+  // A pending drain keeps the process alive.
+  const { stdout } = await node(script(`${hold} console.log(await locks.drain('100ms'))`))
+  assert.match(stdout, /job/)
+})

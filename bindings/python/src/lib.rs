@@ -188,6 +188,10 @@ impl Client {
         New(Call(self.0.simulate_loss(name)))
     }
 
+    fn drain(&self, options: &str) -> New<Call> {
+        New(Call(self.0.drain_with(options)))
+    }
+
     fn close(&self) -> New<Call> {
         New(Call(self.0.close()))
     }

@@ -85,3 +85,15 @@ class Release(Case):
 
 def interrupt():
     raise KeyboardInterrupt
+
+    def test_drain_waits_for_running_work_refuses_new_work_and_then_closes(self):
+        guard = self.locks.lock("job").acquire()
+        self.assertEqual(self.locks.drain(0.01), ["job"])
+        self.assertRaisesRegex(leasehold.Unavailable, "shutting down", self.locks.lock("b").acquire)
+
+        async def main():
+            return await asyncio.gather(self.locks.drain_async("1m"), guard.release_async())
+
+        self.assertEqual(asyncio.run(main()), [[], None])
+        self.assertRaisesRegex(leasehold.Error, "closed", self.locks.ping)
+        self.assertEqual(leasehold.connect(REDIS).drain(60), [])

@@ -412,6 +412,47 @@ impl Client {
         self.driver.shut_down(limit).await
     }
 
+    /// Shuts down once running work has finished. It refuses new acquisitions and fails waiting
+    /// ones with `Unavailable`, waits for at most `limit` until no guard is held, and then calls
+    /// [`shutdown`](Self::shutdown) with the call timeout.
+    ///
+    /// If guards remain, it returns their names and does not shut down: they stay held and renewed
+    /// until they are released or the process ends. New acquisitions stay refused.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> leasehold::Result<()> {
+    /// # let client = leasehold::Client::connect("memory:").await?;
+    /// let guard = client.lock("job").acquire().await?;
+    /// let limit = std::time::Duration::from_millis(10);
+    /// assert_eq!(client.drain(limit).await?[0].as_str(), "job");
+    /// guard.release().await?;
+    /// assert!(client.drain(limit).await?.is_empty());
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As [`shutdown`](Self::shutdown).
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: no guard ends, and new acquisitions stay refused.
+    pub async fn drain(&self, limit: Duration) -> Result<Vec<Name>> {
+        let held = self.quiesce(limit).await?;
+        if held.is_empty() {
+            (self.shutdown(self.driver.shared.settings.call_limit)).await?;
+        }
+        Ok(held)
+    }
+
+    /// For the language bindings: [`drain`](Self::drain) without the shutdown.
+    #[doc(hidden)]
+    pub async fn quiesce(&self, limit: Duration) -> Result<Vec<Name>> {
+        self.driver.quiesce(limit).await
+    }
+
     /// For the CLI and language bindings: how long a shutdown needs, by the store's latency.
     #[doc(hidden)]
     #[must_use]

@@ -194,6 +194,28 @@ class Client:
         """See `simulate_loss`."""
         await wait_async(self._ready().simulate_loss(_name(name)))
 
+    def drain(self, timeout: Duration) -> builtins.list[str]:
+        """Refuse new acquisitions, wait up to `timeout` for open guards, and then close.
+
+        If guards remain, return their names and stay open. They are renewed until they are
+        released or the process ends.
+        """
+        if self._connection.is_redirected():
+            return []
+        held: builtins.list[str] = json.loads(wait(self._connection.drain(timeout)))
+        if not held:
+            self.close()
+        return held
+
+    async def drain_async(self, timeout: Duration) -> builtins.list[str]:
+        """See `drain`."""
+        if self._connection.is_redirected():
+            return []
+        held: builtins.list[str] = json.loads(await wait_async(self._connection.drain(timeout)))
+        if not held:
+            await self.close_async()
+        return held
+
     def close(self) -> None:
         """Release all locks and fail all pending and future calls. Runs at exit by itself."""
         if not self._connection.is_redirected():

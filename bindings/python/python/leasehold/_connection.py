@@ -81,6 +81,10 @@ class Connection:
     def is_redirected(self) -> bool:
         return bool(test_stores) and self not in test_stores
 
+    def drain(self, timeout: object) -> _native.Call:
+        self._forward()
+        return self._native.drain(encode({"timeout": timeout}))
+
     def close(self) -> _native.Call:
         self._forward()
         return self._native.close()

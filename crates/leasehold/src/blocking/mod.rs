@@ -114,6 +114,7 @@ impl Client {
         async fn release(&self, lease: Lease) -> ();
         async fn force_release(&self, name: &str, owner: &str) -> bool;
         async fn ping(&self) -> ();
+        async fn drain(&self, limit: Duration) -> Vec<crate::Name>;
         async fn shutdown(&self, limit: Duration) -> ();
     }
 }

@@ -69,6 +69,7 @@ async fn run(
             Next::Call => match acquiring.admit().await {
                 Ok(permit) => {
                     driver.check_open()?;
+                    driver.check_not_draining()?;
                     acquiring.call(permit).await
                 }
                 Err(next) => next,
@@ -77,16 +78,13 @@ async fn run(
             Next::Confirm(token) => acquiring.confirm(token).await,
             Next::StartOver(pause) => acquiring.start_over(pause).await?,
             Next::Hold { grant, sent } => {
-                let dice = driver.shared.random.dice();
-                acquiring
-                    .caller
-                    .apply(Event::Granted { grant, sent, dice })?;
+                acquiring.caller.hold(grant, sent)?;
                 return Ok(acquiring.caller);
             }
             Next::Stop(Stop::Failed) if Box::pin(acquiring.retry()).await? => Next::Call,
             Next::Stop(stop) => return Err(acquiring.stop(stop).await),
         };
-        driver.check_usable()?;
+        driver.check_accepting()?;
     }
 }
 

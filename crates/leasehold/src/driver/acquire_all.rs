@@ -38,8 +38,7 @@ pub(crate) async fn try_all(
     }
     driver.check_usable()?;
     for (caller, grant) in callers.iter().zip(grants) {
-        let dice = shared.random.dice();
-        caller.apply(Event::Granted { grant, sent, dice })?;
+        caller.hold(grant, sent)?;
     }
     Ok(Some(callers))
 }

@@ -25,6 +25,7 @@ use crate::{
 /// Renews `lease` and takes it over. Dropping the future leaves the lease as it was, or extended
 /// once.
 pub(crate) async fn adopt(driver: &Arc<Driver>, lease: &Lease, renew: Renew) -> Result<Caller> {
+    driver.check_accepting()?;
     let shared = &driver.shared;
     let caller = reserve(driver, lease, renew).await?;
     caller.lock().is_adopted = true;
@@ -36,8 +37,7 @@ pub(crate) async fn adopt(driver: &Arc<Driver>, lease: &Lease, renew: Renew) -> 
         return Err(shared.error(Failure::unavailable(reason)));
     }
     driver.check_usable()?;
-    let (grant, dice) = (Grant::new(lease.token, ttl), shared.random.dice());
-    caller.apply(Event::Granted { grant, sent, dice })?;
+    caller.hold(Grant::new(lease.token, ttl), sent)?;
     Ok(caller)
 }
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use leasehold_core::{
-    Name, Owner,
+    Grant, Instant, Name, Owner,
     lease::Loss,
     lifecycle::{Event, Refusal, Terms},
 };
@@ -79,6 +79,14 @@ impl Caller {
         }
         let outcome = self.driver.shared.apply(&self.state, event);
         outcome.map_err(|refusal| refused(&self.state, refusal))
+    }
+
+    /// Takes in a grant, unless the client is draining. That is checked last, so a drain that has
+    /// not seen the grant is seen here.
+    pub(super) fn hold(&self, grant: Grant, sent: Instant) -> Result<()> {
+        let dice = self.driver.shared.random.dice();
+        self.apply(Event::Granted { grant, sent, dice })?;
+        self.driver.check_not_draining()
     }
 
     /// [`apply`](Self::apply) for an event that cannot be refused.

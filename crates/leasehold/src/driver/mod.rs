@@ -29,6 +29,7 @@ pub(crate) mod adopt;
 mod backlog;
 pub(crate) mod caller;
 pub(crate) mod convert;
+mod drain;
 pub(crate) mod extend;
 mod keys;
 mod latency;

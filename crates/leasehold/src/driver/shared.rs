@@ -75,6 +75,8 @@ pub(crate) struct Shared {
     keys: Option<Keys>,
     host: String,
     process: u32,
+    /// `drain` was called: no new locks, but those that are held go on.
+    pub(super) draining: AtomicBool,
     /// `shutdown` was called: no new locks.
     pub(super) closing: AtomicBool,
     /// The runtime of the tasks is gone: nothing is renewed any more.
@@ -111,6 +113,7 @@ impl Shared {
             renewing: Arc::default(),
             host: crate::os::host_name(),
             process: process::id(),
+            draining: AtomicBool::new(false),
             closing: AtomicBool::new(false),
             ended: AtomicBool::new(false),
         }

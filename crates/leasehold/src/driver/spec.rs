@@ -26,7 +26,7 @@ impl LockSpec {
     /// Registers a new owner before its first request, because a push can overtake the reply.
     pub(super) fn begin(&self, driver: &Arc<Driver>, telemetry: &Telemetry) -> Result<Caller> {
         // In a forked child, before the first mutex.
-        driver.check_usable()?;
+        driver.check_accepting()?;
         let terms = Terms {
             mode: self.mode,
             ttl: self.ttl,

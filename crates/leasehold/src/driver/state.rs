@@ -160,6 +160,7 @@ impl Shared {
         }
         let now = self.clock.now();
         let before = inner.lifecycle.lease().state();
+        let was_converting = matches!(inner.lifecycle.phase(), Phase::Converting(_));
         let actions = inner.lifecycle.apply(now, event);
         let after = inner.lifecycle.lease().state();
         let is_capped = inner.lifecycle.lease().has_reached_cap();
@@ -214,7 +215,7 @@ impl Shared {
         if let Some(since) = held_since {
             telemetry.given_up(now - since, after != State::Released);
         }
-        if wake {
+        if wake || was_converting {
             state.changed.notify_waiters();
         }
         if signal_loss {

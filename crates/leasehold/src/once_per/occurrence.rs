@@ -57,7 +57,7 @@ impl<'a> Call<'a> {
         }
         let (client, spec) = (&job.terms.client, job.terms.ask(Mode::Exclusive)?);
         client.require_jobs()?;
-        client.driver().check_usable()?;
+        client.driver().check_accepting()?;
         Ok(Self {
             job,
             cron,

@@ -28,6 +28,7 @@ pub(super) enum Call {
     Renew,
     Release,
     Detach,
+    Downgrade,
 }
 
 /// What becomes of one call.
@@ -268,7 +269,8 @@ impl Backend for Shaky {
     /// Only as far as the client can tell: the memory store cannot.
     async fn downgrade(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
         let renewals = std::slice::from_ref(renewal);
-        let mut answers = Backend::renew(&self.memory, renewals).await;
+        let execute = Backend::renew(&self.memory, renewals);
+        let mut answers = self.pass(Call::Downgrade, execute).await?;
         answers.pop().expect("one answer for each")
     }
 
