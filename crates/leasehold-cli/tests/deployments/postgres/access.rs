@@ -34,6 +34,36 @@ fn a_second_lock_table_is_reported() {
 
 #[test]
 #[ignore = "deep: starts a server"]
+fn a_url_that_prisma_shares_can_keep_locks_out_of_its_schema() {
+    let server = server(&[]);
+    server.sql("GRANT CREATE ON SCHEMA public TO app");
+    let url = url(&[server.address()]);
+    let prisma = format!("{url}?schema=public");
+    let before = token(&prisma, "invoice");
+    let advice = leasehold(&prisma, "doctor");
+    let said = String::from_utf8_lossy(&advice.stdout);
+    assert!(said.contains("LEASEHOLD_SCHEMA=leasehold"), "{said}");
+    server.sql("DROP VIEW public.who; DROP TABLE public.locks; DROP SEQUENCE public.numbers");
+
+    let under = |schema: &str, outer: &str| {
+        let (mut command, _home) = cli(outer);
+        command.env("LEASEHOLD_SCHEMA", schema);
+        command.args(["run", "invoice", "--", "env", "-u", "LEASEHOLD_SCHEMA"]);
+        command.arg(env!("CARGO_BIN_EXE_leasehold"));
+        let status = command.args(["--url", &url, "status", "invoice"]).output();
+        String::from_utf8(status.unwrap().stdout).unwrap()
+    };
+    let own_option = format!("{prisma}&leasehold_schema=leasehold");
+    for status in [under("leasehold", &prisma), under("other", &own_option)] {
+        assert!(status.contains("held"), "{status}");
+    }
+    assert!(token(&own_option, "invoice") > before);
+    let advice = leasehold(&own_option, "doctor");
+    assert!(!String::from_utf8_lossy(&advice.stdout).contains("schema"));
+}
+
+#[test]
+#[ignore = "deep: starts a server"]
 fn projects_with_their_own_roles_and_schemas_get_no_warning() {
     let server = server(&[]);
     let default = url(&[server.address()]);

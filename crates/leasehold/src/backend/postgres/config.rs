@@ -51,8 +51,9 @@ impl Config {
     /// one that took over.
     ///
     /// What it leaves out is taken from the environment, as by `psql` (`PGPASSWORD`, `PGSSLMODE`,
-    /// `~/.pgpass` ...). Options behind a `?`: `schema`, `prefix`, and those of the connection,
-    /// such as `sslmode` and `sslrootcert`.
+    /// `~/.pgpass` ...). Options behind a `?`: `prefix`, and those of the connection, such as
+    /// `sslmode` and `sslrootcert`. The schema is the first of the option `leasehold_schema`, the
+    /// variable `LEASEHOLD_SCHEMA` and the option `schema`, which Prisma uses too.
     ///
     /// # Errors
     ///
@@ -60,7 +61,11 @@ impl Config {
     pub fn from_url(url: &str) -> Result<Self, Failure> {
         Url::read(url, "postgres postgresql", |url| {
             url.ignore(IGNORED);
-            let schema = url.take("schema")?;
+            let shared = url.take("schema")?;
+            let schema = match url.take("leasehold_schema")? {
+                None => environment::schema()?.or(shared),
+                own => own,
+            };
             let has_timeout = url
                 .options
                 .iter()
@@ -114,7 +119,8 @@ impl Config {
         if !begins || !schema.chars().all(is_plain) || schema.len() > 63 {
             return Err(Failure::invalid(
                 "the schema is not 1 to 63 of a-z, 0-9 and _, beginning with a letter",
-            ));
+            )
+            .with_hint("choose another with LEASEHOLD_SCHEMA or ?leasehold_schema=NAME"));
         }
         self.schema = schema.into();
         Ok(self)

@@ -24,8 +24,17 @@ use crate::{
 const SCHEMA: Check = Check::new(
     "schema",
     "clients that use different lock tables do not exclude each other",
-    "give clients that share locks the same ?schema= (Prisma's URLs have schema=public); give an \
-     unrelated application a role and schema of its own, or the same schema and another ?prefix=",
+    "give clients that share locks the same LEASEHOLD_SCHEMA, which overrides the ?schema=public \
+     of Prisma's URLs; give an unrelated application a role and schema of its own, or the same \
+     schema and another ?prefix=",
+);
+
+const SHARED_SCHEMA: Check = Check::new(
+    "shared schema",
+    "a migration tool may drop the lock table, and a client without this schema in its URL uses \
+     another one; either allows two holders",
+    "stop every client, wait until no lock or minimum hold is left, and start them all with \
+     LEASEHOLD_SCHEMA=leasehold, which overrides the ?schema=public of Prisma's URLs",
 );
 
 /// What a client learns about a server when it checks the table.
@@ -170,6 +179,26 @@ pub(super) fn examine(schema: &str, definition: &Row) -> Result<Vec<Finding>, Fa
     Ok(findings)
 }
 
+/// The query for [`examine_neighbours`]: `tag`, and one of the application's tables in `schema`.
+pub(super) fn neighbours(schema: &str, tag: i64) -> String {
+    format!(
+        "SELECT {tag}::int8, coalesce(min(tablename::text), '') FROM pg_tables \
+         WHERE schemaname = '{schema}' AND tablename NOT IN ('locks', 'locks_old', 'fences')"
+    )
+}
+
+/// Reports a lock table in the application's schema. Only `doctor` asks, and it does not fail,
+/// because the server cannot tell whether a migration tool manages that schema.
+pub(super) fn examine_neighbours(schema: &str, neighbours: &Row) -> Option<Finding> {
+    let table = one_line(neighbours.text(1));
+    let seen = match (schema, &*table) {
+        ("public", "") => "the lock table is in the schema public".to_owned(),
+        (Config::SCHEMA, _) | (_, "") => return None,
+        _ => format!("the lock table is beside {table} in the schema {schema}"),
+    };
+    Some(SHARED_SCHEMA.unknown(seen + ", which a migration tool may manage"))
+}
+
 /// Checks the server and the table. A missing one is created, in a transaction that starts with
 /// `begin`.
 pub(super) async fn prepare(
@@ -298,7 +327,9 @@ fn not_created(cause: &Failure, config: &Config, create: &str) -> Failure {
     let failure = Failure::new(cause.kind(), Sent::No, message);
     match cause.kind() {
         ErrorKind::Denied => failure.with_hint(ask_administrator(config, &format!("{create}\n"))),
-        ErrorKind::Invalid => failure.with_hint("choose another schema with ?schema=NAME"),
+        ErrorKind::Invalid => {
+            failure.with_hint("choose another schema with ?leasehold_schema=NAME")
+        }
         _ => failure,
     }
 }

@@ -311,6 +311,11 @@ impl Register for Table {
         for row in definition.await? {
             findings.extend(schema::examine(schema, &row)?);
         }
+        let neighbours = self.fetch(|tag| Operation::Sql(schema::neighbours(schema, tag)));
+        findings.extend(schema::examine_neighbours(
+            schema,
+            last(&neighbours.await?)?,
+        ));
         let now = self.fetch(|tag| Operation::Sql(format!("SELECT {tag}::int8, {NOW}")));
         let now = async { last(&now.await?)?.number(1) };
         findings.push(skew::examine(&self.config.clock, now).await?);

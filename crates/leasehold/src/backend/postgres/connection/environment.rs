@@ -100,6 +100,13 @@ pub(crate) fn connect_timeout() -> Option<Duration> {
     (seconds > 0).then(|| Duration::from_secs(seconds.unsigned_abs().into()))
 }
 
+/// The schema of the lock table, for a URL that an application shares.
+pub(crate) fn schema() -> Result<Option<String>, Failure> {
+    text(SCHEMA)
+}
+
+const SCHEMA: &str = "LEASEHOLD_SCHEMA";
+
 /// The value of a variable that can be ignored safely if it is invalid.
 pub(super) fn or_ignored<T>(value: Result<Option<T>, Failure>) -> Option<T> {
     value.unwrap_or_else(|failure| {
@@ -133,6 +140,7 @@ pub fn influence(name: &str, url: &str, has_password: bool) -> Influence {
     let (user, password) = node.credentials();
     let lacks_host = node.hosts.is_empty() && lacks("host");
     let (is_read, is_minor) = match name {
+        SCHEMA => (lacks("leasehold_schema"), false),
         "PGHOST" | "PGHOSTADDR" => (lacks_host, false),
         "PGSERVICE" => (true, !lacks_host || !lacks("hostaddr")),
         "PGPORT" => (!node.hosts.contains(':') && lacks("port"), false),
