@@ -73,7 +73,7 @@ pub(crate) async fn run(args: &Jobs, global: &Global, talk: &Talk) -> Result<Exi
         );
         output::data(&text)?;
     }
-    Ok(if !args.names.is_empty() && !damaged.is_empty() {
+    Ok(if !damaged.is_empty() {
         Exit::ERROR
     } else if args.check && !is_healthy {
         Exit::NO

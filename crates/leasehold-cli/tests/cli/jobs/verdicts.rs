@@ -96,7 +96,7 @@ fn a_damaged_record_in_a_file_hides_no_other() {
     });
     let said = ask(store, "jobs --check");
     assert!(
-        said.code() == 1 && said.stderr.contains("record of a is damaged"),
+        said.code() == 2 && said.stderr.contains("record of a is damaged"),
         "{said:?}"
     );
 }
