@@ -3,8 +3,8 @@
 import { kindOf } from './arguments'
 
 /**
- * One connection of `pg` or `mysql2`; a transaction of Prisma, Drizzle, Kysely or postgres.js; or
- * a callback for any other driver.
+ * One connection of `pg` or `mysql2`; a transaction of Prisma, Drizzle, Kysely, Knex or
+ * postgres.js; or a callback for any other driver.
  */
 export type Connection =
   | QueryCallback
@@ -49,9 +49,10 @@ export function sessionOf(db: Driver): Session {
   if (has(db, '$queryRawUnsafe')) return prisma(db)
   if (has(db?.dialect, 'sqlToQuery')) return drizzle(db)
   if (has(db, 'executeQuery', 'withoutPlugins')) return kysely(db)
+  if (has(db, 'raw', 'queryBuilder')) return knex(db)
   if (has(db, 'unsafe', 'typed')) return postgresJs(db)
   throw new TypeError(
-    'expected a connection of pg or mysql2, a transaction of Prisma, Drizzle, Kysely or ' +
+    'expected a connection of pg or mysql2, a transaction of Prisma, Drizzle, Kysely, Knex or ' +
       `postgres.js, or { dialect, query }, not ${kindOf(db)}`,
   )
 }
@@ -106,6 +107,15 @@ function kysely(db: Driver): Session {
   })
 }
 
+function knex(db: Driver): Session {
+  const hint = db.isTransaction ? undefined : 'pass the tx of knex.transaction(async (tx) => …)'
+  const dialect = db.client.dialect.replace('postgresql', 'postgres').replace('sqlite3', 'sqlite')
+  return session(dialect, hint, async (sql, values) => {
+    const result = await db.raw(sql.replace(/\$\d/g, '?'), values) // in the driver's format
+    return result?.rows ?? (dialect === 'mysql' ? result[0] : result)
+  })
+}
+
 function postgresJs(db: Driver): Session {
   const hint = has(db, 'reserve') ? 'pass the tx of sql.begin(async (tx) => …)' : undefined
   return session('postgres', hint, (sql, values) => db.unsafe(sql, values))
@@ -127,7 +137,10 @@ function session(
     throw new TypeError(`dialect must be postgres, mysql or sqlite, not "${dialect}"`)
   const first = async (sql: string, values: unknown[] = []) => {
     const rows = await query(sql, values)
-    return Array.isArray(rows) && rows[0] ? Object.values(rows[0]) : undefined
+    if (Array.isArray(rows)) return rows[0] ? Object.values(rows[0]) : undefined
+    // Drivers return anything for other statements.
+    if (!sql.startsWith('SELECT')) return undefined
+    throw new TypeError(`the query callback must return an array of rows, not ${kindOf(rows)}`)
   }
   return { dialect, poolHint, first }
 }

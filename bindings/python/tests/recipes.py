@@ -48,6 +48,22 @@ def send_task(*arguments, send=app.send_task, **options):
 app.send_task = send_task
 """
 
+FAIL_ONCE = """
+def mail_report():
+    if send_report.request.retries == 0:
+        raise ConnectionError("the mail server is unreachable")
+    return "sent again"
+"""
+
+START_TWICE = """
+from fastapi.testclient import TestClient
+from api import app
+
+for balance in (1, 2):
+    with TestClient(app) as client:
+        assert client.post("/accounts/7/deposit").json() == {"balance": balance}
+"""
+
 
 class Recipes(Project):
     route = "/accounts/7/deposit"
@@ -158,6 +174,16 @@ class Recipes(Project):
         server = self.launch("uvicorn", "--uds", self.socket, "api:app")
         self.check_web_server(server, "Waiting for connections to close")
 
+    def test_fastapi_starts_twice_in_one_process(self):
+        self.create_tables()
+        self.append("twice.py", START_TWICE)
+        self.run_module("twice")
+
+    def test_the_samples_pass_mypy(self):
+        options = ["--check-untyped-defs", "--ignore-missing-imports"]
+        files = ["api.py", "publish.py", "tasks.py"]
+        self.run_module("mypy", *options, *files, PYTHONPATH="", MYPYPATH=os.path.abspath("python"))
+
     def test_fastapi_with_sqlalchemy(self):
         self.create_tables()
         self.db.execute("CREATE TABLE users AS SELECT 7 AS id, 'ada' AS name")
@@ -189,6 +215,11 @@ class Recipes(Project):
 
         task = self.check_shutdown(worker, "Warm shutdown", lambda: send("tasks.deposit", [7]))
         task.get(TIMEOUT)
+
+    def test_a_retry_of_a_periodic_task_runs_it(self):
+        self.append("tasks.py", FAIL_ONCE)
+        _, celery = self.start_celery()
+        self.assertEqual(celery.send_task("tasks.send_report").get(2 * TIMEOUT), "sent again")
 
     def prepare_exports(self, failures):
         """The first inserts fail. There is no primary key, so that a repetition would show."""

@@ -169,7 +169,7 @@ test('wrong arguments fail at the call', async ({ db, locks }) => {
   for (const options of [null, false, { check: false }, { checkIsolation: 'no' }])
     await assert.rejects(claim(db.raw, { a: 1 }, options), /TypeError: the only option/)
   await assert.rejects(claim({ dialect: 'oracle', query: db.rows }, { a: 1 }), /dialect must be/)
-  await assert.rejects(claim({ dialect, query() {} }, { a: 1 }), /no row|array of rows/)
+  await assert.rejects(claim({ dialect, query() {} }, { a: 1 }), /array of rows/)
   assert.deepEqual(await db.marks(), [])
 })
 

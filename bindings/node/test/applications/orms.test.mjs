@@ -9,7 +9,7 @@ import { cli, redis } from '../support.mjs'
 import { database, project, tool, tsc } from './projects.mjs'
 
 const locks = connect(redis)
-const samples = ['prisma', 'drizzle', 'kysely', 'postgres'].map((it) => `with-${it}.ts`)
+const samples = ['prisma', 'drizzle', 'kysely', 'knex', 'postgres'].map((it) => `with-${it}.ts`)
 
 const OTHER_FORMS = `import { type Connection, claim } from 'leasehold/fence'
   declare function send(sql: string, values: unknown[]): Promise<unknown[]>
@@ -27,7 +27,9 @@ const databases = {
     const pool = new (require('pg').Pool)({ connectionString: url })
     const [plain, wrapped] = [1, 2].map(() => require('postgres').default(url))
     const { Kysely, PostgresDialect, CamelCasePlugin } = require('kysely')
+    const knex = require('knex')({ client: 'pg', connection: url })
     return {
+      knex,
       rows: async (sql) => (await pool.query(sql)).rows,
       end: () => Promise.all([pool, plain, wrapped].map((it) => it.end())),
       adapter: new (require('@prisma/adapter-pg').PrismaPg)({ connectionString: url }),
@@ -46,6 +48,7 @@ const databases = {
     const pool = require('mysql2/promise').createPool(url)
     const { Kysely, MysqlDialect } = require('kysely')
     return {
+      knex: require('knex')({ client: 'mysql2', connection: url }),
       rows: async (sql) => (await admin.query(sql))[0],
       end: () => Promise.all([admin.end(), pool.end()]),
       adapter: new (require('@prisma/adapter-mariadb').PrismaMariaDb)(url),
@@ -56,7 +59,15 @@ const databases = {
   async sqlite(require, url) {
     const client = require('@libsql/client').createClient({ url })
     const { Kysely, SqliteDialect } = require('kysely')
+    // libsql has the API of better-sqlite3, and needs no install script.
+    class Libsql extends require('knex/lib/dialects/better-sqlite3') {
+      _driver() {
+        return require('libsql')
+      }
+    }
+    const connection = { filename: url.slice('file:'.length) }
     return {
+      knex: require('knex')({ client: Libsql, connection, useNullAsDefault: true }),
       rows: async (sql) => (await client.execute(sql)).rows,
       end: () => client.close(),
       adapter: new (require('@prisma/adapter-libsql').PrismaLibSql)({ url }),
@@ -113,7 +124,7 @@ for (const [dialect, open] of Object.entries(databases)) {
     const { claim, createTable, Stale } = require('leasehold/fence')
     const { rows, end, adapter, ...others } = await open(require, url)
     const prisma = new (require('./generated/client.js').PrismaClient)({ adapter })
-    t.after(() => Promise.all([end(), prisma.$disconnect()]))
+    t.after(() => Promise.all([end(), prisma.$disconnect(), others.knex.destroy()]))
     await rows('CREATE TABLE accounts (id integer NOT NULL, balance integer NOT NULL)')
     await rows('INSERT INTO accounts VALUES (7, 0)')
 

@@ -121,6 +121,28 @@ test('NestJS', async (t) => {
   assert(reports() <= (Date.now() - begun) / 1000, `${reports()} reports`)
 })
 
+test('a NestJS job that gets SIGTERM halfway finishes, and is recorded as succeeded', async (t) => {
+  const cwd = await project(t, ['main.ts'], { type: 'module' })
+  await tsc(cwd, '--module nodenext --experimentalDecorators --emitDecoratorMetadata main.ts')
+  const blocker = await pool.connect()
+  await blocker.query('BEGIN; LOCK accounts')
+  const [socketPath, prefix] = [`${folder(t, tmpdir())}/a`, 'deployment/']
+  const variables = { PORT: socketPath, REPORT_PERIOD_MS: '3000', LEASEHOLD_PREFIX: prefix }
+  const server = launch(t, cwd, 'main.js', variables)
+  const monitor = connect(redis, { prefix })
+  const outcome = async () => (await monitor.jobs())[0]?.lastRun.outcome
+  try {
+    await until(async () => (await outcome()) === 'running')
+    server.child.kill()
+    await until(async () => typeof (await post({ socketPath }, '/none')) !== 'number')
+  } finally {
+    blocker.release(true)
+  }
+  await server.exited
+  assert.match(server.output, /report sent/)
+  assert.equal(await outcome(), 'succeeded', server.output)
+})
+
 test('Next.js standalone', async (t) => {
   const cwd = await project(t, ['next.config.mjs', 'app/accounts/[id]/deposit/route.ts'])
   await tool(cwd, 'next', ['build'])
