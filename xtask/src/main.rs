@@ -18,7 +18,7 @@
 //! | `bench [ROUNDS] [PART...]` | measures against the raw round trip and other libraries |
 //! | `bindings [--optimized]` | builds the Python and Node.js packages in place |
 //! | `bindings pack CLI` | packs what was built, with that CLI binary, and tests installation |
-//! | `dist` | a static binary, a Debian package, a wheel and an npm tarball in `target/packages` |
+//! | `dist [cli] [python] [node]` | the packages of this machine, in `target/packages` |
 //! | `dist --target TARGET [--test]` | the same for a given platform: see `docs/platforms.md` |
 //! | `release TAG` | drafts a GitHub release from the files in `target/packages` |
 //! | `gen [--check]` | rewrites, or checks, what documents say about the code |
@@ -74,9 +74,8 @@ fn main() -> ExitCode {
         ["bindings"] => bindings::prepare(false, false),
         ["bindings", "--optimized"] => bindings::prepare(true, false),
         ["bindings", "lint"] => bindings::lint(),
-        ["bindings", "pack", cli] => bindings::pack(cli.as_ref()),
-        ["dist"] => dist::run(),
-        ["dist", ref rest @ ..] => dist::run_for_targets(rest),
+        ["bindings", "pack", cli] => bindings::pack_debug(cli.as_ref()),
+        ["dist", ref rest @ ..] => dist::run(rest),
         ["release", tag] => dist::release(tag),
         ["bench", ref rest @ ..] => bench::run(rest),
         ["gen"] => generate::run(false),
@@ -124,6 +123,7 @@ usage: cargo xtask test [--deep] [--posix] [--skip=TEXT] [STORE|cli|python|node]
        cargo xtask servers [install [--deep]|list]
        cargo xtask bench [ROUNDS] [PART...]
        cargo xtask bindings [--optimized|lint|pack CLI]
-       cargo xtask dist [--target TARGET]... [--url URL] [--test]
+       cargo xtask dist [cli] [python] [node]
+       cargo xtask dist --target TARGET... [--url URL] [--test]
        cargo xtask release TAG
        cargo xtask gen [--check]";

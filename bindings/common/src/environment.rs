@@ -3,13 +3,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     env,
-    str::FromStr,
 };
 
-use leasehold::backend::postgres::{self, Influence};
-use object_store::{aws::AmazonS3ConfigKey, azure::AzureConfigKey, gcp::GoogleConfigKey};
-
 use crate::failure::{Failure, Result};
+
+#[cfg(feature = "bucket")]
+mod bucket;
 
 pub(crate) const PREFIX: &str = "LEASEHOLD_PREFIX";
 pub(crate) const TOKEN_BASE: &str = "LEASEHOLD_TOKEN_BASE";
@@ -68,6 +67,7 @@ impl<'a> Environment<'a> {
     }
 
     /// Whether a changed variable matters. Logs one that is read, but safe to ignore.
+    #[cfg_attr(not(feature = "postgres"), allow(unused_variables))]
     fn is_read(&self, name: &str, url: &str, has_password: bool) -> bool {
         match &*scheme(url) {
             "file" => {
@@ -81,31 +81,16 @@ impl<'a> Environment<'a> {
             }
             "etcd" | "memory" | "redis" | "redlock" | "unix" | "valkey" | "zookeeper" => false,
             _ if matches!(name, "SSL_CERT_DIR" | "SSL_CERT_FILE") => true,
-            "s3" => is_read_by_bucket(
-                name,
-                url,
-                "AWS_",
-                &[AmazonS3ConfigKey::Bucket, AmazonS3ConfigKey::ConditionalPut],
-            ),
-            "gs" => {
-                matches!(
-                    name,
-                    "GCE_METADATA_HOST"
-                        | "GCE_METADATA_IP"
-                        | "GCE_METADATA_ROOT"
-                        | "SERVICE_ACCOUNT"
-                ) || is_read_by_bucket(name, url, "GOOGLE_", &[GoogleConfigKey::Bucket])
-            }
-            "az" => {
-                matches!(name, "IDENTITY_ENDPOINT" | "IDENTITY_HEADER")
-                    || is_read_by_bucket(name, url, "AZURE_", &[AzureConfigKey::ContainerName])
-            }
+            #[cfg(feature = "bucket")]
+            scheme @ ("s3" | "gs" | "az") => bucket::is_read(name, scheme, url),
             "kubernetes" => {
                 let is_source = matches!(name, "HOME" | "KUBECONFIG");
                 (is_source || name.starts_with("KUBERNETES_SERVICE_"))
                     && !url.contains("kubeconfig=")
             }
+            #[cfg(feature = "postgres")]
             "postgres" | "postgresql" => {
+                use leasehold::backend::postgres::{self, Influence};
                 let influence = postgres::influence(name, url, has_password);
                 if influence == Influence::Minor {
                     tracing::warn!(
@@ -125,21 +110,4 @@ pub(crate) fn scheme(url: &str) -> String {
     let mut words = url.split(|it: char| !it.is_ascii_alphanumeric());
     let first = words.find(|it| !it.is_empty());
     first.unwrap_or_default().to_ascii_lowercase()
-}
-
-/// Whether `name` has `prefix` and is a configuration key that neither Leasehold, which sets
-/// `fixed`, nor an option of the URL overrides.
-fn is_read_by_bucket<K: FromStr + PartialEq>(
-    name: &str,
-    url: &str,
-    prefix: &str,
-    fixed: &[K],
-) -> bool {
-    let parse = |text: &str| text.to_ascii_lowercase().parse::<K>().ok();
-    let query = url.split_once('?').unwrap_or_default().1;
-    let mut options = query
-        .split('&')
-        .filter_map(|it| parse(it.split_once('=')?.0));
-    name.starts_with(prefix)
-        && parse(name).is_some_and(|key| !fixed.contains(&key) && !options.any(|it| it == key))
 }

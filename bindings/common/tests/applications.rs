@@ -106,6 +106,37 @@ fn getting_started() {
         .arg("getting_started"));
 }
 
+#[test]
+#[ignore = "deep: pip and uv build from source"]
+fn install_python() {
+    install("Python");
+}
+
+#[test]
+#[ignore = "deep: npm and pnpm build from source"]
+fn install_node() {
+    install("Node");
+}
+
+#[test]
+#[ignore = "deep: Cargo builds from source"]
+fn install_cli() {
+    install("Cargo");
+}
+
+#[test]
+#[ignore = "deep: installs the packages of `cargo xtask dist node`"]
+fn install_from_a_registry() {
+    install("Registry");
+}
+
+fn install(class: &str) {
+    let redis = RedisServer::start();
+    run(python()
+        .args(["-m", "unittest", &format!("installs.{class}")])
+        .env("LEASEHOLD_TEST_URL", redis.url()));
+}
+
 fn unittest(redis: &RedisServer, postgres: &PostgresServer) -> Command {
     let mut command = python();
     command.args(["-m", "unittest"]);

@@ -248,7 +248,10 @@ fn unknown(url: &str, scheme: &str) -> Error {
 #[allow(dead_code)] // with all stores compiled in
 fn feature_off(scheme: &str, feature: &str) -> Error {
     let message = format!("this program was built without the store for {scheme}: URLs");
-    let hint = format!("build the crate leasehold with the feature {feature:?}");
+    let hint = format!(
+        "build the crate leasehold with the feature {feature:?}; for pip or npm, add {feature} to \
+         LEASEHOLD_STORES and install again"
+    );
     Error::new(ErrorKind::Invalid, message).with_hint(hint)
 }
 

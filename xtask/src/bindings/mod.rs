@@ -13,12 +13,13 @@ use std::{
 
 use anyhow::{Context, Result};
 
-pub(crate) use self::pack::{Contents, copy_files, glibc_minor_version, pack};
+pub(crate) use self::pack::{Contents, copy_files, glibc_minor_version, pack, remove_files};
 use crate::{
     servers,
     workspace::{cargo, read, root, run},
 };
 
+mod npm;
 mod pack;
 
 /// The folder of a virtual environment's programs.
@@ -28,13 +29,44 @@ const SCRIPTS: &str = if EXE_SUFFIX.is_empty() {
     "Scripts"
 };
 
+/// A package with a native module.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Language {
+    Python,
+    Node,
+}
+
+impl Language {
+    pub(crate) const fn package(self) -> &'static str {
+        match self {
+            Self::Python => "leasehold-python",
+            Self::Node => "leasehold-node",
+        }
+    }
+
+    /// The file that Cargo builds with `profile`.
+    fn module(self, profile: &str) -> PathBuf {
+        let name = self.package().replace('-', "_");
+        root().join(format!("target/{profile}/{DLL_PREFIX}{name}{DLL_SUFFIX}"))
+    }
+
+    /// Installs the pinned tools into `target/python` or `bindings/node/node_modules`.
+    pub(crate) fn install_tools(self) -> Result<()> {
+        match self {
+            Self::Python => pip_install("requirements-dev.txt"),
+            Self::Node => npm_install(&root().join("bindings/node")),
+        }
+    }
+}
+
 /// Makes both packages importable from their folders, with debug or optimized native modules.
 /// `deep` also installs the drivers and frameworks that the recipes need.
 pub(crate) fn prepare(optimized: bool, deep: bool) -> Result<()> {
     install_tools(deep)?;
     let mut build = cargo();
     if optimized {
-        build.args(["build", "--profile", "dist"]);
+        // What pip and npm build, so that the published figures hold for them.
+        build.args(["build", "--profile", "source"]);
         build.args(["-p", "leasehold-python", "-p", "leasehold-node"]);
     } else {
         // Selecting a test gives the features of `cargo test`, so nothing is compiled twice.
@@ -42,14 +74,16 @@ pub(crate) fn prepare(optimized: bool, deep: bool) -> Result<()> {
         build.args(["--bin", "leasehold", "--test", "packages"]);
     }
     run(&mut build)?;
-    let profile = if optimized { "dist" } else { "debug" };
-    let built = |name| root().join(format!("target/{profile}/{DLL_PREFIX}{name}{DLL_SUFFIX}"));
+    let profile = if optimized { "source" } else { "debug" };
     emptied(root().join("bindings/node/dist"))?;
     run(node("npm")?.args(["exec", "--no", "tsc"]))?;
-    fs::copy(built("leasehold_node"), node_addon(&node_platform()?))?;
+    fs::copy(
+        Language::Node.module(profile),
+        node_addon(&node_platform()?),
+    )?;
     // A process may have the old file mapped.
     let _ = fs::remove_file(python_module());
-    fs::copy(built("leasehold_python"), python_module())?;
+    fs::copy(Language::Python.module(profile), python_module())?;
     Ok(())
 }
 
@@ -63,30 +97,37 @@ pub(crate) fn lint() -> Result<()> {
     run(node("npm")?.args(["exec", "--no", "--", "tsc", "--strict", "--noEmit"]))
 }
 
-/// Installs the pinned tools into `target/python` and `bindings/node/node_modules`, and with `deep`
-/// the Node.js frameworks into `target/frameworks`.
+/// Packs what `prepare` has built without optimisation, and tests the installation.
+pub(crate) fn pack_debug(cli: &Path) -> Result<()> {
+    let cli = cli.canonicalize()?;
+    pack(Language::Python, "debug", &cli)?;
+    pack(Language::Node, "debug", &cli)
+}
+
+/// Installs the tools of both languages, and with `deep` the frameworks: those of Node.js into
+/// `target/frameworks`.
 pub(crate) fn install_tools(deep: bool) -> Result<()> {
     servers::install_interpreters().deny()?;
-    let environment = root().join("target/python");
-    if !environment
-        .join(format!("{SCRIPTS}/pip{EXE_SUFFIX}"))
-        .exists()
-    {
-        create_environment(&environment)?;
-    }
-    let mut pip = python();
-    pip.args(["-m", "pip", "install", "-q", "--disable-pip-version-check"]);
-    pip.args(["--no-compile", "-r", "requirements-dev.txt"]);
+    Language::Python.install_tools()?;
     if deep {
-        pip.args(["-r", "examples/requirements.txt"]);
+        pip_install("examples/requirements.txt")?;
         let frameworks = root().join("target/frameworks");
         fs::create_dir_all(&frameworks)?;
         let manifest = root().join("bindings/node/examples/frameworks/package.json");
         fs::copy(manifest, frameworks.join("package.json"))?;
         npm_install(&frameworks)?;
     }
-    run(&mut pip)?;
-    npm_install(&root().join("bindings/node"))
+    Language::Node.install_tools()
+}
+
+fn pip_install(requirements: &str) -> Result<()> {
+    let environment = root().join("target/python");
+    if !(environment.join(format!("{SCRIPTS}/pip{EXE_SUFFIX}"))).exists() {
+        create_environment(&environment)?;
+    }
+    let mut pip = python();
+    pip.args(["-m", "pip", "install", "-q", "--disable-pip-version-check"]);
+    run(pip.args(["--no-compile", "-r", requirements]))
 }
 
 fn npm_install(folder: &Path) -> Result<()> {

@@ -16,9 +16,9 @@ use self::{
     runner::Runner,
     target::{System, Target},
 };
-pub(crate) use self::{release::release, tools::zigbuild};
+pub(crate) use self::{release::release, target::node_platforms, tools::zigbuild};
 use crate::{
-    bindings::{self, Contents, emptied},
+    bindings::{self, Contents, Language, emptied},
     servers,
     workspace::{cargo, root, run as run_command},
 };
@@ -40,18 +40,50 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The largest size of the static binary.
 const MAX_SIZE: u64 = 20_000_000;
 
-/// Makes and tries the packages of this machine in `target/packages`.
-pub(crate) fn run() -> Result<()> {
-    let program = static_cli()?;
-    bindings::prepare(true, false)?;
-    bindings::pack(&program)
+/// What `dist` can build alone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Part {
+    Cli,
+    Package(Language),
+}
+
+const PARTS: [(&str, Part); 3] = [
+    ("cli", Part::Cli),
+    ("python", Part::Package(Language::Python)),
+    ("node", Part::Package(Language::Node)),
+];
+
+/// Makes and tries the packages that `arguments` ask for, or all of this machine.
+pub(crate) fn run(arguments: &[&str]) -> Result<()> {
+    let options = Options::parse(arguments)?;
+    if !options.targets.is_empty() {
+        return run_for_targets(&options);
+    }
+    let parts = options.parts;
+    prerequisites::check(&parts, &[], false)?;
+    let mut cli = parts.contains(&Part::Cli).then(static_cli).transpose()?;
+    let mut languages = vec![Language::Python, Language::Node];
+    languages.retain(|&it| parts.contains(&Part::Package(it)));
+    if languages.is_empty() {
+        return Ok(());
+    }
+    languages.iter().try_for_each(|it| it.install_tools())?;
+    let mut build = cargo();
+    build.args(["build", "--profile", "dist", "--all-features"]);
+    build.args(languages.iter().flat_map(|it| ["-p", it.package()]));
+    let cli = cli.get_or_insert_with(|| {
+        build.args(["-p", "leasehold-cli"]);
+        root().join("target/dist/leasehold")
+    });
+    run_command(&mut build)?;
+    (languages.iter()).try_for_each(|&it| bindings::pack(it, "dist", cli))
 }
 
 /// Makes the static binary and the Debian package, and returns the binary's path.
-pub(crate) fn static_cli() -> Result<PathBuf> {
-    servers::install_interpreters();
-    prerequisites::check(&[], false)?;
-    let dist = emptied(root().join("target/packages"))?;
+fn static_cli() -> Result<PathBuf> {
+    let dist = root().join("target/packages");
+    fs::create_dir_all(&dist)?;
+    bindings::remove_files(&dist, ".deb")?;
     let target = format!("{ARCH}-unknown-linux-musl");
     run_command(Command::new("rustup").args(["target", "add", &target]))?;
     let mut build = cargo();
@@ -74,10 +106,9 @@ pub(crate) fn static_cli() -> Result<PathBuf> {
 
 /// Makes the packages of each `--target` in `target/packages/TARGET`, installs them, and has all
 /// that can run here increment one counter under one lock.
-pub(crate) fn run_for_targets(arguments: &[&str]) -> Result<()> {
-    let options = Options::parse(arguments)?;
+fn run_for_targets(options: &Options) -> Result<()> {
     servers::install_interpreters();
-    prerequisites::check(&options.targets, options.url.is_none())?;
+    prerequisites::check(&options.parts, &options.targets, options.url.is_none())?;
     bindings::install_tools(false)?;
     let host = Host::detect();
     let prepare = |&target| anyhow::Ok((build::prepare(target)?, Runner::prepare(target, &host)?));
@@ -106,6 +137,7 @@ pub(crate) fn run_for_targets(arguments: &[&str]) -> Result<()> {
 
 #[derive(Debug, Default, PartialEq)]
 struct Options<'a> {
+    parts: Vec<Part>,
     targets: Vec<Target>,
     /// A store to use instead of a Redis server that `dist` starts.
     url: Option<&'a str>,
@@ -126,13 +158,27 @@ impl<'a> Options<'a> {
                 }
                 "--url" => options.url = Some(value()?),
                 "--test" => options.test = true,
-                _ => bail!("dist takes --target TARGET, --url URL and --test"),
+                _ => match PARTS.iter().find(|it| it.0 == word) {
+                    Some(&(_, part)) => options.parts.push(part),
+                    None => bail!(
+                        "dist takes {}, or --target TARGET with --url URL and --test",
+                        PARTS.map(|it| it.0).join(", ")
+                    ),
+                },
             }
         }
+        let has_target = !options.targets.is_empty();
         ensure!(
-            !options.targets.is_empty(),
+            has_target || options.url.is_none() && !options.test,
             "--url and --test need a --target"
         );
+        ensure!(
+            !has_target || options.parts.is_empty(),
+            "--target builds every package in one run, so name none"
+        );
+        if options.parts.is_empty() {
+            options.parts = PARTS.map(|it| it.1).into();
+        }
         Ok(options)
     }
 }
@@ -207,6 +253,7 @@ mod tests {
     fn a_repeated_target_is_built_once() {
         let options = Options::parse(&["--target", ARM, "--test", "--target", ARM, "--url", "a:"]);
         let expected = Options {
+            parts: PARTS.map(|it| it.1).into(),
             targets: vec![Target::parse(ARM).unwrap()],
             url: Some("a:"),
             test: true,
@@ -221,6 +268,8 @@ mod tests {
             (&["--target", "arm64"], ARM),
             (&["--test"], "need a --target"),
             (&[ARM], "--target TARGET"),
+            (&["npm"], "python, node"),
+            (&["python", "--target", ARM], "name none"),
         ] {
             let error = Options::parse(arguments).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");

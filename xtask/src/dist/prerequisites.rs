@@ -9,20 +9,19 @@ use std::{
 use anyhow::{Result, ensure};
 
 use super::{
+    Part,
     runner::{self, Emulator},
     target::{System, Target},
 };
-use crate::{servers::find, workspace::read};
+use crate::{bindings::Language, servers::find, workspace::read};
 
 /// A program, and how to get it.
 type Tool = (&'static str, &'static str);
 
-const ALWAYS: [Tool; 4] = [
-    ("rustup", "install Rust with rustup"),
-    ("python3", "install Python 3.11 or later"),
-    ("node", "install Node.js 20.5 or later"),
-    ("npm", "install Node.js 20.5 or later"),
-];
+const RUSTUP: Tool = ("rustup", "install Rust with rustup");
+const PYTHON: Tool = ("python3", "install Python 3.11 or later");
+const NODE: Tool = ("node", "install Node.js 20.5 or later");
+const NPM: Tool = ("npm", NODE.1);
 const DPKG: Tool = ("dpkg-deb", "sudo apt-get install dpkg");
 const MICROMAMBA: Tool = ("micromamba", "install it from conda-forge");
 const MINGW: Tool = (
@@ -59,10 +58,10 @@ impl Host {
     }
 }
 
-/// An error that lists all that is missing for `targets`, or for plain `dist` if there are none.
-pub(super) fn check(targets: &[Target], needs_redis: bool) -> Result<()> {
+/// An error that lists all that is missing for `targets`, or for `parts` on this machine.
+pub(super) fn check(parts: &[Part], targets: &[Target], needs_redis: bool) -> Result<()> {
     let host = Host::detect();
-    let mut problems = problems(targets, needs_redis, &host, |it| find(it).is_some());
+    let mut problems = problems(parts, targets, needs_redis, &host, |it| find(it).is_some());
     let needs_qemu = |&it| Emulator::of(it, &host) == Some(Emulator::Qemu);
     if targets.iter().any(needs_qemu) && !runner::has_private_binfmt() {
         problems.push(
@@ -76,16 +75,23 @@ pub(super) fn check(targets: &[Target], needs_redis: bool) -> Result<()> {
 }
 
 fn problems(
+    parts: &[Part],
     targets: &[Target],
     needs_redis: bool,
     host: &Host,
     is_installed: impl Fn(&str) -> bool,
 ) -> Vec<String> {
-    let (mut problems, mut tools) = (Vec::new(), BTreeSet::from(ALWAYS));
+    let (mut problems, mut tools) = (Vec::new(), BTreeSet::new());
     tools.extend(needs_redis.then_some(REDIS));
-    if targets.is_empty() && host.os == "linux" {
-        tools.extend([MUSL_GCC, DPKG, READELF]);
-    } else if targets.is_empty() {
+    if !targets.is_empty() {
+        tools.extend([RUSTUP, PYTHON, NODE, NPM]);
+    } else if host.os == "linux" {
+        tools.extend(parts.iter().flat_map(|part| match part {
+            Part::Cli => &[RUSTUP, MUSL_GCC, DPKG, READELF][..],
+            Part::Package(Language::Python) => &[PYTHON, READELF],
+            Part::Package(Language::Node) => &[NODE, NPM],
+        }));
+    } else {
         problems.push(format!("on {}, pass --target", host.os));
     }
     for &target in targets {
@@ -119,15 +125,17 @@ fn problems(
 mod tests {
     use super::*;
 
-    /// The first word of each problem on a Debian machine that has only what is always needed.
+    /// The first word of each problem on a Debian machine that has only Rust, Python and Node.js.
     fn missing(arch: &'static str, triples: &[&str]) -> Vec<String> {
         let targets: Vec<_> = triples
             .iter()
             .map(|it| Target::parse(it).unwrap())
             .collect();
         let (os, debian) = ("linux", Some("mirror".into()));
-        let is_installed = |program: &str| ALWAYS.iter().any(|it| it.0 == program);
+        let is_installed =
+            |program: &str| [RUSTUP, PYTHON, NODE, NPM].iter().any(|it| it.0 == program);
         let problems = problems(
+            &crate::dist::PARTS.map(|it| it.1),
             &targets,
             !targets.is_empty(),
             &Host { os, arch, debian },
@@ -157,6 +165,20 @@ mod tests {
             "x86_64-w64-mingw32-gcc",
         ];
         assert_eq!(missing("x86_64", &targets), expected);
+    }
+
+    #[test]
+    fn a_package_needs_only_its_own_tools() {
+        let (os, arch, debian) = ("linux", "x86_64", None);
+        let host = Host { os, arch, debian };
+        for (language, tools) in [
+            (Language::Python, ["python3", "readelf"]),
+            (Language::Node, ["node", "npm"]),
+        ] {
+            let parts = [Part::Package(language)];
+            let problems = problems(&parts, &[], false, &host, |it| tools.contains(&it));
+            assert_eq!(problems, [""; 0]);
+        }
     }
 
     #[test]

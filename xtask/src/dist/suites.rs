@@ -34,7 +34,7 @@ pub(super) fn run(installed: &[Installed], url: &str) -> Result<()> {
         if let Some(mut node) = it.node() {
             // The tests load the package from its source folder, where addons live side by side.
             let dist = it.home.join("node_modules/leasehold/dist");
-            copy_files(&dist, &root().join("bindings/node/dist"), |_| true)?;
+            copy_files(&dist, &root().join("bindings/node/dist"))?;
             // One file at a time: some tests pause the server.
             node.args(["--test", "--test-concurrency=1"]);
             run("node", node.args(node_tests()?))?;

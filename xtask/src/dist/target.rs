@@ -19,6 +19,12 @@ const TRIPLES: [(&str, System); 8] = [
     ("x86_64-pc-windows-msvc", System::Msvc),
 ];
 
+/// The platforms that have an npm package.
+pub(crate) fn node_platforms() -> impl Iterator<Item = String> {
+    let targets = TRIPLES.into_iter().flat_map(|it| Target::parse(it.0));
+    targets.map(Target::node_platform)
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Target {
     pub(super) triple: &'static str,

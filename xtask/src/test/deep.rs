@@ -46,8 +46,8 @@ const fn suites(store: &'static str) -> [Tests; 3] {
 const PARTS: &[(&str, Part)] = &[
     // First, so that what stays built is the usual implementation.
     ("posix", Task(|| on_posix(&[&format!("--skip={SEQUENCES}")]))),
-    ("dist-cli", Task(|| packaging(|| dist::static_cli().map(drop)))),
-    ("dist", Task(|| packaging(dist::run))),
+    ("dist-cli", Task(|| packaging(|| dist::run(&["cli"])))),
+    ("dist", Task(|| packaging(|| dist::run(&[])))),
     ("sequences", Only(&[(STORES, SEQUENCES), (SIMULATION, SEQUENCES), ("--test packages", SEQUENCES)])),
     ("simulation-memory", Only(&[(SIMULATION, "memory::")])),
     ("simulation-register", Only(&[(SIMULATION, "register::")])),
@@ -81,6 +81,9 @@ const PARTS: &[(&str, Part)] = &[
     ("deployments-sql", Only(&[(DEPLOYMENTS, "mysql:: postgres::")])),
     ("deployments", Only(&[(DEPLOYMENTS, "")])),
     ("packages", Only(&[("--test packages", "")])),
+    ("install-python", Only(&[("--test applications", "install_python")])),
+    ("install-node", Only(&[("--test applications", "install_node")])),
+    ("install", Only(&[("--test applications", "install_")])),
     ("applications", Only(&[("--test applications", "")])),
     ("rest", Rest),
 ];
@@ -265,7 +268,14 @@ mod tests {
             parts.map(|it| it.0).collect()
         };
         assert_eq!(parts(Scope::needs_releases), ["released"]);
-        let packages = ["sequences", "packages", "applications"];
+        let packages = [
+            "sequences",
+            "packages",
+            "install-python",
+            "install-node",
+            "install",
+            "applications",
+        ];
         assert_eq!(parts(Scope::needs_packages), packages);
         let optimised = parts(Scope::needs_optimised_simulation);
         let is_simulation = |part: &&str| part.starts_with("simulation");

@@ -1,0 +1,3 @@
+require('./built.js')
+exports.memoryStore = undefined
+module.exports = require('../dist/testing.js')

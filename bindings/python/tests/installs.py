@@ -1,0 +1,195 @@
+"""Installs the checkout's last commit as a user would, in folders outside it."""
+
+import base64
+import hashlib
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tarfile
+import tempfile
+import threading
+import unittest
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+CLONE = Path(__file__).resolve().parents[3]
+GIT = f"git+{CLONE.as_uri()}"
+PNPM = "npx --yes pnpm@10"
+
+JOBS = {
+    "job.py": """
+import leasehold
+from leasehold import fence, testing
+leasehold.connect().cron("report", "@daily", timezone="UTC", record=True).run_now(print, "ran")
+""",
+    "job.mjs": """
+import { connect } from 'leasehold'
+import { claim } from 'leasehold/fence'
+import { memoryStore } from 'leasehold/testing'
+const job = connect().cron('report', '@daily', { timezone: 'UTC', record: true })
+await job.runNow(() => console.log('ran'))
+""",
+    "package.json": "{}",
+}
+
+
+class Install(unittest.TestCase):
+    def setUp(self):
+        self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        foreign = ("LEASEHOLD", "PYTHON", "PYO3", "CARGO_PKG", "CARGO_MANIFEST", "LIBSQLITE3")
+        self.environment = {
+            **{name: it for name, it in os.environ.items() if not name.startswith(foreign)},
+            "LEASEHOLD_URL": os.environ["LEASEHOLD_TEST_URL"],
+            "LEASEHOLD_PREFIX": self.folder.name,
+            # Both only save time.
+            "LEASEHOLD_STORES": "redis",
+            "CARGO_TARGET_DIR": str(CLONE / "target/installs"),
+        }
+        for name, text in JOBS.items():
+            (self.folder / name).write_text(text)
+
+    def shell(self, script, fails=False, **variables):
+        options = {"cwd": self.folder, "env": self.environment | variables, "text": True}
+        done = subprocess.run(["/bin/sh", "-ec", script], capture_output=True, **options)
+        self.assertEqual(done.returncode != 0, fails, done.stdout + done.stderr)
+        return done.stdout + done.stderr
+
+    def check(self, job, cli):
+        """Runs a job. The CLI must show its record, and run a command under its guard process."""
+        self.assertIn("ran", self.shell(job))
+        self.assertRegex(self.shell(f"{cli} jobs"), "report .* succeeded")
+        self.shell(f"{cli} run other -- sh -c 'exit 7' || [ $? = 7 ]")
+
+    def without_toolchain(self, *programs):
+        """A PATH with only these programs."""
+        folder = self.folder / "path"
+        folder.mkdir()
+        for name in ("sh", *programs):
+            (folder / name).symlink_to(shutil.which(name))
+        return str(folder)
+
+    def clone(self):
+        self.shell(f"git clone -q '{CLONE}' clone")
+
+
+class Python(Install):
+    def setUp(self):
+        super().setUp()
+        self.shell(f"'{sys.executable}' -m venv venv")
+
+    def test_pip_with_every_store(self):
+        self.shell(f"venv/bin/pip install '{GIT}'", LEASEHOLD_STORES="")
+        self.check("venv/bin/python job.py", "venv/bin/leasehold")
+        self.assertEqual((self.folder / "venv/bin/leasehold").read_bytes()[:4], b"\x7fELF")
+        self.shell("""venv/bin/python -c 'import leasehold; leasehold.connect("etcd://a")' """)
+
+    def test_uv(self):
+        self.shell("venv/bin/pip install uv; venv/bin/uv init --bare --name app")
+        self.shell(f"venv/bin/uv add --no-cache --python venv/bin/python '{GIT}'")
+        self.check("venv/bin/uv run job.py", "venv/bin/uv run leasehold")
+        left_out = """.venv/bin/python -c 'import leasehold; leasehold.connect("etcd://a")' """
+        self.assertIn("add etcd to LEASEHOLD_STORES", self.shell(left_out, fails=True))
+
+    def test_the_sdist_builds(self):
+        self.clone()
+        self.shell("venv/bin/pip install build; venv/bin/python -m build --sdist -o . clone")
+        self.shell("rm -rf clone; venv/bin/pip install --no-cache-dir leasehold-*.tar.gz")
+        self.check("venv/bin/python job.py", "venv/bin/leasehold")
+
+    def test_errors_name_the_remedy(self):
+        install = f"venv/bin/pip install '{GIT}#subdirectory=bindings/python'"
+        said = self.shell(install, fails=True, PATH=self.without_toolchain("git"))
+        self.assertRegex(said, "needs Rust 1.* rustup.rs.*; install a C compiler")
+        said = self.shell(install, fails=True, LEASEHOLD_STORES="postgresql")
+        self.assertRegex(said, 'has "postgresql", but takes .* postgres,')
+
+
+class Node(Install):
+    def test_npm_from_git(self):
+        self.shell(f"npm install '{GIT}'")
+        self.check("node job.mjs", "npx leasehold")
+        self.assertEqual(list(self.locked()), ["", "node_modules/leasehold"])
+        script = """
+            for (const name of ['index', 'fence', 'testing']) {
+              const load = (it) => import(`./node_modules/leasehold/bindings/node/${it}/${name}.js`)
+              const source = fs.readFileSync(`node_modules/leasehold/bindings/node/source/${name}.js`)
+              load('dist').then((built) => Object.keys(built.default)
+                .filter((it) => it !== 'statements')
+                .forEach((it) => assert(source.includes(`exports.${it} =`), it)))
+            }"""
+        self.shell('node -e "$SCRIPT"', SCRIPT=script)
+
+    def test_npm_from_a_path(self):
+        self.clone()
+        self.shell("npm install --ignore-scripts ./clone")
+        self.assertIn("skipped its `prepare` script", self.shell("node job.mjs", fails=True))
+        for path in ("./clone", "./clone/bindings/node"):
+            self.shell(f"npm uninstall leasehold; git -C clone clean -fdxq; npm install {path}")
+            self.check("node job.mjs", "npx leasehold")
+
+    def test_pnpm(self):
+        self.shell(f"{PNPM} add --store-dir=store --allow-build=leasehold '{GIT}'")
+        self.check("node job.mjs", "node_modules/.bin/leasehold")
+
+    def test_errors_name_the_remedy(self):
+        install = f"npm install '{GIT}'"
+        said = self.shell(install, fails=True, PATH=self.without_toolchain("git", "node", "npm"))
+        self.assertRegex(said, "needs Rust 1.* rustup.rs.*; install a C compiler")
+        said = self.shell(install, fails=True, LEASEHOLD_STORES="postgresql")
+        self.assertRegex(said, 'has "postgresql", but takes .* postgres,')
+
+    def locked(self):
+        return json.loads((self.folder / "package-lock.json").read_text())["packages"]
+
+
+class Cargo(Install):
+    def test_cargo_install(self):
+        self.shell(f"cargo install --locked --root . --git '{CLONE.as_uri()}' leasehold-cli")
+        job = "bin/leasehold run report --cron @daily --timezone UTC --now -- echo ran"
+        self.check(job, "bin/leasehold")
+
+
+class Registry(Install):
+    """The packages that `cargo xtask dist node` has made for a registry, on a local one."""
+
+    def setUp(self):
+        super().setUp()
+        self.served = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        handler = partial(SimpleHTTPRequestHandler, directory=self.served)
+        server = self.enterContext(ThreadingHTTPServer(("127.0.0.1", 0), handler))
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        self.addCleanup(server.shutdown)
+        self.url = f"http://127.0.0.1:{server.server_port}"
+        self.options = f"--registry={self.url} --cache=cache --no-audit"
+        main, platform = sorted(CLONE.glob("target/packages/npm/*.tgz"))
+        self.publish(main)
+        self.publish(platform)
+        self.publish(platform, name="@leasehold/darwin-arm64", os=["darwin"], cpu=["arm64"], libc=None)
+
+    def publish(self, tarball, **changes):
+        with tarfile.open(tarball) as archive:
+            manifest = json.load(archive.extractfile("package/package.json")) | changes
+        shutil.copy(tarball, self.served)
+        digest = base64.b64encode(hashlib.sha512(tarball.read_bytes()).digest()).decode()
+        manifest["dist"] = {"tarball": f"{self.url}/{tarball.name}", "integrity": f"sha512-{digest}"}
+        name, version = manifest["name"], manifest["version"]
+        index = {"name": name, "dist-tags": {"latest": version}, "versions": {version: manifest}}
+        (self.served / name).parent.mkdir(exist_ok=True)
+        (self.served / name).write_text(json.dumps(index))
+
+    def test_a_mac_and_a_linux_server_share_one_lock_file(self):
+        platforms = partial(os.listdir, self.folder / "node_modules/@leasehold")
+        self.shell(f"npm install {self.options} --os=darwin --cpu=arm64 leasehold")
+        self.assertEqual(platforms(), ["darwin-arm64"])
+        self.assertIn("optional dependencies", self.shell("node job.mjs", fails=True))
+        self.assertIn("optional dependencies", self.shell("npx leasehold jobs", fails=True))
+        self.shell(f"npm ci {self.options} --ignore-scripts")
+        self.assertEqual([it.split("-")[0] for it in platforms()], ["linux"])
+        self.check("node job.mjs", "npx leasehold")
+
+    def test_pnpm(self):
+        self.shell(f"{PNPM} add --store-dir=store --registry={self.url} leasehold")
+        self.check("node job.mjs", "node_modules/.bin/leasehold")
