@@ -33,7 +33,7 @@ class NativeParts(BuildHookInterface[Any]):
         build_data.update(pure_python=False, tag=f"cp311-abi3-{parts['platform']}")
 
 
-def compile_parts() -> dict[str, str | None]:
+def compile_parts() -> dict[str, Any]:
     packages, features = ["leasehold-python"], [f"leasehold-bindings/{it}" for it in stores()]
     if sys.platform != "win32":
         packages += ["leasehold-cli"]
@@ -68,7 +68,9 @@ def stores() -> list[str]:
 
 
 def check_toolchain() -> None:
-    [needed] = re.findall(r'rust-version = "1\.(\d+)', (WORKSPACE / "Cargo.toml").read_text("utf-8"))
+    [needed] = re.findall(
+        r'rust-version = "1\.(\d+)', (WORKSPACE / "Cargo.toml").read_text("utf-8")
+    )
     version, remedies = "", []
     if shutil.which("cargo"):
         cargo = subprocess.run(["cargo", "--version"], cwd=WORKSPACE, stdout=subprocess.PIPE)
@@ -76,7 +78,9 @@ def check_toolchain() -> None:
     if not any(int(it) >= int(needed) for it in re.findall(r"cargo 1\.(\d+)", version)):
         remedies += ["install Rust from https://rustup.rs, or run `rustup update stable`"]
     if sys.platform != "win32" and "CC" not in os.environ and not shutil.which("cc"):
-        remedies += ["install a C compiler (Debian: build-essential; macOS: xcode-select --install)"]
+        remedies += [
+            "install a C compiler (Debian: build-essential; macOS: xcode-select --install)"
+        ]
     if remedies:
         need = f"building from source needs Rust 1.{needed} and a C compiler"
         sys.exit(f"leasehold: {need}: {'; '.join(remedies)}")

@@ -55,16 +55,26 @@ function compileTypeScript() {
   const manifest = { dependencies: { typescript, '@types/node': types } }
   fs.writeFileSync(join(tools, 'package.json'), JSON.stringify(manifest))
   // The options undo what the outer install passes down in its environment.
-  const options = ['--prefix=.', '--global=false', '--include=optional', '--package-lock-only=false']
+  const options = [
+    '--prefix=.',
+    '--global=false',
+    '--include=optional',
+    '--package-lock-only=false',
+  ]
   run(tools, 'npm', ['install', '--no-audit', '--no-fund', '--ignore-scripts', ...options])
-  const [tsc, typeRoots] = ['typescript/bin/tsc', '@types'].map((it) => join(tools, 'node_modules', it))
+  const [tsc, typeRoots] = ['typescript/bin/tsc', '@types'].map((it) =>
+    join(tools, 'node_modules', it),
+  )
   run(folder, process.execPath, [tsc, '--typeRoots', typeRoots])
 }
 
 /** @param {string} platform */
 function compileRust(platform) {
   const args = ['build', '--locked', '--profile=source', '--no-default-features']
-  args.push('--package=leasehold-node', ...stores.map((it) => `--features=leasehold-bindings/${it}`))
+  args.push(
+    '--package=leasehold-node',
+    ...stores.map((it) => `--features=leasehold-bindings/${it}`),
+  )
   if (!isWindows) {
     args.push('--package=leasehold-cli')
     args.push(...[...stores, 'serve'].map((it) => `--features=leasehold-cli/${it}`))
@@ -88,8 +98,14 @@ function compileRust(platform) {
 /** @type {(cwd: string, program: string, args: string[]) => string} */
 function run(cwd, program, args) {
   const shell = isWindows && program === 'npm'
-  const { status, error, stdout } = spawnSync(program, args, { cwd, shell, stdio: ['ignore', 'pipe', 'inherit'], maxBuffer: 2 ** 28 })
-  if (status !== 0) fail(`${program} failed: ${error?.message ?? (program === 'cargo' ? 'see above' : stdout)}`)
+  const { status, error, stdout } = spawnSync(program, args, {
+    cwd,
+    shell,
+    stdio: ['ignore', 'pipe', 'inherit'],
+    maxBuffer: 2 ** 28,
+  })
+  if (status !== 0)
+    fail(`${program} failed: ${error?.message ?? (program === 'cargo' ? 'see above' : stdout)}`)
   return stdout.toString()
 }
 

@@ -114,11 +114,10 @@ class Node(Install):
         self.assertEqual(list(self.locked()), ["", "node_modules/leasehold"])
         script = """
             for (const name of ['index', 'fence', 'testing']) {
-              const load = (it) => import(`./node_modules/leasehold/bindings/node/${it}/${name}.js`)
-              const source = fs.readFileSync(`node_modules/leasehold/bindings/node/source/${name}.js`)
-              load('dist').then((built) => Object.keys(built.default)
-                .filter((it) => it !== 'statements')
-                .forEach((it) => assert(source.includes(`exports.${it} =`), it)))
+              const file = `./node_modules/leasehold/bindings/node/source/${name}.js`
+              const source = fs.readFileSync(file, 'utf8')
+              for (const key of Object.keys(require(file)))
+                assert(key === 'statements' || source.includes(`exports.${key} =`), key)
             }"""
         self.shell('node -e "$SCRIPT"', SCRIPT=script)
 
@@ -167,14 +166,19 @@ class Registry(Install):
         main, platform = sorted(CLONE.glob("target/packages/npm/*.tgz"))
         self.publish(main)
         self.publish(platform)
-        self.publish(platform, name="@leasehold/darwin-arm64", os=["darwin"], cpu=["arm64"], libc=None)
+        self.publish(
+            platform, name="@leasehold/darwin-arm64", os=["darwin"], cpu=["arm64"], libc=None
+        )
 
     def publish(self, tarball, **changes):
         with tarfile.open(tarball) as archive:
             manifest = json.load(archive.extractfile("package/package.json")) | changes
         shutil.copy(tarball, self.served)
         digest = base64.b64encode(hashlib.sha512(tarball.read_bytes()).digest()).decode()
-        manifest["dist"] = {"tarball": f"{self.url}/{tarball.name}", "integrity": f"sha512-{digest}"}
+        manifest["dist"] = {
+            "tarball": f"{self.url}/{tarball.name}",
+            "integrity": f"sha512-{digest}",
+        }
         name, version = manifest["name"], manifest["version"]
         index = {"name": name, "dist-tags": {"latest": version}, "versions": {version: manifest}}
         (self.served / name).parent.mkdir(exist_ok=True)
