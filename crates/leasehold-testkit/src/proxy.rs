@@ -49,6 +49,8 @@ enum Rule {
     Pass,
     /// Everything passes, this much later in each direction.
     Delay(Duration),
+    /// Replies pass this much later on connections that are older than the rule.
+    Lag(Duration, Instant),
     /// Nothing passes and nothing is lost: it arrives after recovery.
     BlackHole,
     /// Requests pass, replies are thrown away.
@@ -149,6 +151,11 @@ impl Proxy {
     /// Lets everything arrive `late`, in each direction.
     pub fn delay(&self, late: Duration) {
         self.set(Rule::Delay(late));
+    }
+
+    /// Lets the replies on existing connections arrive `late`. New connections are fast.
+    pub fn lag_replies(&self, late: Duration) {
+        self.set(Rule::Lag(late, Instant::now()));
     }
 
     /// As [`Proxy::delay`] by half of `round_trip`, and the TCP handshake takes a round trip too.
@@ -346,6 +353,7 @@ struct Pipe {
     /// Whether a request had the text whose replies are to be thrown away.
     named: Arc<AtomicBool>,
     swallowed: bool,
+    opened: Instant,
 }
 
 impl Pipe {
@@ -364,6 +372,7 @@ impl Pipe {
             held: VecDeque::new(),
             named: Arc::clone(named),
             swallowed: false,
+            opened: Instant::now(),
         }
     }
 
@@ -380,6 +389,23 @@ impl Pipe {
             }
             _ => false,
         }
+    }
+
+    fn delay(&self, rule: Rule) -> Duration {
+        match (rule, self.direction) {
+            (Rule::Delay(late), _) => late,
+            (Rule::Lag(late, since), Direction::Replies) if self.opened < since => late,
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// Delivers what the other end sent before it closed.
+    async fn flush(&mut self) -> io::Result<()> {
+        while let Some((due, bytes)) = self.held.pop_front() {
+            sleep_until(due).await;
+            self.to.write_all(&bytes).await?;
+        }
+        Ok(())
     }
 
     /// Passes bytes on until either end closes, bytes are missing, or a fault of `trap` hits.
@@ -402,13 +428,16 @@ impl Pipe {
                 read = self.from.read(&mut buffer), if !silent => {
                     let read = read?;
                     if read == 0 {
+                        if let Rule::Lag(..) = rule {
+                            self.flush().await?;
+                        }
                         return Ok(None);
                     }
                     if self.swallows(rule, &buffer[..read]) {
                         self.swallowed = true;
                         continue;
                     }
-                    let late = if let Rule::Delay(late) = rule { late } else { Duration::ZERO };
+                    let late = self.delay(rule);
                     self.held.push_back((Instant::now() + late, buffer[..read].to_vec()));
                     if let Some(fault) = trap.and_then(Trap::count) {
                         return Ok(Some(fault));

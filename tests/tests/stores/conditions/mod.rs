@@ -5,14 +5,19 @@
 
 #![allow(clippy::large_futures, clippy::future_not_send)]
 
-use std::time::Duration;
+use std::{
+    io::{self, Seek},
+    sync::Arc,
+    time::Duration,
+};
 
-use leasehold::{Client, Guard, backend::health::Verdict};
+use leasehold::{Client, ErrorKind, Guard, backend::health::Verdict};
 use leasehold_testkit::proxy::Proxy;
 use tokio::{
     task::JoinHandle,
     time::{sleep, timeout},
 };
+use tracing::instrument::WithSubscriber;
 
 use self::deployment::Deployment;
 use crate::common::{SOON, connect, connect_with_defaults, enqueue, until};
@@ -72,6 +77,31 @@ async fn replies_after_the_call_timeout(store: Deployment) {
     for _ in 0..2 {
         client.inspect("kept").await.unwrap_err();
         renewed(&kept).await;
+    }
+}
+
+table!(a_slow_reply_hides_no_loss);
+
+/// The holder's replies are late, so a repeat of its release on a new connection passes them.
+async fn a_slow_reply_hides_no_loss(store: Deployment) {
+    let holder = connect_with_defaults(&store.url).await;
+    let guard = hold(&holder, "job", LONG_TTL).await;
+    let owner = holder.inspect("job").await.unwrap().holders.remove(0).value;
+    store.each_proxy(|it| it.lag_replies(Duration::from_millis(1400)));
+    let operator = connect(&store.url).await;
+    assert!(operator.force_release("job", &owner).await.unwrap());
+    let mut log = Arc::new(tempfile::tempfile().unwrap());
+    let logger = tracing_subscriber::fmt().with_writer(Arc::clone(&log));
+    let released = guard.release().with_subscriber(logger.finish()).await;
+    log.rewind().unwrap();
+    let warns = io::read_to_string(log)
+        .unwrap()
+        .contains("outcome is unknown");
+    // These stop reading a slow connection once a new one has overtaken it.
+    let loses_reply = ["etcd", "redlock", "zookeeper"].map(|it| store.url.starts_with(it));
+    match released {
+        Ok(()) => assert!(warns && loses_reply.contains(&true), "warned: {warns}"),
+        Err(error) => assert_eq!(error.kind(), ErrorKind::Lost),
     }
 }
 

@@ -129,6 +129,10 @@ impl Call {
         }
     }
 
+    pub(super) fn is_release(&self) -> bool {
+        matches!(self.script.name, "release" | "drop" | "drop_free")
+    }
+
     pub(super) fn arg(mut self, word: impl AsRef<[u8]>) -> Self {
         self.command.arg(word.as_ref());
         self

@@ -271,7 +271,10 @@ impl Reconnector {
             new = connection.stalls.overtaken(clock, probe) => Some(new),
             new = connection.listener_stalls.overtaken(clock, probe) => Some(new),
         };
-        connection.close();
+        match successor {
+            Some(_) => connection.retire(),
+            None => connection.close(),
+        }
         successor
     }
 

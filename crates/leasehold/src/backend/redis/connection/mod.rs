@@ -64,7 +64,10 @@ pub(super) struct Connection {
     subscribed: Mutex<HashMap<String, Arc<OnceCell<bool>>>>,
     pub(super) address: Address,
     pub(super) server: ServerInfo,
+    /// No more requests are sent. A child of `closed`.
     broken: CancellationToken,
+    /// No more replies count.
+    closed: CancellationToken,
     call_timeout: Duration,
     stalls: Arc<StallDetector>,
     listener_stalls: Arc<StallDetector>,
@@ -139,8 +142,8 @@ impl Connection {
         router: &Arc<Router>,
         before: Option<&ServerInfo>,
     ) -> Result<Self, Failure> {
-        let broken = CancellationToken::new();
-        let (ended, router) = (broken.clone(), Arc::clone(router));
+        let closed = CancellationToken::new();
+        let (ended, router) = (closed.clone(), Arc::clone(router));
         let on_push = move |push: PushInfo| match push.kind {
             PushKind::Disconnection => ended.cancel(),
             PushKind::Message => {
@@ -152,7 +155,7 @@ impl Connection {
         };
         let mut raw = RawConnection::open_resp3(config, on_push).await?;
         let server = handshake::run(&mut raw.inner, config, before).await?;
-        Ok(Self::new(config, raw, server, broken))
+        Ok(Self::new(config, raw, server, closed))
     }
 
     async fn open_resp2(
@@ -177,7 +180,7 @@ impl Connection {
         config: &Config,
         raw: RawConnection,
         server: ServerInfo,
-        broken: CancellationToken,
+        closed: CancellationToken,
     ) -> Self {
         Self {
             inner: raw.inner,
@@ -185,7 +188,8 @@ impl Connection {
             subscribed: Mutex::default(),
             address: config.address.clone(),
             server,
-            broken,
+            broken: closed.child_token(),
+            closed,
             call_timeout: config.call_timeout,
             stalls: raw.stalls,
             listener_stalls: Arc::default(),
@@ -209,6 +213,12 @@ impl Connection {
 
     /// Ends the connection: what was learned about the server does not hold any more.
     pub(super) fn close(&self) {
+        self.closed.cancel();
+    }
+
+    /// Gives up a slow connection. Only a release still waits for its reply, because no repeat can
+    /// tell whether the lock had been lost.
+    pub(super) fn retire(&self) {
         self.broken.cancel();
     }
 
@@ -219,7 +229,11 @@ impl Connection {
 
     /// Runs a script, by its hash if the server knows it.
     pub(super) async fn run(&self, call: &Call) -> Result<Value, Fault> {
-        match self.ask(&call.command).await {
+        let end = match call.is_release() {
+            true => &self.closed,
+            false => &self.broken,
+        };
+        match self.ask_until(&call.command, end).await {
             // Nothing ran, so sending it again is safe.
             Err(fault) if fault.is("NOSCRIPT") => self.run_uncached(call).await,
             answer => answer,
@@ -283,10 +297,14 @@ impl Connection {
 
     /// Sends one command and waits for its reply, no longer than the configured limit.
     pub(super) async fn ask(&self, command: &Cmd) -> Result<Value, Fault> {
+        self.ask_until(command, &self.broken).await
+    }
+
+    async fn ask_until(&self, command: &Cmd, end: &CancellationToken) -> Result<Value, Fault> {
         let mut inner = self.inner.clone();
         // It is large, and would be moved and kept by each of the many futures around it.
         let reply = Box::pin(inner.send_packed_command(command));
-        let reply = self.bounded(reply).await?;
+        let reply = self.bounded_by(self.call_timeout, end, reply).await?;
         let reply = reply.and_then(Value::extract_error);
         reply.map_err(|error| self.classify(error))
     }
@@ -298,7 +316,7 @@ impl Connection {
     async fn ask_within(&self, batch: &Pipeline, limit: Duration) -> Result<Vec<Value>, Fault> {
         let mut inner = self.inner.clone();
         let replies = inner.send_packed_commands(batch, 0, batch.len());
-        let replies = self.bounded_by(limit, replies).await?;
+        let replies = self.bounded_by(limit, &self.broken, replies).await?;
         replies.map_err(|error| self.classify(error))
     }
 
@@ -364,21 +382,23 @@ impl Connection {
     }
 
     async fn bounded<T>(&self, reply: impl Future<Output = T>) -> Result<T, Fault> {
-        self.bounded_by(self.call_timeout, reply).await
+        self.bounded_by(self.call_timeout, &self.broken, reply)
+            .await
     }
 
-    /// Waits for `limit`, and not at all once the connection is broken. A timeout leaves the
+    /// Waits for `limit`, and not at all once `ended` is cancelled. A timeout leaves the
     /// connection open: the server may be slow, and renewals wait longer.
     async fn bounded_by<T>(
         &self,
         limit: Duration,
+        ended: &CancellationToken,
         reply: impl Future<Output = T>,
     ) -> Result<T, Fault> {
         let end = self.clock.now().after(limit);
         tokio::select! {
             biased;
             reply = reply => Ok(reply),
-            () = self.broken.cancelled() => {
+            () = ended.cancelled() => {
                 Err(Fault::Disconnected(Failure::no_answer("the connection was lost")))
             }
             () = self.clock.sleep_until(end) => {
@@ -391,7 +411,7 @@ impl Connection {
     /// Tells a refusal from a broken connection, and gives up a connection that is no use.
     fn classify(&self, error: RedisError) -> Fault {
         if failure::ends_connection(&error) {
-            self.broken.cancel();
+            self.close();
         }
         if error.code().is_some() {
             Fault::Refused(error)
