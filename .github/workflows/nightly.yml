@@ -9,12 +9,24 @@ permissions:
   contents: read
 
 jobs:
+  plan:
+    runs-on: ubuntu-latest
+    outputs:
+      tasks: ${{ steps.list.outputs.tasks }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: list
+        run: |
+          cargo xtask test --deep --list > parts
+          echo "tasks=$(jq -Rnc '["ci", "breaks", "test --deep --part " + inputs]' parts)" >> "$GITHUB_OUTPUT"
+
   check:
+    needs: plan
     name: cargo xtask ${{ matrix.task }}
     strategy:
       fail-fast: false
       matrix:
-        task: [ci, test --deep --resume]
+        task: ${{ fromJSON(needs.plan.outputs.tasks) }}
     runs-on: ubuntu-latest
     timeout-minutes: 300
     container:
@@ -44,20 +56,22 @@ jobs:
       - if: matrix.task != 'ci'
         run: apt-get update && apt-get install -y --no-install-recommends default-jdk-headless maven
       # The released CLIs never change. They are saved before any test can fail.
-      - if: matrix.task != 'ci'
+      - if: contains(matrix.task, 'released') || matrix.task == 'breaks'
         id: clis
         uses: actions/cache/restore@v4
         with:
           path: target/servers/bin/leasehold-*
           key: released-clis-bookworm-${{ hashFiles('xtask/src/released.rs') }}
           restore-keys: released-clis-bookworm-
-      - if: matrix.task != 'ci'
+      - if: steps.clis.outcome == 'success'
         run: cargo xtask test --deep --part released-clis
-      - if: matrix.task != 'ci' && steps.clis.outputs.cache-hit != 'true'
+      - if: steps.clis.outcome == 'success' && steps.clis.outputs.cache-hit != 'true'
         uses: actions/cache/save@v4
         with:
           path: target/servers/bin/leasehold-*
           key: ${{ steps.clis.outputs.cache-primary-key }}
+      - if: matrix.task == 'breaks'
+        run: cargo xtask servers install --deep
       - run: cargo xtask ${{ matrix.task }}
       - if: failure()
         uses: actions/upload-artifact@v4

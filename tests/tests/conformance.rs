@@ -51,10 +51,7 @@ mod memory {
 
 /// Between machines, where no clock is common.
 mod mysql {
-    leasehold_testkit::conformance!(
-        #[ignore = "deep: the lock logic is that of PostgreSQL"]
-        leasehold_tests::topology::Mysql
-    );
+    leasehold_testkit::conformance!(leasehold_tests::topology::Mysql);
 }
 
 mod postgres {

@@ -154,6 +154,11 @@ class Cargo(Install):
 class Registry(Install):
     """The packages that `cargo xtask dist node` has made for a registry, on a local one."""
 
+    @classmethod
+    def setUpClass(cls):
+        if not (CLONE / "target/packages/npm").exists():
+            subprocess.run(["cargo", "xtask", "dist", "node"], cwd=CLONE, check=True)
+
     def setUp(self):
         super().setUp()
         self.served = Path(self.enterContext(tempfile.TemporaryDirectory()))

@@ -27,6 +27,8 @@ pub(super) struct Run {
     filters: Vec<String>,
     /// Its `--skip` options, which the name of its log leaves out.
     skips: Vec<String>,
+    /// What it filters out belongs to its tier, and is not merely in another run or part.
+    pub(super) leaves_out: bool,
     pub(super) command: Command,
 }
 
@@ -63,6 +65,7 @@ pub(super) fn plan(tests: &[Program], scope: &Scope) -> Result<Plan> {
                 let cases = SEQUENCES_COVER.map(|store| format!("--skip={store}::client_"));
                 run.skips.extend(cases);
             }
+            run.leaves_out = scope.quick || !scope.deep && run.filters.is_empty();
             run.command.args(&run.filters).args(&run.skips);
             run.command.args(scope.deep.then_some("--include-ignored"));
         }
@@ -110,6 +113,7 @@ impl Run {
             name,
             filters: filters.into(),
             skips: Vec::new(),
+            leaves_out: false,
             command,
         }
     }
@@ -143,7 +147,15 @@ impl Run {
 
 /// On these stores, random sequences replace the conformance suite's cases for the public API in the
 /// short tier. Those still run in virtual time, with `--deep`, and for a single store.
-const SEQUENCES_COVER: [&str; 6] = ["etcd", "file", "postgres", "redis", "redlock", "zookeeper"];
+const SEQUENCES_COVER: [&str; 7] = [
+    "etcd",
+    "file",
+    "mysql",
+    "postgres",
+    "redis",
+    "redlock",
+    "zookeeper",
+];
 
 const DOCUMENTS: &str = "--doc";
 

@@ -54,7 +54,10 @@ fn finish(mut run: Run) -> Result<(Tally, String)> {
         .status()
         .with_context(|| format!("cannot start {typed}"))?;
     let output = String::from_utf8_lossy(&fs::read(&path)?).into_owned();
-    let tally = Tally::of(&output, status.success());
+    let mut tally = Tally::of(&output, status.success());
+    if run.leaves_out {
+        tally.skip_filtered();
+    }
     Ok((tally, format!("{output}\nended with {status}")))
 }
 

@@ -11,6 +11,8 @@ pub(super) struct Tally {
     pub(super) skipped: u64,
     /// How many of the skipped tests need a missing server.
     pub(super) without_server: u64,
+    /// The tests that a name filter or `--skip` left out.
+    filtered: u64,
 }
 
 impl Tally {
@@ -22,6 +24,11 @@ impl Tally {
             tally.failed = 1;
         }
         tally
+    }
+
+    /// Counts the tests that were filtered out as skipped, because no other run has them.
+    pub(super) const fn skip_filtered(&mut self) {
+        self.skipped += self.filtered;
     }
 
     /// Counts the tests that stopped for lack of a server or of Linux as skipped, and returns
@@ -59,6 +66,7 @@ impl Tally {
         self.passed += before("passed");
         self.failed += before("failed");
         self.skipped += before("ignored");
+        self.filtered += before("filtered");
     }
 }
 
@@ -92,8 +100,10 @@ mod tests {
         let output = "running 4 tests\n\
             test result: ok. 4 passed; 0 failed; 1 ignored; 0 measured; 2 filtered out\n\
             test result: FAILED. 2 passed; 3 failed; 0 ignored; 0 measured\n";
-        let tally = Tally::of(output, false);
+        let mut tally = Tally::of(output, false);
         assert_eq!(tally.to_string(), "6 passed, 3 failed, 1 skipped");
+        tally.skip_filtered();
+        assert_eq!(tally.to_string(), "6 passed, 3 failed, 3 skipped");
     }
 
     #[test]
