@@ -248,7 +248,11 @@ impl Epoch {
         let (data, clock) = (&state.data, state.clock(state.offset));
         let time = self.token_time(data, clock);
         let known = data.sequence.max(data.last_token).max(client.floor);
-        let due = MARGINS.due(data.epoch(), clock, state.clock(self.client_offset));
+        let here = state.clock(self.client_offset);
+        let due = match self.design {
+            Design::NoSlew => self.token_time(data, here.clamp(clock, clock + GAP)),
+            _ => MARGINS.due(data.epoch(), clock, here),
+        };
         let is_same = data.identity == state.identity;
         match self.design {
             Design::JumpAtStart if !is_same || data.started > data.since => {

@@ -13,45 +13,19 @@ use std::{
 
 use leasehold_core::{
     FencingToken, Grant, Instant, Mode, Renewed, Ttl,
-    lease::{self, Loss, Outcome, Renew},
-    lifecycle::{Actions, Conversion, Event, Lifecycle, Notification, Phase, Terms},
+    lease::{Outcome, Renew},
+    lifecycle::{Conversion, Event, Lifecycle, Notification, Phase, Terms},
     validity::Drift,
 };
 use stateright::{Model, Property};
 
+use self::rules::{RULES, Rule};
+
+mod rules;
+
 const MIN_HOLD: Option<Duration> = Some(Duration::from_secs(5));
 /// Shorter than the TTL.
 const MAX_HOLD: Duration = Duration::from_secs(10);
-
-/// What must hold, in the order of [`Rule`].
-const RULES: [&str; 11] = [
-    "one guard per owner",
-    "one release in flight",
-    "no guard or new request while a release is pending",
-    "the minimum hold survives, if the guard reached its caller",
-    "every possible grant is released or handed over",
-    "a lease that was handed over is only released on request",
-    "only a caller, a shutdown, a maximum hold or the store's reply starts a release",
-    "the end of a guard is final, and announced",
-    "a guard ends at its deadline, and when the store says so",
-    "no guard is valid after a shutdown",
-    "a notification wakes a waiter, and has its grant renewed at once",
-];
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Rule {
-    OneGuard,
-    OneRelease,
-    ReleaseIsLast,
-    MinimumHold,
-    NoLeak,
-    HandOverStays,
-    ReleaseHasCause,
-    EndIsFinal,
-    Loss,
-    Shutdown,
-    Wake,
-}
 
 /// The model. It records the transitions between phases that it comes across.
 #[derive(Clone, Debug, Default)]
@@ -242,10 +216,6 @@ impl State {
         Instant::ORIGIN.after(Duration::from_secs(if self.is_late { 100 } else { 1 }))
     }
 
-    fn require(&mut self, holds: bool, rule: Rule) {
-        self.broken = self.broken.or((!holds).then_some(rule));
-    }
-
     /// What `event` means for the caller and the store. `is_accepted` unless it was refused.
     fn follow(&mut self, at: usize, event: Event, is_accepted: bool, before: Phase) {
         let owner = &mut self.owners[at];
@@ -289,87 +259,6 @@ impl State {
             Event::Released => self.is_stored = false,
             _ => {}
         }
-    }
-
-    /// The rules about one event, which found its owner as in `before`.
-    fn check_step(&mut self, at: usize, before: &Owner, event: Event, actions: Actions) {
-        let (owner, now) = (self.owners[at].clone(), self.now());
-        let (old, new) = (&before.lifecycle, &owner.lifecycle);
-        self.require(
-            !(actions.release && before.has_background_release),
-            Rule::OneRelease,
-        );
-        if owner.releases() > 0 || matches!(new.phase(), Phase::Converting(_)) {
-            let earned = MIN_HOLD.filter(|_| owner.was_delivered && !owner.was_missing);
-            self.require(new.terms().min_hold == earned, Rule::MinimumHold);
-        }
-        let is_second = event == Event::Reserve && before.caller.is_some();
-        self.require(!is_second || actions.refusal.is_some(), Rule::OneGuard);
-        let is_reserved = old.phase() == Phase::Reserved;
-        let is_refused = event == Event::ReleaseLease && actions.refusal.is_some();
-        self.require(!(is_reserved && is_refused), Rule::NoLeak);
-        self.require(
-            !is_reserved || new.phase() == Phase::Reserved || actions.wake,
-            Rule::Wake,
-        );
-        let is_capped =
-            now >= new.lease().cap() && new.lease().state() == lease::State::Lost(Loss::Expired);
-        let has_cause = match event {
-            Event::Release | Event::ReleaseLease | Event::CallerGone | Event::Shutdown => true,
-            Event::Convert(_) | Event::Converted { .. } => !new.is_held(),
-            Event::Granted { .. } => self.is_closed,
-            _ => owner.was_missing && !before.was_missing,
-        };
-        self.require(
-            has_cause || is_capped || owner.releases() <= before.releases(),
-            Rule::ReleaseHasCause,
-        );
-        self.require(!is_capped || new.phase() != Phase::Lost, Rule::NoLeak);
-        let (was, is) = (old.lease().state(), new.lease().state());
-        let is_granted = matches!(event, Event::Granted { .. });
-        self.require(was.is_held() || was == is || is_granted, Rule::EndIsFinal);
-        self.require(
-            old.phase() != Phase::Done || new.phase() == Phase::Done,
-            Rule::EndIsFinal,
-        );
-        let is_lost = was.is_held() && matches!(is, lease::State::Lost(_));
-        self.require(actions.signal_loss || !is_lost, Rule::EndIsFinal);
-        self.require(
-            actions.wake || !old.is_held() || new.is_held(),
-            Rule::EndIsFinal,
-        );
-        self.require(!new.is_held() || now < new.lease().deadline(), Rule::Loss);
-        self.require(
-            actions.reschedule || old.wake_at() == new.wake_at(),
-            Rule::Wake,
-        );
-        self.require(
-            actions.wake
-                || before.was_overtaken
-                || !owner.was_overtaken
-                || old.clone().inbox() == new.clone().inbox(),
-            Rule::Wake,
-        );
-        let needs_renewal = is_granted && owner.was_overtaken && new.is_held();
-        self.require(!needs_renewal || new.wake_at() == Some(now), Rule::Wake);
-    }
-
-    /// The rules about all owners together.
-    fn check(&mut self) {
-        let count = |is: fn(&Owner) -> bool| self.owners.iter().filter(|it| is(it)).count();
-        let guards = count(|it| it.lifecycle.is_held());
-        let releases: usize = self.owners.iter().map(Owner::releases).sum();
-        let requests = count(|it| matches!(it.caller, Some(Caller::Adopts | Caller::Converts(_))));
-        let is_idle = count(|it| it.caller.is_some()) + releases == 0;
-        let is_clean = self.registered.is_none() && (!self.is_stored || self.is_handed_over);
-        let revoked = count(|it| (it.was_revoked || it.was_missing) && it.lifecycle.is_held());
-        self.require(guards <= 1, Rule::OneGuard);
-        self.require(releases <= 1, Rule::OneRelease);
-        self.require(releases == 0 || guards + requests == 0, Rule::ReleaseIsLast);
-        self.require(releases == 0 || !self.is_handed_over, Rule::HandOverStays);
-        self.require(!is_idle || is_clean, Rule::NoLeak);
-        self.require(revoked == 0, Rule::Loss);
-        self.require(!self.is_closed || guards == 0, Rule::Shutdown);
     }
 }
 

@@ -146,6 +146,15 @@ fn a_live_run_blocks_the_next_occurrence_and_a_killed_one_is_not_repeated() {
 }
 
 #[test]
+fn a_maximum_hold_ends_a_hung_run_so_that_the_next_occurrence_runs() {
+    let (store, [first, second]) = (&Store::new(), [20, 0].map(Daily::minutes_ago));
+    let hung = first.start(store, "--max-hold 1s", &["sleep", "300"]).end();
+    assert_eq!(hung.code(), 123, "{hung:?}");
+    assert_eq!(record(store)["last_run"]["outcome"], "terminated");
+    assert!(!first.runs(store, "", 0) && second.runs(store, "--max-hold 1m", 0));
+}
+
+#[test]
 fn a_call_after_the_deadline_needs_no_store_and_explains_itself_on_a_terminal() {
     let (store, daily) = (
         &Store::at(&format!("redis://{}", refusing_address())),

@@ -393,7 +393,8 @@ mod tests {
     fn a_lease_ends_for_us_no_later_than_in_the_store() {
         assert!(lease(0, 0).is_over());
         let lease = lease(27, 30);
-        assert!(!lease.is_over());
+        let end_in_the_store = Clock::system().now().after(span(30));
+        assert!(*lease.kept() <= Some(end_in_the_store) && !lease.is_over());
         lease.end();
         assert!(lease.is_over());
     }
