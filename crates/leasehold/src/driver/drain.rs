@@ -4,6 +4,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use leasehold_core::{
     Name,
+    lease::{Loss, State},
     lifecycle::{Event, Notification, Phase},
 };
 
@@ -36,9 +37,13 @@ impl Driver {
                 return Ok(names);
             }
         }
-        // Otherwise a run that has just failed could be recorded as terminated by the shutdown.
-        let recorded = shared.observers.idle();
-        (shared.clock.within(shared.settings.call_limit, recorded)).await;
+        // The last release has only begun. And a run that has just failed must not be recorded as
+        // terminated by the shutdown.
+        let settled = async {
+            shared.pending.idle().await;
+            shared.observers.idle().await;
+        };
+        (shared.clock.within(shared.settings.call_limit, settled)).await;
         Ok(Vec::new())
     }
 
@@ -57,7 +62,13 @@ impl Driver {
     }
 }
 
-/// A downgrade has no valid guard while it is in flight, but its work goes on.
-const fn is_in_use(inner: &Inner) -> bool {
-    inner.lifecycle.is_held() || matches!(inner.lifecycle.phase(), Phase::Converting(_))
+/// Two phases keep others out without a valid guard: a downgrade in flight, and a holder that was
+/// asked to release and whose work is still stopping.
+pub(super) const fn is_in_use(inner: &Inner) -> bool {
+    let lifecycle = &inner.lifecycle;
+    match lifecycle.phase() {
+        Phase::Converting(_) => true,
+        Phase::Lost => matches!(lifecycle.lease().state(), State::Lost(Loss::Revoked)),
+        _ => lifecycle.is_held(),
+    }
 }

@@ -18,7 +18,9 @@ use leasehold_core::{
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::{progress::InFlightGuard, reaper::Job, shared::Shared, telemetry::Telemetry};
+use super::{
+    drain::is_in_use, progress::InFlightGuard, reaper::Job, shared::Shared, telemetry::Telemetry,
+};
 use crate::backend::Failure;
 
 /// The state of one owner, and the means to wake those who wait on it.
@@ -160,9 +162,10 @@ impl Shared {
         }
         let now = self.clock.now();
         let before = inner.lifecycle.lease().state();
-        let was_converting = matches!(inner.lifecycle.phase(), Phase::Converting(_));
+        let was_in_use = is_in_use(&inner);
         let actions = inner.lifecycle.apply(now, event);
         let after = inner.lifecycle.lease().state();
+        let ends_use = was_in_use && !is_in_use(&inner);
         let is_capped = inner.lifecycle.lease().has_reached_cap();
         // Dropped last, so that a shutdown returns only after the owner is forgotten.
         let _finished = if inner.lifecycle.phase().is_pending() {
@@ -215,7 +218,7 @@ impl Shared {
         if let Some(since) = held_since {
             telemetry.given_up(now - since, after != State::Released);
         }
-        if wake || was_converting {
+        if wake || ends_use {
             state.changed.notify_waiters();
         }
         if signal_loss {

@@ -102,3 +102,18 @@ async fn a_downgrade_in_flight_is_running_work() {
     assert_eq!(held.unwrap().len(), 1);
     reader.unwrap().check().unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_that_was_asked_to_release_keeps_others_out_until_it_has_stopped() {
+    let memory = Memory::new();
+    let (client, operator) = (client(&memory), client(&memory));
+    let guard = client.lock("job").acquire().await.unwrap();
+    let owner = operator.inspect("job").await.unwrap().holders.remove(0);
+    assert!(operator.ask_to_release("job", &owner.value).await.unwrap());
+    guard.lost().await;
+    assert_eq!(client.drain(MINUTE / 60).await.unwrap().len(), 1);
+    assert!(!operator.inspect("job").await.unwrap().is_free());
+    let begun = Instant::now();
+    let (held, ()) = tokio::join!(biased; client.drain(MINUTE), async { drop(guard) });
+    assert_eq!((held.unwrap(), begun.elapsed().as_secs()), (vec![], 0));
+}
