@@ -62,10 +62,9 @@ impl Config {
         Url::read(url, "postgres postgresql", |url| {
             url.ignore(IGNORED);
             let shared = url.take("schema")?;
-            let schema = match url.take("leasehold_schema")? {
-                None => environment::schema()?.or(shared),
-                own => own,
-            };
+            let schema = (url.take("leasehold_schema")?)
+                .or_else(environment::schema)
+                .or(shared);
             let has_timeout = url
                 .options
                 .iter()
@@ -82,11 +81,14 @@ impl Config {
     /// so that locks are renewed also while the pool is exhausted.
     ///
     /// It keeps a handle to the pool and reads the settings for each new connection, so it follows
-    /// `set_connect_options`. The pool's `after_connect` hook does not run.
+    /// `set_connect_options`. The pool's `after_connect` hook does not run. The schema is that of
+    /// `LEASEHOLD_SCHEMA`, if it is set.
     #[must_use]
     pub fn from_pool(pool: &PgPool) -> Self {
         let mut config = Self::new(vec![Server::from_pool(&pool.connect_options())]);
         config.pool = Some(Arc::new(AssertUnwindSafe(pool.clone())));
+        // `Postgres::connect` validates it.
+        config.schema = environment::schema().unwrap_or(config.schema);
         config
     }
 

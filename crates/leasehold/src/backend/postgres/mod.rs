@@ -39,6 +39,8 @@ impl Postgres {
     ///
     /// Safe: the connection is closed. The table may have been made.
     pub async fn connect(config: Config) -> Result<Self, Failure> {
+        let schema = config.schema.clone();
+        let config = config.with_schema(&schema)?;
         for finding in &config.server(0).security.findings {
             warnings::advise(finding.to_string());
         }

@@ -101,8 +101,9 @@ pub(crate) fn connect_timeout() -> Option<Duration> {
 }
 
 /// The schema of the lock table, for a URL that an application shares.
-pub(crate) fn schema() -> Result<Option<String>, Failure> {
-    text(SCHEMA)
+pub(crate) fn schema() -> Option<String> {
+    let value = env::var_os(SCHEMA).filter(|it| !it.is_empty())?;
+    Some(value.to_string_lossy().into_owned())
 }
 
 const SCHEMA: &str = "LEASEHOLD_SCHEMA";

@@ -271,9 +271,14 @@ impl Reconnector {
             new = connection.stalls.overtaken(clock, probe) => Some(new),
             new = connection.listener_stalls.overtaken(clock, probe) => Some(new),
         };
-        match successor {
-            Some(_) => connection.retire(),
-            None => connection.close(),
+        // A former primary's reply must not count.
+        match &successor {
+            Some(new)
+                if new.address == connection.address && new.server.run == connection.server.run =>
+            {
+                connection.retire()
+            }
+            _ => connection.close(),
         }
         successor
     }
