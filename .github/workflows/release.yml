@@ -30,6 +30,11 @@ jobs:
       - uses: ./.github/actions/setup
         id: setup
       - run: cargo xtask dist --target ${{ matrix.target }} --test ${{ steps.setup.outputs.store }}
+      # Every target writes the sdist and the main npm package, and only one copy may be merged.
+      - if: matrix.target != 'x86_64-unknown-linux-gnu'
+        shell: bash
+        working-directory: target/packages/${{ matrix.target }}
+        run: rm leasehold-*[0-9].tar.gz npm/leasehold-[0-9]*.tgz
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.target }}

@@ -52,10 +52,12 @@ def compile_parts() -> dict[str, Any]:
     for message in map(json.loads, build.stdout.splitlines()):
         if message["reason"] == "compiler-artifact":
             files[message["target"]["name"], message["target"]["kind"][0]] = message["filenames"][0]
+    # From macOS 11 on, installers accept only a minor version of 0.
+    platform = re.sub(r"macosx-(?!10)(\d+)\.\d+", r"macosx-\1.0", sysconfig.get_platform())
     return {
         "module": files["leasehold_python", "cdylib"],
         "cli": files.get(("leasehold", "bin")),
-        "platform": re.sub("[-.]", "_", sysconfig.get_platform()),
+        "platform": re.sub("[-.]", "_", platform),
     }
 
 

@@ -61,7 +61,9 @@ class Install(unittest.TestCase):
         """Runs a job. The CLI must show its record, and run a command under its guard process."""
         self.assertIn("ran", self.shell(job))
         self.assertRegex(self.shell(f"{cli} jobs"), "report .* succeeded")
-        self.shell(f"{cli} run other -- sh -c 'exit 7' || [ $? = 7 ]")
+        script = "echo $folder; exit 7"
+        said = self.shell(f"{cli} -q run other -- sh -c '{script}' || echo $?", folder="kept")
+        self.assertIn("kept\n7\n", said)
 
     def without_toolchain(self, *programs):
         """A PATH with only these programs."""
