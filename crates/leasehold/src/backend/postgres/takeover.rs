@@ -66,7 +66,8 @@ impl Inbox {
 }
 
 /// A server and a connection to take over from one whose query, `sent` then, is overdue. It is
-/// opened if others wait, or after the call timeout. `None` once the store is closed.
+/// opened if others wait, or after half the call timeout: then it is ready for the withdrawal of a
+/// call that times out. `None` once the store is closed.
 pub(super) async fn replacement(
     config: &Config,
     id: u64,
@@ -79,7 +80,8 @@ pub(super) async fn replacement(
     let inbox = Mutex::new(inbox);
     let probe = || async {
         let mut inbox = inbox.lock().await;
-        while inbox.is_empty() && !inbox.is_closed() && !has_timed_out() {
+        let due = sent.after(config.call_timeout / 2);
+        while inbox.is_empty() && !inbox.is_closed() && clock.now() < due {
             pause(hedge::DELAY / 20).await;
         }
         if inbox.is_closed() {
