@@ -272,12 +272,9 @@ impl Reconnector {
             new = connection.listener_stalls.overtaken(clock, probe) => Some(new),
         };
         // A former primary's reply must not count.
-        match &successor {
-            Some(new)
-                if new.address == connection.address && new.server.run == connection.server.run =>
-            {
-                connection.retire()
-            }
+        let run = connection.server.run.as_ref();
+        match successor.as_ref().and_then(|it| it.server.run.as_ref()) {
+            Some(same) if Some(same) == run => connection.retire(),
             _ => connection.close(),
         }
         successor
