@@ -4,6 +4,7 @@ import base64
 import hashlib
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -65,12 +66,12 @@ class Install(unittest.TestCase):
         said = self.shell(f"{cli} -q run other -- sh -c '{script}' || echo $?", folder="kept")
         self.assertIn("kept\n7\n", said)
 
-    def without_toolchain(self, *programs):
-        """A PATH with only these programs."""
-        folder = self.folder / "path"
-        folder.mkdir()
-        for name in ("sh", *programs):
-            (folder / name).symlink_to(shutil.which(name))
+    def without_toolchain(self):
+        """A PATH with every program but Cargo and the C compiler."""
+        (folder := self.folder / "path").mkdir()
+        programs = {it.name: it for at in os.get_exec_path()[::-1] for it in Path(at).glob("*")}
+        for name in programs.keys() - {"cargo", "cc"}:
+            (folder / name).symlink_to(programs[name])
         return str(folder)
 
     def clone(self):
@@ -103,8 +104,8 @@ class Python(Install):
 
     def test_errors_name_the_remedy(self):
         install = f"venv/bin/pip install '{GIT}#subdirectory=bindings/python'"
-        said = self.shell(install, fails=True, PATH=self.without_toolchain("git"))
-        self.assertRegex(said, "needs Rust 1.* rustup.rs.*; install a C compiler")
+        said = self.shell(install, fails=True, PATH=self.without_toolchain())
+        self.assertRegex(said, "needs Rust 1.*rustup.rs.*; install a C compiler")
         said = self.shell(install, fails=True, LEASEHOLD_STORES="postgresql")
         self.assertRegex(said, 'has "postgresql", but takes .* postgres,')
 
@@ -132,13 +133,16 @@ class Node(Install):
             self.check("node job.mjs", "npx leasehold")
 
     def test_pnpm(self):
-        self.shell(f"{PNPM} add --store-dir=store --allow-build=leasehold '{GIT}'")
+        add = f"{PNPM} add --store-dir=store '{GIT}'"
+        [entry] = re.findall(r"onlyBuiltDependencies:\n.*", self.shell(add, fails=True))
+        (self.folder / "pnpm-workspace.yaml").write_text(entry)
+        self.shell(add)
         self.check("node job.mjs", "node_modules/.bin/leasehold")
 
     def test_errors_name_the_remedy(self):
         install = f"npm install '{GIT}'"
-        said = self.shell(install, fails=True, PATH=self.without_toolchain("git", "node", "npm"))
-        self.assertRegex(said, "needs Rust 1.* rustup.rs.*; install a C compiler")
+        said = self.shell(install, fails=True, PATH=self.without_toolchain())
+        self.assertRegex(said, "needs Rust 1.*rustup.rs.*; install a C compiler")
         said = self.shell(install, fails=True, LEASEHOLD_STORES="postgresql")
         self.assertRegex(said, 'has "postgresql", but takes .* postgres,')
 
