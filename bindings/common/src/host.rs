@@ -133,9 +133,13 @@ impl Host {
                 .map(|(variable, option)| (variable, self.language.spell(option)))
                 .unzip();
         (!variables.is_empty() && scheme(url) != "memory").then(|| {
+            let instead = match self.language {
+                Language::Java => "fromEnvironment()",
+                _ => "connect() without a URL",
+            };
             format!(
                 "connect(url) ignores {}, so its locks or fencing tokens can differ from the \
-                 CLI's: call connect() without a URL, or pass {}",
+                 CLI's: call {instead}, or pass {}",
                 variables.join(" and "),
                 options.join(" and "),
             )

@@ -14,12 +14,14 @@ pub enum Language {
     Python,
     /// `camelCase` and milliseconds.
     JavaScript,
+    /// The same, but users pass a `Duration`.
+    Java,
 }
 
 impl Language {
     pub(crate) fn spell(self, name: &str) -> String {
         match (self, name.split_once('_')) {
-            (Self::JavaScript, Some((first, rest))) => {
+            (Self::JavaScript | Self::Java, Some((first, rest))) => {
                 [first, &rest[..1].to_uppercase(), &rest[1..]].concat()
             }
             _ => name.into(),
@@ -33,7 +35,7 @@ impl Language {
     const fn unit(self) -> (&'static str, f64) {
         match self {
             Self::Python => ("seconds", 1.0),
-            Self::JavaScript => ("milliseconds", 1000.0),
+            Self::JavaScript | Self::Java => ("milliseconds", 1000.0),
         }
     }
 }
@@ -86,7 +88,10 @@ impl Options {
     pub(crate) fn duration(&self, name: &str) -> Result<Option<Duration>> {
         let (unit, per_second) = self.0.unit();
         let refuse = |code| {
-            let what = format!("a finite, non-negative number of {unit} or a string like \"5s\"");
+            let what = match self.0 {
+                Language::Java => "a duration that is not negative".into(),
+                _ => format!("a finite, non-negative number of {unit} or a string like \"5s\""),
+            };
             self.must_be(code, name, &what)
         };
         let span = match self.get(name) {

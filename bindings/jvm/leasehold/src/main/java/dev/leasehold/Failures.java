@@ -1,0 +1,40 @@
+package dev.leasehold;
+
+import dev.leasehold.LeaseholdException.Code;
+import dev.leasehold.LeaseholdException.Details;
+import org.jspecify.annotations.Nullable;
+
+/** Turns the native library's failures into exceptions. */
+final class Failures {
+  private Failures() {}
+
+  static LeaseholdException toException(Json failure) {
+    // In Java, the only wrong type is an option that this type of lock does not have.
+    Json word = failure.get("code");
+    Code code = word.text().equals("type") ? Code.INVALID : word.constant(Code.class);
+    var details =
+        new Details(
+            code,
+            failure.get("message").text(),
+            text(failure, "hint"),
+            text(failure, "lock"),
+            failure.get("retryable").isTrue());
+    return switch (code) {
+      case AMBIGUOUS, UNAVAILABLE -> new StoreUnavailableException(details);
+      case BUSY -> new LockBusyException(details, text(failure, "holder"));
+      case CLOSED -> new ClientClosedException(details);
+      case CONFLICT -> new LockConflictException(details);
+      case DENIED -> new PermissionDeniedException(details);
+      case INTERNAL, PROTOCOL -> new LeaseholdException(details);
+      case INVALID -> new InvalidArgumentException(details);
+      case LOST ->
+          new LockLostException(
+              details, failure.get("reason").constant(LockLostException.Reason.class));
+      case UNSUPPORTED -> new UnsupportedFeatureException(details);
+    };
+  }
+
+  private static @Nullable String text(Json failure, String field) {
+    return failure.get(field).optional(Json::text).orElse(null);
+  }
+}

@@ -1,0 +1,160 @@
+package dev.leasehold;
+
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.Condition;
+import java.util.concurrent.locks.Lock;
+
+/**
+ * A distributed lock as a reentrant {@link Lock}, from {@link LeaseholdLock#asJavaLock}.
+ *
+ * <p>The thread that locks it owns it. Views of one client with the same names and type share their
+ * hold count. A thread that holds a write lock cannot also take its read lock.
+ *
+ * <p>Unlike a local lock, it can be lost. Re-entry and the last {@link #unlock} then throw {@link
+ * LockLostException}. Every method that locks can also throw {@link StoreUnavailableException}.
+ */
+public final class JavaLock implements Lock {
+  record Key(Thread thread, Set<String> names, List<Boolean> type) {}
+
+  /** Only its thread uses it. */
+  static final class Hold {
+    private final Guard guard;
+    private long count = 1;
+
+    private Hold(Guard guard) {
+      this.guard = guard;
+    }
+  }
+
+  private final Request request;
+  private final Map<Key, Hold> holds;
+  private final Set<String> names;
+  private final List<Boolean> type;
+
+  JavaLock(Request request) {
+    Map<String, Object> options = request.options().values();
+    this.request = request;
+    holds = request.connection().holds;
+    names = Set.copyOf(request.names());
+    type = List.of(options.containsKey("shared"), options.containsKey("permits"));
+  }
+
+  /**
+   * Waits for the lock, and keeps its place in the queue if it is interrupted.
+   *
+   * @throws LockBusyException if the lock or its client has a wait, and that times out
+   */
+  @Override
+  public void lock() {
+    if (!reenter()) {
+      enter(request.acquire().awaitUninterruptibly());
+    }
+  }
+
+  @Override
+  public void lockInterruptibly() throws InterruptedException {
+    if (Thread.interrupted()) {
+      throw new InterruptedException();
+    } else if (!reenter()) {
+      enter(request.acquire().await());
+    }
+  }
+
+  @Override
+  public boolean tryLock() {
+    return reenter() || enterIfGranted(request.tryAcquire().awaitUninterruptibly());
+  }
+
+  @Override
+  public boolean tryLock(long time, TimeUnit unit) throws InterruptedException {
+    if (Thread.interrupted()) {
+      throw new InterruptedException();
+    } else if (reenter()) {
+      return true;
+    } else if (time <= 0) {
+      return enterIfGranted(request.tryAcquire().await());
+    }
+    try {
+      enter(request.with("wait", Duration.ofNanos(unit.toNanos(time))).acquire().await());
+      return true;
+    } catch (LockBusyException busy) {
+      return false;
+    }
+  }
+
+  /**
+   * Lowers the hold count, and releases the lock when it reaches zero.
+   *
+   * @throws LockLostException if this call released the lock, and it had been lost
+   * @throws IllegalMonitorStateException if this thread has not locked it
+   */
+  @Override
+  public void unlock() {
+    Hold hold = hold();
+    if (--hold.count == 0) {
+      holds.remove(key());
+      hold.guard.close();
+    }
+  }
+
+  /** Not supported. */
+  @Override
+  public Condition newCondition() {
+    throw new UnsupportedOperationException("a distributed lock has no conditions");
+  }
+
+  /**
+   * {@return this thread's guard, for its fencing token or to check the lock}
+   *
+   * @throws IllegalMonitorStateException if this thread has not locked it
+   */
+  public Guard guard() {
+    return hold().guard;
+  }
+
+  /** {@return whether this thread has locked it, and has not lost it since} */
+  public boolean isHeldByCurrentThread() {
+    Hold hold = holds.get(key());
+    return hold != null && hold.guard.isHeld();
+  }
+
+  @Override
+  public String toString() {
+    return "JavaLock" + request.names();
+  }
+
+  private boolean reenter() {
+    Hold hold = holds.get(key());
+    if (hold != null) {
+      hold.guard.check();
+      hold.count++;
+    }
+    return hold != null;
+  }
+
+  private void enter(Guard guard) {
+    holds.put(key(), new Hold(guard));
+  }
+
+  private boolean enterIfGranted(Optional<Guard> guard) {
+    guard.ifPresent(this::enter);
+    return guard.isPresent();
+  }
+
+  private Hold hold() {
+    Hold hold = holds.get(key());
+    if (hold == null) {
+      throw new IllegalMonitorStateException("this thread has not locked " + request.names());
+    }
+    return hold;
+  }
+
+  private Key key() {
+    return new Key(Thread.currentThread(), names, type);
+  }
+}

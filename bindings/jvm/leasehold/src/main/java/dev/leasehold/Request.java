@@ -1,0 +1,56 @@
+package dev.leasehold;
+
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Optional;
+
+/**
+ * What a lock, a candidate or a job asks the native library for.
+ *
+ * @param subject the type of request, followed by its names or by its name and details
+ */
+record Request(Connection connection, List<String> subject, Options options) {
+  static Request of(Connection connection, Options options, List<String> subject) {
+    var request = new Request(connection, List.copyOf(subject), options);
+    request.perform("validate");
+    return request;
+  }
+
+  Request with(String option, Object value) {
+    return of(connection, options.with(option, value), subject);
+  }
+
+  List<String> names() {
+    return subject.subList(1, subject.get(0).equals("lock") ? subject.size() : 2);
+  }
+
+  Call<Guard> acquire() {
+    return new Call<>(() -> perform("acquire"), grant -> new Guard(connection, grant));
+  }
+
+  Call<Optional<Guard>> tryAcquire() {
+    return new Call<>(
+        () -> perform("tryAcquire"), grant -> grant.optional(it -> new Guard(connection, it)));
+  }
+
+  private Json perform(String operation) {
+    var request = new ArrayList<String>(subject.size() + 2);
+    request.add(operation);
+    request.add((TestStore.substitute(connection) == connection ? options : withDefaults()).json());
+    request.addAll(subject);
+    return connection.perform(request.toArray(String[]::new));
+  }
+
+  /** A test's store does not know the defaults of the client that it stands in for. */
+  private Options withDefaults() {
+    Options all = options;
+    boolean isJob = subject.get(0).equals("job");
+    for (String name : isJob ? List.of("ttl", "label") : List.of("wait", "ttl", "label")) {
+      Object value = connection.options.values().get(name);
+      if (value != null && !options.values().containsKey(name)) {
+        all = all.with(name, value);
+      }
+    }
+    return all;
+  }
+}

@@ -1,0 +1,127 @@
+package dev.leasehold;
+
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
+import java.util.concurrent.Future;
+import java.util.function.Function;
+import org.jspecify.annotations.Nullable;
+
+/** Runs work under a guard, and then releases it with the work's outcome. */
+final class Scope {
+  private final Thread worker = Thread.currentThread();
+  private boolean isOver;
+  private boolean hasInterrupted;
+
+  private Scope() {}
+
+  static <T extends @Nullable Object, E extends Exception> T call(
+      Guard guard, boolean interruptOnLoss, Computation<T, E> work) throws E, InterruptedException {
+    var scope = new Scope();
+    T result;
+    try {
+      if (interruptOnLoss) {
+        // Not on the application's executor, which the work itself may have filled.
+        guard.onLost(Threads.POOL, lost -> scope.interrupt());
+      }
+      result = requireFinished(work.call(guard));
+    } catch (Throwable failure) {
+      boolean isStopped = !scope.end() && failure instanceof InterruptedException;
+      try {
+        guard.release(isStopped ? Guard.Ending.INTERRUPTED : Guard.Ending.FAILED);
+      } catch (LeaseholdException problem) {
+        if (!isStopped && supersedes(problem, failure)) {
+          throw problem;
+        }
+        failure.addSuppressed(problem);
+      }
+      throw failure;
+    }
+    scope.end();
+    guard.release(Guard.Ending.SUCCEEDED);
+    return result;
+  }
+
+  static <E extends Exception> void run(Guard guard, boolean interruptOnLoss, Work<E> work)
+      throws E, InterruptedException {
+    Computation<Boolean, E> computation =
+        it -> {
+          work.run(it);
+          return true;
+        };
+    call(guard, interruptOnLoss, computation);
+  }
+
+  /** Starts the work on the client's executor, and releases once its stage has completed. */
+  static <T extends @Nullable Object> CompletableFuture<T> callAsync(
+      Guard guard, Function<? super Guard, ? extends CompletionStage<T>> work) {
+    var result = new CompletableFuture<T>();
+    Function<Guard, CompletionStage<T>> start =
+        it -> {
+          it.check(); // the executor may have been busy for a long time
+          return work.apply(it);
+        };
+    var unused =
+        CompletableFuture.completedFuture(guard)
+            .thenComposeAsync(start, guard.executor())
+            .whenComplete((value, failure) -> release(guard, result, value, failure));
+    return result;
+  }
+
+  private static <T extends @Nullable Object> void release(
+      Guard guard, CompletableFuture<T> result, T value, @Nullable Throwable wrapped) {
+    Throwable failure = wrapped == null ? null : Futures.unwrap(wrapped);
+    var unused =
+        guard
+            .releaseAsync(failure == null ? Guard.Ending.SUCCEEDED : Guard.Ending.FAILED)
+            .whenComplete(
+                (nothing, problem) -> Futures.settle(result, value, outcome(problem, failure)));
+  }
+
+  private static @Nullable Throwable outcome(
+      @Nullable Throwable problem, @Nullable Throwable failure) {
+    if (problem == null) {
+      return failure;
+    } else if (failure == null || supersedes(problem, failure)) {
+      return problem;
+    }
+    failure.addSuppressed(problem);
+    return failure;
+  }
+
+  /** A loss says more than the work's own failure, which it may have caused and now carries. */
+  private static boolean supersedes(Throwable problem, Throwable failure) {
+    boolean supersedes =
+        problem instanceof LockLostException
+            && failure instanceof Exception
+            && !(failure instanceof LockLostException);
+    if (supersedes) {
+      problem.initCause(failure);
+    }
+    return supersedes;
+  }
+
+  private static <T extends @Nullable Object> T requireFinished(T result) {
+    if (result instanceof Future<?> future && !future.isDone()) {
+      throw new InvalidArgumentException(
+          "the work returned an unfinished future, which would run after the release",
+          "use callAsync");
+    }
+    return result;
+  }
+
+  private synchronized void interrupt() {
+    if (!isOver) {
+      hasInterrupted = true;
+      worker.interrupt();
+    }
+  }
+
+  /** Returns whether a loss has interrupted the worker, and clears that interrupt. */
+  private synchronized boolean end() {
+    isOver = true;
+    if (hasInterrupted) {
+      var unused = Thread.interrupted();
+    }
+    return hasInterrupted;
+  }
+}

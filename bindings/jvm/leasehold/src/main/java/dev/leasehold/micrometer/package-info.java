@@ -1,0 +1,5 @@
+/** Metrics for Micrometer, which the application must depend on. */
+@NullMarked
+package dev.leasehold.micrometer;
+
+import org.jspecify.annotations.NullMarked;
