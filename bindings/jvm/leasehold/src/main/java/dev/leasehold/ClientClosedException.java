@@ -1,6 +1,6 @@
 package dev.leasehold;
 
-/** The client is closed, or is draining and refuses new acquisitions. */
+/** The client is closed. */
 public final class ClientClosedException extends LeaseholdException {
   private static final long serialVersionUID = 1;
 

@@ -2,6 +2,7 @@ package dev.leasehold;
 
 import static java.util.concurrent.TimeUnit.SECONDS;
 
+import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Callable;
@@ -85,26 +86,54 @@ final class Connection {
         : CompletableFuture.<@Nullable Void>completedFuture(null);
   }
 
-  /** Completes after the listeners have had a second for the last events. */
   CompletableFuture<@Nullable Void> disconnect() {
-    var closed = new CompletableFuture<@Nullable Void>();
-    var unused =
-        Call.withoutResult(() -> handle.call("close"))
-            .future(Threads.POOL)
-            .whenComplete((nothing, failure) -> finish(closed, failure));
-    return closed;
+    return Call.withoutResult(() -> handle.call("close"))
+        .future(Threads.POOL)
+        .handle((nothing, failure) -> finish(failure))
+        .thenCompose(finished -> finished);
   }
 
-  private void finish(CompletableFuture<@Nullable Void> closed, @Nullable Throwable failure) {
+  /** Produces the names that are still held. Cancelling it stops the wait. */
+  CompletableFuture<List<String>> drain(Duration timeout) {
+    String options = Options.NONE.with("timeout", timeout).json();
+    if (TestStore.substitute(this) != this) {
+      return CompletableFuture.completedFuture(List.of());
+    }
+    var result = new CompletableFuture<List<String>>();
+    CompletableFuture<List<String>> drained =
+        report(names -> names.list(Json::text), "drain", options).future(Threads.POOL);
+    var unused =
+        drained.whenComplete(
+            (held, failure) -> {
+              // It also closes if the store does not confirm the last releases.
+              boolean isClosed =
+                  failure == null
+                      ? held.isEmpty()
+                      : failure instanceof StoreUnavailableException
+                          || failure instanceof ClientClosedException;
+              if (isClosed) {
+                var ignored =
+                    finish(failure)
+                        .whenComplete((nothing, it) -> Futures.settle(result, List.of(), it));
+              } else {
+                Futures.settle(result, held, failure);
+              }
+            });
+    return Futures.cancelling(drained, result);
+  }
+
+  /** Forgets the closed client, and gives its listeners a second for the last events. */
+  private CompletableFuture<@Nullable Void> finish(@Nullable Throwable failure) {
     handle.close();
-    Runnable complete =
-        failure == null || failure instanceof ClientClosedException
-            ? () -> closed.complete(null)
-            : () -> closed.completeExceptionally(failure);
+    var finished = new CompletableFuture<@Nullable Void>();
+    Throwable problem = failure instanceof ClientClosedException ? null : failure;
     var unused =
         lastEvent
             .copy()
             .orTimeout(1, SECONDS)
-            .whenCompleteAsync((last, timeout) -> complete.run(), Threads.POOL);
+            .whenCompleteAsync(
+                (last, timeout) -> Futures.<@Nullable Void>settle(finished, null, problem),
+                Threads.POOL);
+    return finished;
   }
 }

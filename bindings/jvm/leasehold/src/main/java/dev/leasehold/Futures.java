@@ -3,6 +3,7 @@ package dev.leasehold;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.CompletionStage;
+import java.util.concurrent.ExecutionException;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 
@@ -16,7 +17,13 @@ final class Futures {
     var result = new CompletableFuture<R>();
     // A separate stage, because one that is cancelled would skip `next` and abandon its guard.
     var unused = first.thenCompose(next).whenComplete((value, it) -> settle(result, value, it));
-    var unusedToo = result.whenComplete((value, failure) -> first.cancel(false));
+    return cancelling(first, result);
+  }
+
+  /** Returns {@code result}, whose end in any way now cancels {@code source}. */
+  static <T extends @Nullable Object> CompletableFuture<T> cancelling(
+      CompletableFuture<?> source, CompletableFuture<T> result) {
+    var unused = result.whenComplete((value, failure) -> source.cancel(false));
     return result;
   }
 
@@ -35,6 +42,19 @@ final class Futures {
       future.join();
     } catch (CompletionException wrapper) {
       throw wrapper.getCause() instanceof LeaseholdException failure ? failure : wrapper;
+    }
+  }
+
+  /** Waits, cancels {@code future} on an interrupt, and throws as {@link #join} does. */
+  static <T> T await(CompletableFuture<T> future) throws InterruptedException {
+    try {
+      return future.get();
+    } catch (ExecutionException wrapper) {
+      throw wrapper.getCause() instanceof LeaseholdException failure
+          ? failure
+          : new CompletionException(wrapper.getCause());
+    } finally {
+      future.cancel(false);
     }
   }
 

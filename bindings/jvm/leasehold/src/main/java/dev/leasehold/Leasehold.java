@@ -27,7 +27,7 @@ import org.jspecify.annotations.Nullable;
  * }</pre>
  *
  * <p>No shutdown hook releases locks, because hooks run while other threads still work. Call {@link
- * #close}; otherwise the locks expire with their TTL.
+ * #drain} or {@link #close}; otherwise the locks expire with their TTL.
  */
 public final class Leasehold implements AutoCloseable {
   final Connection connection;
@@ -237,6 +237,24 @@ public final class Leasehold implements AutoCloseable {
    */
   public void simulateLoss(String name) throws InterruptedException {
     connection.command("simulateLoss", name).await();
+  }
+
+  /**
+   * Lets running work finish. It fails new and waiting acquisitions with {@link
+   * StoreUnavailableException}, waits until no guard is open, and then closes the client.
+   *
+   * @return nothing once the client is closed, or else the names that are still held after {@code
+   *     timeout}; those stay held and renewed until they are released or the process ends
+   */
+  public List<String> drain(Duration timeout) throws InterruptedException {
+    return Futures.await(connection.drain(timeout));
+  }
+
+  /** See {@link #drain}. Cancelling the future ends the wait, but acquisitions stay refused. */
+  public CompletableFuture<List<String>> drainAsync(Duration timeout) {
+    CompletableFuture<List<String>> drained = connection.drain(timeout);
+    return Futures.cancelling(
+        drained, drained.whenCompleteAsync((held, failure) -> {}, connection.executor));
   }
 
   /**
