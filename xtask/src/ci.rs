@@ -5,7 +5,7 @@ use std::{fs, process::Command};
 use anyhow::{Context, Result};
 
 use crate::{
-    bindings, dist, released, test,
+    bindings, dist, java, released, test,
     workspace::{cargo, root, run as run_command},
 };
 
@@ -17,7 +17,8 @@ pub(crate) fn lint() -> Result<()> {
     run_command(cargo().args(["fmt", "--all", "--check"]))?;
     let everything = ["clippy", "--workspace", "--all-targets", "--all-features"];
     run_command(cargo().args(everything).args(["--", "-D", "warnings"]))?;
-    bindings::lint()
+    bindings::lint()?;
+    java::lint()
 }
 
 pub(crate) fn run() -> Result<()> {

@@ -5,9 +5,9 @@
 //! | `test` | servers, build, `tidy`, the short tier |
 //! | `test --deep [--resume] [--part PART...]` | the deep tier in parts, which `--list` names |
 //! | `test --quick` | the tests that need no server and answer within a minute or two |
-//! | `test [--deep] NAME...` | the tests of a store, or of `cli`, `python` or `node` |
+//! | `test [--deep] NAME...` | the tests of a store, or of `cli`, `python`, `node` or `java` |
 //! | `test --posix [NAME...]` | the CLI, file store and package tests on the portable code that macOS uses |
-//! | `lint` | rustfmt, clippy, and `bindings lint`: ruff, mypy, Biome and tsc |
+//! | `lint` | rustfmt, clippy, `bindings lint` (ruff, mypy, Biome and tsc) and `java lint` |
 //! | `ci` | `lint`, each feature alone, rustdoc, packaging, `cargo semver-checks`, `test` |
 //! | `tidy [--fix]` | refuses what breaks a rule that a machine can check |
 //! | `model [--deep]` | checks the quorum exhaustively: minutes, or hours with `--deep` |
@@ -18,7 +18,8 @@
 //! | `bench [ROUNDS] [PART...]` | measures against the raw round trip and other libraries |
 //! | `bindings [--optimized]` | builds the Python and Node.js packages in place |
 //! | `bindings pack CLI` | packs what was built, with that CLI binary, and tests installation |
-//! | `dist [cli] [python] [node]` | the packages of this machine, in `target/packages` |
+//! | `java [install\|lint]` | builds the Java package in place, installs it for Maven, or checks it |
+//! | `dist [cli] [python] [node] [java]` | the packages of this machine, in `target/packages` |
 //! | `dist --target TARGET [--test]` | the same for a given platform: see `docs/platforms.md` |
 //! | `release TAG` | drafts a GitHub release from the files in `target/packages` |
 //! | `gen [--check]` | rewrites, or checks, what documents say about the code |
@@ -42,6 +43,7 @@ mod ci;
 mod dist;
 mod fuzz;
 mod generate;
+mod java;
 mod model;
 #[cfg(test)]
 mod neighbours;
@@ -75,6 +77,9 @@ fn main() -> ExitCode {
         ["bindings", "--optimized"] => bindings::prepare(true, false),
         ["bindings", "lint"] => bindings::lint(),
         ["bindings", "pack", cli] => bindings::pack_debug(cli.as_ref()),
+        ["java"] => java::prepare(),
+        ["java", "install"] => java::install(),
+        ["java", "lint"] => java::lint(),
         ["dist", ref rest @ ..] => dist::run(rest),
         ["release", tag] => dist::release(tag),
         ["bench", ref rest @ ..] => bench::run(rest),
@@ -110,7 +115,7 @@ fn simulate(arguments: &[&str]) -> anyhow::Result<()> {
 }
 
 const USAGE: &str = "\
-usage: cargo xtask test [--deep] [--posix] [--skip=TEXT] [STORE|cli|python|node]...
+usage: cargo xtask test [--deep] [--posix] [--skip=TEXT] [STORE|cli|python|node|java]...
        cargo xtask test --deep [--list] [--resume] [--part PART...]
        cargo xtask test --quick
        cargo xtask lint
@@ -123,6 +128,7 @@ usage: cargo xtask test [--deep] [--posix] [--skip=TEXT] [STORE|cli|python|node]
        cargo xtask servers [install [--deep]|list]
        cargo xtask bench [ROUNDS] [PART...]
        cargo xtask bindings [--optimized|lint|pack CLI]
+       cargo xtask java [install|lint]
        cargo xtask dist [cli] [python] [node]
        cargo xtask dist --target TARGET... [--url URL] [--test]
        cargo xtask release TAG

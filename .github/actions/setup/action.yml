@@ -1,5 +1,5 @@
 name: Set up a native runner
-description: Installs Python, Node.js, micromamba and Redis, which xtask needs.
+description: Installs Python, Node.js, Java, micromamba and Redis, which xtask needs.
 
 outputs:
   store:
@@ -15,6 +15,10 @@ runs:
     - uses: actions/setup-node@v4
       with:
         node-version: 22
+    - uses: actions/setup-java@v4
+      with:
+        distribution: temurin
+        java-version: 17
     - if: runner.os != 'Windows'
       uses: mamba-org/setup-micromamba@v2
       with:

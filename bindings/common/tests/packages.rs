@@ -1,5 +1,5 @@
-//! Runs the test suites of the Python and Node.js packages against real servers.
-//! `cargo xtask bindings` builds the packages; `cargo xtask test` does so by itself.
+//! Runs the test suites of the Python, Node.js and Java packages against real servers.
+//! `cargo xtask bindings` and `cargo xtask java` build them; `cargo xtask test` does so by itself.
 
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
@@ -13,11 +13,16 @@ use std::{
 use leasehold::blocking::Client;
 use leasehold_testkit::servers::{
     EtcdCluster, KubernetesServer, MariadbServer, PostgresServer, RedisServer, S3Server,
-    ZooKeeperEnsemble,
+    ZooKeeperEnsemble, require,
 };
 
-use self::support::{node, prepared, python, run};
+use self::{
+    java::{java, maven},
+    support::{node, prepared, python, run},
+};
 
+#[path = "support/java.rs"]
+mod java;
 mod support;
 
 #[test]
@@ -59,35 +64,64 @@ fn node_consumers() {
     on_redis(node().args(["--test", "test/consumers.test.mjs"]));
 }
 
+#[test]
+fn java_suite() {
+    on_redis(maven().arg("test"));
+}
+
+#[test]
+#[ignore = "deep: adds the slow tests, and needs JDK 25"]
+fn java_suite_on_the_oldest_and_the_current_jdk() {
+    for program in ["java", "java-25"] {
+        let jvm = require(program).canonicalize().unwrap();
+        let jvm = format!("-Djvm={}", jvm.display());
+        on_redis(maven().args(["test", "-Dleasehold.skip=none", &jvm]));
+    }
+}
+
 /// The same random sequences as in Rust, against the same reference model.
 mod sequences {
+    use std::ops::Range;
+
     use leasehold_testkit::spec::{Suite, seeds};
 
     use super::*;
 
-    fn check(package: &str, interpreter: fn() -> Command, adapter: &str) {
-        let (server, suite) = (RedisServer::start(), Suite::new(package, seeds(4, 80)));
+    fn check(package: &str, seeds: Range<u64>, interpreter: fn() -> Command, adapter: &[&str]) {
+        let (server, suite) = (RedisServer::start(), Suite::new(package, seeds));
         let suite = suite.with_known_failures(include_str!("../../../tests/known-failures.txt"));
         suite.run_package(&server.url(), || {
             let mut command = interpreter();
-            command.arg(adapter);
+            command.args(adapter);
             command
         });
     }
 
     #[test]
     fn python_follows_the_model() {
-        check("python", python, "tests/sequences.py");
+        check("python", seeds(4, 80), python, &["tests/sequences.py"]);
     }
 
     #[test]
     fn node_follows_the_model() {
-        check("node", node, "test/sequences.mjs");
+        check("node", seeds(4, 80), node, &["test/sequences.mjs"]);
+    }
+
+    #[test]
+    fn java_follows_the_model_with_blocking_calls() {
+        let adapter = ["dev.leasehold.Sequences", "blocking"];
+        check("java", seeds(2, 40), java, &adapter);
+    }
+
+    #[test]
+    fn java_follows_the_model_with_futures() {
+        let adapter = ["dev.leasehold.Sequences", "async"];
+        check("java", seeds(2, 40), java, &adapter);
     }
 }
 
 #[test]
-fn four_languages_share_a_counter_on_redis_and_in_a_file() {
+fn all_languages_share_a_counter_on_redis_and_in_a_file() {
     count(&RedisServer::start().url());
     let folder = tempfile::tempdir().unwrap();
     count(&format!("file:{}/locks", folder.path().display()));
@@ -95,7 +129,7 @@ fn four_languages_share_a_counter_on_redis_and_in_a_file() {
 
 #[test]
 #[ignore = "deep: starts every kind of server"]
-fn four_languages_share_a_counter_on_the_other_stores() {
+fn all_languages_share_a_counter_on_the_other_stores() {
     count(&PostgresServer::start().url());
     count(&MariadbServer::start().url());
     count(&EtcdCluster::start(1).url());
@@ -109,13 +143,13 @@ fn four_languages_share_a_counter_on_the_other_stores() {
     count(&url);
 }
 
-/// Python, Node.js, Rust and the CLI append their fencing tokens to a file by read-modify-write.
+/// Each package, Rust and the CLI append their fencing tokens to a file by read-modify-write.
 fn count(url: &str) {
     const ROUNDS: usize = 5;
     const SHELL: &str = r#"before=$(cat "$0"); echo $before $LEASEHOLD_FENCING_TOKEN > "$0""#;
     let file = tempfile::NamedTempFile::new().unwrap();
     let arguments = [url, file.path().to_str().unwrap(), &ROUNDS.to_string()];
-    let (mut python, mut node) = (python(), node());
+    let (mut python, mut node, mut java) = (python(), node(), java());
     let mut cli = Command::new(prepared("target/debug/leasehold"));
     cli.args(["--url", url, "run", "counter", "--", "sh", "-c", SHELL])
         .arg(file.path());
@@ -126,9 +160,10 @@ fn count(url: &str) {
         let gate = client.lock("counter").acquire().unwrap();
         scope.spawn(|| run(python.arg("tests/counter.py").args(arguments)));
         scope.spawn(|| run(node.arg("test/counter.mjs").args(arguments)));
+        scope.spawn(|| run(java.arg("dev.leasehold.Counter").args(arguments)));
         scope.spawn(|| (0..ROUNDS).for_each(|_| run(&mut cli)));
         let begun = Instant::now();
-        while client.capabilities().fair && client.inspect("counter").unwrap().waiting() < 3 {
+        while client.capabilities().fair && client.inspect("counter").unwrap().waiting() < 4 {
             assert!(begun.elapsed().as_secs() < 60, "not all wait on {url}");
             thread::sleep(Duration::from_millis(20));
         }
@@ -145,7 +180,7 @@ fn count(url: &str) {
         .split_whitespace()
         .map(|it| it.parse().unwrap())
         .collect();
-    assert_eq!(tokens.len(), 4 * ROUNDS, "lost updates on {url}");
+    assert_eq!(tokens.len(), 5 * ROUNDS, "lost updates on {url}");
     assert!(tokens.is_sorted_by(|a, b| a < b), "{url}: {tokens:?}");
 }
 

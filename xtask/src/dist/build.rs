@@ -1,6 +1,9 @@
-//! Compiles the CLI and both native modules for a target, and checks what they link to.
+//! Compiles the CLI and the native modules for a target, and checks what they link to.
 
-use std::{path::Path, process::Command};
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use anyhow::{Result, ensure};
 
@@ -50,6 +53,7 @@ pub(super) fn prepare(target: Target) -> Result<Command> {
         command.args(["-p", "leasehold-cli"]);
     }
     command.args(["-p", "leasehold-python", "-p", "leasehold-node"]);
+    command.args(["-p", "leasehold-jvm"]);
     Ok(command)
 }
 
@@ -61,10 +65,13 @@ pub(super) fn run(target: Target, mut command: Command) -> Result<Contents> {
     let module = built.join(target.library("leasehold_python"));
     let addon = built.join(target.library("leasehold_node"));
     match target.system {
-        System::Glibc => [&cli, &module, &addon]
+        System::Glibc => [&cli, &module, &addon, &java_library(target)]
             .into_iter()
             .try_for_each(|it| check_glibc(it))?,
-        System::Musl => check_static(&cli)?,
+        System::Musl => {
+            check_static(&cli)?;
+            check_alpine(&java_library(target))?;
+        }
         System::Macos | System::Mingw | System::Msvc => {}
     }
     Ok(Contents {
@@ -74,6 +81,18 @@ pub(super) fn run(target: Target, mut command: Command) -> Result<Contents> {
         wheel_platform: target.wheel_platform(),
         node_platform: target.node_platform(),
     })
+}
+
+pub(super) fn java_library(target: Target) -> PathBuf {
+    let built = root().join("target").join(target.triple).join("dist");
+    built.join(target.library("leasehold_jvm"))
+}
+
+/// Alpine's Java images have no `libgcc_s`.
+fn check_alpine(library: &Path) -> Result<()> {
+    let needs = dynamic_section(library)?;
+    ensure!(!needs.contains("libgcc_s"), "it needs libgcc_s:\n{needs}");
+    Ok(())
 }
 
 pub(super) fn check_static(program: &Path) -> Result<()> {

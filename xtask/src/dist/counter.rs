@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context, Result, anyhow, ensure};
 
-use super::{install::Installed, tools};
+use super::{install::Installed, jars, tools};
 use crate::workspace::{read, root};
 
 const ROUNDS: usize = 10;
@@ -52,6 +52,11 @@ pub(super) fn run(installed: &[Installed], url: &str) -> Result<()> {
             fs::copy(script, it.home.join("counter.mjs"))?;
             node.arg("counter.mjs").args(arguments);
             writers.push((node, 1));
+        }
+        if let Some(java) = it.runner.java() {
+            let mut java = jars::counter(java, it.runner.target.is_windows());
+            java.args(arguments);
+            writers.push((java, 1));
         }
     }
     let count = writers.len();

@@ -1,4 +1,4 @@
-//! What installs without Rust: the CLI, a Debian package, a wheel and an npm tarball.
+//! What installs without Rust: the CLI, a Debian package, a wheel, an npm tarball and jars.
 
 use std::{
     env::consts::ARCH,
@@ -27,6 +27,7 @@ mod build;
 mod counter;
 mod debian;
 mod install;
+mod jars;
 mod prerequisites;
 mod redis;
 mod release;
@@ -45,12 +46,14 @@ const MAX_SIZE: u64 = 20_000_000;
 pub(crate) enum Part {
     Cli,
     Package(Language),
+    Java,
 }
 
-const PARTS: [(&str, Part); 3] = [
+const PARTS: [(&str, Part); 4] = [
     ("cli", Part::Cli),
     ("python", Part::Package(Language::Python)),
     ("node", Part::Package(Language::Node)),
+    ("java", Part::Java),
 ];
 
 /// Makes and tries the packages that `arguments` ask for, or all of this machine.
@@ -61,22 +64,24 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     }
     let parts = options.parts;
     prerequisites::check(&parts, &[], false)?;
-    let mut cli = parts.contains(&Part::Cli).then(static_cli).transpose()?;
+    let cli = parts.contains(&Part::Cli).then(static_cli).transpose()?;
     let mut languages = vec![Language::Python, Language::Node];
     languages.retain(|&it| parts.contains(&Part::Package(it)));
-    if languages.is_empty() {
+    let has_java = parts.contains(&Part::Java);
+    if languages.is_empty() && !has_java {
         return Ok(());
     }
     languages.iter().try_for_each(|it| it.install_tools())?;
     let mut build = cargo();
     build.args(["build", "--profile", "dist", "--all-features"]);
     build.args(languages.iter().flat_map(|it| ["-p", it.package()]));
-    let cli = cli.get_or_insert_with(|| {
-        build.args(["-p", "leasehold-cli"]);
-        root().join("target/dist/leasehold")
-    });
+    build.args(has_java.then_some("--package=leasehold-jvm"));
+    // The wheel and the tarball include the CLI.
+    build.args((cli.is_none() && !languages.is_empty()).then_some("--package=leasehold-cli"));
+    let cli = cli.unwrap_or_else(|| root().join("target/dist/leasehold"));
     run_command(&mut build)?;
-    (languages.iter()).try_for_each(|&it| bindings::pack(it, "dist", cli))
+    (languages.iter()).try_for_each(|&it| bindings::pack(it, "dist", &cli))?;
+    has_java.then(jars::pack_local).unwrap_or(Ok(()))
 }
 
 /// Makes the static binary and the Debian package, and returns the binary's path.
@@ -108,17 +113,21 @@ fn static_cli() -> Result<PathBuf> {
 /// that can run here increment one counter under one lock.
 fn run_for_targets(options: &Options) -> Result<()> {
     servers::install_interpreters();
+    servers::install_java();
     prerequisites::check(&options.parts, &options.targets, options.url.is_none())?;
     bindings::install_tools(false)?;
     let host = Host::detect();
     let prepare = |&target| anyhow::Ok((build::prepare(target)?, Runner::prepare(target, &host)?));
     let prepared: Vec<_> = options.targets.iter().map(prepare).collect::<Result<_>>()?;
-    let (mut installed, mut report) = (Vec::new(), String::new());
+    let (mut installed, mut report, mut jars) = (Vec::new(), String::new(), Vec::new());
+    jars::build()?;
     for (command, runner) in prepared {
         let packages = pack(&runner, &build::run(runner.target, command)?)?;
         report += &packages.report(&runner);
         installed.push(Installed::new(runner, &packages)?);
+        jars.push(packages.jar);
     }
+    report += &jars::combine(&jars)?;
     let redis;
     let url = match options.url {
         Some(url) => url,
@@ -189,6 +198,7 @@ struct Packages {
     debian: Option<PathBuf>,
     wheel: PathBuf,
     tarball: PathBuf,
+    jar: PathBuf,
 }
 
 impl Packages {
@@ -199,6 +209,7 @@ impl Packages {
             (self.debian.as_ref(), runner.runs_cli()),
             (Some(&self.wheel), runner.python().is_some()),
             (Some(&self.tarball), runner.node().is_some()),
+            (Some(&self.jar), runner.java().is_some()),
         ];
         let line = |(file, ran): (Option<&PathBuf>, bool)| {
             let status = if ran { runner.status() } else { "built only" };
@@ -229,6 +240,11 @@ fn pack(runner: &Runner, contents: &Contents) -> Result<Packages> {
         debian: debian.transpose()?,
         wheel,
         tarball,
+        jar: jars::pack(
+            &build::java_library(target),
+            &target.java_platform(),
+            &output,
+        )?,
     })
 }
 

@@ -22,6 +22,8 @@ const RUSTUP: Tool = ("rustup", "install Rust with rustup");
 const PYTHON: Tool = ("python3", "install Python 3.11 or later");
 const NODE: Tool = ("node", "install Node.js 20.5 or later");
 const NPM: Tool = ("npm", NODE.1);
+const JDK: Tool = ("javac", "install a JDK 17 or later");
+const MAVEN: Tool = ("mvn", "install Maven 3.8 or later");
 const DPKG: Tool = ("dpkg-deb", "sudo apt-get install dpkg");
 const MICROMAMBA: Tool = ("micromamba", "install it from conda-forge");
 const MINGW: Tool = (
@@ -84,12 +86,13 @@ fn problems(
     let (mut problems, mut tools) = (Vec::new(), BTreeSet::new());
     tools.extend(needs_redis.then_some(REDIS));
     if !targets.is_empty() {
-        tools.extend([RUSTUP, PYTHON, NODE, NPM]);
+        tools.extend([RUSTUP, PYTHON, NODE, NPM, JDK, MAVEN]);
     } else if host.os == "linux" {
         tools.extend(parts.iter().flat_map(|part| match part {
             Part::Cli => &[RUSTUP, MUSL_GCC, DPKG, READELF][..],
             Part::Package(Language::Python) => &[PYTHON, READELF],
             Part::Package(Language::Node) => &[NODE, NPM],
+            Part::Java => &[JDK, MAVEN],
         }));
     } else {
         problems.push(format!("on {}, pass --target", host.os));
@@ -125,15 +128,18 @@ fn problems(
 mod tests {
     use super::*;
 
-    /// The first word of each problem on a Debian machine that has only Rust, Python and Node.js.
+    /// The first word of each problem on a Debian machine that has only Rust and the languages.
     fn missing(arch: &'static str, triples: &[&str]) -> Vec<String> {
         let targets: Vec<_> = triples
             .iter()
             .map(|it| Target::parse(it).unwrap())
             .collect();
         let (os, debian) = ("linux", Some("mirror".into()));
-        let is_installed =
-            |program: &str| [RUSTUP, PYTHON, NODE, NPM].iter().any(|it| it.0 == program);
+        let is_installed = |program: &str| {
+            [RUSTUP, PYTHON, NODE, NPM, JDK, MAVEN]
+                .iter()
+                .any(|it| it.0 == program)
+        };
         let problems = problems(
             &crate::dist::PARTS.map(|it| it.1),
             &targets,

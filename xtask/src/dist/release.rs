@@ -4,7 +4,7 @@ use std::{fs, process::Command};
 
 use anyhow::{Result, ensure};
 
-use super::VERSION;
+use super::{VERSION, jars, target::java_platforms};
 use crate::workspace::{read, root, run};
 
 const CHECKSUMS: &str = "SHA256SUMS";
@@ -16,6 +16,13 @@ pub(crate) fn release(tag: &str) -> Result<()> {
         "the tag is {tag}, but Cargo.toml has the version {VERSION}"
     );
     let folder = root().join("target/packages");
+    // Each runner has built the jar of one platform.
+    let jar = |it| folder.join(format!("leasehold-{VERSION}-{it}.jar"));
+    let jars: Vec<_> = java_platforms().map(jar).filter(|it| it.exists()).collect();
+    if !jars.is_empty() {
+        jars::build()?;
+        print!("{}", jars::combine(&jars)?);
+    }
     let entries = fs::read_dir(&folder).into_iter().flatten().flatten();
     let files = entries
         .filter(|it| it.path().is_file())

@@ -84,6 +84,7 @@ pub(super) struct Runner {
     cli: Option<Prefix>,
     python: Option<Prefix>,
     node: Option<Prefix>,
+    java: Option<Prefix>,
 }
 
 impl Runner {
@@ -95,6 +96,7 @@ impl Runner {
             cli: None,
             python: None,
             node: None,
+            java: None,
         };
         match runner.emulator {
             Some(Emulator::Qemu) => runner.prepare_qemu(host)?,
@@ -121,6 +123,10 @@ impl Runner {
         self.node.as_ref().map(Prefix::command)
     }
 
+    pub(super) fn java(&self) -> Option<Command> {
+        self.java.as_ref().map(Prefix::command)
+    }
+
     pub(super) fn status(&self) -> &'static str {
         match self.emulator {
             Some(Emulator::Qemu) => "tested under QEMU",
@@ -135,6 +141,7 @@ impl Runner {
             return Ok(());
         }
         self.node = Some(Prefix::default().with(program("node")?));
+        self.java = Some(Prefix::default().with(program("java")?));
         self.python = Some(if self.target.system == System::Glibc {
             let (python, sysroot) = tools::linux_python(self.target.arch)?;
             let libraries = sysroot.join("lib64");
@@ -162,6 +169,8 @@ impl Runner {
         let libraries = python.ancestors().nth(2).context("no folder")?.join("lib");
         self.cli = Some(within(&sysroot).with_variable("LD_LIBRARY_PATH", &libraries));
         self.python = self.cli.clone().map(|it| it.with(&python));
+        let java = tools::java("linux-aarch64")?.join("lib/jvm/bin/java");
+        self.java = self.cli.clone().map(|it| it.with(java));
         if let Some(mirror) = &host.debian {
             let root = tools::arm_node(mirror)?;
             self.node = Some(within(&root).with(root.join("usr/bin/node")));
@@ -178,6 +187,8 @@ impl Runner {
             .with(format!("WINEPATH=Z:{}/Library/bin", interpreters.display()));
         let (program, python, node) = (program("wine")?, "python.exe", "node.exe");
         self.python = Some(wine.clone().with(&program).with(interpreters.join(python)));
+        let java = tools::java("win-64")?.join("Library/lib/jvm/bin/java.exe");
+        self.java = Some(wine.clone().with(&program).with(java));
         let wine = wine.with_all(&["sh", "-c", THROUGH_FILE, "sh"]);
         self.node = Some(wine.with(program).with(interpreters.join(node)));
         Ok(())

@@ -25,6 +25,12 @@ pub(crate) fn node_platforms() -> impl Iterator<Item = String> {
     targets.map(Target::node_platform)
 }
 
+/// The platforms that have a jar.
+pub(super) fn java_platforms() -> impl Iterator<Item = String> {
+    let targets = TRIPLES.into_iter().flat_map(|it| Target::parse(it.0));
+    targets.map(Target::java_platform)
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Target {
     pub(super) triple: &'static str,
@@ -90,6 +96,17 @@ impl Target {
         }
     }
 
+    /// The name that `Platform.java` computes on this platform.
+    pub(super) fn java_platform(self) -> String {
+        let arch = self.arch;
+        match self.system {
+            System::Glibc => format!("linux-{arch}"),
+            System::Musl => format!("linux-{arch}-musl"),
+            System::Macos => format!("macos-{arch}"),
+            System::Mingw | System::Msvc => format!("windows-{arch}"),
+        }
+    }
+
     /// The name that the loader in `bindings/node/lib` computes on this platform.
     pub(super) fn node_platform(self) -> String {
         let cpu = if self.arch == "x86_64" {
@@ -132,6 +149,15 @@ mod tests {
                 [target.wheel_platform(), target.node_platform()],
                 [wheel, node]
             );
+        }
+    }
+
+    #[test]
+    fn java_tests_its_loader_with_the_names_of_the_jars() {
+        let path = "bindings/jvm/leasehold/src/test/java/dev/leasehold/LoadingTest.java";
+        let test = std::fs::read_to_string(crate::workspace::root().join(path)).unwrap();
+        for platform in java_platforms() {
+            assert!(test.contains(&format!(", {platform}\"")), "{platform}");
         }
     }
 

@@ -92,6 +92,20 @@ pub(super) const INTERPRETERS: &[Server] = &[
     },
 ];
 
+/// What builds and tests the Java package.
+pub(super) const JAVA: &[Server] = &[Server {
+    programs: &["mvn", "javac"],
+    debian: Some("maven default-jdk-headless"),
+    conda: None,
+}];
+
+/// A JDK with virtual threads.
+pub(super) const CURRENT_JAVA: Server = Server {
+    programs: &["java-25"],
+    debian: None,
+    conda: Some("openjdk=25"),
+};
+
 /// What builds the static binary and the Debian package.
 pub(super) const PACKAGING: Server = Server {
     programs: &["musl-gcc", "dpkg-deb"],
@@ -129,6 +143,7 @@ pub(super) const DEEP: &[Server] = &[
         conda: Some("redis-server=8.8"),
     },
     CURRENT_ETCD,
+    CURRENT_JAVA,
     Server {
         programs: &["mysql-8.4"],
         debian: None,

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 
 pub(crate) use self::programs::find;
 use self::{
-    catalog::{CURRENT_ETCD, DEEP, INTERPRETERS, PACKAGING, SHORT, Server},
+    catalog::{CURRENT_ETCD, CURRENT_JAVA, DEEP, INTERPRETERS, JAVA, PACKAGING, SHORT, Server},
     programs::missing_message,
 };
 use crate::workspace::{read, root, servers};
@@ -34,9 +34,14 @@ impl Missing {
         INTERPRETERS.iter().any(|it| self.has(it))
     }
 
+    /// Whether Maven or the JDK is among them.
+    pub(crate) fn has_java(&self) -> bool {
+        JAVA.iter().any(|it| self.has(it))
+    }
+
     /// Whether `cargo xtask dist` needs one of them.
     pub(crate) fn prevents_packaging(&self) -> bool {
-        self.has(&PACKAGING) || self.has_interpreter()
+        self.has(&PACKAGING) || self.has_interpreter() || self.has_java()
     }
 
     fn has(&self, server: &Server) -> bool {
@@ -57,7 +62,7 @@ impl Missing {
 
     #[cfg(test)]
     pub(crate) fn only(program: &str) -> Self {
-        let all = SHORT.iter().chain(INTERPRETERS).chain(DEEP);
+        let all = SHORT.iter().chain(INTERPRETERS).chain(JAVA).chain(DEEP);
         Self(all.filter(|it| it.programs[0] == program).collect())
     }
 }
@@ -81,12 +86,22 @@ impl fmt::Display for Missing {
 
 /// Installs what is missing and can be installed, announcing each package first.
 pub(crate) fn install(deep: bool) -> Missing {
-    install_groups(&[SHORT, INTERPRETERS, if deep { DEEP } else { &[] }])
+    install_groups(&[SHORT, INTERPRETERS, JAVA, if deep { DEEP } else { &[] }])
 }
 
 /// Installs only Python and Node.js.
 pub(crate) fn install_interpreters() -> Missing {
     install_groups(&[INTERPRETERS])
+}
+
+/// Installs only Maven and a JDK.
+pub(crate) fn install_java() -> Missing {
+    install_groups(&[JAVA])
+}
+
+/// The same, and a JDK with virtual threads.
+pub(crate) fn install_current_java() -> Missing {
+    install_groups(&[JAVA, &[CURRENT_JAVA]])
 }
 
 fn install_groups(groups: &[&'static [Server]]) -> Missing {
@@ -123,7 +138,7 @@ fn build_etcd() -> Result<()> {
 
 /// Prints where each server is.
 pub(crate) fn list() -> Result<()> {
-    for server in SHORT.iter().chain(INTERPRETERS).chain(DEEP) {
+    for server in SHORT.iter().chain(INTERPRETERS).chain(JAVA).chain(DEEP) {
         let name = server.programs[0];
         match find(name) {
             Some(path) => println!("{name:<17} {}", path.canonicalize()?.display()),
@@ -195,7 +210,7 @@ mod tests {
     #[test]
     fn every_missing_server_is_an_error_that_says_how_to_install_it() {
         assert!(Missing::default().deny().is_ok());
-        for server in SHORT.iter().chain(INTERPRETERS).chain(DEEP) {
+        for server in SHORT.iter().chain(INTERPRETERS).chain(JAVA).chain(DEEP) {
             let error = Missing(vec![server]).deny().expect_err("it is missing");
             assert!(error.to_string().contains(" install"), "{error}");
         }

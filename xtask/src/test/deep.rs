@@ -80,6 +80,7 @@ const PARTS: &[(&str, Part)] = &[
     ("cli", Only(&[("--test cli", "")])),
     ("deployments-sql", Only(&[(DEPLOYMENTS, "mysql:: postgres::")])),
     ("deployments", Only(&[(DEPLOYMENTS, "")])),
+    ("java", Only(&[("--test packages", "java")])),
     ("packages", Only(&[("--test packages", "")])),
     ("install-python", Only(&[("--test applications", "install_python")])),
     ("install-node", Only(&[("--test applications", "install_node")])),
@@ -192,7 +193,9 @@ fn packaging(task: fn() -> Result<()>) -> Result<()> {
     let missing = servers::install(true);
     super::deny_in_ci(&missing)?;
     if missing.prevents_packaging() {
-        println!("skipped: `cargo xtask dist`, which needs musl-gcc, dpkg-deb, Python and Node.js");
+        println!(
+            "skipped: `cargo xtask dist`, which needs musl-gcc, dpkg-deb, Python, Node.js and Maven"
+        );
         return Ok(());
     }
     task()
@@ -268,6 +271,7 @@ mod tests {
             parts.map(|it| it.0).collect()
         };
         assert_eq!(parts(Scope::needs_releases), ["released"]);
+        assert_eq!(parts(Scope::needs_java), ["sequences", "java", "packages"]);
         let packages = [
             "sequences",
             "packages",

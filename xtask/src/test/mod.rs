@@ -6,7 +6,7 @@ use anyhow::{Result, anyhow, bail};
 
 use self::{build::Built, plan::plan, scope::Scope, side_by_side::run_all};
 use crate::{
-    bindings, generate, released,
+    bindings, generate, java, released,
     servers::{self, Missing},
     tidy,
     workspace::{INCREMENTAL, run as run_command},
@@ -63,6 +63,9 @@ fn run_scope(scope: &Scope) -> Result<()> {
         if scope.needs_packages() && !missing.has_interpreter() {
             bindings::prepare(false, scope.deep)?;
         }
+        if scope.needs_java() && !missing.has_java() {
+            java::prepare()?;
+        }
         let checked = checks.map_or(Ok(Ok(())), |it| it.join());
         checked.map_err(|_| anyhow!("a check of the artifacts panicked"))?
     })?;
@@ -102,6 +105,9 @@ fn install(scope: &Scope) -> Missing {
     if scope.needs_packages() && !missing.has_interpreter() {
         // `bindings::prepare` tries again, and reports the error.
         let _ = bindings::install_tools(scope.deep);
+    }
+    if scope.needs_java() && !missing.has_java() {
+        let _ = java::compile();
     }
     missing
 }

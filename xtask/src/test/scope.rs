@@ -75,7 +75,7 @@ impl Scope {
                 "--deep" => {}
                 "--quick" if quick => selections.extend(QUICK.map(Selection::new)),
                 "--quick" => bail!("`--quick` takes no other argument"),
-                "python" | "node" => {
+                "python" | "node" | "java" => {
                     selections.extend(PACKAGES.map(|it| Selection::new((it, argument))));
                 }
                 "cli" => selections.extend(CLI.map(|it| Selection::new((it, "")))),
@@ -84,7 +84,7 @@ impl Scope {
                 }
                 store if STORES.contains(&store) => selections.extend(of_store(store)),
                 other => bail!(
-                    "there is no store or package `{other}`; choose from {}, cli, python and node",
+                    "there is no store or package `{other}`; choose from {}, cli, python, node and java",
                     STORES.join(", ")
                 ),
             }
@@ -105,7 +105,23 @@ impl Scope {
 
     /// Whether the Python and Node.js packages must be built.
     pub(super) fn needs_packages(&self) -> bool {
-        PACKAGES.iter().any(|it| self.runs(it))
+        PACKAGES.iter().any(|it| self.runs(it)) && !self.selects_only(&["java"])
+    }
+
+    /// Whether the Java package must be built.
+    pub(super) fn needs_java(&self) -> bool {
+        self.runs(PACKAGES[0]) && !self.selects_only(&["python", "node"])
+    }
+
+    /// Whether each selection of the packages' tests is limited to some of these `languages`.
+    fn selects_only(&self, languages: &[&str]) -> bool {
+        let is_named = |filter: &String| languages.contains(&filter.as_str());
+        let mut selections = self.selections.iter();
+        !self.is_whole()
+            && selections.all(|it| {
+                !PACKAGES.contains(&it.program)
+                    || !it.filters.is_empty() && it.filters.iter().all(is_named)
+            })
     }
 
     /// Whether the CLIs of earlier releases must be built.
@@ -193,6 +209,10 @@ mod tests {
         assert_eq!(needs(&["etcd"]), (false, false));
         assert_eq!(needs(&["node", "--deep"]), (true, false));
         assert_eq!(needs(&["--deep", "cli"]), (false, true));
+        assert_eq!(needs(&["java"]), (false, false));
+        let needs_java = |arguments: &[&str]| Scope::parse(arguments).unwrap().needs_java();
+        assert!(needs_java(&[]) && needs_java(&["node", "java"]));
+        assert!(!needs_java(&["node", "redis"]));
     }
 
     #[test]

@@ -1,12 +1,13 @@
 package dev.leasehold;
 
+import static java.time.Duration.ofHours;
+import static java.time.Duration.ofMillis;
+import static java.time.Duration.ofMinutes;
+import static java.time.Duration.ofSeconds;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.assertj.core.api.Assertions.catchThrowableOfType;
-import static java.time.Duration.ofMillis;
-import static java.time.Duration.ofSeconds;
-import static java.time.Duration.ofMinutes;
-import static java.time.Duration.ofHours;
+
 import java.io.IOException;
 import java.util.List;
 import java.util.Optional;
@@ -14,6 +15,7 @@ import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executors;
 import org.junit.jupiter.api.Test;
+
 class LocksTest extends Fixture {
   @Test
   void aLockExcludesOthersUntilItIsClosedAndTokensRise() throws Exception {
@@ -50,9 +52,11 @@ class LocksTest extends Fixture {
     }
     assertThat(locks.lock("r").tryAcquire()).isEmpty();
     assertThat(locks.semaphore("s", 2).tryAcquire()).isEmpty();
-    assertThatThrownBy(locks.semaphore("s", 3)::tryAcquire).isInstanceOf(LockConflictException.class);
+    assertThatThrownBy(locks.semaphore("s", 3)::tryAcquire)
+        .isInstanceOf(LockConflictException.class);
     assertThat(locks.list("").stream().flatMap(it -> it.holders().stream()).map(Holder::mode))
-        .containsExactly(Holder.Mode.SHARED, Holder.Mode.SHARED, Holder.Mode.PERMIT, Holder.Mode.PERMIT);
+        .containsExactly(
+            Holder.Mode.SHARED, Holder.Mode.SHARED, Holder.Mode.PERMIT, Holder.Mode.PERMIT);
   }
 
   @Test
@@ -101,10 +105,18 @@ class LocksTest extends Fixture {
     LeaseholdLock lock = locks.lock("a");
     assertThat(lock.<Optional<Guard>, IOException>call(guard -> lock.tryAcquire())).isEmpty();
     var problem = new IOException("disk full");
-    assertThatThrownBy(() -> lock.run(guard -> { throw problem; })).isSameAs(problem);
-    assertThat(failure(lock.callAsync(guard -> CompletableFuture.failedFuture(problem)))).isSameAs(problem);
+    assertThatThrownBy(
+            () ->
+                lock.run(
+                    guard -> {
+                      throw problem;
+                    }))
+        .isSameAs(problem);
+    assertThat(failure(lock.callAsync(guard -> CompletableFuture.failedFuture(problem))))
+        .isSameAs(problem);
     assertThat(failure(lock.callAsync(guard -> null))).isInstanceOf(NullPointerException.class);
-    assertThatThrownBy(() -> lock.call(guard -> new CompletableFuture<>())).hasMessageContaining("callAsync");
+    assertThatThrownBy(() -> lock.call(guard -> new CompletableFuture<>()))
+        .hasMessageContaining("callAsync");
     untilFree("a");
   }
 
@@ -113,7 +125,13 @@ class LocksTest extends Fixture {
     var stage = new CompletableFuture<String>();
     var started = new CompletableFuture<Guard>();
     CompletableFuture<String> result =
-        locks.lock("a").callAsync(guard -> { started.complete(guard); return stage; });
+        locks
+            .lock("a")
+            .callAsync(
+                guard -> {
+                  started.complete(guard);
+                  return stage;
+                });
     until(() -> stage.getNumberOfDependents() > 0);
     assertThat(locks.lock("a").tryAcquire()).isEmpty();
     stage.complete("sent");
@@ -125,7 +143,8 @@ class LocksTest extends Fixture {
   void namesCrossTheBoundaryUnchanged() throws Exception {
     List<String> names = List.of("?", "a\"b\\c", "é", "😀", "😁");
     for (String name : names) {
-      assertThat(locks.lock(name).tryAcquire().orElseThrow().fencingTokens()).containsOnlyKeys(name);
+      assertThat(locks.lock(name).tryAcquire().orElseThrow().fencingTokens())
+          .containsOnlyKeys(name);
     }
     assertThat(locks.listAsync("").get()).extracting(LockStatus::name).hasSameElementsAs(names);
   }
@@ -134,7 +153,11 @@ class LocksTest extends Fixture {
   void aForgottenGuardWarnsAndStaysHeld() throws Exception {
     locks.lock("closed").acquire().close();
     locks.lock("forgotten").acquire();
-    until(() -> { System.gc(); return log.stream().anyMatch(it -> it.contains("[forgotten] was garbage-collected")); });
+    until(
+        () -> {
+          System.gc();
+          return log.stream().anyMatch(it -> it.contains("[forgotten] was garbage-collected"));
+        });
     assertThat(log).noneMatch(it -> it.contains("[closed]"));
     assertThat(locks.lock("forgotten").tryAcquire()).isEmpty();
   }

@@ -1,0 +1,35 @@
+package dev.leasehold;
+
+import static org.assertj.core.api.Assertions.assertThat;
+
+import java.util.Optional;
+import java.util.concurrent.LinkedBlockingQueue;
+import org.junit.jupiter.api.Test;
+
+class ElectionTest extends Fixture {
+  private final Election election = locks.election("scheduler");
+
+  @Test
+  void anObserverSeesEachLeaderUntilItIsClosed() throws Exception {
+    var seen = new LinkedBlockingQueue<Optional<Leader>>();
+    Observation observation = election.observe(seen::add);
+    assertThat(seen.take()).isEmpty();
+    Guard leader = election.candidate("first").acquire();
+    assertThat(election.leader()).contains(new Leader(leader.fencingToken(), "first"));
+    String value = "\0\t\"😀";
+    leader.proclaim(value);
+    until(() -> seen.contains(Optional.of(new Leader(leader.fencingToken(), value))));
+    leader.proclaimAsync("last").get();
+    assertThat(election.leaderAsync().get().orElseThrow().value()).isEqualTo("last");
+    observation.close();
+    assertThat(observation.ended().toCompletableFuture()).isCompleted();
+  }
+
+  @Test
+  void anObservationEndsWithItsClient() {
+    Observation observation = election.observe(leader -> {});
+    locks.close();
+    assertThat(failure(observation.ended().toCompletableFuture()))
+        .isInstanceOf(ClientClosedException.class);
+  }
+}

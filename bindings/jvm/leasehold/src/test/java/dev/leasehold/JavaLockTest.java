@@ -1,0 +1,73 @@
+package dev.leasehold;
+
+import static java.util.concurrent.TimeUnit.DAYS;
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static java.util.concurrent.TimeUnit.SECONDS;
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+
+import java.util.concurrent.Executors;
+import org.junit.jupiter.api.Test;
+
+class JavaLockTest extends Fixture {
+  private final JavaLock lock = locks.lock("a").asJavaLock();
+
+  @Test
+  void viewsOfOneNameShareTheCountOfTheirThread() throws Exception {
+    lock.lock();
+    JavaLock same = locks.lock("a").withLabel("inner").asJavaLock();
+    assertThat(same.tryLock()).isTrue();
+    same.lockInterruptibly();
+    assertThat(same.guard()).isSameAs(lock.guard());
+    assertThat(locks.readLock("a").asJavaLock().tryLock()).isFalse();
+    assertThat(
+            new Task<>(() -> lock.tryLock(20, MILLISECONDS) || lock.isHeldByCurrentThread()).get())
+        .isFalse();
+    assertThat(failure(new Task<>(Executors.callable(lock::unlock))))
+        .isInstanceOf(IllegalMonitorStateException.class);
+    lock.unlock();
+    lock.unlock();
+    assertThat(lock.isHeldByCurrentThread()).isTrue();
+    same.unlock();
+    assertThatThrownBy(lock::unlock).isInstanceOf(IllegalMonitorStateException.class);
+    assertThat(new Task<>(() -> lock.tryLock(Long.MAX_VALUE, DAYS)).get()).isTrue();
+  }
+
+  @Test
+  void lockKeepsItsPlaceAndTheInterruptFlag() throws Exception {
+    lock.lock();
+    var first =
+        new Task<>(
+            () -> {
+              lock.lock();
+              return Thread.interrupted();
+            });
+    untilWaiting("a", 1);
+    var second =
+        new Task<>(
+            () -> {
+              lock.lockInterruptibly();
+              return true;
+            });
+    untilWaiting("a", 2);
+    first.thread.interrupt();
+    lock.unlock();
+    assertThat(first.get(60, SECONDS)).isTrue();
+    second.thread.interrupt();
+    assertThat(failure(second)).isInstanceOf(InterruptedException.class);
+  }
+
+  @Test
+  void reentryAndTheLastUnlockReportALoss() throws Exception {
+    lock.lock();
+    lock.lock();
+    revoke("a");
+    lock.guard().awaitLoss();
+    assertThat(lock.isHeldByCurrentThread()).isFalse();
+    assertThatThrownBy(lock::tryLock).isInstanceOf(LockLostException.class);
+    lock.unlock();
+    assertThatThrownBy(lock::unlock).isInstanceOf(LockLostException.class);
+    assertThat(lock.tryLock(0, SECONDS)).isTrue();
+    lock.guard().check();
+  }
+}

@@ -1,0 +1,88 @@
+package dev.leasehold;
+
+import static java.time.Duration.ofDays;
+import static java.time.Duration.ofHours;
+import static java.time.Duration.ofMinutes;
+import static java.util.concurrent.CompletableFuture.completedFuture;
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+
+import java.io.IOException;
+import java.time.Instant;
+import java.time.ZoneId;
+import java.time.ZoneOffset;
+import java.time.temporal.ChronoUnit;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import org.junit.jupiter.api.Test;
+
+class JobsTest extends Fixture {
+  /** Unaligned, so that no test sees the period change. */
+  private final Job job = locks.oncePer("report", ofDays(1)).withUnaligned(true).withRecord(true);
+
+  @Test
+  void aJobRunsOncePerPeriodAndLeavesARecord() throws Exception {
+    long token = job.call(Guard::fencingToken).orElseThrow();
+    assertThat(job.run(Guard::check)).isFalse();
+    assertThat(job.callAsync(guard -> completedFuture("again")).get()).isEmpty();
+    JobRecord record = recordWith(JobRun.Outcome.SUCCEEDED);
+    assertThat(record.period()).isEqualTo(ofDays(1));
+    assertThat(record.dueAt()).isAfter(Instant.now());
+    assertThat(record.lastSuccess()).contains(record.lastRun());
+    assertThat(record.lastRun().fencingToken()).isEqualTo(token);
+    assertThat(record.lastRun().pid()).isEqualTo(ProcessHandle.current().pid());
+    assertThat(record.lastRun().startedAt())
+        .isBetween(Instant.now().minus(ofMinutes(5)), Instant.now());
+  }
+
+  @Test
+  void aRunThatFailsOrIsInterruptedIsRecordedAndCanBeRetried() throws Exception {
+    Job retried = job.withRetryFailed(true);
+    assertThatThrownBy(
+            () ->
+                retried.run(
+                    guard -> {
+                      throw new InterruptedException();
+                    }))
+        .isInstanceOf(InterruptedException.class);
+    recordWith(JobRun.Outcome.TERMINATED);
+    assertThatThrownBy(
+            () ->
+                retried.run(
+                    guard -> {
+                      throw new IOException();
+                    }))
+        .isInstanceOf(IOException.class);
+    assertThat(recordWith(JobRun.Outcome.FAILED).failed()).isTrue();
+    assertThat(
+            failure(retried.callAsync(guard -> CompletableFuture.failedFuture(new IOException()))))
+        .isInstanceOf(IOException.class);
+    assertThat(retried.callAsync(guard -> completedFuture("sent")).get()).contains("sent");
+    assertThat(recordWith(JobRun.Outcome.SUCCEEDED).failed()).isFalse();
+  }
+
+  @Test
+  void aManualRunIgnoresTheSchedule() throws Exception {
+    job.run(Guard::check);
+    assertThat(job.<String, IOException>callNow(guard -> "again")).isEqualTo("again");
+    assertThat(job.callNowAsync(guard -> completedFuture("more")).get()).isEqualTo("more");
+    assertThat(recordWith(JobRun.Outcome.SUCCEEDED).lastRun().manual()).isTrue();
+  }
+
+  @Test
+  void aCronJobKnowsItsOccurrence() throws Exception {
+    var due = Instant.now().truncatedTo(ChronoUnit.MINUTES);
+    for (ZoneId zone : List.of(ZoneOffset.UTC, ZoneId.of("Asia/Kolkata"))) {
+      var local = due.atZone(zone);
+      Job daily =
+          locks.cron(zone.getId(), local.getMinute() + " " + local.getHour() + " * * *", zone);
+      assertThat(daily.call(guard -> guard.occurrence().orElseThrow())).contains(due);
+      assertThat(daily.withDeadline(ofHours(2)).run(Guard::check)).isFalse();
+    }
+  }
+
+  private JobRecord recordWith(JobRun.Outcome outcome) throws Exception {
+    until(() -> locks.jobs("").stream().anyMatch(it -> it.lastRun().outcome() == outcome));
+    return locks.jobsAsync("rep").get().get(0);
+  }
+}

@@ -1,0 +1,104 @@
+//! Builds, checks and installs the Java package. Its tests are run by `bindings/common/tests`.
+
+use std::{
+    env::consts::{ARCH, DLL_PREFIX, DLL_SUFFIX, OS},
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use anyhow::{Context, Result};
+
+use crate::{
+    bindings::emptied,
+    servers,
+    workspace::{cargo, root, run},
+};
+
+/// Writes each module's class path to its `target/classpath`.
+const CLASS_PATH: [&str; 2] = [
+    "dependency:build-classpath",
+    "-Dmdep.outputFile=target/classpath",
+];
+
+/// Builds the native library without optimisation, and compiles the package and its tests.
+pub(crate) fn prepare() -> Result<()> {
+    // Selecting a test gives the features of `cargo test`, so nothing is compiled twice.
+    let build = "build --workspace --all-features --lib --bin leasehold --test packages";
+    run(cargo().args(build.split(' ')))?;
+    stage(&library("debug"))?;
+    compile()
+}
+
+/// Downloads the dependencies and compiles, which needs no native library.
+pub(crate) fn compile() -> Result<()> {
+    servers::install_java().deny()?;
+    run(maven()?.arg("test-compile").args(CLASS_PATH))
+}
+
+/// Builds the benchmark with the native library that [`install`] builds.
+pub(crate) fn prepare_benchmark() -> Result<()> {
+    servers::install_current_java().deny()?;
+    build_optimized()?;
+    let modules = ["-Pbench", "--projects=bench", "--also-make", "compile"];
+    run(maven()?.args(modules).args(CLASS_PATH))
+}
+
+/// Installs the jars for this machine into the local Maven repository.
+pub(crate) fn install() -> Result<()> {
+    let mut maven = maven()?;
+    build_optimized()?;
+    run(maven.args(["-Prelease", "clean", "install"]))
+}
+
+/// Checks formatting, and compiles with Error Prone, NullAway and Javadoc's checks.
+pub(crate) fn lint() -> Result<()> {
+    servers::install_java().deny()?;
+    run(maven()?.args(["-Plint,bench", "spotless:check", "compile"]))
+        .context("to format, run `mvn -Pbench spotless:apply` in bindings/jvm")
+}
+
+/// Maven in the package's folder.
+pub(crate) fn maven() -> Result<Command> {
+    let path = servers::find("mvn").context("Maven and a JDK 17 or later must be installed")?;
+    let mut command = Command::new(path);
+    command.current_dir(root().join("bindings/jvm"));
+    // Not `--quiet`, which hides the warnings that `-Werror` fails on.
+    command.args(["--batch-mode", "--no-transfer-progress"]);
+    command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
+    Ok(command)
+}
+
+/// The native library that Cargo builds for this machine with `profile`.
+pub(crate) fn library(profile: &str) -> PathBuf {
+    root().join(format!(
+        "target/{profile}/{DLL_PREFIX}leasehold_jvm{DLL_SUFFIX}"
+    ))
+}
+
+/// This machine, as `Platform.java` names it.
+pub(crate) fn platform() -> String {
+    let libc = if cfg!(target_env = "musl") {
+        "-musl"
+    } else {
+        ""
+    };
+    format!("{OS}-{ARCH}{libc}")
+}
+
+/// Copies `library` to the subfolder of `folder` where the loader looks on `platform`.
+pub(crate) fn copy_library(library: &Path, folder: &Path, platform: &str) -> Result<()> {
+    let name = library.file_name().context("a library has a name")?;
+    fs::copy(library, emptied(folder.join(platform))?.join(name))?;
+    Ok(())
+}
+
+fn build_optimized() -> Result<()> {
+    run(cargo().args(["build", "--profile=source", "--package=leasehold-jvm"]))?;
+    stage(&library("source"))
+}
+
+/// Puts `library` among Maven's resources.
+fn stage(library: &Path) -> Result<()> {
+    copy_library(library, &root().join("target/java/natives"), &platform())
+}
