@@ -19,6 +19,7 @@ mod file;
 mod go;
 mod hand_off;
 mod history;
+mod java;
 mod kubernetes;
 mod network;
 mod packages;
@@ -38,7 +39,7 @@ const DEFAULT_ROUNDS: usize = 7;
 /// How long one subject is measured in one round.
 const SPAN: Duration = Duration::from_millis(300);
 
-const PARTS: [&str; 37] = [
+const PARTS: [&str; 39] = [
     "redis/latency",
     "redis/throughput",
     "redis/network",
@@ -60,7 +61,9 @@ const PARTS: [&str; 37] = [
     "cli/latency",
     "packages/python",
     "packages/node",
+    "packages/java",
     "packages/memory",
+    "java/memory",
     "redis/history",
     "redlock/history",
     "postgres/history",
@@ -147,6 +150,8 @@ async fn measure(part: &str, report: &mut Report) -> Result<()> {
         ("cli", "latency") => file::command(report),
         ("packages", "python") => packages::measure(&packages::PYTHON, report),
         ("packages", "node") => packages::measure(&packages::NODE, report),
+        ("packages", "java") => java::measure(report),
+        ("java", "memory") => java::memory(report),
         ("packages", "memory") => packages::memory(report),
         _ => bail!("unknown part {part:?}"),
     }

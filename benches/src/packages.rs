@@ -17,7 +17,7 @@ use crate::{
 const SPAN: Duration = Duration::from_secs(1);
 
 /// How many distinct locks a process takes while its memory is measured.
-const LOCKS: u128 = 1_000_000;
+pub(crate) const LOCKS: u128 = 1_000_000;
 
 /// A script in `bindings`, and what it measures.
 pub(crate) struct Package {
@@ -84,20 +84,23 @@ pub(crate) fn measure(package: &Package, report: &mut Report) -> Result<()> {
 
 /// Each package's peak memory as it works through [`LOCKS`] names.
 pub(crate) fn memory(report: &mut Report) -> Result<()> {
-    const HEADER: &str =
-        "| Peak RSS after | 100 000 locks | 500 000 | 1 000 000 |\n|---|--:|--:|--:|";
     let server = redis::server();
     for (title, package) in [("Python", PYTHON), ("Node.js", NODE)] {
         let mut command = package.command(&server.url(), LEASEHOLD, "memory", LOCKS);
-        let tenths = figures::numbers_from(command.arg(TASKS.to_string()))?;
-        ensure!(tenths.len() == 10, "{command:?} printed {tenths:?}");
-        let sizes = [0, 4, 9].map(|at| format!("{} MiB", tenths[at] / 1024));
-        report.row(
-            "memory",
-            HEADER,
-            &format!("| {title} | {} |", sizes.join(" | ")),
-        );
+        report_memory(title, command.arg(TASKS.to_string()), report)?;
     }
+    Ok(())
+}
+
+/// Runs a `command` that prints its peak RSS in KiB after each tenth of [`LOCKS`] names.
+pub(crate) fn report_memory(title: &str, command: &mut Command, report: &mut Report) -> Result<()> {
+    const HEADER: &str =
+        "| Peak RSS after | 100 000 locks | 500 000 | 1 000 000 |\n|---|--:|--:|--:|";
+    let tenths = figures::numbers_from(command)?;
+    ensure!(tenths.len() == 10, "{command:?} printed {tenths:?}");
+    let sizes = [0, 4, 9].map(|at| format!("{} MiB", tenths[at] / 1024));
+    let row = format!("| {title} | {} |", sizes.join(" | "));
+    report.row("memory", HEADER, &row);
     Ok(())
 }
 

@@ -5,21 +5,30 @@ use std::{env, process::Command};
 use anyhow::{Context, Result};
 
 use crate::{
-    bindings,
+    bindings, java,
     workspace::{cargo, run as run_command},
 };
 
 /// The arguments that select a part which needs the Python and Node.js packages.
 const PACKAGE_PARTS: [&str; 4] = ["packages", "python", "node", "memory"];
 
+/// The same for the Java package.
+const JAVA_PARTS: [&str; 3] = ["packages", "java", "memory"];
+
 /// What the benchmark needs beside redis-py. With hiredis installed, redis-py uses it.
 const PYTHON_BASELINES: [&str; 2] = ["hiredis==3.5.0", "python-redis-lock==4.0.1"];
 
 /// Passes `arguments` on to the benchmark: the number of rounds, and the parts to run.
 pub(crate) fn run(arguments: &[&str]) -> Result<()> {
-    let mut parts = arguments.iter().filter(|it| it.parse::<u32>().is_err());
-    let selects_packages = |it: &&str| PACKAGE_PARTS.iter().any(|part| it.starts_with(part));
-    if parts.clone().next().is_none() || parts.any(selects_packages) {
+    let parts = arguments.iter().filter(|it| it.parse::<u32>().is_err());
+    let selects = |names: &[&str]| {
+        let is_named = |it: &&str| names.iter().any(|name| it.starts_with(name));
+        parts.clone().next().is_none() || parts.clone().any(is_named)
+    };
+    if selects(&JAVA_PARTS) {
+        java::prepare_benchmark()?;
+    }
+    if selects(&PACKAGE_PARTS) {
         bindings::prepare(true, false)?;
         let mut pip = bindings::python();
         pip.args(["-m", "pip", "install", "-q", "--disable-pip-version-check"]);
