@@ -3,8 +3,10 @@
 module dev.leasehold {
   requires org.slf4j;
   requires static micrometer.core;
+  requires static transitive java.sql;
   requires static transitive org.jspecify;
 
   exports dev.leasehold;
+  exports dev.leasehold.jdbc;
   exports dev.leasehold.micrometer;
 }

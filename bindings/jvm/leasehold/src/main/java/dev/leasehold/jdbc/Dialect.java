@@ -1,0 +1,62 @@
+package dev.leasehold.jdbc;
+
+import dev.leasehold.UnsupportedFeatureException;
+import java.sql.Connection;
+import java.sql.SQLException;
+
+/** The statements for one database. A test compares them with Rust's. */
+record Dialect(String table, String claim, String seen) {
+  static final Dialect POSTGRES =
+      new Dialect(
+          """
+          CREATE TABLE IF NOT EXISTS fences (
+            resource text PRIMARY KEY,
+            fence bigint NOT NULL
+          )\
+          """,
+          """
+          INSERT INTO fences (resource, fence) VALUES (?, ?)
+          ON CONFLICT (resource) DO UPDATE SET fence = excluded.fence
+            WHERE coalesce(fences.fence, 0) <= excluded.fence
+          RETURNING fence\
+          """,
+          "SELECT fence FROM fences WHERE resource = ?");
+
+  static final Dialect SQLITE =
+      new Dialect(
+          """
+          CREATE TABLE IF NOT EXISTS fences (
+            resource TEXT PRIMARY KEY,
+            fence INTEGER NOT NULL
+          ) WITHOUT ROWID\
+          """,
+          POSTGRES.claim,
+          POSTGRES.seen);
+
+  static final Dialect MYSQL =
+      new Dialect(
+          """
+          CREATE TABLE IF NOT EXISTS fences (
+            resource VARBINARY(512) PRIMARY KEY,
+            fence BIGINT NOT NULL
+          ) ENGINE = InnoDB\
+          """,
+          """
+          INSERT INTO fences (resource, fence) VALUES (?, ?)
+          ON DUPLICATE KEY UPDATE fence = GREATEST(COALESCE(fence, 0), VALUES(fence))\
+          """,
+          "SELECT fence FROM fences WHERE resource = ? FOR UPDATE");
+
+  static Dialect of(Connection connection) throws SQLException {
+    String product = connection.getMetaData().getDatabaseProductName();
+    return switch (product) {
+      case "PostgreSQL" -> POSTGRES;
+      case "MySQL", "MariaDB" -> MYSQL;
+      case "SQLite" -> SQLITE;
+      default ->
+          throw new UnsupportedFeatureException(
+              "claim supports PostgreSQL, MySQL, MariaDB and SQLite, but not " + product,
+              "keep guard.fencingToken() in a column, and compare it in the statement that writes");
+    };
+  }
+}
