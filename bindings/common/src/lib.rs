@@ -2,7 +2,7 @@
 //!
 //! Every operation is a [`Call`]: a task on the library's background thread, which the host polls.
 //! That thread never runs host code, so a blocked interpreter cannot delay a renewal. Options,
-//! errors and reports cross the boundary as JSON, so both packages validate and report alike.
+//! errors and reports cross the boundary as JSON, so all packages validate and report alike.
 
 #![allow(clippy::missing_errors_doc)] // the packages document the errors
 

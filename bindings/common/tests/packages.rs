@@ -23,6 +23,8 @@ use self::{
 
 #[path = "support/java.rs"]
 mod java;
+#[path = "support/java_project.rs"]
+mod java_project;
 mod support;
 
 #[test]
@@ -66,7 +68,7 @@ fn node_consumers() {
 
 #[test]
 fn java_suite() {
-    on_redis(maven().arg("test"));
+    on_redis_and_postgres(maven().arg("test"));
 }
 
 #[test]
@@ -75,7 +77,13 @@ fn java_suite_on_the_oldest_and_the_current_jdk() {
     for program in ["java", "java-25"] {
         let jvm = require(program).canonicalize().unwrap();
         let jvm = format!("-Djvm={}", jvm.display());
-        on_redis(maven().args(["test", "-Dleasehold.skip=none", &jvm]));
+        let mut maven = maven();
+        maven.args(["test", "-Dleasehold.skip=none", &jvm]);
+        let mysql = match program {
+            "java" => MariadbServer::start(),
+            _ => MariadbServer::mysql(&[]),
+        };
+        on_redis_and_postgres(maven.env("LEASEHOLD_TEST_MYSQL", mysql.url()));
     }
 }
 
@@ -182,6 +190,11 @@ fn count(url: &str) {
         .collect();
     assert_eq!(tokens.len(), 5 * ROUNDS, "lost updates on {url}");
     assert!(tokens.is_sorted_by(|a, b| a < b), "{url}: {tokens:?}");
+}
+
+fn on_redis_and_postgres(command: &mut Command) {
+    let server = PostgresServer::start();
+    on_redis(command.env("LEASEHOLD_TEST_POSTGRES", server.url()));
 }
 
 fn on_redis(command: &mut Command) {

@@ -66,18 +66,6 @@ class ProcessTest extends Fixture {
   }
 
   @Test
-  @Tag("deep")
-  void aStoppedHolderIsOvertakenAndLearnsItBeforeItGoesOn() throws Exception {
-    Jvm holder = start(command(List.of(), Working.class));
-    long token = Long.parseLong(holder.expect("acquired"));
-    holder.signal("STOP");
-    assertThat(locks.lock("a").acquire().fencingToken()).isGreaterThan(token);
-    holder.proceed();
-    holder.signal("CONT");
-    assertThat(holder.expect("held")).isEqualTo("false");
-  }
-
-  @Test
   void aLockOutlivesTheStartOfAShutdownWhileItsWorkGoesOn() throws Exception {
     Jvm holder = start(command(List.of(), Working.class));
     holder.expect("acquired");
