@@ -133,6 +133,13 @@ impl Lock {
         })
     }
 
+    /// See [`LockRequest::confirm_expiry`].
+    #[must_use]
+    pub const fn confirming_expiry(mut self) -> Self {
+        self.request.confirm_expiry = true;
+        self
+    }
+
     /// Produces a guard, or nothing if a job is not due or a non-`blocking` attempt finds the lock
     /// busy.
     pub fn acquire(&self, blocking: bool) -> Call {

@@ -93,6 +93,9 @@ fn on_client(client: &Arc<Client>, request: &[&str]) -> Reply {
     started(match *request {
         ["acquire", ref lock @ ..] => describe(client, lock)?.acquire(true),
         ["tryAcquire", ref lock @ ..] => describe(client, lock)?.acquire(false),
+        ["tryAcquireConfirmingExpiry", ref lock @ ..] => {
+            describe(client, lock)?.confirming_expiry().acquire(false)
+        }
         ["validate", ref lock @ ..] => return describe(client, lock).map(|_| None),
         ["adopt", lease, options] => client.adopt(lease, options)?,
         ["renew", lease, options] => client.renew(lease.into(), options),

@@ -103,6 +103,7 @@ mod diagnose;
 mod driver;
 mod election;
 mod error;
+mod expiry;
 mod guard;
 mod jobs;
 mod lazy;

@@ -4,6 +4,7 @@ use crate::{
     client::Client,
     driver::{acquire_all, spec::LockSpec},
     error::{Error, ErrorKind, Result},
+    expiry::{MAX_POLL, take_if_free},
     guard::Guard,
     multi_guard::MultiGuard,
     request::{self, LockRequest},
@@ -54,6 +55,9 @@ impl Client {
         }
         let wait = request.wait.unwrap_or(self.defaults().wait);
         let guard = match &asks[..] {
+            [ask] if request.confirm_expiry => {
+                Guard::new(Box::pin(take_if_free(self, ask, MAX_POLL)).await?).into()
+            }
             [ask] => take(self, ask, wait).await?.into(),
             asks => Box::pin(take_all(self, asks, wait)).await?,
         };

@@ -340,6 +340,6 @@ fn has_heartbeat(holder: &Holder, previous: Option<&Holder>) -> bool {
 }
 
 /// How long a lease or hold of `span` can last: etcd adds a tenth, and rounds up.
-fn longest_lifetime(span: Duration) -> Duration {
+pub(crate) fn longest_lifetime(span: Duration) -> Duration {
     span * 5 / 4 + Duration::from_secs(4)
 }

@@ -32,6 +32,11 @@ pub struct LockRequest {
     pub min_hold: Option<Duration>,
     /// Makes this a [campaign](crate::Election::campaign) that publishes the value once elected.
     pub leader_value: Option<String>,
+    /// Replaces waiting with a non-blocking attempt that a crashed holder does not defeat. On SQL
+    /// databases, buckets and Kubernetes, it repeats the attempt while the holder seems expired,
+    /// for about one TTL or minimum hold, and never queues. That time counts toward `min_hold`, of
+    /// which at least 5 s remain. It takes one name.
+    pub confirm_expiry: bool,
 }
 
 /// A client's defaults for locks.
@@ -58,6 +63,7 @@ impl LockRequest {
             label: None,
             min_hold: None,
             leader_value: None,
+            confirm_expiry: false,
         }
     }
 
@@ -80,6 +86,9 @@ impl LockRequest {
         let count = self.names.len();
         if !(1..=MAX_NAMES).contains(&count) {
             return invalid(format!("expected 1 to {MAX_NAMES} lock names, got {count}"));
+        }
+        if self.confirm_expiry && count > 1 {
+            return invalid("cannot combine several names with confirming an expiry");
         }
         let features = [
             (self.mode.is_shared(), "a read lock or semaphore"),

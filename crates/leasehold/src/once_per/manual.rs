@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use leasehold_core::{Holder, HolderKind, Owner};
 
-use super::longest_lifetime;
 use crate::{
     driver::{acquire::acquire, caller::Caller, spec::LockSpec},
     error::{Error, ErrorKind, Result},
+    expiry::take_if_free,
     terms::Terms,
 };
 
@@ -31,23 +31,10 @@ pub(super) async fn take(
                 Err(error) = evict(terms, &kept) => Err(error),
             }
         }
-        _ => take_if_free(terms, &spec, poll).await,
-    }
-}
-
-/// On a store without server-side expiry, it takes a TTL to confirm that an old lease is over.
-async fn take_if_free(terms: &Terms, spec: &LockSpec, poll: Duration) -> Result<Caller> {
-    let (client, clock) = (&terms.client, terms.client.clock());
-    let until = clock.now().after(longest_lifetime(spec.ttl.get()));
-    loop {
-        let busy = match acquire(client.driver(), spec, Duration::ZERO).await {
-            Err(error) if error.kind() == ErrorKind::Busy => error,
-            taken => return taken,
-        };
-        if clock.now() >= until || !busy.holder().is_some_and(|it| it.seems_expired) {
-            return Err(refusal(terms, busy.holder()));
-        }
-        clock.sleep_until(clock.now().after(poll)).await;
+        _ => match take_if_free(client, &spec, poll).await {
+            Err(busy) if busy.kind() == ErrorKind::Busy => Err(refusal(terms, busy.holder())),
+            taken => taken,
+        },
     }
 }
 

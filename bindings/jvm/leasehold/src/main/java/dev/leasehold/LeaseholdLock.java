@@ -104,6 +104,17 @@ public final class LeaseholdLock {
   }
 
   /**
+   * As {@link #tryAcquire}, but a holder that has crashed does not count. On SQL databases, buckets
+   * and Kubernetes, confirming its expiry takes about one TTL or minimum hold. That time counts
+   * toward the new minimum hold, of which at least 5 s remain. It never waits for a live holder.
+   *
+   * @throws InvalidArgumentException for a multi-lock
+   */
+  public Optional<Guard> tryAcquireConfirmingExpiry() throws InterruptedException {
+    return request.attempt("tryAcquireConfirmingExpiry").await();
+  }
+
+  /**
    * Acquires the lock, runs {@code work} on this thread, and releases.
    *
    * @throws LockLostException if the lock was lost meanwhile; its cause is the work's exception, if

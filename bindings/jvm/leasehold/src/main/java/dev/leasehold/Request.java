@@ -29,8 +29,12 @@ record Request(Connection connection, List<String> subject, Options options) {
   }
 
   Call<Optional<Guard>> tryAcquire() {
+    return attempt("tryAcquire");
+  }
+
+  Call<Optional<Guard>> attempt(String operation) {
     return new Call<>(
-        () -> perform("tryAcquire"), grant -> grant.optional(it -> new Guard(connection, it)));
+        () -> perform(operation), grant -> grant.optional(it -> new Guard(connection, it)));
   }
 
   private Json perform(String operation) {
