@@ -14,6 +14,8 @@
 
   <modules>
     <module>leasehold</module>
+    <module>leasehold-shedlock</module>
+    <module>leasehold-spring-boot-starter</module>
   </modules>
 
   <properties>
@@ -25,6 +27,8 @@
     <!-- JUnit tags. The deep tier passes -Dleasehold.skip=none. -->
     <leasehold.skip>deep</leasehold.skip>
     <micrometer.version>1.18.0</micrometer.version>
+    <postgresql.version>42.7.15</postgresql.version>
+    <shedlock.version>7.10.1</shedlock.version>
     <slf4j.version>2.0.20</slf4j.version>
   </properties>
 

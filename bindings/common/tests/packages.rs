@@ -85,6 +85,17 @@ fn java_suite_on_the_oldest_and_the_current_jdk() {
         };
         on_redis_and_postgres(maven.env("LEASEHOLD_TEST_MYSQL", mysql.url()));
     }
+    // After the others, because it compiles the starter's tests anew.
+    let starter = ["--projects=leasehold-spring-boot-starter", "--also-make"];
+    let mut maven = maven();
+    maven
+        .args(["test", "-Dboot3", "-Dleasehold.skip=none"])
+        .args(starter);
+    maven.args([
+        "-Dtest=dev/leasehold/spring/*Test",
+        "-Dsurefire.failIfNoSpecifiedTests=false",
+    ]);
+    on_redis_and_postgres(&mut maven);
 }
 
 /// The same random sequences as in Rust, against the same reference model.

@@ -1,0 +1,103 @@
+package dev.leasehold.shedlock;
+
+import dev.leasehold.Guard;
+import dev.leasehold.Leasehold;
+import dev.leasehold.LeaseholdException;
+import java.lang.ref.WeakReference;
+import java.util.ArrayDeque;
+import java.util.Deque;
+import java.util.Objects;
+import java.util.Optional;
+import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
+import net.javacrumbs.shedlock.core.LockConfiguration;
+import net.javacrumbs.shedlock.core.SimpleLock;
+import net.javacrumbs.shedlock.support.LockException;
+
+/**
+ * A ShedLock provider whose locks are renewed while their task runs. A crashed node's lock is free
+ * after the client's TTL or {@code lockAtLeastFor}, whatever {@code lockAtMostFor} is.
+ *
+ * <p>It is immutable and thread-safe. Each {@code with…} method returns a copy.
+ */
+public final class LeaseholdLockProvider implements ExtensibleLockProvider {
+  /** Innermost first. The references are weak, because ShedLock allows callers never to unlock. */
+  private static final ThreadLocal<Deque<WeakReference<Run>>> RUNS =
+      ThreadLocal.withInitial(ArrayDeque::new);
+
+  private final Leasehold locks;
+  private final boolean keepAlive;
+  private final boolean interruptOnLoss;
+
+  /** Uses the client's prefix, TTL and label. */
+  public LeaseholdLockProvider(Leasehold locks) {
+    this(Objects.requireNonNull(locks, "locks"), false, false);
+  }
+
+  private LeaseholdLockProvider(Leasehold locks, boolean keepAlive, boolean interruptOnLoss) {
+    this.locks = locks;
+    this.keepAlive = keepAlive;
+    this.interruptOnLoss = interruptOnLoss;
+  }
+
+  /**
+   * {@return the guard of the innermost task on this thread, for its fencing token or to check the
+   * lock}
+   *
+   * @throws IllegalStateException if this thread runs no task under this type of provider
+   */
+  public static Guard currentGuard() {
+    for (WeakReference<Run> reference : RUNS.get()) {
+      Run run = reference.get();
+      if (run != null && !run.isUnlocked()) {
+        return run.guard;
+      }
+    }
+    throw new IllegalStateException(
+        "this thread holds no lock of a LeaseholdLockProvider; call currentGuard() in a"
+            + " @SchedulerLock method that is invoked through its Spring proxy");
+  }
+
+  /**
+   * Ignores {@code lockAtMostFor}, so a slow run never overlaps with the next. A task that hangs
+   * then keeps its lock until its process ends.
+   */
+  public LeaseholdLockProvider withKeepAlive(boolean keepAlive) {
+    return new LeaseholdLockProvider(locks, keepAlive, interruptOnLoss);
+  }
+
+  /** Interrupts a task when its lock is lost, or when it exceeds {@code lockAtMostFor}. */
+  public LeaseholdLockProvider withInterruptOnLoss(boolean interrupt) {
+    return new LeaseholdLockProvider(locks, keepAlive, interrupt);
+  }
+
+  /**
+   * Acquires the lock unless a live node has it. It never queues, but can block as {@link
+   * dev.leasehold.LeaseholdLock#tryAcquireConfirmingExpiry} does.
+   *
+   * @return nothing if the lock is busy, or if the thread is interrupted
+   * @throws LockException if the store is unavailable or does not support the configuration
+   */
+  @Override
+  public Optional<SimpleLock> lock(LockConfiguration configuration) {
+    try {
+      return locks
+          .lock(configuration.getName())
+          .withAtLeast(configuration.getLockAtLeastFor())
+          .tryAcquireConfirmingExpiry()
+          .map(guard -> start(guard, configuration));
+    } catch (InterruptedException interrupted) {
+      Thread.currentThread().interrupt();
+      return Optional.empty();
+    } catch (LeaseholdException failure) {
+      throw new LockException(failure);
+    }
+  }
+
+  private SimpleLock start(Guard guard, LockConfiguration configuration) {
+    var run = new Run(locks, guard, configuration.getName(), keepAlive, interruptOnLoss);
+    Deque<WeakReference<Run>> runs = RUNS.get();
+    runs.removeIf(it -> Optional.ofNullable(it.get()).map(Run::isUnlocked).orElse(true));
+    runs.push(new WeakReference<>(run));
+    return run.start(configuration.getLockAtMostFor());
+  }
+}

@@ -1,0 +1,231 @@
+package dev.leasehold.shedlock;
+
+import static java.util.concurrent.TimeUnit.NANOSECONDS;
+import static java.util.concurrent.TimeUnit.SECONDS;
+
+import dev.leasehold.Guard;
+import dev.leasehold.Lease;
+import dev.leasehold.Leasehold;
+import dev.leasehold.LeaseholdException;
+import dev.leasehold.LockLostException;
+import java.time.Duration;
+import java.util.Optional;
+import java.util.concurrent.ScheduledExecutorService;
+import java.util.concurrent.ScheduledFuture;
+import java.util.concurrent.ScheduledThreadPoolExecutor;
+import java.util.concurrent.locks.Lock;
+import java.util.concurrent.locks.ReentrantLock;
+import net.javacrumbs.shedlock.core.ClockProvider;
+import net.javacrumbs.shedlock.core.LockConfiguration;
+import net.javacrumbs.shedlock.core.SimpleLock;
+import net.javacrumbs.shedlock.support.LockException;
+import org.jspecify.annotations.Nullable;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/**
+ * One run of a task, from its grant to its unlock. A timer enforces {@code lockAtMostFor}, because
+ * a lock's own maximum hold cannot be extended.
+ */
+final class Run {
+  private static final Logger LOG = LoggerFactory.getLogger(LeaseholdLockProvider.class);
+  private static final ScheduledExecutorService TIMERS = timers();
+
+  final Guard guard;
+  private final Leasehold locks;
+  private final String name;
+  private final boolean keepAlive;
+  private final boolean interruptOnLoss;
+  private final Thread worker = Thread.currentThread();
+  private final long granted = System.nanoTime();
+
+  /** Not a monitor, which would pin a virtual thread while it waits for the store. */
+  private final Lock mutex = new ReentrantLock();
+
+  /** The only lock that may still be used, or null after the unlock. */
+  private volatile @Nullable SimpleLock current;
+
+  private @Nullable ScheduledFuture<?> timer;
+  private boolean hasInterrupted;
+
+  /** Where an extension's {@code lockAtLeastFor} ends, counted from the grant. */
+  private Duration extendedHold = Duration.ZERO;
+
+  Run(Leasehold locks, Guard guard, String name, boolean keepAlive, boolean interruptOnLoss) {
+    this.locks = locks;
+    this.guard = guard;
+    this.name = name;
+    this.keepAlive = keepAlive;
+    this.interruptOnLoss = interruptOnLoss;
+  }
+
+  SimpleLock start(Duration lockAtMostFor) {
+    var lock = new Handle();
+    locked(() -> install(lock, lockAtMostFor));
+    if (interruptOnLoss) {
+      guard.onLost(lost -> locked(this::interrupt));
+    }
+    return lock;
+  }
+
+  boolean isUnlocked() {
+    return current == null;
+  }
+
+  /** ShedLock replaces its lock at each extension. */
+  private final class Handle implements SimpleLock {
+    @Override
+    public void unlock() {
+      locked(
+          () -> {
+            requireCurrent();
+            current = null;
+            cancelTimer();
+            if (hasInterrupted && Thread.currentThread().equals(worker)) {
+              var unused = Thread.interrupted();
+            }
+            release();
+          });
+    }
+
+    /** After an empty result this lock stays usable, because ShedLock still unlocks it. */
+    @Override
+    public Optional<SimpleLock> extend(Duration lockAtMostFor, Duration lockAtLeastFor) {
+      var terms = new LockConfiguration(ClockProvider.now(), name, lockAtMostFor, lockAtLeastFor);
+      mutex.lock();
+      try {
+        requireCurrent();
+        if (!holdAtLeast(terms.getLockAtLeastFor())) {
+          return Optional.empty();
+        }
+        var next = new Handle();
+        install(next, terms.getLockAtMostFor());
+        return Optional.of(next);
+      } finally {
+        mutex.unlock();
+      }
+    }
+
+    @SuppressWarnings("ReferenceEquality")
+    private void requireCurrent() {
+      if (current != this) {
+        throw new IllegalStateException("lock " + name + " has already been unlocked or extended");
+      }
+    }
+  }
+
+  private void install(SimpleLock lock, Duration lockAtMostFor) {
+    cancelTimer();
+    if (!keepAlive) {
+      long delay = NANOSECONDS.convert(lockAtMostFor);
+      timer = TIMERS.schedule(() -> locked(this::expireIfDue), delay, NANOSECONDS);
+    }
+    current = lock;
+  }
+
+  /** Returns whether the lock is still held. */
+  private boolean holdAtLeast(Duration span) {
+    expireIfDue();
+    try {
+      guard.check();
+      if (span.compareTo(guard.ttl()) > 0) {
+        guard.extend(span); // so that a crash keeps it too
+      }
+      extendedHold = age().plus(span);
+      return true;
+    } catch (LockLostException lost) {
+      return false;
+    } catch (InterruptedException interrupted) {
+      Thread.currentThread().interrupt();
+      throw new LockException(interrupted);
+    } catch (LeaseholdException failure) {
+      throw new LockException(failure);
+    }
+  }
+
+  private void expireIfDue() {
+    if (timer != null && timer.getDelay(NANOSECONDS) <= 0) {
+      cancelTimer();
+      LOG.error(
+          "task {} has exceeded lockAtMostFor, so its lock is released and another run may overlap"
+              + " with it; raise lockAtMostFor, or turn on keep-alive",
+          name);
+      interrupt();
+      extendedHold = Duration.ZERO;
+      release();
+    }
+  }
+
+  /** Never throws, which would hide the task's own exception. */
+  private void release() {
+    boolean wasInterrupted = Thread.interrupted();
+    try {
+      if (extendedHold.compareTo(age()) > 0 && guard.isHeld()) {
+        releaseAfterHold();
+      } else {
+        guard.close();
+      }
+    } catch (LockLostException lost) {
+      LOG.error("task {} lost its lock, so another run may have overlapped with it", name, lost);
+    } catch (LeaseholdException failure) {
+      LOG.warn("the lock of task {} was not released cleanly", name, failure);
+    } catch (InterruptedException interrupted) {
+      wasInterrupted = true;
+    }
+    if (wasInterrupted) {
+      Thread.currentThread().interrupt();
+    }
+  }
+
+  /** A lease outlasts a shutdown of the client, and does not delay it. */
+  private void releaseAfterHold() throws InterruptedException {
+    Lease lease = guard.intoLease();
+    Duration rest = extendedHold.minus(age());
+    Lease kept = rest.compareTo(guard.ttl()) > 0 ? locks.renew(lease, rest) : lease;
+    // If this release fails, the lease expires.
+    var unused = TIMERS.schedule(() -> locks.releaseAsync(kept), rest.toNanos(), NANOSECONDS);
+  }
+
+  private void interrupt() {
+    if (interruptOnLoss && !isUnlocked() && !hasInterrupted) {
+      hasInterrupted = true;
+      worker.interrupt();
+    }
+  }
+
+  private void cancelTimer() {
+    if (timer != null) {
+      timer.cancel(false);
+      timer = null;
+    }
+  }
+
+  private Duration age() {
+    return Duration.ofNanos(System.nanoTime() - granted);
+  }
+
+  private void locked(Runnable action) {
+    mutex.lock();
+    try {
+      action.run();
+    } finally {
+      mutex.unlock();
+    }
+  }
+
+  /** Its thread exists only while a timer is pending. */
+  private static ScheduledExecutorService timers() {
+    var timers =
+        new ScheduledThreadPoolExecutor(
+            1,
+            task -> {
+              var thread = new Thread(null, task, "leasehold-shedlock", 0, false);
+              thread.setDaemon(true);
+              return thread;
+            });
+    timers.setRemoveOnCancelPolicy(true);
+    timers.setKeepAliveTime(10, SECONDS);
+    timers.allowCoreThreadTimeOut(true);
+    return timers;
+  }
+}

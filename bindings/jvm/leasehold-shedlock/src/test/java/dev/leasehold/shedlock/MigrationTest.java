@@ -1,0 +1,90 @@
+package dev.leasehold.shedlock;
+
+import static java.time.Duration.ZERO;
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+
+import dev.leasehold.Guard;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Optional;
+import net.javacrumbs.shedlock.core.AbstractSimpleLock;
+import net.javacrumbs.shedlock.core.LockConfiguration;
+import net.javacrumbs.shedlock.core.SimpleLock;
+import net.javacrumbs.shedlock.support.LockException;
+import org.junit.jupiter.api.Test;
+
+class MigrationTest extends Fixture {
+  private final List<String> oldCalls = new ArrayList<>();
+  private boolean oldIsAvailable = true;
+  private final MigratingLockProvider both =
+      new MigratingLockProvider(it -> oldLock("lock", it), provider);
+
+  @Test
+  void bothLocksAreTakenExtendedAndReleased() throws Exception {
+    SimpleLock lock = both.lock(job(HOUR)).orElseThrow().extend(HOUR, ZERO).orElseThrow();
+    assertThat(isFree()).isFalse();
+    lock.unlock();
+    assertThat(isFree()).isTrue();
+    assertThat(oldCalls).containsExactly("lock", "extend", "unlock");
+  }
+
+  @Test
+  void anOldNodeExcludesIt() throws Exception {
+    oldIsAvailable = false;
+    assertThat(both.lock(job(HOUR))).isEmpty();
+    assertThat(isFree()).isTrue();
+  }
+
+  @Test
+  void theOldLockIsReleasedIfTheNewOneIsBusyOrFails() throws Exception {
+    try (Guard newNode = locks.lock("job").acquire()) {
+      assertThat(both.lock(job(HOUR))).isEmpty();
+    }
+    locks.close();
+    assertThatThrownBy(() -> both.lock(job(HOUR))).isInstanceOf(LockException.class);
+    assertThat(oldCalls).containsExactly("lock", "unlock", "lock", "unlock");
+  }
+
+  @Test
+  void anOldLockThatHasExpiredMeanwhileIsNeitherUsedNorUnlocked() throws Exception {
+    var late = new MigratingLockProvider(it -> oldLock("lock", it), provider.withKeepAlive(true));
+    assertThat(late.lock(job(ZERO))).isEmpty();
+    assertThat(oldCalls).containsExactly("lock");
+    assertThat(isFree()).isTrue();
+  }
+
+  @Test
+  void afterHalfAnExtensionTheOtherLockIsStillReleased() throws Exception {
+    SimpleLock lock = both.lock(job(HOUR)).orElseThrow();
+    oldIsAvailable = false;
+    assertThat(lock.extend(HOUR, ZERO)).isEmpty();
+    lock.unlock();
+    assertThat(isFree()).isTrue();
+
+    oldIsAvailable = true;
+    oldCalls.clear();
+    lock = both.lock(job(HOUR)).orElseThrow();
+    LeaseholdLockProvider.currentGuard().close();
+    assertThat(lock.extend(HOUR, ZERO)).isEmpty();
+    lock.unlock();
+    assertThat(oldCalls).containsExactly("lock", "extend", "unlock");
+  }
+
+  private Optional<SimpleLock> oldLock(String call, LockConfiguration configuration) {
+    oldCalls.add(call);
+    SimpleLock lock =
+        new AbstractSimpleLock(configuration) {
+          @Override
+          protected void doUnlock() {
+            oldCalls.add("unlock");
+          }
+
+          @Override
+          protected Optional<SimpleLock> doExtend(LockConfiguration next) {
+            return oldLock("extend", next);
+          }
+        };
+    return Optional.of(lock).filter(it -> oldIsAvailable);
+  }
+}

@@ -1,0 +1,162 @@
+package dev.leasehold.shedlock;
+
+import static dev.leasehold.shedlock.LeaseholdLockProvider.currentGuard;
+import static java.time.Duration.ZERO;
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatIllegalStateException;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.awaitility.Awaitility.await;
+
+import dev.leasehold.Guard;
+import dev.leasehold.Holder;
+import dev.leasehold.Leasehold;
+import dev.leasehold.LockLostException;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.List;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.locks.LockSupport;
+import net.javacrumbs.shedlock.core.DefaultLockingTaskExecutor;
+import net.javacrumbs.shedlock.core.LockConfiguration;
+import net.javacrumbs.shedlock.core.LockExtender;
+import net.javacrumbs.shedlock.core.LockingTaskExecutor.Task;
+import net.javacrumbs.shedlock.core.SimpleLock;
+import net.javacrumbs.shedlock.support.LockException;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+
+@Timeout(value = 60, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
+class ProviderTest extends Fixture {
+  @Test
+  void aBusyLockIsSkippedAndAMinimumHoldOutlastsTheUnlock() throws Exception {
+    var configuration = new LockConfiguration(Instant.now(), "job", HOUR, HOUR);
+    SimpleLock lock = provider.lock(configuration).orElseThrow();
+    assertThat(provider.lock(configuration)).isEmpty();
+    lock.unlock();
+    assertThat(locks.inspect("job").holders())
+        .extracting(Holder::kind)
+        .containsExactly(Holder.Kind.KEPT);
+    assertThatIllegalStateException().isThrownBy(lock::unlock);
+  }
+
+  @Test
+  void theCurrentGuardIsTheInnermostThatIsNotUnlocked() {
+    SimpleLock outer = provider.lock(job("outer", HOUR)).orElseThrow();
+    SimpleLock inner = provider.lock(job("inner", HOUR)).orElseThrow();
+    assertThat(currentGuard().fencingTokens()).containsOnlyKeys("inner");
+    CompletableFuture.runAsync(inner::unlock).join();
+    assertThat(currentGuard().fencingTokens()).containsOnlyKeys("outer");
+    outer.unlock();
+    assertThatIllegalStateException().isThrownBy(LeaseholdLockProvider::currentGuard);
+  }
+
+  @Test
+  void lockAtMostForEndsTheGuardAndALateUnlockLeavesTheSuccessor() throws Exception {
+    SimpleLock slow = provider.lock(job(MOMENT)).orElseThrow();
+    until(this::isFree);
+    assertThatThrownBy(currentGuard()::check).isInstanceOf(LockLostException.class);
+    try (Guard successor = locks.lock("job").acquire()) {
+      assertThat(slow.extend(HOUR, ZERO)).isEmpty();
+      slow.unlock();
+      assertThat(isFree()).isFalse();
+    }
+  }
+
+  @Test
+  void keepAliveIgnoresLockAtMostFor() throws Exception {
+    SimpleLock lock = provider.withKeepAlive(true).lock(job(ZERO)).orElseThrow();
+    awaitTimers(MOMENT);
+    assertThat(isFree()).isFalse();
+    lock.unlock();
+    assertThat(isFree()).isTrue();
+  }
+
+  @Test
+  void anExtensionReplacesTheLockAndItsDeadline() {
+    SimpleLock first = provider.lock(job(HOUR)).orElseThrow();
+    SimpleLock second = first.extend(MOMENT, ZERO).orElseThrow();
+    assertThatIllegalStateException().isThrownBy(first::unlock);
+    until(this::isFree);
+    second.unlock();
+  }
+
+  @Test
+  void anExtendedMinimumHoldEndsOnTime() {
+    provider.lock(job(HOUR)).orElseThrow().extend(HOUR, MOMENT.multipliedBy(10)).get().unlock();
+    until(this::isFree); // sooner than the TTL
+  }
+
+  @Test
+  void anExtendedMinimumHoldNeitherDelaysAShutdownNorEndsWithIt() throws Exception {
+    String url = System.getenv("LEASEHOLD_TEST_URL");
+    String name = "job-" + System.nanoTime();
+    try (var node = Leasehold.connect(url);
+        var other = Leasehold.connect(url)) {
+      var provider = new LeaseholdLockProvider(node);
+      SimpleLock lock =
+          patiently(() -> provider.lock(job(name, HOUR)).orElseThrow()).extend(HOUR, HOUR).get();
+      Thread.currentThread().interrupt();
+      lock.unlock();
+      assertThat(Thread.interrupted()).isTrue();
+      assertThat(node.drain(Duration.ofSeconds(20))).isEmpty();
+      List<Holder> holders = patiently(() -> other.inspect(name)).holders();
+      assertThat(holders.get(0).remaining().orElseThrow()).isGreaterThan(Duration.ofMinutes(50));
+    }
+  }
+
+  @Test
+  void aLossDoesNotHideTheTasksException() {
+    Task task =
+        () -> {
+          locks.simulateLoss("job");
+          currentGuard().awaitLoss();
+          LockExtender.extendActiveLock(HOUR, ZERO);
+        };
+    var executor = new DefaultLockingTaskExecutor(provider);
+    assertThatThrownBy(() -> executor.executeWithLock(task, job(HOUR)))
+        .isInstanceOf(LockExtender.LockCanNotBeExtendedException.class);
+  }
+
+  @Test
+  void aLossAndAnOverrunInterruptTheTaskOnlyUntilItUnlocks() throws Exception {
+    for (Duration atMost : List.of(HOUR, MOMENT)) {
+      SimpleLock lock = provider.withInterruptOnLoss(true).lock(job(atMost)).orElseThrow();
+      if (atMost.equals(HOUR)) {
+        locks.forceReleaseAsync("job", locks.inspect("job").holders().get(0).owner()).join();
+      }
+      while (!Thread.currentThread().isInterrupted()) {
+        LockSupport.park();
+      }
+      lock.unlock();
+      assertThat(Thread.interrupted()).isFalse();
+    }
+  }
+
+  @Test
+  void anInterruptedThreadSkipsTheTask() {
+    Thread.currentThread().interrupt();
+    var lock = provider.lock(job(HOUR));
+    assertThat(Thread.interrupted()).isTrue();
+    assertThat(lock).isEmpty();
+    until(this::isFree);
+  }
+
+  @Test
+  void aFailureIsNotMistakenForABusyLock() {
+    locks.close();
+    assertThatThrownBy(() -> provider.lock(job(HOUR)))
+        .isInstanceOf(LockException.class)
+        .hasMessageContaining("closed");
+  }
+
+  /** A busy machine can exceed the timeouts of the first request. */
+  private static <T> T patiently(Callable<T> call) {
+    return await()
+        .pollInSameThread()
+        .pollDelay(ZERO)
+        .atMost(Duration.ofSeconds(20))
+        .ignoreExceptions()
+        .until(call, it -> true);
+  }
+}

@@ -1,0 +1,90 @@
+package dev.leasehold.spring.boot;
+
+import dev.leasehold.InvalidArgumentException;
+import dev.leasehold.Leasehold;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.Optional;
+import org.jspecify.annotations.Nullable;
+import org.springframework.boot.context.properties.ConfigurationProperties;
+import org.springframework.boot.context.properties.bind.DefaultValue;
+
+/**
+ * The properties {@code leasehold.*}.
+ *
+ * @param url URL of the lock store, such as redis://HOST or postgres://USER@HOST/DB. Required.
+ * @param prefix Prefix of every lock name. The default depends on the store.
+ * @param password Password of the store. It replaces the one in the URL.
+ * @param passwordFile File that has the password. It is read for each new connection.
+ * @param defaultTtl How long a lock outlives a holder that crashed. The default is 30 s, or 60 s in
+ *     a bucket.
+ * @param defaultWait How long to wait for a lock or for an unavailable store. The default is a
+ *     year.
+ * @param defaultLabel Label that identifies this application's locks in the CLI and the dashboard.
+ * @param connectTimeout Time limit for connecting. The default is 5 s.
+ * @param callTimeout Time limit for one request. The default is 5 s.
+ * @param tokenBase Number that is added to fencing tokens, after a migration from another store.
+ * @param shutdownTimeout How long a shutdown waits for work that holds a lock.
+ * @param metricGroups Prefixes of lock names. The first that matches is the metrics' tag "group".
+ * @param shedlock Settings of the ShedLock provider.
+ */
+@ConfigurationProperties("leasehold")
+public record LeaseholdProperties(
+    @Nullable String url,
+    @Nullable String prefix,
+    @Nullable String password,
+    @Nullable String passwordFile,
+    @Nullable Duration defaultTtl,
+    @Nullable Duration defaultWait,
+    @Nullable String defaultLabel,
+    @Nullable Duration connectTimeout,
+    @Nullable Duration callTimeout,
+    @Nullable Long tokenBase,
+    @DefaultValue("30s") Duration shutdownTimeout,
+    @DefaultValue List<String> metricGroups,
+    @DefaultValue Shedlock shedlock) {
+
+  /**
+   * The properties {@code leasehold.shedlock.*}.
+   *
+   * @param keepAlive Whether a task keeps its lock beyond lockAtMostFor.
+   * @param interruptOnLoss Whether to interrupt a task that loses its lock or exceeds
+   *     lockAtMostFor.
+   */
+  public record Shedlock(boolean keepAlive, boolean interruptOnLoss) {}
+
+  /** Rejects a shutdown timeout that would fail only at the shutdown. */
+  public LeaseholdProperties {
+    if (shutdownTimeout.isNegative()) {
+      throw new InvalidArgumentException(
+          "leasehold.shutdown-timeout is negative", "set a duration such as 30s");
+    }
+  }
+
+  /** Omits the values, which can include a password. */
+  @Override
+  public String toString() {
+    return "LeaseholdProperties";
+  }
+
+  Leasehold.Builder builder() {
+    if (url == null || url.isBlank()) {
+      throw new InvalidArgumentException(
+          "the property leasehold.url is not set",
+          "set it or LEASEHOLD_URL to the store that all instances share, such as redis://HOST;"
+              + " tests can use memory:");
+    }
+    Leasehold.Builder builder = Leasehold.builder(url);
+    Optional.ofNullable(prefix).ifPresent(builder::prefix);
+    Optional.ofNullable(password).ifPresent(builder::password);
+    Optional.ofNullable(passwordFile).map(Path::of).ifPresent(builder::passwordFile);
+    Optional.ofNullable(defaultTtl).ifPresent(builder::defaultTtl);
+    Optional.ofNullable(defaultWait).ifPresent(builder::defaultWait);
+    Optional.ofNullable(defaultLabel).ifPresent(builder::defaultLabel);
+    Optional.ofNullable(connectTimeout).ifPresent(builder::connectTimeout);
+    Optional.ofNullable(callTimeout).ifPresent(builder::callTimeout);
+    Optional.ofNullable(tokenBase).ifPresent(builder::tokenBase);
+    return builder;
+  }
+}
