@@ -39,7 +39,7 @@ const DEFAULT_ROUNDS: usize = 7;
 /// How long one subject is measured in one round.
 const SPAN: Duration = Duration::from_millis(300);
 
-const PARTS: [&str; 39] = [
+const PARTS: [&str; 40] = [
     "redis/latency",
     "redis/throughput",
     "redis/network",
@@ -64,6 +64,7 @@ const PARTS: [&str; 39] = [
     "packages/java",
     "packages/memory",
     "java/memory",
+    "java/shedlock",
     "redis/history",
     "redlock/history",
     "postgres/history",
@@ -151,6 +152,7 @@ async fn measure(part: &str, report: &mut Report) -> Result<()> {
         ("packages", "python") => packages::measure(&packages::PYTHON, report),
         ("packages", "node") => packages::measure(&packages::NODE, report),
         ("packages", "java") => java::measure(report),
+        ("java", "shedlock") => java::shedlock(report),
         ("java", "memory") => java::memory(report),
         ("packages", "memory") => packages::memory(report),
         _ => bail!("unknown part {part:?}"),

@@ -13,7 +13,7 @@ use crate::{
 const PACKAGE_PARTS: [&str; 4] = ["packages", "python", "node", "memory"];
 
 /// The same for the Java package.
-const JAVA_PARTS: [&str; 3] = ["packages", "java", "memory"];
+const JAVA_PARTS: [&str; 4] = ["packages", "java", "memory", "shedlock"];
 
 /// What the benchmark needs beside redis-py. With hiredis installed, redis-py uses it.
 const PYTHON_BASELINES: [&str; 2] = ["hiredis==3.5.0", "python-redis-lock==4.0.1"];

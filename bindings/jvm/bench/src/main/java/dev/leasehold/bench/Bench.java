@@ -77,7 +77,10 @@ public final class Bench {
   }
 
   private static Subject connect(String subject, String url) {
-    if (subject.equals("Leasehold")) {
+    if (url.startsWith("postgres:")) {
+      var provider = ShedLock.connect(subject, url);
+      return name -> ShedLock.lock(provider, name).orElseThrow()::unlock;
+    } else if (subject.equals("Leasehold")) {
       Leasehold locks = Leasehold.connect(url);
       return name -> locks.lock(name).acquire();
     }
