@@ -28,9 +28,10 @@ public final class ShedLock {
     List<String> subjects = List.of(arguments).subList(1, arguments.length);
     List<LockProvider> providers = subjects.stream().map(it -> connect(it, arguments[0])).toList();
     if (Boolean.getBoolean("holder")) {
-      providers.forEach(it -> lock(it, "crash").orElseThrow());
-      System.out.println();
-      Thread.sleep(LOCK_AT_MOST_FOR.toMillis());
+      if (providers.stream().allMatch(it -> lock(it, "crash").isPresent())) {
+        System.out.println();
+        Thread.sleep(LOCK_AT_MOST_FOR.toMillis());
+      }
       System.exit(1);
     }
     var words = new ArrayList<>(List.of(ProcessHandle.current().info().command().orElseThrow()));

@@ -182,8 +182,11 @@ final class Run {
     Lease lease = guard.intoLease();
     Duration rest = extendedHold.minus(age());
     Lease kept = rest.compareTo(guard.ttl()) > 0 ? locks.renew(lease, rest) : lease;
-    // If this release fails, the lease expires.
-    var unused = TIMERS.schedule(() -> locks.releaseAsync(kept), rest.toNanos(), NANOSECONDS);
+    Runnable release =
+        () -> {
+          var unused = locks.releaseAsync(kept); // if it fails, the lease expires
+        };
+    var unused = TIMERS.schedule(release, rest.toNanos(), NANOSECONDS);
   }
 
   private void interrupt() {
