@@ -169,8 +169,6 @@ impl Runner {
         let libraries = python.ancestors().nth(2).context("no folder")?.join("lib");
         self.cli = Some(within(&sysroot).with_variable("LD_LIBRARY_PATH", &libraries));
         self.python = self.cli.clone().map(|it| it.with(&python));
-        let java = tools::java("linux-aarch64")?.join("lib/jvm/bin/java");
-        self.java = self.cli.clone().map(|it| it.with(java));
         if let Some(mirror) = &host.debian {
             let root = tools::arm_node(mirror)?;
             self.node = Some(within(&root).with(root.join("usr/bin/node")));
@@ -187,8 +185,6 @@ impl Runner {
             .with(format!("WINEPATH=Z:{}/Library/bin", interpreters.display()));
         let (program, python, node) = (program("wine")?, "python.exe", "node.exe");
         self.python = Some(wine.clone().with(&program).with(interpreters.join(python)));
-        let java = tools::java("win-64")?.join("Library/lib/jvm/bin/java.exe");
-        self.java = Some(wine.clone().with(&program).with(java));
         let wine = wine.with_all(&["sh", "-c", THROUGH_FILE, "sh"]);
         self.node = Some(wine.with(program).with(interpreters.join(node)));
         Ok(())

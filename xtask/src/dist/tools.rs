@@ -91,13 +91,6 @@ pub(super) fn windows_interpreters() -> Result<PathBuf> {
     })
 }
 
-/// The folder of the oldest supported JDK for one of conda's platforms.
-pub(super) fn java(platform: &str) -> Result<PathBuf> {
-    const PACKAGES: &str = "openjdk=17";
-    let create = |it: &Path| conda(it, Some(platform), PACKAGES);
-    install(&format!("java-{platform}"), PACKAGES, create)
-}
-
 /// The folder of an empty `libnode.dll`. With MinGW, napi-rs insists on linking to one, although
 /// the addon imports nothing from it and finds Node-API at run time.
 pub(super) fn empty_libnode() -> Result<PathBuf> {

@@ -65,7 +65,9 @@ fn build(folder: &Path) -> PathBuf {
     let source = fs::read_to_string(&file).unwrap();
     fs::write(file, source.replace("sample here.", sample.unwrap())).unwrap();
     let version = concat!("-Dleasehold.version=", env!("CARGO_PKG_VERSION"));
-    run(maven().current_dir(folder).args([&repository, version, "package"]));
+    run(maven()
+        .current_dir(folder)
+        .args([&repository, version, "package"]));
     folder.join("target/shop-1.jar")
 }
 

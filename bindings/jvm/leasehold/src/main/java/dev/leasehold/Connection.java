@@ -8,7 +8,9 @@ import java.util.Map;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
+import java.util.concurrent.TimeoutException;
 import java.util.function.Consumer;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
@@ -127,13 +129,16 @@ final class Connection {
     handle.close();
     var finished = new CompletableFuture<@Nullable Void>();
     Throwable problem = failure instanceof ClientClosedException ? null : failure;
-    var unused =
-        lastEvent
-            .copy()
-            .orTimeout(1, SECONDS)
-            .whenCompleteAsync(
-                (last, timeout) -> Futures.<@Nullable Void>settle(finished, null, problem),
-                Threads.POOL);
+    // Not `orTimeout`, whose thread never ends and would keep this class's loader alive.
+    Threads.POOL.execute(
+        () -> {
+          try {
+            lastEvent.get(1, SECONDS);
+          } catch (ExecutionException | InterruptedException | TimeoutException late) {
+            // The client is closed all the same.
+          }
+          Futures.<@Nullable Void>settle(finished, null, problem);
+        });
     return finished;
   }
 }

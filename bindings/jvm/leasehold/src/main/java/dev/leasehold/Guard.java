@@ -168,7 +168,7 @@ public final class Guard implements AutoCloseable {
 
   /**
    * Stops renewing without releasing, and returns a lease for {@link Leasehold#adopt} in another
-   * process. The lock then lasts one TTL. If this call is interrupted, the lock is released.
+   * process. The lock then lasts one TTL. An interrupt during the wait releases the lock.
    *
    * @throws LockLostException unless the lock is held
    * @throws InvalidArgumentException for a multi-lock or a job

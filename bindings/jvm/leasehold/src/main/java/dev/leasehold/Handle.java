@@ -6,8 +6,8 @@ import java.util.function.LongConsumer;
 
 /** A native object, which is removed when it is closed or garbage-collected. */
 final class Handle {
-  private static final Cleaner CLEANER =
-      Cleaner.create(task -> Threads.daemon("leasehold-cleaner", task));
+  /** A thread of our own making would keep this class's loader, and thus itself, alive. */
+  private static final Cleaner CLEANER = Cleaner.create();
 
   private final long number;
   private final Cleaner.Cleanable removal;

@@ -2,11 +2,9 @@ package dev.leasehold;
 
 import static java.nio.charset.StandardCharsets.ISO_8859_1;
 
+import java.io.FileInputStream;
 import java.io.IOException;
-import java.nio.file.Files;
-import java.nio.file.Path;
 import java.util.Locale;
-import java.util.stream.Stream;
 
 /** Names the platform as the folders in the jar do: {@code linux-x86_64-musl}, for example. */
 final class Platform {
@@ -24,8 +22,10 @@ final class Platform {
 
   /** Asks the process and not the distribution, which can have both C libraries. */
   private static boolean isMusl() {
-    try (Stream<String> mappings = Files.lines(Path.of("/proc/self/maps"), ISO_8859_1)) {
-      return mappings.anyMatch(it -> it.contains("/ld-musl-") || it.contains("/libc.musl-"));
+    // A channel would fail on a thread that is interrupted.
+    try (var file = new FileInputStream("/proc/self/maps")) {
+      String mappings = new String(file.readAllBytes(), ISO_8859_1);
+      return mappings.contains("/ld-musl-") || mappings.contains("/libc.musl-");
     } catch (IOException notLinux) {
       return false;
     }

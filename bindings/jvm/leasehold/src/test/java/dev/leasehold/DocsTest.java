@@ -1,18 +1,20 @@
 package dev.leasehold;
 
-import static org.assertj.core.api.Assertions.assertThat;
 import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.assertj.core.api.Assertions.assertThat;
+
 import java.net.URL;
 import java.net.URLClassLoader;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.concurrent.Callable;
-import java.util.regex.Pattern;
 import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 import javax.tools.ToolProvider;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+
 /** Compiles and runs each Java sample of the manual and the README, with a client of its own. */
 class DocsTest extends Fixture {
   private static final String PROGRAM =
@@ -53,7 +55,9 @@ class DocsTest extends Fixture {
     }
     String samples = body.toString().replace("redis://127.0.0.1:6379", redis());
     Path source = Files.writeString(folder.resolve("Samples.java"), PROGRAM.formatted(samples));
-    String[] arguments = {"-proc:none", "-encoding", "UTF-8", "-cp", Jvm.CLASS_PATH, source.toString()};
+    String[] arguments = {
+      "-proc:none", "-encoding", "UTF-8", "-cp", Jvm.CLASS_PATH, source.toString()
+    };
     assertThat(ToolProvider.getSystemJavaCompiler().run(null, null, null, arguments)).isZero();
     try (var loader = new URLClassLoader(new URL[] {folder.toUri().toURL()})) {
       loader.setDefaultAssertionStatus(true);

@@ -31,7 +31,7 @@ class LoadingTest {
   /** Prints why it cannot take a lock, or else where the library was loaded from. */
   public static final class Probe {
     public static void main(String[] arguments) throws Exception {
-      try (Leasehold locks = Leasehold.connect("memory:")) {
+      try (Leasehold locks = Leasehold.builder("memory:").listener(event -> {}).build()) {
         locks.lock("a").run(Guard::check);
         System.out.println("locked\n" + Files.readString(Path.of("/proc/self/maps")));
       } catch (NativeLibraryException failure) {

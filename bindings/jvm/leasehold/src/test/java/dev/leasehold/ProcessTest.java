@@ -20,6 +20,7 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.Semaphore;
+import java.util.stream.IntStream;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.condition.EnabledForJreRange;
@@ -114,35 +115,41 @@ class ProcessTest extends Fixture {
     assertThat(Jvm.run(command(options, Crowd.class))).contains("counted to 10000");
   }
 
+  /** It uses 100 names. On one, each hand-off would queue behind every waiter's heartbeat. */
   static final class Crowd {
-    private static int counter;
-
     public static void main(String[] arguments) throws Exception {
       Leasehold locks = connect(arguments);
-      LeaseholdLock lock = locks.lock("a").withTtl(ofMinutes(5));
+      int[] counters = new int[100];
       var threads =
           (ExecutorService)
               Executors.class.getMethod("newVirtualThreadPerTaskExecutor").invoke(null);
+      var gates = new ArrayList<Guard>();
       var results = new ArrayList<Future<?>>();
-      try (Guard gate = lock.acquire()) {
-        for (int i = 0; i < 10_000; i++) {
-          results.add(
-              threads.submit(
-                  () ->
-                      lock.call(
-                          guard -> {
-                            int before = counter;
-                            Thread.yield();
-                            return counter = before + 1;
-                          })));
+      for (int i = 0; i < 10_000; i++) {
+        int at = i % counters.length;
+        LeaseholdLock lock = locks.lock("counter/" + at).withTtl(ofMinutes(5));
+        if (i == at) {
+          gates.add(lock.acquire());
         }
-        // The carrier gets here only if no waiter occupies it.
-        threads.submit(() -> null).get();
+        Work<RuntimeException> increment =
+            guard -> {
+              int before = counters[at];
+              Thread.yield();
+              counters[at] = before + 1;
+            };
+        results.add(
+            threads.submit(
+                () -> {
+                  lock.run(increment);
+                  return null;
+                }));
       }
+      // The carrier gets here only if no waiter occupies it.
+      threads.submit(() -> gates.forEach(Guard::close)).get();
       for (Future<?> result : results) {
         result.get();
       }
-      System.out.println("counted to " + counter);
+      System.out.println("counted to " + IntStream.of(counters).sum());
     }
   }
 
