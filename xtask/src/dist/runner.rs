@@ -84,6 +84,7 @@ pub(super) struct Runner {
     cli: Option<Prefix>,
     python: Option<Prefix>,
     node: Option<Prefix>,
+    java: Option<Prefix>,
 }
 
 impl Runner {
@@ -95,6 +96,7 @@ impl Runner {
             cli: None,
             python: None,
             node: None,
+            java: None,
         };
         match runner.emulator {
             Some(Emulator::Qemu) => runner.prepare_qemu(host)?,
@@ -121,6 +123,10 @@ impl Runner {
         self.node.as_ref().map(Prefix::command)
     }
 
+    pub(super) fn java(&self) -> Option<Command> {
+        self.java.as_ref().map(Prefix::command)
+    }
+
     pub(super) fn status(&self) -> &'static str {
         match self.emulator {
             Some(Emulator::Qemu) => "tested under QEMU",
@@ -135,6 +141,7 @@ impl Runner {
             return Ok(());
         }
         self.node = Some(Prefix::default().with(program("node")?));
+        self.java = Some(Prefix::default().with(program("java")?));
         self.python = Some(if self.target.system == System::Glibc {
             let (python, sysroot) = tools::linux_python(self.target.arch)?;
             let libraries = sysroot.join("lib64");
