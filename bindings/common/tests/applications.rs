@@ -9,7 +9,7 @@ use leasehold::fence::sql::{MYSQL, POSTGRES, SQLITE};
 use leasehold_testkit::servers::{MariadbServer, Port, PostgresServer, RedisServer, require};
 use serde_json::{Value, json};
 
-use self::support::{node, prepared, python, run};
+use self::support::{node, python, run};
 
 mod support;
 
@@ -93,17 +93,43 @@ fn node_orms() {
 }
 
 #[test]
-#[ignore = "deep: installs the packages of `cargo xtask dist`, and builds a Rust program"]
-fn getting_started() {
-    let programs = ["node", "python3", "sqlite3", "musl-gcc", "dpkg-deb"].map(require);
-    let packages = prepared("target").join("packages");
-    assert!(packages.exists(), "run `cargo xtask dist` first");
-    let folders = programs.map(|it| it.parent().unwrap().to_owned());
+#[ignore = "deep: installs from source"]
+fn getting_started_shell() {
+    getting_started("shell", &[]);
+}
+
+#[test]
+#[ignore = "deep: installs from source"]
+fn getting_started_python() {
+    getting_started("python", &[]);
+}
+
+#[test]
+#[ignore = "deep: installs from source"]
+fn getting_started_node() {
+    getting_started("node", &["node", "npm"]);
+}
+
+#[test]
+#[ignore = "deep: installs from source"]
+fn getting_started_java() {
+    getting_started("java", &["java", "mvn"]);
+}
+
+#[test]
+#[ignore = "deep: installs from source"]
+fn getting_started_rust() {
+    getting_started("rust", &[]);
+}
+
+fn getting_started(language: &str, programs: &[&str]) {
+    let programs = ["python3", "sqlite3"].iter().chain(programs);
+    let folders = programs.map(|&it| require(it).parent().unwrap().to_owned());
     let path = env::var_os("PATH").unwrap();
     let path = env::join_paths(env::split_paths(&path).chain(folders)).unwrap();
     run(unittest(&RedisServer::start(), &PostgresServer::start())
         .env("PATH", path)
-        .arg("getting_started"));
+        .arg(format!("getting_started.GettingStarted.test_{language}")));
 }
 
 #[test]

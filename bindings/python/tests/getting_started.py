@@ -1,4 +1,4 @@
-"""Follows docs/getting-started.md in two terminals, with the built packages."""
+"""Follows docs/getting-started.md in two terminals, with a clone of the checkout's last commit."""
 
 import os
 import pty
@@ -11,15 +11,22 @@ import time
 import unittest
 from pathlib import Path
 
-CLONE = Path(__file__).resolve().parents[3]
-PAGE = (CLONE / "docs/getting-started.md").read_text("utf-8")
+CHECKOUT = Path(__file__).resolve().parents[3]
+PAGE = (CHECKOUT / "docs/getting-started.md").read_text("utf-8")
 SECTIONS = dict(it.split("\n", 1) for it in re.split(r"^##+ ", PAGE, flags=re.M))
-STEPS = re.findall(r"^\d\. In (A|B), (.*?)\.(?: It (.*)\.)?$", PAGE, re.M)
+STEP = re.compile(r"^\d\. In (A|B), (.*?)\.(?: It (.*)\.)?$", re.M)
+DAY = 24 * 3600
 PROMPT = "ready> "
 
 
 def blocks(title):
     return re.findall(r"```.*?\n(.*?)```", SECTIONS[title], re.S)
+
+
+def quoted(title, lead):
+    """The inline code that follows `lead` in a section, or None."""
+    found = re.search(f"{lead} `(.*?)`", SECTIONS[title])
+    return found and found[1]
 
 
 class Terminal:
@@ -57,60 +64,100 @@ class Terminal:
 
 class GettingStarted(unittest.TestCase):
     def setUp(self):
-        self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        system = self.folder / "system"
-        (system / "var/lib/dpkg").mkdir(parents=True)
-        foreign = ("LEASEHOLD", "PYTHON", "CARGO_PKG", "CARGO_MANIFEST", "PROMPT_COMMAND")
+        root = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.folder, clone = root / "project", root / "clone"
+        self.folder.mkdir()
+        subprocess.run(["git", "clone", "-q", CHECKOUT, clone], check=True)
+        [setup] = blocks("Set up")
+        self.setup = setup.replace("/path/to/leasehold", shlex.quote(str(clone)))
+        foreign = ("LEASEHOLD", "PYTHON", "PYO3", "CARGO_PKG", "CARGO_MANIFEST", "PROMPT_COMMAND")
+        foreign += ("CARGO_TARGET_DIR", "LIBSQLITE3")
         self.environment = {
             **{name: it for name, it in os.environ.items() if not name.startswith(foreign)},
-            "PATH": f"{system}/usr/bin:{os.environ['PATH']}:/usr/sbin:/sbin",
             "PS1": PROMPT,
             "HISTFILE": "",
             "LC_ALL": "C.UTF-8",
-            "CARGO_TARGET_DIR": str(CLONE / "target/getting-started"),
+            # Nothing is installed into the home directory.
+            "CARGO_INSTALL_ROOT": str(root),
+            "PATH": f"{root}/bin:{os.environ['PATH']}",
+            "MAVEN_OPTS": f"-Dmaven.repo.local={CHECKOUT}/target/getting-started",
+            # This only saves time.
+            "LEASEHOLD_STORES": "postgres",
         }
 
     def shell(self, script):
-        # The Debian package is installed under a root of its own.
-        sudo = 'sudo() { "$1" --root="$PWD/system" --log=/dev/null --force-not-root "${@:2}"; }\n'
-        command = ["bash", "-ec", sudo + script]
+        command = ["bash", "-ec", self.setup + script]
         return subprocess.check_output(command, cwd=self.folder, env=self.environment, text=True)
 
-    def follow(self, language):
-        install, program = blocks(language)
-        setup = blocks("Set up")[0].replace("/path/to/leasehold", shlex.quote(str(CLONE)))
-        self.shell(setup + install)
-        file, job = re.findall(r"(?:Save this as|Its command is) `(.*?)`", SECTIONS[language])
-        (self.folder / file).write_text(program)
-        terminals = {name: Terminal(self.folder, self.environment) for name in "AB"}
-        for terminal in terminals.values():
-            self.addCleanup(terminal.close)
-        servers, reset = blocks("Use a server")
+    def save(self, title):
+        """Saves a section's program, and returns its command."""
+        (self.folder / quoted(title, "Save this as")).write_text(blocks(title)[-1])
+        return quoted(title, "Its command is")
+
+    def stores(self):
+        """Points both terminals at each store in turn."""
+        [servers] = blocks("Use a server")
         servers = re.sub("redis://.*", os.environ["LEASEHOLD_TEST_URL"], servers)
         servers = re.sub("postgres://.*", os.environ["LEASEHOLD_TEST_POSTGRES"], servers)
-        for export in blocks("Take the lock from two terminals") + servers.splitlines():
-            for terminal in terminals.values():
+        for export in ["; ".join(self.setup.splitlines()), *servers.splitlines()]:
+            for terminal in self.terminals.values():
                 terminal.run(export)
-            first, killed, paused, last = self.experiment(terminals, job)
-            self.assertTrue(first < killed < paused < last)
-            self.assertEqual(self.shell(*blocks("Pause the holder")), f"{first}\n{last}\n")
+            yield
+
+    def follow(self, language, writer=None):
+        if "Install the CLI" in SECTIONS[language]:
+            self.shell(blocks("Shell")[0])
+        self.shell(blocks(language)[0])
+        self.terminals = {name: Terminal(self.folder, self.environment) for name in "AB"}
+        for terminal in self.terminals.values():
+            self.addCleanup(terminal.close)
+        self.first_part(language)
+        self.second_part(f"The writer in {writer or language}")
+
+    def first_part(self, language):
+        title, program = "Take the lock and run the job", self.save(language)
+        cli = quoted(language, "The CLI is") or "leasehold"
+        jobs, _, shown = blocks(title)[0].splitlines()
+        for _ in self.stores():
+            # The job is not due just before midnight, and the steps may include a build.
+            if (left := DAY - time.time() % DAY) < 900:
+                time.sleep(left)
+            self.take_steps(SECTIONS[title], program)
+            self.terminals["A"].run(jobs.replace("$ leasehold", cli))
+            self.terminals["A"].expect(".*".join(shown.split()[:4]))
+
+    def second_part(self, title):
+        self.shell(*blocks("The fencing experiment"))
+        self.shell(quoted(title, "Run") or "")
+        program = self.save(title)
+        select_tokens, reset = blocks("Pause the holder")
+        for _ in self.stores():
+            steps = SECTIONS["Kill the holder"] + SECTIONS["Pause the holder"]
+            killed, paused, last = self.take_steps(steps, program)
+            self.assertTrue(killed < paused < last)
+            self.assertEqual(self.shell(select_tokens), f"{last}\n")
             self.shell(reset)
 
-    def experiment(self, terminals, job):
+    def take_steps(self, text, program):
         """Takes the numbered steps, and returns the holders' tokens."""
         tokens, pid = [], ""
-        for name, action, result in STEPS:
-            terminal = terminals[name]
-            if action.startswith("start the job"):
-                terminal.run(job)
+        for name, action, result in STEP.findall(text):
+            terminal = self.terminals[name]
+            if action.startswith("start the "):
+                terminal.run(program)
             elif action.startswith("run "):
                 terminal.run(action.split("`")[1].replace("PID", pid))
             else:
                 terminal.type({"press Enter": "\n", "press Ctrl-Z": "\x1a", "watch": ""}[action])
             if result == "waits":
-                time.sleep(6)  # longer than the TTL
+                time.sleep(6)
                 terminal.read(0)
-                self.assertNotIn("holds token", terminal.unread)
+                self.assertNotIn("holding the lock", terminal.unread)
+            elif result == "skips the report":
+                output = terminal.expect(PROMPT).string
+                self.assertNotIn("report sent", output)
+                terminal.type("echo status $?\n")
+                terminal.expect("status 0")
             elif result == "prints `holds token`":
                 pid, token = terminal.expect(r"process (\d+) holds token (\d+);").groups()
                 tokens.append(int(token))
@@ -119,13 +166,16 @@ class GettingStarted(unittest.TestCase):
         return tokens
 
     def test_shell(self):
-        self.follow("Shell")
+        self.follow("Shell", "the shell")
 
     def test_python(self):
         self.follow("Python")
 
     def test_node(self):
         self.follow("Node.js")
+
+    def test_java(self):
+        self.follow("Java")
 
     def test_rust(self):
         self.follow("Rust")

@@ -85,6 +85,11 @@ const PARTS: &[(&str, Part)] = &[
     ("install-python", Only(&[("--test applications", "install_python")])),
     ("install-node", Only(&[("--test applications", "install_node")])),
     ("install", Only(&[("--test applications", "install_")])),
+    ("getting-started-shell", Only(&[("--test applications", "getting_started_shell")])),
+    ("getting-started-python", Only(&[("--test applications", "getting_started_python")])),
+    ("getting-started-node", Only(&[("--test applications", "getting_started_node")])),
+    ("getting-started-java", Only(&[("--test applications", "getting_started_java")])),
+    ("getting-started-rust", Only(&[("--test applications", "getting_started_rust")])),
     ("applications", Only(&[("--test applications", "")])),
     ("rest", Rest),
 ];
@@ -278,6 +283,11 @@ mod tests {
             "install-python",
             "install-node",
             "install",
+            "getting-started-shell",
+            "getting-started-python",
+            "getting-started-node",
+            "getting-started-java",
+            "getting-started-rust",
             "applications",
         ];
         assert_eq!(parts(Scope::needs_packages), packages);
