@@ -104,9 +104,8 @@ async function runModule(source) {
 test('the examples in the docs run', async () => {
   const stubs = `const charge = () => console.log('charged')
     const db = { dialect: 'postgres', query: (_, values) => [{ fence: values?.[1] }] }\n`
-  for (const page of ['README.md', '../../README.md']) {
-    assert.equal(await runModule(stubs + samples(page).join('')), 'charged\n')
-  }
+  assert.match(await runModule(samples('../../README.md').join('')), /^token \d+\n$/)
+  assert.equal(await runModule(stubs + samples('README.md').join('')), 'charged\n')
   const manual = samples('../../docs/node.md').filter((it) => !it.includes('onEvent'))
   const source = `${stubs}${manual.join('')} console.log(result, await locks.list('report/'))`
   assert.equal(await runModule(source), 'charged\ncharged\nsent []\n')

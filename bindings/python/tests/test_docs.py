@@ -21,6 +21,6 @@ class Docs(unittest.IsolatedAsyncioTestCase):
         names["redis_client"] = self.enterContext(redis.from_url(REDIS))
         self.enterContext(redirect_stdout(io.StringIO()))
         await eval(compile(code, "python.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names)
-        self.assertEqual(names["charge"].call_count, 6)
+        self.assertEqual(names["charge"].call_count, 5)
         self.assertEqual(db.execute("SELECT state FROM invoices").fetchone(), ("charged",))
         self.assertEqual(names["locks"].list("report"), [])

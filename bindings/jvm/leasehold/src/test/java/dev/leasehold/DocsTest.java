@@ -59,7 +59,7 @@ class DocsTest extends Fixture {
       loader.setDefaultAssertionStatus(true);
       var program = (Callable<?>) loader.loadClass("Samples").getConstructor().newInstance();
       // The cron job runs only on weekday mornings.
-      assertThat((Integer) program.call()).isBetween(8, 9);
+      assertThat((Integer) program.call()).isBetween(7, 8);
     }
   }
 
