@@ -102,8 +102,7 @@ async function runModule(source) {
 }
 
 test('the examples in the docs run', async () => {
-  const stubs = `const charge = () => console.log('charged')
-    const db = { dialect: 'postgres', query: (_, values) => [{ fence: values?.[1] }] }\n`
+  const stubs = `const charge = () => console.log('charged')\n`
   assert.match(await runModule(samples('../../README.md').join('')), /^token \d+\n$/)
   assert.equal(await runModule(stubs + samples('README.md').join('')), 'charged\n')
   const manual = samples('../../docs/node.md').filter((it) => !it.includes('onEvent'))
