@@ -36,7 +36,7 @@ class TestRunner(Project):
         self.use_database({**entry, "ATOMIC_REQUESTS": True})
         self.append("shop/tests.py", Path("tests/django_shop.py").read_text())
         output = self.run_module("django", "test", "--noinput", *options)
-        self.assertIn("Ran 6 tests", output)
+        self.assertIn("Ran 7 tests", output)
 
     def check_postgres(self, *options):
         # A project may lock during its migrations, before the database is cloned.
