@@ -1,4 +1,4 @@
-//! A promise that no test provokes is a wish: each row of `docs/test-index.md` names its tests, and
+//! A promise that no test provokes is a wish: each row of `tests/README.md` names its tests, and
 //! says which of them run only now and then.
 
 use std::collections::BTreeMap;
@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::Finding;
 use crate::tree::Tree;
 
-const PAGE: &str = "docs/test-index.md";
+const PAGE: &str = "tests/README.md";
 
 /// One row of the page.
 struct Claim<'a> {
