@@ -29,11 +29,6 @@ struct Fencing;
 #[doc = include_str!("../../docs/rust.md")]
 struct RustGuide;
 
-/// The examples of the page on lock types.
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/lock-types.md")]
-struct LockTypes;
-
 /// The examples of the page on scheduled jobs.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/scheduled-jobs.md")]
