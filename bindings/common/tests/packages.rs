@@ -6,6 +6,7 @@
 use std::{
     fs,
     process::Command,
+    sync::Mutex,
     thread,
     time::{Duration, Instant},
 };
@@ -26,6 +27,9 @@ mod java;
 #[path = "support/java_project.rs"]
 mod java_project;
 mod support;
+
+/// Two Maven runs must not share the modules' `target` folders.
+static MAVEN_FOLDERS: Mutex<()> = Mutex::new(());
 
 #[test]
 fn python_suite() {
@@ -68,12 +72,14 @@ fn node_consumers() {
 
 #[test]
 fn java_suite() {
+    let _folders = MAVEN_FOLDERS.lock();
     on_redis_and_postgres(maven().arg("test"));
 }
 
 #[test]
 #[ignore = "deep: adds the slow tests, and needs JDK 25"]
 fn java_suite_on_the_oldest_and_the_current_jdk() {
+    let _folders = MAVEN_FOLDERS.lock();
     for program in ["java", "java-25"] {
         let jvm = require(program).canonicalize().unwrap();
         let jvm = format!("-Djvm={}", jvm.display());

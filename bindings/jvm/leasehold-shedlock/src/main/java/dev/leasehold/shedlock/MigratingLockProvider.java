@@ -1,6 +1,7 @@
 package dev.leasehold.shedlock;
 
 import java.time.Duration;
+import java.time.Instant;
 import java.util.Objects;
 import java.util.Optional;
 import net.javacrumbs.shedlock.core.ClockProvider;
@@ -14,9 +15,12 @@ import org.jspecify.annotations.Nullable;
  * Takes the locks of two providers, so that it excludes nodes that use either. Nodes with only the
  * old provider must never run beside nodes with only the new one.
  *
- * <p>Its locks can be extended if those of the old provider can.
+ * <p>Its locks can be extended if those of the old provider can. If they cannot, a run is skipped
+ * when the new provider has spent over five seconds confirming another machine's crash.
  */
 public final class MigratingLockProvider implements ExtensibleLockProvider {
+  private static final Duration NEGLIGIBLE = Duration.ofSeconds(5);
+
   private final LockProvider oldProvider;
   private final LeaseholdLockProvider newProvider;
 
@@ -32,33 +36,79 @@ public final class MigratingLockProvider implements ExtensibleLockProvider {
     if (oldLock.isEmpty()) {
       return oldLock;
     }
+    var old = new OldLock(oldLock.get(), configuration.getLockAtMostUntil());
+    Instant began = ClockProvider.now();
     Optional<SimpleLock> newLock = Optional.empty();
-    boolean hasExpired;
+    boolean hasBoth = false;
     try {
       newLock = newProvider.lock(configuration);
+      // Confirming a crash takes a TTL, which the task must not lose from its lockAtMostFor.
+      boolean hasBlocked = ClockProvider.now().isAfter(began.plus(NEGLIGIBLE));
+      hasBoth = newLock.isPresent() && !old.hasExpired() && (!hasBlocked || old.renew(configuration));
     } finally {
-      // The new provider may have blocked. An expired lock must not be unlocked either, because
-      // some providers would remove the next node's.
-      hasExpired = !ClockProvider.now().isBefore(configuration.getLockAtMostUntil());
-      if (newLock.isEmpty() && !hasExpired) {
-        oldLock.get().unlock();
+      if (!hasBoth) {
+        unlock(newLock, old);
       }
     }
-    if (hasExpired) {
+    return hasBoth ? newLock.map(it -> new Both(old, it)) : Optional.empty();
+  }
+
+  private static void unlock(Optional<SimpleLock> newLock, OldLock old) {
+    try {
       newLock.ifPresent(SimpleLock::unlock);
-      return Optional.empty();
+    } finally {
+      old.unlock();
     }
-    return newLock.map(it -> new Both(oldLock.get(), it));
+  }
+
+  private static final class OldLock {
+    /** Null after a failed extension, which makes ShedLock's own locks unusable. */
+    private @Nullable SimpleLock lock;
+
+    private Instant until;
+
+    OldLock(SimpleLock lock, Instant until) {
+      this.lock = lock;
+      this.until = until;
+    }
+
+    boolean hasExpired() {
+      return !ClockProvider.now().isBefore(until);
+    }
+
+    boolean extend(Duration lockAtMostFor, Duration lockAtLeastFor) {
+      if (lock != null) {
+        Instant next = ClockProvider.now().plus(lockAtMostFor);
+        lock = lock.extend(lockAtMostFor, lockAtLeastFor).orElse(null);
+        until = next;
+      }
+      return lock != null;
+    }
+
+    /** Restarts {@code lockAtMostFor}, if the provider can. The minimum hold keeps its end. */
+    boolean renew(LockConfiguration configuration) {
+      Duration hold = Duration.between(ClockProvider.now(), configuration.getLockAtLeastUntil());
+      try {
+        return extend(configuration.getLockAtMostFor(), hold.isNegative() ? Duration.ZERO : hold);
+      } catch (UnsupportedOperationException notExtensible) {
+        return false;
+      }
+    }
+
+    /** An expired lock is left alone, because some providers would remove the next node's. */
+    void unlock() {
+      if (lock != null && !hasExpired()) {
+        lock.unlock();
+      }
+    }
   }
 
   private static final class Both implements SimpleLock {
-    /** Null after a failed extension, which makes ShedLock's own locks unusable. */
-    private @Nullable SimpleLock oldLock;
-
+    private final OldLock oldLock;
     private final SimpleLock newLock;
     private boolean isValid = true;
 
-    Both(SimpleLock oldLock, SimpleLock newLock) {
+    Both(OldLock oldLock, SimpleLock newLock) {
       this.oldLock = oldLock;
       this.newLock = newLock;
     }
@@ -67,20 +117,13 @@ public final class MigratingLockProvider implements ExtensibleLockProvider {
     public void unlock() {
       requireValid();
       isValid = false;
-      try {
-        newLock.unlock();
-      } finally {
-        Optional.ofNullable(oldLock).ifPresent(SimpleLock::unlock);
-      }
+      MigratingLockProvider.unlock(Optional.of(newLock), oldLock);
     }
 
     @Override
     public Optional<SimpleLock> extend(Duration lockAtMostFor, Duration lockAtLeastFor) {
       requireValid();
-      if (oldLock != null) {
-        oldLock = oldLock.extend(lockAtMostFor, lockAtLeastFor).orElse(null);
-      }
-      if (oldLock == null) {
+      if (!oldLock.extend(lockAtMostFor, lockAtLeastFor)) {
         return Optional.empty();
       }
       Optional<SimpleLock> extended = newLock.extend(lockAtMostFor, lockAtLeastFor);

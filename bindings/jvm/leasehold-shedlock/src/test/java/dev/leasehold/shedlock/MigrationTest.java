@@ -5,10 +5,15 @@ import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import dev.leasehold.Guard;
+import java.time.Clock;
+import java.time.Instant;
+import java.time.ZoneId;
+import java.time.ZoneOffset;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
 import net.javacrumbs.shedlock.core.AbstractSimpleLock;
+import net.javacrumbs.shedlock.core.ClockProvider;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.SimpleLock;
 import net.javacrumbs.shedlock.support.LockException;
@@ -52,6 +57,39 @@ class MigrationTest extends Fixture {
     assertThat(late.lock(job(ZERO))).isEmpty();
     assertThat(oldCalls).containsExactly("lock");
     assertThat(isFree()).isTrue();
+  }
+
+  @Test
+  void timeSpentOnTheNewLockIsGivenBackToTheOldOne() throws Exception {
+    ClockProvider.setClock(new JumpingClock());
+    try {
+      both.lock(job(HOUR)).orElseThrow().unlock();
+      assertThat(oldCalls).containsExactly("lock", "extend", "unlock");
+    } finally {
+      ClockProvider.setClock(Clock.systemUTC());
+    }
+  }
+
+  /** Jumps by a minute once the new lock is held. */
+  private final class JumpingClock extends Clock {
+    @Override
+    public Instant instant() {
+      try {
+        return Instant.now().plusSeconds(isFree() ? 0 : 60);
+      } catch (Exception failure) {
+        throw new AssertionError(failure);
+      }
+    }
+
+    @Override
+    public ZoneId getZone() {
+      return ZoneOffset.UTC;
+    }
+
+    @Override
+    public Clock withZone(ZoneId zone) {
+      return this;
+    }
   }
 
   @Test
