@@ -55,7 +55,7 @@ pub(crate) fn install() -> Result<()> {
 pub(crate) fn lint() -> Result<()> {
     servers::install_java().deny()?;
     run(maven()?.args(["-Plint,bench", "spotless:check", "compile"]))
-        .context("to format, run `mvn -Pbench spotless:apply` in bindings/jvm")
+        .context("Java has findings; `mvn -Pbench spotless:apply` in bindings/jvm fixes the format")
 }
 
 /// Maven in the package's folder.

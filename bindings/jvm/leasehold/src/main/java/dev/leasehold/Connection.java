@@ -89,10 +89,12 @@ final class Connection {
   }
 
   CompletableFuture<@Nullable Void> disconnect() {
-    return Call.withoutResult(() -> handle.call("close"))
-        .future(Threads.POOL)
-        .handle((nothing, failure) -> finish(failure))
-        .thenCompose(finished -> finished);
+    var result = new CompletableFuture<@Nullable Void>();
+    var unused =
+        Call.withoutResult(() -> handle.call("close"))
+            .future(Threads.POOL)
+            .whenComplete((nothing, failure) -> finish(result, nothing, failure));
+    return result;
   }
 
   /** Produces the names that are still held. Cancelling it stops the wait. */
@@ -114,9 +116,7 @@ final class Connection {
                       : failure instanceof StoreUnavailableException
                           || failure instanceof ClientClosedException;
               if (isClosed) {
-                var ignored =
-                    finish(failure)
-                        .whenComplete((nothing, it) -> Futures.settle(result, List.of(), it));
+                finish(result, List.of(), failure);
               } else {
                 Futures.settle(result, held, failure);
               }
@@ -125,9 +125,9 @@ final class Connection {
   }
 
   /** Forgets the closed client, and gives its listeners a second for the last events. */
-  private CompletableFuture<@Nullable Void> finish(@Nullable Throwable failure) {
+  private <T extends @Nullable Object> void finish(
+      CompletableFuture<T> result, T value, @Nullable Throwable failure) {
     handle.close();
-    var finished = new CompletableFuture<@Nullable Void>();
     Throwable problem = failure instanceof ClientClosedException ? null : failure;
     // Not `orTimeout`, whose thread never ends and would keep this class's loader alive.
     Threads.POOL.execute(
@@ -137,8 +137,7 @@ final class Connection {
           } catch (ExecutionException | InterruptedException | TimeoutException late) {
             // The client is closed all the same.
           }
-          Futures.<@Nullable Void>settle(finished, null, problem);
+          Futures.settle(result, value, problem);
         });
-    return finished;
   }
 }

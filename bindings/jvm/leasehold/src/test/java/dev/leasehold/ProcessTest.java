@@ -106,6 +106,7 @@ class ProcessTest extends Fixture {
   }
 
   @Test
+  @Tag("deep")
   @EnabledForJreRange(minVersion = 21)
   void tenThousandVirtualThreadsContendOnOneCarrier() throws Exception {
     var options =
