@@ -44,7 +44,8 @@ public final class MigratingLockProvider implements ExtensibleLockProvider {
       newLock = newProvider.lock(configuration);
       // Confirming a crash takes a TTL, which the task must not lose from its lockAtMostFor.
       boolean hasBlocked = ClockProvider.now().isAfter(began.plus(NEGLIGIBLE));
-      hasBoth = newLock.isPresent() && !old.hasExpired() && (!hasBlocked || old.renew(configuration));
+      hasBoth =
+          newLock.isPresent() && !old.hasExpired() && (!hasBlocked || old.renew(configuration));
     } finally {
       if (!hasBoth) {
         unlock(newLock, old);
