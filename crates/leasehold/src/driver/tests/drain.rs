@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::{
     client,
@@ -27,9 +27,9 @@ async fn a_job_finishes_and_keeps_its_result() {
         });
         let drain = async {
             sleep(MINUTE).await;
-            let begun = Instant::now();
+            let begun = client.clock().now();
             assert_eq!(client.drain(10 * MINUTE).await.unwrap(), []);
-            begun.elapsed()
+            client.clock().now() - begun
         };
         let (ran, waited) = tokio::join!(biased; work, drain);
         assert_eq!(ran.unwrap(), Some(result));
@@ -62,7 +62,7 @@ async fn every_kind_of_acquisition_is_refused_at_once() {
     let _theirs = other.lock("theirs").acquire().await.unwrap();
     let lease = other.lock("lease").acquire().await.unwrap();
     let lease = lease.into_lease().await.unwrap();
-    let (queued, begun) = (client.lock("theirs"), Instant::now());
+    let (queued, begun) = (client.lock("theirs"), client.clock().now());
     let (waited, _) = tokio::join!(biased; queued.acquire(), client.drain(Duration::ZERO));
     let errors = [
         waited.unwrap_err(),
@@ -74,7 +74,7 @@ async fn every_kind_of_acquisition_is_refused_at_once() {
     for error in errors {
         assert!(error.to_string().contains("shutting down"), "{error}");
     }
-    assert_eq!(begun.elapsed(), Duration::ZERO);
+    assert_eq!(client.clock().now() - begun, Duration::ZERO);
     sleep(Duration::from_secs(1)).await;
     assert!(other.inspect("theirs").await.unwrap().waiters.is_empty());
 }
@@ -113,7 +113,10 @@ async fn a_holder_that_was_asked_to_release_keeps_others_out_until_it_has_stoppe
     guard.lost().await;
     assert_eq!(client.drain(MINUTE / 60).await.unwrap().len(), 1);
     assert!(!operator.inspect("job").await.unwrap().is_free());
-    let begun = Instant::now();
+    let begun = client.clock().now();
     let (held, ()) = tokio::join!(biased; client.drain(MINUTE), async { drop(guard) });
-    assert_eq!((held.unwrap(), begun.elapsed().as_secs()), (vec![], 0));
+    assert_eq!(
+        (held.unwrap(), (client.clock().now() - begun).as_secs()),
+        (vec![], 0)
+    );
 }
