@@ -93,7 +93,7 @@ final class Connection {
     var unused =
         Call.withoutResult(() -> handle.call("close"))
             .future(Threads.POOL)
-            .whenComplete((nothing, failure) -> finish(result, nothing, failure));
+            .whenComplete((nothing, failure) -> finish(result, failure, () -> result.complete(null)));
     return result;
   }
 
@@ -116,7 +116,7 @@ final class Connection {
                       : failure instanceof StoreUnavailableException
                           || failure instanceof ClientClosedException;
               if (isClosed) {
-                finish(result, List.of(), failure);
+                finish(result, failure, () -> result.complete(List.of()));
               } else {
                 Futures.settle(result, held, failure);
               }
@@ -125,10 +125,8 @@ final class Connection {
   }
 
   /** Forgets the closed client, and gives its listeners a second for the last events. */
-  private <T extends @Nullable Object> void finish(
-      CompletableFuture<T> result, T value, @Nullable Throwable failure) {
+  private void finish(CompletableFuture<?> result, @Nullable Throwable failure, Runnable succeed) {
     handle.close();
-    Throwable problem = failure instanceof ClientClosedException ? null : failure;
     // Not `orTimeout`, whose thread never ends and would keep this class's loader alive.
     Threads.POOL.execute(
         () -> {
@@ -137,7 +135,11 @@ final class Connection {
           } catch (ExecutionException | InterruptedException | TimeoutException late) {
             // The client is closed all the same.
           }
-          Futures.settle(result, value, problem);
+          if (failure == null || failure instanceof ClientClosedException) {
+            succeed.run();
+          } else {
+            result.completeExceptionally(failure);
+          }
         });
   }
 }

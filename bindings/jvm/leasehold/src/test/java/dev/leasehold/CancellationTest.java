@@ -43,7 +43,7 @@ class CancellationTest extends Fixture {
   @Test
   void anInterruptedWaiterLeavesTheQueue() throws Exception {
     locks.lock("a").acquire();
-    var waiter = new Task<>(locks.lock("a")::acquire);
+    var waiter = new Task<>(locks.lock("a").withWait(ofHours(1))::acquire);
     untilWaiting("a", 1);
     waiter.thread.interrupt();
     assertThat(failure(waiter)).isInstanceOf(InterruptedException.class);
