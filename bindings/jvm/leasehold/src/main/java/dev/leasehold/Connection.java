@@ -93,7 +93,8 @@ final class Connection {
     var unused =
         Call.withoutResult(() -> handle.call("close"))
             .future(Threads.POOL)
-            .whenComplete((nothing, failure) -> finish(result, failure, () -> result.complete(null)));
+            .whenComplete(
+                (nothing, failure) -> finish(result, failure, () -> result.complete(null)));
     return result;
   }
 
