@@ -175,11 +175,12 @@ class Registry(Install):
         self.url = f"http://127.0.0.1:{server.server_port}"
         self.options = f"--registry={self.url} --cache=cache --no-audit"
         main, platform = sorted(CLONE.glob("target/packages/npm/*.tgz"))
-        self.publish(main)
+        # This machine's package stands in for the other platforms.
+        for name in self.publish(main)["optionalDependencies"]:
+            system, cpu, *musl = name.removeprefix("@leasehold/").split("-")
+            libc = (musl or ["glibc"]) if system == "linux" else None
+            self.publish(platform, name=name, os=[system], cpu=[cpu], libc=libc)
         self.publish(platform)
-        self.publish(
-            platform, name="@leasehold/darwin-arm64", os=["darwin"], cpu=["arm64"], libc=None
-        )
 
     def publish(self, tarball, **changes):
         with tarfile.open(tarball) as archive:
@@ -194,6 +195,7 @@ class Registry(Install):
         index = {"name": name, "dist-tags": {"latest": version}, "versions": {version: manifest}}
         (self.served / name).parent.mkdir(exist_ok=True)
         (self.served / name).write_text(json.dumps(index))
+        return manifest
 
     def test_a_mac_and_a_linux_server_share_one_lock_file(self):
         platforms = partial(os.listdir, self.folder / "node_modules/@leasehold")
