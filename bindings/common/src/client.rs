@@ -1,9 +1,6 @@
 //! Clients that survive a fork.
 
-use std::{
-    sync::{Arc, Mutex, Weak},
-    time::Duration,
-};
+use std::sync::{Arc, Mutex, Weak};
 
 use leasehold::{CancellationToken, ClientBuilder, LazyClient};
 use serde_json::Value;
@@ -172,12 +169,13 @@ impl Client {
         Call::spawn_uncancellable(self.closing())
     }
 
-    /// Refuses new acquisitions, waits for open guards, and closes if none remains. The call
-    /// produces the names that are still held, as JSON.
-    pub fn drain(self: &Arc<Self>, timeout: Duration) -> Call {
+    /// Refuses new acquisitions, waits for open guards, and closes if none remains. `options` is
+    /// JSON: `{"timeout": …}`. The call produces the names that are still held, as JSON.
+    pub fn drain(self: &Arc<Self>, options: &str) -> Call {
+        let options = Options::parse(self.language, options, &["timeout"]);
         let (connection, close) = (self.connection(), self.closing());
         Call::spawn(async move {
-            let connection = connection?;
+            let (timeout, connection) = (options?.required_duration("timeout")?, connection?);
             let mut held = Vec::new();
             if let Some(client) = connection.lazy.connected() {
                 held = client.quiesce(timeout).await?;
@@ -198,15 +196,6 @@ impl Client {
             let names: Value = held.iter().map(leasehold::Name::as_str).collect();
             Ok(Output::Text(names.to_string()))
         })
-    }
-
-    /// [`drain`](Self::drain) for JSON: `{"timeout": …}`.
-    pub fn drain_with(self: &Arc<Self>, options: &str) -> Call {
-        let options = Options::parse(self.language, options, &["timeout"]);
-        match options.and_then(|it| it.required_duration("timeout")) {
-            Ok(timeout) => self.drain(timeout),
-            Err(failure) => Call::spawn(async { Err(failure) }),
-        }
     }
 
     fn closing(self: &Arc<Self>) -> impl Future<Output = Result<Output>> + Send + use<> {

@@ -107,7 +107,7 @@ fn on_client(client: &Arc<Client>, request: &[&str]) -> Reply {
         ["leader", name] => client.leader(name.into()),
         ["simulateLoss", name] => client.simulate_loss(name.into()),
         ["ping"] => client.ping(),
-        ["drain", options] => client.drain_with(options),
+        ["drain", options] => client.drain(options),
         ["close"] => client.close(),
         ["leaders", name] => return feed(Some(Feed::leaders(Arc::clone(client), name.into()))),
         ["events"] => return feed(client.events()),

@@ -244,7 +244,7 @@ impl Client {
 
     #[napi(catch_unwind)]
     pub fn drain(&self, options: String) -> Key {
-        self.1.add(self.0.drain_with(&options))
+        self.1.add(self.0.drain(&options))
     }
 
     #[napi(catch_unwind)]

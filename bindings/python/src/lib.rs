@@ -189,7 +189,7 @@ impl Client {
     }
 
     fn drain(&self, options: &str) -> New<Call> {
-        New(Call(self.0.drain_with(options)))
+        New(Call(self.0.drain(options)))
     }
 
     fn close(&self) -> New<Call> {
