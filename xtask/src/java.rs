@@ -1,7 +1,7 @@
 //! Builds, checks and installs the Java package. Its tests are run by `bindings/common/tests`.
 
 use std::{
-    env::consts::{ARCH, DLL_PREFIX, DLL_SUFFIX, OS},
+    env::consts::{ARCH, OS},
     fs,
     path::{Path, PathBuf},
     process::Command,
@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context, Result};
 
 use crate::{
-    bindings::emptied,
+    bindings::{build_debug, emptied, shared_library},
     servers,
     workspace::{cargo, root, run},
 };
@@ -23,9 +23,7 @@ const CLASS_PATH: [&str; 2] = [
 
 /// Builds the native library without optimisation, and compiles the package and its tests.
 pub(crate) fn prepare() -> Result<()> {
-    // Selecting a test gives the features of `cargo test`, so nothing is compiled twice.
-    let build = "build --workspace --all-features --lib --bin leasehold --test packages";
-    run(cargo().args(build.split(' ')))?;
+    build_debug()?;
     stage(&library("debug"))?;
     compile()
 }
@@ -71,9 +69,7 @@ pub(crate) fn maven() -> Result<Command> {
 
 /// The native library that Cargo builds for this machine with `profile`.
 pub(crate) fn library(profile: &str) -> PathBuf {
-    root().join(format!(
-        "target/{profile}/{DLL_PREFIX}leasehold_jvm{DLL_SUFFIX}"
-    ))
+    shared_library("leasehold-jvm", profile)
 }
 
 /// This machine, as `Platform.java` names it.

@@ -46,8 +46,7 @@ impl Language {
 
     /// The file that Cargo builds with `profile`.
     fn module(self, profile: &str) -> PathBuf {
-        let name = self.package().replace('-', "_");
-        root().join(format!("target/{profile}/{DLL_PREFIX}{name}{DLL_SUFFIX}"))
+        shared_library(self.package(), profile)
     }
 
     /// Installs the pinned tools into `target/python` or `bindings/node/node_modules`.
@@ -59,21 +58,30 @@ impl Language {
     }
 }
 
+/// The shared library that Cargo builds of `package` for this machine with `profile`.
+pub(crate) fn shared_library(package: &str, profile: &str) -> PathBuf {
+    let name = package.replace('-', "_");
+    root().join(format!("target/{profile}/{DLL_PREFIX}{name}{DLL_SUFFIX}"))
+}
+
+/// Builds every native module and the CLI without optimisation.
+pub(crate) fn build_debug() -> Result<()> {
+    // Selecting a test gives the features of `cargo test`, so nothing is compiled twice.
+    let build = "build --workspace --all-features --lib --bin leasehold --test packages";
+    run(cargo().args(build.split(' ')))
+}
+
 /// Makes both packages importable from their folders, with debug or optimized native modules.
 /// `deep` also installs the drivers and frameworks that the recipes need.
 pub(crate) fn prepare(optimized: bool, deep: bool) -> Result<()> {
     install_tools(deep)?;
-    let mut build = cargo();
     if optimized {
         // What pip and npm build, so that the published figures hold for them.
-        build.args(["build", "--profile", "source"]);
-        build.args(["-p", "leasehold-python", "-p", "leasehold-node"]);
+        let build = "build --profile source -p leasehold-python -p leasehold-node";
+        run(cargo().args(build.split(' ')))?;
     } else {
-        // Selecting a test gives the features of `cargo test`, so nothing is compiled twice.
-        build.args(["build", "--workspace", "--all-features", "--lib"]);
-        build.args(["--bin", "leasehold", "--test", "packages"]);
+        build_debug()?;
     }
-    run(&mut build)?;
     let profile = if optimized { "source" } else { "debug" };
     emptied(root().join("bindings/node/dist"))?;
     run(node("npm")?.args(["exec", "--no", "tsc"]))?;
