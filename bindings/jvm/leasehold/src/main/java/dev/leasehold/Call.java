@@ -1,8 +1,10 @@
 package dev.leasehold;
 
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Semaphore;
+import java.util.function.BiConsumer;
 import java.util.function.Function;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
@@ -44,10 +46,25 @@ record Call<T extends @Nullable Object>(Supplier<Json> start, Function<Json, T> 
 
   /** A future that completes on {@code executor}. */
   CompletableFuture<T> future(Executor executor) {
+    return this.<T>submit(executor, CallFuture::deliver);
+  }
+
+  /**
+   * The future of the stage that {@code next} starts. One task takes the result and runs {@code
+   * next}, so a grant uses up no period or minimum hold while it waits for a busy executor.
+   */
+  <R extends @Nullable Object> CompletableFuture<R> compose(
+      Executor executor, Function<T, CompletionStage<R>> next) {
+    return this.<R>submit(executor, (future, take) -> future.follow(() -> next.apply(take.get())));
+  }
+
+  private <R extends @Nullable Object> CompletableFuture<R> submit(
+      Executor executor, BiConsumer<CallFuture<R>, Supplier<T>> finish) {
     try {
       long call = start.get().number();
-      var future = new CallFuture<T>(() -> cancel(call));
-      Dispatcher.register(call, () -> executor.execute(() -> future.deliver(() -> take(call))));
+      var future = new CallFuture<R>(() -> cancel(call));
+      Dispatcher.register(
+          call, () -> executor.execute(() -> finish.accept(future, () -> take(call))));
       return future;
     } catch (LeaseholdException failure) {
       return CompletableFuture.failedFuture(failure);

@@ -1,6 +1,7 @@
 package dev.leasehold;
 
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Executor;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.LockSupport;
@@ -32,6 +33,16 @@ final class CallFuture<T extends @Nullable Object> extends CompletableFuture<T> 
       super.complete(take.get());
     } catch (RuntimeException | Error failure) {
       super.completeExceptionally(failure);
+    }
+  }
+
+  /** Starts {@code work} unless it is too late. Ending this future does not stop it after that. */
+  void follow(Supplier<CompletionStage<T>> work) {
+    if (isDecided.compareAndSet(false, true)) {
+      var unused =
+          completedFuture(work)
+              .thenCompose(Supplier::get)
+              .whenComplete((value, failure) -> Futures.settle(this, value, failure));
     }
   }
 

@@ -2,23 +2,12 @@ package dev.leasehold;
 
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
-import java.util.concurrent.CompletionStage;
 import java.util.concurrent.ExecutionException;
-import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 
 /** What {@link CompletableFuture} lacks. */
 final class Futures {
   private Futures() {}
-
-  /** As {@code thenCompose}, but ending the result in any way also cancels {@code first}. */
-  static <T, R extends @Nullable Object> CompletableFuture<R> then(
-      CompletableFuture<T> first, Function<T, CompletionStage<R>> next) {
-    var result = new CompletableFuture<R>();
-    // A separate stage, because one that is cancelled would skip `next` and abandon its guard.
-    var unused = first.thenCompose(next).whenComplete((value, it) -> settle(result, value, it));
-    return cancelling(first, result);
-  }
 
   /** Returns {@code result}, whose end in any way now cancels {@code source}. */
   static <T extends @Nullable Object> CompletableFuture<T> cancelling(

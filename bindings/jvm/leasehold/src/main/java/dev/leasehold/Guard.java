@@ -204,7 +204,7 @@ public final class Guard implements AutoCloseable {
     return "Guard" + tokens;
   }
 
-  Executor executor() {
+  private Executor executor() {
     return connection.executor;
   }
 

@@ -120,8 +120,9 @@ public final class Job {
     Objects.requireNonNull(work, "work");
     Function<Guard, CompletionStage<Optional<T>>> run =
         guard -> work.apply(guard).thenApply(result -> Optional.<T>ofNullable(result));
-    return Futures.then(
-        request.tryAcquire().future(request.connection().executor),
+    Call<Optional<Guard>> attempt = request.tryAcquire();
+    return attempt.compose(
+        request.connection().executor,
         guard ->
             guard.isEmpty()
                 ? CompletableFuture.completedFuture(Optional.<T>empty())

@@ -140,7 +140,9 @@ public final class LeaseholdLock {
   public <T extends @Nullable Object> CompletableFuture<T> callAsync(
       Function<? super Guard, ? extends CompletionStage<T>> work) {
     Objects.requireNonNull(work, "work");
-    return Futures.<Guard, T>then(acquireAsync(), guard -> Scope.callAsync(guard, work));
+    return request
+        .acquire()
+        .<T>compose(request.connection().executor, guard -> Scope.callAsync(guard, work));
   }
 
   /** {@return a reentrant view of this lock, which a thread owns} */

@@ -51,18 +51,13 @@ final class Scope {
     call(guard, interruptOnLoss, computation);
   }
 
-  /** Starts the work on the client's executor, and releases once its stage has completed. */
+  /** Starts the work on this thread, and releases once its stage has completed. */
   static <T extends @Nullable Object> CompletableFuture<T> callAsync(
       Guard guard, Function<? super Guard, ? extends CompletionStage<T>> work) {
     var result = new CompletableFuture<T>();
-    Function<Guard, CompletionStage<T>> start =
-        it -> {
-          it.check(); // the executor may have been busy for a long time
-          return work.apply(it);
-        };
     var unused =
         CompletableFuture.completedFuture(guard)
-            .thenComposeAsync(start, guard.executor())
+            .thenCompose(work)
             .whenComplete((value, failure) -> release(guard, result, value, failure));
     return result;
   }

@@ -8,13 +8,17 @@ import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import java.util.ArrayList;
+import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
+import java.util.function.Function;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /** A caller that gives up leaves nothing held, however close it was to a grant. */
 class CancellationTest extends Fixture {
@@ -88,6 +92,43 @@ class CancellationTest extends Fixture {
     untilFree("job");
     assertThat(locks.oncePer("job", ofDays(1)).run(Guard::check)).isTrue();
     locks.adopt(lease).close();
+  }
+
+  @ParameterizedTest
+  @ValueSource(ints = {0, 1})
+  void aJobRunsOnceIfItsClientClosesWhileTheExecutorIsBusy(int tasksBefore) throws Exception {
+    var tasks = new LinkedBlockingQueue<Runnable>();
+    var runs = new AtomicInteger();
+    Function<Leasehold, Job> job = it -> it.oncePer("job", ofDays(1)).withUnaligned(true);
+    Leasehold busy = client(it -> it.executor(tasks::add));
+    var result = job.apply(busy).callAsync(guard -> completedFuture(runs.incrementAndGet()));
+    for (int i = 0; i < tasksBefore; i++) {
+      tasks.take().run();
+    }
+    until(() -> !tasks.isEmpty());
+    busy.close();
+    while (!result.isDone()) {
+      tasks.take().run();
+    }
+    job.apply(locks).run(guard -> runs.incrementAndGet());
+    assertThat(runs).hasValue(1);
+  }
+
+  @Test
+  void aSlowHandlerOfACancellationDoesNotLetTheWorkStart() throws Exception {
+    var tasks = new LinkedBlockingQueue<Runnable>();
+    var runs = new AtomicInteger();
+    LeaseholdLock lock = client(it -> it.executor(tasks::add)).lock("a");
+    var result = lock.callAsync(guard -> completedFuture(runs.incrementAndGet()));
+    Runnable delivery = tasks.take();
+    result.whenComplete((value, cancelled) -> delivery.run());
+    result.cancel(true);
+    until(
+        () -> {
+          Optional.ofNullable(tasks.poll()).ifPresent(Runnable::run);
+          return locks.inspect("a").holders().isEmpty();
+        });
+    assertThat(runs).hasValue(0);
   }
 
   @Test
