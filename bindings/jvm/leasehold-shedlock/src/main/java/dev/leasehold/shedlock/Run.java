@@ -63,7 +63,8 @@ final class Run {
     var lock = new Handle();
     locked(() -> install(lock, lockAtMostFor));
     if (interruptOnLoss) {
-      guard.onLost(lost -> locked(this::interrupt));
+      // Not `onLost`, which needs the client's executor: the task itself may have filled that.
+      daemon(this::interruptAfterLoss).start();
     }
     return lock;
   }
@@ -190,6 +191,14 @@ final class Run {
     var unused = TIMERS.schedule(release, rest.toNanos(), NANOSECONDS);
   }
 
+  private void interruptAfterLoss() {
+    try {
+      guard.awaitLoss().ifPresent(lost -> locked(this::interrupt));
+    } catch (InterruptedException interrupted) {
+      Thread.currentThread().interrupt();
+    }
+  }
+
   private void interrupt() {
     if (interruptOnLoss && !isUnlocked() && !hasInterrupted) {
       hasInterrupted = true;
@@ -217,16 +226,15 @@ final class Run {
     }
   }
 
+  private static Thread daemon(Runnable task) {
+    var thread = new Thread(null, task, "leasehold-shedlock", 0, false);
+    thread.setDaemon(true);
+    return thread;
+  }
+
   /** Its thread exists only while a timer is pending. */
   private static ScheduledExecutorService timers() {
-    var timers =
-        new ScheduledThreadPoolExecutor(
-            1,
-            task -> {
-              var thread = new Thread(null, task, "leasehold-shedlock", 0, false);
-              thread.setDaemon(true);
-              return thread;
-            });
+    var timers = new ScheduledThreadPoolExecutor(1, Run::daemon);
     timers.setRemoveOnCancelPolicy(true);
     timers.setKeepAliveTime(10, SECONDS);
     timers.allowCoreThreadTimeOut(true);

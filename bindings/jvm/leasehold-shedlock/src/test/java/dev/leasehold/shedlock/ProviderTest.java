@@ -134,6 +134,21 @@ class ProviderTest extends Fixture {
   }
 
   @Test
+  void aLossInterruptsTheTaskEvenIfTheExecutorIsStuck() {
+    try (var stuck = Leasehold.builder("memory:").executor(task -> {}).build()) {
+      SimpleLock lock =
+          new LeaseholdLockProvider(stuck).withInterruptOnLoss(true).lock(job(HOUR)).orElseThrow();
+      assertThatThrownBy(
+              () -> {
+                stuck.simulateLoss("job");
+                Thread.sleep(20_000);
+              })
+          .isInstanceOf(InterruptedException.class);
+      lock.unlock();
+    }
+  }
+
+  @Test
   void anInterruptedThreadSkipsTheTask() {
     Thread.currentThread().interrupt();
     var lock = provider.lock(job(HOUR));
