@@ -9,14 +9,16 @@ import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.LockProvider;
 import net.javacrumbs.shedlock.core.SimpleLock;
+import net.javacrumbs.shedlock.support.KeepAliveLockProvider;
 import org.jspecify.annotations.Nullable;
 
 /**
  * Takes the locks of two providers, so that it excludes nodes that use either. Nodes with only the
  * old provider must never run beside nodes with only the new one.
  *
- * <p>Its locks can be extended if those of the old provider can. If they cannot, a run is skipped
- * when the new provider has spent over five seconds confirming another machine's crash.
+ * <p>Its locks can be extended if those of the old provider can. If they are neither extensible nor
+ * kept alive, a run is skipped when the new provider has spent over five seconds confirming another
+ * machine's crash.
  */
 public final class MigratingLockProvider implements ExtensibleLockProvider {
   private static final Duration NEGLIGIBLE = Duration.ofSeconds(5);
@@ -36,30 +38,28 @@ public final class MigratingLockProvider implements ExtensibleLockProvider {
     if (oldLock.isEmpty()) {
       return oldLock;
     }
-    var old = new OldLock(oldLock.get(), configuration.getLockAtMostUntil());
+    boolean isKeptAlive = oldProvider instanceof KeepAliveLockProvider;
+    Instant until = isKeptAlive ? Instant.MAX : configuration.getLockAtMostUntil();
+    var old = new OldLock(oldLock.get(), until);
     Instant began = ClockProvider.now();
     Optional<SimpleLock> newLock = Optional.empty();
     boolean hasBoth = false;
     try {
       newLock = newProvider.lock(configuration);
       // Confirming a crash takes a TTL, which the task must not lose from its lockAtMostFor.
-      boolean hasBlocked = ClockProvider.now().isAfter(began.plus(NEGLIGIBLE));
+      boolean mustRenew = !isKeptAlive && ClockProvider.now().isAfter(began.plus(NEGLIGIBLE));
       hasBoth =
-          newLock.isPresent() && !old.hasExpired() && (!hasBlocked || old.renew(configuration));
+          newLock.isPresent() && !old.hasExpired() && (!mustRenew || old.renew(configuration));
     } finally {
       if (!hasBoth) {
-        unlock(newLock, old);
+        newLock.ifPresent(SimpleLock::unlock);
+        // After an expiry, some providers would remove the next node's lock.
+        if (!old.hasExpired()) {
+          old.unlock();
+        }
       }
     }
     return hasBoth ? newLock.map(it -> new Both(old, it)) : Optional.empty();
-  }
-
-  private static void unlock(Optional<SimpleLock> newLock, OldLock old) {
-    try {
-      newLock.ifPresent(SimpleLock::unlock);
-    } finally {
-      old.unlock();
-    }
   }
 
   private static final class OldLock {
@@ -96,9 +96,8 @@ public final class MigratingLockProvider implements ExtensibleLockProvider {
       }
     }
 
-    /** An expired lock is left alone, because some providers would remove the next node's. */
     void unlock() {
-      if (lock != null && !hasExpired()) {
+      if (lock != null) {
         lock.unlock();
       }
     }
@@ -118,7 +117,12 @@ public final class MigratingLockProvider implements ExtensibleLockProvider {
     public void unlock() {
       requireValid();
       isValid = false;
-      MigratingLockProvider.unlock(Optional.of(newLock), oldLock);
+      try {
+        newLock.unlock();
+      } finally {
+        // Even after lockAtMostFor, as ShedLock does: the old provider may be renewing its lock.
+        oldLock.unlock();
+      }
     }
 
     @Override

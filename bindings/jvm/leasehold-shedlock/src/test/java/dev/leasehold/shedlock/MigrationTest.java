@@ -1,6 +1,7 @@
 package dev.leasehold.shedlock;
 
 import static java.time.Duration.ZERO;
+import static java.time.Duration.ofSeconds;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
@@ -12,11 +13,15 @@ import java.time.ZoneOffset;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
+import java.util.concurrent.Executors;
+import java.util.concurrent.ScheduledExecutorService;
 import net.javacrumbs.shedlock.core.AbstractSimpleLock;
 import net.javacrumbs.shedlock.core.ClockProvider;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.SimpleLock;
+import net.javacrumbs.shedlock.support.KeepAliveLockProvider;
 import net.javacrumbs.shedlock.support.LockException;
+import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 
 class MigrationTest extends Fixture {
@@ -24,6 +29,15 @@ class MigrationTest extends Fixture {
   private boolean oldIsAvailable = true;
   private final MigratingLockProvider both =
       new MigratingLockProvider(it -> oldLock("lock", it), provider);
+  private final ScheduledExecutorService renewals = Executors.newSingleThreadScheduledExecutor();
+  private final KeepAliveLockProvider keptAlive =
+      new KeepAliveLockProvider(it -> oldLock("lock", it), renewals);
+
+  @AfterEach
+  void reset() {
+    renewals.shutdownNow();
+    ClockProvider.setClock(Clock.systemUTC());
+  }
 
   @Test
   void bothLocksAreTakenExtendedAndReleased() throws Exception {
@@ -62,12 +76,24 @@ class MigrationTest extends Fixture {
   @Test
   void timeSpentOnTheNewLockIsGivenBackToTheOldOne() throws Exception {
     ClockProvider.setClock(new JumpingClock());
-    try {
-      both.lock(job(HOUR)).orElseThrow().unlock();
-      assertThat(oldCalls).containsExactly("lock", "extend", "unlock");
-    } finally {
-      ClockProvider.setClock(Clock.systemUTC());
-    }
+    both.lock(job(HOUR)).orElseThrow().unlock();
+    assertThat(oldCalls).containsExactly("lock", "extend", "unlock");
+  }
+
+  @Test
+  void anOldLockThatIsKeptAliveIsUnlockedAfterALongRun() {
+    var wrapped = new MigratingLockProvider(keptAlive::lock, provider.withKeepAlive(true));
+    SimpleLock lock = wrapped.lock(job(ofSeconds(50))).orElseThrow();
+    ClockProvider.setClock(Clock.offset(Clock.systemUTC(), HOUR));
+    lock.unlock();
+    assertThat(oldCalls).containsExactly("lock", "unlock");
+  }
+
+  @Test
+  void anOldLockThatIsKeptAliveOutlastsTheWaitForTheNewOne() {
+    ClockProvider.setClock(new JumpingClock());
+    new MigratingLockProvider(keptAlive, provider).lock(job(ofSeconds(50))).orElseThrow().unlock();
+    assertThat(oldCalls).containsExactly("lock", "unlock");
   }
 
   /** Jumps by a minute once the new lock is held. */
