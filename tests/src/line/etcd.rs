@@ -49,7 +49,11 @@ impl Transport for Link {
             Some(branch.run(state))
         };
         match self.call_with_retry(rpc, request).await? {
-            (Some(value), repeated) => Ok(Reply { value, repeated }),
+            (Some(value), repeated) => Ok(Reply {
+                value,
+                repeated,
+                first: None,
+            }),
             (None, false) => Err(Trouble::LeaseGone),
             (None, true) => Err(Failure::no_answer("the first try had no reply").into()),
         }

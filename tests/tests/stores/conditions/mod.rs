@@ -14,7 +14,7 @@ use std::{
 use leasehold::{Client, ErrorKind, Guard, backend::health::Verdict};
 use leasehold_testkit::proxy::Proxy;
 use tokio::{
-    task::JoinHandle,
+    task::{JoinHandle, JoinSet},
     time::{sleep, timeout},
 };
 use tracing::instrument::WithSubscriber;
@@ -90,19 +90,38 @@ async fn a_slow_reply_hides_no_loss(store: Deployment) {
     store.each_proxy(|it| it.lag_replies(Duration::from_millis(1400)));
     let operator = connect(&store.url).await;
     assert!(operator.force_release("job", &owner).await.unwrap());
+    let (released, warns) = release_logged(guard).await;
+    // A session has one connection, so moving it discards the pending replies.
+    let loses_reply = store.url.starts_with("zookeeper");
+    match released {
+        Ok(()) => assert!(warns && loses_reply, "warned: {warns}"),
+        Err(error) => assert_eq!(error.kind(), ErrorKind::Lost),
+    }
+}
+
+table!(slow_replies_confirm_releases: bucket etcd kubernetes mysql postgres redis redis_cluster redis_sentinel redlock);
+
+/// There are enough releases for a store to batch them.
+async fn slow_replies_confirm_releases(store: Deployment) {
+    let (holder, mut guards) = (connect_with_defaults(&store.url).await, Vec::new());
+    for name in 0..8 {
+        guards.push(hold(&holder, &name.to_string(), LONG_TTL).await);
+    }
+    store.each_proxy(|it| it.lag_replies(Duration::from_millis(1400)));
+    let releases = JoinSet::from_iter(guards.into_iter().map(release_logged));
+    let outcomes = releases.join_all().await;
+    let is_confirmed = |it: &_| matches!(it, (Ok(()), false));
+    assert!(outcomes.iter().all(is_confirmed), "{outcomes:?}");
+}
+
+/// Also says whether the release warned of an unknown outcome.
+async fn release_logged(guard: Guard) -> (leasehold::Result<()>, bool) {
     let mut log = Arc::new(tempfile::tempfile().unwrap());
     let logger = tracing_subscriber::fmt().with_writer(Arc::clone(&log));
     let released = guard.release().with_subscriber(logger.finish()).await;
     log.rewind().unwrap();
-    let warns = io::read_to_string(log)
-        .unwrap()
-        .contains("outcome is unknown");
-    // These stop reading a slow connection once a new one has overtaken it.
-    let loses_reply = ["etcd", "redlock", "zookeeper"].map(|it| store.url.starts_with(it));
-    match released {
-        Ok(()) => assert!(warns && loses_reply.contains(&true), "warned: {warns}"),
-        Err(error) => assert_eq!(error.kind(), ErrorKind::Lost),
-    }
+    let log = io::read_to_string(log).unwrap();
+    (released, log.contains("outcome is unknown"))
 }
 
 /// Open connections go silent, as when a firewall forgets them. New ones work.

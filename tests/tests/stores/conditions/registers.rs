@@ -1,7 +1,5 @@
 //! Harder conditions for the stores that use compare-and-swap.
 
-use tokio::task::JoinSet;
-
 use super::*;
 
 table!(replies_after_the_timeout: bucket kubernetes mysql postgres);

@@ -1,6 +1,9 @@
 //! Nodes that are as others, but for one thing.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use leasehold::{
     Client, ErrorKind,
@@ -23,13 +26,15 @@ enum Oddity {
     SilentRaises,
     /// It is slow to give a lease again.
     SlowReplants,
+    /// The first release is delayed by so many milliseconds, and then its reply by so many.
+    SlowFirstRelease(u64, u64),
 }
 
 #[derive(Debug)]
 struct OddNode(Arc<dyn Node>, Oddity);
 
 #[derive(Debug)]
-struct OddSession(Arc<dyn Session>, Oddity);
+struct OddSession(Arc<dyn Session>, Oddity, OnceLock<()>);
 
 impl Node for OddNode {
     fn address(&self) -> String {
@@ -43,7 +48,7 @@ impl Node for OddNode {
     fn session(&self) -> Reply<'_, Result<Arc<dyn Session>, Failure>> {
         Box::pin(async {
             let session = self.0.session().await?;
-            Ok(Arc::new(OddSession(session, self.1)) as Arc<dyn Session>)
+            Ok(Arc::new(OddSession(session, self.1, OnceLock::new())) as Arc<dyn Session>)
         })
     }
 }
@@ -105,7 +110,15 @@ impl Session for OddSession {
         owner: &'a Owner,
         tell: bool,
     ) -> Reply<'a, Result<Released, Failure>> {
-        self.0.leave(name, owner, tell)
+        let (Oddity::SlowFirstRelease(request, reply), Ok(())) = (self.1, self.2.set(())) else {
+            return self.0.leave(name, owner, tell);
+        };
+        Box::pin(async move {
+            tokio::time::sleep(Duration::from_millis(request)).await;
+            let answer = self.0.leave(name, owner, tell).await;
+            tokio::time::sleep(Duration::from_millis(reply)).await;
+            answer
+        })
     }
 
     fn inspect<'a>(&'a self, name: &'a Name) -> Reply<'a, Result<Status, Failure>> {
@@ -193,4 +206,16 @@ async fn nothing_is_given_again_after_its_release() {
     let nothing_left = nodes.none_has("again");
     let in_time = tokio::time::timeout(Duration::from_secs(30), nothing_left).await;
     in_time.expect("a lease was given again after its release");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn copies_of_a_release_that_split_a_bare_majority_report_no_loss() {
+    let nodes = Nodes::start(3);
+    let slow = |request, reply| Some(Oddity::SlowFirstRelease(request, reply));
+    let client = client(&nodes, [slow(0, 2000), slow(2000, 0), None]).await;
+    let lock = client.lock("split").with_ttl(Duration::from_secs(60));
+    let guard = lock.acquire().await.unwrap();
+    nodes.all_have("split", guard.owner().as_str()).await;
+    nodes.0.0[2].cli(&["DEL", "lock:split"]);
+    guard.release().await.unwrap();
 }

@@ -86,6 +86,7 @@ impl<T: Transport> Batcher<T> {
             (outcome, Sent::No) => outcome,
             (Ok(reply), _) => Ok(Reply {
                 repeated: true,
+                first: None,
                 ..reply
             }),
             (Err(trouble), _) => Err(Failure::from(trouble).maybe_sent().into()),
@@ -156,5 +157,10 @@ fn part_of(all: &Reply<TxnResponse>, at: usize) -> Outcome {
     // Only the outer response has the revision.
     value.header.clone_from(&all.value.header);
     let repeated = all.repeated;
-    Ok(Reply { value, repeated })
+    let first = all.first.as_ref().map(|it| it.part(at));
+    Ok(Reply {
+        value,
+        repeated,
+        first,
+    })
 }

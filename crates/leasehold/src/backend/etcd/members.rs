@@ -2,7 +2,10 @@
 
 use std::{
     ops::ControlFlow,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -21,12 +24,16 @@ use super::{
     config::Config,
     connection::{self, Connection},
     failure::{self, Remedy},
+    late::{LateReply, Pending},
     retry::{Outcome, Reply, Tries, Trouble},
     rpc,
     stream::{HalfClose, Outgoing, read},
     wire::{StatusRequest, StatusResponse},
 };
-use crate::backend::{Failure, hedge::Context};
+use crate::{
+    backend::{self, Failure, hedge::Context},
+    clock::Clock,
+};
 
 mod login;
 mod probe;
@@ -141,11 +148,20 @@ impl Members {
         Q: Message + Clone + Default + 'static,
         A: Message + Default + 'static,
     {
-        self.retrying(|limit| async move {
+        // Less than the call timeout, so that a release can still find the lock gone and succeed.
+        let clock = Clock::system();
+        let end = clock.now().after(self.config.call_timeout / 5 * 4);
+        let (tries, overtaken) = (&AtomicU32::new(0), &Mutex::new(None));
+        let once = |limit| async move {
             let request = self.request(request.clone(), limit).await?;
-            self.unary(path, request, limit).await
-        })
-        .await
+            tries.fetch_add(1, Relaxed);
+            let keep = |pending| *lock(overtaken) = Some(pending);
+            self.unary(path, request, limit, keep).await
+        };
+        let (mut reply, route) = self.retrying(once).await?;
+        let first = lock(overtaken).take().filter(|_| tries.load(Relaxed) == 2);
+        reply.first = first.map(|it| LateReply::within(end - clock.now(), it));
+        Ok((reply, route))
     }
 
     /// Sends messages on a stream of its own and reads an answer to each; else as
@@ -179,7 +195,7 @@ impl Members {
                     answers => answers.map(Some),
                 }
             };
-            let outcome = self.send(path, limit, all).await;
+            let outcome = self.send(path, limit, all, drop).await;
             drop(sender);
             outcome
         };
@@ -203,7 +219,7 @@ impl Members {
             let codec = ProstCodec::<Q, A>::default();
             Ok(grpc.streaming(request, path, codec).await?.into_inner())
         };
-        let opened = timeout(limit, self.send(path, limit / 2, open)).await;
+        let opened = timeout(limit, self.send(path, limit / 2, open, drop)).await;
         let opened = opened.map_err(|_| failure::no_answer())??;
         opened.map_err(|status| failure::from_status(&status).0)
     }
@@ -236,6 +252,7 @@ impl Members {
         path: &'static str,
         request: Request<Q>,
         limit: Duration,
+        on_overtaken: impl FnOnce(Pending<A>) + Send,
     ) -> Outcome<A>
     where
         Q: Message + 'static,
@@ -245,27 +262,29 @@ impl Members {
             let codec = ProstCodec::<Q, A>::default();
             Ok(grpc.unary(request, path, codec).await?.into_inner())
         };
-        self.send(path, limit, call).await
+        self.send(path, limit, call, on_overtaken).await
     }
 
-    /// One try at the member in use, which is replaced if it fails.
-    async fn send<A, F: Future<Output = Result<A, Status>> + Send>(
+    /// One try at the member in use, which is replaced if it fails. `on_overtaken` gets a try that
+    /// is given up while it is pending.
+    async fn send<'a, A, F: Future<Output = Result<A, Status>> + Send + 'a>(
         &self,
         path: &'static str,
         limit: Duration,
-        call: impl FnOnce(Grpc<Channel>, PathAndQuery) -> F + Send,
+        call: impl FnOnce(Grpc<Channel>, PathAndQuery) -> F + Send + 'a,
+        on_overtaken: impl FnOnce(backend::Reply<'a, Result<A, Status>>) + Send,
     ) -> Outcome<A> {
         let used = lock(&self.in_use).clone();
         let (route, connection) = (used.route, &used.connection);
         let grpc = Grpc::new(connection.channel.clone());
         let mut grpc = grpc.max_decoding_message_size(LARGEST_ANSWER);
-        let call = async move {
+        let mut call = Box::pin(async move {
             let ready = grpc.ready().await;
             ready.map_err(|error| Status::from_error(error.into()))?;
             call(grpc, PathAndQuery::from_static(path)).await
-        };
+        });
         let response = tokio::select! { biased;
-            response = call => Some(response),
+            response = &mut call => Some(response),
             () = self.request_lost(&used, limit) => None,
         };
         match response {
@@ -277,6 +296,7 @@ impl Members {
             }
             None => {
                 self.move_on(route.moves);
+                on_overtaken(call);
                 Err(failure::no_answer())
             }
         }

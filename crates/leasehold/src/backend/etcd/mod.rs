@@ -26,6 +26,7 @@ mod inspect;
 #[allow(missing_docs, clippy::exhaustive_enums, clippy::exhaustive_structs)] // see `transport`
 mod keys;
 mod keyspace;
+mod late;
 mod leases;
 mod members;
 mod read;

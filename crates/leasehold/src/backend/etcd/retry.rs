@@ -7,6 +7,7 @@ use tonic::Status;
 use super::{
     config::Config,
     failure::{self, Remedy},
+    late::LateReply,
     members::Route,
 };
 use crate::backend::{Failure, Sent, common::tls, hedge::Context};
@@ -19,6 +20,8 @@ const LOGINS: u32 = 16;
 pub struct Reply<T> {
     pub value: T,
     pub repeated: bool,
+    /// That try's own reply, if it was the only one and its connection is still open.
+    pub first: Option<LateReply<T>>,
 }
 
 /// Why a call has no answer.
@@ -85,7 +88,14 @@ impl Tries {
         let repeated = self.repeated;
         let (failure, again) = match outcome {
             Ok(Ok((value, route))) => {
-                return ControlFlow::Break(Ok((Reply { value, repeated }, route)));
+                return ControlFlow::Break(Ok((
+                    Reply {
+                        value,
+                        repeated,
+                        first: None,
+                    },
+                    route,
+                )));
             }
             Ok(Err(status)) if failure::is_lease_gone(&status) => {
                 // An earlier try may have been executed before the lease ended.

@@ -189,12 +189,23 @@ impl<T: Transport> Steps for Keys<T> {
             success: [delete(key)].into_iter().chain(next).collect(),
             failure: Vec::new(),
         };
-        let Reply { value, repeated } = self.batcher.txn(name, &txn).await?;
+        let sent = self.clock.now();
+        let Reply {
+            value,
+            repeated,
+            first,
+        } = self.batcher.txn(name, &txn).await?;
+        let mut was_there = value.succeeded;
         // The first try may have removed it, or somebody else before.
         if repeated && !value.succeeded && !if_unchanged {
-            return Err(Failure::no_answer(
-                "the first try of a deletion had no reply",
-            ));
+            let unknown = || Failure::no_answer("the first try of a deletion had no reply");
+            // A release is retried only within its TTL, and needs that retry if no reply comes.
+            let ttl = entry.form().map_or(Duration::ZERO, |it| it.ttl.get());
+            let limit = sent.after(ttl / 5 * 4) - self.clock.now();
+            let reply = self
+                .clock
+                .within(limit, first.ok_or_else(unknown)?.succeeded());
+            was_there = reply.await.flatten().ok_or_else(unknown)?;
         }
         let mut then = None;
         if value.succeeded && waited {
@@ -202,10 +213,7 @@ impl<T: Transport> Steps for Keys<T> {
             let kvs = range_of(&value.responses, 1)?.kvs.clone();
             then = Some(read::queue(prefix, name, now, kvs));
         }
-        Ok(Removed {
-            was_there: value.succeeded,
-            then,
-        })
+        Ok(Removed { was_there, then })
     }
 
     async fn check(&self, entries: &[Entry]) -> Result<Vec<bool>, Failure> {

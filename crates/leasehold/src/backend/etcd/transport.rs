@@ -14,6 +14,7 @@ use super::{
 };
 pub use super::{
     keys::Span,
+    late::LateReply,
     retry::{Reply, Trouble},
     steps::Keys,
     watch::{Command, Hearing, News, Watch},

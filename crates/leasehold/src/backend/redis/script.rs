@@ -130,7 +130,7 @@ impl Call {
     }
 
     pub(super) fn is_release(&self) -> bool {
-        matches!(self.script.name, "release" | "drop" | "drop_free")
+        matches!(self.script.name, "release" | "drop" | "drop_free" | "leave")
     }
 
     pub(super) fn arg(mut self, word: impl AsRef<[u8]>) -> Self {

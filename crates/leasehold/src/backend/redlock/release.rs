@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use leasehold_core::{Name, Owner, Released};
+use tokio_util::sync::CancellationToken;
 
 use super::{
     nodes::Nodes,
     round::{Limit, Round},
     seat::{NoVote, Seat},
 };
-use crate::backend::{Failure, node::Session};
+use crate::backend::{Failure, hedge::Context, node::Session};
 
 /// The end of a lease, on every node by itself.
 #[derive(Clone, Debug)]
@@ -29,7 +30,24 @@ impl Leave {
         at: usize,
         session: Arc<dyn Session>,
     ) -> Result<Released, Failure> {
-        let answer = session.leave(&self.name, &self.owner, self.tell).await;
+        self.until(async {}, at, session).await
+    }
+
+    /// The same for a caller. Until it is `gone`, a late reply on a replaced connection counts.
+    async fn until(
+        self,
+        gone: impl Future<Output = ()> + Send,
+        at: usize,
+        session: Arc<dyn Session>,
+    ) -> Result<Released, Failure> {
+        let abandoned = async {
+            gone.await;
+            session.ended().await;
+        };
+        let answer = tokio::select! { biased;
+            answer = session.leave(&self.name, &self.owner, self.tell) => answer,
+            () = abandoned => Err(Failure::no_answer("the connection was lost")),
+        };
         if answer.is_err() {
             self.nodes.owe(at, &self.name, &self.owner);
         }
@@ -54,8 +72,10 @@ pub(super) async fn run(leave: Leave) -> Result<Released, Failure> {
         Err(no_vote) => Some(no_vote.to_string()),
     };
     let mut causes: Vec<Option<String>> = seats.iter().map(cause).collect();
+    let gone = CancellationToken::new();
+    let _caller = gone.drop_guard_ref();
     let mut round = Round::ask(&nodes, sessions, |at, session| {
-        leave.clone().on(at, session)
+        (leave.clone()).until(gone.clone().cancelled_owned(), at, session)
     });
     let (mut gave, mut had_not) = (0, 0);
     let mut limit = Limit::new(&nodes.settings.clock, nodes.round_timeout);
@@ -78,12 +98,22 @@ pub(super) async fn run(leave: Leave) -> Result<Released, Failure> {
             return Ok(Released::Released);
         }
         // As a renewal has it: no majority can be left. What a node gave late is not a lock.
-        if had_not > nodes.size.spare() {
+        if had_not > nodes.size.spare() && !Context::current().is_repeat {
             return Ok(Released::NotOurs);
         }
         if gave + had_not >= nodes.size.majority() {
             limit.shorten();
         }
+    }
+    if had_not > nodes.size.spare() {
+        // A repeat and its original may have released a majority between them.
+        let is_unanswered = |at: usize| seats[at].is_ok() && causes[at].is_some();
+        if gave > 0 || (0..seats.len()).any(is_unanswered) {
+            return Err(Failure::no_answer(
+                "a repeat of the release passed the original",
+            ));
+        }
+        return Ok(Released::NotOurs);
     }
     if gave + had_not >= nodes.size.majority() {
         return Ok(Released::Released);

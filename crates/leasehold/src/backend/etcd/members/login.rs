@@ -72,7 +72,8 @@ impl Members {
             name: user.into(),
             password: password.into(),
         });
-        let outcome: Outcome<LoginResponse> = self.unary(rpc::AUTHENTICATE, request, limit).await;
+        let outcome: Outcome<LoginResponse> =
+            self.unary(rpc::AUTHENTICATE, request, limit, drop).await;
         let answer = match outcome.map_err(|_| Failure::unavailable("the login timed out"))? {
             Ok((answer, _)) => answer.ticket,
             // The store has no users: all may do everything.
