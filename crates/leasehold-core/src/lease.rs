@@ -18,6 +18,9 @@ use crate::{
     validity::{self, Drift},
 };
 
+/// How soon a renewal is overdue, or retried after a failure, however long the TTL is.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
+
 /// Whether and for how long a lease is renewed in the background.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -282,9 +285,8 @@ impl Lease {
     #[must_use]
     pub fn renewal_limit(&self, now: Instant) -> Duration {
         const SHORTEST: Duration = Duration::from_millis(50);
-        const LONGEST: Duration = Duration::from_secs(2);
         (self.ttl.get() / 4)
-            .clamp(SHORTEST, LONGEST)
+            .clamp(SHORTEST, MAX_RETRY_DELAY)
             .min(self.deadline - now)
     }
 
@@ -303,7 +305,7 @@ impl Lease {
             Outcome::Answered(Renewed::Missing) => self.lose(Loss::Missing),
             Outcome::Failed => {
                 self.suspect(sent);
-                let pause = (self.ttl.get() / 20).max(Duration::from_millis(20));
+                let pause = (self.ttl.get() / 20).clamp(Duration::from_millis(20), MAX_RETRY_DELAY);
                 self.plan(now.after(jittered(pause, dice)));
             }
         }

@@ -61,6 +61,14 @@ impl Context {
         CONTEXT.scope(self, work)
     }
 
+    /// Whether a read within this request needs its own repeats: the driver does not repeat the
+    /// request, or too rarely to notice the end of an outage.
+    pub(crate) fn hedges_reads(self) -> bool {
+        self.lifetime.map_or(!self.is_repeat, |ttl| {
+            self.is_repeat && renewal_spacing(ttl) > DELAY * 2
+        })
+    }
+
     /// The timeout of a step for which the user has `configured` one.
     pub(crate) fn timeout(self, configured: Duration) -> Duration {
         configured.max(self.lifetime.unwrap_or_default())
@@ -94,6 +102,12 @@ impl Latency {
 /// How long to wait after `count` copies of a request that usually takes `latency`.
 pub(crate) fn delay(count: u32, latency: Duration) -> Duration {
     DELAY.max(latency * 2) * count.min(2)
+}
+
+/// How far the repeats of a silent renewal back off. On a slow compare-and-swap store, more
+/// frequent writes defeat each other.
+pub(crate) fn renewal_spacing(ttl: Duration) -> Duration {
+    ttl / 20
 }
 
 /// The first success of the calls that `send` makes, or the last failure once none is in flight.

@@ -188,7 +188,7 @@ async fn request(shared: &Arc<Shared>, mut batch: Batch) -> Result<Answered, Fai
 fn delay(shared: &Shared, batch: &Batch, has_failed: &AtomicBool) -> impl Fn(u32) -> Duration {
     let left = batch.held[0].deadline() - shared.clock.now();
     let shortest_ttl = batch.renewals.iter().map(|it| it.ttl.get()).min();
-    let longest = batch.limit.max(shortest_ttl.unwrap_or_default() / 20);
+    let longest = (batch.limit).max(hedge::renewal_spacing(shortest_ttl.unwrap_or_default()));
     let soon = batch.limit;
     move |count| {
         let longest = if has_failed.load(Relaxed) {

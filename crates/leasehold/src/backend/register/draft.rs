@@ -113,12 +113,17 @@ impl<R: Register> Shared<R> {
             self.latency.record(self.clock.now() - sent);
             Ok(found)
         };
-        let context = Context::current();
-        // The driver repeats these calls as a whole.
-        if context.is_repeat || context.lifetime.is_some() {
-            return Box::pin(read()).await;
+        let (context, mut first) = (Context::current(), Box::pin(read()));
+        if !context.hedges_reads() {
+            return first.await;
         }
-        hedge::backed_up(&self.clock, self.latency.get(), Box::pin(read()), read).await
+        // The driver's own repeats cover the first seconds, and a slow store needs no more load.
+        if context.is_repeat
+            && let Some(found) = Box::pin(self.clock.within(hedge::DELAY * 4, &mut first)).await
+        {
+            return found;
+        }
+        hedge::backed_up(&self.clock, self.latency.get(), first, read).await
     }
 
     /// The patience of waiters on a store so slow that their heartbeats, if all were written, would

@@ -119,6 +119,20 @@ async fn a_repeat_obeys_the_renewal_policy() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_long_ttl_does_not_delay_the_retry_of_a_failed_renewal() {
+    let (store, client) = connect(0);
+    let lock = client.lock("job").with_ttl(3600 * SECOND);
+    let guard = lock.acquire().await.unwrap();
+    let first = guard.deadline();
+    (0..999).for_each(|_| store.plan(Call::Renew, Fate::Unsent));
+    sleep(1400 * SECOND).await;
+    assert_eq!(guard.deadline(), first);
+    store.recover();
+    sleep(SECOND * 5 / 2).await;
+    assert!(guard.deadline() > first);
+}
+
 /// Whether a holder survives that its renewals meet `fate` for `span`, however they are timed.
 async fn survives(ttl: Duration, fate: Fate, span: Duration) -> bool {
     for seed in 0..40 {

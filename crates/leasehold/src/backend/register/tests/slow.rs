@@ -16,6 +16,8 @@ struct Remote(Cells, Arc<Mutex<Network>>);
 #[derive(Clone, Copy, Debug, Default)]
 struct Network {
     latency: Duration,
+    /// How long a write takes to commit, also if its caller has gone.
+    commit: Duration,
     /// What happens to all requests but repeats.
     loss: Option<Loss>,
 }
@@ -55,7 +57,8 @@ impl Remote {
         writes: bool,
         request: impl Future<Output = Result<T, Failure>> + Send,
     ) -> Result<T, Failure> {
-        let (Network { latency, loss }, context) = (*self.1.lock().unwrap(), Context::current());
+        let (Network { latency, loss, .. }, context) =
+            (*self.1.lock().unwrap(), Context::current());
         let loss = loss.filter(|it| !context.is_repeat && (writes || *it == Loss::Requests));
         let exchange = async {
             sleep(latency / 2).await;
@@ -88,7 +91,21 @@ impl Register for Remote {
     }
 
     async fn write(&self, changes: &[Change<'_, u64>]) -> Result<Written<u64>, Failure> {
-        self.send(true, self.0.write(changes)).await
+        let (cells, commit, change) = (self.0.clone(), self.1.lock().unwrap().commit, &changes[0]);
+        if commit.is_zero() {
+            return self.send(true, cells.write(changes)).await;
+        }
+        let write = (
+            change.key.into(),
+            change.seen.copied(),
+            Some(change.text.into()),
+        );
+        let committed = async move {
+            sleep(commit).await;
+            Ok(cells.0.lock().unwrap().make(write))
+        };
+        self.send(true, async { tokio::spawn(committed).await.unwrap() })
+            .await
     }
 
     async fn keys(&self, _: &str, _: Option<&str>) -> Result<Vec<String>, Failure> {
@@ -165,6 +182,35 @@ async fn a_local_waiter_follows_a_release_whose_reply_is_lost() {
     };
     tokio::join!(guard.release(), recover).0.unwrap();
     assert!(timeout(SECOND / 2, waiter).await.unwrap().is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_ttl_does_not_delay_the_renewal_after_a_silent_outage() {
+    let remote = Remote::default();
+    let lock = remote.client(1).lock("x").with_ttl(3600 * SECOND);
+    let guard = lock.acquire().await.unwrap();
+    let first = guard.deadline();
+    remote.delay(9000 * SECOND);
+    sleep(1600 * SECOND).await;
+    assert_eq!(guard.deadline(), first);
+    remote.delay(Duration::ZERO);
+    sleep(SECOND * 5 / 2).await;
+    assert!(guard.deadline() > first);
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeats_do_not_defeat_each_other_on_a_slow_store() {
+    let cases = [600, 1400, 1900, 2700, 3900, 4900].map(|it| [(it, 0), (10, it)]);
+    for (millis, commit) in cases.concat() {
+        let remote = Remote::default();
+        let lock = remote.client(1).lock("x").with_ttl(120 * SECOND);
+        let guard = lock.acquire().await.unwrap();
+        remote.delay(Duration::from_millis(millis));
+        remote.1.lock().unwrap().commit = Duration::from_millis(commit);
+        remote.lose(Some(Loss::Requests));
+        sleep(600 * SECOND).await;
+        assert!(guard.is_held(), "{millis} ms, commit {commit} ms");
+    }
 }
 
 #[tokio::test(start_paused = true)]
