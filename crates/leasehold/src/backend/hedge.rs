@@ -20,6 +20,8 @@ use std::{
     time::Duration,
 };
 
+use tokio::sync::Mutex;
+
 use super::{Failure, Reply, Sent};
 use crate::clock::Clock;
 
@@ -61,12 +63,10 @@ impl Context {
         CONTEXT.scope(self, work)
     }
 
-    /// Whether a read within this request needs its own repeats: the driver does not repeat the
-    /// request, or too rarely to notice the end of an outage.
-    pub(crate) fn hedges_reads(self) -> bool {
-        self.lifetime.map_or(!self.is_repeat, |ttl| {
-            self.is_repeat && renewal_spacing(ttl) > DELAY * 2
-        })
+    /// Whether it repeats a renewal whose repeats are too far apart to notice an outage's end.
+    pub(crate) fn is_rare_repeat(self) -> bool {
+        let ttl = self.lifetime.unwrap_or_default();
+        self.is_repeat && renewal_spacing(ttl) > DELAY * 2
     }
 
     /// The timeout of a step for which the user has `configured` one.
@@ -179,6 +179,32 @@ where
         Box::pin(async { backup.await.map(Ok).map_err(Into::into) })
     };
     hedged(clock, |count| delay(count, latency), send).await?
+}
+
+/// The result of a rare repeat's `first` read, or of a brief `probe` that passes it. A store's probes
+/// take a `turn` each, so that they leave its connections to the repeats.
+pub(crate) async fn probed<T: Send, F: Future<Output = Result<T, Failure>> + Send>(
+    clock: &Clock,
+    turn: &Mutex<()>,
+    first: impl Future<Output = Result<T, Failure>> + Send,
+    probe: impl Fn() -> F + Send + Sync,
+) -> Result<T, Failure> {
+    let probes = async {
+        // The first repeats are frequent, and a store that is merely slow needs no more load.
+        clock.sleep_until(clock.now().after(DELAY * 4)).await;
+        loop {
+            let _turn = turn.lock().await;
+            let next = clock.now().after(DELAY * 2);
+            if let Some(Ok(found)) = clock.within(DELAY * 2, Box::pin(probe())).await {
+                return found;
+            }
+            clock.sleep_until(next).await;
+        }
+    };
+    tokio::select! { biased;
+        found = first => found,
+        found = probes => Ok(found),
+    }
 }
 
 /// The first success among `count` targets, or the last error once all have failed. The next

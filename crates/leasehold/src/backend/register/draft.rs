@@ -113,15 +113,14 @@ impl<R: Register> Shared<R> {
             self.latency.record(self.clock.now() - sent);
             Ok(found)
         };
-        let (context, mut first) = (Context::current(), Box::pin(read()));
-        if !context.hedges_reads() {
-            return first.await;
+        let (context, first) = (Context::current(), Box::pin(read()));
+        if context.is_rare_repeat() {
+            let probed = hedge::probed(&self.clock, &self.probe_turn, first, read);
+            return Box::pin(probed).await;
         }
-        // The driver's own repeats cover the first seconds, and a slow store needs no more load.
-        if context.is_repeat
-            && let Some(found) = Box::pin(self.clock.within(hedge::DELAY * 4, &mut first)).await
-        {
-            return found;
+        // The driver repeats these calls as a whole.
+        if context.is_repeat || context.lifetime.is_some() {
+            return first.await;
         }
         hedge::backed_up(&self.clock, self.latency.get(), first, read).await
     }

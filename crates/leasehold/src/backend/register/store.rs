@@ -59,6 +59,7 @@ pub(super) struct Shared<R: Register> {
     pub(super) names: Names<R::Version>,
     pub(super) history: History,
     pub(super) latency: Latency,
+    pub(super) probe_turn: tokio::sync::Mutex<()>,
     pub(super) listeners: Arc<Listeners>,
     pub(super) overflow: Arc<Overflow>,
     pub(super) silence: Arc<Silence>,
@@ -144,6 +145,7 @@ impl<R: Register> RegisterStore<R> {
             names: Names::default(),
             history: History::default(),
             latency: Latency::default(),
+            probe_turn: tokio::sync::Mutex::default(),
             overflow: Arc::new(Overflow::new(Arc::clone(&listeners))),
             listeners,
         });
