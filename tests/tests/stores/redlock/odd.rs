@@ -219,3 +219,17 @@ async fn copies_of_a_release_that_split_a_bare_majority_report_no_loss() {
     nodes.0.0[2].cli(&["DEL", "lock:split"]);
     guard.release().await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_slow_reply_that_decides_a_release_reports_the_loss() {
+    let nodes = Nodes::start(3);
+    let slow = Some(Oddity::SlowFirstRelease(0, 2000));
+    let client = client(&nodes, [None, slow, None]).await;
+    let lock = client.lock("decided").with_ttl(Duration::from_secs(60));
+    let guard = lock.acquire().await.unwrap();
+    nodes.all_have("decided", guard.owner().as_str()).await;
+    for server in &nodes.0.0[..2] {
+        server.cli(&["DEL", "lock:decided"]);
+    }
+    assert_eq!(guard.release().await.unwrap_err().kind(), ErrorKind::Lost);
+}

@@ -327,7 +327,7 @@ impl Loss {
                     owner: request.owner.clone(),
                     tell,
                 };
-                tokio::spawn(leave.on(at, Arc::clone(session)));
+                tokio::spawn(leave.until(async {}, at, Arc::clone(session)));
             }
         }
     }

@@ -85,7 +85,8 @@ impl Member {
         if debts.len() >= MOST {
             debts.retain(|debt| debt.until > now);
         }
-        if debts.len() < MOST {
+        // Every retry of a release comes here.
+        if debts.len() < MOST && debts.iter().all(|debt| debt.owner != *owner) {
             let (name, owner) = (name.clone(), owner.clone());
             debts.push_back(Debt { name, owner, until });
         }

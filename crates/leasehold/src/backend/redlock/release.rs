@@ -24,17 +24,9 @@ pub(super) struct Leave {
 
 impl Leave {
     /// Tells one node: by the connection that the owner's requests took, so that it overtakes none
-    /// of them; and if that fails, once the node is back.
-    pub(super) async fn on(
-        self,
-        at: usize,
-        session: Arc<dyn Session>,
-    ) -> Result<Released, Failure> {
-        self.until(async {}, at, session).await
-    }
-
-    /// The same for a caller. Until it is `gone`, a late reply on a replaced connection counts.
-    async fn until(
+    /// of them; and if that fails, once the node is back. Until the caller is `gone`, a late reply
+    /// on a replaced connection counts.
+    pub(super) async fn until(
         self,
         gone: impl Future<Output = ()> + Send,
         at: usize,
@@ -77,7 +69,7 @@ pub(super) async fn run(leave: Leave) -> Result<Released, Failure> {
     let mut round = Round::ask(&nodes, sessions, |at, session| {
         (leave.clone()).until(gone.clone().cancelled_owned(), at, session)
     });
-    let (mut gave, mut had_not) = (0, 0);
+    let (mut gave, mut had_not, is_repeat) = (0, 0, Context::current().is_repeat);
     let mut limit = Limit::new(&nodes.settings.clock, nodes.round_timeout);
     while let Some((at, answer)) = round.within(&mut limit).await {
         if seats[at].is_err() {
@@ -98,10 +90,11 @@ pub(super) async fn run(leave: Leave) -> Result<Released, Failure> {
             return Ok(Released::Released);
         }
         // As a renewal has it: no majority can be left. What a node gave late is not a lock.
-        if had_not > nodes.size.spare() && !Context::current().is_repeat {
+        if had_not > nodes.size.spare() && !is_repeat {
             return Ok(Released::NotOurs);
         }
-        if gave + had_not >= nodes.size.majority() {
+        // Only the original's replies can tell a release from a loss, so it waits for them.
+        if gave + had_not >= nodes.size.majority() && is_repeat {
             limit.shorten();
         }
     }
@@ -114,9 +107,6 @@ pub(super) async fn run(leave: Leave) -> Result<Released, Failure> {
             ));
         }
         return Ok(Released::NotOurs);
-    }
-    if gave + had_not >= nodes.size.majority() {
-        return Ok(Released::Released);
     }
     Err(nodes.failure("released", causes.into_iter()).maybe_sent())
 }
