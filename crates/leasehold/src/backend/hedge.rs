@@ -9,7 +9,7 @@
 //! traits and client libraries.
 
 // Each store uses its own subset.
-#![cfg_attr(not(feature = "mysql"), allow(dead_code))]
+#![cfg_attr(not(all(feature = "etcd", feature = "mysql")), allow(dead_code))]
 
 use std::{
     collections::VecDeque,
@@ -30,6 +30,9 @@ pub(crate) const DELAY: Duration = Duration::from_secs(1);
 
 /// How long a client gets to reconnect before the second attempt of a call.
 pub(crate) const RECONNECT: Duration = Duration::from_millis(250);
+
+/// How soon a store removes what a failed request may have left behind.
+pub(crate) const CLEANUP: Duration = Duration::from_millis(500);
 
 tokio::task_local! {
     static CONTEXT: Context;
@@ -250,6 +253,12 @@ pub(crate) async fn staggered<T, E: Send, F: Future<Output = Result<T, E>> + Sen
 /// attempt. An idle connection may have been dropped, but a timeout must not be spent twice.
 pub(crate) fn is_worth_a_retry(failure: &Failure, elapsed: Duration, timeout: Duration) -> bool {
     failure.is_passing() && elapsed < timeout / 4 * 3
+}
+
+/// How soon a failed clean-up is retried. A denial lasts until a password or certificate is
+/// rotated, and each try may ask the source of the password.
+pub(crate) fn cleanup_pause(failure: &Failure) -> Duration {
+    CLEANUP * if failure.is_passing() { 1 } else { 4 }
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use leasehold_tests::cluster::LONG;
 use crate::common::{connect, cycle, enqueue, patient};
 
 /// `alice`, who may do what locks need below `lock/` and no more.
-fn with_users() -> EtcdCluster {
+pub(super) fn with_users() -> EtcdCluster {
     let cluster = EtcdCluster::start_with(
         1,
         &EtcdOptions {

@@ -9,7 +9,8 @@ use leasehold_testkit::servers::EtcdCluster;
 use leasehold_tests::cluster::LONG;
 use tokio::time::{Duration, Instant, sleep};
 
-use crate::common::connect;
+use super::access::with_users;
+use crate::common::{connect, until};
 
 /// How often the member has answered a call of this name.
 fn calls(member: SocketAddr, name: &str) -> u64 {
@@ -93,4 +94,29 @@ async fn an_idle_client_sends_a_heartbeat_within_a_minute() {
     tokio::time::timeout(Duration::from_secs(15), heartbeat)
         .await
         .expect("a heartbeat");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_retries_of_a_release_share_one_lease_for_the_minimum_hold() {
+    let cluster = with_users();
+    let member = cluster.address(0);
+    let root = |words: &str| {
+        let words = format!("--user=root:secret {words}");
+        cluster.ctl(&Vec::from_iter(words.split(' ')))
+    };
+    let client = connect(&format!("etcd://alice:wonder@{member}")).await;
+    let lock = client.lock("a").with_min_hold(Duration::from_secs(3600));
+    let guard = lock.acquire().await.unwrap();
+    let leases = || root("lease list").lines().count();
+    let before = leases();
+    root("role grant-permission locks read --prefix=true lock/");
+    guard.release().await.unwrap_err();
+    let enough = calls(member, "Txn") + 8;
+    until("it is retried", async || calls(member, "Txn") >= enough).await;
+    // The second is for a grant whose reply was lost on a busy machine.
+    assert!(leases() <= before + 2, "{before}, then {}", leases());
+    root("role grant-permission locks readwrite --prefix=true lock/");
+    client.shutdown(LONG).await.unwrap();
+    let other = connect(&format!("etcd://alice:wonder@{member}")).await;
+    assert!(other.lock("a").try_acquire().await.unwrap().is_none());
 }

@@ -1,19 +1,12 @@
 //! Revokes abandoned leases on which a delayed request could still create a key.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{collections::VecDeque, sync::Arc};
 
 use leasehold_core::Instant;
 use tokio::sync::mpsc;
 
 use super::transport::Transport;
-use crate::clock::Clock;
-
-/// The pause after a failure, and before a first try: a runtime that ends drops its holders' leases
-/// too, and must not revoke them.
-const PAUSE: Duration = Duration::from_millis(500);
-
-/// The pause after a denial. Each try may ask the source of the password.
-const PAUSE_IF_DENIED: Duration = Duration::from_secs(2);
+use crate::{backend::hedge, clock::Clock};
 
 /// A lease that nothing in this client refers to any more.
 #[derive(Debug)]
@@ -29,7 +22,8 @@ pub(super) async fn run(
     clock: Clock,
     mut incoming: mpsc::UnboundedReceiver<Abandoned>,
 ) {
-    let (mut pending, mut pause) = (VecDeque::new(), PAUSE);
+    // A first try waits too: a runtime that ends drops its holders' leases, and must not revoke them.
+    let (mut pending, mut pause) = (VecDeque::new(), hedge::CLEANUP);
     loop {
         if pending.is_empty() {
             let Some(lease) = incoming.recv().await else {
@@ -43,15 +37,11 @@ pub(super) async fn run(
             if clock.now() < lease.expiry
                 && let Err(failure) = store.revoke(lease.id).await
             {
-                pause = if failure.is_passing() {
-                    PAUSE
-                } else {
-                    PAUSE_IF_DENIED
-                };
+                pause = hedge::cleanup_pause(&failure);
                 pending.push_back(lease);
                 break;
             }
-            pause = PAUSE;
+            pause = hedge::CLEANUP;
         }
     }
 }

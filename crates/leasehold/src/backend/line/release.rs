@@ -8,14 +8,10 @@ use super::{
     Entry, Line, Queue, ROUNDS, Session as _, Steps,
     task::{Cause, Message, Removal, Stage, Task},
 };
-use crate::{backend::Failure, error::ErrorKind};
-
-/// How soon a failed removal is repeated.
-const RETRY: Duration = Duration::from_millis(500);
-
-/// The same after a denial, which ends with the rotation of a password or certificate. Each try may
-/// ask the source of the password.
-const RETRY_IF_DENIED: Duration = Duration::from_secs(2);
+use crate::{
+    backend::{Failure, hedge},
+    error::ErrorKind,
+};
 
 /// Gives up whatever `owner` has of `name`.
 pub async fn release<S: Steps>(
@@ -78,7 +74,8 @@ impl<S: Steps> Task<S> {
             cause: Cause::Withdrawn,
             may_have_moved: false,
         };
-        self.set(Stage::Removing(removal), self.line.clock.now().after(RETRY));
+        let due = self.line.clock.now().after(hedge::CLEANUP);
+        self.set(Stage::Removing(removal), due);
     }
 
     /// Tries to remove the entry, and schedules the next try if that fails.
@@ -103,11 +100,7 @@ impl<S: Steps> Task<S> {
         let may_remain = !removal.session.is_over() || (may_have_moved && cause == Cause::Released);
         match result {
             Err(it) if may_remain && (it.is_passing() || it.kind() == ErrorKind::Denied) => {
-                self.prolong(if it.is_passing() {
-                    RETRY
-                } else {
-                    RETRY_IF_DENIED
-                });
+                self.prolong(hedge::cleanup_pause(&it));
                 // That try may come before the caller's, which must not take it for a loss.
                 Err(it.maybe_sent())
             }
@@ -186,13 +179,28 @@ impl<S: Steps> Task<S> {
         Some(())
     }
 
+    /// A session that lasts for `left` more. The hold's end is fixed, so a retry needs no new one,
+    /// and the last one cannot be revoked, because an unanswered write may have landed on it.
+    async fn session_to_keep(&mut self, left: Duration) -> Result<S::Session, Failure> {
+        if let Stage::Held(holder) = &self.stage
+            && let Some(session) = holder.keeping.as_ref().filter(|it| !it.is_over())
+        {
+            return Ok(session.clone());
+        }
+        let session = self.new_session(Ttl::MIN.covering(Some(left))).await?;
+        if let Stage::Held(holder) = &mut self.stage {
+            holder.keeping = Some(session.clone());
+        }
+        Ok(session)
+    }
+
     /// Leaves the name taken for `left` more, whatever becomes of this process.
     async fn keep(&mut self, mut entry: Entry, left: Duration) -> Result<Released, Failure> {
         let until = self.line.clock.now().after(left);
         let micros = u64::try_from(left.as_micros()).unwrap_or(u64::MAX);
         let ends = self.line.clock.wall_micros().saturating_add(micros);
         let was_in_doubt = matches!(&self.stage, Stage::Held(it) if it.in_doubt);
-        let session = self.new_session(Ttl::MIN.covering(Some(left))).await?;
+        let session = self.session_to_keep(left).await?;
         self.begin_write();
         for _ in 0..ROUNDS {
             let Some(mut form) = entry.form().cloned() else {

@@ -65,6 +65,8 @@ pub(super) struct Holder<L> {
     pub(super) in_doubt: bool,
     /// While in doubt, the sessions that the entry can end up on, its own first. Empty if unknown.
     pub(super) possible_sessions: Vec<L>,
+    /// The session for the rest of the minimum hold, which all attempts of a release share.
+    pub(super) keeping: Option<L>,
     pub(super) _watch: Watch,
 }
 

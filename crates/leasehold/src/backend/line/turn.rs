@@ -160,6 +160,7 @@ impl<S: Steps> Task<S> {
             hold_until: None,
             in_doubt: false,
             possible_sessions: Vec::new(),
+            keeping: None,
         };
         self.set(Stage::Held(holder), now);
     }
