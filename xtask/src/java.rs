@@ -1,13 +1,16 @@
 //! Builds, checks and installs the Java package. Its tests are run by `bindings/common/tests`.
 
 use std::{
-    env::consts::{ARCH, OS},
+    env::{
+        self,
+        consts::{ARCH, OS},
+    },
     fs,
     path::{Path, PathBuf},
     process::Command,
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 
 use crate::{
     bindings::{build_debug, emptied, shared_library},
@@ -20,6 +23,17 @@ const CLASS_PATH: [&str; 2] = [
     "dependency:build-classpath",
     "-Dmdep.outputFile=target/classpath",
 ];
+
+/// The stores that `LEASEHOLD_STORES` can leave out, and those that every build has.
+const OPTIONAL_STORES: [&str; 6] = [
+    "bucket",
+    "etcd",
+    "kubernetes",
+    "mysql",
+    "postgres",
+    "zookeeper",
+];
+const BUILT_IN_STORES: [&str; 4] = ["file", "memory", "redis", "redlock"];
 
 /// Builds the native library without optimisation, and compiles the package and its tests.
 pub(crate) fn prepare() -> Result<()> {
@@ -37,7 +51,7 @@ pub(crate) fn compile() -> Result<()> {
 /// Builds the benchmark with the native library that [`install`] builds.
 pub(crate) fn prepare_benchmark() -> Result<()> {
     servers::install_current_java().deny()?;
-    build_optimized()?;
+    build_optimized("")?;
     let modules = ["-Pbench", "--projects=bench", "--also-make", "compile"];
     run(maven()?.args(modules).args(CLASS_PATH))
 }
@@ -45,7 +59,7 @@ pub(crate) fn prepare_benchmark() -> Result<()> {
 /// Installs the jars for this machine into the local Maven repository.
 pub(crate) fn install() -> Result<()> {
     let mut maven = maven()?;
-    build_optimized()?;
+    build_optimized(&env::var("LEASEHOLD_STORES").unwrap_or_default())?;
     run(maven.args(["-Prelease", "clean", "install"]))
 }
 
@@ -89,12 +103,63 @@ pub(crate) fn copy_library(library: &Path, folder: &Path, platform: &str) -> Res
     Ok(())
 }
 
-fn build_optimized() -> Result<()> {
-    run(cargo().args(["build", "--profile=source", "--package=leasehold-jvm"]))?;
+fn build_optimized(stores: &str) -> Result<()> {
+    let build = ["build", "--profile=source", "--package=leasehold-jvm"];
+    run(cargo().args(build).args(features(stores)?))?;
     stage(&library("source"))
+}
+
+/// Cargo's options for a value of `LEASEHOLD_STORES`. An empty one selects every store.
+fn features(stores: &str) -> Result<Vec<String>> {
+    let mut options = Vec::new();
+    for store in stores.replace(',', " ").split_whitespace() {
+        if options.is_empty() {
+            options.push("--no-default-features".to_owned());
+        }
+        if OPTIONAL_STORES.contains(&store) {
+            options.push(format!("--features=leasehold-bindings/{store}"));
+        } else if !BUILT_IN_STORES.contains(&store) {
+            let mut known = [&OPTIONAL_STORES[..], &BUILT_IN_STORES].concat();
+            known.sort_unstable();
+            let known = known.join(", ");
+            bail!("LEASEHOLD_STORES has {store:?}, but takes {known}");
+        }
+    }
+    Ok(options)
 }
 
 /// Puts `library` among Maven's resources.
 fn stage(library: &Path) -> Result<()> {
     copy_library(library, &root().join("target/java/natives"), &platform())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_variable_leaves_stores_out() {
+        let (none, etcd) = (
+            "--no-default-features",
+            "--features=leasehold-bindings/etcd",
+        );
+        assert_eq!(features(" ").unwrap(), [""; 0]);
+        assert_eq!(features("redis").unwrap(), [none]);
+        assert_eq!(features("redis, etcd").unwrap(), [none, etcd]);
+        let error = features("postgresql").unwrap_err().to_string();
+        assert!(error.contains("mysql, postgres, redis"), "{error}");
+    }
+
+    #[test]
+    fn every_installer_knows_the_optional_stores() {
+        let list = format!("{OPTIONAL_STORES:?}");
+        for file in [
+            "common/Cargo.toml",
+            "python/hatch_build.py",
+            "node/source/build.mjs",
+        ] {
+            let text = fs::read_to_string(root().join("bindings").join(file)).unwrap();
+            assert!(text.replace('\'', "\"").contains(&list), "{file}");
+        }
+    }
 }

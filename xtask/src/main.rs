@@ -129,7 +129,7 @@ usage: cargo xtask test [--deep] [--posix] [--skip=TEXT] [STORE|cli|python|node|
        cargo xtask bench [ROUNDS] [PART...]
        cargo xtask bindings [--optimized|lint|pack CLI]
        cargo xtask java [install|lint]
-       cargo xtask dist [cli] [python] [node]
+       cargo xtask dist [cli] [python] [node] [java]
        cargo xtask dist --target TARGET... [--url URL] [--test]
        cargo xtask release TAG
        cargo xtask gen [--check]";

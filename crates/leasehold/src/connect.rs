@@ -249,8 +249,8 @@ fn unknown(url: &str, scheme: &str) -> Error {
 fn feature_off(scheme: &str, feature: &str) -> Error {
     let message = format!("this program was built without the store for {scheme}: URLs");
     let hint = format!(
-        "build the crate leasehold with the feature {feature:?}; for pip or npm, add {feature} to \
-         LEASEHOLD_STORES and install again"
+        "build the crate leasehold with the feature {feature:?}; for the Python, Node.js or Java \
+         package, add {feature} to LEASEHOLD_STORES and install again"
     );
     Error::new(ErrorKind::Invalid, message).with_hint(hint)
 }
