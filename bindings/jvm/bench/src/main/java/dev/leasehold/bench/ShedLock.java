@@ -3,6 +3,7 @@ package dev.leasehold.bench;
 import com.zaxxer.hikari.HikariDataSource;
 import dev.leasehold.Leasehold;
 import dev.leasehold.shedlock.LeaseholdLockProvider;
+import java.lang.ProcessBuilder.Redirect;
 import java.net.URI;
 import java.time.Duration;
 import java.time.Instant;
@@ -38,7 +39,7 @@ public final class ShedLock {
     words.addAll(List.of("-Dholder=true", "-cp", System.getProperty("java.class.path")));
     words.add(ShedLock.class.getName());
     words.addAll(List.of(arguments));
-    Process holder = new ProcessBuilder(words).start();
+    Process holder = new ProcessBuilder(words).redirectError(Redirect.INHERIT).start();
     if (holder.getInputStream().read() < 0) {
       throw new IllegalStateException("the holder has failed");
     }
