@@ -168,13 +168,18 @@ public final class Guard implements AutoCloseable {
 
   /**
    * Stops renewing without releasing, and returns a lease for {@link Leasehold#adopt} in another
-   * process. The lock then lasts one TTL. An interrupt during the wait releases the lock.
+   * process. The lock then lasts one TTL. An interrupt releases the lock.
    *
    * @throws LockLostException unless the lock is held
    * @throws InvalidArgumentException for a multi-lock or a job
    */
   public Lease intoLease() throws InterruptedException {
-    return handOver().await();
+    try {
+      return handOver().await();
+    } catch (InterruptedException interrupted) {
+      var unused = closeAsync(); // for an interrupt that came before the hand-over began
+      throw interrupted;
+    }
   }
 
   /** See {@link #intoLease}. Cancelling the future releases the lock. */

@@ -6,6 +6,7 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
+import java.util.concurrent.Executor;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 
@@ -64,7 +65,10 @@ public final class LeaseholdLock {
     return with("renew", renew);
   }
 
-  /** Makes {@link #run} and {@link #call} interrupt their work when the lock is lost. */
+  /**
+   * Makes {@link #run} and {@link #call} interrupt their work when the lock is lost, and {@link
+   * #callAsync} cancel its work's future.
+   */
   public LeaseholdLock withInterruptOnLoss(boolean interrupt) {
     return new LeaseholdLock(request, interrupt);
   }
@@ -106,7 +110,8 @@ public final class LeaseholdLock {
   /**
    * As {@link #tryAcquire}, but a holder that has crashed does not count. On SQL databases, buckets
    * and Kubernetes, confirming its expiry takes about one TTL or minimum hold. That time counts
-   * toward the new minimum hold, of which at least 5 s remain. It never waits for a live holder.
+   * toward the new minimum hold, but never reduces it below 5 s. It never waits for a live holder,
+   * and gives up on a crashed one whose lease is much longer than this lock's.
    *
    * @throws InvalidArgumentException for a multi-lock
    */
@@ -140,9 +145,10 @@ public final class LeaseholdLock {
   public <T extends @Nullable Object> CompletableFuture<T> callAsync(
       Function<? super Guard, ? extends CompletionStage<T>> work) {
     Objects.requireNonNull(work, "work");
+    Executor executor = request.connection().executor;
     return request
         .acquire()
-        .<T>compose(request.connection().executor, guard -> Scope.callAsync(guard, work));
+        .<T>compose(executor, guard -> Scope.callAsync(guard, interruptOnLoss, work));
   }
 
   /** {@return a reentrant view of this lock, which a thread owns} */

@@ -53,11 +53,21 @@ final class Scope {
 
   /** Starts the work on this thread, and releases once its stage has completed. */
   static <T extends @Nullable Object> CompletableFuture<T> callAsync(
-      Guard guard, Function<? super Guard, ? extends CompletionStage<T>> work) {
+      Guard guard,
+      boolean cancelOnLoss,
+      Function<? super Guard, ? extends CompletionStage<? extends T>> work) {
     var result = new CompletableFuture<T>();
+    Function<Guard, CompletionStage<T>> start =
+        it -> {
+          CompletionStage<? extends T> stage = work.apply(it);
+          if (cancelOnLoss && stage instanceof Future<?> future) {
+            guard.onLost(Threads.POOL, lost -> future.cancel(true));
+          }
+          return stage.<T>thenApply(value -> value);
+        };
     var unused =
         CompletableFuture.completedFuture(guard)
-            .thenCompose(work)
+            .thenCompose(start)
             .whenComplete((value, failure) -> release(guard, result, value, failure));
     return result;
   }

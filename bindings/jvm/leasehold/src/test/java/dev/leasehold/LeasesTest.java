@@ -23,6 +23,15 @@ class LeasesTest extends Fixture {
   }
 
   @Test
+  void aHandOverOnAnInterruptedThreadReleases() throws Exception {
+    Guard guard = locks.lock("a").acquire();
+    Thread.currentThread().interrupt();
+    assertThatThrownBy(guard::intoLease).isInstanceOf(InterruptedException.class);
+    assertThat(guard.isHeld()).isFalse();
+    untilFree("a");
+  }
+
+  @Test
   void aLeaseIsRenewedAndReleasedWithoutAdoption() throws Exception {
     Lease lease = locks.renew(locks.lock("a").acquire().intoLeaseAsync().get(), ofHours(1));
     assertThat(locks.inspect("a").holders().get(0).remaining().orElseThrow())

@@ -172,7 +172,6 @@ final class Run {
       LOG.warn("the lock of task {} was not released cleanly", name, failure);
     } catch (InterruptedException interrupted) {
       wasInterrupted = true;
-      var unused = guard.closeAsync(); // does nothing if the hand-over has begun
     }
     if (wasInterrupted) {
       Thread.currentThread().interrupt();

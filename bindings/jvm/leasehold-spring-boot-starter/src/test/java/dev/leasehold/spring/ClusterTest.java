@@ -47,7 +47,8 @@ class ClusterTest {
           "UPDATE leasehold.locks SET entry = regexp_replace(entry, '^(\\S+ \\S+ \\S+) \\S+', '\\1 other')");
       String live = "SELECT name FROM leasehold.locks WHERE written > now() - interval '8s'";
       until(() -> jdbc.queryForList(live).isEmpty());
-      assertThat(second.ask("tick")).isEqualTo("running");
+      // Both survivors confirm the crash, and only one may run the tick.
+      race(migrating, second);
     }
   }
 
@@ -95,12 +96,16 @@ class ClusterTest {
       assertThat(nodes.get(0).ask("finish")).isEqualTo("done");
     }
     for (int i = 0; i < 10; i++) {
-      a.send("tick");
-      b.send("tick");
-      List<String> answers = List.of(a.answer(), b.answer());
-      assertThat(answers).containsExactlyInAnyOrder("running", "skipped");
-      (answers.get(0).equals("running") ? a : b).ask("finish");
+      race(a, b);
     }
+  }
+
+  private static void race(Node a, Node b) throws Exception {
+    a.send("tick");
+    b.send("tick");
+    List<String> answers = List.of(a.answer(), b.answer());
+    assertThat(answers).containsExactlyInAnyOrder("running", "skipped");
+    (answers.get(0).equals("running") ? a : b).ask("finish");
   }
 
   /** Waits for a later leader's write, and until exactly one node believes that it leads. */
