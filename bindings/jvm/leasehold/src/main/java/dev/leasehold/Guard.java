@@ -177,7 +177,8 @@ public final class Guard implements AutoCloseable {
     try {
       return handOver().await();
     } catch (InterruptedException interrupted) {
-      var unused = closeAsync(); // for an interrupt that came before the hand-over began
+      // The interrupt may have come before the hand-over began.
+      var unused = releaseAsync(Ending.INTERRUPTED);
       throw interrupted;
     }
   }

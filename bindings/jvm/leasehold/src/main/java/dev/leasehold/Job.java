@@ -118,14 +118,15 @@ public final class Job {
   public <T> CompletableFuture<Optional<T>> callAsync(
       Function<? super Guard, ? extends CompletionStage<? extends @Nullable T>> work) {
     Objects.requireNonNull(work, "work");
+    Function<Guard, CompletionStage<Optional<T>>> run =
+        guard -> work.apply(guard).thenApply(result -> Optional.<T>ofNullable(result));
     Call<Optional<Guard>> attempt = request.tryAcquire();
     return attempt.compose(
         request.connection().executor,
         guard ->
             guard.isEmpty()
                 ? CompletableFuture.completedFuture(Optional.<T>empty())
-                : Scope.<@Nullable T>callAsync(guard.get(), interruptOnLoss, work)
-                    .thenApply(result -> Optional.<T>ofNullable(result)));
+                : Scope.callAsync(guard.get(), run));
   }
 
   /**

@@ -6,7 +6,6 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
-import java.util.concurrent.Executor;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 
@@ -66,8 +65,8 @@ public final class LeaseholdLock {
   }
 
   /**
-   * Makes {@link #run} and {@link #call} interrupt their work when the lock is lost, and {@link
-   * #callAsync} cancel its work's future.
+   * Makes {@link #run} and {@link #call} interrupt their work when the lock is lost. The work of
+   * {@link #callAsync} needs {@link Guard#onLost}, because cancelling a future does not stop it.
    */
   public LeaseholdLock withInterruptOnLoss(boolean interrupt) {
     return new LeaseholdLock(request, interrupt);
@@ -145,10 +144,9 @@ public final class LeaseholdLock {
   public <T extends @Nullable Object> CompletableFuture<T> callAsync(
       Function<? super Guard, ? extends CompletionStage<T>> work) {
     Objects.requireNonNull(work, "work");
-    Executor executor = request.connection().executor;
     return request
         .acquire()
-        .<T>compose(executor, guard -> Scope.callAsync(guard, interruptOnLoss, work));
+        .<T>compose(request.connection().executor, guard -> Scope.callAsync(guard, work));
   }
 
   /** {@return a reentrant view of this lock, which a thread owns} */

@@ -53,21 +53,11 @@ final class Scope {
 
   /** Starts the work on this thread, and releases once its stage has completed. */
   static <T extends @Nullable Object> CompletableFuture<T> callAsync(
-      Guard guard,
-      boolean cancelOnLoss,
-      Function<? super Guard, ? extends CompletionStage<? extends T>> work) {
+      Guard guard, Function<? super Guard, ? extends CompletionStage<T>> work) {
     var result = new CompletableFuture<T>();
-    Function<Guard, CompletionStage<T>> start =
-        it -> {
-          CompletionStage<? extends T> stage = work.apply(it);
-          if (cancelOnLoss && stage instanceof Future<?> future) {
-            guard.onLost(Threads.POOL, lost -> future.cancel(true));
-          }
-          return stage.<T>thenApply(value -> value);
-        };
     var unused =
         CompletableFuture.completedFuture(guard)
-            .thenCompose(start)
+            .thenCompose(work)
             .whenComplete((value, failure) -> release(guard, result, value, failure));
     return result;
   }

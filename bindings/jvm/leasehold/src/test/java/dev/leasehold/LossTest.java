@@ -5,13 +5,10 @@ import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import dev.leasehold.LockLostException.Reason;
 import java.io.IOException;
-import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.LinkedBlockingQueue;
-import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.locks.LockSupport;
-import java.util.function.Function;
 import org.junit.jupiter.api.Test;
 
 class LossTest extends Fixture {
@@ -89,25 +86,6 @@ class LossTest extends Fixture {
     started.await();
     revoke("a");
     assertThat(failure(result)).isInstanceOf(LockLostException.class).cause().isSameAs(problem);
-  }
-
-  @Test
-  void aLossCancelsAsynchronousWorkOnRequest() throws Exception {
-    var stages = new LinkedBlockingQueue<CompletableFuture<String>>();
-    Function<Guard, CompletableFuture<String>> work =
-        guard -> {
-          var stage = new CompletableFuture<String>();
-          stages.add(stage);
-          return stage;
-        };
-    var locked = locks.lock("a").withInterruptOnLoss(true).callAsync(work);
-    var job = locks.oncePer("job", Duration.ofDays(1)).withInterruptOnLoss(true).callAsync(work);
-    until(() -> stages.size() == 2);
-    revoke("a");
-    revoke("job");
-    assertThat(failure(locked)).isInstanceOf(LockLostException.class);
-    assertThat(failure(job)).isInstanceOf(LockLostException.class);
-    assertThat(stages).allMatch(CompletableFuture::isCancelled);
   }
 
   @Test
