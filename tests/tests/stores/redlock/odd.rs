@@ -233,3 +233,15 @@ async fn the_slow_reply_that_decides_a_release_reports_the_loss() {
     }
     assert_eq!(guard.release().await.unwrap_err().kind(), ErrorKind::Lost);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_request_to_a_bare_majority_reports_no_loss() {
+    let nodes = Nodes::start(3);
+    let slow = Some(Oddity::SlowFirstRelease(3000, 0));
+    let client = client(&nodes, [None, slow, None]).await;
+    let lock = client.lock("bare").with_ttl(Duration::from_secs(60));
+    let guard = lock.acquire().await.unwrap();
+    nodes.all_have("bare", guard.owner().as_str()).await;
+    nodes.0.0[2].cli(&["DEL", "lock:bare"]);
+    guard.release().await.unwrap();
+}

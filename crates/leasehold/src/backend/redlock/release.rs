@@ -56,7 +56,9 @@ pub(super) async fn run(leave: Leave) -> Result<Released, Failure> {
     for (session, seat) in sessions.iter_mut().zip(&seats) {
         session.take_if(|_| matches!(seat, Err(NoVote::Silent)));
     }
-    for at in (0..sessions.len()).filter(|&at| sessions[at].is_none()) {
+    // A repeat defers nothing: if that passed the original, a missing key would look like a loss.
+    let is_repeat = Context::current().is_repeat;
+    for at in (0..sessions.len()).filter(|&at| sessions[at].is_none() && !is_repeat) {
         nodes.owe(at, &leave.name, &leave.owner);
     }
     let cause = |seat: &Seat| match seat {
@@ -69,7 +71,7 @@ pub(super) async fn run(leave: Leave) -> Result<Released, Failure> {
     let mut round = Round::ask(&nodes, sessions, |at, session| {
         (leave.clone()).until(gone.clone().cancelled_owned(), at, session)
     });
-    let (mut gave, mut had_not, is_repeat) = (0, 0, Context::current().is_repeat);
+    let (mut gave, mut had_not) = (0, 0);
     let mut limit = Limit::new(&nodes.settings.clock, nodes.round_timeout);
     while let Some((at, answer)) = round.within(&mut limit).await {
         if seats[at].is_err() {
