@@ -162,8 +162,7 @@ class Registry(Install):
 
     @classmethod
     def setUpClass(cls):
-        if not (CLONE / "target/packages/npm").exists():
-            subprocess.run(["cargo", "xtask", "dist", "node"], cwd=CLONE, check=True)
+        subprocess.run(["cargo", "xtask", "dist", "node"], cwd=CLONE, check=True)
 
     def setUp(self):
         super().setUp()

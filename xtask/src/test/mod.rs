@@ -76,6 +76,9 @@ fn run_scope(scope: &Scope) -> Result<()> {
         let count = tally.without_server;
         print!("{count} tests were skipped because these servers are missing:\n{missing}");
     }
+    if scope.quick {
+        println!("the summary leaves out the test programs that this tier does not build");
+    }
     println!("{tally}");
     if tally.failed > 0 {
         bail!("tests failed");

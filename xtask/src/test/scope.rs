@@ -105,7 +105,9 @@ impl Scope {
 
     /// Whether the Python and Node.js packages must be built.
     pub(super) fn needs_packages(&self) -> bool {
-        PACKAGES.iter().any(|it| self.runs(it)) && !self.selects_only(&["java"])
+        // A Python script follows the tutorial in every language.
+        let follows_tutorial = self.deep && self.runs(PACKAGES[1]);
+        follows_tutorial || PACKAGES.iter().any(|it| self.runs(it)) && !self.selects_only(&["java"])
     }
 
     /// Whether the Java package must be built.
@@ -210,6 +212,7 @@ mod tests {
         assert_eq!(needs(&["node", "--deep"]), (true, false));
         assert_eq!(needs(&["--deep", "cli"]), (false, true));
         assert_eq!(needs(&["java"]), (false, false));
+        assert_eq!(needs(&["java", "--deep"]), (true, false));
         let needs_java = |arguments: &[&str]| Scope::parse(arguments).unwrap().needs_java();
         assert!(needs_java(&[]) && needs_java(&["node", "java"]));
         assert!(!needs_java(&["node", "redis"]));
