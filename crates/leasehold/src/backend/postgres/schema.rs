@@ -33,9 +33,9 @@ const SHARED_SCHEMA: Check = Check::new(
     "shared schema",
     "a migration tool may drop the lock table, and a client without this schema in its URL uses \
      another one; either allows two holders",
-    "stop every client, wait until no lock or minimum hold is left, drop the view who, the table \
-     locks and the sequence numbers, and start them all with LEASEHOLD_SCHEMA=leasehold, which \
-     overrides the ?schema=public of Prisma's URLs",
+    "stop every client, wait until no lock or minimum hold is left and every cron job's deadline \
+     has passed, drop the view who, the table locks and the sequence numbers, and start them all \
+     with LEASEHOLD_SCHEMA=leasehold, which overrides the ?schema=public of Prisma's URLs",
 );
 
 /// What a client learns about a server when it checks the table.
