@@ -93,6 +93,21 @@ async fn a_grant_in_flight_is_undone_and_uses_up_no_period() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_adoption_in_flight_is_refused_and_leaves_its_lease() {
+    let memory = Memory::new();
+    let shaky = Shaky::new(&memory);
+    let (leaving, other) = (Client::new(shaky.clone()).unwrap(), client(&memory));
+    let _own = leaving.lock("own").acquire().await.unwrap();
+    let lease = other.lock("lease").acquire().await.unwrap();
+    let lease = lease.into_lease().await.unwrap();
+    shaky.plan(Call::Detach, Fate::Late(Duration::from_millis(500)));
+    let drain = leaving.drain(Duration::from_secs(1));
+    let (adopted, _) = tokio::join!(biased; leaving.adopt(lease.clone()), drain);
+    assert_eq!(adopted.unwrap_err().kind(), ErrorKind::Unavailable);
+    other.adopt(lease).await.unwrap().check().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_downgrade_in_flight_is_running_work() {
     let shaky = Shaky::new(&Memory::new());
     let client = Client::new(shaky.clone()).unwrap();
