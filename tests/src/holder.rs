@@ -133,6 +133,11 @@ impl Holder {
         kill(Pid::from_raw(self.id().cast_signed()), signal).expect("it runs");
     }
 
+    /// Stops it until it gets SIGCONT, and leaves its store at `url` available to others.
+    pub fn pause(&self, url: &str) {
+        leasehold_testkit::servers::pause_client(self.id().cast_signed(), url);
+    }
+
     /// Its process id.
     #[must_use]
     pub fn id(&self) -> u32 {

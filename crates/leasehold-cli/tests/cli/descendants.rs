@@ -43,12 +43,7 @@ type End = fn(&Case);
 /// How it comes to an end.
 const ENDED: [(&str, End); 8] = [
     ("wrapper killed", |case| case.wrapper(Signal::SIGKILL)),
-    ("wrapper stopped", |case| {
-        // If it were stopped in the middle of a write, the store would be unavailable to all.
-        let _gate = case.store.close_gate();
-        case.wrapper(Signal::SIGSTOP);
-        wait_until("it is stopped", || matches!(case.state(), Some('T' | 'Z')));
-    }),
+    ("wrapper stopped", |case| case.store.pause(&case.running)),
     ("guard process killed", |case| case.guard(Signal::SIGKILL)),
     ("guard process stopped", |case| {
         case.guard(Signal::SIGSTOP);

@@ -70,7 +70,7 @@ fn b27_a_stopped_wrapper_s_command_is_gone_before_its_lease_ends() {
         let store = Store::new();
         let marker = Marker::new();
         let running = start(&store, &marker, "2s", before);
-        running.signal(Signal::SIGSTOP);
+        store.pause(&running);
         never_free_while_alive(&store, &marker);
         running.signal(Signal::SIGCONT);
         let said = running.end();
@@ -222,7 +222,7 @@ fn b27_what_a_nested_run_started_is_gone_with_the_lock_around_it() {
     args.extend(["run", "k", "--ttl", "10m", "--", "sh", "-c", &script]);
     let running = store.start(args);
     marker.wait_alive(2);
-    running.signal(Signal::SIGSTOP);
+    store.pause(&running);
     never_free_while_alive(&store, &marker);
     wait_until("the inner lock is free", || !store.is_held("k"));
     running.signal(Signal::SIGCONT);

@@ -141,6 +141,11 @@ impl Store {
         gate
     }
 
+    /// Stops `running` until it gets SIGCONT, and leaves the store available to others.
+    pub(crate) fn pause(&self, running: &Running) {
+        leasehold_testkit::servers::pause_client(running.pid().as_raw(), &self.url());
+    }
+
     /// A script that lasts until [`Store::let_end`], and its being there.
     pub(crate) fn script(&self) -> String {
         let directory = self.path().display();

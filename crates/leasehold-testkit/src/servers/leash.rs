@@ -14,8 +14,10 @@ use nix::{
     unistd::Pid,
 };
 
-use super::ready::wait_until;
-use crate::platform::without_proc;
+use super::{
+    process::{self, thread_states},
+    ready::wait_until,
+};
 
 /// Started under a shell that waits for the end of its input, which comes when this process drops
 /// the pipe or ends, and then kills the child: a killed test leaves no server behind.
@@ -90,38 +92,19 @@ impl Leash {
         self.pid.as_raw()
     }
 
-    /// Stops the child where it stands. The signal alone takes effect only when the machine gets
-    /// round to it, and until then the child goes on.
     pub(super) fn pause(&self) {
-        self.signal(Signal::SIGSTOP);
-        let stopped = wait_until(|| self.threads().iter().all(|state| state == "T"));
-        assert!(stopped, "the process does not stop");
+        process::pause(self.pid);
+        assert!(self.is_alive(), "the process has ended");
     }
 
     pub(super) fn resume(&self) {
-        self.signal(Signal::SIGCONT);
-    }
-
-    fn signal(&self, signal: Signal) {
         // The shell has not waited for the child, so the number is still the child's.
-        kill(self.pid, signal).expect("the process is there");
-    }
-
-    /// What each thread does, as a letter.
-    fn threads(&self) -> Vec<String> {
-        if let Some(states) = without_proc("ps", &["-o", "stat=", "-p", &self.pid.to_string()]) {
-            return states.iter().map(|state| state[..1].into()).collect();
-        }
-        let threads = fs::read_dir(format!("/proc/{}/task", self.pid));
-        let stats = threads.into_iter().flatten().flatten();
-        let stats = stats.filter_map(|it| fs::read_to_string(it.path().join("stat")).ok());
-        let state = |stat: String| Some(stat.rsplit_once(") ")?.1.split(' ').next()?.to_owned());
-        stats.filter_map(state).collect()
+        kill(self.pid, Signal::SIGCONT).expect("the process is there");
     }
 
     /// Whether the child is there, running or stopped, and not only its remains.
     pub(super) fn is_alive(&self) -> bool {
-        self.threads().iter().any(|state| state != "Z")
+        thread_states(self.pid).iter().any(|state| state != "Z")
     }
 }
 
@@ -143,7 +126,7 @@ mod tests {
         let busy = Leash::start("/bin/sh".as_ref(), &busy, folder.path());
         for _ in 0..50 {
             busy.pause();
-            assert_eq!(busy.threads(), ["T"]);
+            assert_eq!(thread_states(busy.pid), ["T"]);
             busy.resume();
         }
     }

@@ -11,6 +11,7 @@ pub use self::{
     mariadb::MariadbServer,
     port::{Port, refusing_address},
     postgres::{PgBouncer, PostgresServer},
+    process::pause_client,
     programs::find,
     redis::{Data, RedisServer},
     s3::S3Server,
@@ -37,6 +38,7 @@ mod leash;
 mod links;
 mod member;
 mod port;
+mod process;
 mod programs;
 mod ready;
 mod resp;

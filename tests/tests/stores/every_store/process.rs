@@ -41,25 +41,15 @@ fn killed(site: &Site, name: &str, mut holder: Holder, _: u64) -> Holder {
 
 /// When they continue, the holder is told, and the waiter is not granted what another holds.
 fn stopped(site: &Site, name: &str, mut holder: Holder, token: u64) -> Holder {
-    // A waiter could be stopped inside its write to a file, which would block the store.
-    let waiter = site
-        .witness
-        .capabilities()
-        .networked
-        .then(|| start(site, name, 1));
-    let signal = |signal| {
-        waiter
-            .iter()
-            .chain([&holder])
-            .for_each(|it| it.signal(signal))
-    };
-    signal(Signal::SIGSTOP);
+    let waiter = start(site, name, 1);
+    waiter.pause(&site.url);
+    holder.pause(&site.url);
     let runtime = Handle::current();
     let guard = runtime.block_on(site.witness.lock(name).acquire()).unwrap();
     assert!(guard.fencing_token().get() > token);
-    signal(Signal::SIGCONT);
+    waiter.signal(Signal::SIGCONT);
+    holder.signal(Signal::SIGCONT);
     assert_eq!([holder.ask("check"), holder.ask("release")], ["Lost"; 2]);
-    let waiter = waiter.unwrap_or_else(|| start(site, name, 1));
     runtime.block_on(site.until(name, |it| it.waiters.len() == 1));
     assert_eq!(waiter.try_line(), None);
     runtime.block_on(guard.release()).unwrap();

@@ -32,7 +32,7 @@ pub(crate) fn stopped_past_its_ttl(ground: &Ground) {
     old.tell("write");
     assert_eq!(old.line(), "written");
 
-    old.signal(Signal::SIGSTOP);
+    old.pause(&locks);
     let mut new = hold();
     let said = new.expect("read");
     let (second, count) = said.split_once(' ').unwrap();

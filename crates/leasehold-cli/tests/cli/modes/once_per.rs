@@ -123,17 +123,7 @@ fn a_waiter_s_minimum_hold_starts_with_its_guard(store: &Store) {
         &format!("run handed --at-least 10h -- sleep {}", marker.text()),
     );
     wait_until("it waits", || store.waiters("handed") == 1);
-    // A process that is stopped inside the file store's gate would block the others.
-    let gate = fs::exists(store.file())
-        .unwrap()
-        .then(|| store.close_gate());
-    leasehold_testkit::platform::require_linux();
-    waiter.signal(Signal::SIGSTOP);
-    wait_until("it is stopped", || {
-        let status = fs::read_to_string(format!("/proc/{}/status", waiter.pid()));
-        status.unwrap().contains("(stopped)")
-    });
-    gate.inspect(|gate| gate.unlock().unwrap());
+    store.pause(&waiter);
     assert_eq!(store.ask(["release", lease.trim()]).code(), 0);
     assert!(hours_left(store, "handed") <= 1);
     waiter.signal(Signal::SIGCONT);
