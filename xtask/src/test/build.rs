@@ -38,6 +38,8 @@ impl Program {
         let mut command = Command::new("env");
         // Only GNU's `env` can. Elsewhere, run the tests in the foreground.
         command.args((OS == "linux").then_some("--default-signal"));
+        // Virtual time has no deadline to miss, so the tests in real time get the cores first.
+        command.args(self.name.ends_with("--test simulation").then_some("nice"));
         command.arg(&self.path);
         command.current_dir(&self.folder);
         command

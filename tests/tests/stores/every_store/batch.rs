@@ -13,7 +13,7 @@ use leasehold_testkit::{
     sim::dice::Dice,
 };
 use tokio::{
-    sync::{OnceCell, Semaphore},
+    sync::OnceCell,
     task::JoinSet,
     time::{Instant, timeout},
 };
@@ -30,7 +30,7 @@ const CALL_TIMEOUT: Duration = Duration::from_millis(1500);
 /// and in the cleanup after an acquire.
 pub(super) fn faults(site: &Site, cases: &mut JoinSet<()>) {
     let all = supported(site.witness.capabilities());
-    let (shared, clients) = (site.clone(), Arc::new(Semaphore::new(10)));
+    let (shared, clients) = (site.clone(), site.clients(10));
     let fail = move |plan: Vec<_>, fault, step, cleanup_step| {
         let (site, clients) = (shared.clone(), Arc::clone(&clients));
         async move {

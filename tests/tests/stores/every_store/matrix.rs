@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use leasehold::Client;
 use leasehold_testkit::proxy::{Fault, Proxy};
-use tokio::{sync::Semaphore, task::JoinSet, time::timeout};
+use tokio::{task::JoinSet, time::timeout};
 
 use super::{
     operation::{Case, Operation, Operation::*, supported},
@@ -21,7 +21,7 @@ const LABEL: &str = "unanswered";
 /// To the client a late request is a lost one.
 pub(super) fn each_step(site: &Site, cases: &mut JoinSet<()>) {
     super::batch::faults(site, cases);
-    let clients = Arc::new(Semaphore::new(CLIENTS));
+    let clients = site.clients(CLIENTS);
     for operation in supported(site) {
         let (site, clients) = (site.clone(), Arc::clone(&clients));
         let fail = move |fault, step| {

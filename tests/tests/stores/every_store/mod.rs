@@ -6,7 +6,11 @@
 
 #![allow(clippy::large_futures)]
 
-use self::store::Store;
+use std::{num::NonZero, sync::LazyLock, thread};
+
+use tokio::{runtime, sync::Semaphore, task::JoinSet};
+
+use self::store::{Site, Store};
 
 mod batch;
 mod bounds;
@@ -19,6 +23,16 @@ mod process;
 mod store;
 mod workload;
 
+/// Runs one of these tests per core at a time. Each has dozens of clients with short timeouts on two
+/// threads. Starved of CPU time, they time out without a fault, and their retries count as steps.
+fn in_turn(store: fn() -> Store, spawn: fn(&Site, &mut JoinSet<()>)) {
+    static CORES: LazyLock<Semaphore> =
+        LazyLock::new(|| Semaphore::new(thread::available_parallelism().map_or(1, NonZero::get)));
+    let waiting = runtime::Builder::new_current_thread().build().unwrap();
+    let _core = waiting.block_on(CORES.acquire());
+    store().run(spawn);
+}
+
 macro_rules! suite {
     ($(#[$tier:meta])? $store:ident) => {
         mod $store {
@@ -27,19 +41,19 @@ macro_rules! suite {
             $(#[$tier])?
             #[test]
             fn a_fault_at_any_step_gives_no_false_answer_and_leaves_nothing() {
-                Store::$store().run(matrix::each_step);
+                in_turn(Store::$store, matrix::each_step);
             }
 
             $(#[$tier])?
             #[test]
             fn an_outage_confirms_nothing_and_only_a_long_one_ends_a_lock() {
-                Store::$store().run(holder::outages);
+                in_turn(Store::$store, holder::outages);
             }
 
             $(#[$tier])?
             #[test]
             fn a_mixed_workload_has_no_overlap_and_no_guard_outlasts_its_lease() {
-                Store::$store().run(workload::run);
+                in_turn(Store::$store, workload::run);
             }
         }
     };
@@ -54,7 +68,7 @@ suite!(
 
 #[test]
 fn locks_of_killed_and_stopped_processes_pass_on() {
-    std::thread::scope(|scope| {
+    thread::scope(|scope| {
         for store in [
             Store::etcd,
             Store::file,

@@ -24,7 +24,7 @@ use leasehold_tests::{
 use sqlx::{AssertSqlSafe, MySqlPool};
 use tokio::{
     runtime,
-    sync::{Mutex, MutexGuard},
+    sync::{Mutex, MutexGuard, Semaphore},
     task::JoinSet,
 };
 use zookeeper_client::{Acl, AuthId, Permission};
@@ -164,6 +164,13 @@ impl Site {
         }
         let addresses: Vec<_> = proxies.iter().map(Proxy::address).collect();
         (proxies, (self.store.1)(&addresses, session))
+    }
+
+    /// Permits for `most` concurrent clients. etcd gets half of them: unoptimised gRPC keeps a core
+    /// busy, so more clients only add latency.
+    pub(super) fn clients(&self, most: usize) -> Arc<Semaphore> {
+        let is_etcd = self.url.starts_with("etcd");
+        Arc::new(Semaphore::new(if is_etcd { most / 2 } else { most }))
     }
 
     pub(super) fn url_with_session(&self, session: Duration) -> String {
