@@ -198,6 +198,27 @@ pub async fn a_stall_causes_little_traffic(network: &impl Network) {
     assert_eq!(meter.excess(network, 3), None);
 }
 
+/// Once a client has seen that its store is slow, its calls open no further connections. Each would
+/// add a handshake to the load, and keep an overloaded store or client from recovering.
+pub async fn a_slow_store_keeps_its_connections(network: &impl Network) {
+    let builder = Client::builder().call_timeout(CONNECT_TIMEOUT);
+    let client = network.connect(builder).await;
+    let cycles = async |count| {
+        for _ in 0..count {
+            let guard = client.lock("slow").acquire().await.expect("free");
+            guard.release().await.expect("held");
+        }
+    };
+    cycles(1).await;
+    network.set(Condition::Slow(2 * SECOND));
+    cycles(2).await;
+    let before = network.traffic().0;
+    cycles(3).await;
+    let opened = network.traffic().0 - before;
+    // A pool may still grow.
+    assert!(opened <= 1, "six calls opened {opened} connections");
+}
+
 async fn connect(network: &impl Network) -> Client {
     let builder = Client::builder().connect_timeout(CONNECT_TIMEOUT);
     network.connect(builder).await

@@ -41,7 +41,7 @@ tokio::task_local! {
 /// What a request is sent for.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Context {
-    /// How long a reply stays useful, whatever the configured timeouts are: a renewal's TTL.
+    /// How long a reply stays useful, whatever the configured timeouts are, such as a renewal's TTL.
     pub(crate) lifetime: Option<Duration>,
     /// It repeats an unanswered request, so the usual connections may be dead.
     pub(crate) is_repeat: bool,
@@ -59,6 +59,12 @@ impl Context {
             lifetime,
             ..Self::current()
         }
+    }
+
+    /// For the requests of a client that is connecting. They include the handshakes, so they may
+    /// outlast the call timeout. They end before `connect_timeout`, because their errors say more.
+    pub(crate) fn connecting(connect_timeout: Duration) -> Self {
+        Self::lasting(connect_timeout / 10 * 9)
     }
 
     /// Applies to the requests that `work` sends.
@@ -94,6 +100,20 @@ impl Latency {
 
     pub(crate) fn last(&self) -> Duration {
         Duration::from_micros(self.0[0].load(Relaxed))
+    }
+
+    pub(crate) fn longer(&self) -> Duration {
+        Duration::from_micros(self.0[0].load(Relaxed).max(self.0[1].load(Relaxed)))
+    }
+
+    /// Records how long `request` takes, if it succeeds.
+    pub(crate) async fn measure<T, E>(
+        &self,
+        clock: &Clock,
+        request: impl Future<Output = Result<T, E>> + Send,
+    ) -> Result<T, E> {
+        let sent = clock.now();
+        request.await.inspect(|_| self.record(clock.now() - sent))
     }
 
     /// After how long a reply is overdue.

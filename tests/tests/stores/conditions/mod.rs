@@ -183,6 +183,16 @@ async fn distant_server(store: Deployment) {
     renewed(&kept).await;
 }
 
+table!(connecting_outlasts_the_call_timeout);
+
+/// Each round trip is well within the call timeout, but the handshakes together are not.
+async fn connecting_outlasts_the_call_timeout(store: Deployment) {
+    store.each_proxy(|it| it.distance(Duration::from_millis(400)));
+    let builder = Client::builder().call_timeout(Duration::from_secs(1));
+    let builder = builder.connect_timeout(SOON);
+    builder.connect(&store.url).await.unwrap();
+}
+
 /// A server crashes and comes back with its data.
 async fn restarted_server(mut store: Deployment) {
     let holder = connect_with_defaults(&store.url).await;
@@ -204,6 +214,20 @@ async fn slow_doctor(store: Deployment) {
         Some(Verdict::Risk),
         "{findings:?}"
     );
+}
+
+table!(doctor_names_a_silent_host: redlock);
+
+/// The host may still answer within the connect timeout, but `doctor` has only the call timeout.
+async fn doctor_names_a_silent_host(store: Deployment) {
+    store.hosts[0].black_hole();
+    let builder = Client::builder().connect_timeout(SOON * 2);
+    let findings = builder.connect(&store.url).await.unwrap().diagnose().await;
+    let address = store.hosts[0].address().to_string();
+    let is_named = findings
+        .iter()
+        .any(|it| it.verdict == Verdict::Risk && it.to_string().contains(&address));
+    assert!(is_named, "{findings:?}");
 }
 
 /// A holder and the waiter behind it.

@@ -9,7 +9,7 @@ use leasehold_testkit::{
 use super::deployment::{self, Deployment};
 
 table!(releases_are_confirmed holders_reconnect calls_survive_a_dropped_connection);
-table!(a_stall_causes_little_traffic);
+table!(a_stall_causes_little_traffic a_slow_store_keeps_its_connections);
 
 async fn releases_are_confirmed(store: Deployment) {
     progress::releases_are_confirmed(&Proxied::new(&store)).await;
@@ -28,6 +28,10 @@ async fn calls_survive_a_dropped_connection(store: Deployment) {
 
 async fn a_stall_causes_little_traffic(store: Deployment) {
     progress::a_stall_causes_little_traffic(&Proxied::new(&store)).await;
+}
+
+async fn a_slow_store_keeps_its_connections(store: Deployment) {
+    progress::a_slow_store_keeps_its_connections(&Proxied::new(&store)).await;
 }
 
 struct Proxied<'a> {

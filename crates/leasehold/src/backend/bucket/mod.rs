@@ -2,7 +2,7 @@
 #![doc = include_str!("README.md")]
 
 pub use self::{config::Config, objects::Objects};
-use crate::backend::{Failure, common::warnings, register::RegisterStore};
+use crate::backend::{Failure, common::warnings, hedge::Context, register::RegisterStore};
 
 mod canary;
 mod config;
@@ -48,7 +48,8 @@ impl Bucket {
         let settings = config.settings();
         let (clock, limit) = (config.clock.clone(), config.connect_timeout);
         let objects = Objects::new(config);
-        let proved = clock.within(limit, Box::pin(canary::prove(&objects))).await;
+        let proof = Context::connecting(limit).scope(canary::prove(&objects));
+        let proved = clock.within(limit, Box::pin(proof)).await;
         proved
             .unwrap_or_else(|| Err(objects.timed_out()))
             .map_err(|it| failure::naming(it, &objects.config))?;

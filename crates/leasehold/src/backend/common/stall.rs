@@ -30,6 +30,11 @@ pub(crate) const THRESHOLD: Duration = Duration::from_millis(700);
 /// Silence is counted in ticks, so requests read no clock and a paused process counts none.
 const TICK: Duration = Duration::from_millis(100);
 
+/// The silence that is normal for a server with this `latency`. A probe within it only adds load.
+pub(crate) fn normal_silence(latency: Duration) -> Duration {
+    (latency * 2).min(THRESHOLD * 4)
+}
+
 /// The connection that replaces a silent one, unless the caller's reply arrives first. A failed
 /// `probe` is repeated for as long as the caller waits. A probe hedges its own attempts, so that no
 /// connect timeout delays the recovery from an outage.
@@ -90,7 +95,8 @@ impl StallDetector {
         probe: impl Fn() -> F + Send + Sync,
     ) -> T {
         let sleep = |span: Duration| clock.sleep_until(clock.now().after(span));
-        let mut latency = Duration::ZERO;
+        // The longer sample counts: the reply to an earlier request cuts a silence short.
+        let latency = hedge::Latency::default();
         loop {
             self.written.notified().await;
             let (phase, began) = (self.phase.load(Relaxed), clock.now());
@@ -103,7 +109,7 @@ impl StallDetector {
             };
             let probed = async {
                 let mut silence = Duration::ZERO;
-                while silence < self.threshold(latency) {
+                while silence < self.threshold(latency.longer()) {
                     sleep(TICK).await;
                     silence += TICK;
                 }
@@ -115,16 +121,16 @@ impl StallDetector {
                     return found;
                 },
             }
-            latency = clock.now() - began;
+            latency.record(clock.now() - began);
         }
     }
 
-    /// A server that was slow last time is probed later.
+    /// A server that was slow lately is probed later.
     fn threshold(&self, latency: Duration) -> Duration {
         if self.is_urgent.load(Relaxed) {
             return THRESHOLD / 3;
         }
-        (latency * 2).clamp(THRESHOLD, THRESHOLD * 4)
+        THRESHOLD.max(normal_silence(latency))
     }
 }
 

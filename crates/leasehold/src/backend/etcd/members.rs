@@ -31,7 +31,10 @@ use super::{
     wire::{StatusRequest, StatusResponse},
 };
 use crate::{
-    backend::{self, Failure, hedge::Context},
+    backend::{
+        self, Failure,
+        hedge::{Context, Latency},
+    },
     clock::Clock,
 };
 
@@ -50,6 +53,7 @@ pub(super) struct Members {
     endpoints: Vec<Endpoint>,
     in_use: Mutex<InUse>,
     moved: watch::Sender<u64>,
+    latency: Latency,
     /// The password of the last login.
     password: Mutex<Option<String>>,
     ticket: Mutex<Option<Ticket>>,
@@ -91,6 +95,7 @@ impl Members {
             }),
             endpoints,
             moved: watch::Sender::new(0),
+            latency: Latency::default(),
             password: Mutex::new(None),
             ticket: Mutex::new(None),
         });
@@ -283,8 +288,9 @@ impl Members {
             ready.map_err(|error| Status::from_error(error.into()))?;
             call(grpc, PathAndQuery::from_static(path)).await
         });
+        let clock = Clock::system();
         let response = tokio::select! { biased;
-            response = &mut call => Some(response),
+            response = self.latency.measure(&clock, &mut call) => Some(response),
             () = self.request_lost(&used, limit) => None,
         };
         match response {

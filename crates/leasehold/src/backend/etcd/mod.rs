@@ -11,6 +11,7 @@ use self::{steps::Keys, store::Store};
 use crate::{
     backend::{
         self, Backend, Capabilities, Failure, Finding,
+        hedge::Context,
         line::{self, Line},
     },
     clock::Clock,
@@ -70,7 +71,8 @@ impl Etcd {
     pub async fn connect(config: Config) -> Result<Self, Failure> {
         let store = Arc::new(Store::new(&config)?);
         let limit = config.connect_timeout;
-        let answer = tokio::time::timeout(limit, Box::pin(health::check(&store))).await;
+        let check = Context::connecting(limit).scope(health::check(&store));
+        let answer = tokio::time::timeout(limit, Box::pin(check)).await;
         answer.map_err(|_| Failure::unavailable("connecting timed out"))??;
         let (line, hearing) = transport::start(Arc::clone(&store), &config, Clock::system());
         tokio::spawn(hearing.run(store, Arc::clone(&line.listeners)));

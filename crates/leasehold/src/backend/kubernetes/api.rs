@@ -228,6 +228,11 @@ impl Api {
         Ok(())
     }
 
+    /// How long the current request may take.
+    pub(super) fn timeout(&self) -> Duration {
+        Context::current().timeout(self.config.call_timeout)
+    }
+
     /// Sends the request once.
     async fn exchange(
         &self,
@@ -235,7 +240,7 @@ impl Api {
         request: &Request<'_>,
     ) -> Result<Reply, Failure> {
         let clock = &self.config.clock;
-        let limit = Context::current().timeout(self.config.call_timeout);
+        let limit = self.timeout();
         let Some(_permit) = clock.within(limit, self.in_flight.acquire()).await else {
             return Err(failure::timed_out(self, request, Sent::No));
         };

@@ -69,7 +69,7 @@ pub(super) fn no_namespace(api: &Api) -> Failure {
 }
 
 pub(super) fn timed_out(api: &Api, request: &Request<'_>, sent: Sent) -> Failure {
-    let (server, verb, limit) = (api.server(), request.verb, api.config.call_timeout);
+    let (server, verb, limit) = (api.server(), request.verb, api.timeout());
     let message = format!("{server} took over {limit:?} to {verb} a Lease");
     Failure::new(ErrorKind::Unavailable, sent, message)
         .with_hint("check the network, and the latency of the API server and its etcd")

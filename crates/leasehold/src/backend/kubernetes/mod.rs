@@ -2,7 +2,7 @@
 #![doc = include_str!("README.md")]
 
 pub use self::{config::Config, leases::Leases};
-use crate::backend::{Failure, common::warnings, register::RegisterStore};
+use crate::backend::{Failure, common::warnings, hedge::Context, register::RegisterStore};
 
 mod api;
 mod config;
@@ -52,7 +52,8 @@ impl Kubernetes {
         let (clock, limit) = (config.clock.clone(), config.connect_timeout);
         let api = api::Api::open(config).await?;
         let timed_out = format!("{} did not respond within {limit:?}", api.server());
-        let leases = clock.within(limit, Box::pin(Leases::connect(api))).await;
+        let leases = Context::connecting(limit).scope(Leases::connect(api));
+        let leases = clock.within(limit, Box::pin(leases)).await;
         let leases = leases.unwrap_or_else(|| Err(Failure::unavailable(timed_out)))?;
         Ok(Self::new(leases, settings))
     }

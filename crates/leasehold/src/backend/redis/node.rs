@@ -24,6 +24,7 @@ use super::{
 use crate::{
     backend::{
         EVENT_BUFFER, Failure, Finding, Page, Sent,
+        hedge::Context,
         node::{Greeting, Mark, News, Node, Reply, Session, Unmarked, Vote},
     },
     error::ErrorKind,
@@ -64,7 +65,9 @@ impl RedisNode {
     }
 
     async fn open(&self) -> Result<Arc<dyn Session>, Failure> {
-        let connection = self.manager.connection().await.map_err(alone)?;
+        let context = Context::connecting(self.config.connect_timeout);
+        let connection = context.scope(self.manager.connection()).await;
+        let connection = connection.map_err(alone)?;
         if connection.server.run.is_none() {
             let message = "INFO is denied or reports no run_id, so restarts would go unnoticed";
             return Err(Failure::new(ErrorKind::Denied, Sent::No, message)

@@ -86,6 +86,7 @@ impl Watch {
                 service: sentinels.service.clone(),
                 told: Arc::clone(&told),
                 line: Mutex::new(None),
+                latency: hedge::Latency::default(),
             })
         };
         Some(Self {
@@ -227,6 +228,7 @@ struct Sentinel {
     service: String,
     told: Arc<Notify>,
     line: Mutex<Option<RawConnection>>,
+    latency: hedge::Latency,
 }
 
 impl Sentinel {
@@ -247,9 +249,8 @@ impl Sentinel {
                 None => anew().await,
             }
         });
-        let answer = clock
-            .within(limit, hedge::backed_up(clock, Duration::ZERO, first, anew))
-            .await;
+        let answer = hedge::backed_up(clock, self.latency.get(), first, anew);
+        let answer = clock.within(limit, answer).await;
         match answer.unwrap_or_else(|| Err(silent(limit))) {
             Ok((found, new)) => {
                 *line = new.or_else(|| line.take());
@@ -265,7 +266,8 @@ impl Sentinel {
     /// `MASTER` shows the new epoch with the old address until all replicas follow the new primary.
     /// The address is read second, so it is never older than the epoch.
     async fn find(&self, line: &RawConnection) -> Result<Found, Failure> {
-        let mut found = self.read(self.query(line, "MASTER").await?)?;
+        let (clock, query) = (&self.config.clock, self.query(line, "MASTER"));
+        let mut found = self.read(self.latency.measure(clock, query).await?)?;
         if found.stage == Stage::Stale {
             let reply = match self.query(line, "GET-MASTER-ADDR-BY-NAME").await {
                 Err(failure) if failure.kind() == ErrorKind::Denied => return Ok(found),

@@ -26,7 +26,9 @@ pub(super) fn count(nodes: usize) -> Finding {
 
 /// What the nodes say, and what is said of them.
 pub(super) async fn examine(nodes: &Nodes) -> Vec<Finding> {
-    nodes.settle(nodes.settings.connect_timeout / 5).await;
+    // All findings are due within one call timeout.
+    let limit = (nodes.settings.connect_timeout / 5).min(nodes.round_timeout / 2);
+    nodes.settle(limit).await;
     let mut findings = vec![count(nodes.members.len())];
     for (member, seat) in nodes.members.iter().zip(nodes.seats()) {
         findings.push(vote(&seat).at(&member.address));

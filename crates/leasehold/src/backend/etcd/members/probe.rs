@@ -21,6 +21,7 @@ use crate::{
             store::empty_read,
             wire::{RangeRequest, RangeResponse},
         },
+        hedge::Context,
     },
     clock::Clock,
 };
@@ -41,9 +42,10 @@ impl Members {
     /// connection that is after `limit`: etcd drops proposals silently when its leader changes.
     pub(super) async fn request_lost(&self, used: &InUse, limit: Duration) {
         let interval = stall::THRESHOLD.min(self.config.call_timeout / 6);
-        sleep(interval).await;
+        let silence = interval.max(self.normal_silence());
+        sleep(silence).await;
         let clock = Clock::system();
-        let end = clock.now().after(limit.saturating_sub(interval));
+        let end = clock.now().after(limit.saturating_sub(silence));
         loop {
             let mut last = used.last_probe.lock().await;
             let health = match *last {
@@ -64,6 +66,13 @@ impl Members {
                 Health::Fast | Health::Slow => sleep(interval).await,
             }
         }
+    }
+
+    /// It leaves a call, and a lease that is being renewed, the time to replace a dead connection.
+    fn normal_silence(&self) -> Duration {
+        let lifetime = Context::current().lifetime.unwrap_or(Duration::MAX);
+        let spare = (self.config.call_timeout / 2).min(lifetime / 8);
+        spare.min(stall::normal_silence(self.latency.get()))
     }
 
     /// Switches to a new connection that overtakes `used`.

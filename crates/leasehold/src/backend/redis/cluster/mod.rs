@@ -17,7 +17,7 @@ use super::{
     push::Router,
     script::Call,
 };
-use crate::backend::{Failure, Sent, common::password};
+use crate::backend::{Failure, Sent, common::password, hedge::Context};
 
 pub(super) mod slot;
 mod slot_map;
@@ -88,7 +88,8 @@ impl Cluster {
             let slots = Arc::new(SlotMap::find(config, router).await?);
             let mut connecting = JoinSet::new();
             for node in slots.nodes() {
-                connecting.spawn(async move { node.manager.connection().await.map(drop) });
+                let connected = async move { node.manager.connection().await.map(drop) };
+                connecting.spawn(Context::connecting(limit).scope(connected));
             }
             let mut failure = Failure::unavailable("no primary of the cluster has a slot");
             while let Some(connected) = connecting.join_next().await {

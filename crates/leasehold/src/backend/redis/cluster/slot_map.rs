@@ -69,6 +69,7 @@ pub(super) struct SlotMap {
     router: Arc<Router>,
     map: Mutex<Map>,
     doubted: Notify,
+    latency: hedge::Latency,
 }
 
 #[derive(Debug, Default)]
@@ -99,6 +100,7 @@ impl SlotMap {
             router,
             map: Mutex::default(),
             doubted: Notify::new(),
+            latency: hedge::Latency::default(),
         };
         let view = this.ask_seeds().await?;
         this.take_in(view);
@@ -254,14 +256,15 @@ impl SlotMap {
         let ask = |at: usize| async move {
             match connections.get(at) {
                 Some(connection) => {
-                    read(&connection.ask_all(questions).await?, &connection.address)
+                    let replies = self.latency.measure(clock, connection.ask_all(questions));
+                    read(&replies.await?, &connection.address)
                 }
                 None => inquire(self.config.at(addresses[at - connections.len()].clone())).await,
             }
         };
         let view = hedge::staggered(
             clock,
-            hedge::DELAY,
+            self.latency.overdue(),
             connections.len() + addresses.len(),
             ask,
         )

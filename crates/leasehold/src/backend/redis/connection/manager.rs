@@ -101,7 +101,8 @@ impl ConnectionManager {
 
     async fn reconnected(&self) -> Result<Arc<Connection>, Failure> {
         let mut seen = None;
-        let found = self.clock.within(self.call_timeout, async {
+        let limit = hedge::Context::current().timeout(self.call_timeout);
+        let found = self.clock.within(limit, async {
             loop {
                 let change = self.shared.change();
                 match self.shared.state() {
@@ -122,7 +123,7 @@ impl ConnectionManager {
             }
         });
         found.await.unwrap_or_else(|| {
-            let message = "the connection was lost; still reconnecting";
+            let message = format!("still connecting after {limit:?}");
             Err(match self.shared.state() {
                 State::Down(_, Some(cause)) => unsent(&cause),
                 _ => Failure::unavailable(message),
