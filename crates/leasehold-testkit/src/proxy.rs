@@ -428,7 +428,7 @@ impl Pipe {
                 read = self.from.read(&mut buffer), if !silent => {
                     let read = read?;
                     if read == 0 {
-                        if let Rule::Lag(..) = rule {
+                        if self.direction == Direction::Replies || matches!(rule, Rule::Lag(..)) {
                             self.flush().await?;
                         }
                         return Ok(None);

@@ -117,3 +117,14 @@ async fn refuses_until_recovery() {
     proxy.recover();
     assert!(ask(&mut connect(&proxy).await, LONG).await.is_some());
 }
+
+#[tokio::test]
+async fn a_last_reply_arrives_before_the_close() {
+    let server = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
+    let proxy = Proxy::start(server.local_addr().unwrap()).await;
+    proxy.delay(SOON);
+    let mut stream = connect(&proxy).await;
+    server.accept().await.unwrap().0.write_u8(7).await.unwrap();
+    assert_eq!(stream.read_u8().await.unwrap(), 7);
+    assert!(stream.read_u8().await.is_err());
+}
