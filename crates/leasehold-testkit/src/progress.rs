@@ -201,11 +201,13 @@ pub async fn a_stall_causes_little_traffic(network: &impl Network) {
 /// Once a client has seen that its store is slow, its calls open no further connections. Each would
 /// add a handshake to the load, and keep an overloaded store or client from recovering.
 pub async fn a_slow_store_keeps_its_connections(network: &impl Network) {
-    let builder = Client::builder().call_timeout(CONNECT_TIMEOUT);
+    // No renewal falls due, for which a pool would need another connection.
+    let builder = Client::builder().ttl(60 * SECOND).call_timeout(60 * SECOND);
     let client = network.connect(builder).await;
     let cycles = async |count| {
         for _ in 0..count {
             let guard = client.lock("slow").acquire().await.expect("free");
+            client.inspect("slow").await.expect("readable");
             guard.release().await.expect("held");
         }
     };
@@ -215,8 +217,8 @@ pub async fn a_slow_store_keeps_its_connections(network: &impl Network) {
     let before = network.traffic().0;
     cycles(3).await;
     let opened = network.traffic().0 - before;
-    // A pool may still grow.
-    assert!(opened <= 1, "six calls opened {opened} connections");
+    // A sweep of unused names starts at a random time, and can make a pool grow.
+    assert!(opened <= 2, "nine calls opened {opened} connections");
 }
 
 async fn connect(network: &impl Network) -> Client {

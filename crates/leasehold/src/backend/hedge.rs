@@ -43,6 +43,8 @@ tokio::task_local! {
 pub(crate) struct Context {
     /// How long a reply stays useful, whatever the configured timeouts are, such as a renewal's TTL.
     pub(crate) lifetime: Option<Duration>,
+    /// The shortest TTL that it renews on etcd or ZooKeeper.
+    pub(crate) shortest_ttl: Option<Duration>,
     /// It repeats an unanswered request, so the usual connections may be dead.
     pub(crate) is_repeat: bool,
 }
@@ -58,6 +60,14 @@ impl Context {
         Self {
             lifetime,
             ..Self::current()
+        }
+    }
+
+    /// The current one, for the renewal of leases with these `ttls`.
+    pub(crate) fn renewing(ttls: impl Iterator<Item = Duration> + Clone) -> Self {
+        Self {
+            shortest_ttl: ttls.clone().min(),
+            ..Self::lasting(ttls.max().unwrap_or_default())
         }
     }
 
@@ -84,7 +94,7 @@ impl Context {
     }
 }
 
-/// The shorter of the last two response times, so that one outage or pause does not count.
+/// The shorter of the last two response times, so that one slow reply does not count.
 #[derive(Debug, Default)]
 pub(crate) struct Latency([AtomicU64; 2]);
 
@@ -100,10 +110,6 @@ impl Latency {
 
     pub(crate) fn last(&self) -> Duration {
         Duration::from_micros(self.0[0].load(Relaxed))
-    }
-
-    pub(crate) fn longer(&self) -> Duration {
-        Duration::from_micros(self.0[0].load(Relaxed).max(self.0[1].load(Relaxed)))
     }
 
     /// Records how long `request` takes, if it succeeds.

@@ -226,7 +226,7 @@ async fn doctor_names_a_silent_host(store: Deployment) {
     let address = store.hosts[0].address().to_string();
     let is_named = findings
         .iter()
-        .any(|it| it.verdict == Verdict::Risk && it.to_string().contains(&address));
+        .any(|it| it.verdict == Verdict::Risk && it.place.iter().any(|it| it.contains(&address)));
     assert!(is_named, "{findings:?}");
 }
 

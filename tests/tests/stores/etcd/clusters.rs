@@ -63,6 +63,23 @@ async fn an_outage_while_connecting_does_not_skip_the_comparison() {
     );
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: it waits for slow handshakes"]
+async fn slow_handshakes_do_not_skip_the_comparison() {
+    let (first, second) = (EtcdCluster::start(1), EtcdCluster::start(1));
+    let hosts = [
+        Proxy::start(first.address(0)).await,
+        Proxy::start(second.address(0)).await,
+    ];
+    hosts
+        .iter()
+        .for_each(|it| it.distance(Duration::from_millis(700)));
+    let url = format!("etcd://{},{}", hosts[0].address(), hosts[1].address());
+    let builder = patient().call_timeout(Duration::from_secs(1));
+    let error = builder.connect(&url).await.unwrap_err();
+    assert_error(&error, ErrorKind::Invalid, "different etcd clusters");
+}
+
 /// As two containers with default settings are.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "deep: it starts two servers for one error"]

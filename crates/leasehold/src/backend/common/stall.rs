@@ -14,6 +14,7 @@ use std::{
     time::Duration,
 };
 
+use leasehold_core::Instant;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     sync::Notify,
@@ -95,11 +96,11 @@ impl StallDetector {
         probe: impl Fn() -> F + Send + Sync,
     ) -> T {
         let sleep = |span: Duration| clock.sleep_until(clock.now().after(span));
-        // The longer sample counts: the reply to an earlier request cuts a silence short.
-        let latency = hedge::Latency::default();
+        let mut silences = Silences::default();
         loop {
             self.written.notified().await;
             let (phase, began) = (self.phase.load(Relaxed), clock.now());
+            let latency = silences.expected(began);
             let is_silent = || phase % 2 == 1 && self.phase.load(Relaxed) == phase;
             let answered = async {
                 sleep(TICK).await;
@@ -109,7 +110,7 @@ impl StallDetector {
             };
             let probed = async {
                 let mut silence = Duration::ZERO;
-                while silence < self.threshold(latency.longer()) {
+                while silence < self.threshold(latency) {
                     sleep(TICK).await;
                     silence += TICK;
                 }
@@ -121,7 +122,7 @@ impl StallDetector {
                     return found;
                 },
             }
-            latency.record(clock.now() - began);
+            silences.record(began, clock.now());
         }
     }
 
@@ -131,6 +132,34 @@ impl StallDetector {
             return THRESHOLD / 3;
         }
         THRESHOLD.max(normal_silence(latency))
+    }
+}
+
+/// How long a connection's recent silences were. The reply to an earlier request cuts a silence
+/// short, so a short one does not end a series of long ones. A single stall is no series.
+#[derive(Default)]
+struct Silences {
+    last: Duration,
+    /// When the last long one ended, and the longest since the first of its series.
+    series: Option<(Instant, Duration)>,
+}
+
+impl Silences {
+    fn expected(&self, now: Instant) -> Duration {
+        self.last.max(self.series_at(now).unwrap_or_default())
+    }
+
+    fn record(&mut self, began: Instant, ended: Instant) {
+        self.last = ended - began;
+        if self.last >= THRESHOLD {
+            let longest = self.series_at(began).map(|it| it.max(self.last));
+            self.series = Some((ended, longest.unwrap_or_default()));
+        }
+    }
+
+    fn series_at(&self, now: Instant) -> Option<Duration> {
+        let (ended, longest) = self.series?;
+        (now - ended < THRESHOLD * 4).then_some(longest)
     }
 }
 
@@ -205,11 +234,30 @@ mod tests {
         (probes.load(Relaxed), is_overtaken)
     }
 
+    #[test]
+    fn only_a_recent_series_of_long_silences_outlasts_a_short_one() {
+        let expected = |samples: &[u64], idle| {
+            let (mut silences, mut now) = (Silences::default(), Instant::ORIGIN);
+            for &millis in samples {
+                let began = now;
+                now = now.after(Duration::from_millis(millis));
+                silences.record(began, now);
+            }
+            silences
+                .expected(now.after(Duration::from_secs(idle)))
+                .as_millis()
+        };
+        assert_eq!(expected(&[2000, 100], 0), 100, "one stall");
+        assert_eq!(expected(&[2000, 2000, 100], 2), 2000, "steadily slow");
+        assert_eq!(expected(&[2000, 2000, 100], 3), 100, "fast again");
+    }
+
     #[tokio::test(start_paused = true)]
     async fn only_a_connection_that_a_probe_overtakes_is_dead() {
         assert_eq!(run(&[0, 1, 600], 1).await, (0, false), "fast or idle");
         assert_eq!(run(&[1, 1000], 1).await, (1, true), "dead");
         assert_eq!(run(&[2000; 5], 2000).await, (1, false), "slow");
         assert_eq!(run(&[1010], 320).await, (1, false), "within one tick");
+        assert_eq!(run(&[1500, 1, 2500], 1000).await, (2, true), "fast again");
     }
 }

@@ -21,7 +21,7 @@ use super::{
         StatusRequest, StatusResponse,
     },
 };
-use crate::backend::Failure;
+use crate::backend::{Failure, hedge::Context};
 
 /// The cluster ID that each host reported last; 0 if it has not yet.
 #[derive(Debug)]
@@ -89,14 +89,14 @@ impl ClusterIds {
         let (mut tasks, mut answers) = (JoinSet::new(), Vec::new());
         for at in 0..members.config.members.len() {
             let (member, start) = (members.only(at)?, start.clone());
-            tasks.spawn(async move {
+            tasks.spawn(Context::current().scope(async move {
                 if let Some(header) = identify(&member).await {
                     return Some((at, header));
                 }
                 // An outage that ends before the start must not skip the comparison.
                 start.cancelled().await;
                 Some((at, identify(&member).await?))
-            });
+            }));
         }
         let collect = async {
             while let Some(done) = tasks.join_next().await {

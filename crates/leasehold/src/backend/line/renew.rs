@@ -38,14 +38,10 @@ pub async fn renew<S: Steps>(
             _ => calls.push((at, send(line, update))),
         }
     }
-    let longest = renewals
-        .iter()
-        .map(|it| it.ttl.get())
-        .max()
-        .unwrap_or_default();
+    let context = Context::renewing(renewals.iter().map(|it| it.ttl.get()));
     let (kept, same) = join!(
-        Context::lasting(longest).scope(line.steps.renew(&sessions, sent)),
-        Context::lasting(longest).scope(line.steps.check(&entries))
+        context.scope(line.steps.renew(&sessions, sent)),
+        context.scope(line.steps.check(&entries))
     );
     let outcome = kept.and_then(|kept| Ok((kept, same?)));
     let mut answers = Vec::with_capacity(renewals.len());

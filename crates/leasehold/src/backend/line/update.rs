@@ -50,7 +50,7 @@ impl<S: Steps> Task<S> {
             return Ok(lost(&self.line.queue(&self.name).await?));
         }
         let renewed = self.renew(&update.renewal, &update.edit, update.sent);
-        Context::lasting(update.renewal.ttl.get())
+        Context::renewing([update.renewal.ttl.get()].into_iter())
             .scope(renewed)
             .await
     }

@@ -135,7 +135,7 @@ impl Link {
     pub(super) async fn poll(&self, statement: &str) -> Result<Reply, Error> {
         let context = Context {
             lifetime: Some(POLL_LIFETIME),
-            is_repeat: false,
+            ..Context::default()
         };
         let _polling = self.polling.acquire().await;
         // A ping may come first.

@@ -19,7 +19,7 @@ use super::{
     topology::{Address, Topology},
 };
 use crate::{
-    backend::{Failure, Finding, Sent, hedge},
+    backend::{Failure, Finding, Sent, common::stall, hedge},
     clock::Clock,
     error::ErrorKind,
 };
@@ -243,13 +243,21 @@ impl Sentinel {
             let (found, new) = self.connect().await?;
             Ok::<_, Failure>((found, Some(new)))
         };
-        let first = Box::pin(async {
+        let mut first = Box::pin(async {
             match &*line {
                 Some(line) => Ok((self.find(line).await?, None)),
                 None => anew().await,
             }
         });
-        let answer = hedge::backed_up(clock, self.latency.get(), first, anew);
+        // The latency delays only the first backup, so that the end of an outage is noticed soon.
+        let latency = line.as_ref().map_or(Duration::ZERO, |_| self.latency.get());
+        let grace = stall::normal_silence(latency).saturating_sub(hedge::DELAY);
+        let answer = async move {
+            match clock.within(grace, &mut first).await {
+                Some(answer) => answer,
+                None => hedge::backed_up(clock, Duration::ZERO, first, anew).await,
+            }
+        };
         let answer = clock.within(limit, answer).await;
         match answer.unwrap_or_else(|| Err(silent(limit))) {
             Ok((found, new)) => {

@@ -51,6 +51,7 @@ impl<R: Register> Shared<R> {
             let context = Context {
                 lifetime: lifetime(commands),
                 is_repeat: true,
+                ..Context::default()
             };
             let outcome = tokio::select! { biased;
                 () = callers.gone() => continue,

@@ -111,7 +111,7 @@ impl<R: Register> Shared<R> {
         } = round;
         let context = Context {
             lifetime: lifetime(&commands),
-            is_repeat: false,
+            ..Context::default()
         };
         let renews_since = context.lifetime.map(|_| self.clock.now());
         let abandoned = async {

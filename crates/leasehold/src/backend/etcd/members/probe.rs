@@ -70,8 +70,8 @@ impl Members {
 
     /// It leaves a call, and a lease that is being renewed, the time to replace a dead connection.
     fn normal_silence(&self) -> Duration {
-        let lifetime = Context::current().lifetime.unwrap_or(Duration::MAX);
-        let spare = (self.config.call_timeout / 2).min(lifetime / 8);
+        let ttl = Context::current().shortest_ttl.unwrap_or(Duration::MAX);
+        let spare = (self.config.call_timeout / 2).min(ttl / 8);
         spare.min(stall::normal_silence(self.latency.get()))
     }
 
@@ -118,5 +118,22 @@ impl Members {
             Err(status) if failure::from_status(&status).1 == Remedy::AnotherMember => Err(status),
             _ => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::etcd::Config;
+
+    #[tokio::test]
+    async fn after_a_stall_each_request_still_has_time_for_a_probe() {
+        let members = Members::new(&Config::from_url("etcd://unused.invalid").unwrap(), 0).unwrap();
+        members.latency.record(Duration::from_secs(60));
+        members.latency.record(Duration::from_secs(60));
+        assert_eq!(members.normal_silence(), members.config.call_timeout / 2);
+        let renewal = Context::renewing([30, 4].map(Duration::from_secs).into_iter());
+        let silence = renewal.scope(async { members.normal_silence() }).await;
+        assert_eq!(silence, Duration::from_millis(500));
     }
 }

@@ -18,7 +18,9 @@ use tokio::{sync::Notify, task::JoinSet};
 
 use super::slot::SLOTS;
 use crate::backend::{
-    Event, Failure, Sent, hedge,
+    Event, Failure, Sent,
+    common::stall,
+    hedge,
     redis::{
         config::Config,
         connection::{ConnectionManager, Fault, RawConnection},
@@ -264,7 +266,7 @@ impl SlotMap {
         };
         let view = hedge::staggered(
             clock,
-            self.latency.overdue(),
+            hedge::DELAY.max(stall::normal_silence(self.latency.get())),
             connections.len() + addresses.len(),
             ask,
         )
