@@ -170,8 +170,9 @@ impl Runner {
         self.cli = Some(within(&sysroot).with_variable("LD_LIBRARY_PATH", &libraries));
         self.python = self.cli.clone().map(|it| it.with(&python));
         if let Some(mirror) = &host.debian {
-            let root = tools::arm_node(mirror)?;
+            let root = tools::arm_debian(mirror)?;
             self.node = Some(within(&root).with(root.join("usr/bin/node")));
+            self.java = Some(within(&root).with(root.join("usr/lib/jvm/default-java/bin/java")));
         }
         Ok(())
     }
@@ -183,10 +184,11 @@ impl Runner {
             .with_all(&["env", "WINEDEBUG=-all", "OPENSSL_CONF=NUL"])
             .with_variable("WINEPREFIX", &tools::wine_prefix()?)
             .with(format!("WINEPATH=Z:{}/Library/bin", interpreters.display()));
-        let (program, python, node) = (program("wine")?, "python.exe", "node.exe");
-        self.python = Some(wine.clone().with(&program).with(interpreters.join(python)));
-        let wine = wine.with_all(&["sh", "-c", THROUGH_FILE, "sh"]);
-        self.node = Some(wine.with(program).with(interpreters.join(node)));
+        let program = program("wine")?;
+        let start = |wine: Prefix, path| Some(wine.with(&program).with(interpreters.join(path)));
+        self.python = start(wine.clone(), "python.exe");
+        self.java = start(wine.clone(), "Library/lib/jvm/bin/java.exe");
+        self.node = start(wine.with_all(&["sh", "-c", THROUGH_FILE, "sh"]), "node.exe");
         Ok(())
     }
 }

@@ -70,22 +70,28 @@ pub(super) fn linux_python(arch: &str) -> Result<(PathBuf, PathBuf)> {
     Ok((prefix.join("bin/python3.11"), sysroot))
 }
 
-/// The root folder of Debian 13's Node.js for arm64. Debian 12's is too old.
-pub(super) fn arm_node(mirror: &str) -> Result<PathBuf> {
-    install("node-aarch64", "nodejs/trixie", |prefix| {
+/// The root folder of Debian 13's Node.js and Java for arm64. Debian 12's Node.js is too old.
+pub(super) fn arm_debian(mirror: &str) -> Result<PathBuf> {
+    const PACKAGES: &str = "base-files,nodejs,default-jre-headless";
+    install("debian-aarch64", PACKAGES, |prefix| {
         let mut extract = Command::new(program("mmdebstrap")?);
         extract.args(["--quiet", "--variant=extract", "--arch=arm64"]);
-        extract.args(["--include=base-files,nodejs", "trixie"]);
+        extract.args(["--include", PACKAGES, "trixie"]);
         // Not `run`, which would print the mirror's address with any password in it.
         let status = extract.arg(prefix).arg(mirror).status()?;
         anyhow::ensure!(status.success(), "mmdebstrap ended with {status}");
-        Ok(())
+        // Java's configuration files are links to `/etc`, which would be this machine's.
+        let relink = r#"ln -sfn "$0$(readlink "$1")" "$1""#;
+        let mut find = Command::new("find");
+        find.arg(prefix.join("usr/lib/jvm"));
+        find.args(["-lname", "/*", "-exec", "sh", "-c", relink]);
+        read(find.arg(prefix).args(["{}", ";"])).map(drop)
     })
 }
 
-/// The folder of `python.exe` and `node.exe`.
+/// The folder of `python.exe` and `node.exe`, with a JDK in `Library/lib/jvm`.
 pub(super) fn windows_interpreters() -> Result<PathBuf> {
-    const PACKAGES: &str = "python=3.11 nodejs=22";
+    const PACKAGES: &str = "python=3.11 nodejs=22 openjdk=17";
     install("windows", PACKAGES, |it| {
         conda(it, Some("win-64"), PACKAGES)
     })
