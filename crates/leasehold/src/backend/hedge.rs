@@ -43,7 +43,7 @@ tokio::task_local! {
 pub(crate) struct Context {
     /// How long a reply stays useful, whatever the configured timeouts are, such as a renewal's TTL.
     pub(crate) lifetime: Option<Duration>,
-    /// The shortest TTL that it renews on etcd or ZooKeeper.
+    /// The shortest TTL that it renews, which limits the delay of etcd's probes.
     pub(crate) shortest_ttl: Option<Duration>,
     /// It repeats an unanswered request, so the usual connections may be dead.
     pub(crate) is_repeat: bool,

@@ -41,17 +41,22 @@ async fn hosts_of_different_clusters_are_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "deep: it waits out a timeout"]
 async fn an_outage_while_connecting_does_not_skip_the_comparison() {
+    compare_after_an_outage(Proxy::refuse, Duration::from_secs(20)).await;
+    // The time to answer falls between two probes of the silent connection.
+    compare_after_an_outage(|it| it.strand(false), Duration::from_secs(12)).await;
+}
+
+async fn compare_after_an_outage(begin: fn(&Proxy), timeout: Duration) {
     let (first, second) = (EtcdCluster::start(1), EtcdCluster::start(1));
     let (slow, late) = (
         Proxy::start(first.address(0)).await,
         Proxy::start(second.address(0)).await,
     );
     slow.black_hole();
-    late.refuse();
+    begin(&late);
     let url = format!("etcd://{},{}", slow.address(), late.address());
-    let timeout = Duration::from_secs(20);
     let recover = async {
-        tokio::time::sleep(timeout / 8).await;
+        tokio::time::sleep(Duration::from_millis(2500)).await;
         late.recover();
         slow.recover();
     };

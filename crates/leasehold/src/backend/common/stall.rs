@@ -140,7 +140,7 @@ impl StallDetector {
 #[derive(Default)]
 struct Silences {
     last: Duration,
-    /// When the last long one ended, and the longest since the first of its series.
+    /// When the last long one ended, and a decaying maximum of its series without the first.
     series: Option<(Instant, Duration)>,
 }
 
@@ -152,7 +152,7 @@ impl Silences {
     fn record(&mut self, began: Instant, ended: Instant) {
         self.last = ended - began;
         if self.last >= THRESHOLD {
-            let longest = self.series_at(began).map(|it| it.max(self.last));
+            let longest = self.series_at(began).map(|it| self.last.max(it / 4 * 3));
             self.series = Some((ended, longest.unwrap_or_default()));
         }
     }
@@ -249,6 +249,7 @@ mod tests {
         };
         assert_eq!(expected(&[2000, 100], 0), 100, "one stall");
         assert_eq!(expected(&[2000, 2000, 100], 2), 2000, "steadily slow");
+        assert_eq!(expected(&[800, 1400, 800, 800], 0), 800, "after a spike");
         assert_eq!(expected(&[2000, 2000, 100], 3), 100, "fast again");
     }
 

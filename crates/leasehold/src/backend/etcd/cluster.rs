@@ -89,14 +89,8 @@ impl ClusterIds {
         let (mut tasks, mut answers) = (JoinSet::new(), Vec::new());
         for at in 0..members.config.members.len() {
             let (member, start) = (members.only(at)?, start.clone());
-            tasks.spawn(Context::current().scope(async move {
-                if let Some(header) = identify(&member).await {
-                    return Some((at, header));
-                }
-                // An outage that ends before the start must not skip the comparison.
-                start.cancelled().await;
-                Some((at, identify(&member).await?))
-            }));
+            let header = async move { Some((at, identify_from(&member, &start).await?)) };
+            tasks.spawn(Context::current().scope(header));
         }
         let collect = async {
             while let Some(done) = tasks.join_next().await {
@@ -144,6 +138,24 @@ impl ClusterIds {
 /// How long a silent host may delay a client.
 fn patience(members: &Members) -> Duration {
     members.config.connect_timeout / 10
+}
+
+/// Asks at once, and again after `start` if that failed or is still silent. An outage that ends before
+/// the start must not skip the comparison.
+async fn identify_from(member: &Members, start: &CancellationToken) -> Option<Header> {
+    let again = async |delay| {
+        start.cancelled().await;
+        sleep(delay).await;
+        identify(member).await
+    };
+    let header = tokio::select! { biased;
+        header = identify(member) => header,
+        Some(header) = again(patience(member) / 4) => Some(header),
+    };
+    match header {
+        None => again(Duration::ZERO).await,
+        header => header,
+    }
 }
 
 /// A response header of `member`. A login is slow, and most versions tell their status without.
