@@ -316,6 +316,10 @@ impl Command {
         if self.guard.is_none() && !self.is_gone {
             let _ = self.family.urge();
             self.is_gone = self.family.is_gone();
+            if self.is_gone {
+                // Both calls reap children, so the command's status may still be unread.
+                self.look();
+            }
         } else if self.exit.is_some() {
             // Forgets the command's ids before they are reused, in case the guard process is killed.
             self.look();

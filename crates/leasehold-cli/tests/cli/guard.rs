@@ -175,6 +175,26 @@ fn with_on_lost_warn_a_run_ends_with_its_command_though_the_guard_process_was_ki
 }
 
 #[test]
+fn without_a_guard_process_a_signal_at_the_commands_end_does_not_hide_its_status() {
+    let (store, marker) = (Store::new(), Marker::new());
+    let script = format!("exec sleep {}", marker.text());
+    let running = start_guarded(&store, &["--on-lost", "warn"], &script);
+    marker.wait_alive(1);
+    kill(running.guard(), Signal::SIGKILL).unwrap();
+    wait_until("it is told", || {
+        running.stderr().contains("guard process was killed")
+    });
+    // The wrapper wakes up to both events, and handles the signal first.
+    store.pause(&running);
+    marker.kill();
+    wait_until("the command has ended", || marker.alive() == 0);
+    running.signal(Signal::SIGTERM);
+    running.signal(Signal::SIGCONT);
+    let said = running.end();
+    assert_eq!(said.code(), if IS_POSIX { 123 } else { 137 }, "{said:?}");
+}
+
+#[test]
 fn with_on_lost_warn_a_stopped_guard_process_saves_nobody_from_max_hold() {
     let store = Store::new();
     let marker = Marker::new();
