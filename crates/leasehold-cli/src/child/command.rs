@@ -371,7 +371,7 @@ impl Command {
         for (pid, status) in self.family.changes() {
             if let Some(guard) = self.guard.as_mut().filter(|guard| guard.pid == pid) {
                 guard.is_dead |= Exit::of(status).is_some();
-            } else if pid == self.leader {
+            } else if pid == self.leader && self.exit.is_none() {
                 match status.stopping_signal() {
                     Some(signal) => news = stopped(signal),
                     None => self.exit = Exit::of(status),

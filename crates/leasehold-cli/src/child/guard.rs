@@ -265,7 +265,8 @@ impl Guard {
     /// Takes note of what happened to the command and its descendants.
     fn look(&mut self) {
         for (pid, status) in self.family.changes() {
-            if pid != self.leader {
+            // After the command's end, an orphan may have its process ID.
+            if pid != self.leader || self.ended.is_some() {
                 continue;
             }
             let was_stopped = std::mem::replace(&mut self.is_stopped, status.stopped());

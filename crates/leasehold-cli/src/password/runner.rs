@@ -146,8 +146,10 @@ fn answer_requests(command: &OsStr) -> io::Result<()> {
         if let Ok(number) = line?.parse()
             && running.remove(&number).is_none()
         {
-            // Reaps those that have ended.
-            orphans.changes();
+            // This reaps every child, so it would take the exit status of an open run.
+            if running.is_empty() {
+                orphans.changes();
+            }
             running.insert(
                 number,
                 Running::start(command, number, Arc::clone(&wrapper)),

@@ -195,6 +195,36 @@ fn without_a_guard_process_a_signal_at_the_commands_end_does_not_hide_its_status
 }
 
 #[test]
+fn a_command_that_starts_a_session_is_no_daemon_that_may_outlive_the_lock() {
+    let (store, marker) = (Store::new(), Marker::new());
+    // As on a terminal, it leads no process group, so it can start a session without a fork.
+    let script = format!(
+        "trap '' TERM; exec python3 -c 'import os
+os.setpgid(0, os.getppid()); os.setsid(); os.execlp(\"sleep\", \"sleep\", \"{}\")'",
+        marker.text()
+    );
+    let running = start_guarded(&store, &["--leave-daemons", "--grace", "1s"], &script);
+    marker.wait_alive(1);
+    kill(running.guard(), Signal::SIGKILL).unwrap();
+    never_free_while_alive(&store, &marker);
+    assert_eq!(running.end().code(), 123);
+}
+
+#[test]
+#[ignore = "deep: it needs a writable /proc/sys in its PID namespace"]
+fn an_orphan_that_reuses_the_commands_process_id_does_not_change_its_status() {
+    let store = Store::new();
+    let daemon = "while kill -0 $0; do :; done 2>&-
+        echo $(($0 - 1)) >/proc/sys/kernel/ns_last_pid
+        (while kill -0 $$; do :; done 2>&-; exit 7) &
+        [ $! = $0 ] && echo reused";
+    let script = "setsid sh -c \"$0\" $$ & exit 3";
+    let mut command = store.in_pid_namespace(env!("CARGO_BIN_EXE_leasehold"));
+    let said = finish(command.args(["run", "j", "--", "sh", "-c", script, daemon]));
+    assert_eq!((said.code(), &*said.stdout), (3, "reused\n"), "{said:?}");
+}
+
+#[test]
 fn with_on_lost_warn_a_stopped_guard_process_saves_nobody_from_max_hold() {
     let store = Store::new();
     let marker = Marker::new();

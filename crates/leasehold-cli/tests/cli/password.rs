@@ -119,6 +119,17 @@ fn a_second_run_of_the_password_command_overtakes_a_first_that_hangs() {
 }
 
 #[test]
+fn a_second_run_of_the_password_command_does_not_reap_the_first() {
+    let (_server, store) = start();
+    // The first run's shell exits at once, and its child answers when the second run has begun.
+    let command = "[ -e first ] && { touch second; exec sleep 600; }; touch first
+        (until [ -e second ]; do sleep 0.01; done; cat password) &";
+    let arguments = ["--connect-timeout", "1s", "--password-command", command];
+    let said = run(&store, &arguments, "true").end();
+    assert_eq!(said.code(), 0, "{said:?}");
+}
+
+#[test]
 #[ignore = "deep: it waits for a warning"]
 fn a_slow_password_command_is_named_and_runs_once() {
     let (_server, store) = start();

@@ -176,7 +176,8 @@ impl Descendants {
 
     fn may_stay(&self, pid: Pid) -> bool {
         let is_daemon = || getsid(Some(pid)).is_ok_and(|session| session != self.session);
-        self.strangers.contains(&pid) || self.daemons_stay && is_daemon()
+        let is_exempt = self.strangers.contains(&pid) || self.daemons_stay && is_daemon();
+        is_exempt && Some(pid) != self.leader
     }
 
     fn is_childless(&mut self) -> bool {
