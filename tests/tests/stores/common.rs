@@ -2,6 +2,8 @@
 
 use std::{
     fmt::Debug,
+    io::{self, Seek},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -9,6 +11,7 @@ use leasehold::{Client, Error, ErrorKind, FencingToken, Guard, Lock};
 pub(crate) use leasehold_testkit::conformance::client::patient;
 use leasehold_testkit::conformance::client::waiters;
 use tokio::{task::JoinHandle, time::sleep};
+use tracing::instrument::WithSubscriber;
 
 pub(crate) const ACTOR: &str = env!("CARGO_BIN_EXE_actor");
 /// Where the history of a run that failed is left.
@@ -83,4 +86,13 @@ pub(crate) async fn hand_off(holder: &Client, waiter: &Client) -> Duration {
 pub(crate) fn assert_error(error: &Error, kind: ErrorKind, words: &str) {
     assert_eq!(error.kind(), kind, "{error:?}");
     assert!(error.to_string().contains(words), "{words} in {error}");
+}
+
+/// The result of `work`, and what it logged in its own task.
+pub(crate) async fn logged<T>(work: impl Future<Output = T>) -> (T, String) {
+    let mut log = Arc::new(tempfile::tempfile().unwrap());
+    let logger = tracing_subscriber::fmt().with_writer(Arc::clone(&log));
+    let result = work.with_subscriber(logger.finish()).await;
+    log.rewind().unwrap();
+    (result, io::read_to_string(log).unwrap())
 }

@@ -5,11 +5,7 @@
 
 #![allow(clippy::large_futures, clippy::future_not_send)]
 
-use std::{
-    io::{self, Seek},
-    sync::Arc,
-    time::Duration,
-};
+use std::time::Duration;
 
 use leasehold::{Client, ErrorKind, Guard, backend::health::Verdict};
 use leasehold_testkit::proxy::Proxy;
@@ -17,10 +13,9 @@ use tokio::{
     task::{JoinHandle, JoinSet},
     time::{sleep, timeout},
 };
-use tracing::instrument::WithSubscriber;
 
 use self::deployment::Deployment;
-use crate::common::{SOON, connect, connect_with_defaults, enqueue, until};
+use crate::common::{SOON, connect, connect_with_defaults, enqueue, logged, until};
 
 mod deployment;
 
@@ -116,11 +111,7 @@ async fn slow_replies_confirm_releases(store: Deployment) {
 
 /// Also says whether the release warned of an unknown outcome.
 async fn release_logged(guard: Guard) -> (leasehold::Result<()>, bool) {
-    let mut log = Arc::new(tempfile::tempfile().unwrap());
-    let logger = tracing_subscriber::fmt().with_writer(Arc::clone(&log));
-    let released = guard.release().with_subscriber(logger.finish()).await;
-    log.rewind().unwrap();
-    let log = io::read_to_string(log).unwrap();
+    let (released, log) = logged(guard.release()).await;
     (released, log.contains("outcome is unknown"))
 }
 

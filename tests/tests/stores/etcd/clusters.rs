@@ -8,7 +8,7 @@ use leasehold_testkit::{
     servers::{EtcdCluster, EtcdOptions},
 };
 
-use crate::common::{assert_error, connect, cycle, patient};
+use crate::common::{assert_error, connect, cycle, logged, patient};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hosts_of_different_clusters_are_refused() {
@@ -105,4 +105,30 @@ async fn separate_servers_with_the_same_ids_are_refused_and_two_addresses_of_one
     let alias = Proxy::start(first.address(0)).await;
     let client = connect(&format!("{},{}", first.url(), alias.address())).await;
     cycle(&client.lock("a")).await;
+
+    // At this latency, the comparison of leases takes more than a tenth of the connect timeout.
+    let (one, other) = (alias, Proxy::start(second.address(0)).await);
+    one.distance(Duration::from_millis(300));
+    other.distance(Duration::from_millis(300));
+    let url = format!("etcd://{},{}", one.address(), other.address());
+    let builder = patient().connect_timeout(Duration::from_secs(8));
+    let error = builder.connect(&url).await.unwrap_err();
+    assert_error(&error, ErrorKind::Invalid, "different etcd clusters");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_addresses_of_a_server_that_grants_no_lease_work_with_a_warning() {
+    let options = EtcdOptions {
+        arguments: vec!["--quota-backend-bytes=500000".into()],
+        ..EtcdOptions::default()
+    };
+    let cluster = EtcdCluster::start_with(1, &options);
+    let alias = Proxy::start(cluster.address(0)).await;
+    let url = format!("{},{}", cluster.url(), alias.address());
+    let (_, log) = logged(connect(&url)).await;
+    assert!(!log.contains("cannot verify"), "{log}");
+    let filler = "x".repeat(100_000);
+    while cluster.try_ctl(&["put", "filler", &filler]).is_ok() {}
+    let (_, log) = logged(connect(&url)).await;
+    assert!(log.contains("cannot verify"), "{log}");
 }

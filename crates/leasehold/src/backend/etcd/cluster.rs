@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use leasehold_core::Instant;
 use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
@@ -21,7 +22,10 @@ use super::{
         StatusRequest, StatusResponse,
     },
 };
-use crate::backend::{Failure, hedge::Context};
+use crate::{
+    backend::{Failure, common::warnings, hedge::Context},
+    clock::Clock,
+};
 
 /// The cluster ID that each host reported last; 0 if it has not yet.
 #[derive(Debug)]
@@ -51,10 +55,12 @@ impl ClusterIds {
     }
 
     /// Runs the client's first `read`, and compares the hosts beside it. They have a tenth of the
-    /// connect timeout to answer, from when the read has succeeded.
+    /// connect timeout to answer, from when the read has succeeded. Hosts with equal IDs have most of
+    /// what is left of that timeout, which counts from `began`.
     pub(super) async fn compare(
         &self,
         members: &Members,
+        began: Instant,
         read: impl Future<Output = Result<(), Failure>> + Send,
     ) -> Result<(), Failure> {
         if members.config.members.len() < 2 {
@@ -64,18 +70,16 @@ impl ClusterIds {
         let read = async { read.await.map(|()| start.cancel()) };
         let ((), answers) = tokio::try_join!(biased; read, self.refresh(members, &start))?;
         self.conflict(members)?;
+        let elapsed = || Clock::system().now() - began;
+        let limit = (patience(members) * 9).max(elapsed() + patience(members));
         // IDs derive from the settings, so separate servers with default settings share them.
         for (index, (first, header)) in answers.iter().enumerate() {
             let twin = answers[..index]
                 .iter()
                 .find(|it| it.1.member == header.member);
             if let Some((second, _)) = twin {
-                let pair = (members.only(*first)?, members.only(*second)?);
-                if let Ok(Err(Trouble::LeaseGone)) =
-                    timeout(patience(members), share_a_lease(&pair.0, &pair.1)).await
-                {
-                    return Err(different(members, *first, *second));
-                }
+                let left = limit.saturating_sub(elapsed());
+                compare_leases(members, *first, *second, left).await?;
             }
         }
         Ok(())
@@ -172,6 +176,26 @@ async fn identify(member: &Members) -> Option<Header> {
     }
 }
 
+/// Fails if two hosts do not share their leases. Without a result in `limit` it only warns, because
+/// the addresses of one member must stay usable while it is slow or full.
+async fn compare_leases(
+    members: &Members,
+    first: usize,
+    second: usize,
+    limit: Duration,
+) -> Result<(), Failure> {
+    let pair = (members.only(first)?, members.only(second)?);
+    match timeout(limit, share_a_lease(&pair.0, &pair.1)).await {
+        Ok(Ok(())) => {}
+        Ok(Err(Trouble::LeaseGone)) => return Err(different(members, first, second)),
+        Ok(Err(_)) | Err(_) => warnings::log_once(format!(
+            "cannot verify that {} are one etcd cluster: name each member only once in the URL",
+            names(members, first, second)
+        )),
+    }
+    Ok(())
+}
+
 /// Revokes at `second` a lease that `first` granted.
 async fn share_a_lease(first: &Members, second: &Members) -> Result<(), Trouble> {
     let lease: Reply<GrantResponse> = first.call(rpc::GRANT, &GrantRequest { ttl: 60 }).await?;
@@ -180,10 +204,15 @@ async fn share_a_lease(first: &Members, second: &Members) -> Result<(), Trouble>
     Ok(())
 }
 
-fn different(members: &Members, first: usize, second: usize) -> Failure {
+fn names(members: &Members, first: usize, second: usize) -> String {
     let [first, second] =
         [first.min(second), first.max(second)].map(|at| &members.config.members[at]);
-    Failure::invalid(format!("{first} and {second} are different etcd clusters"))
+    format!("{first} and {second}")
+}
+
+fn different(members: &Members, first: usize, second: usize) -> Failure {
+    let names = names(members, first, second);
+    Failure::invalid(format!("{names} are different etcd clusters"))
         .with_hint("name only members of one cluster in the URL: see etcdctl member list")
 }
 

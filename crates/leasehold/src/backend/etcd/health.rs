@@ -25,6 +25,7 @@ use crate::{
         common::warnings,
         health::{Check, Finding},
     },
+    clock::Clock,
     error::ErrorKind,
 };
 
@@ -93,7 +94,7 @@ const NO_LEASE: i64 = -1;
 /// Sees that a majority answers, that this user may read, that the hosts are one cluster and that
 /// leases can be renewed. Logs what the version is known to break.
 pub(super) async fn check(store: &Store) -> Result<(), Failure> {
-    let members = &store.members;
+    let (members, began) = (&store.members, Clock::system().now());
     members.first_login().await?;
     let renewal = async {
         store.keep_alive(&[]).await?;
@@ -102,7 +103,7 @@ pub(super) async fn check(store: &Store) -> Result<(), Failure> {
             false => Ok(()),
         }
     };
-    let hosts = Box::pin(store.clusters.compare(members, ping(store)));
+    let hosts = Box::pin(store.clusters.compare(members, began, ping(store)));
     let others = async { Ok(join!(status(members), renewal)) };
     let ((), (status, renewal)) = try_join!(biased; hosts, others)?;
     // Not every user may ask.

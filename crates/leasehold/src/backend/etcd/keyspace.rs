@@ -10,7 +10,7 @@ use super::{
     transport::Transport as _,
     wire::{KeyValue, TxnRequest, TxnResponse},
 };
-use crate::backend::Failure;
+use crate::{backend::Failure, clock::Clock};
 
 /// The keys of an etcd, each with a mark that is written together with it.
 #[derive(Debug)]
@@ -30,12 +30,12 @@ pub(crate) struct Marked {
 impl Keyspace {
     /// Asks a member for a sign of life.
     pub(crate) async fn connect(config: &Config) -> Result<Self, Failure> {
-        let store = Store::new(config)?;
+        let (store, began) = (Store::new(config)?, Clock::system().now());
         store.members.first_login().await?;
         let keyspace = Self { store };
         let read = async { keyspace.read("~").await.map(drop) };
         let store = &keyspace.store;
-        Box::pin(store.clusters.compare(&store.members, read)).await?;
+        Box::pin(store.clusters.compare(&store.members, began, read)).await?;
         Ok(keyspace)
     }
 
