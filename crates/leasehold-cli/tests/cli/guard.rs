@@ -200,7 +200,8 @@ fn a_command_that_starts_a_session_is_no_daemon_that_may_outlive_the_lock() {
     // As on a terminal, it leads no process group, so it can start a session without a fork.
     let script = format!(
         "trap '' TERM; exec python3 -c 'import os
-os.setpgid(0, os.getppid()); os.setsid(); os.execlp(\"sleep\", \"sleep\", \"{}\")'",
+if os.getpgrp() == os.getpid(): os.setpgid(0, os.getppid())
+os.setsid(); os.execlp(\"sleep\", \"sleep\", \"{}\")'",
         marker.text()
     );
     let running = start_guarded(&store, &["--leave-daemons", "--grace", "1s"], &script);
@@ -221,7 +222,9 @@ fn an_orphan_that_reuses_the_commands_process_id_does_not_change_its_status() {
     let script = "setsid sh -c \"$0\" $$ & exit 3";
     let mut command = store.in_pid_namespace(env!("CARGO_BIN_EXE_leasehold"));
     let said = finish(command.args(["run", "j", "--", "sh", "-c", script, daemon]));
-    assert_eq!((said.code(), &*said.stdout), (3, "reused\n"), "{said:?}");
+    assert_eq!(said.code(), 3, "{said:?}");
+    // The portable code does not inherit the daemon, and may end before it.
+    assert!(IS_POSIX || said.stdout == "reused\n", "{said:?}");
 }
 
 #[test]

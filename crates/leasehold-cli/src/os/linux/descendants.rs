@@ -36,6 +36,8 @@ const SOME: i32 = 1 << 13;
 pub(crate) struct Descendants {
     /// The command.
     leader: Option<Pid>,
+    /// It was reaped, so another process may have its ID.
+    has_ended: bool,
     /// Children that were there before any command, and that are none of its business.
     strangers: HashSet<Pid>,
     /// Whether processes that made a session of their own may stay.
@@ -58,6 +60,7 @@ impl Descendants {
         prctl::set_child_subreaper(true)?;
         let mut descendants = Self {
             leader: None,
+            has_ended: false,
             strangers: HashSet::new(),
             daemons_stay: false,
             session: getsid(None)?,
@@ -177,7 +180,7 @@ impl Descendants {
     fn may_stay(&self, pid: Pid) -> bool {
         let is_daemon = || getsid(Some(pid)).is_ok_and(|session| session != self.session);
         let is_exempt = self.strangers.contains(&pid) || self.daemons_stay && is_daemon();
-        is_exempt && Some(pid) != self.leader
+        is_exempt && (self.has_ended || Some(pid) != self.leader)
     }
 
     fn is_childless(&mut self) -> bool {
@@ -186,7 +189,10 @@ impl Descendants {
     }
 
     fn bury(&mut self) {
-        self.changes.extend(reap());
+        for (pid, status) in reap() {
+            self.has_ended |= Some(pid) == self.leader && (status.exited() || status.signaled());
+            self.changes.push((pid, status));
+        }
     }
 }
 

@@ -70,19 +70,8 @@ impl ClusterIds {
         let read = async { read.await.map(|()| start.cancel()) };
         let ((), answers) = tokio::try_join!(biased; read, self.refresh(members, &start))?;
         self.conflict(members)?;
-        let elapsed = || Clock::system().now() - began;
-        let limit = (patience(members) * 9).max(elapsed() + patience(members));
-        // IDs derive from the settings, so separate servers with default settings share them.
-        for (index, (first, header)) in answers.iter().enumerate() {
-            let twin = answers[..index]
-                .iter()
-                .find(|it| it.1.member == header.member);
-            if let Some((second, _)) = twin {
-                let left = limit.saturating_sub(elapsed());
-                compare_leases(members, *first, *second, left).await?;
-            }
-        }
-        Ok(())
+        let left = (patience(members) * 9).saturating_sub(Clock::system().now() - began);
+        compare_leases(members, &answers, left.max(patience(members))).await
     }
 
     async fn refresh(
@@ -176,22 +165,36 @@ async fn identify(member: &Members) -> Option<Header> {
     }
 }
 
-/// Fails if two hosts do not share their leases. Without a result in `limit` it only warns, because
-/// the addresses of one member must stay usable while it is slow or full.
+/// Fails if hosts with one member ID do not share their leases. IDs derive from the settings, so
+/// separate servers with default settings have the same.
+///
+/// Without a result in `limit` it only warns, because the addresses of one member must stay usable
+/// while it is slow or full.
 async fn compare_leases(
     members: &Members,
-    first: usize,
-    second: usize,
+    answers: &[(usize, Header)],
     limit: Duration,
 ) -> Result<(), Failure> {
-    let pair = (members.only(first)?, members.only(second)?);
-    match timeout(limit, share_a_lease(&pair.0, &pair.1)).await {
-        Ok(Ok(())) => {}
-        Ok(Err(Trouble::LeaseGone)) => return Err(different(members, first, second)),
-        Ok(Err(_)) | Err(_) => warnings::log_once(format!(
-            "cannot verify that {} are one etcd cluster: name each member only once in the URL",
-            names(members, first, second)
-        )),
+    let mut tasks = JoinSet::new();
+    for (index, &(first, ref header)) in answers.iter().enumerate() {
+        let mut earlier = answers[..index].iter();
+        if let Some(&(second, _)) = earlier.find(|it| it.1.member == header.member) {
+            let pair = (members.only(first)?, members.only(second)?);
+            tasks.spawn(Context::current().scope(async move {
+                let outcome = timeout(limit, share_a_lease(&pair.0, &pair.1)).await;
+                (first, second, outcome)
+            }));
+        }
+    }
+    while let Some(Ok((first, second, outcome))) = tasks.join_next().await {
+        match outcome {
+            Ok(Ok(())) => {}
+            Ok(Err(Trouble::LeaseGone)) => return Err(different(members, first, second)),
+            Ok(Err(_)) | Err(_) => warnings::log_once(format!(
+                "cannot verify that {} are one etcd cluster: name each member only once in the URL",
+                names(members, first, second)
+            )),
+        }
     }
     Ok(())
 }
