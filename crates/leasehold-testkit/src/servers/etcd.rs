@@ -207,6 +207,15 @@ impl EtcdCluster {
         lines.map(str::to_owned).collect()
     }
 
+    /// Grants a lease with this ID, or with the server's choice for 0, and returns the ID.
+    #[must_use]
+    pub fn grant_lease(&self, id: i64) -> i64 {
+        let request = format!(r#"{{"TTL": 600, "ID": "{id}"}}"#);
+        let reply = post(self.address(0), "/v3/lease/grant", &request).unwrap();
+        let reply: serde_json::Value = serde_json::from_str(&reply).unwrap();
+        reply["ID"].as_str().unwrap().parse().unwrap()
+    }
+
     /// Which member leads, once those that run agree on one that runs.
     #[must_use]
     pub fn leader(&self) -> usize {

@@ -85,10 +85,8 @@ async fn slow_handshakes_do_not_skip_the_comparison() {
     assert_error(&error, ErrorKind::Invalid, "different etcd clusters");
 }
 
-/// As two containers with default settings are.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "deep: it starts two servers for one error"]
-async fn separate_servers_with_the_same_ids_are_refused_and_two_addresses_of_one_are_not() {
+/// Separate servers with the same IDs, as containers with default settings are.
+fn twins<const N: usize>() -> [EtcdCluster; N] {
     let peer = leasehold_testkit::servers::refusing_address();
     let options = EtcdOptions {
         arguments: vec![
@@ -98,7 +96,54 @@ async fn separate_servers_with_the_same_ids_are_refused_and_two_addresses_of_one
         ],
         ..EtcdOptions::default()
     };
-    let [first, second] = [(); 2].map(|()| EtcdCluster::start_with(1, &options));
+    [(); N].map(|()| EtcdCluster::start_with(1, &options))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: it starts three servers for one error"]
+async fn a_stalled_host_does_not_hide_that_the_others_are_separate() {
+    let servers = twins::<3>();
+    let [first, second, stalled] = [
+        Proxy::start(servers[0].address(0)).await,
+        Proxy::start(servers[1].address(0)).await,
+        Proxy::start(servers[2].address(0)).await,
+    ];
+    let round_trip = Duration::from_millis(300);
+    first.distance(round_trip);
+    second.distance(round_trip);
+    let hosts = [&first, &second, &stalled].map(|it| it.address().to_string());
+    let url = format!("etcd://{}", hosts.join(","));
+    // It reports its ID first, and stalls before the others have reported theirs.
+    let stall = async {
+        tokio::time::sleep(round_trip).await;
+        stalled.black_hole();
+    };
+    let builder = patient().connect_timeout(Duration::from_secs(20));
+    let (connected, ()) = tokio::join!(builder.connect(&url), stall);
+    let error = connected.unwrap_err();
+    assert_error(&error, ErrorKind::Invalid, "different etcd clusters");
+}
+
+/// A server counts lease IDs up from its member ID and start time, so those of twins can collide.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: it starts two servers for one error"]
+async fn the_comparison_revokes_no_lease_of_another_client() {
+    let [first, second] = twins();
+    let last_ids = [first.grant_lease(0), second.grant_lease(0)];
+    // These 30 grants advance each server's counter to the start of the range.
+    for offset in 31..=60 {
+        let _ = second.grant_lease(last_ids[0] + offset);
+        let _ = first.grant_lease(last_ids[1] + offset);
+    }
+    let url = format!("{},{}", first.url(), second.address(0));
+    let error = patient().connect(&url).await.unwrap_err();
+    assert_error(&error, ErrorKind::Invalid, "different etcd clusters");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: it starts two servers for one error"]
+async fn separate_servers_with_the_same_ids_are_refused_and_two_addresses_of_one_are_not() {
+    let [first, second] = twins();
     let url = format!("{},{}", first.url(), second.address(0));
     let error = patient().connect(&url).await.unwrap_err();
     assert_error(&error, ErrorKind::Invalid, "different etcd clusters");

@@ -25,6 +25,7 @@ use super::{
 use crate::{
     backend::{Failure, common::warnings, hedge::Context},
     clock::Clock,
+    random::Random,
 };
 
 /// The cluster ID that each host reported last; 0 if it has not yet.
@@ -177,8 +178,9 @@ async fn compare_leases(
 ) -> Result<(), Failure> {
     let mut tasks = JoinSet::new();
     for (index, &(first, ref header)) in answers.iter().enumerate() {
-        let mut earlier = answers[..index].iter();
-        if let Some(&(second, _)) = earlier.find(|it| it.1.member == header.member) {
+        // All pairs, so that a stalled host does not hide that two others are separate.
+        let earlier = answers[..index].iter();
+        for &(second, _) in earlier.filter(|it| it.1.member == header.member) {
             let pair = (members.only(first)?, members.only(second)?);
             tasks.spawn(Context::current().scope(async move {
                 let outcome = timeout(limit, share_a_lease(&pair.0, &pair.1)).await;
@@ -201,10 +203,23 @@ async fn compare_leases(
 
 /// Revokes at `second` a lease that `first` granted.
 async fn share_a_lease(first: &Members, second: &Members) -> Result<(), Trouble> {
-    let lease: Reply<GrantResponse> = first.call(rpc::GRANT, &GrantRequest { ttl: 60 }).await?;
-    let request = RevokeRequest { id: lease.value.id };
+    let id = match grant_unique(first).await {
+        Ok(id) => id,
+        // After a lost reply, etcd refuses the call's own retry, because the ID exists.
+        Err(_) => grant_unique(first).await?,
+    };
+    let request = RevokeRequest { id };
     let _: Reply<RevokeResponse> = second.call(rpc::REVOKE, &request).await?;
     Ok(())
+}
+
+/// Grants a lease with a random ID. Servers count IDs up from their member ID and start time, so an
+/// ID that one of them chose could be that of a holder's lease on the other.
+async fn grant_unique(member: &Members) -> Result<i64, Trouble> {
+    let id = (Random::system().bits() >> 1).cast_signed();
+    let request = GrantRequest { ttl: 60, id };
+    let lease: Reply<GrantResponse> = member.call(rpc::GRANT, &request).await?;
+    Ok(lease.value.id)
 }
 
 fn names(members: &Members, first: usize, second: usize) -> String {

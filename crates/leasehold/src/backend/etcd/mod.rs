@@ -67,7 +67,7 @@ impl Etcd {
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it leaves nothing behind.
+    /// If dropped, it leaves at most some empty leases, which expire in a minute.
     pub async fn connect(config: Config) -> Result<Self, Failure> {
         let store = Arc::new(Store::new(&config)?);
         let limit = config.connect_timeout;

@@ -114,7 +114,10 @@ impl Transport for Store {
     }
 
     async fn grant(&self, seconds: i64) -> Result<(i64, i64), Failure> {
-        let request = GrantRequest { ttl: seconds };
+        let request = GrantRequest {
+            ttl: seconds,
+            id: 0,
+        };
         let answer: Reply<GrantResponse> = self.members.call(rpc::GRANT, &request).await?;
         let GrantResponse { id, ttl } = answer.value;
         if id == 0 || ttl < seconds {

@@ -201,6 +201,9 @@ pub struct TxnResponse {
 pub struct GrantRequest {
     #[prost(int64, tag = "1")]
     pub ttl: i64,
+    /// With 0, the server chooses the ID.
+    #[prost(int64, tag = "2")]
+    pub id: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
