@@ -2,7 +2,7 @@
 //! Ctrl-C, Ctrl-Z and `fg` to both. The wrapper only relays them to a command outside that group.
 
 use nix::{
-    sys::signal::{Signal, killpg},
+    sys::signal::{Signal, kill, killpg},
     unistd::{getpgid, getpgrp},
 };
 
@@ -38,9 +38,7 @@ impl Supervisor<'_> {
 
     /// Stops together with the command, until the job is continued.
     pub(super) fn suspend(&self) {
-        // No such group exists while the command shares that of the wrapper.
-        let group = self.command.leader();
-        let _ = killpg(group, Signal::SIGTSTP);
+        self.signal_group(Signal::SIGTSTP);
         let plan = self.plan();
         let (what, at) = match self.options.on_lost {
             OnLost::Term => ("the command is terminated", plan.term.min(plan.kill)),
@@ -51,6 +49,15 @@ impl Supervisor<'_> {
         self.talk.say(Level::Warning, text);
         self.talk.flush();
         self.signals.suspend();
-        let _ = killpg(group, Signal::SIGCONT);
+        self.signal_group(Signal::SIGCONT);
+    }
+
+    /// Signals the command's own process group. It has none while it shares that of the wrapper.
+    fn signal_group(&self, signal: Signal) {
+        let leader = self.command.leader();
+        let is_reused = self.command.exit().is_some() && kill(leader, None).is_ok();
+        if !is_reused {
+            let _ = killpg(leader, signal);
+        }
     }
 }

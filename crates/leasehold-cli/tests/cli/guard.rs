@@ -228,6 +228,25 @@ fn an_orphan_that_reuses_the_commands_process_id_does_not_change_its_status() {
 }
 
 #[test]
+#[ignore = "deep: it needs a writable /proc/sys in its PID namespace"]
+fn a_daemon_that_reuses_the_commands_process_id_gets_no_signal_and_keeps_no_lock() {
+    // The portable code does not inherit the worker, and may end before it.
+    if IS_POSIX {
+        return;
+    }
+    let script = include_str!("reuse_pid.py");
+    for guard in ["alive", "killed"] {
+        let store = Store::new();
+        let mut command = store.in_pid_namespace("--mount-proc");
+        command.args([env!("CARGO_BIN_EXE_leasehold"), "run", "j"]);
+        command.args(["--leave-daemons", "--on-lost", "warn", "--"]);
+        let said = finish(command.args(["python3", "-c", script, guard]));
+        let outcome = (said.code(), said.stdout.as_str());
+        assert_eq!(outcome, (3, "pending: 0\n"), "{guard}: {said:?}");
+    }
+}
+
+#[test]
 fn with_on_lost_warn_a_stopped_guard_process_saves_nobody_from_max_hold() {
     let store = Store::new();
     let marker = Marker::new();

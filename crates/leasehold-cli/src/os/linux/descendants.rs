@@ -10,7 +10,10 @@
 use std::{collections::HashSet, fs, io, process, thread};
 
 use nix::{
-    sys::{prctl, signal::Signal},
+    sys::{
+        prctl,
+        signal::{Signal, kill, killpg},
+    },
     unistd::{Pid, getpgid, getsid},
 };
 use rustix::{
@@ -34,10 +37,10 @@ const SOME: i32 = 1 << 13;
 /// The descendants of this process, who are to end together.
 #[derive(Debug)]
 pub(crate) struct Descendants {
-    /// The command.
+    /// The command, until it is reaped and its ID can be reused.
     leader: Option<Pid>,
-    /// It was reaped, so another process may have its ID.
-    has_ended: bool,
+    /// The ID of the command's own process group, until it can be reused.
+    group: Option<Pid>,
     /// Children that were there before any command, and that are none of its business.
     strangers: HashSet<Pid>,
     /// Whether processes that made a session of their own may stay.
@@ -60,7 +63,7 @@ impl Descendants {
         prctl::set_child_subreaper(true)?;
         let mut descendants = Self {
             leader: None,
-            has_ended: false,
+            group: None,
             strangers: HashSet::new(),
             daemons_stay: false,
             session: getsid(None)?,
@@ -75,6 +78,7 @@ impl Descendants {
     /// session of their own may stay if `daemons_stay`.
     pub(crate) fn follow(&mut self, leader: Pid, daemons_stay: bool) {
         self.leader = Some(leader);
+        self.group = Some(leader);
         self.daemons_stay = daemons_stay;
     }
 
@@ -141,7 +145,7 @@ impl Descendants {
             // A group of the command's own has the number of a child or of the command; a child may
             // have joined one of somebody else's.
             let group = getpgid(Some(pid)).unwrap_or(pid);
-            let is_own = group == pid || Some(group) == self.leader;
+            let is_own = group == pid || Some(group) == self.group;
             let whom = if is_own { group } else { pid };
             if only.is_some_and(|only| only != group) || told.contains(&whom) {
                 continue;
@@ -180,7 +184,7 @@ impl Descendants {
     fn may_stay(&self, pid: Pid) -> bool {
         let is_daemon = || getsid(Some(pid)).is_ok_and(|session| session != self.session);
         let is_exempt = self.strangers.contains(&pid) || self.daemons_stay && is_daemon();
-        is_exempt && (self.has_ended || Some(pid) != self.leader)
+        is_exempt && Some(pid) != self.leader
     }
 
     fn is_childless(&mut self) -> bool {
@@ -189,9 +193,12 @@ impl Descendants {
     }
 
     fn bury(&mut self) {
-        for (pid, status) in reap() {
-            self.has_ended |= Some(pid) == self.leader && (status.exited() || status.signaled());
-            self.changes.push((pid, status));
+        self.changes.extend(reap());
+        // The wrapper has to ask, because it is the guard process that reaps the command.
+        let is_free = |probe| probe == Err(nix::Error::ESRCH);
+        self.leader.take_if(|pid| is_free(kill(*pid, None)));
+        if self.leader.is_none() {
+            self.group.take_if(|group| is_free(killpg(*group, None)));
         }
     }
 }
