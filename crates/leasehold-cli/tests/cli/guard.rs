@@ -1,6 +1,7 @@
 //! A wrapper that is killed or stopped: its command is gone before the lease could pass on.
 
 use std::{
+    io::{self, Write},
     thread,
     time::{Duration, Instant},
 };
@@ -240,7 +241,13 @@ fn a_daemon_that_reuses_the_commands_process_id_gets_no_signal_and_keeps_no_lock
         let mut command = store.in_pid_namespace("--mount-proc");
         command.args([env!("CARGO_BIN_EXE_leasehold"), "run", "j"]);
         command.args(["--leave-daemons", "--on-lost", "warn", "--"]);
-        let said = finish(command.args(["python3", "-c", script, guard]));
+        let (stdin, mut proceed) = io::pipe().unwrap();
+        let running = Running::start(command.args(["python3", "-c", script, guard]).stdin(stdin));
+        for message in ["the command ended and left", "suspended"] {
+            wait_until(message, || running.stderr().contains(message));
+            writeln!(proceed).unwrap();
+        }
+        let said = running.end();
         let outcome = (said.code(), said.stdout.as_str());
         assert_eq!(outcome, (3, "pending: 0\n"), "{guard}: {said:?}");
     }

@@ -12,21 +12,12 @@ def wait_until(condition):
         time.sleep(0.01)
 
 
-def sync_with_wrapper():
-    """The second round trip starts after the wrapper has read all earlier events."""
-    for _ in range(2):
-        os.kill(1, signal.SIGUSR1)
-        assert signal.sigtimedwait([signal.SIGUSR1], 10), "the worker got no signal"
-
-
 command, guard = os.getpid(), os.getppid()
 signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
 if os.fork():
     sys.exit(3)
 os.setpgid(0, 0)
-status = Path(f"/proc/{command}/status")
-wait_until(lambda: not status.exists())
-sync_with_wrapper()
+input()  # The wrapper knows that the command has ended.
 if not os.fork():
     Path("/proc/sys/kernel/ns_last_pid").write_text(str(command - 1))
     if not os.fork():
@@ -39,5 +30,8 @@ if sys.argv[1] == "killed":
     os.kill(guard, signal.SIGKILL)
     wait_until(lambda: os.getppid() == 1)
 os.kill(1, signal.SIGTSTP)
-sync_with_wrapper()
+input()  # The wrapper has passed it on.
+os.kill(1, signal.SIGUSR1)
+assert signal.sigtimedwait([signal.SIGUSR1], 30), "the worker got no signal"
+status = Path(f"/proc/{command}/status")
 print("pending:", int(status.read_text().split("ShdPnd:")[1].split()[0], 16))
