@@ -5,7 +5,7 @@ use std::{
     net::{SocketAddr, TcpStream},
 };
 
-use leasehold_testkit::servers::EtcdCluster;
+use leasehold_testkit::{proxy::Proxy, servers::EtcdCluster};
 use leasehold_tests::cluster::LONG;
 use tokio::time::{Duration, Instant, sleep};
 
@@ -119,4 +119,18 @@ async fn the_retries_of_a_release_share_one_lease_for_the_minimum_hold() {
     client.shutdown(LONG).await.unwrap();
     let other = connect(&format!("etcd://alice:wonder@{member}")).await;
     assert!(other.lock("a").try_acquire().await.unwrap().is_none());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn comparing_the_addresses_of_a_member_costs_no_login_per_pair() {
+    let cluster = EtcdCluster::start(1);
+    let mut aliases = Vec::new();
+    for _ in 0..6 {
+        aliases.push(Proxy::start(cluster.address(0)).await);
+    }
+    let hosts = Vec::from_iter(aliases.iter().map(|it| it.address().to_string()));
+    connect(&format!("etcd://alice:wonder@{}", hosts.join(","))).await;
+    // One for the client and one per host, each of which a busy machine may repeat.
+    let logins = calls(cluster.address(0), "Authenticate");
+    assert!((1..=14).contains(&logins), "{logins}");
 }

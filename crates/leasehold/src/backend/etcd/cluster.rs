@@ -1,7 +1,7 @@
 //! Checks that the hosts of a URL are one cluster. Two clusters would each grant every lock.
 
 use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -176,12 +176,17 @@ async fn compare_leases(
     answers: &[(usize, Header)],
     limit: Duration,
 ) -> Result<(), Failure> {
+    let mut hosts = Vec::new();
+    for (at, Header { member, .. }) in answers {
+        if answers.iter().filter(|it| it.1.member == *member).count() > 1 {
+            hosts.push((*at, *member, Arc::new(Host::new(members.only(*at)?))));
+        }
+    }
     let mut tasks = JoinSet::new();
-    for (index, &(first, ref header)) in answers.iter().enumerate() {
+    for (index, &(first, member, ref host)) in hosts.iter().enumerate() {
         // All pairs, so that a stalled host does not hide that two others are separate.
-        let earlier = answers[..index].iter();
-        for &(second, _) in earlier.filter(|it| it.1.member == header.member) {
-            let pair = (members.only(first)?, members.only(second)?);
+        for &(second, _, ref other) in hosts[..index].iter().filter(|it| it.1 == member) {
+            let pair = (Arc::clone(host), Arc::clone(other));
             tasks.spawn(Context::current().scope(async move {
                 let outcome = timeout(limit, share_a_lease(&pair.0, &pair.1)).await;
                 (first, second, outcome)
@@ -201,24 +206,27 @@ async fn compare_leases(
     Ok(())
 }
 
+/// A client of one host. Its calls take turns, so that they share one login.
+type Host = tokio::sync::Mutex<Arc<Members>>;
+
 /// Revokes at `second` a lease that `first` granted.
-async fn share_a_lease(first: &Members, second: &Members) -> Result<(), Trouble> {
+async fn share_a_lease(first: &Host, second: &Host) -> Result<(), Trouble> {
     let id = match grant_unique(first).await {
         Ok(id) => id,
         // After a lost reply, etcd refuses the call's own retry, because the ID exists.
         Err(_) => grant_unique(first).await?,
     };
     let request = RevokeRequest { id };
-    let _: Reply<RevokeResponse> = second.call(rpc::REVOKE, &request).await?;
+    let _: Reply<RevokeResponse> = second.lock().await.call(rpc::REVOKE, &request).await?;
     Ok(())
 }
 
 /// Grants a lease with a random ID. Servers count IDs up from their member ID and start time, so an
 /// ID that one of them chose could be that of a holder's lease on the other.
-async fn grant_unique(member: &Members) -> Result<i64, Trouble> {
+async fn grant_unique(host: &Host) -> Result<i64, Trouble> {
     let id = (Random::system().bits() >> 1).cast_signed();
     let request = GrantRequest { ttl: 60, id };
-    let lease: Reply<GrantResponse> = member.call(rpc::GRANT, &request).await?;
+    let lease: Reply<GrantResponse> = host.lock().await.call(rpc::GRANT, &request).await?;
     Ok(lease.value.id)
 }
 
