@@ -6,7 +6,7 @@ use crate::{
     client::Client,
     driver::{acquire::acquire, caller::Caller, spec::LockSpec},
     error::{ErrorKind, Result},
-    once_per::longest_lifetime,
+    jobs::longest_lifetime,
 };
 
 /// The longest pause between two attempts.

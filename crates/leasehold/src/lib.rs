@@ -97,8 +97,6 @@ pub mod random;
 mod builder;
 mod client;
 mod connect;
-#[cfg(feature = "cron")]
-mod cron;
 mod diagnose;
 mod driver;
 mod election;
@@ -111,7 +109,6 @@ mod lease;
 mod lock;
 mod multi_guard;
 mod multi_lock;
-mod once_per;
 mod os;
 mod process;
 mod request;
@@ -124,12 +121,12 @@ mod terms;
 
 pub use builder::ClientBuilder;
 pub use client::Client;
-#[cfg(feature = "cron")]
-pub use cron::{Cron, Occurrence};
 pub use election::{Election, Leader, Leadership, Observe};
 pub use error::{Error, ErrorKind, Result};
 pub use guard::Guard;
-pub use jobs::{JobOutcome, JobRecord, JobRun, Overview};
+#[cfg(feature = "cron")]
+pub use jobs::{Cron, Occurrence};
+pub use jobs::{JobOutcome, JobRecord, JobRun, OncePer, Overview};
 pub use lazy::LazyClient;
 pub use lease::Lease;
 pub use leasehold_core::{
@@ -140,7 +137,6 @@ pub use leasehold_core::{
 pub use lock::Lock;
 pub use multi_guard::MultiGuard;
 pub use multi_lock::MultiLock;
-pub use once_per::OncePer;
 pub use request::LockRequest;
 pub use run::RunError;
 pub use rw_lock::RwLock;

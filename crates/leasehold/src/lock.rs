@@ -6,7 +6,7 @@ use crate::{
     client::Client,
     error::Result,
     guard::Guard,
-    once_per::{OncePer, Timing},
+    jobs::{OncePer, Timing},
     run::RunError,
     terms::{Terms, terms},
 };

@@ -13,13 +13,13 @@ use leasehold_core::{FencingToken, Holder, HolderKind, Label, Name, Owner, Ttl};
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    cron::span,
     recorder::{Flush, Recording},
     wire::{self, MARKER_PREFIX, MARKER_VERSION},
     writer::Writer,
 };
 use crate::{
     backend::Failure,
-    cron::span,
     driver::{Shared, caller::Caller, observer::Observer},
     error::{Error, ErrorKind, Result},
 };

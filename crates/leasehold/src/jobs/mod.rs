@@ -1,254 +1,37 @@
-//! Records of periodic jobs, built on read locks and minimum holds.
+//! Scheduled jobs. Every rule about them is here; the CLI and the packages only call it.
+//!
+//! | Question | Modules |
+//! |---|---|
+//! | When is a job due? | `cron` |
+//! | Which call runs it? | `job`, and from there `occurrence`, `period` or `manual` |
+//! | Has an occurrence started? | `markers` |
+//! | How did its runs end? | `recorder` writes a `record`, and `query` reads it |
+//! | How is that stored? | `wire` and `writer`, as read locks with minimum holds |
 
-use std::time::{Duration, UNIX_EPOCH};
-
-use leasehold_core::{FencingToken, HolderKind, Name, Status};
-
-pub use self::record::{JobOutcome, JobRecord, JobRun};
 #[cfg(feature = "cron")]
-pub(crate) use self::recorder::Flush;
-use self::{
-    record::Entries,
-    wire::{Entry, Kind},
-    writer::Writer,
+pub use self::cron::{Cron, Occurrence};
+pub use self::{
+    job::OncePer,
+    query::Overview,
+    record::{JobOutcome, JobRecord, JobRun},
 };
 pub(crate) use self::{
+    job::{Timing, longest_lifetime},
     recorder::Recording,
-    wire::{Plan, is_companion},
-};
-use crate::{
-    backend::{
-        common::warnings,
-        health::{Check, Finding},
-    },
-    client::Client,
-    error::{Error, ErrorKind, Result},
+    wire::is_companion,
 };
 
 #[cfg(feature = "cron")]
-pub(crate) mod markers;
+mod cron;
+mod job;
+mod manual;
+#[cfg(feature = "cron")]
+mod markers;
+#[cfg(feature = "cron")]
+mod occurrence;
+mod period;
+mod query;
 mod record;
 mod recorder;
 mod wire;
 mod writer;
-
-const RECORDS: Check = Check::new(
-    "job records",
-    "periodic jobs still run, but leasehold jobs and its alerts may not see them",
-    "allow this client to use the lock leasehold-job.NAME for each job, and \
-     leasehold-job.leasehold-doctor for this check",
-);
-
-/// The locks and job records under a prefix. Made by [`Client::overview`].
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct Overview {
-    /// As from [`Client::list`].
-    pub locks: Vec<Status>,
-    /// As from [`Client::jobs`]. Empty if the store has no records or denies access to them.
-    pub jobs: Vec<JobRecord>,
-    /// The error, if the store denies access to the records but not to the locks.
-    pub jobs_denied: Option<Error>,
-    /// Why some are missing, as from [`Client::list_partial`].
-    pub incomplete: Option<Error>,
-}
-
-impl Client {
-    /// The record of the periodic job `name`; `None` if it has expired, or no run was
-    /// [recorded](crate::OncePer::with_record).
-    ///
-    /// # Errors
-    ///
-    /// As [`inspect`](Self::inspect), and `Unsupported` on a store without periodic jobs.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe: it changes nothing.
-    pub async fn job(&self, name: &str) -> Result<Option<JobRecord>> {
-        self.require_jobs()?;
-        let companion = wire::companion(wire::PREFIX, &Name::new(name)?)?;
-        let status = self.inspect(companion.as_str()).await?;
-        Ok(self.records(&[status]).pop())
-    }
-
-    /// The records of the periodic jobs whose names begin with `prefix`, sorted by name.
-    ///
-    /// # Errors
-    ///
-    /// As [`list`](Self::list), and `Unsupported` on a store without periodic jobs.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe: it changes nothing.
-    pub async fn jobs(&self, prefix: &str) -> Result<Vec<JobRecord>> {
-        let (records, damaged) = self.jobs_partial(prefix).await?;
-        for name in damaged {
-            warnings::log_once(format!(
-                "the record of the job {name:?} is damaged, so it is not listed: see leasehold status {}NAME",
-                wire::PREFIX
-            ));
-        }
-        Ok(records)
-    }
-
-    /// Like [`jobs`](Self::jobs), and also names the jobs whose records are damaged. SQL databases,
-    /// buckets and Kubernetes do not list those.
-    ///
-    /// # Errors
-    ///
-    /// As [`jobs`](Self::jobs).
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe: it changes nothing.
-    pub async fn jobs_partial(&self, prefix: &str) -> Result<(Vec<JobRecord>, Vec<String>)> {
-        self.require_jobs()?;
-        let (entries, missing) = self.scan(&format!("{}{prefix}", wire::PREFIX)).await?;
-        let damaged = entries
-            .iter()
-            .filter(|it| it.holders.iter().any(|it| it.kind == HolderKind::WrongType))
-            .filter_map(|it| Some(it.name.strip_prefix(wire::PREFIX)?.into()));
-        missing.map_or_else(|| Ok((self.records(&entries), damaged.collect())), Err)
-    }
-
-    /// Lists both locks and job records. Without a prefix, that takes only one scan of the store.
-    ///
-    /// # Errors
-    ///
-    /// As [`list_partial`](Self::list_partial).
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe: it changes nothing.
-    pub async fn overview(&self, prefix: &str) -> Result<Overview> {
-        let (mut locks, mut incomplete) = self.scan(prefix).await?;
-        let mut jobs_denied = None;
-        let jobs = match prefix {
-            "" => self.records(&locks),
-            _ => self.jobs(prefix).await.unwrap_or_else(|error| {
-                match error.kind() {
-                    ErrorKind::Unsupported => {}
-                    ErrorKind::Denied => jobs_denied = Some(error),
-                    _ => {
-                        incomplete.get_or_insert(error);
-                    }
-                }
-                Vec::new()
-            }),
-        };
-        locks.retain(|it| !is_companion(it));
-        Ok(Overview {
-            locks,
-            jobs,
-            jobs_denied,
-            incomplete,
-        })
-    }
-
-    /// Deletes the record of a retired job, which would otherwise be overdue until it expires.
-    /// Returns whether there was one. The job's lock is not affected.
-    ///
-    /// # Errors
-    ///
-    /// As [`job`](Self::job), and `Ambiguous`.
-    ///
-    /// # Cancel safety
-    ///
-    /// Not safe: a part of the record may be gone. Call it again.
-    pub async fn forget_job(&self, name: &str) -> Result<bool> {
-        let writer = self.writer(name)?;
-        let status = self.inspect(writer.name.as_str()).await?;
-        let removed = writer.remove(&Entries::of(&status).owners()).await;
-        removed.map_err(|failure| writer.shared.error(failure))?;
-        Ok(is_companion(&status))
-    }
-
-    /// Records a failed call that has no lock, unless `plan` finds that it was not due.
-    pub(crate) async fn record_unstarted(
-        &self,
-        name: &str,
-        plan: impl Future<Output = Result<Option<Plan>>> + Send,
-        status: Option<i32>,
-    ) -> Result<()> {
-        let writer = self.writer(name)?;
-        // First, so that a run which `plan` does not see has a greater token, and replaces this.
-        let before = self.inspect(writer.name.as_str()).await?;
-        let Some(plan) = plan.await? else {
-            return Ok(());
-        };
-        let before = Entries::of(&before);
-        let entry = Entry {
-            status,
-            ..Entry::new(
-                Kind::Unstarted,
-                before.token().unwrap_or(FencingToken::MIN),
-                plan,
-            )
-        };
-        let write = async {
-            let owner = writer.owner(&entry.label());
-            writer.store(&owner, before.retention_for(&entry)).await?;
-            let after = writer.read().await?;
-            writer.remove(&Entries::of(&after).obsolete(&entry)).await
-        };
-        write.await.map_err(|failure| writer.shared.error(failure))
-    }
-
-    /// Writes and removes an entry of the record of `name`; `None` if the store has no records.
-    pub(crate) async fn diagnose_records(&self, name: &str) -> Option<Finding> {
-        let writer = self.writer(name).ok()?;
-        // A heartbeat alone is no run, so no monitor sees this.
-        let entry = Entry::new(
-            Kind::Heartbeat,
-            FencingToken::MAX,
-            Plan::new(UNIX_EPOCH, Duration::ZERO),
-        );
-        let owner = writer.owner(&entry.label());
-        let probe = async {
-            writer.store(&owner, entry.plan.retention()).await?;
-            writer.remove(&[&owner]).await
-        };
-        Some(match probe.await {
-            Ok(()) => RECORDS.good("can be written"),
-            // No lock is at risk, and permissions may differ from name to name.
-            Err(failure) => RECORDS.unknown(format!("cannot write a test record: {failure}")),
-        })
-    }
-
-    fn writer(&self, job: &str) -> Result<Writer> {
-        self.require_jobs()?;
-        let name = wire::companion(wire::PREFIX, &Name::new(job)?)?;
-        Ok(Writer::new(
-            &self.driver().shared,
-            name,
-            self.defaults().ttl,
-        ))
-    }
-
-    fn records(&self, entries: &[Status]) -> Vec<JobRecord> {
-        let now = self
-            .clock()
-            .wall()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
-        let entries = entries
-            .iter()
-            .filter(|it| it.name.starts_with(wire::PREFIX));
-        let mut records: Vec<_> = entries
-            .filter_map(|it| Entries::of(it).record(now))
-            .collect();
-        records.sort_by(|a, b| a.name.cmp(&b.name));
-        records
-    }
-
-    /// Fails on a store without periodic jobs.
-    pub(crate) fn require_jobs(&self) -> Result<()> {
-        let store = self.capabilities();
-        if store.min_hold {
-            return Ok(());
-        }
-        let message = format!("the {} store does not support periodic jobs", store.name);
-        Err(Error::new(ErrorKind::Unsupported, message)
-            .with_hint("use a store with minimum holds, such as Redis, PostgreSQL or etcd"))
-    }
-}

@@ -4,18 +4,15 @@ use std::{env, time::Duration};
 
 use leasehold_core::{Holder, HolderKind, lifecycle::Event};
 
+#[cfg(feature = "cron")]
+use super::occurrence;
+use super::{JobOutcome, period, wire::Plan};
 use crate::{
     error::{Error, ErrorKind, Result},
     guard::Guard,
-    jobs::{JobOutcome, Plan},
     run::RunError,
     terms::Terms,
 };
-
-mod manual;
-#[cfg(feature = "cron")]
-mod occurrence;
-mod period;
 
 /// A job that runs on one host per period, or per occurrence of a cron schedule. Made by
 /// [`Lock::once_per`](crate::Lock::once_per), or by `Lock::cron` with the feature `cron`. What the
@@ -43,11 +40,11 @@ mod period;
 #[derive(Clone, Debug)]
 #[must_use = "a job does nothing until it is run"]
 pub struct OncePer {
-    terms: Terms,
+    pub(super) terms: Terms,
     timing: Timing,
-    retry_failed: bool,
-    unaligned: bool,
-    record: bool,
+    pub(super) retry_failed: bool,
+    pub(super) unaligned: bool,
+    pub(super) record: bool,
     overdue_after: Option<Duration>,
 }
 
@@ -278,7 +275,7 @@ impl OncePer {
     }
 
     /// What to record about a run that starts now.
-    fn plan(&self, period: Duration, manual: bool) -> Plan {
+    pub(super) fn plan(&self, period: Duration, manual: bool) -> Plan {
         Plan {
             unaligned: self.unaligned,
             manual,
@@ -320,7 +317,7 @@ impl OncePer {
 }
 
 /// The holder that made an attempt `busy`, with its age.
-async fn current_holder(terms: &Terms, busy: &Error) -> Result<Option<Holder>> {
+pub(super) async fn current_holder(terms: &Terms, busy: &Error) -> Result<Option<Holder>> {
     Ok(match busy.holder().filter(|it| it.held_for.is_some()) {
         Some(holder) => Some(holder.clone()),
         None => terms.client.inspect(terms.name()).await?.holders.pop(),
@@ -335,7 +332,7 @@ fn set_result(guard: &Guard, outcome: JobOutcome, status: Option<i32>) {
 }
 
 /// Whether the lease was renewed or changed hands since the `previous` poll.
-fn has_heartbeat(holder: &Holder, previous: Option<&Holder>) -> bool {
+pub(super) fn has_heartbeat(holder: &Holder, previous: Option<&Holder>) -> bool {
     previous.is_some_and(|it| it.value != holder.value || it.remaining < holder.remaining)
 }
 

@@ -1,6 +1,6 @@
 //! Decides which call runs an occurrence of a cron schedule.
 //!
-//! The job's lock keeps runs from overlapping, and [markers](crate::jobs::markers) keep an occurrence
+//! The job's lock keeps runs from overlapping, and [markers](super::markers) keep an occurrence
 //! from starting twice. The lock's short minimum hold is for hosts that use a period, and so read
 //! no markers.
 
@@ -11,17 +11,19 @@ use std::{
 
 use leasehold_core::{Holder, HolderKind, Mode, Ttl, lifecycle::Event};
 
-use super::{OncePer, current_holder, has_heartbeat, longest_lifetime, manual};
+use super::{
+    cron::{Cron, MAX_SKEW, Occurrence, span},
+    job::{OncePer, current_holder, has_heartbeat, longest_lifetime},
+    manual,
+    markers::{Marker, Markers},
+    recorder::{Flush, Recording},
+    wire::Plan,
+};
 use crate::{
     backend::common::warnings,
-    cron::{Cron, MAX_SKEW, Occurrence, span},
     driver::{acquire, caller::Caller, release, spec::LockSpec},
     error::{Error, ErrorKind, Result},
     guard::Guard,
-    jobs::{
-        Flush, Plan, Recording,
-        markers::{Marker, Markers},
-    },
 };
 
 /// How long a new holder may take to write a marker.

@@ -4,12 +4,15 @@ use std::time::Duration;
 
 use leasehold_core::{Holder, HolderKind, Mode, Ttl};
 
-use super::{OncePer, current_holder, has_heartbeat, longest_lifetime, manual};
+use super::{
+    Recording,
+    job::{OncePer, current_holder, has_heartbeat, longest_lifetime},
+    manual,
+};
 use crate::{
     backend::common::warnings,
     error::{Error, ErrorKind, Result},
     guard::Guard,
-    jobs::Recording,
     terms,
 };
 
