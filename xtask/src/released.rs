@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// The released commits, oldest first.
-pub(crate) const COMMITS: [&str; 4] = ["be79a49", "fe9baf5", "0b86c38", "0436469"];
+pub(crate) const COMMITS: [&str; 5] = ["be79a49", "fe9baf5", "0b86c38", "0436469", "8b28fc14"];
 
 /// Builds each released CLI with all stores, once, and puts it where tests look for programs.
 pub(crate) fn build_clis() -> Result<()> {

@@ -225,3 +225,38 @@ test('memoryStore', async (t) => {
     await store.close()
   }
 })
+
+// What commit 8b28fc14 added. `applications/orms.test.mjs` calls `claim` with Knex.
+
+test('cron', async (t) => {
+  const locks = client(t)
+  const job = locks.cron('report', '@yearly', {
+    timezone: 'UTC',
+    deadline: '365d',
+    retryFailed: true,
+    record: true,
+    overdueAfter: '2h',
+    ttl: '10m',
+    label: 'a',
+    atMost: '1h',
+  })
+  locks.cron('other', '0 6 * * 1-5', { timezone: 'Europe/Berlin', progressWithin: '10m' })
+  assert(job instanceof Job)
+  const occurrence = await job.runNow((guard) => guard.occurrence, { signal })
+  assert.deepEqual(occurrence, new Date(Date.UTC(new Date().getUTCFullYear(), 0)))
+  assert.equal(await job.run(() => 'again', { signal }), null)
+  const [{ lastRun }] = await locks.jobs()
+  assert.deepEqual([lastRun.outcome, lastRun.manual], ['succeeded', true])
+  assert.equal(await locks.lock('plain').run((guard) => guard.occurrence), null)
+})
+
+test('a manual run of a periodic job', async (t) => {
+  const job = client(t).oncePer('report', '1h', { overdueAfter: 7_200_000 })
+  assert.deepEqual([await job.run(() => 1), await job.runNow(() => 2)], [1, 2])
+})
+
+test('drain', async (t) => {
+  const locks = client(t)
+  assert.deepEqual(await locks.lock('job').run(() => locks.drain('10ms')), ['job'])
+  assert.deepEqual(await locks.drain(30_000), [])
+})

@@ -10,7 +10,7 @@ import sys
 import tempfile
 import unittest
 from contextlib import closing
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from importlib.util import find_spec
 from pathlib import Path
 from unittest.mock import patch
@@ -302,3 +302,47 @@ class Released012(unittest.TestCase):
         locks = self.enterContext(leasehold.connect("memory:", prefix=self.id()))
         with leasehold.testing.memory_store() as store, locks.lock("job"):
             self.assertEqual([it.name for it in store.list()], ["job"])
+
+
+class Released013(unittest.TestCase):
+    """What commit 8b28fc14 added."""
+
+    def setUp(self) -> None:
+        self.locks = self.enterContext(leasehold.connect("memory:", prefix=self.id()))
+
+    def test_cron(self) -> None:
+        job = self.locks.cron(
+            name="report",
+            expression="@yearly",
+            timezone="UTC",
+            deadline="365d",
+            retry_failed=True,
+            record=True,
+            overdue_after="2h",
+            ttl="10m",
+            label="a",
+            at_most="1h",
+        )
+
+        @job
+        def report() -> datetime | None:
+            return leasehold.current_guard().occurrence
+
+        self.assertEqual(job.run_now(report), datetime(datetime.now(UTC).year, 1, 1, tzinfo=UTC))
+        self.assertIsNone(report())
+        [record] = self.locks.jobs()
+        self.assertEqual((record.last_run.outcome, record.last_run.manual), ("succeeded", True))
+        with self.locks.lock("plain") as guard:
+            self.assertIsNone(guard.occurrence)
+        self.locks.cron("other", "0 6 * * 1-5", timezone="Europe/Berlin", progress_within="10m")
+
+    def test_manual_runs(self) -> None:
+        job = self.locks.once_per("report", "1h", overdue_after=timedelta(hours=2))
+        self.assertEqual(job.run(abs, -7), 7)
+        self.assertEqual(job.run_now(pow, 2, exp=3), 8)
+        self.assertEqual(asyncio.run(job.run_now_async(asyncio.sleep, 0, result=5)), 5)
+
+    def test_drain(self) -> None:
+        with self.locks.lock("job"):
+            self.assertEqual(self.locks.drain(timeout="10ms"), ["job"])
+        self.assertEqual(asyncio.run(self.locks.drain_async(timeout=TIMEOUT)), [])

@@ -31,7 +31,7 @@ struct Release {
 }
 
 /// Oldest first.
-const RELEASES: [Release; 4] = [
+const RELEASES: [Release; 5] = [
     Release {
         commit: "be79a49",
         calls: &CALLS,
@@ -91,6 +91,25 @@ const RELEASES: [Release; 4] = [
             "fence drizzle",
         ],
         snapshot: include_str!("released/0436469.txt"),
+        has_kubernetes: true,
+    },
+    Release {
+        commit: "8b28fc14",
+        calls: &[
+            "run yearly --cron @yearly --timezone UTC --now -- false",
+            "run yearly --cron @yearly --timezone UTC --deadline 365d -- false",
+            "run yearly --cron @yearly --timezone UTC --retry-failed -E 7 -- false",
+            "run yearly --cron @yearly -- true",
+            "run yearly --cron @reboot --timezone UTC -- true",
+            "run busy --cron @yearly --timezone UTC --now -- true",
+            "jobs --check --name-prefix year --fail-if-empty --json",
+            "jobs --check --name-prefix none --fail-if-empty",
+            "run absent --once-per 1d --overdue-after 2h -- ./missing",
+            "jobs --check absent --json",
+            "schedule @daily --timezone Europe/Berlin --deadline 2h --after 2027-03-27 -n 3 --json",
+            "schedule @daily",
+        ],
+        snapshot: include_str!("released/8b28fc14.txt"),
         has_kubernetes: true,
     },
 ];
@@ -252,7 +271,9 @@ fn interface(cli: &Cli, releases: &[Release]) -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
     let store = Store::new();
     flags(cli, &store, "", &mut lines);
+    let cron = "run c --cron @yearly --timezone UTC --now --no-record -- env";
     let environment = cli.ask(&store, "run a --also b -- env").stdout;
+    let environment = environment + &cli.ask(&Store::new(), cron).stdout;
     let variables = environment.lines().filter_map(|it| it.split('=').next());
     let variables = variables.filter(|it| it.starts_with("LEASEHOLD_"));
     lines.extend(variables.map(|it| format!("env {it}")));

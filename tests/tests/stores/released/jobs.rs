@@ -1,9 +1,11 @@
-//! Job records written by the released versions.
+//! Job records and run markers written by the released versions.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use leasehold::{Client, JobOutcome, JobRecord, JobRun};
+use leasehold::{Client, Cron, JobOutcome, JobRecord, JobRun};
 use serde_json::{Value, json};
+
+use super::restore::MINUTE;
 
 /// How far two dates may differ that come from the ages of entries, on a busy machine.
 const TOLERANCE: Duration = Duration::from_secs(30);
@@ -11,12 +13,16 @@ const TOLERANCE: Duration = Duration::from_secs(30);
 /// The records read as `expected`, and this version's next run continues one of them.
 pub(super) async fn check(client: &Client, expected: &Value, format: &str) {
     let records = client.jobs("").await.unwrap();
-    let mut summaries: Value = records.iter().map(summary).collect();
+    let has_cron = expected[0]["cron"].is_string();
+    let mut summaries: Value = records.iter().map(|it| summary(it, has_cron)).collect();
     let pairs = summaries.as_array_mut().unwrap().iter_mut();
     for (job, expected) in pairs.zip(expected.as_array().unwrap()) {
         undo_shift(job, expected);
     }
     assert_eq!(summaries, *expected, "{format}");
+    if has_cron {
+        return check_markers(client, &records[0], format).await;
+    }
 
     let before = &records[0];
     let job = client.lock(&before.name).once_per(before.period);
@@ -29,6 +35,39 @@ pub(super) async fn check(client: &Client, expected: &Value, format: &str) {
     let shift = (after.due_at + TOLERANCE).duration_since(before.due_at);
     let phase = shift.unwrap().as_millis() % before.period.as_millis();
     assert!(phase <= TOLERANCE.as_millis() * 2, "{format}: {after:?}");
+}
+
+/// `report` has a final marker, and `sync` those of two failed attempts.
+async fn check_markers(client: &Client, report: &JobRecord, format: &str) {
+    let expression = format!("{} {} * * *", *MINUTE % 60, *MINUTE / 60 % 24);
+    let cron = Cron::new(&expression, "UTC").unwrap();
+    let call = async |name: &str, retry_failed: bool| {
+        let job = client.lock(name).cron(cron.clone());
+        job.with_retry_failed(retry_failed).acquire().await.unwrap()
+    };
+    let clear = async |name: &str| {
+        for holder in client.inspect(name).await.unwrap().holders {
+            assert!(client.force_release(name, &holder.value).await.unwrap());
+        }
+    };
+    // Its minimum hold would skip the call too.
+    clear(&report.name).await;
+    for (name, retry_failed) in [
+        (&*report.name, false),
+        (&report.name, true),
+        ("sync", false),
+    ] {
+        let guard = call(name, retry_failed).await;
+        assert!(guard.is_none(), "{format}: {name} runs again");
+    }
+    let retry = call("sync", true).await.expect(format);
+    retry.release().await.unwrap();
+
+    clear(&format!("leasehold-run.{}", report.name)).await;
+    let guard = call(&report.name, false).await.expect(format);
+    let token = guard.fencing_token();
+    assert!(token > report.last_run.fencing_token, "{format}");
+    guard.release().await.unwrap();
 }
 
 /// A reader dates runs by the age of their entries, and a restored entry is as old as when it was
@@ -53,24 +92,34 @@ fn undo_shift(job: &mut Value, expected: &Value) {
     }
 }
 
-/// The fields of `leasehold jobs --json` that do not change with time.
-fn summary(job: &JobRecord) -> Value {
+/// The fields of `leasehold jobs --json` that do not change with time. Those that came with cron
+/// schedules are left out for earlier fixtures.
+fn summary(job: &JobRecord, has_cron: bool) -> Value {
     let millis = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap().as_millis();
     let run = |run: &JobRun| {
         let duration = run.duration.filter(|_| run.outcome != JobOutcome::Running);
-        json!({
+        let mut summary = json!({
             "outcome": run.outcome.as_str(), "status": run.status, "host": run.host, "pid": run.pid,
             "started_at": millis(run.started_at),
             "duration_ms": duration.as_ref().map(Duration::as_millis),
             "fencing_token": run.fencing_token.get(),
             "manual": run.manual, "force_released": run.force_released,
-        })
+        });
+        if has_cron {
+            summary["unstarted"] = run.unstarted.into();
+        }
+        summary
     };
-    json!({
+    let mut summary = json!({
         "name": job.name, "period_ms": job.period.as_millis(), "failed": job.has_failed(),
         "due_at": millis(job.due_at),
         "last_run": run(&job.last_run),
         "last_finished": job.last_finished.as_ref().map(run),
         "last_success": job.last_success.as_ref().map(run),
-    })
+    });
+    if has_cron {
+        summary["cron"] = json!(job.cron);
+        summary["overdue_after_ms"] = json!(job.grace.as_millis());
+    }
+    summary
 }

@@ -21,7 +21,7 @@ mod restore;
 
 #[tokio::test]
 async fn file_store() {
-    for format in ["file", "fe9baf5/file", "0436469/file"] {
+    for format in ["file", "fe9baf5/file", "0436469/file", "8b28fc14/file"] {
         let folder = tempdir().unwrap();
         let path = folder.path().join("locks.db");
         restore::sqlite(&path, format);
@@ -42,6 +42,10 @@ async fn redis() {
     let client = connect(&server[0].url()).await;
     let hashed = client.job(&"x".repeat(500)).await.unwrap();
     assert!(hashed.is_some(), "a long name has the same hash");
+
+    server[0].cli(&["FLUSHALL"]);
+    restore::redis(&server, "8b28fc14/redis");
+    check_locks(&server[0].url(), "8b28fc14/redis").await;
 }
 
 #[tokio::test]
@@ -62,6 +66,7 @@ async fn postgres() {
         "fe9baf5/postgres",
         "0b86c38/postgres",
         "0436469/postgres",
+        "8b28fc14/postgres",
     ];
     for (at, format) in formats.into_iter().enumerate() {
         server.sql(&format!("CREATE DATABASE release_{at}"));
@@ -75,7 +80,13 @@ async fn postgres() {
 async fn mysql() {
     let server = MariadbServer::start();
     let url = |at| format!("mysql://root@{}/release_{at}", server.address());
-    let formats = ["mysql", "fe9baf5/mysql", "0b86c38/mysql", "0436469/mysql"];
+    let formats = [
+        "mysql",
+        "fe9baf5/mysql",
+        "0b86c38/mysql",
+        "0436469/mysql",
+        "8b28fc14/mysql",
+    ];
     for (at, format) in formats.into_iter().enumerate() {
         server.sql(&format!("CREATE DATABASE release_{at}"));
         restore::mysql(&url(at), format).await;
@@ -86,7 +97,11 @@ async fn mysql() {
 
 #[tokio::test]
 async fn kubernetes() {
-    for format in ["0b86c38/kubernetes", "0436469/kubernetes"] {
+    for format in [
+        "0b86c38/kubernetes",
+        "0436469/kubernetes",
+        "8b28fc14/kubernetes",
+    ] {
         let (server, namespace) = shared::kubernetes();
         restore::kubernetes(server, &namespace, format);
         check_locks(&server.url_at(server.address(), &namespace), format).await;
@@ -100,6 +115,7 @@ async fn bucket() {
         ("released", "bucket"),
         ("fe9baf5", "fe9baf5/bucket"),
         ("0436469", "0436469/bucket"),
+        ("8b28fc14", "8b28fc14/bucket"),
     ] {
         restore::bucket(&server.url(""), format).await;
         check_locks(&server.url(folder), format).await;
@@ -110,10 +126,15 @@ async fn bucket() {
 #[tokio::test]
 async fn etcd() {
     let mut server = EtcdCluster::start(1);
-    restore::etcd(&server, &["etcd", "0b86c38/etcd", "0436469/etcd"]);
+    restore::etcd(
+        &server,
+        &["etcd", "0b86c38/etcd", "0436469/etcd", "8b28fc14/etcd"],
+    );
     check_locks(&server.url(), "etcd").await;
     check_locks(&format!("{}?prefix=0b86c38/", server.url()), "0b86c38/etcd").await;
     check_mark(&server.url()).await;
+    let url = format!("{}?prefix=8b28fc14/", server.url());
+    check_locks(&url, "8b28fc14/etcd").await;
     let url = format!("{}?prefix=0436469/", server.url());
     check_locks(&url, "0436469/etcd").await;
 

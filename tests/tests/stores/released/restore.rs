@@ -1,6 +1,6 @@
 //! Loads a fixture into a store through the store's own client, bypassing Leasehold's formats.
 
-use std::{fs, path::Path, time::UNIX_EPOCH};
+use std::{fs, path::Path, sync::LazyLock, time::UNIX_EPOCH};
 
 use leasehold::{backend::bucket, clock::Clock};
 use leasehold_testkit::servers::{EtcdCluster, KubernetesServer, RedisServer, ZooKeeperEnsemble};
@@ -8,6 +8,10 @@ use object_store::ObjectStoreExt;
 use serde_json::Value;
 use sqlx::{AssertSqlSafe, Connection, Executor, MySqlConnection, PgConnection};
 use zookeeper_client::{Acls, Client, CreateMode};
+
+/// The occurrence of every restored run marker, in minutes since 1970. It is at least a minute ago.
+pub(super) static MINUTE: LazyLock<u64> =
+    LazyLock::new(|| UNIX_EPOCH.elapsed().unwrap().as_secs() / 60 - 1);
 
 /// The fixture of `format`, as if it had been written just now.
 pub(super) fn fixture(format: &str) -> Value {
@@ -20,6 +24,7 @@ pub(super) fn fixture(format: &str) -> Value {
         .replace("$NOW_MS", &now.as_millis().to_string())
         .replace("$LATER_US", &(now.as_micros() + 3_600_000_000).to_string())
         .replace("$LATER_MS", &(now.as_millis() + 3_600_000).to_string())
+        .replace("$MINUTE_S", &(*MINUTE * 60).to_string())
         .replace("$BOOT_NS", &Clock::system().now().as_nanos().to_string())
         .replace("$BOOT_ID", boot_id.trim());
     serde_json::from_str(&text).unwrap()

@@ -10,7 +10,7 @@ use leasehold_testkit::servers::{EtcdCluster, PostgresServer, RedisServer, requi
 use super::Cli;
 use crate::kit::{Running, Store};
 
-const COMMITS: [&str; 4] = ["be79a49", "fe9baf5", "0b86c38", "0436469"];
+const COMMITS: [&str; 5] = ["be79a49", "fe9baf5", "0b86c38", "0436469", "8b28fc14"];
 
 fn minute() -> u64 {
     SystemTime::now()

@@ -168,11 +168,12 @@ pub(crate) fn on_new_machine(url: &str) -> (Command, TempDir) {
 }
 
 /// The CLIs of the released versions, which the deep tier builds.
-pub(crate) const RELEASED: [&str; 4] = [
+pub(crate) const RELEASED: [&str; 5] = [
     "leasehold-be79a49",
     "leasehold-fe9baf5",
     "leasehold-0b86c38",
     "leasehold-0436469",
+    "leasehold-8b28fc14",
 ];
 
 /// One of [`RELEASED`], with its working directory.
