@@ -100,6 +100,10 @@ impl Clock {
         UNIX_EPOCH + Duration::from_micros(self.wall_micros().saturating_add(date))
     }
 
+    pub(crate) const fn is_system(&self) -> bool {
+        matches!(self.0, Source::System)
+    }
+
     /// Makes a virtual clock show today's date to jobs, instead of 1970.
     pub(crate) fn dated_today(self) -> Self {
         if let Source::Virtual(clock) = &self.0 {

@@ -6,8 +6,6 @@ use std::{
     time::Duration,
 };
 
-use leasehold_core::Counter;
-
 use super::{
     Attempt, Backend, Capabilities, ClientId, Events, Failure, Grant, Name, Owner, Page, Released,
     Renewal, Renewed, Request, Status,
@@ -30,21 +28,23 @@ pub struct Memory {
 
 impl Memory {
     /// An empty store on a clock of its own, which follows tokio's and can be made to leap. Its
-    /// fencing tokens are of the size of all others, so that a resource used before takes them.
+    /// fencing tokens start from the system's clock and rise across all such stores in the process,
+    /// so one resource accepts them in any order.
     #[must_use]
     pub fn new() -> Self {
-        let last = Counter::new(Clock::system().wall_micros());
-        Self::on(Clock::virtual_time().dated_today(), last)
+        Self::on(Clock::virtual_time().dated_today(), true)
     }
 
-    /// An empty store on `clock`, for several stores that are to agree on the time.
+    /// An empty store on `clock`, for several stores that are to agree on the time. On a virtual
+    /// clock it has a token counter of its own, so that a seed replays.
     #[must_use]
     pub fn with_clock(clock: Clock) -> Self {
-        Self::on(clock, Counter::default())
+        let shares_counter = clock.is_system();
+        Self::on(clock, shares_counter)
     }
 
-    fn on(clock: Clock, last: Counter) -> Self {
-        let store = Arc::new(Mutex::new(Store::new(clock.clone(), last)));
+    fn on(clock: Clock, shares_counter: bool) -> Self {
+        let store = Arc::new(Mutex::new(Store::new(clock.clone(), shares_counter)));
         Self { clock, store }
     }
 

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     ops::Bound::{Excluded, Included, Unbounded},
+    sync::atomic::{AtomicU64, Ordering},
 };
 
 use leasehold_core::{
@@ -24,11 +25,15 @@ pub(super) const PAGE: usize = 256;
 /// Below how many names nothing is swept.
 const FEW: usize = 1024;
 
+/// The last token of the stores that share their counter. A mutex could stay locked after a fork.
+static LAST_TOKEN: AtomicU64 = AtomicU64::new(0);
+
 #[derive(Debug)]
 pub(super) struct Store {
     clock: Clock,
     entries: BTreeMap<Name, Entry>,
     counter: Counter,
+    shares_counter: bool,
     listeners: Listeners,
     away: bool,
     /// At how many names those are removed that ended without anybody asking again.
@@ -36,11 +41,15 @@ pub(super) struct Store {
 }
 
 impl Store {
-    pub(super) fn new(clock: Clock, counter: Counter) -> Self {
+    pub(super) fn new(clock: Clock, shares_counter: bool) -> Self {
+        if shares_counter {
+            LAST_TOKEN.fetch_max(Clock::system().wall_micros(), Ordering::SeqCst);
+        }
         Self {
             clock,
             entries: BTreeMap::new(),
-            counter,
+            counter: Counter::default(),
+            shares_counter,
             listeners: Listeners::default(),
             away: false,
             sweep_at: FEW,
@@ -166,6 +175,9 @@ impl Store {
         if self.entries.len() >= self.sweep_at {
             self.sweep(now);
         }
+        if self.shares_counter {
+            self.counter = Counter::new(LAST_TOKEN.load(Ordering::SeqCst));
+        }
         let mut fresh = Entry::default();
         let known = self.entries.get_mut(name);
         let is_known = known.is_some();
@@ -179,6 +191,9 @@ impl Store {
         };
         let answer = operation(entry, &mut turn);
         let notices = turn.notices;
+        if self.shares_counter {
+            LAST_TOKEN.fetch_max(self.counter.last(), Ordering::SeqCst);
+        }
         match (is_known, entry.is_empty()) {
             (true, true) => drop(self.entries.remove(name)),
             (false, false) => drop(self.entries.insert(name.clone(), fresh)),

@@ -44,6 +44,29 @@ async fn release(memory: &Memory, text: &str, number: u64) -> Released {
 }
 
 #[tokio::test]
+async fn tokens_rise_across_the_stores_of_a_process() {
+    let stores = [
+        Memory::new(),
+        Memory::new(),
+        Memory::with_clock(Clock::system()),
+    ];
+    let mut last = take(&stores[0], "first", 1).await;
+    for (number, index) in [1, 0, 2, 0, 1].into_iter().enumerate() {
+        let token = take(&stores[index], &number.to_string(), 1).await;
+        assert!(token > last, "store {index}");
+        last = token;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_on_its_own_clock_repeats_its_tokens() {
+    let first = take(&Memory::with_clock(Clock::virtual_time()), "a", 1).await;
+    take(&Memory::new(), "a", 1).await;
+    let again = take(&Memory::with_clock(Clock::virtual_time()), "a", 1).await;
+    assert_eq!(first, again);
+}
+
+#[tokio::test]
 async fn a_release_hands_on_by_an_event_and_leaves_nothing() {
     let memory = Memory::new();
     let mut events = memory.attach(&client(2));
