@@ -105,9 +105,9 @@ impl<'a> Environment<'a> {
     }
 }
 
-/// The first word of a URL, in lower case.
+/// The first word of a URL other than `jdbc`, in lower case.
 pub(crate) fn scheme(url: &str) -> String {
     let mut words = url.split(|it: char| !it.is_ascii_alphanumeric());
-    let first = words.find(|it| !it.is_empty());
+    let first = words.find(|it| !it.is_empty() && !it.eq_ignore_ascii_case("jdbc"));
     first.unwrap_or_default().to_ascii_lowercase()
 }

@@ -15,6 +15,7 @@
 mod bucket;
 mod etcd;
 mod harness;
+mod jdbc;
 mod kubernetes;
 mod mysql;
 mod postgres;

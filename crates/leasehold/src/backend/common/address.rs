@@ -94,7 +94,7 @@ pub(crate) fn variable(name: &str) -> Option<String> {
 /// The parts of a URL, still percent-encoded. Any string can be split.
 #[derive(Clone)]
 pub(crate) struct Parts<'a> {
-    /// In lower case, without a driver such as `+psycopg2`. Empty if there is none.
+    /// In lower case, without `jdbc:` or a driver such as `+psycopg2`. Empty if there is none.
     pub(crate) scheme: String,
     /// The scheme as written with its `://`, or nothing.
     pub(crate) head: &'a str,
@@ -118,7 +118,8 @@ impl<'a> Parts<'a> {
     pub(crate) fn of(url: &'a str) -> Self {
         let url = trimmed(url);
         let fits = |c: char| c.is_ascii_alphanumeric() || "+-._".contains(c);
-        let split = url.split_once(':').filter(|it| it.0.chars().all(fits));
+        let plain = without_jdbc(url).unwrap_or(url);
+        let split = plain.split_once(':').filter(|it| it.0.chars().all(fits));
         let (scheme, rest) = split.unwrap_or_default();
         let rest = rest.strip_prefix("//").unwrap_or(url);
         let mut scheme = scheme.to_ascii_lowercase();
@@ -136,6 +137,12 @@ impl<'a> Parts<'a> {
             rest,
             query,
         }
+    }
+
+    /// Whether its options are those of a JDBC driver.
+    #[allow(dead_code)] // without the SQL stores
+    pub(crate) fn is_jdbc(&self) -> bool {
+        without_jdbc(self.head).is_some()
     }
 
     /// Whether a password may contain an unencoded delimiter, so that any part may be a piece of
@@ -192,6 +199,14 @@ impl<'a> Node<'a> {
     fn with(&self, user: &str, password: &str) -> String {
         format!("{user}:{password}@{}{}", self.hosts, self.path)
     }
+}
+
+/// What follows `jdbc:`, if that is the URL of a store.
+fn without_jdbc(url: &str) -> Option<&str> {
+    let (jdbc, rest) = url.split_once(':')?;
+    let driver = rest.split_once("://")?.0.to_ascii_lowercase();
+    (jdbc.eq_ignore_ascii_case("jdbc") && is_in("postgresql mysql mariadb", &driver))
+        .then_some(rest)
 }
 
 /// The entries of a host list that are not empty; one empty entry if there are none.
@@ -266,6 +281,10 @@ mod tests {
                 "postgres://h?sslkey=***",
             ),
             ("file:/a:b@c", "file:/a:b@c"),
+            (
+                "jdbc:mysql://h:1/d?user=u&password=p",
+                "jdbc:mysql://h:1/d?user=u&password=***",
+            ),
         ] {
             assert_eq!(without_password(url), shown);
         }

@@ -4,7 +4,7 @@ use std::{fmt, panic::AssertUnwindSafe, sync::Arc};
 
 use sqlx::MySqlPool;
 
-use super::{client_defaults, endpoint::Endpoint, logins::Logins};
+use super::{client_defaults, endpoint::Endpoint, jdbc, logins::Logins};
 use crate::backend::{
     Failure, Finding,
     common::{
@@ -54,7 +54,7 @@ impl Config {
     pub fn from_url(url: &str) -> Result<Self, Failure> {
         Url::read(url, "mysql mariadb", |url| {
             url.ignore(IGNORED);
-            let mut config = Self::new(Endpoint::from_url(url)?);
+            let mut config = Self::new(jdbc::endpoint(url)?);
             let endpoint = &config.endpoint;
             config.warnings = client_defaults::ignored(endpoint, url.parts.nodes[0].hosts);
             if endpoint.mode < Mode::VerifyCa && endpoint.tls.ca.is_some() {

@@ -13,6 +13,7 @@ mod endpoint;
 mod epoch;
 mod failure;
 mod health;
+mod jdbc;
 mod link;
 mod logins;
 mod news;

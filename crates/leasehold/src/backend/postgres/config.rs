@@ -70,7 +70,10 @@ impl Config {
                 .iter()
                 .any(|it| it.0.ends_with("connect_timeout"));
             let mut config = Self::new(Server::from_url(url)?).with_common(url)?;
-            if !has_timeout && let Some(timeout) = environment::connect_timeout() {
+            if !has_timeout
+                && !url.parts.is_jdbc()
+                && let Some(timeout) = environment::connect_timeout()
+            {
                 config.connect_timeout = timeout;
             }
             config.with_schema(schema.as_deref().unwrap_or(Self::SCHEMA))

@@ -142,6 +142,7 @@ pub fn influence(name: &str, url: &str, has_password: bool) -> Influence {
     let lacks_host = node.hosts.is_empty() && lacks("host");
     let (is_read, is_minor) = match name {
         SCHEMA => (lacks("leasehold_schema"), false),
+        _ if parts.is_jdbc() => (false, false),
         "PGHOST" | "PGHOSTADDR" => (lacks_host, false),
         "PGSERVICE" => (true, !lacks_host || !lacks("hostaddr")),
         "PGPORT" => (!node.hosts.contains(':') && lacks("port"), false),

@@ -25,6 +25,7 @@ use crate::{
 
 pub(super) mod environment;
 pub(super) mod hosts;
+mod jdbc;
 mod pgpass;
 mod security;
 mod server;

@@ -118,7 +118,7 @@ impl Security {
         Self::new(mode, files)
     }
 
-    fn new(mode: Mode, [ca, cert, key]: [Option<PathBuf>; 3]) -> Self {
+    pub(super) fn new(mode: Mode, [ca, cert, key]: [Option<PathBuf>; 3]) -> Self {
         let mut tls = Tls::default();
         tls.verify = match mode {
             Mode::VerifyCa if ca.is_some() => Verify::Chain,

@@ -7,7 +7,7 @@ use sqlx::{ConnectOptions, postgres::PgConnectOptions};
 use super::{
     Security,
     environment::{self, Position, is_valid_host, or_ignored, unless_given},
-    pgpass,
+    jdbc, pgpass,
 };
 use crate::backend::{
     Failure,
@@ -29,7 +29,7 @@ pub(crate) struct Server {
     pub(super) port: u16,
     pub(crate) user: String,
     /// `None`: it is in the password file.
-    password: Option<String>,
+    pub(super) password: Option<String>,
     pub(super) files: Retained,
     pub(crate) database: Option<String>,
     pub(super) application_name: Option<String>,
@@ -69,13 +69,20 @@ impl Server {
 
     /// One for each host of `url`. What it leaves out comes from the environment.
     pub(crate) fn from_url(url: &mut Url<'_>) -> Result<Vec<Self>, Failure> {
+        url.ignore(jdbc::IGNORED);
+        if url.parts.is_jdbc() {
+            return jdbc::servers(url);
+        }
         let security = Security::from_url(url)?;
         let given = |value: Option<String>| value.filter(|it| !it.is_empty());
         let (user, password) = url.login()?;
         let path = decoded(url.path().trim_start_matches('/'))?;
         let database = given(url.take("dbname")?).or(given(Some(path)));
         let text = |it: &str| decoded(&it.replace('+', " "));
-        let name = url.take_all("application_name").pop().map(text);
+        let name = url
+            .take_all("application_name ApplicationName")
+            .pop()
+            .map(text);
         let options = Some(url.take_all("options")).filter(|it| !it.is_empty());
         let own = options.map(|it| text(&it.join(" "))).transpose()?;
         let inherited = unless_given(None, "PGOPTIONS")?;
