@@ -26,6 +26,8 @@
     <leasehold.natives>${maven.multiModuleProjectDirectory}/../../target/java/natives</leasehold.natives>
     <!-- JUnit tags. The deep tier passes -Dleasehold.skip=none. -->
     <leasehold.skip>deep</leasehold.skip>
+    <h2.version>2.5.252</h2.version>
+    <mariadb.version>3.5.11</mariadb.version>
     <micrometer.version>1.18.0</micrometer.version>
     <postgresql.version>42.7.15</postgresql.version>
     <shedlock.version>7.10.1</shedlock.version>

@@ -112,6 +112,7 @@ fn on_client(client: &Arc<Client>, request: &[&str]) -> Reply {
         ["leaders", name] => return feed(Some(Feed::leaders(Arc::clone(client), name.into()))),
         ["events"] => return feed(client.events()),
         ["passwords"] => return feed(client.passwords()),
+        ["store"] => return Ok(Some(json!(format!("{client:?}")).to_string())),
         ["warning"] => return Ok(client.warning().map(|it| json!(it).to_string())),
         _ => return unknown(),
     })

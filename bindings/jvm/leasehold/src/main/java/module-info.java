@@ -1,5 +1,6 @@
 /** Distributed locks with fencing tokens. Start with {@link dev.leasehold.Leasehold}. */
-@SuppressWarnings({"requires-automatic", "requires-transitive-automatic"}) // Micrometer
+// Micrometer is an automatic module, and the starter is compiled later.
+@SuppressWarnings({"module", "requires-automatic", "requires-transitive-automatic"})
 module dev.leasehold {
   requires org.slf4j;
   requires static micrometer.core;
@@ -7,6 +8,8 @@ module dev.leasehold {
   requires static transitive org.jspecify;
 
   exports dev.leasehold;
+  exports dev.leasehold.internal to
+      dev.leasehold.spring;
   exports dev.leasehold.jdbc;
   exports dev.leasehold.micrometer;
 }

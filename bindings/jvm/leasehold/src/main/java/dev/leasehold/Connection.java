@@ -4,10 +4,8 @@ import static java.util.concurrent.TimeUnit.SECONDS;
 
 import java.time.Duration;
 import java.util.List;
-import java.util.Map;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
 import java.util.concurrent.TimeoutException;
@@ -17,25 +15,28 @@ import org.jspecify.annotations.Nullable;
 
 /** A native client, which a {@link Leasehold} shares with its locks and guards. */
 final class Connection {
+  final Leasehold client;
   final Options options;
   final Executor executor;
-
-  /** The holds of this client's {@link JavaLock}s. */
-  final Map<JavaLock.Key, JavaLock.Hold> holds = new ConcurrentHashMap<>();
+  final Holds holds = new Holds();
+  final String store;
 
   private final Handle handle;
   private final CompletableFuture<?> lastEvent;
 
   Connection(
+      Leasehold client,
       @Nullable String url,
       Options options,
       Executor executor,
       List<Consumer<LockEvent>> listeners,
       @Nullable Callable<String> password) {
+    this.client = client;
     this.options = options;
     this.executor = executor;
     NativeLibrary.load();
     handle = connect(url, listeners.isEmpty() ? options : options.with("onEvent", true));
+    store = handle.call("store").text();
     handle.call("warning").optional(Json::text).ifPresent(it -> Logs.LOG.warn("{}", it));
     if (password != null) {
       Passwords.serve(handle.call("passwords").number(), password);

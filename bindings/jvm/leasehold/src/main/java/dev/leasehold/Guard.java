@@ -1,5 +1,6 @@
 package dev.leasehold;
 
+import dev.leasehold.internal.GuardObserver;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.Collections;
@@ -54,6 +55,7 @@ public final class Guard implements AutoCloseable {
                 warnIfHeld(number, tokens);
               }
             });
+    GuardObserver.ALL.forEach(it -> it.opened(connection.client, this));
   }
 
   /**
@@ -242,6 +244,7 @@ public final class Guard implements AutoCloseable {
       return Optional.empty();
     }
     Json call = end("release", ending.name());
+    GuardObserver.ALL.forEach(it -> it.released(this));
     return Optional.of(Call.withoutResult(() -> call));
   }
 

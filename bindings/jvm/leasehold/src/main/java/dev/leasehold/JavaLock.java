@@ -1,5 +1,6 @@
 package dev.leasehold;
 
+import dev.leasehold.Holds.Hold;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
@@ -16,23 +17,13 @@ import java.util.concurrent.locks.Lock;
  * hold count. A thread that holds a write lock cannot also take its read lock.
  *
  * <p>Unlike a local lock, it can be lost. Re-entry and the last {@link #unlock} then throw {@link
- * LockLostException}. Every method that locks can also throw {@link StoreUnavailableException}.
+ * LockLostException}. Once {@link #isHeldByCurrentThread} has returned false as often as the hold
+ * count, the thread can acquire the lock afresh without unlocking. Every method that locks can also
+ * throw {@link StoreUnavailableException}.
  */
 public final class JavaLock implements Lock {
-  record Key(Thread thread, Set<String> names, List<Boolean> type) {}
-
-  /** Only its thread uses it. */
-  static final class Hold {
-    private final Guard guard;
-    private long count = 1;
-
-    private Hold(Guard guard) {
-      this.guard = guard;
-    }
-  }
-
   private final Request request;
-  private final Map<Key, Hold> holds;
+  private final Holds holds;
   private final Set<String> names;
   private final List<Boolean> type;
 
@@ -96,6 +87,8 @@ public final class JavaLock implements Lock {
   @Override
   public void unlock() {
     Hold hold = hold();
+    // The frame that leaves may be one that was told, and the others must still be.
+    hold.informed = Math.max(0, hold.informed - 1);
     if (--hold.count == 0) {
       holds.remove(key());
       hold.guard.close();
@@ -120,7 +113,11 @@ public final class JavaLock implements Lock {
   /** {@return whether this thread has locked it, and has not lost it since} */
   public boolean isHeldByCurrentThread() {
     Hold hold = holds.get(key());
-    return hold != null && hold.guard.isHeld();
+    if (hold != null && !hold.guard.isHeld()) {
+      hold.informed = Math.min(hold.count, hold.informed + 1);
+      return false;
+    }
+    return hold != null;
   }
 
   @Override
@@ -130,15 +127,27 @@ public final class JavaLock implements Lock {
 
   private boolean reenter() {
     Hold hold = holds.get(key());
-    if (hold != null) {
-      hold.guard.check();
-      hold.count++;
+    if (hold == null) {
+      return false;
+    } else if (hold.informed == hold.count) {
+      // Any earlier, a frame that knows of no loss could write its stale read with the new token.
+      Logs.LOG.warn("lock {} was lost and not unlocked; this thread acquires it afresh", names);
+      holds.remove(key());
+      // It waits, so that a non-blocking attempt does not meet the lost hold in the store.
+      try {
+        hold.guard.close();
+      } catch (LockLostException expected) {
+        // The thread has been told.
+      }
+      return false;
     }
-    return hold != null;
+    hold.guard.check();
+    hold.count++;
+    return true;
   }
 
   private void enter(Guard guard) {
-    holds.put(key(), new Hold(guard));
+    holds.add(key(), guard);
   }
 
   private boolean enterIfGranted(Optional<Guard> guard) {
@@ -154,7 +163,7 @@ public final class JavaLock implements Lock {
     return hold;
   }
 
-  private Key key() {
-    return new Key(Thread.currentThread(), names, type);
+  private Holds.Key key() {
+    return new Holds.Key(Thread.currentThread(), names, type);
   }
 }

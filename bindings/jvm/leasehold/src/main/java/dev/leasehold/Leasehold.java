@@ -32,8 +32,10 @@ import org.jspecify.annotations.Nullable;
 public final class Leasehold implements AutoCloseable {
   final Connection connection;
 
-  private Leasehold(Connection connection) {
-    this.connection = connection;
+  private Leasehold(Builder it) {
+    connection =
+        new Connection(
+            this, it.url, it.options, it.executor, List.copyOf(it.listeners), it.password);
   }
 
   /** A shortcut for {@code builder(url).build()}. */
@@ -62,6 +64,11 @@ public final class Leasehold implements AutoCloseable {
    */
   public static Builder builderFromEnvironment() {
     return new Builder(null);
+  }
+
+  /** {@return the store's URL without its passwords, for logs} */
+  public String store() {
+    return connection.store;
   }
 
   /** Describes a mutex. It is also the write lock for {@link #readLock}. */
@@ -387,8 +394,7 @@ public final class Leasehold implements AutoCloseable {
      * @throws NativeLibraryException if the native library cannot be loaded
      */
     public Leasehold build() {
-      return new Leasehold(
-          new Connection(url, options, executor, List.copyOf(listeners), password));
+      return new Leasehold(this);
     }
 
     private Builder set(String option, Object value) {

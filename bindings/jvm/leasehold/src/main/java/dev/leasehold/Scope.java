@@ -1,5 +1,6 @@
 package dev.leasehold;
 
+import dev.leasehold.internal.LazyTypes;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Future;
@@ -100,6 +101,10 @@ final class Scope {
       throw new InvalidArgumentException(
           "the work returned an unfinished future, which would run after the release",
           "use callAsync");
+    } else if (result != null && LazyTypes.isLazy(result.getClass())) {
+      throw new InvalidArgumentException(
+          "the work returned a " + result.getClass().getName() + ", which runs after the release",
+          "use callAsync with a future of its result, such as mono.toFuture()");
     }
     return result;
   }

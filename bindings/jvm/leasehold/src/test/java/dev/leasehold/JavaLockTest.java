@@ -70,4 +70,40 @@ class JavaLockTest extends Fixture {
     assertThat(lock.tryLock(0, SECONDS)).isTrue();
     lock.guard().check();
   }
+
+  @Test
+  void aThreadAcquiresAfreshOnceEveryFrameHasBeenToldOfTheLoss() throws Exception {
+    lock.lock();
+    lock.lock();
+    long stale = lock.guard().fencingToken();
+    revoke("a");
+    lock.guard().awaitLoss();
+    for (int frame = 0; frame < 2; frame++) {
+      assertThatThrownBy(lock::lock).isInstanceOf(LockLostException.class);
+      assertThat(lock.isHeldByCurrentThread()).isFalse();
+    }
+    assertThat(lock.tryLock()).isTrue();
+    assertThat(lock.guard().fencingToken()).isGreaterThan(stale);
+    assertThat(log).anyMatch(it -> it.contains("acquires it afresh"));
+    lock.unlock();
+    untilFree("a");
+  }
+
+  @Test
+  void anInnerFrameThatIsToldAndUnlocksDoesNotSpeakForTheOuterOne() throws Exception {
+    lock.lock();
+    lock.lock();
+    revoke("a");
+    lock.guard().awaitLoss();
+    assertThat(lock.isHeldByCurrentThread()).isFalse();
+    lock.unlock();
+    assertThatThrownBy(lock::lock).isInstanceOf(LockLostException.class);
+  }
+
+  @Test
+  void aThreadThatEndsWithAHoldGetsAWarningAndKeepsTheLock() throws Exception {
+    new Task<>(lock::tryLock).get();
+    until(() -> log.stream().anyMatch(it -> it.contains("has ended without unlocking [a]")));
+    assertThat(lock.tryLock()).isFalse();
+  }
 }

@@ -14,6 +14,7 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executors;
+import java.util.concurrent.Flow;
 import org.junit.jupiter.api.Test;
 
 class LocksTest extends Fixture {
@@ -160,5 +161,14 @@ class LocksTest extends Fixture {
         });
     assertThat(log).noneMatch(it -> it.contains("[closed]"));
     assertThat(locks.lock("forgotten").tryAcquire()).isEmpty();
+  }
+
+  @Test
+  void callRefusesAResultThatWouldRunAfterTheRelease() {
+    Flow.Publisher<String> lazy = subscriber -> {};
+    assertThatThrownBy(() -> locks.lock("a").call(guard -> lazy))
+        .isInstanceOf(InvalidArgumentException.class)
+        .hasMessageContaining("callAsync");
+    untilFree("a");
   }
 }

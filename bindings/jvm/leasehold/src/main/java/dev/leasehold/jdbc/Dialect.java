@@ -47,15 +47,34 @@ record Dialect(String table, String claim, String seen) {
           """,
           "SELECT fence FROM fences WHERE resource = ? FOR UPDATE");
 
+  /** For tests of applications. Only Java has it. */
+  static final Dialect H2 =
+      new Dialect(
+          """
+          CREATE TABLE IF NOT EXISTS fences (
+            resource VARCHAR(512) PRIMARY KEY,
+            fence BIGINT NOT NULL
+          )\
+          """,
+          """
+          MERGE INTO fences
+          USING (VALUES (CAST(? AS VARCHAR), CAST(? AS BIGINT))) AS claim (resource, fence)
+          ON fences.resource = claim.resource
+          WHEN MATCHED THEN UPDATE SET fence = GREATEST(fences.fence, claim.fence)
+          WHEN NOT MATCHED THEN INSERT (resource, fence) VALUES (claim.resource, claim.fence)\
+          """,
+          MYSQL.seen);
+
   static Dialect of(Connection connection) throws SQLException {
     String product = connection.getMetaData().getDatabaseProductName();
     return switch (product) {
       case "PostgreSQL" -> POSTGRES;
       case "MySQL", "MariaDB" -> MYSQL;
       case "SQLite" -> SQLITE;
+      case "H2" -> H2;
       default ->
           throw new UnsupportedFeatureException(
-              "claim supports PostgreSQL, MySQL, MariaDB and SQLite, but not " + product,
+              "claim supports PostgreSQL, MySQL, MariaDB, SQLite and H2, but not " + product,
               "keep guard.fencingToken() in a column, and compare it in the statement that writes");
     };
   }

@@ -5,10 +5,12 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import dev.leasehold.Guard;
 import dev.leasehold.InvalidArgumentException;
 import dev.leasehold.UnsupportedFeatureException;
+import dev.leasehold.internal.GuardObserver;
 import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
+import java.sql.SQLIntegrityConstraintViolationException;
 import java.sql.Statement;
 import java.time.Duration;
 import java.util.Arrays;
@@ -18,8 +20,8 @@ import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Checks fencing tokens in PostgreSQL, MySQL, MariaDB and SQLite. The table and the statements are
- * those of {@code leasehold fence sql}, so programs in other languages fence each other too.
+ * Checks fencing tokens in PostgreSQL, MySQL, MariaDB, SQLite and H2. The table and the statements
+ * are those of {@code leasehold fence sql}, so programs in other languages fence each other too.
  *
  * <pre>{@code
  * try (Guard guard = lock.acquire(); Connection db = dataSource.getConnection()) {
@@ -46,6 +48,7 @@ public final class Fences {
   public static void claim(Connection connection, Guard guard, ClaimOption... options)
       throws SQLException {
     claim(connection, guard.fencingTokens(), guard.ttl(), List.of(options));
+    GuardObserver.ALL.forEach(it -> it.claimed(guard));
   }
 
   /**
@@ -135,7 +138,16 @@ public final class Fences {
       throws SQLException {
     // MySQL's column is binary, so a string would depend on the connection's character set.
     Object resource = dialect.equals(Dialect.MYSQL) ? name.getBytes(UTF_8) : name;
-    Long seen = mark(db, dialect.claim(), resource, token);
+    Long seen;
+    try {
+      seen = mark(db, dialect.claim(), resource, token);
+    } catch (SQLIntegrityConstraintViolationException duplicate) {
+      if (!dialect.equals(Dialect.H2)) {
+        throw duplicate;
+      }
+      // H2's MERGE has waited for another transaction's insert, and can now see that row.
+      seen = mark(db, dialect.claim(), resource, token);
+    }
     if (seen == null) {
       seen = mark(db, dialect.seen(), resource);
     }
@@ -173,7 +185,7 @@ public final class Fences {
 
   private static boolean isMissingTable(SQLException error) {
     return "42P01".equals(error.getSQLState())
-        || "42S02".equals(error.getSQLState())
+        || String.valueOf(error.getSQLState()).matches("42S0[234]")
         || String.valueOf(error.getMessage()).contains("no such table: fences");
   }
 }

@@ -1,0 +1,69 @@
+package dev.leasehold;
+
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.locks.LockSupport;
+import org.jspecify.annotations.Nullable;
+
+/** What each thread holds through one client's {@link JavaLock}s. */
+final class Holds {
+  private static final long WATCH_INTERVAL_NANOS = 500_000_000;
+
+  record Key(Thread thread, Set<String> names, List<Boolean> type) {}
+
+  /** Only its thread uses the counts. */
+  static final class Hold {
+    final Guard guard;
+    long count = 1;
+
+    /** How many of the counted frames {@code isHeldByCurrentThread} has told of the loss. */
+    long informed;
+
+    private Hold(Guard guard) {
+      this.guard = guard;
+    }
+  }
+
+  private final Map<Key, Hold> holds = new ConcurrentHashMap<>();
+  private boolean isWatching;
+
+  @Nullable Hold get(Key key) {
+    return holds.get(key);
+  }
+
+  void remove(Key key) {
+    holds.remove(key);
+  }
+
+  synchronized void add(Key key, Guard guard) {
+    holds.put(key, new Hold(guard));
+    if (!isWatching) {
+      Threads.POOL.execute(this::watch);
+      isWatching = true;
+    }
+  }
+
+  /** The lock of a thread that has ended stays held, because it may have left work to others. */
+  private void watch() {
+    do {
+      LockSupport.parkNanos(WATCH_INTERVAL_NANOS);
+      holds.forEach(
+          (key, hold) -> {
+            if (!key.thread().isAlive() && holds.remove(key, hold) && hold.guard.isHeld()) {
+              Logs.LOG.warn(
+                  "thread {} has ended without unlocking {}; the lock stays held until the client"
+                      + " is closed or the process exits",
+                  key.thread().getName(),
+                  key.names());
+            }
+          });
+    } while (keepsWatching());
+  }
+
+  private synchronized boolean keepsWatching() {
+    isWatching = holds.values().stream().anyMatch(it -> it.guard.isHeld());
+    return isWatching;
+  }
+}
