@@ -3,6 +3,7 @@ package dev.leasehold.shedlock;
 import dev.leasehold.Guard;
 import dev.leasehold.Leasehold;
 import dev.leasehold.LeaseholdException;
+import dev.leasehold.LeaseholdLock;
 import java.lang.ref.WeakReference;
 import java.util.ArrayDeque;
 import java.util.Deque;
@@ -80,9 +81,7 @@ public final class LeaseholdLockProvider implements ExtensibleLockProvider {
   @Override
   public Optional<SimpleLock> lock(LockConfiguration configuration) {
     try {
-      return locks
-          .lock(configuration.getName())
-          .withAtLeast(configuration.getLockAtLeastFor())
+      return describe(configuration)
           .tryAcquireConfirmingExpiry()
           .map(guard -> start(guard, configuration));
     } catch (InterruptedException interrupted) {
@@ -91,6 +90,23 @@ public final class LeaseholdLockProvider implements ExtensibleLockProvider {
     } catch (LeaseholdException failure) {
       throw new LockException(failure);
     }
+  }
+
+  /** Fails as {@link #lock} would if the store is unusable, and returns false on an interrupt. */
+  boolean probe(LockConfiguration configuration) {
+    try {
+      locks.inspect(describe(configuration).names().get(0));
+      return true;
+    } catch (InterruptedException interrupted) {
+      Thread.currentThread().interrupt();
+      return false;
+    } catch (LeaseholdException failure) {
+      throw new LockException(failure);
+    }
+  }
+
+  private LeaseholdLock describe(LockConfiguration configuration) {
+    return locks.lock(configuration.getName()).withAtLeast(configuration.getLockAtLeastFor());
   }
 
   private SimpleLock start(Guard guard, LockConfiguration configuration) {

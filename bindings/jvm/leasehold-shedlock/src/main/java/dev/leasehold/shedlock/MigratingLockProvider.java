@@ -19,6 +19,9 @@ import org.jspecify.annotations.Nullable;
  * <p>Its locks can be extended if those of the old provider can. If they are neither extensible nor
  * kept alive, a run is skipped when the new provider has spent over five seconds confirming another
  * machine's crash.
+ *
+ * <p>A node that cannot use the new store fails before it takes the old lock, so that another node
+ * runs the task.
  */
 public final class MigratingLockProvider implements ExtensibleLockProvider {
   private static final Duration NEGLIGIBLE = Duration.ofSeconds(5);
@@ -34,6 +37,9 @@ public final class MigratingLockProvider implements ExtensibleLockProvider {
 
   @Override
   public Optional<SimpleLock> lock(LockConfiguration configuration) {
+    if (!newProvider.probe(configuration)) {
+      return Optional.empty();
+    }
     Optional<SimpleLock> oldLock = oldProvider.lock(configuration);
     if (oldLock.isEmpty()) {
       return oldLock;
@@ -44,8 +50,10 @@ public final class MigratingLockProvider implements ExtensibleLockProvider {
     Instant began = ClockProvider.now();
     Optional<SimpleLock> newLock = Optional.empty();
     boolean hasBoth = false;
+    boolean runsElsewhere = false;
     try {
       newLock = newProvider.lock(configuration);
+      runsElsewhere = newLock.isEmpty() && !Thread.currentThread().isInterrupted();
       // Confirming a crash takes a TTL, which the task must not lose from its lockAtMostFor.
       boolean mustRenew = !isKeptAlive && ClockProvider.now().isAfter(began.plus(NEGLIGIBLE));
       hasBoth =
@@ -55,7 +63,7 @@ public final class MigratingLockProvider implements ExtensibleLockProvider {
         newLock.ifPresent(SimpleLock::unlock);
         // After an expiry, some providers would remove the next node's lock.
         if (!old.hasExpired()) {
-          old.unlock();
+          old.abandon(configuration, runsElsewhere);
         }
       }
     }
@@ -93,6 +101,27 @@ public final class MigratingLockProvider implements ExtensibleLockProvider {
         return extend(configuration.getLockAtMostFor(), hold.isNegative() ? Duration.ZERO : hold);
       } catch (UnsupportedOperationException notExtensible) {
         return false;
+      }
+    }
+
+    /** Unlocks without a run. Unless another node runs the task, it also ends the minimum hold. */
+    void abandon(LockConfiguration configuration, boolean runsElsewhere) {
+      // A connection pool refuses a thread that is interrupted.
+      boolean wasInterrupted = Thread.interrupted();
+      try {
+        if (!runsElsewhere && !configuration.getLockAtLeastFor().isZero()) {
+          extend(configuration.getLockAtMostFor(), Duration.ZERO);
+        }
+      } catch (UnsupportedOperationException notExtensible) {
+        // The minimum hold stays.
+      } finally {
+        try {
+          unlock();
+        } finally {
+          if (wasInterrupted) {
+            Thread.currentThread().interrupt();
+          }
+        }
       }
     }
 

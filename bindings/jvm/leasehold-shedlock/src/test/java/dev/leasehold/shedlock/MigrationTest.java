@@ -60,9 +60,38 @@ class MigrationTest extends Fixture {
     try (Guard newNode = locks.lock("job").acquire()) {
       assertThat(both.lock(job(HOUR))).isEmpty();
     }
+    assertThatThrownBy(() -> afterOldLock(locks::close).lock(job(HOUR)))
+        .isInstanceOf(LockException.class);
+    assertThat(oldCalls).containsExactly("lock", "unlock", "lock", "unlock");
+  }
+
+  @Test
+  void aNodeThatCannotUseTheNewStoreLeavesTheOldLockAlone() {
+    var days = ofSeconds(200_000);
+    assertThatThrownBy(() -> both.lock(new LockConfiguration(Instant.now(), "job", days, days)))
+        .isInstanceOf(LockException.class);
     locks.close();
     assertThatThrownBy(() -> both.lock(job(HOUR))).isInstanceOf(LockException.class);
-    assertThat(oldCalls).containsExactly("lock", "unlock", "lock", "unlock");
+    assertThat(oldCalls).isEmpty();
+  }
+
+  @Test
+  void aFailureOrAnInterruptAfterTheOldLockEndsItsMinimumHold() {
+    var task = new LockConfiguration(Instant.now(), "job", HOUR, HOUR);
+    assertThat(afterOldLock(Thread.currentThread()::interrupt).lock(task)).isEmpty();
+    assertThat(Thread.interrupted()).isTrue();
+    assertThatThrownBy(() -> afterOldLock(locks::close).lock(task))
+        .isInstanceOf(LockException.class);
+    assertThat(oldCalls).containsExactly("lock", "extend", "unlock", "lock", "extend", "unlock");
+  }
+
+  private MigratingLockProvider afterOldLock(Runnable event) {
+    return new MigratingLockProvider(
+        configuration -> {
+          event.run();
+          return oldLock("lock", configuration);
+        },
+        provider);
   }
 
   @Test
