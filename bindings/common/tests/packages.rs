@@ -98,7 +98,7 @@ fn java_suite_on_the_oldest_and_the_current_jdk() {
         .args(["test", "-Dboot3", "-Dleasehold.skip=none"])
         .args(starter);
     maven.args([
-        "-Dtest=dev/leasehold/spring/*Test",
+        "-Dtest=dev/leasehold/spring/*Test,released/*",
         "-Dsurefire.failIfNoSpecifiedTests=false",
     ]);
     on_redis_and_postgres(&mut maven);

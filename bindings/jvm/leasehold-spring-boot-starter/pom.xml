@@ -13,6 +13,7 @@
     <boot.version>4.2.0</boot.version>
     <boot3.version>3.5.16</boot3.version>
     <integration.version>7.2.0</integration.version>
+    <spring.version>7.1.0</spring.version>
   </properties>
 
   <dependencies>
@@ -29,7 +30,7 @@
     <!-- The application chooses these and their versions. -->
     <dependency>
       <groupId>org.springframework.boot</groupId>
-      <artifactId>spring-boot-starter-jdbc</artifactId>
+      <artifactId>spring-boot-starter-data-jpa</artifactId>
       <version>${boot.version}</version>
       <scope>provided</scope>
     </dependency>
@@ -51,11 +52,24 @@
       <version>${micrometer.version}</version>
       <scope>provided</scope>
     </dependency>
+    <dependency>
+      <groupId>org.springframework</groupId>
+      <artifactId>spring-test</artifactId>
+      <version>${spring.version}</version>
+      <scope>provided</scope>
+    </dependency>
     <!-- The compiler reads the annotations of Spring Boot's class Health. -->
     <dependency>
       <groupId>com.fasterxml.jackson.core</groupId>
       <artifactId>jackson-annotations</artifactId>
       <version>2.21</version>
+      <scope>provided</scope>
+    </dependency>
+    <!-- And those of Hibernate's class EntityKey. -->
+    <dependency>
+      <groupId>org.checkerframework</groupId>
+      <artifactId>checker-qual</artifactId>
+      <version>3.55.1</version>
       <scope>provided</scope>
     </dependency>
     <!-- Spring Boot 3 has its health indicators here. -->
@@ -78,7 +92,7 @@
       <groupId>net.javacrumbs.shedlock</groupId>
       <artifactId>shedlock-spring</artifactId>
       <version>${shedlock.version}</version>
-      <scope>test</scope>
+      <scope>provided</scope>
       <exclusions>
         <exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion>
       </exclusions>
@@ -93,6 +107,30 @@
       <groupId>org.postgresql</groupId>
       <artifactId>postgresql</artifactId>
       <version>${postgresql.version}</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.mariadb.jdbc</groupId>
+      <artifactId>mariadb-java-client</artifactId>
+      <version>${mariadb.version}</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>com.h2database</groupId>
+      <artifactId>h2</artifactId>
+      <version>${h2.version}</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.boot</groupId>
+      <artifactId>spring-boot-starter-web</artifactId>
+      <version>${boot.version}</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.boot</groupId>
+      <artifactId>spring-boot-starter-data-redis</artifactId>
+      <version>${boot.version}</version>
       <scope>test</scope>
     </dependency>
   </dependencies>
@@ -139,6 +177,12 @@
           <version>${boot.version}</version>
           <scope>provided</scope>
         </dependency>
+        <dependency>
+          <groupId>org.springframework.boot</groupId>
+          <artifactId>spring-boot-data-jpa-test</artifactId>
+          <version>${boot.version}</version>
+          <scope>test</scope>
+        </dependency>
       </dependencies>
     </profile>
     <!-- With -Dboot3, the classes that an earlier build compiled are tested on Spring Boot 3. -->
@@ -148,8 +192,20 @@
       <properties>
         <boot.version>${boot3.version}</boot.version>
         <integration.version>6.5.10</integration.version>
+        <spring.version>6.2.19</spring.version>
         <maven.main.skip>true</maven.main.skip>
       </properties>
+      <build>
+        <plugins>
+          <plugin>
+            <artifactId>maven-compiler-plugin</artifactId>
+            <configuration>
+              <!-- Their annotations are in other packages. -->
+              <testExcludes><exclude>shop/*SliceTest.java</exclude></testExcludes>
+            </configuration>
+          </plugin>
+        </plugins>
+      </build>
     </profile>
   </profiles>
 </project>

@@ -1,33 +1,31 @@
 package dev.leasehold.spring;
 
+import static org.springframework.transaction.TransactionDefinition.PROPAGATION_REQUIRES_NEW;
+
 import dev.leasehold.Guard;
-import dev.leasehold.LeaseholdException;
 import dev.leasehold.LeaseholdLock;
 import dev.leasehold.jdbc.ClaimOption;
 import dev.leasehold.jdbc.Fences;
-import java.sql.Connection;
+import java.util.List;
 import java.util.Objects;
 import java.util.function.Consumer;
 import java.util.function.Function;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
-import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
 import org.springframework.transaction.IllegalTransactionStateException;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.support.TransactionCallback;
 import org.springframework.transaction.support.TransactionOperations;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.transaction.support.TransactionTemplate;
 
 /**
  * Applies {@link Fences#claim} to Spring's JDBC and JPA transactions. SQL errors become Spring's
  * {@code DataAccessException}. It is thread-safe.
  */
 public final class FencedTransactions {
-  private static final Logger LOG = LoggerFactory.getLogger(FencedTransactions.class);
-
   private final DataSource dataSource;
-  private final JdbcTemplate jdbc;
   private final TransactionOperations transactions;
 
   /**
@@ -43,7 +41,6 @@ public final class FencedTransactions {
         dataSource instanceof TransactionAwareDataSourceProxy proxy
             ? Objects.requireNonNull(proxy.getTargetDataSource())
             : dataSource;
-    this.jdbc = new JdbcTemplate(this.dataSource);
     this.transactions = Objects.requireNonNull(transactions, "transactions");
   }
 
@@ -53,28 +50,31 @@ public final class FencedTransactions {
    *
    * @throws dev.leasehold.LockLostException if the lock was lost; the transaction was rolled back
    * @throws dev.leasehold.LockBusyException if the wait for the lock timed out
-   * @throws IllegalTransactionStateException inside a transaction, which would commit after the
-   *     release
+   * @throws IllegalTransactionStateException inside an open transaction, unless this one has {@code
+   *     REQUIRES_NEW} or that is a test's and will be rolled back
    */
   public <T extends @Nullable Object> T execute(LeaseholdLock lock, Function<Guard, T> work)
       throws InterruptedException {
     Objects.requireNonNull(work, "work");
-    if (TransactionSynchronizationManager.isActualTransactionActive()) {
-      throw new IllegalTransactionStateException(
-          "execute() cannot start inside a transaction, which would commit after the release;"
-              + " remove @Transactional from its callers, or acquire outside and call claim()");
-    }
+    LockContext.requireNotHeld(lock);
+    boolean isIndependent =
+        transactions instanceof TransactionDefinition it
+            && it.getPropagationBehavior() == PROPAGATION_REQUIRES_NEW;
+    var transaction = new LockedTransaction("execute()", isIndependent);
+    TransactionOperations operations = transaction.followsAnother() ? independent() : transactions;
     Guard guard = lock.acquire();
+    Runnable preparation =
+        () -> {
+          claim(guard);
+          transaction.refreshEntities().ifPresent(it -> LockContext.LOG.warn("{}", it));
+        };
+    TransactionCallback<T> callback =
+        status -> transaction.inside(guard, status, preparation, () -> work.apply(guard));
     try {
-      return transactions.execute(
-          status -> {
-            claim(guard);
-            T result = work.apply(guard);
-            guard.check();
-            return result;
-          });
+      return LockContext.with(
+          guard, () -> transaction.outside(guard, () -> operations.execute(callback)));
     } finally {
-      release(guard);
+      LockContext.releaseQuietly(guard);
     }
   }
 
@@ -103,19 +103,17 @@ public final class FencedTransactions {
           "no transaction is active on this DataSource, so the claim would protect nothing; call"
               + " claim() first in a @Transactional method, or use execute()");
     }
-    jdbc.execute(
-        (Connection connection) -> {
-          Fences.claim(connection, guard, options);
-          return true;
-        });
+    Claims.claim(dataSource, guard, List.of(options));
   }
 
-  /** An exception here would look as if the transaction had failed. */
-  private static void release(Guard guard) {
-    try {
-      guard.close();
-    } catch (LeaseholdException failure) {
-      LOG.warn("after a fenced transaction: {}", failure.getMessage());
+  /** The same transactions, but they never join one that has ended. */
+  private TransactionOperations independent() {
+    if (transactions instanceof TransactionTemplate template) {
+      var manager = Objects.requireNonNull(template.getTransactionManager());
+      var copy = new TransactionTemplate(manager, template);
+      copy.setPropagationBehavior(PROPAGATION_REQUIRES_NEW);
+      return copy;
     }
+    return transactions;
   }
 }

@@ -22,6 +22,15 @@ class Application {
   static final String REDIS = variable("LEASEHOLD_TEST_URL");
   static final String POSTGRES = variable("LEASEHOLD_TEST_POSTGRES");
 
+  /** Only the application {@code shop} needs them. Each is named for Spring Boot 3 and 4. */
+  private static final String UNUSED =
+      """
+      org.springframework.boot.autoconfigure.orm.jpa.HibernateJpaAutoConfiguration,\
+      org.springframework.boot.hibernate.autoconfigure.HibernateJpaAutoConfiguration,\
+      org.springframework.boot.autoconfigure.data.redis.RedisAutoConfiguration,\
+      org.springframework.boot.data.redis.autoconfigure.DataRedisAutoConfiguration\
+      """;
+
   @EnableScheduling
   static class Scheduling {}
 
@@ -31,6 +40,9 @@ class Application {
         .sources(beans.toArray(Class<?>[]::new))
         .properties(
             "spring.main.banner-mode=off",
+            "spring.main.web-application-type=none",
+            "spring.data.jpa.repositories.enabled=false",
+            "spring.autoconfigure.exclude=" + UNUSED,
             "spring.datasource.hikari.minimum-idle=1",
             "spring.datasource.username=" + url.getUserInfo(),
             "spring.datasource.url=jdbc:postgresql://%s:%s%s?currentSchema=spring"

@@ -9,6 +9,7 @@ import java.io.InputStreamReader;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.stream.Stream;
 import javax.sql.DataSource;
 import net.javacrumbs.shedlock.core.LockProvider;
 import net.javacrumbs.shedlock.provider.jdbctemplate.JdbcTemplateLockProvider;
@@ -25,16 +26,23 @@ final class Node implements AutoCloseable {
   private final Process process;
   private final BufferedReader output;
 
+  /** Its first answer. */
+  final String greeting;
+
   Node(String store, Class<?>... beans) throws IOException {
+    this(
+        Node.class, Stream.concat(Stream.of(store), Stream.of(beans).map(Class::getName)).toList());
+  }
+
+  Node(Class<?> main, List<String> arguments) throws IOException {
     var words = new ArrayList<String>();
     words.add(Path.of(System.getProperty("java.home"), "bin", "java").toString());
     words.addAll(List.of("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"));
-    words.addAll(
-        List.of("-cp", System.getProperty("java.class.path"), Node.class.getName(), store));
-    List.of(beans).forEach(it -> words.add(it.getName()));
+    words.addAll(List.of("-cp", System.getProperty("java.class.path"), main.getName()));
+    words.addAll(arguments);
     process = new ProcessBuilder(words).redirectErrorStream(true).start();
     output = process.inputReader(UTF_8);
-    answer();
+    greeting = answer();
   }
 
   void send(String command) throws IOException {
@@ -54,6 +62,10 @@ final class Node implements AutoCloseable {
   String ask(String command) throws IOException {
     send(command);
     return answer();
+  }
+
+  void signal(String name) throws Exception {
+    new ProcessBuilder("sh", "-c", "kill -" + name + " " + process.pid()).start().waitFor();
   }
 
   void kill() {

@@ -3,13 +3,12 @@ package dev.leasehold.spring;
 import static dev.leasehold.spring.Application.until;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
-import static org.assertj.core.api.Assertions.catchThrowable;
 
-import dev.leasehold.ClientClosedException;
 import dev.leasehold.Guard;
 import dev.leasehold.InvalidArgumentException;
+import dev.leasehold.JavaLock;
 import dev.leasehold.Leasehold;
-import dev.leasehold.StoreUnavailableException;
+import dev.leasehold.PermissionDeniedException;
 import dev.leasehold.shedlock.LeaseholdLockProvider;
 import dev.leasehold.spring.boot.LeaseholdAutoConfiguration;
 import dev.leasehold.spring.boot.LeaseholdCustomizer;
@@ -23,18 +22,23 @@ import java.time.Instant;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.TimeoutException;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.LockProvider;
+import net.javacrumbs.shedlock.spring.annotation.EnableSchedulerLock;
+import net.javacrumbs.shedlock.spring.annotation.SchedulerLock;
 import org.junit.jupiter.api.Test;
-import org.springframework.beans.factory.DisposableBean;
-import org.springframework.beans.factory.support.DefaultListableBeanFactory;
+import org.junit.jupiter.api.extension.ExtendWith;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
+import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.boot.test.context.FilteredClassLoader;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
+import org.springframework.boot.test.system.CapturedOutput;
+import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.integration.support.locks.DefaultLockRegistry;
 import org.springframework.integration.support.locks.LockRegistry;
 
+@ExtendWith(OutputCaptureExtension.class)
 class StarterTest {
   private static final String HEALTH = "leaseholdHealthIndicator";
 
@@ -168,55 +172,71 @@ class StarterTest {
   }
 
   @Test
-  void aShutdownWaitsForRunningWorkBeforeItDestroysBeans() {
-    var isDestroyed = new AtomicBoolean();
-    runner
-        .withPropertyValues("leasehold.shutdown-timeout=5m")
-        .run(
-            context -> {
-              Leasehold locks = context.getBean(Leasehold.class);
-              var beans = context.getBeanFactory();
-              DisposableBean pool = () -> isDestroyed.set(true);
-              ((DefaultListableBeanFactory) beans).registerDisposableBean("pool", pool);
-              Guard work = locks.lock("a").acquire();
-              var closing = CompletableFuture.runAsync(context::close);
-              until(
-                  () ->
-                      catchThrowable(locks.lock("a")::tryAcquire)
-                          instanceof StoreUnavailableException);
-              assertThat(work.isHeld()).isTrue();
-              assertThat(isDestroyed).isFalse();
-              work.close();
-              closing.get();
-              assertThatThrownBy(locks::ping).isInstanceOf(ClientClosedException.class);
-            });
-  }
-
-  @Test
-  void workThatOutlastsTheShutdownKeepsItsLock() {
-    runner
-        .withPropertyValues("leasehold.shutdown-timeout=1ms")
-        .run(
-            context -> {
-              Leasehold locks = context.getBean(Leasehold.class);
-              try (Guard work = locks.lock("a").acquire()) {
-                context.close();
-                work.check();
-              }
-              until(() -> catchThrowable(locks::ping) instanceof ClientClosedException);
-            });
-  }
-
-  @Test
-  void aContextThatIsStoppedCanStartAgain() {
-    runner.run(
+  void theLogAndTheHealthNameTheStoreAndADenialIsAnError(CapturedOutput log) {
+    var denied =
+        withoutUrl.withPropertyValues(
+            "leasehold.url=" + Application.REDIS,
+            "leasehold.username=nobody",
+            "leasehold.password=secret");
+    denied.run(
         context -> {
-          context.stop();
-          context.start();
-          try (Guard guard = context.getBean(Leasehold.class).lock("a").acquire()) {
-            assertThat(guard.isHeld()).isTrue();
-          }
+          until(
+              () -> log.getAll().contains("ERROR StartupCheck: no lock can be acquired: redis://"));
+          assertThat(health(context.getBean(HEALTH))).contains("store=" + Application.REDIS);
+          assertThat(log)
+              .contains("INFO StartupCheck: the lock store is redis://")
+              .doesNotContain("secret");
         });
+    denied
+        .withPropertyValues("leasehold.fail-fast=true")
+        .run(it -> assertThat(it).getFailure().isInstanceOf(PermissionDeniedException.class));
+  }
+
+  @Test
+  void aPrivateStoreGetsAWarningOutsideTests(CapturedOutput log) {
+    runner.run(context -> assertThat(log).contains("INFO StartupCheck: the lock store is memory:"));
+    var outsideTests =
+        new Thread(
+            () ->
+                new SpringApplicationBuilder(LeaseholdAutoConfiguration.class)
+                    .properties("leasehold.url=memory:", "spring.main.web-application-type=none")
+                    .run()
+                    .close());
+    outsideTests.start();
+    until(() -> !outsideTests.isAlive());
+    assertThat(log).containsOnlyOnce("WARN StartupCheck: the lock store is memory:");
+  }
+
+  @Test
+  void aMinimumHoldThatCannotWorkIsReportedAtStartup(CapturedOutput log) {
+    var weekly = runner.withUserConfiguration(Weekly.class);
+    weekly.run(context -> assertThat(context).hasNotFailed());
+    assertThat(log).containsPattern("ERROR StartupCheck: task .*Weekly.run will never run");
+    weekly
+        .withPropertyValues("leasehold.fail-fast=true")
+        .run(it -> assertThat(it).getFailure().hasMessageContaining("lockAtLeastFor"));
+  }
+
+  @EnableSchedulerLock(defaultLockAtMostFor = "7d")
+  static class Weekly {
+    @SchedulerLock(name = "weekly", lockAtLeastFor = "6d")
+    public void run() {}
+  }
+
+  @Test
+  void executeLockedKeepsTheTypesOfItsWork() throws Exception {
+    try (Leasehold locks = Leasehold.connect("memory:")) {
+      var registry = new LeaseholdLockRegistry(locks);
+      JavaLock lock = registry.obtain("a");
+      boolean isHeld = registry.executeLocked("a", () -> lock.isHeldByCurrentThread());
+      int sum = registry.executeLocked("a", Duration.ZERO, () -> 1 + 1);
+      registry.executeLocked("a", () -> lock.guard().check());
+      assertThat(List.of(isHeld, sum)).containsExactly(true, 2);
+      try (Guard rival = locks.lock("a").tryAcquire().orElseThrow()) {
+        assertThatThrownBy(() -> registry.executeLocked("a", Duration.ZERO, () -> {}))
+            .isInstanceOf(TimeoutException.class);
+      }
+    }
   }
 
   /** The indicator's interface depends on the version of Spring Boot. */

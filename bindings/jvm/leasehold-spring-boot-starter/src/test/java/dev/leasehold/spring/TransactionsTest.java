@@ -49,11 +49,12 @@ class TransactionsTest {
   @Test
   void theManualsSamplesAreTheTestedOnes() throws Exception {
     String tested = Files.readString(Path.of("src/test/java/dev/leasehold/spring/Recipes.java"));
+    String bank = Files.readString(Path.of("src/test/java/shop/Bank.java"));
     String page = Files.readString(Path.of("../../../docs/recipes-java.md"));
     var samples = Pattern.compile("```java\n(.*?)```", Pattern.DOTALL).matcher(page).results();
     assertThat(samples.map(it -> it.group(1)))
-        .hasSize(5)
-        .allSatisfy(it -> assertThat(tested).containsIgnoringWhitespaces(it));
+        .hasSize(6)
+        .allSatisfy(it -> assertThat(tested + bank).containsIgnoringWhitespaces(it));
   }
 
   @Test
@@ -158,7 +159,7 @@ class TransactionsTest {
     Application.until(() -> !guard.isHeld());
   }
 
-  private static void afterCommit(Runnable action) {
+  static void afterCommit(Runnable action) {
     TransactionSynchronizationManager.registerSynchronization(
         new TransactionSynchronization() {
           @Override

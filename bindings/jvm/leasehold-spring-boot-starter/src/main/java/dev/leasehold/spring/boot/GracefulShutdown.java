@@ -1,33 +1,104 @@
 package dev.leasehold.spring.boot;
 
+import dev.leasehold.Guard;
 import dev.leasehold.Leasehold;
 import dev.leasehold.LeaseholdException;
+import dev.leasehold.internal.GuardObserver;
 import java.time.Duration;
+import java.util.Collections;
 import java.util.List;
-import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.Set;
+import java.util.WeakHashMap;
+import java.util.concurrent.ConcurrentHashMap;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.springframework.beans.factory.DisposableBean;
+import org.springframework.beans.factory.support.AbstractBeanDefinition;
+import org.springframework.beans.factory.support.MergedBeanDefinitionPostProcessor;
+import org.springframework.beans.factory.support.RootBeanDefinition;
+import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.ApplicationListener;
 import org.springframework.context.SmartLifecycle;
 import org.springframework.context.event.ContextClosedEvent;
+import org.springframework.core.PriorityOrdered;
 
-/** Drains the client when its context closes, while running work still has all its beans. */
+/**
+ * Ends a context's clients in two steps. Before any bean is destroyed, it waits for the work that
+ * holds a lock. It drains the clients only after the other beans, because executors finish their
+ * tasks while they are destroyed. As an early post-processor it is created first and destroyed
+ * last, also after a failed start.
+ */
 final class GracefulShutdown
-    implements SmartLifecycle, ApplicationListener<ContextClosedEvent>, DisposableBean {
+    implements MergedBeanDefinitionPostProcessor,
+        PriorityOrdered,
+        GuardObserver,
+        SmartLifecycle,
+        ApplicationListener<ContextClosedEvent>,
+        DisposableBean {
   private static final Logger LOG = LoggerFactory.getLogger(GracefulShutdown.class);
+  private static final Duration POLL_INTERVAL = Duration.ofMillis(10);
 
-  private final Leasehold locks;
-  private final Duration timeout;
   private final ApplicationContext context;
-  private final AtomicBoolean hasDrained = new AtomicBoolean();
+  private final Set<String> beanNames = ConcurrentHashMap.newKeySet();
+  private final Set<Leasehold> clients = ConcurrentHashMap.newKeySet();
+
+  /** Weak, so that a guard that is never closed is still collected, with its warning. */
+  private final Set<Guard> guards =
+      Collections.synchronizedSet(Collections.newSetFromMap(new WeakHashMap<>()));
+
+  /** What is left of the timeout, which both steps share. */
+  private Duration patience;
+
   private volatile boolean isClosing;
 
-  GracefulShutdown(Leasehold locks, Duration timeout, ApplicationContext context) {
-    this.locks = locks;
-    this.timeout = timeout;
+  GracefulShutdown(ApplicationContext context) {
     this.context = context;
+    patience =
+        Binder.get(context.getEnvironment())
+            .bind("leasehold.shutdown-timeout", Duration.class)
+            .orElseGet(() -> Duration.ofSeconds(30));
+    GuardObserver.ALL.add(this);
+  }
+
+  /** Takes over closing {@code client}, and returns it. */
+  Leasehold adopt(Leasehold client) {
+    clients.add(client);
+    return client;
+  }
+
+  @Override
+  public int getOrder() {
+    return HIGHEST_PRECEDENCE;
+  }
+
+  /** Spring would close an application's own client, which releases the locks of running work. */
+  @Override
+  public void postProcessMergedBeanDefinition(RootBeanDefinition bean, Class<?> type, String name) {
+    String method = bean.getDestroyMethodName();
+    if (type == Leasehold.class
+        && bean.isSingleton()
+        && (method == null || method.equals(AbstractBeanDefinition.INFER_METHOD))) {
+      bean.setDestroyMethodName("");
+      beanNames.add(name);
+    }
+  }
+
+  @Override
+  public Object postProcessBeforeInitialization(Object bean, String name) {
+    return bean instanceof Leasehold client && beanNames.contains(name) ? adopt(client) : bean;
+  }
+
+  @Override
+  public void opened(Leasehold client, Guard guard) {
+    if (clients.contains(client)) {
+      guards.add(guard);
+    }
+  }
+
+  @Override
+  public void released(Guard guard) {
+    guards.remove(guard);
   }
 
   /** It stops after web servers, listeners and schedulers, and before connection factories. */
@@ -38,7 +109,7 @@ final class GracefulShutdown
 
   @Override
   public boolean isRunning() {
-    return !hasDrained.get();
+    return true;
   }
 
   @Override
@@ -51,35 +122,65 @@ final class GracefulShutdown
     }
   }
 
-  /** A context that is only stopped can start again, as between tests, but a client cannot. */
+  /** A context that is only stopped can start again, as between tests, so nothing need end. */
   @Override
   public void stop() {
-    if (isClosing) {
-      destroy();
-    }
+    List<Guard> running = isClosing ? List.of(guards.toArray(new Guard[0])) : List.of();
+    patiently(
+        () -> {
+          long began = System.nanoTime();
+          while (running.stream().anyMatch(Guard::isHeld) && since(began).compareTo(patience) < 0) {
+            Thread.sleep(POLL_INTERVAL.toMillis());
+          }
+        });
   }
 
   @Override
   public void destroy() {
-    if (hasDrained.getAndSet(true)) {
-      return;
+    GuardObserver.ALL.remove(this);
+    for (Leasehold client : clients) {
+      patiently(() -> drain(client));
     }
+  }
+
+  private void drain(Leasehold client) throws InterruptedException {
     try {
-      List<String> held = locks.drain(timeout);
-      if (held.isEmpty()) {
-        return;
+      List<String> held = client.drain(patience.isNegative() ? Duration.ZERO : patience);
+      if (!held.isEmpty()) {
+        LOG.warn(
+            "locks {} are still held after leasehold.shutdown-timeout; they stay held until their"
+                + " work or the process ends",
+            held);
       }
-      LOG.warn(
-          "locks {} are still held after leasehold.shutdown-timeout; they stay held until their"
-              + " work or the process ends",
-          held);
-    } catch (InterruptedException interrupted) {
-      Thread.currentThread().interrupt();
     } catch (LeaseholdException failure) {
       LOG.warn("locks that could not be released expire with their TTL", failure);
-      return;
+    } finally {
+      // Unless it is closed by now. The process may outlive its context, as in a servlet container.
+      var unused = client.drainAsync(Duration.ofDays(1));
     }
-    // The process may outlive its context, as in an application server.
-    var unused = locks.drainAsync(Duration.ofDays(1));
+  }
+
+  private interface Wait {
+    void run() throws InterruptedException;
+  }
+
+  /** An earlier interrupt does not cut the wait short: the last releases would never be sent. */
+  private void patiently(Wait wait) {
+    boolean wasInterrupted = Thread.interrupted();
+    long began = System.nanoTime();
+    try {
+      wait.run();
+      patience = patience.minus(since(began));
+    } catch (InterruptedException interrupted) {
+      wasInterrupted = true;
+      patience = Duration.ZERO;
+    }
+    if (wasInterrupted) {
+      Thread.currentThread().interrupt();
+    }
+  }
+
+  private static Duration since(long nanoTime) {
+    return Duration.ofNanos(System.nanoTime() - nanoTime);
   }
 }

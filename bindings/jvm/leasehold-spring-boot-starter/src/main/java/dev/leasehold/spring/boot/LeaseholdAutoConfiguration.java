@@ -2,18 +2,23 @@ package dev.leasehold.spring.boot;
 
 import dev.leasehold.Leasehold;
 import dev.leasehold.shedlock.LeaseholdLockProvider;
+import dev.leasehold.spring.EarlyReleases;
 import dev.leasehold.spring.FencedTransactions;
 import dev.leasehold.spring.LeaseholdLockRegistry;
+import dev.leasehold.spring.WithLockPostProcessor;
 import io.micrometer.core.instrument.MeterRegistry;
 import javax.sql.DataSource;
 import net.javacrumbs.shedlock.core.LockProvider;
+import net.javacrumbs.shedlock.spring.annotation.SchedulerLock;
 import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnExpression;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnSingleCandidate;
+import org.springframework.boot.autoconfigure.condition.SearchStrategy;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
 import org.springframework.boot.health.contributor.AbstractHealthIndicator;
 import org.springframework.boot.health.contributor.Health;
@@ -21,6 +26,7 @@ import org.springframework.boot.health.contributor.HealthIndicator;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
+import org.springframework.context.annotation.Lazy;
 import org.springframework.integration.support.locks.LockRegistry;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.transaction.support.TransactionOperations;
@@ -34,12 +40,22 @@ import org.springframework.transaction.support.TransactionOperations;
       "org.springframework.boot.autoconfigure.transaction.TransactionAutoConfiguration",
       "org.springframework.boot.transaction.autoconfigure.TransactionAutoConfiguration"
     })
-@EnableConfigurationProperties(LeaseholdProperties.class)
+@EnableConfigurationProperties({LeaseholdProperties.class, StoreProperties.class})
 public final class LeaseholdAutoConfiguration {
   private static final String HEALTH_IS_ENABLED =
       "${management.health.leasehold.enabled:${management.health.defaults.enabled:true}}";
 
   LeaseholdAutoConfiguration() {}
+
+  @Bean
+  static GracefulShutdown leaseholdShutdown(ApplicationContext context) {
+    return new GracefulShutdown(context);
+  }
+
+  @Bean
+  StartupCheck leaseholdStartupCheck(ObjectProvider<Leasehold> clients, StoreProperties store) {
+    return new StartupCheck(clients, store.failFast());
+  }
 
   @Configuration(proxyBeanMethods = false)
   @ConditionalOnMissingBean(Leasehold.class)
@@ -47,16 +63,44 @@ public final class LeaseholdAutoConfiguration {
     /** Spring must not call {@code close}, which would release the locks of running work. */
     @Bean(destroyMethod = "")
     Leasehold leasehold(
-        LeaseholdProperties properties, ObjectProvider<LeaseholdCustomizer> customizers) {
-      Leasehold.Builder builder = properties.builder();
+        LeaseholdProperties properties,
+        StoreProperties store,
+        ObjectProvider<LeaseholdCustomizer> customizers,
+        GracefulShutdown shutdown,
+        ApplicationContext context) {
+      Leasehold.Builder builder =
+          properties.applyTo(StoreAddress.builder(properties, store, context));
       customizers.orderedStream().forEach(it -> it.customize(builder));
-      return builder.build();
+      return shutdown.adopt(builder.build());
+    }
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  static class Annotation {
+    @Bean
+    @ConditionalOnMissingBean(search = SearchStrategy.CURRENT)
+    static WithLockPostProcessor leaseholdWithLock(ConfigurableListableBeanFactory beans) {
+      return new WithLockPostProcessor(beans);
     }
 
+    @Configuration(proxyBeanMethods = false)
+    @ConditionalOnClass(TransactionOperations.class)
+    static class Warnings {
+      @Bean
+      @Lazy(false)
+      EarlyReleases leaseholdEarlyReleases() {
+        return new EarlyReleases();
+      }
+    }
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnClass({LockProvider.class, SchedulerLock.class})
+  static class ScheduledTasks {
     @Bean
-    GracefulShutdown leaseholdShutdown(
-        Leasehold leasehold, LeaseholdProperties properties, ApplicationContext context) {
-      return new GracefulShutdown(leasehold, properties.shutdownTimeout(), context);
+    SchedulerLockCheck leaseholdSchedulerLockCheck(
+        ConfigurableListableBeanFactory beans, StoreProperties store) {
+      return new SchedulerLockCheck(beans, store.failFast());
     }
   }
 
@@ -113,6 +157,7 @@ public final class LeaseholdAutoConfiguration {
       return new AbstractHealthIndicator("the lock store is unavailable") {
         @Override
         protected void doHealthCheck(Health.Builder health) throws InterruptedException {
+          health.withDetail("store", String.valueOf(locks.store()));
           locks.ping();
           health.up();
         }
@@ -134,6 +179,7 @@ public final class LeaseholdAutoConfiguration {
         @Override
         protected void doHealthCheck(org.springframework.boot.actuate.health.Health.Builder health)
             throws InterruptedException {
+          health.withDetail("store", String.valueOf(locks.store()));
           locks.ping();
           health.up();
         }

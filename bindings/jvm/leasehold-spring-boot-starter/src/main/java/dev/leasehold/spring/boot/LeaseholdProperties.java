@@ -2,7 +2,6 @@ package dev.leasehold.spring.boot;
 
 import dev.leasehold.InvalidArgumentException;
 import dev.leasehold.Leasehold;
-import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
@@ -13,14 +12,15 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
 /**
  * The properties {@code leasehold.*}.
  *
- * @param url URL of the lock store, such as redis://HOST or postgres://USER@HOST/DB. Required.
+ * @param url URL of the lock store, such as redis://HOST or a JDBC URL. Required unless
+ *     leasehold.store is set.
  * @param prefix Prefix of every lock name. The default depends on the store.
  * @param password Password of the store. It replaces the one in the URL.
  * @param passwordFile File that has the password. It is read for each new connection.
  * @param defaultTtl How long a lock outlives a holder that crashed. The default is 30 s, or 60 s in
  *     a bucket.
  * @param defaultWait How long to wait for a lock or for an unavailable store. The default is a
- *     year.
+ *     year, and 30 s for an annotated method.
  * @param defaultLabel Label that identifies this application's locks in the CLI and the dashboard.
  * @param connectTimeout Time limit for connecting. The default is 5 s.
  * @param callTimeout Time limit for one request. The default is 5 s.
@@ -68,17 +68,9 @@ public record LeaseholdProperties(
     return "LeaseholdProperties";
   }
 
-  Leasehold.Builder builder() {
-    if (url == null || url.isBlank()) {
-      throw new InvalidArgumentException(
-          "the property leasehold.url is not set",
-          "set it or LEASEHOLD_URL to the store that all instances share, such as redis://HOST;"
-              + " tests can use memory:");
-    }
-    Leasehold.Builder builder = Leasehold.builder(url);
+  /** Applies all but the store's address and login. */
+  Leasehold.Builder applyTo(Leasehold.Builder builder) {
     Optional.ofNullable(prefix).ifPresent(builder::prefix);
-    Optional.ofNullable(password).ifPresent(builder::password);
-    Optional.ofNullable(passwordFile).map(Path::of).ifPresent(builder::passwordFile);
     Optional.ofNullable(defaultTtl).ifPresent(builder::defaultTtl);
     Optional.ofNullable(defaultWait).ifPresent(builder::defaultWait);
     Optional.ofNullable(defaultLabel).ifPresent(builder::defaultLabel);

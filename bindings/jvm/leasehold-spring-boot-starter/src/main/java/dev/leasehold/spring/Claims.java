@@ -1,0 +1,58 @@
+package dev.leasehold.spring;
+
+import dev.leasehold.Guard;
+import dev.leasehold.UnsupportedFeatureException;
+import dev.leasehold.jdbc.ClaimOption;
+import dev.leasehold.jdbc.Fences;
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.sql.Statement;
+import java.util.List;
+import javax.sql.DataSource;
+import org.springframework.jdbc.core.JdbcTemplate;
+
+/** {@link Fences} on Spring's connections. */
+final class Claims {
+  private Claims() {}
+
+  /** Claims in the current transaction on {@code source}. */
+  static void claim(DataSource source, Guard guard, List<ClaimOption> options) {
+    boolean isTest = TestTransactions.isRolledBack();
+    if (isTest) {
+      // A test's schema is often generated from the entities, without the migrations.
+      createTable(source);
+    }
+    // A test has already written its fixtures in the transaction.
+    var chosen = isTest ? List.of(ClaimOption.SKIP_ISOLATION_CHECK) : options;
+    new JdbcTemplate(source)
+        .execute(
+            (Connection connection) -> {
+              Fences.claim(connection, guard, chosen.toArray(ClaimOption[]::new));
+              return true;
+            });
+  }
+
+  /**
+   * Creates the table unless it exists, on a connection of its own: DDL commits on MySQL and H2.
+   */
+  static void createTable(DataSource source) {
+    try (Connection connection = source.getConnection()) {
+      connection.setAutoCommit(true);
+      if (!hasTable(connection)) {
+        Fences.createTable(connection);
+        LockContext.LOG.info("created the table fences");
+      }
+    } catch (SQLException | UnsupportedFeatureException failure) {
+      // Another instance may have won the race. If not, each claim says what to do.
+      LockContext.LOG.warn("the table fences was not created: {}", failure.getMessage());
+    }
+  }
+
+  private static boolean hasTable(Connection connection) {
+    try (Statement statement = connection.createStatement()) {
+      return statement.execute("SELECT 1 FROM fences WHERE 1 = 0");
+    } catch (SQLException missing) {
+      return false;
+    }
+  }
+}

@@ -1,0 +1,117 @@
+package dev.leasehold.spring;
+
+import dev.leasehold.Guard;
+import dev.leasehold.InvalidArgumentException;
+import dev.leasehold.Leasehold;
+import dev.leasehold.LeaseholdLock;
+import dev.leasehold.internal.LazyTypes;
+import java.lang.reflect.Method;
+import java.util.Map;
+import java.util.Objects;
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
+import java.util.concurrent.Future;
+import java.util.function.Supplier;
+import org.aopalliance.intercept.MethodInterceptor;
+import org.aopalliance.intercept.MethodInvocation;
+import org.jspecify.annotations.Nullable;
+import org.springframework.aop.support.AopUtils;
+import org.springframework.util.ReflectionUtils;
+
+/** Holds the lock around one bean's {@link WithLock} methods. It needs no transaction classes. */
+record LockAdvice(
+    Supplier<Leasehold> locks, Class<?> type, Map<Method, LockedMethod> methods, Boundary boundary)
+    implements MethodInterceptor {
+  /** What lies between the lock and the method. */
+  interface Boundary {
+    /** Is called before the acquisition, and throws if the call must not start. */
+    Section prepare(LockedMethod method, MethodInvocation invocation);
+  }
+
+  /** One call under its lock. */
+  interface Section {
+    @Nullable Object run(Guard guard) throws Throwable;
+
+    /** Whether it has committed a transaction, after which a loss must not look like a failure. */
+    default boolean hasCommitted() {
+      return false;
+    }
+  }
+
+  @Override
+  @SuppressWarnings("NullAway") // it does not see that a Step's type can be nullable
+  public @Nullable Object invoke(MethodInvocation invocation) throws Throwable {
+    Method called = invocation.getMethod();
+    LockedMethod method =
+        Objects.requireNonNull(methods.get(AopUtils.getMostSpecificMethod(called, type)));
+    String name = method.name().evaluate(invocation.getArguments());
+    LeaseholdLock lock = method.describe(locks.get(), name);
+    LockContext.requireNotHeld(lock);
+    Section section = boundary.prepare(method, invocation);
+    Guard guard = acquire(lock, called);
+    Object result;
+    try {
+      result = LockContext.with(guard, () -> section.run(guard));
+      if (result instanceof CompletionStage<?> stage
+          && called.getReturnType().isAssignableFrom(CompletableFuture.class)) {
+        return releaseAfter(stage, guard, section.hasCommitted());
+      }
+      requireFinished(result);
+    } catch (Throwable failure) {
+      LockContext.releaseQuietly(guard);
+      throw failure;
+    }
+    if (section.hasCommitted()) {
+      LockContext.releaseQuietly(guard);
+    } else {
+      guard.close();
+    }
+    return result;
+  }
+
+  private static Guard acquire(LeaseholdLock lock, Method method) throws InterruptedException {
+    try {
+      return lock.acquire();
+    } catch (InterruptedException interrupted) {
+      if (ReflectionUtils.declaresException(method, InterruptedException.class)) {
+        throw interrupted;
+      }
+      Thread.currentThread().interrupt();
+      var cancelled = new CancellationException("interrupted while waiting for " + lock.names());
+      cancelled.initCause(interrupted);
+      throw cancelled;
+    }
+  }
+
+  /** The caller gets a future of its own, because cancelling the work's would not stop the work. */
+  private static CompletableFuture<@Nullable Object> releaseAfter(
+      CompletionStage<?> work, Guard guard, boolean hasCommitted) {
+    var result = new CompletableFuture<@Nullable Object>();
+    boolean isSafe = hasCommitted && work instanceof Future<?> future && future.isDone();
+    var unused =
+        work.handle(
+            (value, failure) ->
+                guard
+                    .closeAsync()
+                    .handle(
+                        (nothing, loss) -> {
+                          Throwable problem = failure != null || isSafe ? failure : loss;
+                          return problem == null
+                              ? result.complete(value)
+                              : result.completeExceptionally(problem);
+                        }));
+    return result;
+  }
+
+  /** For a method whose declared type hides what it returns. */
+  private static void requireFinished(@Nullable Object result) {
+    if (result instanceof Future<?> future
+        ? !future.isDone()
+        : result != null && LazyTypes.isLazy(result.getClass())) {
+      throw new InvalidArgumentException(
+          "a @WithLock method returned work that would run after the release",
+          "return a value or a CompletableFuture");
+    }
+  }
+}

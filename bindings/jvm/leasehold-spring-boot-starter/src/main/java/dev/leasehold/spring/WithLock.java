@@ -1,0 +1,49 @@
+package dev.leasehold.spring;
+
+import java.lang.annotation.Documented;
+import java.lang.annotation.ElementType;
+import java.lang.annotation.Retention;
+import java.lang.annotation.RetentionPolicy;
+import java.lang.annotation.Target;
+
+/**
+ * Runs a bean's method under a lock.
+ *
+ * <pre>
+ * &#64;WithLock("accounts/#{#id}")
+ * &#64;Transactional
+ * public void deposit(long id, long amount) { ... }
+ * </pre>
+ *
+ * <p>The lock is acquired before the method's transaction begins, and released after it has ended.
+ * If the method returns a {@code CompletableFuture} or a {@code CompletionStage}, the lock is held
+ * until that completes. {@link LockContext#currentGuard} returns the guard. As with {@code
+ * Transactional}, only calls through the bean's proxy are intercepted.
+ *
+ * <p>A call throws {@link dev.leasehold.LockBusyException} if the wait times out, and {@link
+ * dev.leasehold.LockLostException} if the lock was lost; a transaction is then rolled back. It
+ * throws {@code IllegalTransactionStateException} inside an open transaction, unless the method has
+ * {@code REQUIRES_NEW}.
+ */
+@Documented
+@Retention(RetentionPolicy.RUNTIME)
+@Target({ElementType.METHOD, ElementType.ANNOTATION_TYPE})
+public @interface WithLock {
+  /**
+   * {@return the lock's name, in which each <code>#{…}</code> is an expression of the parameters}
+   * An expression whose value is null or blank fails the call.
+   */
+  String value();
+
+  /** {@return how long to wait for the lock, such as {@code 5s}; {@code 0s} makes one attempt} */
+  String waitFor() default "${leasehold.default-wait:30s}";
+
+  /** {@return how long the lock outlives a crashed holder; by default the client's TTL} */
+  String ttl() default "";
+
+  /**
+   * {@return whether the method's transaction begins with a claim of the fencing token} A read-only
+   * transaction never does.
+   */
+  boolean fence() default true;
+}

@@ -1,0 +1,224 @@
+package dev.leasehold.spring;
+
+import static dev.leasehold.spring.Application.until;
+import static dev.leasehold.spring.TransactionsTest.afterCommit;
+import static java.util.concurrent.CompletableFuture.supplyAsync;
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
+import static org.springframework.transaction.TransactionDefinition.PROPAGATION_REQUIRES_NEW;
+
+import dev.leasehold.Guard;
+import dev.leasehold.Leasehold;
+import dev.leasehold.LockLostException;
+import dev.leasehold.jdbc.StaleTokenException;
+import java.io.IOException;
+import java.util.ArrayList;
+import java.util.List;
+import javax.sql.DataSource;
+import org.junit.jupiter.api.AutoClose;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.TestInstance;
+import org.junit.jupiter.api.extension.ExtendWith;
+import org.junit.jupiter.api.function.Executable;
+import org.springframework.boot.test.system.CapturedOutput;
+import org.springframework.boot.test.system.OutputCaptureExtension;
+import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.transaction.IllegalTransactionStateException;
+import org.springframework.transaction.TransactionTimedOutException;
+import org.springframework.transaction.annotation.Propagation;
+import org.springframework.transaction.annotation.Transactional;
+import org.springframework.transaction.event.TransactionalEventListener;
+import org.springframework.transaction.support.TransactionTemplate;
+
+/** The annotation, and the rules that it shares with {@code execute}, on PostgreSQL. */
+@TestInstance(TestInstance.Lifecycle.PER_CLASS)
+@ExtendWith(OutputCaptureExtension.class)
+class AnnotatedTransactionsTest {
+  @AutoClose
+  private final ConfigurableApplicationContext context =
+      Application.start(List.of(Service.class), "leasehold.url=memory:");
+
+  private final Leasehold locks = context.getBean(Leasehold.class);
+  private final FencedTransactions fenced = context.getBean(FencedTransactions.class);
+  private final TransactionTemplate transactions = context.getBean(TransactionTemplate.class);
+  private final Service service = context.getBean(Service.class);
+  private JdbcTemplate jdbc;
+
+  record Committed(Executable reaction) {}
+
+  static class Service {
+    @WithLock("a")
+    @Transactional(noRollbackFor = LockLostException.class)
+    public void write(Executable work) throws Throwable {
+      work.execute();
+    }
+
+    @WithLock("b")
+    @Transactional(propagation = Propagation.REQUIRES_NEW)
+    public void writeApart(Executable work) throws Throwable {
+      work.execute();
+    }
+
+    @WithLock(value = "a", ttl = "1s")
+    @Transactional
+    public void writeBriefly(Executable work) throws Throwable {
+      work.execute();
+    }
+
+    @WithLock(value = "a", fence = false)
+    @Transactional
+    public void writeUnfenced(Executable work) throws Throwable {
+      work.execute();
+    }
+
+    @WithLock("a")
+    @Transactional(readOnly = true)
+    public void read(Executable work) throws Throwable {
+      work.execute();
+    }
+
+    @WithLock("a")
+    public void withoutTransaction() {}
+
+    @Transactional
+    public void withoutLock(Executable work) throws Throwable {
+      work.execute();
+    }
+
+    @TransactionalEventListener
+    public void on(Committed event) throws Throwable {
+      event.reaction().execute();
+    }
+  }
+
+  @BeforeEach
+  void createTables() {
+    jdbc = Application.createTables(context);
+  }
+
+  @Test
+  void theClaimComesFirstAndTheReleaseFollowsTheCommit() throws Throwable {
+    var seen = new ArrayList<Object>();
+    service.write(
+        () -> {
+          Guard guard = LockContext.currentGuard();
+          assertThat(fences()).containsExactly(guard.fencingToken());
+          seen.add("work");
+          afterCommit(() -> seen.add(guard.isHeld()));
+        });
+    assertThat(seen).containsExactly("work", true);
+    assertThat(locks.list("")).isEmpty();
+  }
+
+  @Test
+  void aReadOnlyOrUnfencedMethodClaimsNothing() throws Throwable {
+    service.read(this::balance);
+    service.writeUnfenced(this::deposit);
+    assertThat(fences()).isEmpty();
+    assertThat(balance()).isOne();
+  }
+
+  @Test
+  void aStaleOrLostHolderWritesNothingWhateverItsRollbackRules() {
+    Executable depositAndLose =
+        () -> {
+          deposit();
+          locks.simulateLoss("a");
+          LockContext.currentGuard().awaitLoss();
+        };
+    assertThatThrownBy(() -> service.write(depositAndLose)).isInstanceOf(LockLostException.class);
+    Executable thenFail =
+        () -> {
+          depositAndLose.execute();
+          throw new IOException();
+        };
+    assertThatThrownBy(() -> service.write(thenFail)).isInstanceOf(IOException.class);
+    jdbc.update("INSERT INTO fences VALUES ('a', ?)", 1L << 53);
+    assertThatThrownBy(() -> service.write(this::deposit)).isInstanceOf(StaleTokenException.class);
+    assertThat(balance()).isZero();
+  }
+
+  @Test
+  void anOpenTransactionIsRefusedUnlessTheCallHasItsOwn(CapturedOutput log) throws Throwable {
+    var template = new TransactionTemplate(transactions.getTransactionManager());
+    template.setPropagationBehavior(PROPAGATION_REQUIRES_NEW);
+    var apart = new FencedTransactions(context.getBean(DataSource.class), template);
+    transactions.executeWithoutResult(
+        status -> {
+          assertThatThrownBy(() -> service.write(this::deposit))
+              .isInstanceOf(IllegalTransactionStateException.class);
+          assertThatThrownBy(service::withoutTransaction)
+              .isInstanceOf(IllegalTransactionStateException.class);
+          assertDoesNotThrow(() -> service.writeApart(this::deposit));
+          assertDoesNotThrow(() -> apart.executeWithoutResult(locks.lock("a"), it -> deposit()));
+          status.setRollbackOnly();
+        });
+    assertThat(balance()).isEqualTo(2);
+    assertThat(log).doesNotContain("before its transaction commits");
+  }
+
+  @Test
+  void eachCallOfAnAfterCommitListenerGetsANewTransaction() throws Throwable {
+    var commits = new ArrayList<Long>();
+    Runnable deposit =
+        () -> {
+          deposit();
+          afterCommit(() -> commits.add(balance()));
+        };
+    Executable reaction =
+        () -> {
+          for (int i = 0; i < 2; i++) {
+            fenced.executeWithoutResult(locks.lock("a"), guard -> deposit.run());
+            service.write(deposit::run);
+            service.writeApart(deposit::run);
+          }
+        };
+    service.withoutLock(() -> context.publishEvent(new Committed(reaction)));
+    assertThat(commits).containsExactly(1L, 2L, 3L, 4L, 5L, 6L);
+    assertThat(balance()).isEqualTo(6);
+  }
+
+  @Test
+  void aReleaseAfterTheCommitOrInAReadOnlyTransactionGetsNoWarning(CapturedOutput log)
+      throws Throwable {
+    service.withoutLock(() -> afterCommit(locks.lock("c").acquire()::close));
+    service.read(() -> locks.lock("c").run(Guard::check));
+    assertThat(log).doesNotContain("before its transaction commits");
+  }
+
+  @Test
+  void aTransactionThatPostgresEndedForIdlingSaysSo() {
+    Executable idle =
+        () -> {
+          int pid = jdbc.queryForObject("SELECT pg_backend_pid()", Integer.class);
+          String alive = "SELECT 1 FROM pg_stat_activity WHERE pid = ?";
+          // On another thread, and thus outside this transaction.
+          until(() -> supplyAsync(() -> jdbc.queryForList(alive, pid)).get().isEmpty());
+        };
+    Executable thenWrite =
+        () -> {
+          idle.execute();
+          deposit();
+        };
+    for (Executable work : List.of(idle, thenWrite)) {
+      // A busy machine can also lose so short a lock.
+      assertThatThrownBy(() -> service.writeBriefly(work))
+          .isInstanceOfAny(TransactionTimedOutException.class, LockLostException.class);
+    }
+  }
+
+  private void deposit() {
+    jdbc.update("UPDATE accounts SET balance = balance + 1");
+  }
+
+  private long balance() {
+    return jdbc.queryForObject("SELECT balance FROM accounts", Long.class);
+  }
+
+  private List<Long> fences() {
+    return jdbc.queryForList("SELECT fence FROM fences", Long.class);
+  }
+}

@@ -1,0 +1,157 @@
+package dev.leasehold.spring;
+
+import static org.assertj.core.api.Assertions.assertThat;
+
+import dev.leasehold.Guard;
+import dev.leasehold.InvalidArgumentException;
+import dev.leasehold.Leasehold;
+import dev.leasehold.spring.boot.LeaseholdAutoConfiguration;
+import java.net.URI;
+import java.util.stream.Stream;
+import org.aopalliance.intercept.MethodInterceptor;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.springframework.aop.framework.ProxyFactory;
+import org.springframework.boot.autoconfigure.AutoConfigurations;
+import org.springframework.boot.test.context.runner.ApplicationContextRunner;
+import org.springframework.util.ClassUtils;
+
+/** The store from the application's own settings. */
+class SettingsTest {
+  private static final URI POSTGRES = URI.create(Application.POSTGRES);
+  private static final URI REDIS = URI.create(Application.REDIS);
+  private static final String DATABASE = "127.0.0.1:" + POSTGRES.getPort() + POSTGRES.getPath();
+
+  /** In the tables, {@code $SQL} and {@code $REDIS} are the test servers. */
+  private static String fill(String text) {
+    return text.replace("$SQL", DATABASE)
+        .replace("$REDIS", "127.0.0.1:" + REDIS.getPort())
+        .replace("$PORT", String.valueOf(REDIS.getPort()))
+        .replace("$DS.", "spring.datasource.")
+        .replace("$R.", "spring.data.redis.");
+  }
+
+  private static ApplicationContextRunner runner(String properties) {
+    Class<?>[] configurations =
+        Stream.of(
+                "org.springframework.boot.autoconfigure.jdbc.DataSourceAutoConfiguration",
+                "org.springframework.boot.jdbc.autoconfigure.DataSourceAutoConfiguration",
+                "org.springframework.boot.autoconfigure.data.redis.RedisAutoConfiguration",
+                "org.springframework.boot.data.redis.autoconfigure.DataRedisAutoConfiguration",
+                LeaseholdAutoConfiguration.class.getName())
+            .filter(it -> ClassUtils.isPresent(it, null))
+            .filter(it -> !it.contains("Redis") || properties.contains("$R."))
+            .map(it -> ClassUtils.resolveClassName(it, null))
+            .toArray(Class<?>[]::new);
+    return new ApplicationContextRunner()
+        .withConfiguration(AutoConfigurations.of(configurations))
+        .withPropertyValues(fill(properties).split(" +"));
+  }
+
+  @ParameterizedTest
+  @CsvSource(
+      delimiter = '|',
+      textBlock =
+          """
+          leasehold.store=datasource $DS.url=jdbc:postgresql://$SQL?currentSchema=shop $DS.username=postgres | postgres://postgres@$SQL
+          leasehold.store=datasource $DS.url=jdbc:postgresql://$SQL?user=postgres $DS.username=other $DS.type=org.springframework.jdbc.datasource.SimpleDriverDataSource | postgres://postgres@$SQL
+          leasehold.url=jdbc:postgresql://$SQL leasehold.username=postgres leasehold.password-file= | postgres://postgres@$SQL
+          leasehold.url=postgres://$SQL leasehold.username=postgres | postgres://postgres@$SQL
+          leasehold.store=redis $R.host=127.0.0.1 $R.port=$PORT $R.database=3 | redis://$REDIS/3
+          """)
+  void itSharesTheLocksOfThePlainUrl(String properties, String plain) {
+    runner(properties)
+        .run(
+            context -> {
+              try (Guard guard = context.getBean(Leasehold.class).lock("settings").acquire();
+                  Leasehold other = Leasehold.connect(fill(plain))) {
+                assertThat(other.lock("settings").tryAcquire()).isEmpty();
+              }
+            });
+  }
+
+  @ParameterizedTest
+  @CsvSource(
+      delimiter = '|',
+      textBlock =
+          """
+          leasehold.store=datasource | memory:
+          leasehold.url=memory: leasehold.username=app leasehold.password=secret | memory:
+          leasehold.store=datasource $DS.url=jdbc:postgresql://$SQL $DS.username=a@b $DS.password=secret $DS.hikari.data-source-properties.sslmode=require | jdbc:postgresql://a%40b@$SQL?sslmode=require
+          leasehold.store=redis $R.url=rediss://app:secret@$REDIS/2 | rediss://$REDIS/2?user=app
+          leasehold.store=redis $R.host=127.0.0.1 $R.port=$PORT $R.ssl.enabled=true | rediss://$REDIS/0
+          leasehold.store=redis $R.cluster.nodes=$REDIS,$REDIS | redis-cluster://$REDIS,$REDIS
+          leasehold.store=redis $R.sentinel.master=main $R.sentinel.nodes=$REDIS $R.sentinel.password=secret | redis-sentinel://$REDIS/main/0?sentinel_password=***
+          """)
+  void settingsBecomeAUrl(String properties, String store) {
+    runner(properties)
+        .run(it -> assertThat(it.getBean(Leasehold.class).store()).isEqualTo(fill(store)));
+  }
+
+  @ParameterizedTest
+  @CsvSource(
+      delimiter = '|',
+      textBlock =
+          """
+          leasehold.store=datasource leasehold.url=memory: | both leasehold.store and leasehold.url
+          leasehold.store=redis | finds no connection details
+          leasehold.store=datasource $DS.url=jdbc:h2:./target/unused | needs a URL that begins
+          leasehold.store=datasource $DS.url=jdbc:postgresql://$SQL $DS.hikari.data-source-properties.sslfactory=a.B | sslfactory
+          leasehold.store=datasource $DS.url=jdbc:postgresql://$SQL $DS.type=org.springframework.jdbc.datasource.SimpleDriverDataSource $DS.dbcp2.connection-properties=ssl=true | connection-properties
+          """)
+  void whatCannotBeHonouredFailsTheStartup(String properties, String reason) {
+    runner(properties).run(it -> assertRefused(it.getStartupFailure(), reason));
+  }
+
+  @Test
+  void connectionDetailsReplaceThePropertiesAsForTestcontainers() {
+    String name = "org.springframework.boot.jdbc.autoconfigure.JdbcConnectionDetails";
+    String inBoot3 = "org.springframework.boot.autoconfigure.jdbc.JdbcConnectionDetails";
+    Class<?> type =
+        ClassUtils.resolveClassName(ClassUtils.isPresent(name, null) ? name : inBoot3, null);
+    withDetails(runner("leasehold.store=datasource $DS.url=jdbc:h2:mem:unused"), type)
+        .run(
+            context -> {
+              Leasehold locks = context.getBean(Leasehold.class);
+              locks.ping();
+              assertThat(locks.store()).contains(DATABASE);
+            });
+  }
+
+  private static <T> ApplicationContextRunner withDetails(
+      ApplicationContextRunner runner, Class<T> type) {
+    var details = new ProxyFactory(new Object());
+    details.addInterface(type);
+    details.addAdvice(
+        (MethodInterceptor)
+            call ->
+                switch (call.getMethod().getName()) {
+                  case "getJdbcUrl" -> "jdbc:postgresql://" + DATABASE + "?loggerLevel=OFF";
+                  case "getUsername", "getPassword" -> "postgres";
+                  case "getDriverClassName" -> "org.postgresql.Driver";
+                  default -> call.proceed();
+                });
+    return runner.withBean(type, () -> type.cast(details.getProxy()));
+  }
+
+  @Test
+  void aTrustStoreOfTheJvmIsNotSilentlyReplaced() {
+    for (String properties :
+        new String[] {
+          "leasehold.url=jdbc:mariadb://$SQL?sslMode=verify-full",
+          "leasehold.store=redis $R.url=rediss://$REDIS"
+        }) {
+      runner(properties)
+          .withSystemProperties("javax.net.ssl.trustStore=private.jks")
+          .run(it -> assertRefused(it.getStartupFailure(), "javax.net.ssl.trustStore"));
+    }
+  }
+
+  private static void assertRefused(Throwable failure, String reason) {
+    assertThat(failure)
+        .rootCause()
+        .isInstanceOf(InvalidArgumentException.class)
+        .hasMessageContaining(reason);
+  }
+}

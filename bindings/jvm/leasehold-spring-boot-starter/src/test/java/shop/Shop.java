@@ -1,0 +1,13 @@
+package shop;
+
+import org.springframework.boot.SpringApplication;
+import org.springframework.boot.autoconfigure.SpringBootApplication;
+
+/** An application with JPA, a web server and Spring Boot's defaults, as in the manual. */
+@SpringBootApplication
+public class Shop {
+  public static void main(String[] arguments) {
+    var context = SpringApplication.run(Shop.class, arguments);
+    System.out.println("> " + context.getEnvironment().getProperty("local.server.port"));
+  }
+}
