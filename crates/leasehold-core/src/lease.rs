@@ -299,7 +299,13 @@ impl Lease {
             Outcome::Answered(Renewed::Renewed(ttl)) => {
                 self.prolong(sent, ttl);
                 (self.state, self.needs_renewal) = (State::Held, false);
-                self.plan(sent.after(jittered(self.ttl.get() / 3, dice)).max(now));
+                // A store can grant less than before, as when a session's timeout has shrunk.
+                let span = if self.covers_cap {
+                    self.ttl
+                } else {
+                    self.ttl.min(ttl)
+                };
+                self.plan(sent.after(jittered(span.get() / 3, dice)).max(now));
             }
             Outcome::Answered(Renewed::NotOurs) => self.lose(Loss::Taken),
             Outcome::Answered(Renewed::Missing) => self.lose(Loss::Missing),

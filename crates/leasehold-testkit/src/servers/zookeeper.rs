@@ -139,6 +139,13 @@ impl ZooKeeperEnsemble {
         }
     }
 
+    /// Restarts a standalone server, with its data and with other settings.
+    pub fn restart_with(&mut self, options: &ZooKeeperOptions) {
+        self.options = options.clone();
+        self.configure(1);
+        self.restart(0);
+    }
+
     /// Restarts a standalone server, with its data, as the leader of an ensemble of three.
     pub fn grow(&mut self) {
         self.kill(0);

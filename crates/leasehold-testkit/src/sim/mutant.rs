@@ -83,6 +83,10 @@ impl<B: Backend> Backend for Mutated<B> {
         self.wire.capabilities()
     }
 
+    fn session_timeout(&self) -> Option<Duration> {
+        self.wire.session_timeout()
+    }
+
     fn attach(&self, client: &ClientId) -> Events {
         let events = self.wire.attach(client);
         if !self.is(Mutant::PushesAreFresh) {

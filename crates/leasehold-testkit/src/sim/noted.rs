@@ -110,6 +110,10 @@ impl<B: Backend> Backend for Noted<B> {
         self.way.capabilities()
     }
 
+    fn session_timeout(&self) -> Option<Duration> {
+        self.way.session_timeout()
+    }
+
     fn attach(&self, client: &ClientId) -> Events {
         let events = self.way.attach(client);
         if !self.listens {

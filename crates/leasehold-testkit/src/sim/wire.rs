@@ -160,6 +160,10 @@ impl Backend for Wire {
         self.store.capabilities()
     }
 
+    fn session_timeout(&self) -> Option<Duration> {
+        self.store.session_timeout()
+    }
+
     fn attach(&self, client: &ClientId) -> Events {
         let (sender, events) = mpsc::channel(EVENT_BUFFER);
         tokio::spawn(relay(self.clone(), self.store.attach(client), sender));

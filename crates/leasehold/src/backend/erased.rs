@@ -44,6 +44,7 @@ pub(crate) trait ErasedBackend: fmt::Debug + Send + Sync + 'static {
     fn ping(&self) -> Reply<'_, Result<(), Failure>>;
     fn diagnose(&self) -> Reply<'_, Result<Vec<Finding>, Failure>>;
     fn clock(&self) -> Option<Clock>;
+    fn session_timeout(&self) -> Option<Duration>;
     #[cfg(unix)]
     fn session(&self) -> Option<std::os::fd::OwnedFd>;
 }
@@ -113,6 +114,9 @@ impl<B: Backend> ErasedBackend for B {
     }
     fn clock(&self) -> Option<Clock> {
         Backend::clock(self)
+    }
+    fn session_timeout(&self) -> Option<Duration> {
+        Backend::session_timeout(self)
     }
     #[cfg(unix)]
     fn session(&self) -> Option<std::os::fd::OwnedFd> {
@@ -186,6 +190,9 @@ impl Backend for AnyBackend {
     }
     fn clock(&self) -> Option<Clock> {
         self.0.clock()
+    }
+    fn session_timeout(&self) -> Option<Duration> {
+        self.0.session_timeout()
     }
     #[cfg(unix)]
     fn session(&self) -> Option<std::os::fd::OwnedFd> {

@@ -246,6 +246,12 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         None
     }
 
+    /// How long the store keeps this client's leases after it last heard from it, where their TTLs
+    /// do not determine that.
+    fn session_timeout(&self) -> Option<Duration> {
+        None
+    }
+
     /// A descriptor that keeps this client's leases alive while any process has it open, where the
     /// store binds leases to processes. For supervisors that outlive the holder.
     #[cfg(unix)]

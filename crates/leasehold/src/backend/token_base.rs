@@ -173,6 +173,10 @@ impl Backend for TokenBase {
         self.below.clock()
     }
 
+    fn session_timeout(&self) -> Option<Duration> {
+        self.below.session_timeout()
+    }
+
     #[cfg(unix)]
     fn session(&self) -> Option<std::os::fd::OwnedFd> {
         self.below.session()

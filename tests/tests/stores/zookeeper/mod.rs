@@ -17,6 +17,7 @@ mod access;
 mod counter;
 mod credentials;
 mod ensembles;
+mod reconfigured;
 mod session;
 
 /// Three whose servers may be silent to each other for this many half seconds: too few, and on a

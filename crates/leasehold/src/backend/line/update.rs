@@ -169,7 +169,7 @@ impl<S: Steps> Task<S> {
             }
             if is_current && form == *stored {
                 let is_same = line.steps.check(slice::from_ref(&entry)).await? == [true];
-                let renewed = is_same.then_some(needed);
+                let renewed = is_same.then(|| session.in_effect(asked));
                 return Ok(renewed.inspect(|ttl| self.prolong(ttl.get())));
             }
             self.begin_update(&entry, None);

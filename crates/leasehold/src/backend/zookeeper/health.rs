@@ -37,7 +37,7 @@ pub(super) async fn examine(sessions: &Sessions) -> Result<Vec<Finding>, Failure
     let session = sessions.current().await?;
     let mut findings = vec![validity(&session)];
     let count = members(&session.client).await?;
-    let (configured, window) = (sessions.config().sync_window, session.window.get());
+    let (configured, window) = (sessions.config().sync_window, session.window());
     findings.push(match count {
         None => SERVERS.unknown("this user may not read the member list"),
         Some(0) if configured.is_none() && window.is_some() => {
@@ -70,7 +70,7 @@ pub(super) async fn examine(sessions: &Sessions) -> Result<Vec<Finding>, Failure
 }
 
 fn validity(session: &Session) -> Finding {
-    let (timeout, usable) = (session.timeout.get(), session.usable());
+    let (timeout, usable) = (session.timeout(), session.usable());
     let is_short = usable < SHORT;
     let verdict = if is_short {
         Verdict::Risk

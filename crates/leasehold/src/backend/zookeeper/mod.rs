@@ -1,7 +1,7 @@
 #![doc = include_str!("../rustdoc_links.txt")]
 #![doc = include_str!("README.md")]
 
-use std::{fmt, sync::Arc};
+use std::{fmt, sync::Arc, time::Duration};
 
 use tokio_util::sync::DropGuard;
 
@@ -111,5 +111,9 @@ impl Backend for ZooKeeper {
 
     async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
         health::examine(&self.line.steps.sessions).await
+    }
+
+    fn session_timeout(&self) -> Option<Duration> {
+        self.line.steps.sessions.timeout()
     }
 }

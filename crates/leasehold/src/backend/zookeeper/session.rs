@@ -1,20 +1,21 @@
-//! The session that this client's nodes hang on: one at a time, replaced when it is over.
+//! The session that this client's nodes belong to, and how long a lease on it is valid.
 
 use std::{
     pin::pin,
-    sync::Arc,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
     task::{Context, Waker},
     time::Duration,
 };
 
-use leasehold_core::{Instant, Ttl, backoff::Backoff};
-use tokio::sync::{Mutex, OnceCell, watch};
+use leasehold_core::Ttl;
+use tokio::sync::{Mutex, OnceCell};
 use tokio_util::sync::CancellationToken;
 use zookeeper_client::{
     Acl, Acls, Client, CreateMode, Error, MultiWriteError, MultiWriteResult, Permission,
-    SessionState, StateWatcher,
+    StateWatcher,
 };
 
+pub(super) use self::sessions::{Change, Sessions};
 use self::{
     dialer::{Dialer, Refusals},
     login::Login,
@@ -22,7 +23,6 @@ use self::{
 use super::{config::Config, failure::from_error, keys::Tree};
 use crate::{
     backend::{Failure, Sent},
-    clock::Clock,
     error::ErrorKind,
 };
 
@@ -31,7 +31,10 @@ mod ensemble;
 mod login;
 mod relay;
 mod requests;
+mod sessions;
 mod spawn;
+mod timeout;
+mod upstream;
 mod window;
 
 /// A session with the servers.
@@ -39,37 +42,49 @@ mod window;
 pub(super) struct Session {
     pub(super) client: Client,
     pub(super) id: i64,
-    /// For how long the servers keep what hangs on it when nothing more is heard.
-    pub(super) timeout: Ttl,
-    /// For how long a partitioned server may keep answering. Unset while it seems standalone.
-    pub(super) window: OnceCell<Duration>,
-    /// Sees every disconnect since the server was last found to be standalone.
-    standalone: Mutex<Option<StateWatcher>>,
+    /// For how many milliseconds a partitioned server may keep answering. Unset while it seems
+    /// standalone.
+    window: OnceCell<AtomicU64>,
+    is_window_configured: bool,
+    /// Sees every disconnect since the servers' settings were last checked.
+    checked: Mutex<Option<StateWatcher>>,
+    /// It has no validity left. Its timeout never rises again, so only a new session can help.
+    unusable: CancellationToken,
     dialer: Dialer,
     login: Option<Login>,
     creator_only: bool,
 }
 
 impl Session {
+    /// For how long the servers keep its nodes after they last heard from it.
+    pub(super) fn timeout(&self) -> Duration {
+        self.dialer.timeout.get()
+    }
+
+    /// For how long a partitioned server may keep answering; `None` while it seems standalone.
+    pub(super) fn window(&self) -> Option<Duration> {
+        Some(Duration::from_millis(self.window.get()?.load(Relaxed)))
+    }
+
     /// The TTL that a lease has which asks for `ttl`: no longer than the session is surely kept.
     pub(super) fn effective(&self, ttl: Ttl) -> Ttl {
-        ttl.min(Ttl::clamped(self.usable()))
+        let window = self.window().unwrap_or_default();
+        self.dialer.timeout.promise(ttl, window)
     }
 
     /// For how long a lease is surely kept, from when an answered request was sent.
     pub(super) fn usable(&self) -> Duration {
-        self.timeout
-            .get()
-            .saturating_sub(self.window.get().copied().unwrap_or_default())
+        self.timeout()
+            .saturating_sub(self.window().unwrap_or_default())
     }
 
     /// Fails if the sync window leaves no validity.
     pub(super) fn check_usable(&self) -> Result<(), Failure> {
-        let timeout = self.client.session_timeout();
-        let window = self.window.get().copied().unwrap_or_default();
+        let (timeout, window) = (self.timeout(), self.window().unwrap_or_default());
         if timeout.saturating_sub(window) >= Ttl::MIN.get() {
             return Ok(());
         }
+        self.unusable.cancel();
         Err(Failure::invalid(format!(
             "a session of {timeout:?} has no usable validity: a partitioned server may keep \
              answering for {window:?}"
@@ -90,20 +105,38 @@ impl Session {
     }
 
     async fn assume_ensemble(&self) -> Result<(), Failure> {
-        let estimate = || Box::pin(window::estimate(&self.dialer));
+        let estimate = async || self.estimate_window().await.map(AtomicU64::new);
         self.window.get_or_try_init(estimate).await.map(drop)
     }
 
-    /// Makes the window valid for the responses so far. A session survives the restart with which
-    /// its server joins an ensemble, so after a disconnect this gets a new transaction id from a
-    /// transaction that leaves nothing behind.
-    pub(super) async fn recheck_standalone(&self, tree: &Tree) -> Result<(), Failure> {
-        let mut standalone = self.standalone.lock().await;
-        standalone.take_if(has_changed);
-        if self.window.initialized() || standalone.is_some() {
+    async fn estimate_window(&self) -> Result<u64, Failure> {
+        Box::pin(window::estimate(&self.dialer)).await.map(millis)
+    }
+
+    /// Makes the timeout and the window valid for the responses so far. A session survives a
+    /// restart of its servers with other settings, so both are learned again after a disconnect.
+    pub(super) async fn recheck(&self, tree: &Tree) -> Result<(), Failure> {
+        let mut checked = self.checked.lock().await;
+        checked.take_if(has_changed);
+        if checked.is_some() {
             return Ok(());
         }
         let states = self.client.state_watcher();
+        Box::pin(self.dialer.recheck_timeout()).await?;
+        match self.window.get() {
+            Some(_) if self.is_window_configured => {}
+            Some(window) => window.store(self.estimate_window().await?, Relaxed),
+            None if self.recheck_standalone(tree).await? => {}
+            None => return Ok(()),
+        }
+        *checked = Some(states);
+        drop(checked);
+        Ok(())
+    }
+
+    /// Gets a new transaction id from a transaction that leaves nothing behind, because the server
+    /// may have joined an ensemble. Returns whether that was possible.
+    async fn recheck_standalone(&self, tree: &Tree) -> Result<bool, Failure> {
         let path = tree.node(&format!("leasehold-{:x}", self.id));
         let mut writer = self.client.new_multi_writer();
         let options = CreateMode::Ephemeral.with_acls(self.acls());
@@ -118,7 +151,7 @@ impl Session {
             Err(MultiWriteError::OperationFailed {
                 source: Error::NoNode,
                 ..
-            }) => return Ok(()),
+            }) => return Ok(false),
             Err(MultiWriteError::OperationFailed {
                 source: Error::NoAuth,
                 ..
@@ -135,9 +168,7 @@ impl Session {
             Some(MultiWriteResult::SetData { stat }) => self.observe(stat.mzxid).await?,
             _ => self.assume_ensemble().await?,
         }
-        *standalone = Some(states);
-        drop(standalone);
-        Ok(())
+        Ok(true)
     }
 
     /// Who may touch what this session creates.
@@ -224,13 +255,15 @@ impl Session {
             .with_session_timeout(config.session_timeout)
             .with_connection_timeout(dialer::silence_timeout(config));
         let client = dialer.connect(connector).await?;
-        let timeout = client.session_timeout();
+        let (id, timeout) = (client.session_id().0, client.session_timeout());
+        dialer.timeout.opened(id, timeout);
         let session = Self {
-            id: client.session_id().0,
-            standalone: Mutex::new(Some(client.state_watcher())),
+            id,
+            checked: Mutex::new(Some(client.state_watcher())),
             client,
-            timeout: Ttl::clamped(timeout),
-            window: OnceCell::new_with(config.sync_window),
+            window: OnceCell::new_with(config.sync_window.map(|it| millis(it).into())),
+            unusable: CancellationToken::new(),
+            is_window_configured: config.sync_window.is_some(),
             dialer,
             login,
             creator_only: config.creator_only,
@@ -252,6 +285,10 @@ impl Session {
     }
 }
 
+fn millis(span: Duration) -> u64 {
+    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+}
+
 fn has_changed(states: &mut StateWatcher) -> bool {
     // A task that has used up its budget would otherwise see no change.
     let changed = pin!(tokio::task::unconstrained(states.changed()));
@@ -271,185 +308,5 @@ pub(super) async fn members(client: &Client) -> Result<Option<usize>, Failure> {
         }
         Err(Error::NoNode | Error::NoAuth) => Ok(None),
         Err(error) => Err(from_error(error)),
-    }
-}
-
-/// What became of the session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Change {
-    /// The connection was lost and is back: the session lives on.
-    Reconnected,
-    /// The session is over, with everything that hung on it.
-    Over,
-    /// There is a new one.
-    Replaced,
-}
-
-/// The session there is, if any.
-#[derive(Debug)]
-pub(super) struct Sessions {
-    config: Config,
-    current: watch::Sender<Option<Arc<Session>>>,
-    refusals: Refusals,
-    /// The task that replaces an expired session has ended, as by a panic.
-    unattended: CancellationToken,
-}
-
-impl Sessions {
-    /// Opens the first.
-    pub(super) async fn open(config: Config) -> Result<Self, Failure> {
-        let limit = config.clock.now().after(config.connect_timeout);
-        let refusals = Refusals::new(16);
-        let session = tokio::select! { biased;
-            session = Box::pin(Session::open(&config, &refusals)) => session?,
-            () = config.clock.sleep_until(limit) => {
-                let limit = config.connect_timeout;
-                return Err(Failure::unavailable(format!("connecting timed out after {limit:?}")));
-            }
-        };
-        let current = watch::Sender::new(Some(Arc::new(session)));
-        Ok(Self {
-            config,
-            current,
-            refusals,
-            unattended: CancellationToken::new(),
-        })
-    }
-
-    pub(super) const fn clock(&self) -> &Clock {
-        &self.config.clock
-    }
-
-    pub(super) const fn config(&self) -> &Config {
-        &self.config
-    }
-
-    /// The session, once it is connected; a failure with nothing sent when it takes too long.
-    pub(super) async fn current(&self) -> Result<Arc<Session>, Failure> {
-        if let Some(session) = self.connected() {
-            return Ok(session);
-        }
-        // A little earlier than the driver loses patience, which could only say "no answer".
-        let limit = self.config.call_timeout * 9 / 10;
-        let limit = self.config.clock.now().after(limit);
-        let mut refusals = self.refusals.subscribe();
-        tokio::select! { biased;
-            session = self.wait() => Ok(session),
-            Ok(refusal) = refusals.recv() => Err(refusal),
-            () = self.unattended.cancelled() => Err(Failure::new(
-                ErrorKind::Protocol,
-                Sent::No,
-                "internal error: the task that maintains the session has ended",
-            ).with_hint("create a new client")),
-            () = self.config.clock.sleep_until(limit) => Err(Failure::new(
-                ErrorKind::Unavailable,
-                Sent::No,
-                format!("no connection to {}", self.config),
-            )),
-        }
-    }
-
-    fn connected(&self) -> Option<Arc<Session>> {
-        let session = self.current.borrow().clone()?;
-        (session.client.state() == SessionState::SyncConnected).then_some(session)
-    }
-
-    async fn wait(&self) -> Arc<Session> {
-        let mut changes = self.current.subscribe();
-        loop {
-            let session = changes.borrow_and_update().clone();
-            let Some(session) = session else {
-                let _ = changes.changed().await;
-                continue;
-            };
-            let mut states = session.client.state_watcher();
-            if states.state() == SessionState::SyncConnected {
-                return session;
-            }
-            drop(session);
-            tokio::select! { biased;
-                _ = changes.changed() => {}
-                _ = states.changed() => {}
-            }
-        }
-    }
-
-    /// Follows the session and replaces it when it is over, for ever. `tell` hears what happens.
-    pub(super) async fn keep(&self, tell: impl Fn(Change) + Sync) {
-        let _running = self.unattended.clone().drop_guard();
-        loop {
-            let session = self.current.borrow().clone();
-            if let Some(session) = session {
-                follow(&session, &tell).await;
-                self.current.send_replace(None);
-                tell(Change::Over);
-            }
-            self.replace().await;
-            tell(Change::Replaced);
-        }
-    }
-
-    async fn replace(&self) {
-        let mut pauses = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
-        loop {
-            match Box::pin(Session::open(&self.config, &self.refusals)).await {
-                Ok(session) => {
-                    self.current.send_replace(Some(Arc::new(session)));
-                    return;
-                }
-                Err(failure) => {
-                    tracing::warn!(target: "leasehold", error = %failure, "no session");
-                    if !failure.is_passing() {
-                        let _ = self.refusals.send(failure);
-                    }
-                }
-            }
-            let until: Instant = self
-                .clock()
-                .now()
-                .after(pauses.next(self.config.random.bits()));
-            self.clock().sleep_until(until).await;
-        }
-    }
-}
-
-/// Follows a session to its end. The library notices the end late, long after every lease on it
-/// has ended by its holder's clock: for them it is only the confirmation.
-async fn follow(session: &Session, tell: &(impl Fn(Change) + Sync)) {
-    let mut states = session.client.state_watcher();
-    let mut state = states.state();
-    loop {
-        if state.is_terminated() {
-            tracing::warn!(target: "leasehold", id = session.id, %state, "session over");
-            return;
-        }
-        state = states.changed().await;
-        match state {
-            SessionState::SyncConnected => tell(Change::Reconnected),
-            _ => tracing::debug!(target: "leasehold", id = session.id, %state, "session"),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn callers_fail_permanently_once_the_session_task_has_ended() {
-        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let url = format!("zookeeper://{}", silent.local_addr().unwrap());
-        let mut config = Config::from_url(&url).unwrap();
-        config.clock = Clock::virtual_time();
-        let sessions = Sessions {
-            config,
-            current: watch::Sender::new(None),
-            refusals: Refusals::new(1),
-            unattended: CancellationToken::new(),
-        };
-        assert!(sessions.current().await.unwrap_err().is_passing());
-        // Drops the future, as a panic does.
-        let _ = tokio::time::timeout(Duration::ZERO, sessions.keep(drop)).await;
-        assert!(!sessions.current().await.unwrap_err().is_passing());
     }
 }

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::broadcast;
 use zookeeper_client::{Client, Connector, Error};
 
-use super::{relay::Relay, spawn};
+use super::{relay::Relay, spawn, timeout::SessionTimeout};
 use crate::backend::{
     Failure,
     common::warnings,
@@ -27,12 +27,16 @@ pub(super) struct Dialer {
     addresses: String,
     relay: Option<Arc<Relay>>,
     refusals: Refusals,
+    /// Of the first session that it opens. Later ones are short-lived probes.
+    pub(super) timeout: Arc<SessionTimeout>,
 }
 
 impl Dialer {
     /// `servers` is a list of `host:port`.
     pub(super) fn new(config: &Config, servers: &str, refusals: Refusals) -> Result<Self, Failure> {
-        let (addresses, relay) = match Relay::start(config, servers, refusals.clone()) {
+        let timeout = Arc::new(SessionTimeout::new(config.clock.clone()));
+        let relay = Relay::start(config, servers, refusals.clone(), Arc::clone(&timeout));
+        let (addresses, relay) = match relay {
             Ok(relay) => (relay.address.to_string(), Some(Arc::new(relay))),
             Err(failure) if config.tls => return Err(failure),
             Err(failure) => {
@@ -47,7 +51,19 @@ impl Dialer {
             addresses,
             relay,
             refusals,
+            timeout,
         })
+    }
+
+    /// Learns the timeout after a reconnect from an extra session, unless the relay has seen it. The
+    /// client library reports only the first.
+    pub(super) async fn recheck_timeout(&self) -> Result<(), Failure> {
+        if self.relay.is_none() {
+            let connector = self.connector().with_session_timeout(self.timeout.get());
+            let probe = self.connect(connector).await?;
+            self.timeout.applied(probe.session_timeout());
+        }
+        Ok(())
     }
 
     /// The settings of a session, to be completed and passed to this dialer.

@@ -40,7 +40,7 @@ impl line::Session for Arc<Session> {
 
 impl Requests for Arc<Session> {
     fn timeout(&self) -> Ttl {
-        self.timeout
+        Ttl::clamped(Session::timeout(self))
     }
 
     fn exists(&self, path: &str) -> impl Reply<Option<Stat>> {
@@ -123,7 +123,7 @@ impl Requests for Arc<Session> {
     }
 
     async fn check_window(&self, tree: &Tree) -> Result<(), Failure> {
-        self.recheck_standalone(tree).await?;
+        self.recheck(tree).await?;
         self.check_usable()
     }
 
