@@ -18,12 +18,17 @@ pub fn hold(effort: Effort) -> Vec<Report> {
         models.extend([
             ("timed: a renewal", variant(4, 1, 0)),
             ("timed: a restart", variant(4, 0, 1)),
+            ("timed: a restoration", restoring(variant(3, 1, 0))),
         ]);
     }
     if effort >= Effort::Deep {
         models.extend([
             ("timed: a renewal and a restart", variant(5, 1, 1)),
             ("timed: two renewals", variant(5, 2, 0)),
+            (
+                "timed: a restoration and a restart",
+                restoring(variant(4, 1, 1)),
+            ),
         ]);
     }
     let explored = models.into_iter();
@@ -94,11 +99,19 @@ pub fn found_broken(effort: Effort) -> Vec<Report> {
             "a renewal counted from its answer",
             broken(Mutant::RenewalCountsFromAnswer, 1, 0),
         ),
+        (
+            "a restoration that renews",
+            restoring(broken(Mutant::RestorationRenews, 1, 0)),
+        ),
         ("a renewal by a minority", broken(Mutant::RenewsByOne, 1, 0)),
     ];
-    let effort = effort.max(Effort::Full);
-    let explored = models.into_iter();
-    explored
-        .map(|(name, model)| explore(name, model, &[EXCLUSION], effort))
-        .collect()
+    let find = |(name, model)| explore(name, model, &[EXCLUSION], effort.max(Effort::Full));
+    models.into_iter().map(find).collect()
+}
+
+const fn restoring(model: Timed) -> Timed {
+    Timed {
+        restores: true,
+        ..model
+    }
 }

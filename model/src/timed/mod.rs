@@ -48,6 +48,8 @@ pub enum Mutant {
     RenewalCountsFromAnswer,
     /// One node's answer renews.
     RenewsByOne,
+    /// A restoration moves the deadline, as a renewal does.
+    RestorationRenews,
     /// A node votes as soon as it is up again.
     VotesAtOnce,
     /// Requests get through to a node that restarted meanwhile, as behind a proxy.
@@ -75,6 +77,8 @@ pub struct Timed {
     pub restarts: u8,
     /// How many rounds of renewal each client has.
     pub renewals: u8,
+    /// Whether such a round may be a restoration, which asks only for the time that is left.
+    pub restores: bool,
     /// How many locks may vanish before their time.
     pub vanishings: u8,
     /// What is broken.
@@ -94,6 +98,7 @@ impl Timed {
         horizon: 4,
         restarts: 0,
         renewals: 0,
+        restores: false,
         vanishings: 0,
         mutant: Mutant::None,
     };
@@ -108,6 +113,8 @@ pub enum Step {
     Begin(usize),
     /// A holder asks all nodes to renew.
     Renew(usize),
+    /// A holder asks all nodes to confirm its lease, and puts it on those that lack it.
+    Restore(usize),
     /// A node carries out a client's request.
     Execute(usize, Kind, usize),
     /// A node's answer arrives.
@@ -176,7 +183,7 @@ impl Timed {
         Some(())
     }
 
-    fn renew(&self, state: &mut State, client: usize) -> Option<()> {
+    fn renew(&self, state: &mut State, client: usize, is_restoration: bool) -> Option<()> {
         let now = self.clock(state.now);
         let ticks = state.now;
         let trusted = self.trusted(state);
@@ -192,6 +199,8 @@ impl Timed {
             return None;
         }
         *rounds += 1;
+        let left = u64::try_from((lease.deadline() - now).as_millis()).ok();
+        state.restoring[client] = left.filter(|_| is_restoration);
         let absent = Nodes::all(size()).without(trusted);
         *round = Some((ticks, Arc::new(Extension::new(size(), absent))));
         state.send(client, Kind::Renew, trusted);
@@ -200,7 +209,8 @@ impl Timed {
 
     /// A node carries out what was sent to it.
     fn execute(&self, state: &mut State, client: usize, kind: Kind, at: usize) {
-        let until = state.now + self.node_ticks(self.ttl);
+        let left = state.restoring[client].filter(|_| kind != Kind::Acquire);
+        let until = state.now + self.node_ticks(left.unwrap_or(self.ttl));
         let now = state.now;
         let node = &mut state.nodes[at];
         let holder = node.holder(now);
@@ -304,7 +314,8 @@ impl Timed {
             Some(Verdict::Missed) => Outcome::Failed,
             None => Outcome::Failed,
         };
-        if verdict.is_some() {
+        let renews = state.restoring[client].is_none() || self.mutant == Mutant::RestorationRenews;
+        if verdict.is_some() && renews {
             lease.renewed(now, sent, outcome, 0);
         }
         let lost = round.replant();
@@ -364,6 +375,7 @@ impl Model for Timed {
                 Client::Holding { rounds, .. } => {
                     if *rounds < self.renewals && state.is_quiet(client, Kind::Renew) {
                         steps.push(Step::Renew(client));
+                        steps.extend(self.restores.then_some(Step::Restore(client)));
                     }
                     steps.push(Step::Release(client));
                 }
@@ -396,7 +408,8 @@ impl Model for Timed {
                 next.observe(now);
             }
             Step::Begin(client) => self.begin(&mut next, client)?,
-            Step::Renew(client) => self.renew(&mut next, client)?,
+            Step::Renew(client) => self.renew(&mut next, client, false)?,
+            Step::Restore(client) => self.renew(&mut next, client, true)?,
             Step::Execute(client, kind, at) => self.execute(&mut next, client, kind, at),
             Step::Hear(client, kind, at) => self.hear(&mut next, client, kind, at)?,
             Step::Release(client) => self.release(&mut next, client)?,
@@ -414,6 +427,9 @@ impl Model for Timed {
             Property::always(EXCLUSION, |_: &Self, state: &State| state.holders() <= 1),
             Property::sometimes("one after the other holds", |_: &Self, state: &State| {
                 state.clients.iter().all(Client::has_held)
+            }),
+            Property::sometimes("a restoration fills a gap", |it: &Self, state: &State| {
+                !it.restores || state.is_restored(0)
             }),
         ]
     }

@@ -104,6 +104,8 @@ pub struct State {
     pub nodes: [Node; NODES],
     /// The clients.
     pub clients: [Client; CLIENTS],
+    /// How many milliseconds each client's last round asked for, if it was a restoration.
+    pub restoring: [Option<u64>; CLIENTS],
     /// How many restarts there were.
     pub restarts: u8,
     /// How many locks have vanished.
@@ -122,6 +124,15 @@ impl State {
     pub(super) fn is_quiet(&self, client: usize, kind: Kind) -> bool {
         let quiet = |node: &Node| node.messages[client][kind as usize] == Message::None;
         self.nodes.iter().all(quiet)
+    }
+
+    /// Whether a restoration has put the lease on all nodes, although one has never voted.
+    pub(super) fn is_restored(&self, client: usize) -> bool {
+        let has_it = |node: &Node| node.holder(self.now) == Some(client);
+        let missed = |node: &Node| node.messages[client][Kind::Acquire as usize] == Message::Sent;
+        self.restoring[client].is_some()
+            && self.nodes.iter().all(has_it)
+            && self.nodes.iter().any(missed)
     }
 
     /// How many believe that they hold.

@@ -2,9 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use leasehold::Renew;
 use leasehold_testkit::servers::Data;
+use tokio::task::JoinSet;
 
-use super::{Nodes, until};
+use super::{Nodes, SOON, connect_with_defaults, until};
 
 const TTL: Duration = Duration::from_secs(8);
 
@@ -60,4 +62,78 @@ async fn b21_a_minority_is_a_loss_and_is_not_filled_up() {
     guard.lost().await;
     assert_eq!(nodes.values("gone")[1], "(nil)");
     nodes.none_has("gone").await;
+}
+
+/// Long before the first renewal, so that the lock survives the loss of any one node.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_grant_that_missed_a_node_is_restored_there_without_getting_longer() {
+    let mut nodes = Nodes::start(3);
+    let client = nodes.client().await;
+    nodes.0.0[2].cli(&["SET", "lock:missed", "a rival's vote"]);
+    let lock = client.lock("missed").with_ttl(SOON * 2);
+    let guard = lock.with_renew(Renew::Never).acquire().await.unwrap();
+    let left = |at: usize| nodes.0.0[at].cli(&["PTTL", "lock:missed"]).parse::<u64>();
+    until("a second has passed", async || left(0).unwrap() < 59_000).await;
+    nodes.0.0[2].cli(&["DEL", "lock:missed"]);
+    nodes.all_have("missed", guard.owner().as_str()).await;
+    assert!((0..3).all(|at| left(at).unwrap() < 59_500));
+    nodes.server(0).kill();
+    guard.extend(SOON).await.unwrap();
+    guard.release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lease_is_on_every_free_node_when_it_is_handed_over() {
+    let nodes = Nodes::start(3);
+    let (proxies, url) = nodes.behind_proxies().await;
+    let client = crate::common::connect(&url).await;
+    let guard = client.lock("out").with_ttl(SOON).acquire().await.unwrap();
+    let owner = guard.owner().as_str().to_owned();
+    nodes.all_have("out", &owner).await;
+    nodes.0.0[2].cli(&["DEL", "lock:out"]);
+    proxies[2].delay(Duration::from_millis(50));
+    guard.into_lease().await.unwrap();
+    assert!(nodes.values("out")[2].starts_with(&owner));
+}
+
+/// The procedure of the store's page: each node is restarted a second after the last has rejoined.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: each restarted node is excluded for 26 s"]
+async fn a_rolling_restart_under_load_costs_no_lock() {
+    let mut nodes = Nodes::start(3);
+    let url = format!("{}?max_ttl=15s", nodes.0.url());
+    let (mut guards, mut load) = (Vec::new(), JoinSet::new());
+    let ttl = Duration::from_secs(15);
+    for _ in 0..3 {
+        let client = connect_with_defaults(&url).await;
+        for _ in 0..100 {
+            let lock = client.lock(guards.len().to_string()).with_ttl(ttl);
+            guards.push(lock.acquire().await.unwrap());
+        }
+        // Waiters vote on the node that lacks a lease, and contenders split the votes.
+        let waiting = client.lock("0").with_ttl(ttl);
+        load.spawn(async move { panic!("not held: {:?}", waiting.acquire().await) });
+        let contended = client.lock("contended").with_ttl(ttl);
+        load.spawn(async move {
+            loop {
+                let guard = contended.acquire().await.unwrap();
+                tokio::time::sleep(Duration::from_millis(20)).await;
+                guard.check().unwrap();
+            }
+        });
+    }
+    let operator = connect_with_defaults(&url).await;
+    let is_excluded = async || format!("{:?}", operator.inspect("0").await).contains("excluded");
+    for at in 0..3 {
+        nodes.server(at).restart(Data::Lost);
+        until("it is excluded", &is_excluded).await;
+        tokio::time::sleep(ttl).await;
+        until("it has rejoined", async || !is_excluded().await).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    assert!(load.try_join_next().is_none(), "a client has failed");
+    load.abort_all();
+    for guard in guards {
+        guard.release().await.unwrap();
+    }
 }

@@ -110,14 +110,7 @@ impl Redlock {
         let Some(token) = token else {
             return Ok(Attempt::Ended);
         };
-        let Request {
-            name,
-            owner,
-            mode,
-            ttl,
-            ..
-        } = request;
-        let renewal = Renewal::new(name.clone(), owner.clone(), *mode, token, *ttl);
+        let renewal = claim(request, token);
         Ok(match renew::one(&self.nodes, &renewal).await? {
             Renewed::Renewed(ttl) => Attempt::Granted(Grant::new(token, ttl)),
             _ => Attempt::Ended,
@@ -145,7 +138,13 @@ async fn run(nodes: &Arc<Nodes>, request: &Request) -> Result<FencingToken, Loss
     };
     let is_open = poll.ballot.is_open();
     let mut limit = Limit::new(clock, span.min(latest - began));
-    poll.decide(&mut limit).await.map_err(|defeat| Loss {
+    let decided = poll.decide(&mut limit).await;
+    if let Ok(token) = decided {
+        let has_granted = |at: &usize| matches!(poll.votes[*at], Some(Ok(Vote::Granted(_))));
+        let granted = (0..poll.votes.len()).filter(has_granted).collect();
+        nodes.leases.add(&claim(request, token), began, granted);
+    }
+    decided.map_err(|defeat| Loss {
         defeat,
         seats: poll.seats,
         votes: poll.votes,
@@ -237,15 +236,7 @@ impl Poll<'_> {
         behind: quorum::Nodes,
         limit: &mut Limit<'_>,
     ) -> Result<FencingToken, Defeat> {
-        let Request {
-            name,
-            owner,
-            mode,
-            ttl,
-            ..
-        } = &*self.request;
-        let claim = Renewal::new(name.clone(), owner.clone(), *mode, token, *ttl);
-        let claim = Arc::new(claim);
+        let claim = Arc::new(claim(&self.request, token));
         let session = |(at, seat): (usize, &Seat)| {
             let session = seat.as_ref().ok().filter(|_| behind.contains(at));
             session.map(Arc::clone)
@@ -271,6 +262,12 @@ impl Poll<'_> {
             }
         }
     }
+}
+
+/// The lease that `request` has won under `token`.
+fn claim(request: &Request, token: FencingToken) -> Renewal {
+    let (name, owner) = (request.name.clone(), request.owner.clone());
+    Renewal::new(name, owner, request.mode, token, request.ttl)
 }
 
 /// Who holds on the nodes, as far as they say.

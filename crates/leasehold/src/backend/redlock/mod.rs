@@ -26,6 +26,7 @@ mod news;
 mod nodes;
 mod release;
 mod renew;
+mod restore;
 mod round;
 mod seat;
 mod traffic;
@@ -65,7 +66,6 @@ impl Redlock {
             let task = tokio::spawn(async move {
                 tokio::select! { biased;
                     () = stop.cancelled() => {}
-                    // Leases are renewed then, and so given to the node if it lacks them.
                     () = nodes.attend(at, || waiters.listeners.tell(Event::Reconnected)) => {}
                     () = listening => {}
                 }
@@ -76,6 +76,8 @@ impl Redlock {
                 }
             });
         }
+        let restoring = restore::run(Arc::clone(&nodes));
+        tokio::spawn(stop.clone().run_until_cancelled_owned(restoring));
         let this = Self {
             nodes,
             waiters,

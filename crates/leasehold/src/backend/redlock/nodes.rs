@@ -5,7 +5,6 @@
 //! sees at once whom there is to ask, and waits for none that is away.
 
 use std::{
-    collections::VecDeque,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -23,6 +22,7 @@ use tokio::sync::Notify;
 use super::{
     config::Settings,
     member::{Member, Met, Standing, lock},
+    restore::Leases,
     round::Rest,
     seat::{self, NoVote, Seat},
 };
@@ -58,8 +58,7 @@ pub(super) struct Nodes {
     odd_terms: Mutex<Option<String>>,
     /// Answers to earlier questions.
     pub(super) rest: Rest,
-    /// The owners that were released last: nothing may be given to them again.
-    left: Mutex<VecDeque<Owner>>,
+    pub(super) leases: Leases,
     changed: Notify,
 }
 
@@ -77,7 +76,7 @@ impl Nodes {
             settings,
             odd_terms: Mutex::default(),
             rest: Rest::default(),
-            left: Mutex::default(),
+            leases: Leases::default(),
             changed: Notify::new(),
         }
     }
@@ -192,6 +191,7 @@ impl Nodes {
     async fn keep(&self, at: usize, session: &Arc<dyn Session>, back: impl Fn() + Send + Sync) {
         let (member, clock) = (&self.members[at], &self.settings.clock);
         let mut is_new = true;
+        self.leases.doubt(at);
         loop {
             let mut met = self.greet(at, session, Unmarked::Look).await;
             // Only a node whose clock is right can count the time.
@@ -415,19 +415,6 @@ impl Nodes {
         seat::hint(&seats)
             .into_iter()
             .fold(failure, Failure::with_hint)
-    }
-
-    /// Notes that a lease is given up.
-    pub(super) fn note_leaving(&self, owner: &Owner) {
-        const REMEMBERED: usize = 256;
-        let mut left = lock(&self.left);
-        left.truncate(REMEMBERED - 1);
-        left.push_front(owner.clone());
-    }
-
-    /// Whether a lease was given up a short while ago.
-    pub(super) fn has_left(&self, owner: &Owner) -> bool {
-        lock(&self.left).contains(owner)
     }
 
     /// Notes a release that the node `at` has missed.

@@ -50,7 +50,7 @@ impl Leave {
 /// Releases everywhere, and answers as soon as enough nodes have.
 pub(super) async fn run(leave: Leave) -> Result<Released, Failure> {
     let nodes = Arc::clone(&leave.nodes);
-    nodes.note_leaving(&leave.owner);
+    nodes.leases.remove(&leave.owner);
     let seats = nodes.without_silent(nodes.seats());
     let mut sessions = nodes.sessions();
     for (session, seat) in sessions.iter_mut().zip(&seats) {

@@ -3,41 +3,68 @@
 use std::{slice, sync::Arc};
 
 use leasehold_core::{
-    Renewal, Renewed,
-    quorum::{Extension, Reply, Verdict},
+    Instant, Renewal, Renewed,
+    quorum::{Extension, Nodes as Set, Reply, Verdict},
 };
+use tokio::task::JoinHandle;
 
 use super::{
     nodes::Nodes,
     round::{Limit, Round, absent},
-    seat::{NoVote, Seat},
+    seat::Seat,
 };
-use crate::backend::{Failure, hedge};
+use crate::{
+    backend::{Failure, Sent, hedge},
+    error::ErrorKind,
+};
 
 /// The answers of one node to all leases of a round.
 type Answers = Vec<Result<Renewed, Failure>>;
 
-/// Renews one lease.
+/// Notes `renewals`, which may be of adopted leases, unless one is too long.
+fn admit(nodes: &Nodes, renewals: &[Renewal]) -> Result<(), Failure> {
+    let (max, now) = (nodes.settings.max_ttl, nodes.settings.clock.now());
+    if let Some(long) = renewals.iter().find(|it| it.ttl.get() > max) {
+        let message = format!("a TTL of {:?} is above max_ttl, {max:?}", long.ttl.get());
+        return Err(Failure::invalid(message));
+    }
+    for renewal in renewals {
+        nodes.leases.add(renewal, now, Set::NONE);
+    }
+    Ok(())
+}
+
+/// Renews one lease, and briefly waits until it is restored on the other nodes, because the process
+/// may exit after a hand-over.
 pub(super) async fn one(nodes: &Arc<Nodes>, renewal: &Renewal) -> Result<Renewed, Failure> {
-    let mut renewed = many(nodes, slice::from_ref(renewal)).await;
+    let clock = &nodes.settings.clock;
+    let began = clock.now();
+    admit(nodes, slice::from_ref(renewal))?;
+    let (mut renewed, restored) = round(nodes, slice::from_ref(renewal)).await;
+    let limit = hedge::DELAY / 4 + (clock.now() - began) * 2;
+    clock.within(limit, restored).await;
     renewed.pop().unwrap_or(Ok(Renewed::Missing))
 }
 
-/// Renews on every node that has a vote, and answers as soon as every lease has its verdict. What
-/// slow nodes say later still tells where a lease is to be given again.
 pub(super) async fn many(nodes: &Arc<Nodes>, renewals: &[Renewal]) -> Answers {
-    let max = nodes.settings.max_ttl;
-    if let Some(long) = renewals.iter().find(|it| it.ttl.get() > max) {
-        let message = format!("a TTL of {:?} is above max_ttl, {max:?}", long.ttl.get());
-        return vec![Err(Failure::invalid(message)); renewals.len()];
+    match admit(nodes, renewals) {
+        Ok(()) => round(nodes, renewals).await.0,
+        Err(failure) => vec![Err(failure); renewals.len()],
     }
+}
+
+/// Renews on every node that has a vote, and answers as soon as every lease has its verdict. A task
+/// hears the slow nodes and restores the leases.
+pub(super) async fn round(nodes: &Arc<Nodes>, renewals: &[Renewal]) -> (Answers, JoinHandle<()>) {
     let seats = nodes.without_silent(nodes.seats());
     let claims: Arc<[Renewal]> = renewals.into();
     let extension = Extension::new(nodes.size, absent(&seats));
     let mut poll = Poll {
         nodes: Arc::clone(nodes),
+        sent: nodes.settings.clock.now(),
         extensions: vec![extension; claims.len()],
         verdicts: vec![None; claims.len()],
+        denied: Set::NONE,
         causes: seats
             .iter()
             .map(|seat| seat.as_ref().err().map(ToString::to_string))
@@ -64,19 +91,20 @@ pub(super) async fn many(nodes: &Arc<Nodes>, renewals: &[Renewal]) -> Answers {
             None => break,
         }
     }
-    let answers = poll.verdict();
-    tokio::spawn(poll.finish());
-    answers
+    (poll.verdict(), tokio::spawn(poll.finish()))
 }
 
 struct Poll {
     nodes: Arc<Nodes>,
+    sent: Instant,
     seats: Vec<Seat>,
     claims: Arc<[Renewal]>,
     extensions: Vec<Extension>,
     verdicts: Vec<Option<Verdict>>,
     /// Why a node did not renew.
     causes: Vec<Option<String>>,
+    /// The nodes that have denied a request, perhaps because of one name.
+    denied: Set,
     answers: Round<Answers>,
 }
 
@@ -89,12 +117,21 @@ impl Poll {
                 Ok(Renewed::Missing) => Reply::Missing,
                 Err(failure) => {
                     self.causes[at] = Some(failure.message().to_owned());
+                    if failure.kind() == ErrorKind::Denied {
+                        self.denied.insert(at);
+                    }
                     Reply::Failed
                 }
             };
-            if let Some(verdict) = self.extensions[index].answered(at, reply) {
-                self.verdicts[index] = Some(verdict);
+            let (leases, claim) = (&self.nodes.leases, &self.claims[index]);
+            leases.note(&claim.owner, at, reply == Reply::Kept);
+            let verdict = self.extensions[index].answered(at, reply);
+            match verdict {
+                Some(Verdict::Kept) => leases.prolong(claim, self.sent, absent(&self.seats)),
+                Some(Verdict::Lost(_)) => leases.remove(&claim.owner),
+                Some(Verdict::Missed) | None => {}
             }
+            self.verdicts[index] = self.verdicts[index].or(verdict);
         }
     }
 
@@ -111,7 +148,11 @@ impl Poll {
     /// What was sent to a node that does not answer may still be carried out.
     fn failure(&self) -> Failure {
         let causes = self.causes.iter().cloned();
-        self.nodes.failure("renewed", causes).maybe_sent()
+        let failure = self.nodes.failure("renewed", causes);
+        if self.denied.len() > self.nodes.size.spare() {
+            return Failure::new(ErrorKind::Denied, Sent::Maybe, failure.message());
+        }
+        failure.maybe_sent()
     }
 
     /// Hears the others, and gives leases again to nodes that lost them, while a majority has them.
@@ -124,26 +165,28 @@ impl Poll {
     }
 
     async fn replant(&mut self) {
+        let mut lacking = vec![Vec::new(); self.seats.len()];
         for (extension, claim) in self.extensions.iter_mut().zip(&*self.claims) {
             for at in extension.replant().iter() {
-                let Ok(session) = &self.seats[at] else {
-                    continue;
-                };
-                let planted = session.extend(slice::from_ref(claim), true).await;
-                // A release in between may have been there first.
-                if self.nodes.has_left(&claim.owner) {
-                    let _ = session.leave(&claim.name, &claim.owner, true).await;
-                }
+                lacking[at].push(claim.clone());
+            }
+        }
+        let leases = &self.nodes.leases;
+        for (at, mut claims) in lacking.into_iter().enumerate() {
+            claims.retain(|claim| leases.contains(&claim.owner));
+            let (Ok(session), false) = (&self.seats[at], claims.is_empty()) else {
+                continue;
+            };
+            for (claim, planted) in claims.iter().zip(session.extend(&claims, true).await) {
                 let (name, node) = (&claim.name, &self.nodes.members[at].address);
-                match planted.first() {
-                    Some(Ok(Renewed::Renewed(_))) => {
-                        tracing::info!(%name, node, "restored the lease on a node that lost it");
-                    }
-                    // A node that hangs must not delay each further lease, perhaps past its release.
-                    Some(Err(failure)) if failure.is_passing() => {
-                        self.seats[at] = Err(NoVote::Away(failure.clone()));
-                    }
-                    other => tracing::debug!(%name, node, ?other, "not given again"),
+                // A release in between may have been there first.
+                if !leases.contains(&claim.owner) {
+                    let _ = session.leave(name, &claim.owner, true).await;
+                } else if let Ok(Renewed::Renewed(_)) = planted {
+                    leases.note(&claim.owner, at, true);
+                    tracing::info!(%name, node, "restored the lease on a node that lacked it");
+                } else {
+                    tracing::debug!(%name, node, ?planted, "the lease was not restored");
                 }
             }
         }

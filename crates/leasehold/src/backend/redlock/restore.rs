@@ -1,0 +1,174 @@
+//! Puts each lease on every voting node, so that it survives the loss of any minority.
+//!
+//! A grant needs only a majority, and a node that gets its vote back is empty. A restoration is a
+//! renewal for the time that the lease has left. It lengthens nothing, so it needs no consent of
+//! the holder, and like any renewal it re-creates a key only after a majority has confirmed it.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use leasehold_core::{Instant, Owner, Renewal, Ttl, quorum::Nodes as Set};
+use tokio::sync::Notify;
+
+use super::{member::lock, nodes::Nodes, renew, round::absent};
+
+/// How often incomplete leases are restored. One that is released sooner costs no request.
+const PERIOD: Duration = Duration::from_millis(250);
+
+/// The longest backoff for a node that keeps refusing a lease.
+const LONGEST_PAUSE: Duration = Duration::from_secs(4);
+
+/// The leases that this process has acquired or renewed, until they are released or over.
+#[derive(Debug, Default)]
+pub(super) struct Leases {
+    known: Mutex<HashMap<Owner, Lease>>,
+    added: Notify,
+}
+
+#[derive(Debug)]
+struct Lease {
+    renewal: Renewal,
+    since: Instant,
+    /// A majority keeps it at least this long.
+    until: Instant,
+    /// The nodes that are known to have it.
+    nodes: Set,
+    retry: Retry,
+}
+
+/// The last restoration, while it has left a gap.
+#[derive(Debug, Default)]
+struct Retry {
+    /// The nodes that it was for.
+    nodes: Set,
+    at: Option<Instant>,
+    pause: Duration,
+}
+
+impl Lease {
+    /// Begins a restoration, if one of the `voters` may lack the lease and it is time for that.
+    fn restore(&mut self, voters: Set, now: Instant) -> Option<Renewal> {
+        let lacking = voters.without(self.nodes);
+        if lacking.is_empty() || !lacking.without(self.retry.nodes).is_empty() {
+            self.retry = Retry::default();
+        }
+        let is_lasting = now - self.since >= PERIOD && self.until - now >= PERIOD;
+        if lacking.is_empty() || !is_lasting || self.retry.at > Some(now) {
+            return None;
+        }
+        self.retry = Retry {
+            nodes: lacking,
+            at: Some(now.after(self.retry.pause)),
+            pause: (self.retry.pause * 2).clamp(PERIOD, LONGEST_PAUSE),
+        };
+        let mut renewal = self.renewal.clone();
+        renewal.ttl = Ttl::clamped(self.until - now);
+        Some(renewal)
+    }
+}
+
+impl Leases {
+    /// Notes a lease, unless it is known, that was requested at `sent` and is on these `nodes`.
+    pub(super) fn add(&self, renewal: &Renewal, sent: Instant, nodes: Set) {
+        let lease = || Lease {
+            renewal: renewal.clone(),
+            since: sent,
+            until: sent.after(renewal.ttl.get()),
+            nodes,
+            retry: Retry::default(),
+        };
+        (lock(&self.known).entry(renewal.owner.clone())).or_insert_with(lease);
+        self.added.notify_one();
+    }
+
+    pub(super) fn remove(&self, owner: &Owner) {
+        lock(&self.known).remove(owner);
+    }
+
+    pub(super) fn contains(&self, owner: &Owner) -> bool {
+        lock(&self.known).contains_key(owner)
+    }
+
+    /// A majority has confirmed a `renewal` that was `sent` then, but not to the `absent` nodes.
+    pub(super) fn prolong(&self, renewal: &Renewal, sent: Instant, absent: Set) {
+        if let Some(lease) = lock(&self.known).get_mut(&renewal.owner) {
+            lease.until = lease.until.max(sent.after(renewal.ttl.get()));
+            lease.nodes = lease.nodes.without(absent);
+        }
+    }
+
+    /// Notes whether the node `at` has the lease of `owner`.
+    pub(super) fn note(&self, owner: &Owner, at: usize, has_it: bool) {
+        match lock(&self.known).get_mut(owner) {
+            Some(lease) if has_it => lease.nodes.insert(at),
+            Some(lease) => lease.nodes = lease.nodes.without(Set::from_iter([at])),
+            None => {}
+        }
+    }
+
+    /// The node `at` has a new connection, and may have lost its data.
+    pub(super) fn doubt(&self, at: usize) {
+        for lease in lock(&self.known).values_mut() {
+            lease.nodes = lease.nodes.without(Set::from_iter([at]));
+            lease.retry = Retry::default();
+        }
+    }
+
+    /// The restorations of the leases that one of the `voters` may lack; `None` if there is no lease.
+    fn incomplete(&self, voters: Set, now: Instant) -> Option<Vec<Renewal>> {
+        let mut known = lock(&self.known);
+        known.retain(|_, lease| lease.until > now);
+        let due = known.values_mut().filter_map(|it| it.restore(voters, now));
+        let due = due.collect();
+        (!known.is_empty()).then_some(due)
+    }
+}
+
+/// Runs for as long as it is polled, and sleeps while there is no lease.
+pub(super) async fn run(nodes: Arc<Nodes>) {
+    let clock = &nodes.settings.clock;
+    loop {
+        // An operator may restart the next node as soon as one has its vote back.
+        let seats = nodes.seats();
+        let exclusions = seats.iter().filter_map(|it| it.as_ref().err()?.left());
+        let pause = exclusions.fold(PERIOD, Ord::min);
+        clock.sleep_until(clock.now().after(pause)).await;
+        let seats = nodes.without_silent(nodes.seats());
+        let voters = Set::all(nodes.size).without(absent(&seats));
+        match nodes.leases.incomplete(voters, clock.now()) {
+            None => nodes.leases.added.notified().await,
+            Some(due) if due.is_empty() || voters.len() < nodes.size.majority() => {}
+            Some(due) => {
+                let restored = async { renew::round(&nodes, &due).await.1.await };
+                clock.within(nodes.round_timeout, restored).await;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_core::{ClientId, FencingToken, Label, Mode, Name};
+
+    use super::*;
+
+    #[test]
+    fn a_node_that_keeps_refusing_is_backed_off_from_but_a_new_gap_is_not() {
+        let owner = Owner::new(1, &ClientId::new(1), "host", 1, &Label::default());
+        let (name, token) = (Name::new("a").unwrap(), FencingToken::MAX);
+        let renewal = Renewal::new(name, owner.clone(), Mode::Exclusive, token, Ttl::DEFAULT);
+        let leases = Leases::default();
+        leases.add(&renewal, Instant::ORIGIN, Set::from_iter([0, 1]));
+        let is_due = |tick: &u32| {
+            let now = Instant::ORIGIN.after(PERIOD * *tick);
+            leases.incomplete((0..3).collect(), now).unwrap().len() == 1
+        };
+        let due = Vec::from_iter((0..60).filter(is_due));
+        assert_eq!(due, [1, 2, 3, 5, 9, 17, 33, 49]);
+        leases.prolong(&renewal, Instant::ORIGIN, Set::from_iter([1]));
+        assert!(is_due(&60));
+    }
+}
