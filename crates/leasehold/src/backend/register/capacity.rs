@@ -14,33 +14,34 @@ const LINE: usize = 100;
 /// When a refused waiter tries again. No other process knows of it, so none notifies it.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// As [`Desk::draft_above`], for a value of at most `limit` bytes.
+/// As [`Desk::draft_above`], for a value of at most `limit` bytes. The attempts at the indexes
+/// `turned_away` find the name busy in any case.
 pub(super) fn draft_within<V: Clone + PartialEq>(
     limit: usize,
     desk: &mut Desk<V>,
     base: u64,
     known: Known<V>,
-    commands: &[Command],
+    (commands, mut turned_away): (&[Command], Vec<usize>),
     here: Here,
 ) -> Draft<V> {
     let (stored, now) = (&known.value.entry, here.now);
     let lines = stored.members.len() + stored.queue.len() + commands.len();
-    if lines * (Owner::MAX_BYTES + LINE) <= limit / 2 {
+    if lines * (Owner::MAX_BYTES + LINE) > limit / 2 {
+        turned_away.extend(refused(limit, &desk.observe(&known, now), commands, now));
+    }
+    if turned_away.is_empty() {
         return desk.draft_above(base, known, commands, here);
     }
-    let refused = refused(limit, &desk.observe(&known, now), commands, now);
     let mut commands = commands.to_vec();
-    for &index in &refused {
+    for &index in &turned_away {
         // This only removes what has expired.
         commands[index] = Command::Force(String::new());
     }
     let mut draft = desk.draft_above(base, known, &commands, here);
-    if !refused.is_empty() {
-        let status = draft.entry.status(String::new(), now, &mut Everyone);
-        let busy = Busy::new(RETRY_AFTER, status.holders.first().cloned());
-        for index in refused {
-            draft.answers[index] = Answer::Attempt(Attempt::Busy(busy.clone()));
-        }
+    let status = draft.entry.status(String::new(), now, &mut Everyone);
+    let busy = Busy::new(RETRY_AFTER, status.holders.first().cloned());
+    for index in turned_away {
+        draft.answers[index] = Answer::Attempt(Attempt::Busy(busy.clone()));
     }
     draft
 }

@@ -1,6 +1,6 @@
 //! What is read from a register and written there, as text and messages.
 
-use std::time::Duration;
+use std::{borrow::Cow, time::Duration};
 
 use leasehold_core::{
     ClientId, Wait,
@@ -11,6 +11,7 @@ use leasehold_core::{
 use super::{
     capacity::draft_within,
     interface::{Change, Found, Register},
+    pacer::has_waiter,
     rollback::stale_token,
     store::Shared,
     wire,
@@ -129,7 +130,7 @@ impl<R: Register> Shared<R> {
     /// keep the holder's compare-and-swap from succeeding.
     pub(super) fn slow_patience(&self) -> Option<Duration> {
         let latency = self.latency.get();
-        (latency > SLOW).then(|| latency * 24)
+        (latency > SLOW).then(|| latency * 48)
     }
 
     /// What the register has answered, as a value.
@@ -177,14 +178,18 @@ impl<R: Register> Shared<R> {
         commands: &[Command],
     ) -> Draft<R::Version> {
         let extended = self.with_transit_time(commands);
-        let commands = extended.as_deref().unwrap_or(commands);
-        let here = self.here();
+        let mut commands = extended.map_or(Cow::Borrowed(commands), Cow::Owned);
+        let mut here = self.here();
         let (base, limit) = (self.base(&known), self.register.max_value_bytes());
-        let next = self.names.at(name, |desk| {
-            draft_within(limit, desk, base, known, commands, here)
+        let next = self.names.with_pacer(name, |desk, pacer| {
+            let mut deferred = Vec::new();
+            if has_waiter(&known.value.entry, &commands) {
+                deferred = pacer.plan((desk, &known), commands.to_mut(), &mut here);
+            }
+            draft_within(limit, desk, base, known, (&commands, deferred), here)
         });
         if self.register.tells() {
-            self.note_silence(&next, commands);
+            self.note_silence(&next, &commands);
         }
         self.encode(name, next)
     }

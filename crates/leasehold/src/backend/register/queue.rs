@@ -12,7 +12,7 @@ use leasehold_core::{
 };
 use tokio::sync::oneshot;
 
-use super::{interface::TOKENS_A_WRITE, repeat::is_repeat};
+use super::{interface::TOKENS_A_WRITE, pacer::Pacer, repeat::is_repeat};
 use crate::backend::{Failure, Name, Owner};
 
 /// How many commands share one write.
@@ -41,6 +41,7 @@ struct Slot<V> {
     /// How many tasks serve the repeats.
     repeaters: u8,
     desk: Desk<V>,
+    pacer: Pacer,
     /// The deadline of a claim that got no answer, and may still be granted.
     unsettled: Option<Instant>,
 }
@@ -96,6 +97,7 @@ impl<V> Default for Slot<V> {
             repeats: VecDeque::new(),
             repeaters: 0,
             desk: Desk::default(),
+            pacer: Pacer::default(),
             unsettled: None,
         }
     }
@@ -116,6 +118,17 @@ impl<V: Clone + PartialEq> Names<V> {
         let mut names = self.lock();
         let slot = names.entry(name.clone()).or_default();
         act(&mut slot.desk, &mut slot.unsettled)
+    }
+
+    /// The same, with its pacer.
+    pub(super) fn with_pacer<T>(
+        &self,
+        name: &Name,
+        act: impl FnOnce(&mut Desk<V>, &mut Pacer) -> T,
+    ) -> T {
+        let mut names = self.lock();
+        let slot = names.entry(name.clone()).or_default();
+        act(&mut slot.desk, &mut slot.pacer)
     }
 
     /// The same for a name of which something is known.

@@ -71,7 +71,7 @@ impl<R: Register> Shared<R> {
         commands: &[Command],
         mut desk: Desk<R::Version>,
     ) -> Result<Vec<Answer>, Failure> {
-        let (mut patience, mut refused) = (Patience::new(self), None);
+        let (mut patience, mut refused) = (Patience::new(self, commands), None);
         loop {
             let known = self.look(name, false).await?;
             // The row is locked, probably by the original's commit. Retries would only add load.

@@ -12,7 +12,7 @@ use super::{
     interface::Register,
     listener::{Listener, Silence},
     overflow::Overflow,
-    queue::{Caller, Names},
+    queue::Names,
     rollback::History,
     unwind::catch_panic,
 };
@@ -306,28 +306,10 @@ impl<R: Register> Backend for RegisterStore<R> {
         {
             self.shared.listen(&adopted.owner.client());
         }
-        let call = |it: &Renewal| {
-            let (reply, answer) = oneshot::channel();
-            (
-                (
-                    it.name.clone(),
-                    Command::Renew(it.clone()),
-                    Caller::Single(reply),
-                ),
-                answer,
-            )
-        };
-        let (calls, asked): (Vec<_>, Vec<_>) = renewals.iter().map(call).unzip();
-        self.shared.line_up(calls);
-        let mut answers = Vec::with_capacity(asked.len());
-        for answer in asked {
-            answers.push(match answer.await {
-                Ok(Ok(Answer::Renewed(it))) => Ok(it),
-                Ok(Err(failure)) => Err(failure),
-                _ => Err(closed()),
-            });
+        match renewals {
+            [only] => vec![self.change(only, Command::Renew(only.clone())).await],
+            _ => self.shared.renew_all(renewals).await,
         }
-        answers
     }
 
     async fn release(

@@ -20,7 +20,9 @@ use super::{
     unwind::catch_panic,
 };
 use crate::backend::{
-    Event, Failure, Grant, Name, Request, Sent, common::listeners::event, hedge::Context,
+    Event, Failure, Grant, Name, Request, Sent,
+    common::listeners::event,
+    hedge::{self, Context},
 };
 
 /// How long to retry a write that others overtake. A slow store gets [`ROUND_TRIPS`] instead.
@@ -149,7 +151,7 @@ impl<R: Register> Shared<R> {
         let is_likely_current =
             |last: &Known<_>| is_alone(last) && !predates_hand_off(last, commands);
         let mut last = last.filter(|last| !acquires && first.is_none() && is_likely_current(last));
-        let mut patience = Patience::new(self);
+        let mut patience = Patience::new(self, commands);
         // What is on the way to the store may make a write twice, and tell how the second ended.
         let mut maybe_made = false;
         loop {
@@ -189,7 +191,7 @@ impl<R: Register> Shared<R> {
         self: &Arc<Self>,
         requests: &[Request],
     ) -> Result<Option<Vec<Grant>>, Failure> {
-        let mut patience = Patience::new(self);
+        let mut patience = Patience::new(self, &[]);
         // At first only a look, so that nothing is made for names that are not to be had.
         let mut opens = false;
         loop {
@@ -321,14 +323,22 @@ impl<R: Register> Drop for Unanswered<'_, R> {
 pub(super) struct Patience<'a, R: Register> {
     shared: &'a Shared<R>,
     begun: Instant,
+    /// The time limit, and how many round trips a slow store gets instead.
+    limit: (Duration, u32),
     tries: u32,
 }
 
 impl<'a, R: Register> Patience<'a, R> {
-    pub(super) fn new(shared: &'a Shared<R>) -> Self {
+    /// Renewals give up early, and the driver sends new ones. Validity counts from before the first
+    /// try, so a late success gives the holder much less than the waiters see, who yield too late.
+    pub(super) fn new(shared: &'a Shared<R>, commands: &[Command]) -> Self {
+        let only_renews = commands.iter().all(|it| matches!(it, Command::Renew(_)));
+        let brief = |ttl: Duration| ((ttl / 15).clamp(hedge::DELAY, LIMIT), ROUND_TRIPS / 3);
+        let ttl = lifetime(commands).filter(|_| only_renews);
         Self {
             shared,
             begun: shared.now(),
+            limit: ttl.map_or((LIMIT, ROUND_TRIPS), brief),
             tries: 0,
         }
     }
@@ -338,7 +348,7 @@ impl<'a, R: Register> Patience<'a, R> {
         let Self { shared, begun, .. } = self;
         let spent = shared.now() - *begun;
         let latency = shared.latency.get();
-        if spent > LIMIT.max(latency * ROUND_TRIPS) {
+        if spent > self.limit.0.max(latency * self.limit.1) {
             return Err(Failure::unavailable(format!(
                 "every write lost to a concurrent one for {} s",
                 spent.as_secs()

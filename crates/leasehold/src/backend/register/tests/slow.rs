@@ -20,6 +20,8 @@ struct Network {
     commit: Duration,
     /// What happens to all requests but repeats.
     loss: Option<Loss>,
+    /// Requests for this key get no reply, and repeats neither.
+    silent_key: Option<&'static str>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -50,6 +52,12 @@ impl Remote {
             .call_timeout(30 * SECOND)
             .build(self.store(seed))
             .unwrap()
+    }
+
+    async fn hang_if_silent(&self, key: &str) {
+        if self.1.lock().unwrap().silent_key == Some(key) {
+            pending::<()>().await;
+        }
     }
 
     async fn send<T: Send>(
@@ -87,10 +95,12 @@ impl Register for Remote {
     }
 
     async fn read(&self, key: &str) -> Result<Option<Found<u64>>, Failure> {
+        self.hang_if_silent(key).await;
         self.send(false, self.0.read(key)).await
     }
 
     async fn write(&self, changes: &[Change<'_, u64>]) -> Result<Written<u64>, Failure> {
+        self.hang_if_silent(changes[0].key).await;
         let (cells, commit, change) = (self.0.clone(), self.1.lock().unwrap().commit, &changes[0]);
         if commit.is_zero() {
             return self.send(true, cells.write(changes)).await;
@@ -230,4 +240,18 @@ async fn heartbeats_of_waiters_do_not_starve_the_holder_on_a_slow_store() {
         let followed = timeout(180 * SECOND, waiters.join_all()).await.unwrap();
         assert!(followed.iter().all(Result::is_ok), "{followed:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_name_costs_no_other_its_lock() {
+    let remote = Remote::default();
+    let (client, mut guards) = (remote.client(1), Vec::new());
+    for name in 0..12 {
+        guards.push(client.lock(name.to_string()).acquire().await.unwrap());
+    }
+    remote.1.lock().unwrap().silent_key = Some("5");
+    sleep(90 * SECOND).await;
+    guards.retain(|it| !it.is_held());
+    let lost = Vec::from_iter(guards.iter().map(|it| it.name().as_str()));
+    assert_eq!(lost, ["5"]);
 }

@@ -1,0 +1,67 @@
+//! Renews a batch of leases. Each name has its own requests, and none waits for a silent one.
+
+use std::{sync::Arc, time::Duration};
+
+use leasehold_core::register::{Answer, Command};
+use tokio::sync::oneshot::{self, error::TryRecvError};
+
+use super::{
+    interface::Register,
+    queue::Caller,
+    store::{Shared, closed},
+};
+use crate::backend::{Failure, Renewal, Renewed, hedge};
+
+impl<R: Register> Shared<R> {
+    /// Waits for all names until one is renewed, and from then on only while replies keep arriving.
+    /// The driver retries the rest.
+    pub(super) async fn renew_all(
+        self: &Arc<Self>,
+        renewals: &[Renewal],
+    ) -> Vec<Result<Renewed, Failure>> {
+        let call = |it: &Renewal| {
+            let (reply, answer) = oneshot::channel();
+            let command = Command::Renew(it.clone());
+            ((it.name.clone(), command, Caller::Single(reply)), answer)
+        };
+        let (calls, replies): (Vec<_>, Vec<_>) = renewals.iter().map(call).unzip();
+        self.line_up(calls);
+        let mut slots = Vec::from_iter(replies.into_iter().map(|it| (it, None)));
+        let shortest_ttl = renewals.iter().map(|it| it.ttl.get()).min();
+        let mut pending = slots.len();
+        while pending > 0 {
+            let was_renewed = slots.iter().any(|it| matches!(it.1, Some(Ok(_))));
+            let all = async {
+                for (reply, answer) in slots.iter_mut().filter(|it| it.1.is_none()) {
+                    *answer = Some(reply.await.unwrap_or_else(|_| Err(closed())));
+                }
+            };
+            let grace = self.grace(shortest_ttl.unwrap_or_default());
+            self.clock.within(grace, all).await;
+            for (reply, answer) in slots.iter_mut().filter(|it| it.1.is_none()) {
+                *answer = match reply.try_recv() {
+                    Err(TryRecvError::Empty) => None,
+                    arrived => Some(arrived.unwrap_or_else(|_| Err(closed()))),
+                };
+            }
+            let before = pending;
+            pending = slots.iter().filter(|it| it.1.is_none()).count();
+            if was_renewed && pending == before {
+                break;
+            }
+        }
+        let renewed = |(_, answer)| match answer {
+            Some(Ok(Answer::Renewed(it))) => Ok(it),
+            Some(Ok(_)) => Err(closed()),
+            Some(Err(failure)) => Err(failure),
+            None => Err(Failure::no_answer("only other names were renewed in time")),
+        };
+        slots.into_iter().map(renewed).collect()
+    }
+
+    /// The silence after which a name is left behind. It may need a write, a read and a write.
+    fn grace(&self, ttl: Duration) -> Duration {
+        let round_trips = 3 * self.latency.last();
+        round_trips.max(hedge::DELAY / 2).min(ttl / 8)
+    }
+}
