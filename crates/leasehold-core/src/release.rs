@@ -1,7 +1,7 @@
 //! What the replies to the copies of one release prove.
 //!
-//! "Not ours" means a loss only if no other copy can have released the lock. If one can, and its
-//! reply never arrives, nobody knows.
+//! "Not ours" means a loss only if it arrives before the guard's deadline, and no other copy can
+//! have released the lock. If one can, and its reply never arrives, nobody knows.
 
 /// The copies of one owner's release, over all attempts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -10,6 +10,8 @@ pub struct Copies {
     unresolved: u32,
     /// One has found that the owner has nothing in the store.
     is_gone: bool,
+    /// The guard's deadline passed before that, so the lease may have outlasted the work.
+    is_late: bool,
     is_confirmed: bool,
     has_caller: bool,
 }
@@ -38,7 +40,8 @@ pub enum Verdict {
     Released,
     /// The lock had been lost before.
     Lost,
-    /// The lock is gone. Either it had been lost, or an unanswered copy has released it.
+    /// The lock is gone. Either it had been lost, or an unanswered copy has released it, or it has
+    /// expired while the release was in flight.
     Unknown,
 }
 
@@ -54,6 +57,11 @@ impl Copies {
             self.unresolved = self.unresolved.saturating_add(1);
         }
         !self.is_gone
+    }
+
+    /// The guard's deadline has passed, so a "not ours" that arrives from now on proves no loss.
+    pub const fn pass_deadline(&mut self) {
+        self.is_late |= !self.is_gone;
     }
 
     /// Takes in the end of a copy.
@@ -78,8 +86,25 @@ impl Copies {
             _ if self.is_confirmed => Verdict::Released,
             (false, 0) => Verdict::Unsent,
             (false, _) => Verdict::Unconfirmed,
-            (true, 0) => Verdict::Lost,
+            (true, 0) if !self.is_late => Verdict::Lost,
             (true, _) => Verdict::Unknown,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_not_ours_must_arrive_before_the_deadline() {
+        for (in_time, verdict) in [(0, Verdict::Unknown), (1, Verdict::Lost)] {
+            let mut copies = Copies::default();
+            assert!(copies.send() && copies.send());
+            (0..in_time).for_each(|_| copies.ended(Reply::NotOurs));
+            copies.pass_deadline();
+            (in_time..2).for_each(|_| copies.ended(Reply::NotOurs));
+            assert_eq!(copies.verdict(), verdict);
         }
     }
 }

@@ -151,7 +151,8 @@ impl MultiGuard {
     #[doc(hidden)]
     #[must_use]
     pub fn remainder(&self) -> Duration {
-        let each = self.guards.iter().map(|it| release::remainder(&it.caller));
+        let callers = self.guards.iter().map(|it| &it.caller);
+        let each = callers.map(|it| release::remainder(&it.driver.shared, it));
         each.max().unwrap_or_default()
     }
 

@@ -59,7 +59,8 @@ pub(crate) async fn release(driver: &Driver, lease: &Lease) -> Result<()> {
     let pending = shared.registry.get(&lease.owner);
     let earlier = pending.map_or(0, |it| it.lock().release_attempts);
     let state = begin(driver, lease, Renew::Never, Event::ReleaseLease)?;
-    state.lock().copies.await_verdict();
+    let valid_until = shared.clock.now().after(state.ttl().get());
+    state.lock().await_verdict(valid_until);
     let finished = || {
         state.wait_for(|it| {
             let is_refused = matches!(&it.release, Some(Err(failure)) if !failure.is_passing());

@@ -58,7 +58,7 @@ impl Job {
                 tracing::warn!(
                     target: "leasehold", name = %state.name, error = %failure,
                     tried_ms = super::millis(shared.clock.now() - begun),
-                    "release unconfirmed; the lock may stay held until its TTL expires"
+                    "release unconfirmed; the lock may stay held until it expires"
                 );
                 return;
             }

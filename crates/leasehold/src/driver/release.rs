@@ -30,7 +30,8 @@ use crate::{
 /// Releases a guard's lock, and waits for the store's reply.
 pub(crate) async fn release(guard: &Caller) -> Result<()> {
     let call = guard.call(Event::Release)?;
-    guard.lock().copies.await_verdict();
+    let deadline = guard.deadline();
+    guard.lock().await_verdict(deadline);
     let answer = send(&call, guard.driver.shared.settings.call_limit).await;
     if let State::Lost(loss) = guard.lock().lifecycle.lease().state() {
         return Err(lost(&guard.name, loss));
@@ -47,8 +48,8 @@ pub(super) fn outcome(
     if state.lock().copies.verdict() == Verdict::Unknown {
         tracing::warn!(
             target: "leasehold", name = %state.name,
-            "the release's outcome is unknown: its reply never arrived, so the lock may have been \
-             lost earlier"
+            "the release's outcome is unknown: its reply did not arrive in time, so the lock may \
+             have been lost earlier"
         );
         return Ok(());
     }
@@ -62,7 +63,7 @@ pub(super) fn outcome(
                 error = error.with_hint(format!(
                     "the release is retried in the background; without it, the lock stays taken \
                      for about {:?}",
-                    rounded(remainder(state))
+                    rounded(remainder(shared, state))
                 ));
             }
             Err(error)
@@ -70,8 +71,12 @@ pub(super) fn outcome(
     }
 }
 
-/// About how long the lock stays taken if no release arrives: its TTL, or its minimum hold.
-pub(crate) fn remainder(state: &LockState) -> Duration {
+/// About how long the lock stays taken if no release arrives: its session's timeout, its TTL, or its
+/// minimum hold.
+pub(crate) fn remainder(shared: &Shared, state: &LockState) -> Duration {
+    if let Some(timeout) = shared.backend.session_timeout() {
+        return timeout;
+    }
     let lifecycle = &state.lock().lifecycle;
     let min_hold = lifecycle.terms().min_hold.unwrap_or_default();
     lifecycle.lease().longest().get().max(min_hold)
@@ -244,7 +249,14 @@ impl<'a> Attempts<'a> {
         }
         let release = (shared.backend).release(&state.name, &state.owner, self.min_hold);
         let answer = release.await;
-        let copies = &mut state.lock().copies;
+        let Inner {
+            copies,
+            valid_until,
+            ..
+        } = &mut *state.lock();
+        if matches!(answer, Ok(Released::NotOurs)) && shared.clock.now() >= *valid_until {
+            copies.pass_deadline();
+        }
         copies.ended(match &answer {
             Ok(Released::Released | Released::Kept) => Reply::Released,
             Ok(Released::NotOurs) => Reply::NotOurs,

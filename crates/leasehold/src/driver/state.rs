@@ -50,10 +50,20 @@ pub(crate) struct Inner {
     pub(super) release: Option<Result<Released, Failure>>,
     pub(super) release_attempts: u64,
     pub(super) copies: Copies,
+    /// Until when the lease that is being released was valid at most.
+    pub(super) valid_until: Instant,
     /// Makes a shutdown wait while the phase is pending.
     pending: Option<InFlightGuard>,
     /// When it was granted, until the end of the hold has been reported.
     pub(super) held_since: Option<Instant>,
+}
+
+impl Inner {
+    /// A caller wants to know whether the lock had been lost, which would expire at `valid_until`.
+    pub(super) const fn await_verdict(&mut self, valid_until: Instant) {
+        self.copies.await_verdict();
+        self.valid_until = valid_until;
+    }
 }
 
 impl LockState {
@@ -78,6 +88,7 @@ impl LockState {
                 release: None,
                 release_attempts: 0,
                 copies: Copies::default(),
+                valid_until: Instant::MAX,
                 pending: None,
                 held_since: None,
             }),

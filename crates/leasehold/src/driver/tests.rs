@@ -3,6 +3,7 @@ use std::time::Duration;
 use crate::{Client, ErrorKind, Loss, Mode, Renew, RunError, backend::memory::Memory};
 
 mod answers;
+mod batches;
 mod drain;
 mod ending;
 mod hand_over;

@@ -263,20 +263,54 @@ async fn await_answers(shared: &Arc<Shared>, batch: &Batch, in_flight: InFlight)
 }
 
 async fn renew(shared: Arc<Shared>, batch: Batch, in_flight: InFlight) {
-    let (batch, sent, answers) = await_answers(&shared, &batch, in_flight).await;
-    for ((held, renewal), answer) in batch.held.iter().zip(&batch.renewals).zip(&answers) {
+    let answered = await_answers(&shared, &batch, in_flight).await;
+    report_all(&shared, &answered);
+    renew_refused(&shared, &answered).await;
+    for held in &answered.0.held {
+        republish(&shared, held).await;
+    }
+}
+
+fn report_all(shared: &Arc<Shared>, (batch, sent, answers): &Answered) {
+    for ((held, renewal), answer) in batch.held.iter().zip(&batch.renewals).zip(answers) {
         let event = Event::Renewed {
             mode: renewal.mode,
-            sent,
+            sent: *sent,
             outcome: answer
                 .as_ref()
                 .map_or(Outcome::Failed, |it| Outcome::Answered(*it)),
             dice: shared.random.dice(),
         };
-        report(&shared, held, event, answer);
+        report(shared, held, event, answer);
     }
-    for held in &batch.held {
-        republish(&shared, held).await;
+}
+
+/// A store refuses a whole request because of one name, such as a key that an ACL denies. So the
+/// refused leases are renewed separately, but only if a random one succeeds: otherwise the store
+/// probably refuses all, and needs no further requests or logins.
+async fn renew_refused(shared: &Arc<Shared>, (batch, _, answers): &Answered) {
+    let is_refused = |at: &usize| answers[*at].as_ref().is_err_and(|it| !it.is_passing());
+    let mut refused = Vec::from_iter((0..answers.len()).filter(is_refused));
+    if refused.len() < 2 {
+        return;
+    }
+    let renew_alone = |at: usize| {
+        let shared = Arc::clone(shared);
+        let single = Batch {
+            held: vec![Arc::clone(&batch.held[at])],
+            renewals: vec![batch.renewals[at].clone()],
+            limit: batch.limit,
+        };
+        async move {
+            let limit = shared.settings.call_limit;
+            let answered = shared.clock.within(limit, request(&shared, single)).await;
+            answered?.ok().map(|it| report_all(&shared, &it))
+        }
+    };
+    let sample = refused.swap_remove(shared.random.dice() as usize % refused.len());
+    if renew_alone(sample).await.is_some() {
+        let others = JoinSet::from_iter(refused.into_iter().map(renew_alone));
+        others.join_all().await;
     }
 }
 

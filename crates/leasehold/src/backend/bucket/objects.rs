@@ -215,6 +215,8 @@ impl Register for Objects {
                     return Ok(Written::Done(vec![Some(now.version)]));
                 }
                 now if now.as_ref().map(|it| &it.version) == change.seen => {}
+                // Another write may have followed our first, so a release must not report a loss.
+                _ if in_doubt => return Err(Failure::no_answer("a write may have been applied")),
                 _ => return Ok(Written::Changed),
             }
             let Some(pause) = pauses.next() else {

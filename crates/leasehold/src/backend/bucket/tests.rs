@@ -415,3 +415,18 @@ async fn a_fence_in_a_missing_bucket_fails_at_the_first_write() {
     assert!(error.to_string().contains("no such bucket"), "{error}");
     assert_eq!(provider.counted().1, 1);
 }
+
+/// The first write of the release is applied but answered with 503, and its retry conflicts.
+#[tokio::test(start_paused = true)]
+async fn a_release_whose_retry_meets_the_next_holder_is_no_loss() {
+    let (provider, clock) = (Provider::with(Fault::None), Clock::virtual_time());
+    let (own, next) = tokio::join!(client(&provider, &clock, 1), client(&provider, &clock, 2));
+    let guard = own.lock("a").acquire().await.unwrap();
+    provider.script.lock().unwrap().push((503, true));
+    let follow = async {
+        sleep(Duration::from_millis(1)).await;
+        next.lock("a").try_acquire().await.unwrap()
+    };
+    let (released, next) = tokio::join!(guard.release(), follow);
+    assert!(released.is_ok() && next.is_some(), "{released:?}");
+}

@@ -76,6 +76,9 @@ struct Line {
     released: usize,
     /// Releases of names that begin so are refused unsent.
     broken: Option<&'static str>,
+    /// A batch of renewals with such a name is refused as a whole.
+    denied: Option<&'static str>,
+    renewal_calls: usize,
     /// What another thread does just before the next renewal is sent.
     between: Option<BoxedWork>,
     /// How long the store works on each lock of a call.
@@ -104,6 +107,15 @@ impl Shaky {
     /// From here on releases of names that begin so cannot be sent.
     pub(super) fn break_off(&self, prefix: &'static str) {
         self.line().broken = Some(prefix);
+    }
+
+    /// From here on a batch of renewals is refused if one of its names begins with `prefix`.
+    pub(super) fn deny(&self, prefix: &'static str) {
+        self.line().denied = Some(prefix);
+    }
+
+    pub(super) fn renewal_calls(&self) -> usize {
+        self.line().renewal_calls
     }
 
     /// Another thread does this between the decision to renew and the request.
@@ -220,6 +232,13 @@ impl Backend for Shaky {
     }
 
     async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
+        self.line().renewal_calls += 1;
+        let denied = self.line().denied;
+        let is_denied = |it: &Renewal| denied.is_some_and(|so| it.name.as_str().starts_with(so));
+        if renewals.iter().any(is_denied) {
+            let failure = Failure::new(ErrorKind::Denied, Sent::No, "no access to a key");
+            return vec![Err(failure); renewals.len()];
+        }
         let between = self.line().between.take();
         if let Some(BoxedWork(mut work)) = between
             && poll_fn(|context| Poll::Ready(work.as_mut().poll(context)))
