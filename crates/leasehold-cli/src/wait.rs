@@ -90,7 +90,7 @@ pub(crate) async fn leave(client: &Client, signals: &mut Signals, talk: &Talk) {
         Ended::Done(Err(error)) => error.to_string(),
         Ended::Signal(signal) => format!("{signal} arrived before the store responded"),
     };
-    let message = format!("{message}; the name may stay taken until its TTL");
+    let message = format!("{message}; the name may stay taken until it expires");
     talk.say(Level::Warning, message);
 }
 

@@ -101,19 +101,15 @@ impl Under<'_> {
                 return nested.map_or_else(|| self.busy(busy), Err);
             }
         };
-        let options = self.options(&held)?;
-        let environment = env::for_command(&held, self.names);
-        let command: &[OsString] = &self.holding.command;
-        match child::run(
-            (client, &held),
-            (ready, command),
-            environment,
-            options,
-            signals,
-            talk,
-        )
-        .await
-        {
+        let ran = async {
+            // The granted TTL may rule the grace period out, which must not leave the lock taken.
+            let options = self.options(&held)?;
+            let environment = env::for_command(&held, self.names);
+            let command: &[OsString] = &self.holding.command;
+            let (lock, command) = ((client, &held), (ready, command));
+            child::run(lock, command, environment, options, signals, talk).await
+        };
+        match ran.await {
             Ok(outcome) => {
                 let job = job.inspect(|job| job.report(&held, outcome));
                 let released = give_back(held, outcome, signals, talk).await;

@@ -1,9 +1,9 @@
 //! What `watch` and `serve` show: all locks, looked at again and again, and what changed between
 //! two looks.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, pin::pin, time::Duration};
 
-use leasehold::{Client, Error, JobRecord, Overview, Status};
+use leasehold::{Client, Error, JobRecord, Overview, Status, backend::Failure};
 use tokio::sync::mpsc;
 
 pub(crate) use self::changes::{Change, What};
@@ -15,6 +15,10 @@ mod changes;
 /// The store is left alone for so many times as long as a look took: with very many locks a look
 /// is work for the server.
 const REST: u32 = 4;
+
+/// How much longer than twice the last one a poll may take before the data counts as stale: if a
+/// lease in it has run out, and in any case.
+const OVERDUE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(2));
 
 /// Looks at all locks whose names begin with a prefix.
 pub(crate) struct Reader {
@@ -31,7 +35,6 @@ pub(crate) struct Look {
     /// When it began: what is left of a lease counts from then.
     pub(crate) at: Instant,
     /// How long it took: by so much what is left may be off.
-    #[cfg_attr(not(feature = "serve"), allow(dead_code))] // a terminal is drawn anew each time
     pub(crate) took: Duration,
     /// All that is held or waited for, by name.
     pub(crate) locks: Vec<Status>,
@@ -66,11 +69,39 @@ impl Reader {
     }
 
     /// Looks for as long as somebody wants to know, in a task of its own: whoever listens may be
-    /// busy with something else meanwhile.
+    /// busy with something else meanwhile. An overdue poll is reported as an error, and goes on.
     pub(crate) fn start(mut self) -> mpsc::Receiver<Result<Look, Error>> {
         let (looks, seen) = mpsc::channel(1);
-        tokio::spawn(async move { while looks.send(self.look().await).await.is_ok() {} });
+        tokio::spawn(async move {
+            let (clock, mut stale_at) = (CLOCK, Instant::MAX);
+            loop {
+                let look = {
+                    let mut look = pin!(self.look());
+                    tokio::select! { biased;
+                        look = &mut look => look,
+                        () = clock.sleep_until(stale_at) => {
+                            let overdue = Failure::unavailable("the store's reply is overdue");
+                            let _ = looks.send(Err(overdue.into())).await;
+                            look.await
+                        }
+                    }
+                };
+                stale_at = look.as_ref().map_or(Instant::MAX, |it| self.stale_at(it));
+                if looks.send(look).await.is_err() {
+                    return;
+                }
+            }
+        });
         seen
+    }
+
+    /// From when on `look` is stale if the next poll has no reply.
+    fn stale_at(&self, look: &Look) -> Instant {
+        let holders = look.locks.iter().flat_map(|lock| &lock.holders);
+        let shortest = holders.filter_map(|it| it.remaining).min();
+        let expiry = shortest.map_or(Instant::MAX, |left| look.at.after(left));
+        let expected = self.next.after(look.took * 2);
+        expiry.clamp(expected.after(OVERDUE.0), expected.after(OVERDUE.1))
     }
 
     /// Waits until the store may be asked again, and looks.

@@ -41,3 +41,4 @@ mod signals;
 mod terminal;
 mod urls;
 mod watch;
+mod zookeeper;

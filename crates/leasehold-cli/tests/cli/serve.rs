@@ -150,6 +150,27 @@ fn a_store_that_is_away_is_told_by_healthz_and_the_page_lives_on() {
 }
 
 #[test]
+fn a_lease_that_ran_out_during_a_silent_poll_is_not_shown_as_current() {
+    let server = leasehold_testkit::servers::RedisServer::start();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let proxy = runtime.block_on(leasehold_testkit::proxy::Proxy::start(server.address()));
+    let (store, far) = (
+        Store::at(&server.url()),
+        format!("redis://{}", proxy.address()),
+    );
+    let page = Page::start(&Store::at(&far), &["--call-timeout", "5m"]);
+    store.ask(["acquire", "j", "--ttl", "4s"]);
+    let lock = || page.json("/api/lock?name=j");
+    wait_until("it is shown", || lock()["holders"][0].is_object());
+    proxy.black_hole();
+    let next = store.ask(["acquire", "j", "--ttl", "1m", "--wait", "1m"]);
+    assert_eq!(next.code(), 0);
+    assert_eq!(lock()["stale"], true);
+    proxy.recover();
+    wait_until("it is current", || lock()["stale"] == false);
+}
+
+#[test]
 fn a_lease_is_ended_by_those_who_know_the_secret() {
     let store = Store::new();
     store.ask(["acquire", "j", "--ttl", "10m"]);
