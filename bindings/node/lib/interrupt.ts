@@ -7,12 +7,15 @@ let runs = 0
 /** Does what Node.js would, after the records are written. */
 function interrupt(): void {
   // The application handles the signal. It has not been called yet, and does not see this listener.
-  if (process.listenerCount('SIGINT') > 0) {
+  // Process 1 of a container ignores a signal that nobody handles, so its work goes on too.
+  if (process.listenerCount('SIGINT') > 0 || process.pid === 1) {
     queueMicrotask(listen)
     return
   }
   dispatcher.host.close()
   process.kill(process.pid, 'SIGINT')
+  // The locks are released, so no work may go on if the signal is blocked or intercepted.
+  process.exit(130)
 }
 
 function listen(): void {

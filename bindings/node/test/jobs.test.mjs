@@ -61,3 +61,20 @@ test('Ctrl-C terminates a run, unless the program handles it', unixOnly, async (
   const handled = `events.once(process, 'SIGINT')`
   assert.deepEqual(await interrupted('b', handled), [undefined, 'succeeded'])
 })
+
+const linuxOnly = { skip: process.platform !== 'linux' }
+
+test('process 1 survives Ctrl-C, so its run keeps the lock', linuxOnly, async (locks, script) => {
+  const code = script(`await locks.oncePer('job', '1h', { record: true }).run(async (guard) => {
+    // Signals are handled in their order.
+    const handled = events.once(process, 'SIGUSR2')
+    process.kill(process.pid, 'SIGINT')
+    process.kill(process.pid, 'SIGUSR2')
+    await handled
+    console.log(process.pid, guard.held)
+  })`)
+  const user = process.getuid() === 0 ? [] : ['--user', '--map-root-user']
+  const init = [...user, '--pid', '--fork', '--kill-child', process.execPath, '-e', code]
+  assert.match((await exec('unshare', init)).stdout, /^1 true/)
+  assert.equal((await locks.jobs())[0].lastRun.outcome, 'succeeded')
+})
