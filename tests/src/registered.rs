@@ -248,8 +248,9 @@ impl Way {
         if roll(faults.refused) {
             return Err(Failure::unavailable("refused by the simulation"));
         }
-        let there = self.weather.transit(dice) + late(faults.late);
-        let back = self.weather.transit(dice);
+        let transit = || weather.transit(dice) + weather.distance(self.client);
+        let there = transit() + late(faults.late);
+        let back = transit();
         let (is_lost, is_unheard) = (
             roll(faults.request_lost) || is_cut_off,
             roll(faults.reply_lost),

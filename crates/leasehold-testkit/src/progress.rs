@@ -12,8 +12,9 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-pub use self::simulated::Simulated;
+pub use self::{holders::*, simulated::Simulated};
 
+mod holders;
 mod simulated;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -297,7 +297,8 @@ impl Link {
     }
 
     fn latency(&self) -> Duration {
-        self.network.weather.transit(&self.dice)
+        let weather = &self.network.weather;
+        weather.transit(&self.dice) + weather.distance(self.client)
     }
 
     fn lateness(&self, (odds, most): (u32, u64)) -> Duration {

@@ -240,7 +240,7 @@ impl Far {
             if self.mute.load(Ordering::Relaxed) || net.lives.is_killed(self.client) {
                 continue;
             }
-            sleep_until(at + net.latency() + net.late(late)).await;
+            sleep_until(at + net.latency(self.client) + net.late(late)).await;
             self.host.moves(key).await;
             // Whoever does not read any more is noticed by the one who reads here.
             let _ = output.write_all(&bytes).await;

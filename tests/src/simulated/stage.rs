@@ -115,9 +115,9 @@ impl Net {
         self.is_open() && self.dice.chance(self.weather.odds(odds))
     }
 
-    pub(super) fn latency(&self) -> Duration {
+    pub(super) fn latency(&self, client: usize) -> Duration {
         match self.is_open() {
-            true => self.weather.transit(&self.dice),
+            true => self.weather.transit(&self.dice) + self.weather.distance(client),
             false => self.dice.millis(0),
         }
     }
@@ -145,7 +145,7 @@ impl Net {
 
     /// When what the client sends now arrives.
     pub(super) fn due(&self, client: usize) -> Instant {
-        let soon = Instant::now() + self.latency() + self.late(self.weather.faults().late);
+        let soon = Instant::now() + self.latency(client) + self.late(self.weather.faults().late);
         match self.weather.outage_end(client).filter(|_| self.is_open()) {
             Some(until) => soon.max(until),
             None => soon,
@@ -250,7 +250,7 @@ pub fn evicting_server(breakage: Option<Breakage>) -> (Config, impl Fn(&str) -> 
 /// A connection, as the client library would make one.
 fn dial(client: usize, host: Host, net: Arc<Net>) -> Dialed {
     Box::pin(async move {
-        sleep(net.latency()).await;
+        sleep(net.latency(client)).await;
         let killed = net.lives.is_killed(client);
         let cut_off = net.is_open() && net.weather.is_cut_off(client);
         if killed || cut_off && net.dice.chance(500) {

@@ -1,11 +1,28 @@
 //! The rules of progress, on every simulated store.
 
-use leasehold_testkit::progress::{self, Simulated, Symptom};
+use std::time::Duration;
+
+use leasehold_testkit::progress::{self, Simulated, Symptom, Waiters};
 use leasehold_tests::{
     line::{Cluster, Etcd, ZooKeeper},
     registered::Archive,
     simulated::Shore,
 };
+
+const TTL: Duration = Duration::from_secs(30);
+
+/// A long queue, frequent heartbeats, and waiters that keep leaving and joining.
+const QUEUES: [Waiters; 3] = [
+    Waiters::patient(48),
+    Waiters {
+        ttl: Duration::from_millis(600),
+        ..Waiters::patient(6)
+    },
+    Waiters {
+        wait: Duration::from_millis(330),
+        ..Waiters::patient(6)
+    },
+];
 
 macro_rules! rules {
     ($($store:ident: $stage:expr;)+) => {$(
@@ -16,6 +33,17 @@ macro_rules! rules {
             rules!($stage, holders_reconnect, &[Symptom::Silence]);
             rules!($stage, calls_survive_a_dropped_connection);
             rules!($stage, a_stall_causes_little_traffic);
+            rules!($stage, a_late_release_is_no_loss);
+            rules!($stage, a_second_outage_costs_no_lock);
+
+            #[tokio::test(start_paused = true)]
+            #[ignore = "deep: a full queue is slow to simulate"]
+            async fn no_queue_costs_a_lock() {
+                for waiters in QUEUES.into_iter().chain([Waiters::patient(256)]) {
+                    let network = Simulated::new(1, $stage);
+                    Box::pin(progress::waiters_cost_no_lock(&network, TTL, waiters)).await;
+                }
+            }
         }
     )+};
     ($stage:expr, $rule:ident $(, $argument:expr)?) => {
@@ -33,4 +61,13 @@ rules! {
     redis: Shore::plain;
     register: Archive::plain;
     zookeeper: Cluster::<ZooKeeper>::new;
+}
+
+/// Only there do waiters and holders write the same value.
+#[tokio::test(start_paused = true)]
+async fn waiters_cost_no_lock_on_a_register() {
+    for waiters in QUEUES {
+        let network = Simulated::new(0, Archive::plain);
+        Box::pin(progress::waiters_cost_no_lock(&network, TTL, waiters)).await;
+    }
 }

@@ -7,7 +7,7 @@ use std::{
 
 use leasehold::{Client, ClientBuilder, random::Random};
 
-use super::{Condition, Network, Symptom};
+use super::{Condition, Network, Routes, Symptom};
 use crate::sim::{Faults, Plan, Setting, Stage};
 
 const CLIENTS: usize = 16;
@@ -32,6 +32,16 @@ impl<S: Stage> Simulated<S> {
             setting,
             clients: AtomicUsize::new(0),
         }
+    }
+}
+
+impl<S: Stage> Routes for Simulated<S> {
+    async fn connect_apart(&self, builder: ClientBuilder) -> (Client, impl Fn(Duration) + Send) {
+        let client = self.connect(builder).await;
+        let (number, weather) = (self.clients.load(Relaxed), &self.setting.weather);
+        (client, move |round_trip| {
+            weather.set_distance(number, round_trip / 2);
+        })
     }
 }
 

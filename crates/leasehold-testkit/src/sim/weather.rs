@@ -1,6 +1,7 @@
 //! What goes wrong on the way to the store, and when.
 
 use std::{
+    collections::BTreeMap,
     sync::{Mutex, MutexGuard},
     time::Duration,
 };
@@ -23,6 +24,8 @@ struct Schedule {
     outages: Vec<(usize, Instant, Instant)>,
     /// What every message takes, in addition to its random latency.
     lag: Duration,
+    /// What one client's messages take in addition to that.
+    distances: BTreeMap<usize, Duration>,
     messages: u64,
     full_until: Instant,
 }
@@ -38,6 +41,7 @@ impl Weather {
             faults_end: None,
             outages: outages.collect(),
             lag: Duration::ZERO,
+            distances: BTreeMap::new(),
             messages: 0,
             full_until: now,
         });
@@ -65,6 +69,17 @@ impl Weather {
 
     pub(crate) fn set_lag(&self, lag: Duration) {
         self.schedule().lag = lag;
+    }
+
+    pub(crate) fn set_distance(&self, client: usize, one_way: Duration) {
+        self.schedule().distances.insert(client, one_way);
+    }
+
+    /// How much longer than [`transit`](Self::transit) says each message of `client` takes.
+    #[must_use]
+    pub fn distance(&self, client: usize) -> Duration {
+        let schedule = self.schedule();
+        schedule.distances.get(&client).copied().unwrap_or_default()
     }
 
     pub(crate) fn messages(&self) -> u64 {

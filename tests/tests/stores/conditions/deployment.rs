@@ -18,6 +18,8 @@ pub(super) struct Deployment {
     pub(super) url: String,
     /// In front of the URL's hosts.
     pub(super) hosts: Vec<Proxy>,
+    /// Further proxies in front of the same servers, and the URL that leads through them.
+    pub(super) apart: (Vec<Proxy>, String),
     /// Kills a server and starts it again. It owns the servers.
     pub(super) restart: Box<dyn FnMut()>,
     /// In front of the primary that the hosts announce.
@@ -41,6 +43,7 @@ impl Deployment {
         Self {
             url: String::new(),
             hosts: Vec::new(),
+            apart: Default::default(),
             restart: Box::new(|| ()),
             primary: None,
             identity: authority.server(),
@@ -53,6 +56,7 @@ impl Deployment {
     async fn route(&mut self, servers: &[SocketAddr]) -> String {
         for server in servers {
             self.hosts.push(Proxy::start(*server).await);
+            self.apart.0.push(Proxy::start(*server).await);
         }
         Vec::from_iter(self.hosts.iter().map(|it| it.address().to_string())).join(",")
     }
@@ -60,6 +64,12 @@ impl Deployment {
     /// The first connection creates tables and warms the server up, so that no row times that.
     async fn ready(mut self, url: &str, restart: Box<dyn FnMut()>) -> Self {
         (self.url, self.restart) = (self.with_paths(url), restart);
+        if self.apart.1.is_empty() {
+            let pairs = self.hosts.iter().zip(&self.apart.0);
+            self.apart.1 = pairs.fold(self.url.clone(), |url, (usual, other)| {
+                url.replace(&usual.address().to_string(), &other.address().to_string())
+            });
+        }
         connect(&self.url).await;
         self
     }
@@ -212,7 +222,9 @@ pub(super) async fn mysql() -> Deployment {
 pub(super) async fn kubernetes() -> Deployment {
     let (mut it, mut server) = (Deployment::new(), KubernetesServer::start());
     it.route(&[server.address()]).await;
-    let url = server.url_at(it.hosts[0].address(), &server.namespace());
+    let namespace = server.namespace();
+    let url = server.url_at(it.hosts[0].address(), &namespace);
+    it.apart.1 = server.url_at(it.apart.0[0].address(), &namespace);
     it.ready(&url, Box::new(move || server.restart())).await
 }
 

@@ -41,6 +41,7 @@ macro_rules! table {
 }
 
 mod logins;
+mod names;
 mod progress;
 
 table!(slow_replies silent_connection silent_host distant_server restarted_server);

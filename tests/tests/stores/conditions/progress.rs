@@ -1,8 +1,10 @@
 //! The rules of progress, on every networked store.
 
+use std::time::Duration;
+
 use leasehold::{Client, ClientBuilder};
 use leasehold_testkit::{
-    progress::{self, Condition, Network, Symptom},
+    progress::{self, Condition, Network, Routes, Symptom, Waiters},
     proxy::Proxy,
 };
 
@@ -10,6 +12,23 @@ use super::deployment::{self, Deployment};
 
 table!(releases_are_confirmed holders_reconnect calls_survive_a_dropped_connection);
 table!(a_stall_causes_little_traffic a_slow_store_keeps_its_connections);
+table!(a_second_outage_costs_no_lock);
+// Sentinels and clusters announce the same primary to all clients.
+table!(a_late_release_is_no_loss: bucket etcd kubernetes mysql postgres redis redlock zookeeper);
+table!(a_full_queue_costs_no_lock: bucket etcd kubernetes mysql postgres redis redlock zookeeper);
+
+async fn a_second_outage_costs_no_lock(store: Deployment) {
+    progress::a_second_outage_costs_no_lock(&Proxied::new(&store)).await;
+}
+
+async fn a_late_release_is_no_loss(store: Deployment) {
+    progress::a_late_release_is_no_loss(&Proxied::new(&store)).await;
+}
+
+async fn a_full_queue_costs_no_lock(store: Deployment) {
+    let (ttl, waiters) = (Duration::from_secs(30), Waiters::patient(256));
+    progress::waiters_cost_no_lock(&Proxied::new(&store), ttl, waiters).await;
+}
 
 async fn releases_are_confirmed(store: Deployment) {
     progress::releases_are_confirmed(&Proxied::new(&store)).await;
@@ -37,12 +56,29 @@ async fn a_slow_store_keeps_its_connections(store: Deployment) {
 struct Proxied<'a> {
     url: &'a str,
     proxies: Vec<&'a Proxy>,
+    /// Proxies for one client, and the URL that leads through them.
+    apart: &'a (Vec<Proxy>, String),
 }
 
 impl<'a> Proxied<'a> {
     fn new(store: &'a Deployment) -> Self {
         let (url, proxies) = (&store.url, store.proxies().collect());
-        Self { url, proxies }
+        let apart = &store.apart;
+        Self {
+            url,
+            proxies,
+            apart,
+        }
+    }
+}
+
+impl Routes for Proxied<'_> {
+    async fn connect_apart(&self, builder: ClientBuilder) -> (Client, impl Fn(Duration) + Send) {
+        let (proxies, url) = self.apart;
+        let client = builder.connect(url).await.unwrap();
+        (client, move |round_trip| {
+            proxies.iter().for_each(|it| it.delay(round_trip / 2));
+        })
     }
 }
 
