@@ -177,3 +177,21 @@ async fn two_addresses_of_a_server_that_grants_no_lease_work_with_a_warning() {
     let (_, log) = logged(connect(&url)).await;
     assert!(log.contains("cannot verify"), "{log}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: it waits for slow replies"]
+async fn many_distant_addresses_of_one_server_are_verified_within_the_timeout() {
+    let cluster = EtcdCluster::start(1);
+    let mut aliases = Vec::new();
+    for _ in 0..20 {
+        let alias = Proxy::start(cluster.address(0)).await;
+        alias.distance(Duration::from_millis(500));
+        aliases.push(alias);
+    }
+    let hosts = Vec::from_iter(aliases.iter().map(|it| it.address().to_string()));
+    let url = format!("etcd://{}", hosts.join(","));
+    let builder = patient().connect_timeout(Duration::from_secs(10));
+    let (connected, log) = logged(builder.connect(&url)).await;
+    connected.unwrap();
+    assert!(!log.contains("cannot verify"), "{log}");
+}

@@ -206,8 +206,26 @@ async fn compare_leases(
     Ok(())
 }
 
-/// A client of one host. Its calls take turns, so that they share one login.
-type Host = tokio::sync::Mutex<Arc<Members>>;
+/// A client that all pairs with one host share.
+struct Host {
+    client: Arc<Members>,
+    was_called: tokio::sync::Mutex<bool>,
+}
+
+impl Host {
+    fn new(client: Arc<Members>) -> Self {
+        let was_called = false.into();
+        Self { client, was_called }
+    }
+
+    /// The first call runs alone, so that the others reuse its login.
+    async fn run<T>(&self, call: impl Future<Output = T> + Send) -> T {
+        let mut was_called = self.was_called.lock().await;
+        let is_first = !std::mem::replace(&mut *was_called, true);
+        let _exclusive = is_first.then_some(was_called);
+        call.await
+    }
+}
 
 /// Revokes at `second` a lease that `first` granted.
 async fn share_a_lease(first: &Host, second: &Host) -> Result<(), Trouble> {
@@ -217,7 +235,9 @@ async fn share_a_lease(first: &Host, second: &Host) -> Result<(), Trouble> {
         Err(_) => grant_unique(first).await?,
     };
     let request = RevokeRequest { id };
-    let _: Reply<RevokeResponse> = second.lock().await.call(rpc::REVOKE, &request).await?;
+    let _: Reply<RevokeResponse> = second
+        .run(second.client.call(rpc::REVOKE, &request))
+        .await?;
     Ok(())
 }
 
@@ -226,7 +246,7 @@ async fn share_a_lease(first: &Host, second: &Host) -> Result<(), Trouble> {
 async fn grant_unique(host: &Host) -> Result<i64, Trouble> {
     let id = (Random::system().bits() >> 1).cast_signed();
     let request = GrantRequest { ttl: 60, id };
-    let lease: Reply<GrantResponse> = host.lock().await.call(rpc::GRANT, &request).await?;
+    let lease: Reply<GrantResponse> = host.run(host.client.call(rpc::GRANT, &request)).await?;
     Ok(lease.value.id)
 }
 
