@@ -16,7 +16,6 @@ use crate::{
     options::{Language, Options},
     password::{self, Requests},
     report,
-    schedule::ManualRuns,
 };
 
 /// Which functions the host has for a client.
@@ -276,7 +275,6 @@ pub(crate) struct Connection {
     pub(crate) closed: CancellationToken,
     /// Has a receiver for each hand-over that may yet have to release its lock.
     pub(crate) hand_overs: watch::Sender<()>,
-    pub(crate) manual_runs: ManualRuns,
 }
 
 impl Connection {
@@ -297,7 +295,6 @@ impl Connection {
             passwords: Mutex::new(passwords),
             closed: CancellationToken::new(),
             hand_overs: watch::Sender::new(()),
-            manual_runs: ManualRuns::default(),
         }))
     }
 

@@ -22,7 +22,7 @@ impl Language {
     pub(crate) fn spell(self, name: &str) -> String {
         match (self, name.split_once('_')) {
             (Self::JavaScript | Self::Java, Some((first, rest))) => {
-                [first, &rest[..1].to_uppercase(), &rest[1..]].concat()
+                [first, &rest[..1].to_uppercase(), &self.spell(&rest[1..])].concat()
             }
             _ => name.into(),
         }

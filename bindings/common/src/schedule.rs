@@ -1,22 +1,18 @@
 //! Turns a user's options into a scheduled job, and acquires it.
 
-use std::{
-    collections::HashMap,
-    env,
-    sync::Mutex,
-    time::{Duration, UNIX_EPOCH},
-};
+use std::time::{Duration, UNIX_EPOCH};
 
-use leasehold::{Client, Cron, HolderKind, LockRequest, OncePer, clock::Clock};
+use leasehold::{Client, Cron, LockRequest, OncePer, StoreAccess, clock::Clock};
 
 use crate::{
     client::Connection,
     failure::{Failure, Result},
-    fork::lock,
     guard::Grant,
     lock::Outcome,
     options::{Language, Options},
 };
+
+const CLOCK: Clock = Clock::system();
 
 const JOB: &[&str] = &[
     "ttl",
@@ -36,6 +32,8 @@ pub(crate) struct Schedule {
     retry_failed: bool,
     record: bool,
     overdue_after: Option<Duration>,
+    wait: Duration,
+    skip_if_busy: bool,
 }
 
 #[derive(Debug)]
@@ -43,10 +41,6 @@ enum Timing {
     Period { period: Duration, unaligned: bool },
     Cron(Cron),
 }
-
-/// The owner of each job's last manual run on one connection.
-#[derive(Default)]
-pub(crate) struct ManualRuns(Mutex<HashMap<String, String>>);
 
 impl Schedule {
     /// Also returns the options, which have those of the lock.
@@ -58,7 +52,7 @@ impl Schedule {
         let given = Options::parse(language, timing, &["period", "cron", "now"])?;
         let expression = given.text("cron")?;
         let own: &[&str] = match expression {
-            Some(_) => &["timezone", "deadline"],
+            Some(_) => &["timezone", "deadline", "wait", "skip_if_busy"],
             None => &["unaligned"],
         };
         let options = Options::parse(language, options, &[JOB, own].concat())?;
@@ -75,6 +69,8 @@ impl Schedule {
             retry_failed: options.flag("retry_failed")?.unwrap_or(false),
             record: options.flag("record")?.unwrap_or(false),
             overdue_after: options.duration("overdue_after")?,
+            wait: options.duration("wait")?.unwrap_or_default(),
+            skip_if_busy: options.flag("skip_if_busy")?.unwrap_or(false),
         };
         Ok((schedule, options))
     }
@@ -84,42 +80,36 @@ impl Schedule {
         connection: &Connection,
         request: &LockRequest,
     ) -> Result<Outcome> {
-        // Most calls of a job that is called every minute end here, without the store.
-        if connection.lazy.connected().is_none()
-            && self.is_idle()
-            && !connection.closed.is_cancelled()
-        {
+        let (began, wait) = (CLOCK.now(), self.wait);
+        let access = match &self.timing {
+            Timing::Cron(cron) if !self.is_manual && !connection.closed.is_cancelled() => {
+                let now = UNIX_EPOCH + Duration::from_micros(CLOCK.wall_micros());
+                cron.store_access(now, wait)
+            }
+            _ => StoreAccess::Required(Duration::ZERO),
+        };
+        let client = match access {
+            StoreAccess::Required(limit) => Some(connection.lazy.get_within(limit).await?),
+            StoreAccess::Optional => connection.lazy.get().await.ok(),
+            // Most calls of a job that is called every minute end here.
+            StoreAccess::Unneeded => connection.lazy.connected(),
+        };
+        let Some(client) = client else {
             return Ok(Outcome::Declined("skipped"));
-        }
-        let (client, name) = (
-            connection.lazy.get().await?,
-            request.names().next().unwrap_or_default(),
-        );
-        let job = self.job(client, name, request);
+        };
+        let name = request.names().next().unwrap_or_default();
+        let job = self
+            .job(client, name, request)
+            .with_wait(wait.saturating_sub(CLOCK.now() - began));
         let guard = if self.is_manual {
-            let guard = job.acquire_now().await?;
-            lock(&connection.manual_runs.0).insert(name.into(), guard.owner().to_string());
-            Some(guard)
+            Some(job.acquire_now().await?)
         } else {
-            connection.manual_runs.refuse_call(client, name).await?;
             job.acquire().await?
         };
         Ok(guard.map_or(Outcome::Declined("skipped"), |guard| {
             let (guards, job) = (guard.into(), Some(Box::new(job)));
             Outcome::Granted(Grant { guards, job })
         }))
-    }
-
-    /// Whether the call is past its deadline, and cannot be inside a `leasehold run`.
-    fn is_idle(&self) -> bool {
-        let Timing::Cron(cron) = &self.timing else {
-            return false;
-        };
-        let now = UNIX_EPOCH + Duration::from_micros(Clock::system().wall_micros());
-        let is_late = cron
-            .occurrence_of_call(now)
-            .is_ok_and(|it| it.deadline < now);
-        is_late && !self.is_manual && env::var_os("LEASEHOLD_HELD").is_none()
     }
 
     fn job(&self, client: &Client, name: &str, request: &LockRequest) -> OncePer {
@@ -138,32 +128,11 @@ impl Schedule {
         };
         let job = job
             .with_retry_failed(self.retry_failed)
+            .with_skip_if_busy(self.skip_if_busy)
             .with_record(self.record);
         self.overdue_after
             .into_iter()
             .fold(job, OncePer::with_overdue_after)
-    }
-}
-
-impl ManualRuns {
-    /// A manual run whose work is the scheduled call would skip itself, and record a success.
-    async fn refuse_call(&self, client: &Client, name: &str) -> Result<()> {
-        let Some(owner) = lock(&self.0).get(name).cloned() else {
-            return Ok(());
-        };
-        let holders = client.inspect(name).await?.holders;
-        if holders
-            .iter()
-            .any(|it| it.kind == HolderKind::Held && it.value == owner)
-        {
-            let message = format!("lock {name:?}: this client is running the job by hand");
-            let hint = "give a manual run the job's work, and not a function that calls the job";
-            return Err(Failure::new("busy", message)
-                .with("hint", hint)
-                .with("lock", name));
-        }
-        lock(&self.0).retain(|_, it| *it != owner);
-        Ok(())
     }
 }
 

@@ -125,8 +125,8 @@ pub use election::{Election, Leader, Leadership, Observe};
 pub use error::{Error, ErrorKind, Result};
 pub use guard::Guard;
 #[cfg(feature = "cron")]
-pub use jobs::{Cron, Occurrence};
-pub use jobs::{JobOutcome, JobRecord, JobRun, OncePer, Overview};
+pub use jobs::{Cron, Occurrence, StoreAccess};
+pub use jobs::{JobMiss, JobOutcome, JobRecord, JobRun, OncePer, Overview};
 pub use lazy::LazyClient;
 pub use lease::Lease;
 pub use leasehold_core::{

@@ -14,6 +14,8 @@ use self::fleet::{Fleet, new_year};
 
 mod expiry;
 mod fleet;
+mod misses;
+mod obstacles;
 mod verdicts;
 mod year;
 
@@ -27,6 +29,13 @@ fn fleets() -> impl Iterator<Item = Fleet> {
     [false, true]
         .into_iter()
         .map(|it| Fleet::new(it, new_year()))
+}
+
+/// Each kind of store with a setting off and on.
+fn both_ways() -> impl Iterator<Item = (bool, Fleet)> {
+    [false, true]
+        .into_iter()
+        .flat_map(|it| fleets().map(move |fleet| (it, fleet)))
 }
 
 fn job(client: &Client, expression: &str) -> OncePer {
@@ -228,7 +237,9 @@ async fn a_call_that_is_paused_beyond_its_deadline_repeats_nothing() {
         for holder in client.inspect("job").await.unwrap().holders {
             client.force_release("job", &holder.value).await.unwrap();
         }
-        call(&job(&client, "* * * * *")).await;
+        // A grant that was still on its way blocks this call.
+        let other = job(&client, "* * * * *").acquire().await.map(drop);
+        assert!(other.err().is_none_or(|it| it.kind() == ErrorKind::Busy));
         sleep(MINUTE * 5).await;
         assert!(!matches!(paused.await, Ok(Some(_))), "{step}");
     }

@@ -31,6 +31,8 @@ impl OncePer {
         fn with_retry_failed(self, retry: bool) -> Self;
         fn with_record(self, record: bool) -> Self;
         fn with_overdue_after(self, allowance: Duration) -> Self;
+        fn with_wait(self, limit: Duration) -> Self;
+        fn with_skip_if_busy(self, skip: bool) -> Self;
         fn unaligned(self, unaligned: bool) -> Self;
     }
 

@@ -77,6 +77,7 @@ pub(crate) struct Shared {
     process: u32,
     /// `drain` was called: no new locks, but those that are held go on.
     pub(super) draining: AtomicBool,
+    pub(crate) manual_runs: crate::jobs::ManualRuns,
     /// `shutdown` was called: no new locks.
     pub(super) closing: AtomicBool,
     /// The runtime of the tasks is gone: nothing is renewed any more.
@@ -114,6 +115,7 @@ impl Shared {
             host: crate::os::host_name(),
             process: process::id(),
             draining: AtomicBool::new(false),
+            manual_runs: crate::jobs::ManualRuns::default(),
             closing: AtomicBool::new(false),
             ended: AtomicBool::new(false),
         }

@@ -6,13 +6,15 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
 use jiff::{
     Timestamp, ZonedDateTime,
     tz::{self, TimeZone, TimeZoneDatabase},
 };
 
+use super::job::enclosing_owners;
 use crate::error::{Error, ErrorKind, Result};
+
+mod syntax;
 
 const DEFAULT_DEADLINE: Duration = Duration::from_secs(3600);
 
@@ -25,8 +27,14 @@ pub(crate) const MAX_SKEW: Duration = Duration::from_secs(300);
 /// so the previous occurrence is past its deadline.
 const EARLY: Duration = Duration::from_secs(10);
 
-const FIELDS: &str = "give minute, hour, day of month, month and weekday, as in \"0 6 * * 1-5\", or \
-                      @hourly, @daily, @weekly, @monthly or @yearly";
+/// A scheduler calls within the scheduled minute.
+const PUNCTUAL: Duration = Duration::from_secs(60);
+
+/// Waiting ends this long before the deadline, so that the last attempt can still start the run.
+const LAST_ATTEMPT: Duration = Duration::from_secs(2);
+
+/// How many occurrences two schedules must share to count as the same.
+const COMPARED: usize = 64;
 
 /// A cron schedule in a time zone, for [`Lock::cron`](crate::Lock::cron).
 ///
@@ -48,6 +56,7 @@ pub struct Cron {
     deadline: Option<Duration>,
 }
 
+#[derive(Clone)]
 struct Calendar {
     expression: String,
     pattern: croner::Cron,
@@ -69,6 +78,32 @@ pub struct Occurrence {
     pub skew: Duration,
 }
 
+/// For the CLI and language bindings, which connect only if a scheduled call needs the store.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "its users must handle every case")]
+pub enum StoreAccess {
+    /// The call fails without the store, and may wait this long for it.
+    Required(Duration),
+    /// The call is skipped in any case, but the store can reveal a mistake.
+    Optional,
+    /// The call is skipped.
+    Unneeded,
+}
+
+impl Occurrence {
+    /// Whether a scheduled call at `time` is too late to start it.
+    #[must_use]
+    pub fn is_past_deadline(&self, time: SystemTime) -> bool {
+        time > self.deadline
+    }
+
+    /// How much of `wait` the deadline leaves to a call at `time`.
+    pub(super) fn wait_limit(&self, time: SystemTime, wait: Duration) -> Duration {
+        wait.min(span(time, self.deadline).saturating_sub(LAST_ATTEMPT))
+    }
+}
+
 impl Cron {
     /// Parses five fields or an alias such as `@daily`, in an IANA time zone such as
     /// `Europe/Berlin` or `UTC`. The zone's rules come from the system, or else from a built-in copy.
@@ -80,7 +115,7 @@ impl Cron {
         let fields: Vec<_> = expression.split_whitespace().collect();
         let calendar = Calendar {
             expression: fields.join(" "),
-            pattern: parse(&fields)?,
+            pattern: syntax::parse(&fields)?,
             zone: find_zone(timezone)?,
         };
         let cron = Self {
@@ -133,6 +168,68 @@ impl Cron {
         local.strftime("%a %F %T %:z").to_string()
     }
 
+    /// A warning if the expression is valid, but probably means something else to its author.
+    #[must_use]
+    pub fn advice(&self) -> Option<String> {
+        syntax::advice(&self.calendar.expression)
+    }
+
+    /// What a scheduled call at `time` needs, if its job may `wait`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn store_access(&self, time: SystemTime, wait: Duration) -> StoreAccess {
+        match self.occurrence_of_call(time) {
+            Ok(it) if !it.is_past_deadline(time) || !enclosing_owners().is_empty() => {
+                StoreAccess::Required(it.wait_limit(time, wait))
+            }
+            Ok(_) if self.host_zone_of_late_call(time).is_some() => StoreAccess::Optional,
+            Ok(_) => StoreAccess::Unneeded,
+            Err(_) => StoreAccess::Required(Duration::ZERO),
+        }
+    }
+
+    /// The host's time zone, if a call at `time` is punctual there, and not in the schedule's.
+    pub(super) fn host_zone_of_late_call(&self, time: SystemTime) -> Option<String> {
+        let host = Calendar {
+            zone: TimeZone::try_system().ok()?,
+            ..Calendar::clone(&self.calendar)
+        };
+        let at = host.until(time.checked_add(EARLY)?).ok()?;
+        let is_other = at != self.occurrence_of_call(time).ok()?.at;
+        (is_other && span(at, time) < PUNCTUAL).then(|| match host.zone.iana_name() {
+            Some(name) => name.into(),
+            None => host.local(time).strftime("%:z").to_string(),
+        })
+    }
+
+    pub(super) fn zone_name(&self) -> &str {
+        self.calendar.zone.iana_name().unwrap_or("UTC")
+    }
+
+    /// Whether the `displayed` schedule has this one's expression, in any zone.
+    pub(super) fn has_expression_of(&self, displayed: &str) -> bool {
+        (displayed.rsplit_once(' ')).is_some_and(|it| it.0 == self.calendar.expression)
+    }
+
+    /// Whether the `displayed` schedule is only another spelling of this one, `from` then on.
+    pub(super) fn agrees_with(&self, displayed: &str, mut from: SystemTime) -> bool {
+        let Some(Ok(other)) = displayed.rsplit_once(' ').map(|it| Self::new(it.0, it.1)) else {
+            return false;
+        };
+        (0..COMPARED).all(|_| match (self.time_after(from), other.time_after(from)) {
+            (Ok(own), Ok(other)) => {
+                from = own;
+                own == other
+            }
+            _ => false,
+        })
+    }
+
+    /// The time of the first occurrence after `time`.
+    pub(super) fn time_after(&self, time: SystemTime) -> Result<SystemTime> {
+        self.calendar.after(time)
+    }
+
     /// The last occurrence at or before `time`.
     pub(crate) fn latest(&self, time: SystemTime) -> Result<Occurrence> {
         self.occurrence(self.calendar.until(time)?)
@@ -156,8 +253,7 @@ impl Cron {
 /// The expression and the zone.
 impl fmt::Display for Cron {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let zone = self.calendar.zone.iana_name().unwrap_or("UTC");
-        write!(f, "{} {zone}", self.calendar.expression)
+        write!(f, "{} {}", self.calendar.expression, self.zone_name())
     }
 }
 
@@ -202,55 +298,6 @@ impl Calendar {
 /// The time from `start` to `end`; zero if `end` is earlier.
 pub(crate) fn span(start: SystemTime, end: SystemTime) -> Duration {
     end.duration_since(start).unwrap_or_default()
-}
-
-fn parse(fields: &[&str]) -> Result<croner::Cron> {
-    let expression = fields.join(" ");
-    let refuse = |reason: &str, hint| {
-        invalid(
-            format!("invalid cron expression {expression:?}: {reason}"),
-            hint,
-        )
-    };
-    let parser = CronParser::builder()
-        .seconds(Seconds::Disallowed)
-        .year(Year::Disallowed)
-        .sloppy_ranges(true);
-    let is_wildcard = |field: &str| field.starts_with(['*', '?']);
-    let parser = match *fields {
-        [zone, ..] if zone.contains("TZ=") => {
-            let hint = "give the time zone separately, and only the five fields here";
-            return Err(refuse("it contains a time zone", hint));
-        }
-        ["@reboot"] => {
-            let hint = "use a plain lock for work at start-up";
-            return Err(refuse("it is an event, not a schedule", hint));
-        }
-        ["@hourly" | "@daily" | "@midnight" | "@weekly" | "@monthly" | "@yearly" | "@annually"] => {
-            parser
-        }
-        // Cron looks only at a field's first character, so `*/2` is a wildcard too.
-        [minute, hour, day, _, weekday] => parser
-            .dom_and_dow(is_wildcard(day) || is_wildcard(weekday))
-            .fixed_time_rule(if is_wildcard(minute) || is_wildcard(hour) {
-                FixedTimeRule::SingleValue
-            } else {
-                FixedTimeRule::All
-            }),
-        [alias, ..] if alias.starts_with('@') => return Err(refuse("unknown alias", FIELDS)),
-        [_, _, _, _, _, _, ..] => {
-            let reason = format!("it has {} fields instead of five", fields.len());
-            let hint = "remove the seconds (the first field), the year, or the user and command; \
-                        for a job that runs more often than every minute, use a period";
-            return Err(refuse(&reason, hint));
-        }
-        _ => return Err(refuse("it has fewer than five fields", FIELDS)),
-    };
-    parser.build().parse(&expression).map_err(|error| {
-        let hint = "the fields are minute 0-59, hour 0-23, day 1-31, month 1-12 or jan-dec, and \
-                    weekday 0-7 or sun-sat";
-        refuse(error.to_string().trim_end_matches('.'), hint)
-    })
 }
 
 fn find_zone(name: &str) -> Result<TimeZone> {

@@ -8,6 +8,7 @@ use leasehold_core::{Holder, HolderKind, lifecycle::Event};
 use super::occurrence;
 use super::{JobOutcome, period, wire::Plan};
 use crate::{
+    client::Client,
     error::{Error, ErrorKind, Result},
     guard::Guard,
     run::RunError,
@@ -45,7 +46,9 @@ pub struct OncePer {
     pub(super) retry_failed: bool,
     pub(super) unaligned: bool,
     pub(super) record: bool,
-    overdue_after: Option<Duration>,
+    pub(super) overdue_after: Option<Duration>,
+    pub(super) wait: Duration,
+    pub(super) skip_if_busy: bool,
 }
 
 /// When a job is due.
@@ -65,6 +68,8 @@ impl OncePer {
             unaligned: false,
             record: false,
             overdue_after: None,
+            wait: Duration::ZERO,
+            skip_if_busy: false,
         }
     }
 
@@ -118,6 +123,22 @@ impl OncePer {
         self
     }
 
+    /// Lets a scheduled call of a cron job wait this long for an unavailable store or an earlier
+    /// run, but never beyond the deadline. It repeats its attempt, and never queues. Default: zero;
+    /// the `wait` of the lock and of the client does not apply to jobs.
+    pub const fn with_wait(mut self, limit: Duration) -> Self {
+        self.wait = limit;
+        self
+    }
+
+    /// With `true`, a scheduled call of a cron job is skipped if an earlier run still holds the lock
+    /// when its [wait](Self::with_wait) ends. The record does not count that as a miss. Default:
+    /// `false`, and the call fails with `Busy`.
+    pub const fn with_skip_if_busy(mut self, skip: bool) -> Self {
+        self.skip_if_busy = skip;
+        self
+    }
+
     /// Runs `work` unless another host does in this period; `None` then. `Ok` counts as success.
     ///
     /// # Errors
@@ -167,7 +188,9 @@ impl OncePer {
     /// # Errors
     ///
     /// `Busy` if this period is missed, because an earlier run or a foreign value still blocks the
-    /// name, or the caller was paused too long to learn the outcome of this period's run.
+    /// name, or the caller was paused too long to learn the outcome of this period's run. Also
+    /// `Busy` if it cannot tell whether the holder has started the job, and while this client runs
+    /// the job by hand.
     /// `Unsupported` on stores without a minimum hold. `Invalid` for an unaligned period over 366
     /// days, and inside a `leasehold run` that holds the job's lock. Otherwise as
     /// [`Lock::try_acquire`](crate::Lock::try_acquire).
@@ -177,10 +200,20 @@ impl OncePer {
     /// Safe: a grant is undone in the background, and does not use up the period.
     pub async fn acquire(&self) -> Result<Option<Guard>> {
         self.refuse_enclosing_run().await?;
+        self.terms
+            .client
+            .driver()
+            .shared
+            .manual_runs
+            .refuse_call(&self.terms)
+            .await?;
         match &self.timing {
             &Timing::Period(period) => period::Call { job: self, period }.acquire().await,
             #[cfg(feature = "cron")]
-            Timing::Cron(cron) => Box::pin(occurrence::Call::new(self, cron)?.acquire()).await,
+            Timing::Cron(cron) => {
+                let held = Box::pin(occurrence::Call::new(self, cron, &[])?.acquire()).await?;
+                Ok(held.map(own_guard))
+            }
         }
     }
 
@@ -203,12 +236,43 @@ impl OncePer {
     /// Not safe: the finished run's hold may be gone, so that a late host runs the job again.
     pub async fn acquire_now(&self) -> Result<Guard> {
         self.refuse_enclosing_run().await?;
-        match &self.timing {
+        let guard = match &self.timing {
             &Timing::Period(period) => {
-                Box::pin(period::Call { job: self, period }.acquire_now()).await
+                Box::pin(period::Call { job: self, period }.acquire_now()).await?
             }
             #[cfg(feature = "cron")]
-            Timing::Cron(cron) => Box::pin(occurrence::Call::new(self, cron)?.acquire_now()).await,
+            Timing::Cron(cron) => {
+                own_guard(Box::pin(occurrence::Call::new(self, cron, &[])?.acquire_now()).await?)
+            }
+        };
+        self.terms.client.driver().shared.manual_runs.add(&guard);
+        Ok(guard)
+    }
+
+    /// For the CLI: [`acquire`](Self::acquire), or [`acquire_now`](Self::acquire_now) if `manual`,
+    /// together with the locks `also`, which only a cron job takes.
+    #[doc(hidden)]
+    #[cfg(feature = "cron")]
+    pub async fn acquire_with(
+        &self,
+        also: &[String],
+        manual: bool,
+    ) -> Result<Option<crate::MultiGuard>> {
+        match &self.timing {
+            _ if also.is_empty() && manual => Ok(Some(self.acquire_now().await?.into())),
+            _ if also.is_empty() => Ok(self.acquire().await?.map(Into::into)),
+            Timing::Period(_) => Err(Error::new(
+                ErrorKind::Invalid,
+                "only a cron job takes other locks",
+            )),
+            Timing::Cron(cron) => {
+                self.refuse_enclosing_run().await?;
+                let call = occurrence::Call::new(self, cron, also)?;
+                if manual {
+                    return Box::pin(call.acquire_now()).await.map(Some);
+                }
+                Box::pin(call.acquire()).await
+            }
         }
     }
 
@@ -236,7 +300,7 @@ impl OncePer {
             match &self.timing {
                 &Timing::Period(period) => Ok(Some(self.plan(period, false))),
                 #[cfg(feature = "cron")]
-                Timing::Cron(cron) => occurrence::Call::new(self, cron)?.plan_if_due().await,
+                Timing::Cron(cron) => occurrence::Call::new(self, cron, &[])?.plan_if_due().await,
             }
         };
         client.record_unstarted(name, plan, Some(status)).await
@@ -265,6 +329,20 @@ impl OncePer {
         set_result(guard, JobOutcome::Terminated, None);
     }
 
+    /// For the CLI: the command under `guard` has exited with `status`, but `descendants` remain.
+    #[doc(hidden)]
+    pub fn await_descendants(&self, guard: &Guard, status: i32, descendants: &str) {
+        if let Some(recording) = &guard.recording {
+            let _ = recording.exited.set((status, descendants.into()));
+        }
+    }
+
+    /// For the CLI: [`abort`](Self::abort) after the command itself has exited with `status`.
+    #[doc(hidden)]
+    pub fn abort_descendants(&self, guard: &Guard, status: i32) {
+        set_result(guard, JobOutcome::Terminated, Some(status));
+    }
+
     /// For the CLI and language bindings: the work under `guard` never started, so its release
     /// removes the marker of its occurrence.
     #[doc(hidden)]
@@ -287,25 +365,9 @@ impl OncePer {
     /// A job inside `leasehold run NAME` would skip because of its own wrapper, which would then
     /// report a success.
     async fn refuse_enclosing_run(&self) -> Result<()> {
-        let (owners, name) = (
-            env::var("LEASEHOLD_HELD").unwrap_or_default(),
-            self.terms.name(),
-        );
-        if owners.trim().is_empty() {
-            return Ok(());
-        }
-        let encloses = |holder: &Holder| {
-            holder.kind == HolderKind::Held && owners.split(' ').any(|it| it == holder.value)
-        };
-        if !self
-            .terms
-            .client
-            .inspect(name)
-            .await?
-            .holders
-            .iter()
-            .any(encloses)
-        {
+        let (owners, name) = (enclosing_owners(), self.terms.name());
+        let owners: Vec<_> = owners.split_whitespace().collect();
+        if owners.is_empty() || !is_held_by(&self.terms, &owners).await? {
             return Ok(());
         }
         let message = "held by the leasehold run around this program, so the job cannot run; \
@@ -316,12 +378,32 @@ impl OncePer {
     }
 }
 
-/// The holder that made an attempt `busy`, with its age.
-pub(super) async fn current_holder(terms: &Terms, busy: &Error) -> Result<Option<Holder>> {
+/// The owners of the `leasehold run` processes around this one, separated by spaces.
+pub(super) fn enclosing_owners() -> String {
+    env::var("LEASEHOLD_HELD").unwrap_or_default().trim().into()
+}
+
+pub(super) async fn is_held_by(terms: &Terms, owners: &[&str]) -> Result<bool> {
+    let holders = terms.client.inspect(terms.name()).await?.holders;
+    Ok((holders.iter()).any(|it| it.kind == HolderKind::Held && owners.contains(&&*it.value)))
+}
+
+/// The holder of `name` that made an attempt `busy`, with its age.
+pub(super) async fn current_holder(
+    client: &Client,
+    name: &str,
+    busy: &Error,
+) -> Result<Option<Holder>> {
     Ok(match busy.holder().filter(|it| it.held_for.is_some()) {
         Some(holder) => Some(holder.clone()),
-        None => terms.client.inspect(terms.name()).await?.holders.pop(),
+        None => client.inspect(name).await?.holders.pop(),
     })
+}
+
+/// The guard of a job that takes no other locks.
+#[cfg(feature = "cron")]
+fn own_guard(mut held: crate::MultiGuard) -> Guard {
+    held.guards.swap_remove(0)
 }
 
 /// The first result of a run counts.

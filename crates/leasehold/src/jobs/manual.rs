@@ -1,18 +1,60 @@
 //! Takes a job's lock outside its schedule.
 
-use std::time::Duration;
+use std::{
+    collections::HashMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use leasehold_core::{Holder, HolderKind, Owner};
 
+use super::job::is_held_by;
 use crate::{
     driver::{acquire::acquire, caller::Caller, spec::LockSpec},
     error::{Error, ErrorKind, Result},
     expiry::take_if_free,
+    guard::Guard,
     terms::Terms,
 };
 
 /// How long queueing and the hand-off may take. A bucket needs several polls.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The owner of each job's last manual run by one client.
+#[derive(Debug, Default)]
+pub(crate) struct ManualRuns(Mutex<HashMap<String, String>>);
+
+impl ManualRuns {
+    pub(super) fn add(&self, guard: &Guard) {
+        self.lock()
+            .insert(guard.name().to_string(), guard.owner().to_string());
+    }
+
+    /// A manual run whose work is the scheduled call would skip itself, and record a success.
+    pub(super) async fn refuse_call(&self, terms: &Terms) -> Result<()> {
+        // In a forked child, the mutex may stay locked.
+        if terms.client.driver().shared.is_forked() {
+            return Ok(());
+        }
+        let Some(owner) = self.lock().get(terms.name()).cloned() else {
+            return Ok(());
+        };
+        if is_held_by(terms, &[&owner]).await? {
+            let hint = "give a manual run the job's work, and not a function that calls the job";
+            return Err(
+                Error::new(ErrorKind::Busy, "this client is running the job by hand")
+                    .with_lock_name(terms.name())
+                    .with_hint(hint),
+            );
+        }
+        self.lock().retain(|_, it| *it != owner);
+        Ok(())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<String, String>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// Takes a free name without a minimum hold, or takes over a finished run's `rest_of_hold`.
 pub(super) async fn take(

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     cron::span,
     recorder::{Flush, Recording},
-    wire::{self, MARKER_PREFIX, MARKER_VERSION},
+    wire::{self, MARKER_PREFIX, MARKER_VERSION, ScheduleId},
     writer::Writer,
 };
 use crate::{
@@ -25,21 +25,31 @@ use crate::{
 };
 
 /// What a run says about its occurrence.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) struct Marker {
     pub(crate) occurrence: SystemTime,
     /// That of the job's lock, which tells whose run a holder is.
     pub(crate) token: FencingToken,
     /// Whether the occurrence is used up even for callers that retry failures.
     pub(crate) is_final: bool,
+    /// By its host's clock; 1970 in a marker of an earlier version.
+    pub(crate) started: SystemTime,
+    /// Unknown in a marker of an earlier version.
+    pub(crate) schedule: Option<ScheduleId>,
 }
 
 impl Marker {
-    fn label(self) -> Label {
+    fn label(&self) -> Label {
         let kind = if self.is_final { "final" } else { "attempt" };
-        let occurrence = span(UNIX_EPOCH, self.occurrence).as_secs();
+        let [occurrence, started] =
+            [self.occurrence, self.started].map(|it| span(UNIX_EPOCH, it).as_secs());
         let token = self.token.get();
-        let text = format!("{MARKER_VERSION},{kind},occurrence={occurrence},token={token}");
+        let mut text = format!(
+            "{MARKER_VERSION},{kind},occurrence={occurrence},token={token},started={started}"
+        );
+        if let Some(schedule) = &self.schedule {
+            schedule.write(&mut text);
+        }
         Label::new(text).unwrap_or_default()
     }
 
@@ -47,15 +57,14 @@ impl Marker {
     fn of(holder: &Holder) -> Option<Self> {
         let label = holder.owner()?.label();
         let fields: Vec<_> = label.strip_prefix(MARKER_VERSION)?.split(',').collect();
-        let number = |key: &str| {
-            fields
-                .iter()
-                .find_map(|it| it.strip_prefix(key)?.parse().ok())
-        };
+        let number = |key: &str| wire::field(&fields, key)?.parse().ok();
+        let time = |key: &str| UNIX_EPOCH.checked_add(Duration::from_secs(number(key)?));
         Some(Self {
-            occurrence: UNIX_EPOCH.checked_add(Duration::from_secs(number("occurrence=")?))?,
+            occurrence: time("occurrence=")?,
             token: FencingToken::new(number("token=")?).ok()?,
             is_final: !fields.contains(&"attempt"),
+            started: time("started=").unwrap_or(UNIX_EPOCH),
+            schedule: ScheduleId::parse(&fields),
         })
     }
 }
@@ -95,8 +104,8 @@ impl Markers {
         let retention = span(self.0.shared.clock.wall(), until);
         let own = Arc::new(OwnMarker {
             markers: self.clone(),
-            marker,
             owner: self.0.owner(&marker.label()),
+            marker,
             retention: retention.min(Ttl::MAX_HOLD),
         });
         let (task, recording, flush) = (Arc::clone(&own), Arc::clone(recording), Arc::clone(flush));
@@ -128,7 +137,8 @@ impl OwnMarker {
             return Err(markers.error(Failure::unavailable("the run's marker was not stored")));
         }
         let mut others = others?;
-        others.retain(|it| *it != self.marker);
+        others
+            .retain(|it| it.token != self.marker.token || it.occurrence != self.marker.occurrence);
         Ok(others)
     }
 
@@ -170,7 +180,7 @@ impl OwnMarker {
             if !self.marker.is_final && happens_before(&run.completed, ended).await {
                 let marker = Marker {
                     is_final: true,
-                    ..self.marker
+                    ..self.marker.clone()
                 };
                 let owner = writer.owner(&marker.label());
                 writer.retry(|| writer.store(&owner, self.retention)).await;

@@ -9,50 +9,47 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use leasehold_core::{Holder, HolderKind, Mode, Ttl, lifecycle::Event};
+use leasehold_core::{
+    FencingToken, HolderKind, Mode, Name, Ttl, backoff::Backoff, lifecycle::Event,
+};
 
 use super::{
-    cron::{Cron, MAX_SKEW, Occurrence, span},
-    job::{OncePer, current_holder, has_heartbeat, longest_lifetime},
+    attempt::{Attempt, MAX_POLL, release_all},
+    cron::{Cron, Occurrence, span},
+    job::OncePer,
     manual,
     markers::{Marker, Markers},
     recorder::{Flush, Recording},
-    wire::Plan,
+    review::Review,
+    verdict::MARKER_DELAY,
+    wire::{Plan, ScheduleId},
 };
 use crate::{
     backend::common::warnings,
-    driver::{acquire, caller::Caller, release, spec::LockSpec},
+    driver::{caller::Caller, release, spec::LockSpec},
     error::{Error, ErrorKind, Result},
+    expiry::take_if_free,
     guard::Guard,
+    multi_guard::MultiGuard,
+    request::LockRequest,
 };
-
-/// How long a new holder may take to write a marker.
-const MARKER_DELAY: Duration = Duration::from_secs(2);
-
-const MAX_POLL: Duration = Duration::from_secs(1);
 
 /// One call of a cron job.
 pub(super) struct Call<'a> {
-    job: &'a OncePer,
-    cron: &'a Cron,
-    spec: LockSpec,
+    pub(super) job: &'a OncePer,
+    pub(super) cron: &'a Cron,
+    pub(super) spec: LockSpec,
+    /// The other locks that its run needs, sorted by name.
+    pub(super) also: Vec<LockSpec>,
+    /// An earlier attempt has failed.
+    pub(super) is_repeated: bool,
     markers: Markers,
-}
-
-/// What the current holder means for this occurrence.
-enum Verdict {
-    /// The occurrence has run or is running.
-    Skip,
-    /// Something else is in the way, and the caller must hear of it.
-    Blocked,
-    /// The holder may have crashed, or be about to write its marker.
-    Undecided,
-    /// Only the minimum hold of an earlier occurrence or schedule is left.
-    Evict,
+    /// The grants under which it did not start. Their markers are removed in the background.
+    abandoned: Vec<FencingToken>,
 }
 
 impl<'a> Call<'a> {
-    pub(super) fn new(job: &'a OncePer, cron: &'a Cron) -> Result<Self> {
+    pub(super) fn new(job: &'a OncePer, cron: &'a Cron, also: &[String]) -> Result<Self> {
         if job.unaligned {
             let error = Error::new(ErrorKind::Invalid, "a cron schedule cannot be unaligned");
             return Err(error.with_hint("use a period for interval timers"));
@@ -60,71 +57,148 @@ impl<'a> Call<'a> {
         let (client, spec) = (&job.terms.client, job.terms.ask(Mode::Exclusive)?);
         client.require_jobs()?;
         client.driver().check_accepting()?;
+        cron.advice().into_iter().for_each(warnings::advise);
+        let also = LockRequest::new(also);
+        let also = also.names().map(|name| {
+            if name == spec.name.as_str() {
+                return Err(job_name_error(name));
+            }
+            let (name, min_hold) = (Name::new(name)?, None);
+            Ok(LockSpec {
+                name,
+                min_hold,
+                ..spec.clone()
+            })
+        });
         Ok(Self {
             job,
             cron,
+            also: also.collect::<Result<_>>()?,
+            is_repeated: false,
             markers: Markers::new(&client.driver().shared, &spec.name, spec.ttl)?,
+            abandoned: Vec::new(),
             spec,
         })
     }
 
-    pub(super) async fn acquire(mut self) -> Result<Option<Guard>> {
-        let (client, name) = (&self.job.terms.client, self.job.terms.name());
+    /// Waiting repeats the attempt. A waiter in the lock's queue would follow this occurrence's run.
+    pub(super) async fn acquire(mut self) -> Result<Option<MultiGuard>> {
+        let client = &self.job.terms.client;
         let clock = client.clock();
         let occurrence = self.cron.occurrence_of_call(clock.wall())?;
-        let early = span(clock.wall(), occurrence.at);
-        clock.sleep_until(clock.now().after(early)).await;
-        // A punctual call finds the lock taken if the job has run. A late one would take it in vain.
-        let is_late = span(occurrence.at, clock.wall()) > occurrence.skew / 2;
-        if clock.wall() > occurrence.deadline
-            || is_late && self.is_used_up(&occurrence, &self.markers.read().await?)
-        {
+        if occurrence.is_past_deadline(clock.wall()) {
+            self.check_zone(&occurrence).await;
             return Ok(None);
         }
-        let (began, mut pause, mut previous) = (clock.now(), Duration::from_millis(25), None);
-        loop {
-            let hold = hold(&occurrence, clock.wall());
-            self.spec.min_hold = hold.filter(|_| !self.job.retry_failed);
-            let busy = match acquire::acquire(client.driver(), &self.spec, Duration::ZERO).await {
-                Ok(caller) => return self.start(caller, occurrence).await,
-                Err(error) if error.kind() == ErrorKind::Busy => error,
-                Err(error) => return Err(error),
+        let early = span(clock.wall(), occurrence.at);
+        clock.sleep_until(clock.now().after(early)).await;
+        let give_up = clock
+            .now()
+            .after(occurrence.wait_limit(clock.wall(), self.job.wait));
+        let mut backoff = Backoff::new(Duration::from_millis(100), MAX_POLL);
+        let mut obstacle = None;
+        let error = loop {
+            let error = match (self.attempt(&occurrence).await, obstacle) {
+                (Ok(Attempt::Started(guards)), _) => return Ok(Some(guards)),
+                (Ok(Attempt::Skipped(markers)), _) => {
+                    self.report_skip(occurrence, markers).await;
+                    return Ok(None);
+                }
+                (Ok(Attempt::Unconfirmed(error)), _) => return Err(error),
+                (Ok(Attempt::PastDeadline), None) => return Ok(None),
+                (Ok(Attempt::PastDeadline), Some(error)) => break error,
+                (Err(error), _) => error,
             };
-            let holder = current_holder(&self.job.terms, &busy).await?;
-            let seen = clock.wall();
-            let markers = self.markers.read().await?;
-            if self.is_used_up(&occurrence, &markers) {
-                return Ok(None);
+            let is_closing = client.driver().check_accepting().is_err();
+            if !error.is_retryable() || clock.now() >= give_up || is_closing {
+                break error;
             }
-            pause = (pause * 2).min(MAX_POLL);
-            let sight = Sight {
-                is_current: holder
-                    .as_ref()
-                    .is_some_and(|it| belongs_to(&occurrence, it, &markers, seen)),
-                waited: clock.now() - began,
-                is_last: clock.wall() + pause > occurrence.deadline,
-            };
-            match (
-                self.judge(holder.as_ref(), previous.as_ref(), &sight),
-                &holder,
-            ) {
-                (Verdict::Skip, _) => return Ok(None),
-                (Verdict::Blocked, _) => return Err(self.blocked(busy, holder, &occurrence)),
-                (Verdict::Evict, Some(kept)) if client.force_release(name, &kept.value).await? => {}
-                _ if sight.is_last => return Err(self.blocked(busy, holder, &occurrence)),
-                _ => clock.sleep_until(clock.now().after(pause)).await,
-            }
-            previous = holder;
+            let pause = backoff.next(client.driver().shared.random.dice());
+            clock
+                .sleep_until(clock.now().after(pause).min(give_up))
+                .await;
+            (obstacle, self.is_repeated) = (Some(error), true);
+        };
+        let holder = error.holder();
+        let is_at_work = holder.is_some_and(|it| it.kind == HolderKind::Held && !it.seems_expired);
+        if self.job.skip_if_busy && is_at_work {
+            self.note_skip(occurrence).await;
+            return Ok(None);
         }
+        Err(error)
     }
 
     /// A manual run belongs to the latest occurrence, whatever its deadline and markers say.
-    pub(super) async fn acquire_now(self) -> Result<Guard> {
+    pub(super) async fn acquire_now(self) -> Result<MultiGuard> {
         let (terms, clock) = (&self.job.terms, self.job.terms.client.clock());
-        let hold = hold(&self.cron.latest(clock.wall())?, clock.wall());
-        let rest_of_hold = |kept: &Holder| kept.remaining.min(hold).filter(|it| !it.is_zero());
-        let caller = manual::take(terms, self.spec.clone(), MAX_POLL, rest_of_hold).await?;
-        let markers = self.markers.read().await?;
+        self.refuse_job_names().await?;
+        let mut also = Vec::new();
+        let guard = async {
+            for spec in &self.also {
+                also.push(Guard::new(
+                    take_if_free(&terms.client, spec, MAX_POLL).await?,
+                ));
+            }
+            let hold = hold(&self.cron.latest(clock.wall())?, clock.wall());
+            let caller = manual::take(terms, self.spec.clone(), MAX_POLL, |kept| {
+                kept.remaining.min(hold).filter(|it| !it.is_zero())
+            });
+            self.start_by_hand(caller.await?).await
+        };
+        match guard.await {
+            Ok(guard) => Ok(combine(guard, also)),
+            Err(error) => {
+                release_all(&also).await;
+                Err(error)
+            }
+        }
+    }
+
+    /// What to record for a call that cannot start its work; `None` if it would be skipped.
+    pub(super) async fn plan_if_due(&self) -> Result<Option<Plan>> {
+        let now = self.job.terms.client.clock().wall();
+        let occurrence = self.cron.occurrence_of_call(now)?;
+        let is_due = !occurrence.is_past_deadline(now)
+            && !self.is_used_up(&occurrence, &self.read_markers().await?);
+        Ok(is_due.then(|| self.plan(&occurrence, false)))
+    }
+
+    /// Decides under the lock. A grant that is not delivered leaves no minimum hold.
+    pub(super) async fn start(
+        &mut self,
+        caller: Caller,
+        also: Vec<Guard>,
+        occurrence: Occurrence,
+    ) -> Result<Attempt> {
+        let (run, flush) = Recording::new();
+        let marker = self.marker(&caller, &occurrence, !self.job.retry_failed);
+        self.abandoned.push(marker.token);
+        // Whatever deadline another host has, it ends before the next occurrence.
+        let until = occurrence.next + occurrence.skew;
+        let own = self.markers.prepare(&caller, marker, until, (&run, &flush));
+        let mut others = own.write().await?;
+        others.retain(|it| !self.abandoned.contains(&it.token));
+        // After the read, because a pause before it could outlast the markers.
+        let is_too_late = occurrence.is_past_deadline(self.job.terms.client.clock().wall());
+        let is_used_up = self.is_used_up(&occurrence, &others);
+        if is_too_late || is_used_up {
+            // All are retried in the background.
+            let _ = own.cancel().await;
+            let _ = release::release(&caller).await;
+            release_all(&also).await;
+            return Ok(if is_used_up {
+                Attempt::Skipped(others)
+            } else {
+                Attempt::PastDeadline
+            });
+        }
+        let guard = self.deliver(caller, (run, flush), self.review(occurrence, others), false)?;
+        Ok(Attempt::Started(combine(guard, also)))
+    }
+
+    async fn start_by_hand(&self, caller: Caller) -> Result<Guard> {
+        let clock = self.job.terms.client.clock();
+        let markers = self.read_markers().await?;
         let mut occurrence = self.cron.latest(clock.wall())?;
         // A host whose clock is ahead may have started the next one.
         if span(clock.wall(), occurrence.next) <= occurrence.skew
@@ -136,53 +210,29 @@ impl<'a> Call<'a> {
         let next = self.cron.next_after(occurrence.at).unwrap_or(occurrence);
         let until = occurrence.next.max(next.deadline) + next.skew;
         let (run, flush) = Recording::new();
-        let marker = marker(&caller, &occurrence, false);
+        let marker = self.marker(&caller, &occurrence, false);
         let own = self.markers.prepare(&caller, marker, until, (&run, &flush));
         own.write().await?;
-        self.deliver(caller, (run, flush), occurrence, true)
-    }
-
-    /// What to record for a call that cannot start its work; `None` if it would be skipped.
-    pub(super) async fn plan_if_due(&self) -> Result<Option<Plan>> {
-        let now = self.job.terms.client.clock().wall();
-        let occurrence = self.cron.occurrence_of_call(now)?;
-        let is_due = now <= occurrence.deadline
-            && !self.is_used_up(&occurrence, &self.markers.read().await?);
-        Ok(is_due.then(|| self.plan(&occurrence, false)))
-    }
-
-    /// Decides under the lock. A grant that is not delivered leaves no minimum hold.
-    async fn start(&self, caller: Caller, occurrence: Occurrence) -> Result<Option<Guard>> {
-        let (run, flush) = Recording::new();
-        let marker = marker(&caller, &occurrence, !self.job.retry_failed);
-        // Whatever deadline another host has, it ends before the next occurrence.
-        let until = occurrence.next + occurrence.skew;
-        let own = self.markers.prepare(&caller, marker, until, (&run, &flush));
-        let others = own.write().await?;
-        // After the read, because a pause before it could outlast the markers.
-        let is_too_late = self.job.terms.client.clock().wall() > occurrence.deadline;
-        if is_too_late || self.is_used_up(&occurrence, &others) {
-            // Both are retried in the background.
-            let _ = own.cancel().await;
-            let _ = release::release(&caller).await;
-            return Ok(None);
-        }
-        self.deliver(caller, (run, flush), occurrence, false)
-            .map(Some)
+        self.deliver(caller, (run, flush), self.review(occurrence, markers), true)
     }
 
     fn deliver(
         &self,
         caller: Caller,
         (run, flush): (Arc<Recording>, Flush),
-        occurrence: Occurrence,
+        review: Review,
         manual: bool,
     ) -> Result<Guard> {
         caller.apply(Event::Check)?;
-        let _ = run
-            .occurrence
-            .set((occurrence, self.job.terms.client.clock().now()));
-        let plan = self.job.record.then(|| self.plan(&occurrence, manual));
+        let (schedule, Review { occurrence, .. }) = (self.cron, &review);
+        if self.job.record && span(occurrence.at, occurrence.next) >= Ttl::MAX_HOLD {
+            warnings::log_once(format!(
+                "the schedule {schedule} pauses for 366 days or more, so the job's record expires \
+                 before it is overdue: monitor the next run in another way"
+            ));
+        }
+        let plan = self.job.record.then(|| self.plan(occurrence, manual));
+        let _ = run.cron.set((review, self.job.terms.client.clock().now()));
         let mut guard = Guard::new(caller);
         Recording::attach(&mut guard, (run, flush), plan);
         // A loss before the delivery removes the marker, so the work must not start after one.
@@ -190,81 +240,107 @@ impl<'a> Call<'a> {
         Ok(guard)
     }
 
+    pub(super) async fn read_markers(&self) -> Result<Vec<Marker>> {
+        let mut markers = self.markers.read().await?;
+        markers.retain(|it| !self.abandoned.contains(&it.token));
+        Ok(markers)
+    }
+
     /// A later occurrence counts too, so a host whose clock is far behind repeats nothing.
-    fn is_used_up(&self, occurrence: &Occurrence, markers: &[Marker]) -> bool {
+    pub(super) fn is_used_up(&self, occurrence: &Occurrence, markers: &[Marker]) -> bool {
         markers.iter().any(|marker| {
             marker.occurrence > occurrence.at
                 || marker.occurrence == occurrence.at && (marker.is_final || !self.job.retry_failed)
         })
     }
 
-    fn judge(&self, holder: Option<&Holder>, previous: Option<&Holder>, sight: &Sight) -> Verdict {
-        // A crashed run's entry lasts for its lease or its minimum hold.
-        let limit = longest_lifetime(self.spec.ttl.get().max(MAX_SKEW));
-        let Some(holder) = holder else {
-            let is_queued_for = sight.waited > longest_lifetime(self.spec.ttl.get());
-            return if is_queued_for {
-                Verdict::Blocked
-            } else {
-                Verdict::Undecided
-            };
-        };
-        let stays = has_heartbeat(holder, previous.filter(|it| it.value == holder.value))
-            || holder.remaining.is_none_or(|it| it > limit)
-            || sight.waited > limit
-            || sight.is_last;
-        let is_new = holder.held_for.unwrap_or_default().max(sight.waited) < MARKER_DELAY;
-        match holder.kind {
-            _ if holder.seems_expired => Verdict::Undecided,
-            HolderKind::Kept if sight.is_current => Verdict::Skip,
-            HolderKind::Kept => Verdict::Evict,
-            HolderKind::Held if !sight.is_current && stays => Verdict::Blocked,
-            HolderKind::Held if !sight.is_current => Verdict::Undecided,
-            HolderKind::Held if !stays && (self.job.retry_failed || is_new) => Verdict::Undecided,
-            HolderKind::Held => Verdict::Skip,
-            // Another lock library, during a migration.
-            HolderKind::Foreign if holder.remaining.is_some() => Verdict::Skip,
-            _ => Verdict::Blocked,
+    /// Another job would take this call's hold on its lock for its own run, and skip.
+    pub(super) async fn refuse_job_names(&self) -> Result<()> {
+        let client = &self.job.terms.client;
+        for LockSpec { name, ttl, .. } in self.also.iter().filter(|_| !self.is_repeated) {
+            let markers = Markers::new(&client.driver().shared, name, *ttl)?;
+            // This client need not be allowed to read them.
+            let (markers, record) = tokio::join!(biased; markers.read(), client.job(name.as_str()));
+            if markers.is_ok_and(|it| !it.is_empty()) || record.is_ok_and(|it| it.is_some()) {
+                return Err(job_name_error(name.as_str()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Warns if the scheduler seems to use the host's time zone, and nobody has run `occurrence`.
+    async fn check_zone(&self, occurrence: &Occurrence) {
+        let now = self.job.terms.client.clock().wall();
+        if let Some(zone) = self.cron.host_zone_of_late_call(now)
+            && let Ok(markers) = self.read_markers().await
+            && markers.iter().all(|it| it.occurrence < occurrence.at)
+        {
+            let (name, own) = (self.job.terms.name(), self.cron.zone_name());
+            warnings::log_once(format!(
+                "the job {name:?} has not run: its schedule is in {own}, but this call came at the \
+                 scheduled time in the host's zone, {zone}, which is past the deadline; give the \
+                 job and its scheduler the same time zone, or call it every minute"
+            ));
+        }
+    }
+
+    async fn report_skip(&self, occurrence: Occurrence, markers: Vec<Marker>) {
+        let (client, name) = (&self.job.terms.client, self.job.terms.name());
+        let record = client.record_writer(name).ok().filter(|_| self.job.record);
+        let (plan, review) = (
+            self.plan(&occurrence, false),
+            self.review(occurrence, markers),
+        );
+        if let (Err(failure), Some(record)) = (
+            review.report_skip(name, record.as_ref(), plan).await,
+            &record,
+        ) {
+            record.log(&failure);
+        }
+    }
+
+    async fn note_skip(&self, occurrence: Occurrence) {
+        let (client, name) = (&self.job.terms.client, self.job.terms.name());
+        if self.job.record
+            && let Ok(record) = client.record_writer(name)
+            && let Ok(markers) = self.read_markers().await
+            && let Err(failure) = (self.review(occurrence, markers))
+                .note_skip(&record, self.plan(&occurrence, false))
+                .await
+        {
+            record.log(&failure);
+        }
+    }
+
+    fn review(&self, occurrence: Occurrence, markers: Vec<Marker>) -> Review {
+        Review {
+            cron: self.cron.clone(),
+            occurrence,
+            markers,
+            allowance: self.job.overdue_after,
         }
     }
 
     fn plan(&self, occurrence: &Occurrence, manual: bool) -> Plan {
-        let schedule = self.cron.to_string();
-        if self.job.record && span(occurrence.at, occurrence.next) >= Ttl::MAX_HOLD {
-            warnings::log_once(format!(
-                "the schedule {schedule} pauses for 366 days or more, so the job's record expires \
-                 before it is overdue: monitor the next run in another way"
-            ));
-        }
         // A late call is no miss, so the job is overdue only when no host can start it any more.
         let next = self.cron.next_after(occurrence.at).unwrap_or(*occurrence);
         let grace = span(next.at, next.deadline) + next.skew;
         let mut plan = self.job.plan(Duration::ZERO, manual);
         plan.period = span(UNIX_EPOCH + plan.start, occurrence.next);
         plan.grace = plan.grace.or(Some(grace));
-        plan.cron = Some(schedule.into());
+        plan.cron = Some(ScheduleId::new(&self.cron.to_string()));
         plan
     }
 
-    fn blocked(&self, busy: Error, holder: Option<Holder>, occurrence: &Occurrence) -> Error {
-        let Some(holder) = holder else { return busy };
-        let [at, deadline] =
-            [occurrence.at, occurrence.deadline].map(|it| self.cron.local_time(it));
-        let message = format!("the run of {at} is blocked by {holder}");
-        busy.with_holder(message, holder).with_hint(format!(
-            "a call by {deadline} can still run it; see how long the lock has been held with \
-             leasehold status NAME, and limit the job's run time"
-        ))
+    fn marker(&self, caller: &Caller, occurrence: &Occurrence, is_final: bool) -> Marker {
+        Marker {
+            occurrence: occurrence.at,
+            token: caller.lock().lifecycle.token(),
+            is_final,
+            started: self.job.terms.client.clock().wall(),
+            schedule: Some(ScheduleId::new(&self.cron.to_string())),
+        }
     }
-}
-
-/// What one poll says about the holder.
-struct Sight {
-    /// Its run belongs to this occurrence or a later one.
-    is_current: bool,
-    waited: Duration,
-    /// The deadline leaves no time for another poll.
-    is_last: bool,
 }
 
 impl Guard {
@@ -272,49 +348,39 @@ impl Guard {
     /// other guards. It is the same for every retry, so it can serve as an idempotency key.
     #[must_use]
     pub fn occurrence(&self) -> Option<SystemTime> {
-        Some(self.recording.as_ref()?.occurrence.get()?.0.at)
+        Some(self.recording.as_ref()?.cron.get()?.0.occurrence.at)
     }
 }
 
 /// Keeps the name taken after a success, while its final marker is on the way.
 pub(super) fn complete(guard: &Guard) {
     let Some(run) = &guard.recording else { return };
-    let Some(&(occurrence, began)) = run.occurrence.get() else {
+    let Some((Review { occurrence, .. }, began)) = run.cron.get() else {
         return;
     };
     let clock = &guard.caller.driver.shared.clock;
     if clock.wall() <= occurrence.deadline + occurrence.skew {
-        let hold = hold(&occurrence, clock.wall()).unwrap_or_default();
-        let since_grant = (clock.now() - began) + hold.max(MARKER_DELAY);
+        let hold = hold(occurrence, clock.wall()).unwrap_or_default();
+        let since_grant = (clock.now() - *began) + hold.max(MARKER_DELAY);
         guard.caller.report(Event::Complete(since_grant));
     }
     run.completed.cancel();
 }
 
 /// The minimum hold from `now`. It covers the skew, and ends before any host's next occurrence.
-fn hold(occurrence: &Occurrence, now: SystemTime) -> Option<Duration> {
+pub(super) fn hold(occurrence: &Occurrence, now: SystemTime) -> Option<Duration> {
     let room = span(now, occurrence.next).saturating_sub(occurrence.skew);
     Some(room.min(occurrence.skew)).filter(|it| !it.is_zero())
 }
 
-fn marker(caller: &Caller, occurrence: &Occurrence, is_final: bool) -> Marker {
-    Marker {
-        occurrence: occurrence.at,
-        token: caller.lock().lifecycle.token(),
-        is_final,
-    }
+fn combine(job: Guard, mut guards: Vec<Guard>) -> MultiGuard {
+    guards.insert(guards.partition_point(|it| it.name() < job.name()), job);
+    MultiGuard { guards }
 }
 
-/// Whether `holder`, as it was at `seen`, runs `occurrence` or a later one. A host that uses a
-/// period writes no marker, so the time of its grant decides.
-fn belongs_to(
-    occurrence: &Occurrence,
-    holder: &Holder,
-    markers: &[Marker],
-    seen: SystemTime,
-) -> bool {
-    match markers.iter().find(|it| Some(it.token) == holder.token) {
-        Some(marker) => marker.occurrence >= occurrence.at,
-        None => holder.held_for.unwrap_or_default() <= span(occurrence.at - occurrence.skew, seen),
-    }
+fn job_name_error(name: &str) -> Error {
+    let message = "it is a job's name, so a job cannot take it as another lock";
+    Error::new(ErrorKind::Invalid, message)
+        .with_lock_name(name)
+        .with_hint("give --also a name that no job has, in every line that must be excluded")
 }

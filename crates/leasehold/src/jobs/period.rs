@@ -56,7 +56,7 @@ impl Call<'_> {
                 Err(error) if error.kind() == ErrorKind::Busy => error,
                 Err(error) => return Err(error),
             };
-            let holder = current_holder(&self.job.terms, &busy).await?;
+            let holder = current_holder(client, self.job.terms.name(), &busy).await?;
             if self.clear_prolonged_hold(holder.as_ref()).await? {
                 continue;
             }
@@ -169,6 +169,11 @@ impl Call<'_> {
     /// Rejects a period that no store can hold, and warns of a TTL that is too long for it.
     fn check_schedule(&self, ttl: Duration) -> Result<()> {
         let period = self.period;
+        if !self.job.wait.is_zero() || self.job.skip_if_busy {
+            let message = "a job with a period can neither wait nor skip a busy lock";
+            return Err(Error::new(ErrorKind::Invalid, message)
+                .with_hint("use a cron schedule, whose deadline says how late a run may start"));
+        }
         if self.job.unaligned && period > Ttl::MAX_HOLD {
             let message = "an unaligned period must be at most 366 days";
             return Err(Error::new(ErrorKind::Invalid, message)

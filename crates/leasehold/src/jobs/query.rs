@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use leasehold_core::{FencingToken, HolderKind, Name, Status};
+use leasehold_core::{FencingToken, HolderKind, Label, Name, Status};
 
 use super::{
     record::{Entries, JobRecord},
@@ -23,6 +23,13 @@ const RECORDS: Check = Check::new(
     "periodic jobs still run, but leasehold jobs and its alerts may not see them",
     "allow this client to use the lock leasehold-job.NAME for each job, and \
      leasehold-job.leasehold-doctor for this check",
+);
+
+const MARKERS: Check = Check::new(
+    "run markers",
+    "cron jobs fail without them",
+    "allow this client to use the lock leasehold-run.NAME for each cron job, and \
+     leasehold-run.leasehold-doctor for this check",
 );
 
 /// The locks and job records under a prefix. Made by [`Client::overview`].
@@ -142,7 +149,7 @@ impl Client {
     ///
     /// Not safe: a part of the record may be gone. Call it again.
     pub async fn forget_job(&self, name: &str) -> Result<bool> {
-        let writer = self.writer(name)?;
+        let writer = self.record_writer(name)?;
         let status = self.inspect(writer.name.as_str()).await?;
         let removed = writer.remove(&Entries::of(&status).owners()).await;
         removed.map_err(|failure| writer.shared.error(failure))?;
@@ -156,7 +163,7 @@ impl Client {
         plan: impl Future<Output = Result<Option<Plan>>> + Send,
         status: Option<i32>,
     ) -> Result<()> {
-        let writer = self.writer(name)?;
+        let writer = self.record_writer(name)?;
         // First, so that a run which `plan` does not see has a greater token, and replaces this.
         let before = self.inspect(writer.name.as_str()).await?;
         let Some(plan) = plan.await? else {
@@ -175,33 +182,48 @@ impl Client {
             let owner = writer.owner(&entry.label());
             writer.store(&owner, before.retention_for(&entry)).await?;
             let after = writer.read().await?;
-            writer.remove(&Entries::of(&after).obsolete(&entry)).await
+            writer
+                .remove(&Entries::of(&after).obsolete(&entry, writer.now()))
+                .await
         };
         write.await.map_err(|failure| writer.shared.error(failure))
     }
 
-    /// Writes and removes an entry of the record of `name`; `None` if the store has no records.
-    pub(crate) async fn diagnose_records(&self, name: &str) -> Option<Finding> {
-        let writer = self.writer(name).ok()?;
-        // A heartbeat alone is no run, so no monitor sees this.
-        let entry = Entry::new(
-            Kind::Heartbeat,
-            FencingToken::MAX,
-            Plan::new(UNIX_EPOCH, Duration::ZERO),
-        );
-        let owner = writer.owner(&entry.label());
-        let probe = async {
-            writer.store(&owner, entry.plan.retention()).await?;
-            writer.remove(&[&owner]).await
+    /// Writes and removes an entry of the record of `name`, and a marker, if the store has jobs.
+    pub(crate) async fn diagnose_records(&self, name: &str) -> Vec<Finding> {
+        let Ok(record) = self.record_writer(name) else {
+            return Vec::new();
         };
-        Some(match probe.await {
-            Ok(()) => RECORDS.good("can be written"),
-            // No lock is at risk, and permissions may differ from name to name.
-            Err(failure) => RECORDS.unknown(format!("cannot write a test record: {failure}")),
-        })
+        // A heartbeat alone is no run, and neither is a marker without an occurrence.
+        let plan = Plan::new(UNIX_EPOCH, Duration::ZERO);
+        let retention = plan.retention();
+        let heartbeat = Entry::new(Kind::Heartbeat, FencingToken::MAX, plan).label();
+        let probe = async |check: Check, what, prefix, label: Label| {
+            let name = wire::companion(prefix, &Name::new(name).ok()?).ok()?;
+            let writer = Writer {
+                name,
+                ..record.clone()
+            };
+            let owner = writer.owner(&label);
+            let written = async {
+                writer.store(&owner, retention).await?;
+                writer.remove(&[&owner]).await
+            };
+            Some(match written.await {
+                Ok(()) => check.good("can be written"),
+                // No lock is at risk, and permissions may differ from name to name.
+                Err(failure) => check.unknown(format!("cannot write a test {what}: {failure}")),
+            })
+        };
+        let marker = Label::new(wire::MARKER_VERSION).unwrap_or_default();
+        let (record, marker) = tokio::join!(biased;
+            probe(RECORDS, "record", wire::PREFIX, heartbeat),
+            probe(MARKERS, "marker", wire::MARKER_PREFIX, marker),
+        );
+        record.into_iter().chain(marker).collect()
     }
 
-    fn writer(&self, job: &str) -> Result<Writer> {
+    pub(super) fn record_writer(&self, job: &str) -> Result<Writer> {
         self.require_jobs()?;
         let name = wire::companion(wire::PREFIX, &Name::new(job)?)?;
         Ok(Writer::new(

@@ -9,11 +9,14 @@ use std::{
 
 use leasehold_core::{FencingToken, Holder, HolderKind, Owner, Status};
 
-use super::wire::{self, Entry, Kind};
+use super::{
+    notes::JobMiss,
+    wire::{self, Entry, Kind, Note},
+};
 use crate::driver::millis;
 
 /// A run's own start time counts while it is this close to the one that the store's age gives.
-const CLOCK_TOLERANCE: Duration = Duration::from_secs(5);
+pub(super) const CLOCK_TOLERANCE: Duration = Duration::from_secs(5);
 
 /// The recent runs of a periodic job. See [`OncePer::with_record`](crate::OncePer::with_record).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,10 +42,20 @@ pub struct JobRecord {
     /// How late a run may be before the job [is overdue](Self::is_overdue). Unless the job
     /// [sets it](crate::OncePer::with_overdue_after), it is the deadline plus the tolerated skew of a
     /// cron job. Otherwise it is a tenth of the period, but at least a minute or half the period,
-    /// whichever is less. Set it to use another.
+    /// whichever is less. [`set_overdue_after`](Self::set_overdue_after) replaces it.
     pub grace: Duration,
     /// When the record was read.
     pub observed_at: SystemTime,
+    /// The latest occurrences of a cron job that no host ran. The next run notices them, and the
+    /// record keeps them for at least a week.
+    pub last_miss: Option<JobMiss>,
+    /// Other cron schedules that are in use under this name, in the form of [`cron`](Self::cron):
+    /// untrusted text. Runs are then lost or doubled.
+    pub conflicting_schedules: Vec<String>,
+    /// How late the job was at the end of its longest recent miss.
+    recent_gap: Option<Duration>,
+    /// An allowance that was set explicitly.
+    tolerated_gap: Option<Duration>,
 }
 
 /// One run of a periodic job.
@@ -51,7 +64,8 @@ pub struct JobRecord {
 pub struct JobRun {
     /// How it ended, if it has.
     pub outcome: JobOutcome,
-    /// The exit status of a failed command.
+    /// The exit status of a failed command. A run that is running or terminated has one if its
+    /// command has exited, and only descendants were left.
     pub status: Option<i32>,
     /// Where it ran: untrusted text.
     pub host: String,
@@ -70,6 +84,8 @@ pub struct JobRun {
     /// Whether the call failed before it got the lock, as for a missing command. The fencing token
     /// is then that of the run before it, or 1.
     pub unstarted: bool,
+    /// The processes that keep it running after its command has exited: untrusted text.
+    pub waiting_for: Option<String>,
 }
 
 /// The state of a [`JobRun`].
@@ -103,6 +119,19 @@ impl JobRecord {
         late.is_ok_and(|late| late > self.grace)
     }
 
+    /// Whether a run has noticed [missed occurrences](Self::last_miss) in the last 15 minutes. A
+    /// gap within an explicit [allowance](crate::OncePer::with_overdue_after) does not count.
+    #[must_use]
+    pub fn has_missed(&self) -> bool {
+        self.recent_gap > self.tolerated_gap
+    }
+
+    /// Replaces the job's own allowance, for [`is_overdue`](Self::is_overdue) and
+    /// [`has_missed`](Self::has_missed).
+    pub const fn set_overdue_after(&mut self, allowance: Duration) {
+        (self.grace, self.tolerated_gap) = (allowance, Some(allowance));
+    }
+
     /// The name in the record of `job`: the same, except that one over 498 bytes ends in a hash.
     #[must_use]
     pub fn listed_name(job: &str) -> Cow<'_, str> {
@@ -134,11 +163,12 @@ impl fmt::Display for JobOutcome {
 pub(super) struct Entries<'a> {
     name: &'a str,
     all: Vec<Stored<'a>>,
+    pub(super) notes: Vec<Stored<'a>>,
 }
 
-struct Stored<'a> {
-    entry: Entry,
-    owner: Owner,
+pub(super) struct Stored<'a> {
+    pub(super) entry: Entry,
+    pub(super) owner: Owner,
     holder: &'a Holder,
 }
 
@@ -153,7 +183,11 @@ impl<'a> Entries<'a> {
                 holder,
             })
         };
-        let mut all: Vec<_> = status.holders.iter().filter_map(parse).collect();
+        let stored = status.holders.iter().filter_map(parse);
+        let (mut notes, mut all): (Vec<_>, Vec<_>) =
+            stored.partition(|it| matches!(it.entry.kind, Kind::Note(_)));
+        // By owner too, so that hosts which write the same note agree on the copy that stays.
+        notes.sort_by_key(|it| Reverse((it.entry.token, it.entry.plan.start, &it.holder.value)));
         all.sort_by_key(|Stored { entry, .. }| {
             let is_unstarted = entry.kind == Kind::Unstarted;
             let is_ended = matches!(entry.kind, Kind::Ended(_));
@@ -163,26 +197,42 @@ impl<'a> Entries<'a> {
         Self {
             name: &status.name,
             all,
+            notes,
         }
+    }
+
+    /// The job's listed name.
+    pub(super) fn job(&self) -> Option<&str> {
+        self.name.strip_prefix(wire::PREFIX)
     }
 
     /// The record at the wall-clock time `now`.
     pub(super) fn record(&self, now: Duration) -> Option<JobRecord> {
-        let [last, finished, success, scheduled] = self.relevant();
+        let [last, finished, success, scheduled] = self.relevant(now);
         let last = last?;
         let scheduled = scheduled.unwrap_or(last);
         let plan = &scheduled.entry.plan;
         let (period, least_grace) = (plan.period, (plan.period / 2).min(Duration::from_secs(60)));
+        let last_call = self.skip_after(scheduled).unwrap_or(scheduled);
+        let gap = self.recent_gap(now);
         Some(JobRecord {
-            name: self.name.strip_prefix(wire::PREFIX)?.into(),
+            name: self.job()?.into(),
             period,
-            cron: plan.cron.as_deref().map(Into::into),
+            cron: plan.cron.as_ref().map(|it| it.text.to_string()),
             last_run: self.run(last, now),
             last_finished: finished.map(|it| self.run(it, now)),
             last_success: success.map(|it| self.run(it, now)),
-            due_at: UNIX_EPOCH + due(scheduled, last, now),
-            grace: plan.grace.unwrap_or((period / 10).max(least_grace)),
+            due_at: UNIX_EPOCH + due(last_call, last, now),
+            grace: last_call
+                .entry
+                .plan
+                .grace
+                .unwrap_or((period / 10).max(least_grace)),
             observed_at: UNIX_EPOCH + now,
+            last_miss: self.last_miss(),
+            conflicting_schedules: self.conflicts(scheduled, now),
+            recent_gap: gap.map(|it| it.1),
+            tolerated_gap: gap.and_then(|it| it.0.entry.plan.grace),
         })
     }
 
@@ -195,7 +245,7 @@ impl<'a> Entries<'a> {
     pub(super) fn age_of(&self, entry: &Entry) -> Option<Duration> {
         let key = |it: &Entry| (it.token, it.kind, it.elapsed);
         let stored = self.all.iter().find(|it| key(&it.entry) == key(entry))?;
-        stored.holder.held_for
+        stored.age()
     }
 
     /// How long `entry` must stay, so that no earlier success outlasts it. That of a longer period
@@ -212,12 +262,16 @@ impl<'a> Entries<'a> {
     }
 
     pub(super) fn owners(&self) -> Vec<&Owner> {
-        self.all.iter().map(|it| &it.owner).collect()
+        self.all
+            .iter()
+            .chain(&self.notes)
+            .map(|it| &it.owner)
+            .collect()
     }
 
     /// The entries that no longer matter once `written` is stored. Later runs remove their own.
-    pub(super) fn obsolete(&self, written: &Entry) -> Vec<&Owner> {
-        let relevant = self.relevant();
+    pub(super) fn obsolete(&self, written: &Entry, now: Duration) -> Vec<&Owner> {
+        let relevant = self.relevant(now);
         let is_obsolete = |it: &&Stored<'_>| {
             let key = |it: &Entry| (it.token, it.elapsed, it.lag);
             let is_older = key(&it.entry) < key(written);
@@ -232,38 +286,44 @@ impl<'a> Entries<'a> {
             .iter()
             .filter(is_obsolete)
             .map(|it| &it.owner)
+            .chain(self.obsolete_notes(now))
             .collect()
     }
 
     /// The latest run, and the latest that finished, that succeeded and that set the due time.
-    fn relevant(&self) -> [Option<&Stored<'a>>; 4] {
+    fn relevant(&self, now: Duration) -> [Option<&Stored<'a>>; 4] {
         let mut runs: Vec<_> = self.runs().collect();
         runs.dedup_by_key(|it| (it.entry.token, it.entry.kind == Kind::Unstarted));
         let runs = || runs.iter().copied();
         [
             runs().next(),
-            runs().find(|it| self.outcome(it) != JobOutcome::Running),
-            runs().find(|it| self.outcome(it) == JobOutcome::Succeeded),
+            runs().find(|it| self.outcome(it, now) != JobOutcome::Running),
+            runs().find(|it| self.outcome(it, now) == JobOutcome::Succeeded),
             runs().find(|it| !it.entry.plan.manual || it.entry.plan.cron.is_some()),
         ]
+    }
+
+    /// The runs that got the lock.
+    pub(super) fn started_runs(&self) -> impl Iterator<Item = &Stored<'a>> {
+        self.runs().filter(|it| it.entry.kind != Kind::Unstarted)
     }
 
     /// Any later run replaces a call that did not start, because it may be of the same period.
     fn runs(&self) -> impl Iterator<Item = &Stored<'a>> {
         let latest = self.all.first().map(|it| it.entry.token);
         self.all.iter().filter(move |it| match it.entry.kind {
-            Kind::Heartbeat => false,
+            Kind::Heartbeat | Kind::Note(_) => false,
             Kind::Unstarted => Some(it.entry.token) == latest,
             Kind::Started | Kind::Ended(_) => true,
         })
     }
 
-    fn outcome(&self, run: &Stored<'_>) -> JobOutcome {
+    pub(super) fn outcome(&self, run: &Stored<'_>, now: Duration) -> JobOutcome {
         let token = run.entry.token;
         let is_latest = self.runs().all(|it| it.entry.token <= token);
         let is_alive = |it: &Stored<'_>| {
             (it.entry.kind, it.entry.token) == (Kind::Heartbeat, token)
-                && !has_expired(it.holder, run.holder)
+                && !has_expired(it.holder, run, now)
         };
         match run.entry.kind {
             Kind::Ended(outcome) => outcome,
@@ -274,10 +334,12 @@ impl<'a> Entries<'a> {
     }
 
     fn run(&self, stored: &Stored<'_>, now: Duration) -> JobRun {
-        let (entry, outcome) = (&stored.entry, self.outcome(stored));
+        let (entry, outcome) = (&stored.entry, self.outcome(stored, now));
+        let exited = (self.noted(Note::Exited).map(|it| &it.entry))
+            .find(|it| it.token == entry.token && outcome == JobOutcome::Running);
         JobRun {
             outcome,
-            status: entry.status,
+            status: exited.unwrap_or(entry).status,
             host: stored.owner.host(),
             pid: stored.owner.pid(),
             started_at: UNIX_EPOCH + stored.start(now),
@@ -290,23 +352,32 @@ impl<'a> Entries<'a> {
             manual: entry.plan.manual,
             force_released: entry.revoked,
             unstarted: entry.kind == Kind::Unstarted,
+            waiting_for: exited.and_then(|it| it.descendants.clone()),
         }
     }
 }
 
 impl Stored<'_> {
+    /// How long ago the store got it.
+    fn age(&self) -> Option<Duration> {
+        let Self { entry, holder, .. } = self;
+        // A copy of an earlier version does not say how long it lasts.
+        let is_known = entry.hold.is_some() || entry.lag.is_zero() || holder.held_for.is_some();
+        let hold = entry.hold.unwrap_or(entry.plan.retention());
+        let left = holder
+            .remaining
+            .filter(|_| is_known && holder.kind == HolderKind::Kept);
+        // Redis gives no age. On etcd it comes from the writer's clock, unlike the remaining time.
+        holder.held_for.max(left.map(|it| hold.saturating_sub(it)))
+    }
+
     /// When the run started, by the reader's clock, which shows `now`. Only a minimum hold has a
     /// true age on every store.
-    fn start(&self, now: Duration) -> Duration {
-        let Self { entry, holder, .. } = self;
-        let (HolderKind::Kept, Some(age)) = (holder.kind, holder.held_for) else {
+    pub(super) fn start(&self, now: Duration) -> Duration {
+        let entry = &self.entry;
+        let (HolderKind::Kept, Some(age)) = (self.holder.kind, self.age()) else {
             return entry.plan.start;
         };
-        // On etcd the age comes from the writer's clock, but the remaining time is the server's.
-        let used = holder
-            .remaining
-            .map(|it| entry.plan.retention().saturating_sub(it));
-        let age = age.max(used.unwrap_or_default());
         let by_store = now
             .saturating_sub(age)
             .saturating_sub(entry.elapsed + entry.lag);
@@ -320,9 +391,17 @@ impl Stored<'_> {
 
 /// A store without server-side expiry shows a new process a lease as it was last written, for hours
 /// after a crash. It does age a minimum hold. So `started`, which was granted just after the
-/// heartbeat, tells how much time has really passed.
-fn has_expired(heartbeat: &Holder, started: &Holder) -> bool {
-    match (heartbeat.held_for, heartbeat.remaining, started.held_for) {
+/// heartbeat, tells how much time has really passed. If the run died before `started` became a
+/// minimum hold, only the wall clocks can tell.
+fn has_expired(heartbeat: &Holder, started: &Stored<'_>, now: Duration) -> bool {
+    let written = started.entry.plan.start + started.entry.elapsed + started.entry.lag;
+    let by_clock = (started.holder.kind == HolderKind::Held)
+        .then(|| now.saturating_sub(written + CLOCK_TOLERANCE));
+    match (
+        heartbeat.held_for,
+        heartbeat.remaining,
+        started.holder.held_for.max(by_clock),
+    ) {
         (Some(held), Some(left), Some(age)) => held.saturating_add(left) < age,
         _ => false,
     }

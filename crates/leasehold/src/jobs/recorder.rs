@@ -2,17 +2,21 @@
 
 use std::{
     pin::pin,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, Mutex, OnceLock, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
 use leasehold_core::{Instant, Owner, lease::Loss};
+use tokio::sync::SetOnce;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{
     JobOutcome,
     record::Entries,
-    wire::{self, Entry, Kind, Plan},
+    wire::{self, Entry, Kind, Note, Plan},
     writer::Writer,
 };
 use crate::{
@@ -34,9 +38,11 @@ pub(crate) struct Recording {
     pub(crate) withdrawn: CancellationToken,
     /// The result is stored, or no longer worth waiting for.
     pub(crate) flushed: CancellationToken,
-    /// A cron job's occurrence, and when its run started.
+    /// The status of a command that has exited, and the descendants that keep its run alive.
+    pub(crate) exited: SetOnce<(i32, String)>,
+    /// What a cron job's call knew, and when its run started.
     #[cfg(feature = "cron")]
-    pub(crate) occurrence: OnceLock<(crate::Occurrence, Instant)>,
+    pub(super) cron: OnceLock<(super::review::Review, Instant)>,
     /// The work has used up its occurrence.
     #[cfg(feature = "cron")]
     pub(crate) completed: CancellationToken,
@@ -68,7 +74,8 @@ impl Recording {
                 writer: Writer::new(shared, name, guard.ttl()),
                 run: Entry::new(Kind::Started, guard.fencing_token(), plan),
                 began: shared.clock.now(),
-                heartbeat: None,
+                heartbeat: Mutex::default(),
+                is_reviewed: AtomicBool::new(false),
                 recording: Arc::clone(&recording),
             };
             guard
@@ -84,21 +91,26 @@ struct Recorder {
     run: Entry,
     began: Instant,
     /// The latest heartbeat that may be in the store.
-    heartbeat: Option<Owner>,
+    heartbeat: Mutex<Option<Owner>>,
+    /// The notes about the time since the previous run are stored.
+    is_reviewed: AtomicBool,
     recording: Arc<Recording>,
 }
 
 impl Recorder {
-    async fn record(mut self, observer: Observer, flush: Flush) {
+    async fn record(self, observer: Observer, flush: Flush) {
         tokio::select! { biased;
             () = self.recording.delivered.cancelled() => {}
             _ = observer.ended() => return,
         }
-        let loss = loop {
-            tokio::select! { biased;
-                loss = observer.ended() => break loss,
-                () = self.show_running() => {}
+        let running = async {
+            loop {
+                self.show_running().await;
             }
+        };
+        let loss = tokio::select! { biased;
+            loss = observer.ended() => loss,
+            (never, ()) = async { tokio::join!(biased; running, self.show_exited()) } => never,
         };
         let (outcome, status) = match self.recording.result.get() {
             Some(&result) => result,
@@ -149,7 +161,7 @@ impl Recorder {
 
     /// Writes a heartbeat and a start entry, and renews the heartbeat. Returns when both must be
     /// written again.
-    async fn show_running(&mut self) {
+    async fn show_running(&self) {
         let started = self.entry(Kind::Started);
         let heartbeat = self.writer.owner(
             &Entry {
@@ -158,7 +170,10 @@ impl Recorder {
             }
             .label(),
         );
-        self.heartbeat = Some(heartbeat.clone());
+        *self
+            .heartbeat
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Some(heartbeat.clone());
         let (writer, clock) = (&self.writer, &self.writer.shared.clock);
         let (retention, interval) = (started.plan.retention(), writer.ttl.get() / 3);
         let mut next = clock.now().after(interval);
@@ -194,13 +209,30 @@ impl Recorder {
         tokio::join!(biased; announce, clock.within(retention / 2, renew));
     }
 
+    async fn show_exited(&self) {
+        let (status, descendants) = self.recording.exited.wait().await.clone();
+        let mut note = self.entry(Kind::Note(Note::Exited));
+        (note.status, note.descendants) = (Some(status), Some(descendants));
+        // The schedule would leave no room for the names.
+        note.plan.cron = None;
+        let (writer, owner) = (&self.writer, self.writer.owner(&note.label()));
+        writer
+            .retry(|| writer.store(&owner, self.run.plan.retention()))
+            .await;
+    }
+
     async fn show_ended(&self, ended: &Entry, is_stored: &CancellationToken) -> Option<()> {
         let (writer, owner) = (&self.writer, self.writer.owner(&ended.label()));
         writer
             .retry(|| writer.store(&owner, ended.plan.retention()))
             .await?;
         is_stored.cancel();
-        if let Some(heartbeat) = &self.heartbeat {
+        let heartbeat = self
+            .heartbeat
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
+        if let Some(heartbeat) = &heartbeat {
             writer.retry(|| writer.release(heartbeat, None)).await;
         }
         self.prune(ended).await
@@ -219,14 +251,46 @@ impl Recorder {
         let is_delayed = lag.saturating_sub(entries.age_of(&written).unwrap_or(lag)) > MAX_LAG;
         let retention = entries.retention_for(&written);
         if is_delayed || retention > written.plan.retention() {
-            written.lag = lag.max(Duration::from_millis(1));
+            let retention = Duration::from_secs(millis(retention).div_ceil(1000));
+            (written.lag, written.hold) = (lag.max(Duration::from_millis(1)), Some(retention));
             let copy = writer.owner(&written.label());
             writer.retry(|| writer.store(&copy, retention)).await?;
+        }
+        // Before the previous run's entries are removed.
+        let is_noted = self.review(&entries).await;
+        if is_noted || written.hold.is_some() {
             status = writer.retry(|| writer.read()).await?;
         }
         let entries = Entries::of(&status);
-        let obsolete = entries.obsolete(&written);
+        let obsolete = entries.obsolete(&written, writer.now());
         writer.retry(|| writer.remove(&obsolete)).await
+    }
+
+    /// Stores what has happened since the previous run. Returns whether there was anything.
+    async fn review(&self, entries: &Entries<'_>) -> bool {
+        if self.is_reviewed.load(Ordering::Relaxed) {
+            return false;
+        }
+        let (writer, notes) = (&self.writer, self.notes(entries).await);
+        for note in &notes {
+            let owner = writer.owner(&note.label());
+            writer
+                .retry(|| writer.store(&owner, note.plan.retention()))
+                .await;
+        }
+        self.is_reviewed.store(true, Ordering::Relaxed);
+        !notes.is_empty()
+    }
+
+    #[cfg_attr(not(feature = "cron"), allow(unused_variables))]
+    async fn notes(&self, entries: &Entries<'_>) -> Vec<Entry> {
+        #[cfg(feature = "cron")]
+        if let Some((review, _)) = self.recording.cron.get() {
+            return review
+                .notes(entries, &self.entry(Kind::Started), self.writer.now())
+                .await;
+        }
+        Vec::new()
     }
 
     fn entry(&self, kind: Kind) -> Entry {

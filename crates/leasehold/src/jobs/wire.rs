@@ -37,6 +37,38 @@ pub(super) enum Kind {
     Ended(JobOutcome),
     /// A call that failed without getting the lock. It has the token of the run before it.
     Unstarted,
+    /// No run, and unknown to versions before 0.1.4.
+    Note(Note),
+}
+
+/// What a record says beside its runs. A call without the lock gives its note the token of the
+/// latest run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Note {
+    /// Nobody ran these occurrences, whose times are since 1970. Its plan is that of the next call,
+    /// but has a grace only if the job sets one.
+    Missed {
+        count: u32,
+        first: Duration,
+        last: Duration,
+    },
+    /// A call with this plan found the job busy, and was skipped on purpose.
+    Skipped,
+    /// Another schedule has followed a call with this plan.
+    Displaced,
+    /// The same, and both schedules are in use.
+    Conflict,
+    /// The command has exited, and the run waits for its descendants.
+    Exited,
+}
+
+/// A cron schedule in a label.
+#[derive(Clone, Debug)]
+pub(crate) struct ScheduleId {
+    /// The expression and the zone; empty if the label had no room for them.
+    pub(super) text: Arc<str>,
+    /// Unknown if an earlier version has left out the text.
+    pub(super) digest: Option<u32>,
 }
 
 /// What all entries of a run have in common.
@@ -47,8 +79,7 @@ pub(crate) struct Plan {
     /// For a cron job, the time from the start to the next occurrence.
     pub(crate) period: Duration,
     pub(crate) grace: Option<Duration>,
-    /// A cron job's schedule, for people; empty if the label had no room for it.
-    pub(crate) cron: Option<Arc<str>>,
+    pub(crate) cron: Option<ScheduleId>,
     pub(crate) unaligned: bool,
     pub(crate) manual: bool,
 }
@@ -66,7 +97,49 @@ pub(super) struct Entry {
     pub(super) lag: Duration,
     pub(super) status: Option<i32>,
     pub(super) revoked: bool,
+    /// The minimum hold of a copy, which may exceed the plan's retention. In whole seconds.
+    pub(super) hold: Option<Duration>,
+    /// What an [exited](Note::Exited) command has left running.
+    pub(super) descendants: Option<String>,
 }
+
+impl ScheduleId {
+    pub(super) fn new(text: &str) -> Self {
+        Self {
+            text: text.into(),
+            digest: Some(digest(text)),
+        }
+    }
+
+    /// Appends the last field of a label.
+    pub(super) fn write(&self, label: &mut String) {
+        *label += ",cron=";
+        if !self.text.is_empty() && label.len() + self.text.len() <= Label::MAX_BYTES {
+            *label += &self.text.replace(',', ";");
+        } else {
+            label.extend(self.digest.map(|it| format!(",id={it:06x}")));
+        }
+    }
+
+    pub(super) fn parse(fields: &[&str]) -> Option<Self> {
+        Some(match field(fields, "cron=")? {
+            "" => Self {
+                text: "".into(),
+                digest: field(fields, "id=").and_then(|it| u32::from_str_radix(it, 16).ok()),
+            },
+            text => Self::new(&text.replace(';', ",")),
+        })
+    }
+}
+
+/// One label may have had room for the text, and another not.
+impl PartialEq for ScheduleId {
+    fn eq(&self, other: &Self) -> bool {
+        self.digest == other.digest
+    }
+}
+
+impl Eq for ScheduleId {}
 
 impl Plan {
     pub(crate) fn new(start: SystemTime, period: Duration) -> Self {
@@ -79,6 +152,11 @@ impl Plan {
             unaligned: false,
             manual: false,
         }
+    }
+
+    /// For a cron job, its next occurrence since 1970. No host's clock affects it.
+    pub(super) fn due(&self) -> Duration {
+        self.start + self.period
     }
 
     /// How long the store keeps an entry, at least.
@@ -106,6 +184,8 @@ impl Entry {
             lag: Duration::ZERO,
             status: None,
             revoked: false,
+            hold: None,
+            descendants: None,
         }
     }
 
@@ -115,6 +195,11 @@ impl Entry {
             Kind::Started => "started",
             Kind::Ended(outcome) => outcome.as_str(),
             Kind::Unstarted => "unstarted",
+            Kind::Note(Note::Missed { .. }) => "missed",
+            Kind::Note(Note::Skipped) => "skipped",
+            Kind::Note(Note::Displaced) => "displaced",
+            Kind::Note(Note::Conflict) => "conflict",
+            Kind::Note(Note::Exited) => "exited",
         };
         let (plan, token) = (&self.plan, self.token.get());
         let time = |span| millis(span).min(MAX_MILLIS);
@@ -126,16 +211,21 @@ impl Entry {
         text.extend(self.status.map(|status| format!(",status={status}")));
         text.extend(plan.grace.map(|grace| format!(",grace={}", time(grace))));
         text.extend((lag > 0).then(|| format!(",lag={lag}")));
+        text.extend(self.hold.map(|hold| format!(",hold={}", hold.as_secs())));
+        if let Kind::Note(Note::Missed { count, first, last }) = self.kind {
+            text += &format!(",count={count},first={},last={}", time(first), time(last));
+        }
         text.extend(plan.unaligned.then_some(",unaligned"));
         // Version 0.1.2 would ignore the period of a `manual` run, and repeat that of the last one.
         let manual = plan.cron.as_ref().map_or(",manual", |_| ",now");
         text.extend(plan.manual.then_some(manual));
         text.extend(self.revoked.then_some(",revoked"));
         if let Some(cron) = &plan.cron {
-            text += ",cron=";
-            if text.len() + cron.len() <= Label::MAX_BYTES {
-                text += &cron.replace(',', ";");
-            }
+            cron.write(&mut text);
+        }
+        if let Some(descendants) = &self.descendants {
+            let room = Label::MAX_BYTES.saturating_sub(text.len());
+            text += head(&format!(",for={}", descendants.replace(',', ";")), room);
         }
         Label::new(text).unwrap_or_default()
     }
@@ -143,6 +233,9 @@ impl Entry {
     /// Ignores unknown fields.
     pub(super) fn parse(label: &str) -> Option<Self> {
         let fields: Vec<&str> = label.split(',').collect();
+        let value = |key: &str| field(&fields, key);
+        let number = |key: &str| value(key)?.parse::<u64>().ok();
+        let time = |key: &str| Some(Duration::from_millis(number(key)?.min(MAX_MILLIS)));
         let kind = match fields[..] {
             [VERSION, "alive", ..] => Kind::Heartbeat,
             [VERSION, "started", ..] => Kind::Started,
@@ -150,11 +243,17 @@ impl Entry {
             [VERSION, "failed", ..] => Kind::Ended(JobOutcome::Failed),
             [VERSION, "terminated", ..] => Kind::Ended(JobOutcome::Terminated),
             [VERSION, "unstarted", ..] => Kind::Unstarted,
+            [VERSION, "missed", ..] => Kind::Note(Note::Missed {
+                count: value("count=")?.parse().ok()?,
+                first: time("first=")?,
+                last: time("last=")?,
+            }),
+            [VERSION, "skipped", ..] => Kind::Note(Note::Skipped),
+            [VERSION, "displaced", ..] => Kind::Note(Note::Displaced),
+            [VERSION, "conflict", ..] => Kind::Note(Note::Conflict),
+            [VERSION, "exited", ..] => Kind::Note(Note::Exited),
             _ => return None,
         };
-        let value = |key: &str| fields.iter().find_map(|it| it.strip_prefix(key));
-        let number = |key: &str| value(key)?.parse::<u64>().ok();
-        let time = |key: &str| Some(Duration::from_millis(number(key)?.min(MAX_MILLIS)));
         Some(Self {
             kind,
             token: FencingToken::new(number("token=")?).ok()?,
@@ -162,7 +261,7 @@ impl Entry {
                 start: time("start=")?,
                 period: time("period=")?,
                 grace: time("grace="),
-                cron: value("cron=").map(|it| it.replace(';', ",").into()),
+                cron: ScheduleId::parse(&fields),
                 unaligned: fields.contains(&"unaligned"),
                 manual: fields.contains(&"manual") || fields.contains(&"now"),
             },
@@ -170,6 +269,8 @@ impl Entry {
             lag: time("lag=").unwrap_or_default(),
             status: value("status=").and_then(|it| it.parse().ok()),
             revoked: fields.contains(&"revoked"),
+            hold: number("hold=").map(|it| Duration::from_secs(it).min(Ttl::MAX_HOLD)),
+            descendants: value("for=").map(|it| it.replace(';', ",")),
         })
     }
 }
@@ -181,15 +282,36 @@ pub(super) fn companion(prefix: &str, job: &Name) -> Result<Name> {
 
 /// Replaces the end of a name that leaves no room for the prefix with its 128-bit FNV-1a hash.
 pub(super) fn abbreviate(job: &str) -> Cow<'_, str> {
-    const BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
-    const PRIME: u128 = (1 << 88) + 0x13b;
     if PREFIX.len() + job.len() <= Name::MAX_BYTES {
         return job.into();
     }
+    format!("{}...{:032x}", head(job, 460), fnv(job)).into()
+}
+
+/// 24 bits that stand for a schedule in a label without room for it.
+pub(super) fn digest(schedule: &str) -> u32 {
+    let [.., a, b, c] = fnv(schedule).to_be_bytes();
+    u32::from_be_bytes([0, a, b, c])
+}
+
+/// The value that follows `key` in a label.
+pub(super) fn field<'a>(fields: &[&'a str], key: &str) -> Option<&'a str> {
+    fields.iter().find_map(|it| it.strip_prefix(key))
+}
+
+fn fnv(text: &str) -> u128 {
+    const BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
+    const PRIME: u128 = (1 << 88) + 0x13b;
     let mix = |hash: u128, byte: u8| (hash ^ u128::from(byte)).wrapping_mul(PRIME);
-    let head = (0..=460).rev().find_map(|end| job.get(..end));
-    let hash = job.bytes().fold(BASIS, mix);
-    format!("{}...{hash:032x}", head.unwrap_or_default()).into()
+    text.bytes().fold(BASIS, mix)
+}
+
+/// The whole characters in the first `bytes` of `text`.
+fn head(text: &str, bytes: usize) -> &str {
+    (0..=bytes)
+        .rev()
+        .find_map(|end| text.get(..end))
+        .unwrap_or_default()
 }
 
 /// Whether `status` is a record or a set of markers, also under a longer client prefix. A lock that
@@ -209,30 +331,55 @@ pub(crate) fn is_companion(status: &Status) -> bool {
 mod tests {
     use super::*;
 
+    const LONGEST: Duration = Duration::from_millis(MAX_MILLIS);
+
+    fn entry(kind: Kind, time: Duration, schedule: &str) -> Entry {
+        let plan = Plan {
+            start: time,
+            period: time,
+            grace: Some(time),
+            cron: Some(ScheduleId::new(schedule)),
+            unaligned: false,
+            manual: true,
+        };
+        Entry {
+            elapsed: time,
+            ..Entry::new(kind, FencingToken::MAX, plan)
+        }
+    }
+
     #[test]
     fn the_longest_entry_fits_into_a_label_with_a_schedule_of_any_length() {
-        let longest = Duration::from_millis(MAX_MILLIS);
-        for length in 0..300 {
-            let schedule = "1,".repeat(150)[..length].to_owned();
-            let entry = |time, cron: &str| Entry {
-                kind: Kind::Ended(JobOutcome::Terminated),
-                token: FencingToken::MAX,
-                plan: Plan {
-                    start: time,
-                    period: time,
-                    grace: Some(time),
-                    cron: Some(cron.into()),
-                    unaligned: true,
-                    manual: true,
-                },
-                elapsed: time,
+        for length in 1..300 {
+            let schedule = &"1,".repeat(150)[..length];
+            let result = |time| Entry {
                 lag: time,
                 status: Some(i32::MIN),
                 revoked: true,
+                hold: Some(Ttl::MAX_HOLD),
+                ..entry(Kind::Ended(JobOutcome::Terminated), time, schedule)
             };
-            let read = Entry::parse(entry(Duration::MAX, &schedule).label().as_str());
-            let kept = if length <= 14 { &schedule } else { "" };
-            assert_eq!(read, Some(entry(longest, kept)), "{length}");
+            let read = Entry::parse(result(Duration::MAX).label().as_str()).unwrap();
+            assert_eq!(read, result(LONGEST), "{length}");
+            let kept = if length <= 10 { schedule } else { "" };
+            assert_eq!(&*read.plan.cron.unwrap().text, kept);
+            let (count, first, last) = (u32::MAX, LONGEST, LONGEST);
+            let miss = entry(
+                Kind::Note(Note::Missed { count, first, last }),
+                LONGEST,
+                schedule,
+            );
+            assert_eq!(Entry::parse(miss.label().as_str()), Some(miss));
         }
+    }
+
+    #[test]
+    fn a_long_list_of_descendants_is_cut() {
+        let note = Entry {
+            descendants: Some("é, ".repeat(100)),
+            ..entry(Kind::Note(Note::Exited), LONGEST, "@daily UTC")
+        };
+        let read = Entry::parse(note.label().as_str()).unwrap();
+        assert!(read.descendants.unwrap().starts_with("é, é, "));
     }
 }

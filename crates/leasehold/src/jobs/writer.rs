@@ -3,7 +3,10 @@
 //! They bypass the driver's lifecycle: a record excludes nobody, and must not show up in the logs,
 //! metrics and hooks of locks.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use leasehold_core::{
     Attempt, Grant, Label, Mode, Name, Owner, Renewal, Renewed, Request, Status, Ttl,
@@ -27,6 +30,12 @@ impl Writer {
     pub(super) fn new(shared: &Arc<Shared>, name: Name, ttl: Ttl) -> Self {
         let shared = Arc::clone(shared);
         Self { shared, name, ttl }
+    }
+
+    /// The wall clock, since 1970.
+    pub(super) fn now(&self) -> Duration {
+        let wall = self.shared.clock.wall();
+        wall.duration_since(UNIX_EPOCH).unwrap_or_default()
     }
 
     /// A new owner that carries `label`.

@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicI64, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed},
     },
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -46,7 +46,14 @@ pub(super) struct Fleet {
 /// A new process on a new machine.
 pub(super) struct Process {
     pub(super) client: Client,
-    requests_left: Arc<AtomicI64>,
+    faults: Arc<Faults>,
+}
+
+#[derive(Debug)]
+struct Faults {
+    requests_left: AtomicI64,
+    /// The process lives on when no requests are left.
+    is_outage: AtomicBool,
 }
 
 impl Fleet {
@@ -80,10 +87,13 @@ impl Fleet {
         let (seed, clock) = (self.processes.fetch_add(1, Relaxed), Clock::virtual_time());
         let shown = UNIX_EPOCH + Duration::from_micros(clock.wall_micros());
         clock.leap(wall.duration_since(shown).unwrap());
-        let requests_left = Arc::new(AtomicI64::new(i64::MAX));
+        let faults = Arc::new(Faults {
+            requests_left: AtomicI64::new(i64::MAX),
+            is_outage: AtomicBool::new(false),
+        });
         let (builder, left) = (
             Client::builder().random(Random::seeded(seed)),
-            Arc::clone(&requests_left),
+            Arc::clone(&faults),
         );
         let client = match &self.store {
             Store::Memory(memory) => builder.build(Mortal(memory.clone(), clock, left)),
@@ -98,7 +108,7 @@ impl Fleet {
         };
         Process {
             client: client.unwrap(),
-            requests_left,
+            faults,
         }
     }
 }
@@ -106,20 +116,28 @@ impl Fleet {
 impl Process {
     /// The store executes `requests` more, and the reply to the last is lost.
     pub(super) fn crash_after(&self, requests: i64) {
-        self.requests_left.store(requests, Relaxed);
+        self.faults.requests_left.store(requests, Relaxed);
+    }
+
+    /// As [`crash_after`](Self::crash_after), but the store is back when this returns.
+    pub(super) async fn disconnect_after(&self, requests: i64, outage: Duration) {
+        self.faults.is_outage.store(true, Relaxed);
+        self.crash_after(requests);
+        sleep(outage).await;
+        self.crash_after(i64::MAX);
     }
 
     pub(super) fn has_crashed(&self) -> bool {
-        self.requests_left.load(Relaxed) <= 0
+        self.faults.requests_left.load(Relaxed) <= 0
     }
 
     pub(super) fn requests(&self) -> i64 {
-        i64::MAX - self.requests_left.load(Relaxed)
+        i64::MAX - self.faults.requests_left.load(Relaxed)
     }
 }
 
 #[derive(Debug)]
-struct Mortal<B>(B, Clock, Arc<AtomicI64>);
+struct Mortal<B>(B, Clock, Arc<Faults>);
 
 impl<B: Backend> Mortal<B> {
     async fn send<T>(
@@ -127,9 +145,12 @@ impl<B: Backend> Mortal<B> {
         request: impl Future<Output = Result<T, Failure>> + Send,
     ) -> Result<T, Failure> {
         // Not transient, so that the tasks of a dead process end.
-        let dead = || Failure::new(ErrorKind::Protocol, Sent::Maybe, "the process has crashed");
+        let dead = || match self.2.is_outage.load(Relaxed) {
+            true => Failure::no_answer("the store is unreachable"),
+            false => Failure::new(ErrorKind::Protocol, Sent::Maybe, "the process has crashed"),
+        };
         sleep(LATENCY).await;
-        match self.2.fetch_sub(1, Relaxed) {
+        match self.2.requests_left.fetch_sub(1, Relaxed) {
             ..=0 => Err(dead()),
             1 => request.await.and(Err(dead())),
             _ => request.await,

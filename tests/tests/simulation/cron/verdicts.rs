@@ -3,7 +3,7 @@
 use leasehold::{ErrorKind, JobOutcome};
 use tokio::time::sleep;
 
-use super::{DAY, HOUR, MINUTE, SECOND, call, fleet::new_year, fleets, job};
+use super::{DAY, HOUR, MINUTE, SECOND, both_ways, call, fleet::new_year, fleets, job};
 
 #[tokio::test(start_paused = true)]
 async fn a_weekday_job_is_due_on_monday_also_after_a_manual_run() {
@@ -116,10 +116,7 @@ async fn a_shortened_period_fails_the_check_and_names_its_cure() {
 
 #[tokio::test(start_paused = true)]
 async fn a_failure_to_start_uses_up_nothing_and_replaces_no_run_of_its_period() {
-    for (is_cron, fleet) in [false, true]
-        .into_iter()
-        .flat_map(|it| fleets().map(move |fleet| (it, fleet)))
-    {
+    for (is_cron, fleet) in both_ways() {
         let hourly = async |at| match fleet.at(at).await {
             client if is_cron => job(&client, "@hourly"),
             client => client.lock("job").once_per(HOUR).with_record(true),

@@ -6,13 +6,15 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use leasehold::{Cron, ErrorKind, JobRecord, Occurrence, random::Random};
+use leasehold::{Cron, ErrorKind, JobMiss, JobRecord, Occurrence, random::Random};
 use tokio::{task::JoinHandle, time::sleep};
 
 use super::{
     DAY, SECOND,
     fleet::{Fleet, new_year},
 };
+
+mod alerts;
 
 const SCHEDULES: [&str; 9] = [
     "0 6 * * 1-5",
@@ -56,7 +58,12 @@ struct Call {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Outcome {
-    Ran { from: SystemTime, to: SystemTime },
+    /// With the miss that the monitor has reported from its start until 15 minutes later.
+    Ran {
+        from: SystemTime,
+        to: SystemTime,
+        alert: Option<JobMiss>,
+    },
     Skipped,
     Blocked,
     Died,
@@ -160,6 +167,7 @@ impl Crontab {
                 "{call:?}"
             );
         }
+        let alert = tokio::spawn(Arc::clone(&self).alert(from));
         sleep(call.length).await;
         let to = self.fleet.now();
         match call.fate {
@@ -168,7 +176,15 @@ impl Crontab {
             _ => {}
         }
         assert_eq!(guard.release().await.is_err(), call.fate == Fate::Crashes);
-        (call, Outcome::Ran { from, to })
+        let alert = alert.await.unwrap();
+        (call, Outcome::Ran { from, to, alert })
+    }
+
+    async fn alert(self: Arc<Self>, start: SystemTime) -> Option<JobMiss> {
+        let (_, first) = Arc::clone(&self).read(start + SECOND / 2).await;
+        let miss = first.filter(JobRecord::has_missed)?.last_miss;
+        let (_, later) = self.read(start + SECOND * 900).await;
+        miss.filter(|_| later.is_some_and(|it| it.has_missed()))
     }
 
     /// The monitor's clock is an hour fast.
@@ -257,6 +273,7 @@ impl Crontab {
                 }
                 Outcome::Blocked => {
                     is_hurried && self.options.period.is_none()
+                        || has_died
                         || runs
                             .iter()
                             .any(|it| it.occurrence.at < occurrence.at && it.to >= came)
@@ -317,6 +334,7 @@ struct Run {
     from: SystemTime,
     to: SystemTime,
     fate: Fate,
+    alert: Option<JobMiss>,
 }
 
 impl Round {
@@ -324,11 +342,12 @@ impl Round {
         self.calls
             .iter()
             .filter_map(|&(call, outcome)| match outcome {
-                Outcome::Ran { from, to } => Some(Run {
+                Outcome::Ran { from, to, alert } => Some(Run {
                     occurrence: self.occurrence,
                     from,
                     to,
                     fate: call.fate,
+                    alert,
                 }),
                 _ => None,
             })
@@ -363,6 +382,9 @@ async fn play(cron: Cron, start: SystemTime, length: Duration, options: Options)
             )
         };
         crontab.check_calls(round, &runs).unwrap_or_else(fail);
+        if options.period.is_none() {
+            alerts::check(&rounds[..=index], &runs).unwrap_or_else(fail);
+        }
         // A period has its own idea of when a job is overdue.
         for (at, record) in round.readings.iter().filter(|_| options.period.is_none()) {
             match crontab.check_reading(*at, record.as_ref(), &runs) {

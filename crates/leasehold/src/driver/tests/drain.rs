@@ -44,6 +44,18 @@ async fn a_job_finishes_and_keeps_its_result() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_last_release_arrives_although_it_must_be_repeated() {
+    let memory = Memory::new();
+    let shaky = Shaky::new(&memory);
+    let leaving = Client::new(shaky.clone()).unwrap();
+    let guard = leaving.lock("job").acquire().await.unwrap();
+    (0..4).for_each(|_| shaky.plan(Call::Release, Fate::Unsent));
+    let (held, ()) = tokio::join!(biased; leaving.quiesce(MINUTE), async { drop(guard) });
+    assert_eq!(held.unwrap(), []);
+    assert!(client(&memory).inspect("job").await.unwrap().is_free());
+}
+
+#[tokio::test(start_paused = true)]
 async fn guards_that_outlast_the_limit_stay_held_and_renewed() {
     let client = client(&Memory::new());
     let guard = client.lock("slow").acquire().await.unwrap();

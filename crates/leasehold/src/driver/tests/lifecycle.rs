@@ -230,3 +230,28 @@ async fn a_release_does_not_overtake_an_extension() {
     });
     guard.extend(60 * SECOND).await.expect("held");
 }
+
+#[cfg(feature = "cron")]
+#[tokio::test(start_paused = true)]
+async fn a_cron_run_does_not_start_after_a_loss_before_its_delivery() {
+    for end in [Memory::revoke, Memory::lose] {
+        let memory = Memory::new();
+        let shaky = Shaky::new(&memory);
+        shaky.plan(Call::Acquire, Fate::Good);
+        shaky.plan(Call::Acquire, Fate::Late(SECOND * 3));
+        let lock = Client::new(shaky).unwrap().lock("job").with_ttl(SECOND * 2);
+        let job = lock
+            .cron(crate::Cron::new("@hourly", "UTC").unwrap())
+            .with_record(true);
+        let lose = async {
+            sleep(SECOND).await;
+            end(&memory, "job");
+        };
+        let (manual, ()) = tokio::join!(biased; job.acquire_now(), lose);
+        assert_eq!(manual.unwrap_err().kind(), ErrorKind::Lost);
+        sleep(SECOND).await;
+        let markers = client(&memory).inspect("leasehold-run.job").await.unwrap();
+        assert!(markers.is_free());
+        assert_eq!(client(&memory).job("job").await.unwrap(), None);
+    }
+}

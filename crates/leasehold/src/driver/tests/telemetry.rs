@@ -325,3 +325,22 @@ async fn a_lock_that_came_too_late_is_told() {
     }
     log.line("granted too late");
 }
+
+/// The warning about this schedule is logged just before the guard is delivered.
+#[cfg(feature = "cron")]
+#[tokio::test(start_paused = true)]
+async fn a_cron_run_does_not_start_after_a_logger_has_blocked_beyond_its_lease() {
+    LazyLock::force(&SECOND);
+    let client = client(&Memory::new());
+    let clock = client.clock().clone();
+    let blocked = tracing_subscriber::fmt()
+        .with_max_level(LevelFilter::WARN)
+        .with_writer(move || {
+            clock.leap(Duration::from_secs(60));
+            io::sink()
+        });
+    let _listening = tracing::subscriber::set_default(blocked.finish());
+    let leap_day = crate::Cron::new("7 7 29 2 *", "UTC").unwrap();
+    let job = client.lock("job").cron(leap_day).with_record(true);
+    assert_eq!(job.acquire_now().await.unwrap_err().kind(), ErrorKind::Lost);
+}

@@ -89,6 +89,13 @@ fn each_mistake_gets_its_fix() {
         ("CRON_TZ=UTC 0 6 * * *", "UTC", "separately"),
         ("0 24 * * *", "UTC", "hour 0-23"),
         ("*/0 * * * *", "UTC", "minute 0-59"),
+        ("*/10 22-6 * * *", "UTC", "write 22-23,0-6 instead of 22-6"),
+        ("0 6 * * 6-0", "UTC", "write 6,0 instead"),
+        ("0 6 * nov-feb *", "UTC", "write 11-12,1-2 instead"),
+        ("0 6 * * tue,Monday", "UTC", "write mon instead of monday"),
+        ("H/15 * * * *", "UTC", "Jenkins"),
+        ("0 0 12 ? * 2-6", "UTC", "from Sunday = 1"),
+        ("0 12 ? * 2-6 *", "UTC", "from Sunday = 1"),
         ("0 0 * * é", "UTC", "sun-sat"),
         ("0 0 30 2 *", "UTC", "the month has that day"),
         ("@daily", "Berlin", "Europe/Berlin"),
@@ -104,12 +111,29 @@ fn each_mistake_gets_its_fix() {
 }
 
 #[test]
+fn only_an_expression_that_is_probably_misread_gets_advice() {
+    for (expression, has_advice) in [
+        ("0 12 ? * 2-6", true),
+        ("0 12 ? * 6#3", true),
+        ("0 12 ? * mon-fri", false),
+        ("0 12 ? * fri#2", false),
+        ("0 12 * * 2-6", false),
+        ("*/90 * * * *", true),
+        ("*/60 */24 1-31/2 * */7", false),
+        ("@daily", false),
+    ] {
+        let advice = Cron::new(expression, "UTC").unwrap().advice();
+        assert_eq!(advice.is_some(), has_advice, "{expression}");
+    }
+}
+
+#[test]
 fn any_text_is_a_schedule_or_refused() {
     const PARTS: [&str; 16] = [
         " ", " ", " ", "*", "*", "1", "7", "31", "0", "-", "/", ",", "L", "#", "sun", "é",
     ];
     bolero::check!().for_each(|bytes: &[u8]| {
         let text: String = bytes.iter().map(|it| PARTS[usize::from(it % 16)]).collect();
-        let _ = parse(&text.split_whitespace().collect::<Vec<_>>());
+        let _ = syntax::parse(&text.split_whitespace().collect::<Vec<_>>());
     });
 }

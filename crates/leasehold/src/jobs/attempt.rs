@@ -1,0 +1,243 @@
+//! One attempt at an occurrence: takes the locks, or finds out why they are busy.
+
+use std::time::{Duration, SystemTime};
+
+use leasehold_core::{Holder, HolderKind};
+
+use super::{
+    cron::{MAX_SKEW, Occurrence, span},
+    job::current_holder,
+    markers::Marker,
+    occurrence::{Call, hold},
+    verdict::{MARKER_DELAY, Poll, Run, Sighting, Verdict},
+};
+use crate::{
+    backend::common::duration::rounded,
+    driver::{acquire::acquire, caller::Caller, release},
+    error::{Error, ErrorKind, Result},
+    guard::Guard,
+    multi_guard::MultiGuard,
+};
+
+pub(super) const MAX_POLL: Duration = Duration::from_secs(1);
+
+/// How an attempt ends, unless an error ends it that waiting might overcome.
+pub(super) enum Attempt {
+    Started(MultiGuard),
+    /// With the markers that it has read.
+    Skipped(Vec<Marker>),
+    PastDeadline,
+    /// The job may have started, so this call must never run it.
+    Unconfirmed(Error),
+}
+
+impl Call<'_> {
+    pub(super) async fn attempt(&mut self, occurrence: &Occurrence) -> Result<Attempt> {
+        let client = &self.job.terms.client;
+        let clock = client.clock();
+        if occurrence.is_past_deadline(clock.wall()) {
+            return Ok(Attempt::PastDeadline);
+        }
+        // A punctual call finds the lock taken if the job has run. A late one would take it in vain.
+        if span(occurrence.at, clock.wall()) > occurrence.skew / 2 {
+            let markers = self.read_markers().await?;
+            if self.is_used_up(occurrence, &markers) {
+                return Ok(Attempt::Skipped(markers));
+            }
+        }
+        self.refuse_job_names().await?;
+        let (began, mut pause) = (clock.now(), Duration::from_millis(25));
+        let (mut own_lock, mut other_lock) = (Sighting::default(), Sighting::default());
+        loop {
+            let busy = match self.take(occurrence).await {
+                Ok((caller, also)) => return self.start(caller, also, *occurrence).await,
+                Err(error) if error.kind() == ErrorKind::Busy => error,
+                Err(error) => return Err(error),
+            };
+            let name = busy.lock_name().unwrap_or(self.spec.name.as_str());
+            let is_own_lock = name == self.spec.name.as_str();
+            let sighting = if is_own_lock {
+                &mut own_lock
+            } else {
+                &mut other_lock
+            };
+            sighting.update(current_holder(client, name, &busy).await?);
+            let seen = clock.wall();
+            let markers = self.read_markers().await?;
+            if self.is_used_up(occurrence, &markers) {
+                return Ok(Attempt::Skipped(markers));
+            }
+            pause = (pause * 2).min(MAX_POLL);
+            let poll = self.poll(occurrence, clock.now() - began, pause);
+            let verdict = match sighting.judge_obstacle(&poll) {
+                _ if is_own_lock => {
+                    sighting.judge(self.run_of(sighting, occurrence, &markers, seen), &poll)
+                }
+                // Another host may have taken it for this occurrence.
+                Verdict::Blocked if has_marker(occurrence, &markers) => Verdict::Skip,
+                _ if poll.waited < MARKER_DELAY => Verdict::Undecided,
+                verdict => verdict,
+            };
+            match (verdict, &sighting.holder) {
+                (Verdict::Skip, _) => return Ok(Attempt::Skipped(markers)),
+                (Verdict::Unconfirmed, _) => {
+                    return Ok(self.confirm(own_lock, busy, occurrence).await);
+                }
+                (Verdict::Evict, Some(kept)) if self.evict(kept, &markers).await? => {}
+                (_, holder) if verdict == Verdict::Blocked || poll.is_last => {
+                    return Err(self.blocked(busy, holder.clone(), occurrence));
+                }
+                _ => clock.sleep_until(clock.now().after(pause)).await,
+            }
+        }
+    }
+
+    /// Takes all locks or none. The job's own comes last, because other hosts take its holder for
+    /// the occurrence's run.
+    async fn take(&mut self, occurrence: &Occurrence) -> Result<(Caller, Vec<Guard>)> {
+        let client = &self.job.terms.client;
+        let mut also = Vec::new();
+        let caller = async {
+            for spec in &self.also {
+                also.push(Guard::new(
+                    acquire(client.driver(), spec, Duration::ZERO).await?,
+                ));
+            }
+            let hold = hold(occurrence, client.clock().wall());
+            self.spec.min_hold = hold.filter(|_| !self.job.retry_failed);
+            acquire(client.driver(), &self.spec, Duration::ZERO).await
+        };
+        match caller.await {
+            Ok(caller) => Ok((caller, also)),
+            Err(error) => {
+                release_all(&also).await;
+                Err(error)
+            }
+        }
+    }
+
+    /// Waits for evidence that the holder in `sighting` has started the job. It takes no lock, so
+    /// the expiry of that holder cannot start the job a second time.
+    async fn confirm(
+        &self,
+        mut sighting: Sighting,
+        busy: Error,
+        occurrence: &Occurrence,
+    ) -> Attempt {
+        let (client, name) = (&self.job.terms.client, self.job.terms.name());
+        let (clock, Some(holder)) = (client.clock(), sighting.holder.clone()) else {
+            return Attempt::Unconfirmed(busy);
+        };
+        // A holder renews after a third of its TTL.
+        let (began, limit) = (clock.now(), self.spec.ttl.get() / 2 + MARKER_DELAY);
+        let pause = (self.spec.ttl.get() / 12).min(MAX_POLL);
+        loop {
+            let poll = self.poll(occurrence, clock.now() - began, pause);
+            // A read that fails is no evidence.
+            let (status, markers, record) =
+                tokio::join!(biased; client.inspect(name), self.read_markers(), client.job(name));
+            if let Ok(status) = status {
+                sighting.update(
+                    status
+                        .holders
+                        .into_iter()
+                        .find(|it| it.value == holder.value),
+                );
+            }
+            let (markers, run) = (markers.unwrap_or_default(), record.ok().flatten());
+            let is_recorded = run.is_some_and(|it| Some(it.last_run.fencing_token) == holder.token);
+            if is_recorded
+                || has_marker(occurrence, &markers)
+                || sighting.judge(Run::Unmarked, &poll) == Verdict::Skip
+            {
+                return Attempt::Skipped(markers);
+            }
+            if poll.is_last || poll.waited > limit {
+                break;
+            }
+            clock.sleep_until(clock.now().after(pause)).await;
+        }
+        let at = self.cron.local_time(occurrence.at);
+        let message = format!(
+            "the run of {at} may not have started: {holder} took the lock, but has left no run \
+             marker and sends no heartbeat"
+        );
+        Attempt::Unconfirmed(busy.with_holder(message, holder).with_hint(
+            "check that host's log; if the job did not run, free the lock with leasehold release \
+             --force NAME --yes, and run the job by hand",
+        ))
+    }
+
+    /// Returns whether it has removed `kept`.
+    async fn evict(&self, kept: &Holder, markers: &[Marker]) -> Result<bool> {
+        let (client, name) = (&self.job.terms.client, self.job.terms.name());
+        let is_removed = client.force_release(name, &kept.value).await?;
+        let left = kept.remaining.unwrap_or_default();
+        let is_of_a_run = markers.iter().any(|it| Some(it.token) == kept.token);
+        if is_removed && left > MAX_SKEW && !is_of_a_run {
+            tracing::warn!(
+                target: "leasehold",
+                "the job {name:?} has ended a minimum hold of {kept} with {:?} left: that is \
+                 expected after a switch from a period; to pause a job, use leasehold acquire \
+                 NAME --ttl 2h",
+                rounded(left)
+            );
+        }
+        Ok(is_removed)
+    }
+
+    /// A host that uses a period writes no marker, so the time of its grant decides.
+    fn run_of(
+        &self,
+        sighting: &Sighting,
+        occurrence: &Occurrence,
+        markers: &[Marker],
+        seen: SystemTime,
+    ) -> Run {
+        let Some(holder) = &sighting.holder else {
+            return Run::Other;
+        };
+        let client = &self.job.terms.client.driver().shared.client;
+        let is_own = holder.owner().is_some_and(|it| it.is_of(client));
+        let age = holder.held_for.unwrap_or_default();
+        match markers.iter().find(|it| Some(it.token) == holder.token) {
+            Some(marker) if marker.occurrence >= occurrence.at => Run::Marked,
+            // The grant of a failed attempt is released in the background.
+            None if self.is_repeated && is_own && holder.kind == HolderKind::Held => Run::Other,
+            None if age <= span(occurrence.at - occurrence.skew, seen) => Run::Unmarked,
+            _ => Run::Other,
+        }
+    }
+
+    fn poll(&self, occurrence: &Occurrence, waited: Duration, pause: Duration) -> Poll {
+        Poll {
+            ttl: self.spec.ttl.get(),
+            skew: occurrence.skew,
+            retry_failed: self.job.retry_failed,
+            waited,
+            is_last: occurrence.is_past_deadline(self.job.terms.client.clock().wall() + pause),
+        }
+    }
+
+    fn blocked(&self, busy: Error, holder: Option<Holder>, occurrence: &Occurrence) -> Error {
+        let Some(holder) = holder else { return busy };
+        let [at, deadline] =
+            [occurrence.at, occurrence.deadline].map(|it| self.cron.local_time(it));
+        let message = format!("the run of {at} is blocked by {holder}");
+        busy.with_holder(message, holder).with_hint(format!(
+            "a call by {deadline} can still run it; see how long the lock has been held with \
+             leasehold status NAME, and limit the job's run time"
+        ))
+    }
+}
+
+/// A release that fails is retried in the background.
+pub(super) async fn release_all(guards: &[Guard]) {
+    for guard in guards {
+        let _ = release::release(&guard.caller).await;
+    }
+}
+
+fn has_marker(occurrence: &Occurrence, markers: &[Marker]) -> bool {
+    markers.iter().any(|it| it.occurrence >= occurrence.at)
+}

@@ -1,0 +1,125 @@
+//! What a record's notes say: misses, skipped occurrences, other schedules, and descendants that
+//! keep a run alive. Notes are entries of their own, because a run's label has no room for them.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use leasehold_core::Owner;
+
+use super::{
+    record::{CLOCK_TOLERANCE, Entries, JobOutcome, Stored},
+    wire::{Kind, Note},
+};
+
+/// How long a miss fails the check, so that a monitor which polls can see it.
+const MISS_ALERT: Duration = Duration::from_secs(15 * 60).saturating_add(CLOCK_TOLERANCE);
+
+/// How many other schedules a record keeps, for each kind of note.
+const MAX_SCHEDULES: usize = 3;
+
+/// Consecutive occurrences of a cron job that no host ran.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct JobMiss {
+    /// How many there were.
+    pub count: u32,
+    /// The scheduled time of the last of them.
+    pub last: SystemTime,
+}
+
+impl<'a> Entries<'a> {
+    pub(super) fn last_miss(&self) -> Option<JobMiss> {
+        self.notes.iter().find_map(|it| match it.entry.kind {
+            Kind::Note(Note::Missed { count, last, .. }) => Some(JobMiss {
+                count,
+                last: UNIX_EPOCH + last,
+            }),
+            _ => None,
+        })
+    }
+
+    /// The note of the longest gap that has ended recently, and by how much the job was late then.
+    pub(super) fn recent_gap(&self, now: Duration) -> Option<(&Stored<'a>, Duration)> {
+        let recent = self.notes.iter().filter(|it| it.is_recent(now));
+        recent
+            .filter_map(|it| Some((it, it.gap()?)))
+            .max_by_key(|it| it.1)
+    }
+
+    /// The latest occurrence that was skipped on purpose since `run`, which then sets the due time.
+    pub(super) fn skip_after(&self, run: &Stored<'_>) -> Option<&Stored<'a>> {
+        self.noted(Note::Skipped).find(|it| {
+            it.entry.token == run.entry.token && it.entry.plan.due() > run.entry.plan.due()
+        })
+    }
+
+    /// The schedules that compete with that of `run` for the job's name.
+    pub(super) fn conflicts(&self, run: &Stored<'_>, now: Duration) -> Vec<String> {
+        let schedules = self
+            .noted(Note::Conflict)
+            .filter(|it| it.is_expected(now) && it.entry.plan.cron != run.entry.plan.cron)
+            .filter_map(|it| Some(it.entry.plan.cron.as_ref()?.text.to_string()));
+        let mut schedules: Vec<_> = schedules.collect();
+        schedules.sort();
+        schedules.dedup();
+        schedules
+    }
+
+    pub(super) fn noted(&self, note: Note) -> impl Iterator<Item = &Stored<'a>> {
+        (self.notes.iter()).filter(move |it| it.entry.kind == Kind::Note(note))
+    }
+
+    /// The notes that no reader needs any more. Without them, a record's size is bounded.
+    pub(super) fn obsolete_notes(&self, now: Duration) -> Vec<&Owner> {
+        let run = self.started_runs().next();
+        let mut kept: Vec<&Stored<'_>> = Vec::new();
+        let mut obsolete = Vec::new();
+        for note in &self.notes {
+            let Stored { entry, .. } = note;
+            let mut newer = kept.iter().filter(|it| it.entry.kind == entry.kind);
+            let is_needed = match entry.kind {
+                // A reader's own allowance may excuse a later and shorter gap, but not this one.
+                Kind::Note(Note::Missed { .. }) => {
+                    let longest = kept.iter().filter_map(|it| it.gap()).max();
+                    longest.is_none() || note.is_recent(now) && note.gap() > longest
+                }
+                Kind::Note(Note::Skipped) => {
+                    newer.count() == 0 && run.is_some_and(|it| it.entry.token <= entry.token)
+                }
+                Kind::Note(Note::Exited) => run.is_some_and(|it| {
+                    it.entry.token == entry.token && self.outcome(it, now) == JobOutcome::Running
+                }),
+                _ => {
+                    newer.clone().count() < MAX_SCHEDULES
+                        && note.is_expected(now)
+                        && newer.all(|it| it.entry.plan.cron != entry.plan.cron)
+                }
+            };
+            if is_needed {
+                kept.push(note);
+            } else {
+                obsolete.push(&note.owner);
+            }
+        }
+        obsolete
+    }
+}
+
+impl Stored<'_> {
+    /// For a miss, the time from its first occurrence to the call that noticed it.
+    fn gap(&self) -> Option<Duration> {
+        let Kind::Note(Note::Missed { first, .. }) = self.entry.kind else {
+            return None;
+        };
+        Some(self.entry.plan.start.saturating_sub(first))
+    }
+
+    fn is_recent(&self, now: Duration) -> bool {
+        now <= self.start(now) + self.entry.elapsed + MISS_ALERT
+    }
+
+    /// Whether the next call on this entry's schedule may still come.
+    fn is_expected(&self, now: Duration) -> bool {
+        let plan = &self.entry.plan;
+        now <= self.start(now) + plan.period + plan.grace.unwrap_or_default().max(MISS_ALERT)
+    }
+}

@@ -1,0 +1,225 @@
+//! Compares a call of a cron job with the job's record, to find missed occurrences and other
+//! schedules under the same name. Nothing here decides who runs.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use super::{
+    cron::{Cron, MAX_SKEW, Occurrence, span},
+    markers::Marker,
+    record::{CLOCK_TOLERANCE, Entries, Stored},
+    wire::{self, Entry, Kind, Note, Plan, ScheduleId},
+    writer::Writer,
+};
+use crate::backend::{Failure, common::warnings};
+
+/// Counting stops here, after ten weeks of a job that is due every minute.
+const MAX_MISSES: u32 = 100_000;
+
+const TWO_SCHEDULES: &str = "use one schedule and time zone on all hosts; lines that must only \
+                             exclude each other need names of their own, and a common --also";
+
+/// What a call knows before it reads the record.
+#[derive(Debug)]
+pub(super) struct Review {
+    pub(super) cron: Cron,
+    pub(super) occurrence: Occurrence,
+    pub(super) markers: Vec<Marker>,
+    /// The job's explicit `overdue_after`.
+    pub(super) allowance: Option<Duration>,
+}
+
+impl Review {
+    /// The notes that `run` adds to the record, which still has the run before it.
+    pub(super) async fn notes(
+        &self,
+        entries: &Entries<'_>,
+        run: &Entry,
+        now: Duration,
+    ) -> Vec<Entry> {
+        let is_earlier = |it: &&Stored<'_>| it.entry.token < run.token;
+        let Some(previous) = entries.started_runs().find(is_earlier) else {
+            return Vec::new();
+        };
+        let change = self.change(entries, previous, run);
+        let last_call = entries.skip_after(previous).unwrap_or(previous);
+        let missed = self.missed(last_call, run, now).await;
+        change.into_iter().chain(missed).collect()
+    }
+
+    /// Notes that a call with `plan` is skipped on purpose, so that it is no miss.
+    pub(super) async fn note_skip(&self, writer: &Writer, plan: Plan) -> Result<(), Failure> {
+        let status = writer.read().await?;
+        let entries = Entries::of(&status);
+        let Some(run) = entries.started_runs().next() else {
+            return Ok(());
+        };
+        let last_call = entries.skip_after(run).unwrap_or(run);
+        if last_call.entry.plan.due() >= plan.due() {
+            return Ok(());
+        }
+        let skip = Entry::new(Kind::Note(Note::Skipped), run.entry.token, plan);
+        let missed = self.missed(last_call, &skip, skip.plan.start).await;
+        // The miss first, because the skip hides it from the next run.
+        add(writer, missed.into_iter().chain([skip])).await
+    }
+
+    /// Reports a call with `plan` that only the markers of another schedule have skipped. With a
+    /// `record`, that happens once per occurrence.
+    pub(super) async fn report_skip(
+        &self,
+        job: &str,
+        record: Option<&Writer>,
+        plan: Plan,
+    ) -> Result<(), Failure> {
+        let at = self.occurrence.at;
+        let covering = || self.markers.iter().filter(|it| it.occurrence >= at);
+        let is_foreign = |it: &Marker| self.is_own(it.schedule.as_ref(), at) == Some(false);
+        let other = covering().max_by_key(|it| it.token);
+        let Some(other) = other.filter(|_| covering().all(is_foreign)) else {
+            return Ok(());
+        };
+        let warn = || {
+            warnings::log_once(format!(
+                "the job {job:?} is skipped on the schedule {}, because it has run on {}: unless \
+                 you have just changed the schedule, {TWO_SCHEDULES}",
+                self.cron,
+                shown(other.schedule.as_ref()),
+            ));
+        };
+        // A run from long ago may have been the last before a change of schedule.
+        let is_in_use = span(other.started, UNIX_EPOCH + plan.start) <= MAX_SKEW;
+        let status = match record {
+            Some(writer) => writer.read().await.ok(),
+            None => None,
+        };
+        let Some((writer, status)) = record.zip(status) else {
+            is_in_use.then(warn);
+            return Ok(());
+        };
+        let entries = Entries::of(&status);
+        let is_conflict = is_in_use
+            || self
+                .earlier_calls(&entries)
+                .any(|it| it.token < other.token);
+        let note = Kind::Note(if is_conflict {
+            Note::Conflict
+        } else {
+            Note::Displaced
+        });
+        let is_known = |it: &Entry| {
+            it.plan.due() == plan.due() && [note, Kind::Note(Note::Conflict)].contains(&it.kind)
+        };
+        if self.earlier_calls(&entries).any(is_known) {
+            return Ok(());
+        }
+        is_conflict.then(warn);
+        add(writer, [Entry::new(note, other.token, plan)]).await
+    }
+
+    /// The note about `previous`, if it had another schedule. One change is no conflict, but a
+    /// schedule that comes back without a pause is.
+    fn change(&self, entries: &Entries<'_>, previous: &Stored<'_>, run: &Entry) -> Option<Entry> {
+        let Entry { token, plan, .. } = &previous.entry;
+        if run.plan.manual || plan.manual || self.has_schedule_of(plan)? {
+            return None;
+        }
+        let alternates = self.earlier_calls(entries).any(|it| it.token < *token);
+        let (job, own, other) = (entries.job()?, &self.cron, shown(plan.cron.as_ref()));
+        if alternates {
+            warnings::log_once(format!(
+                "the job {job:?} alternates between the schedules {own} and {other}, so its runs \
+                 can be lost or doubled: {TWO_SCHEDULES}"
+            ));
+        } else if own.has_expression_of(other) {
+            warnings::log_once(format!(
+                "the job {job:?} runs on the schedule {own}, but its last run was on {other}: give \
+                 all hosts the same time zone, or it runs once in each"
+            ));
+        }
+        let note = if alternates {
+            Note::Conflict
+        } else {
+            Note::Displaced
+        };
+        Some(Entry {
+            elapsed: (run.plan.start + run.elapsed).saturating_sub(plan.start),
+            ..Entry::new(Kind::Note(note), *token, plan.clone())
+        })
+    }
+
+    /// The notes of calls on this schedule, for this occurrence or the one before it.
+    fn earlier_calls<'a>(&self, entries: &'a Entries<'_>) -> impl Iterator<Item = &'a Entry> {
+        let notes = entries
+            .noted(Note::Displaced)
+            .chain(entries.noted(Note::Conflict));
+        notes.map(|it| &it.entry).filter(|it| {
+            UNIX_EPOCH + it.plan.due() >= self.occurrence.at
+                && self.has_schedule_of(&it.plan) == Some(true)
+        })
+    }
+
+    /// The note about the occurrences between `previous` and `call`. If unsure, it counts none.
+    async fn missed(&self, previous: &Stored<'_>, call: &Entry, now: Duration) -> Option<Entry> {
+        let plan = &previous.entry.plan;
+        let mut at = UNIX_EPOCH + plan.due();
+        // The store's clock has seen less time pass than the clocks of the two hosts.
+        let is_jump = previous.start(now) > plan.start + MAX_SKEW + CLOCK_TOLERANCE;
+        if at >= self.occurrence.at
+            || is_jump
+            || !self.has_schedule_of(plan)?
+            || self.cron.latest(at).ok()?.at != at
+        {
+            return None;
+        }
+        let (mut count, mut first, mut last) = (0, None, at);
+        while at < self.occurrence.at && count < MAX_MISSES {
+            if self.markers.iter().all(|it| it.occurrence != at) {
+                (count, first, last) = (count + 1, first.or(Some(at)), at);
+            }
+            at = self.cron.time_after(at).ok()?;
+            // This thread may also renew the job's lock.
+            tokio::task::coop::consume_budget().await;
+        }
+        let [first, last] = [first?, last].map(|it| span(UNIX_EPOCH, it));
+        let plan = Plan {
+            grace: self.allowance,
+            ..call.plan.clone()
+        };
+        Some(Entry {
+            elapsed: now.saturating_sub(plan.start),
+            ..Entry::new(
+                Kind::Note(Note::Missed { count, first, last }),
+                call.token,
+                plan,
+            )
+        })
+    }
+
+    fn has_schedule_of(&self, plan: &Plan) -> Option<bool> {
+        self.is_own(plan.cron.as_ref(), UNIX_EPOCH + plan.start)
+    }
+
+    /// Whether `schedule` has this job's occurrences `from` then on; `None` if it is unknown.
+    fn is_own(&self, schedule: Option<&ScheduleId>, from: SystemTime) -> Option<bool> {
+        let schedule = schedule?;
+        let is_equal = schedule.digest? == wire::digest(&self.cron.to_string());
+        Some(is_equal || self.cron.agrees_with(&schedule.text, from))
+    }
+}
+
+async fn add(writer: &Writer, notes: impl IntoIterator<Item = Entry>) -> Result<(), Failure> {
+    for note in Vec::from_iter(notes) {
+        writer
+            .store(&writer.owner(&note.label()), note.plan.retention())
+            .await?;
+    }
+    let status = writer.read().await?;
+    writer
+        .remove(&Entries::of(&status).obsolete_notes(writer.now()))
+        .await
+}
+
+fn shown(schedule: Option<&ScheduleId>) -> &str {
+    let text = schedule.map(|it| &*it.text).filter(|it| !it.is_empty());
+    text.unwrap_or("another schedule")
+}

@@ -1,0 +1,136 @@
+//! What the holder of a busy lock means for a call of a cron job. It sends no requests.
+
+use std::time::Duration;
+
+use leasehold_core::{Holder, HolderKind};
+
+use super::{
+    cron::MAX_SKEW,
+    job::{has_heartbeat, longest_lifetime},
+};
+
+/// How long a new holder may take to write a marker.
+pub(super) const MARKER_DELAY: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// The occurrence has run or is running.
+    Skip,
+    /// Something else is in the way, and the caller must hear of it.
+    Blocked,
+    /// The holder may have crashed, or be about to write its marker.
+    Undecided,
+    /// Only the minimum hold of an earlier occurrence or schedule is left.
+    Evict,
+    /// The holder came for this occurrence, but has no marker and has shown no heartbeat. It may
+    /// have died before its marker, or use a period and have started the work.
+    Unconfirmed,
+}
+
+/// The holder of one lock, over the polls of one call.
+#[derive(Default)]
+pub(super) struct Sighting {
+    pub(super) holder: Option<Holder>,
+    /// This holder has renewed its lease.
+    is_alive: bool,
+}
+
+/// The rest of what one poll knows.
+pub(super) struct Poll {
+    pub(super) ttl: Duration,
+    pub(super) skew: Duration,
+    pub(super) retry_failed: bool,
+    pub(super) waited: Duration,
+    /// The deadline leaves no time for another poll.
+    pub(super) is_last: bool,
+}
+
+/// Which run the holder of the job's lock belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Run {
+    /// That of an earlier occurrence, or none.
+    Other,
+    /// That of this occurrence or a later one, as its marker says.
+    Marked,
+    /// It has no marker, but got the lock at the time of this occurrence.
+    Unmarked,
+}
+
+impl Sighting {
+    pub(super) fn update(&mut self, holder: Option<Holder>) {
+        self.is_alive = match (&holder, &self.holder) {
+            (Some(new), Some(old)) if new.value == old.value => {
+                self.is_alive || has_heartbeat(new, Some(old))
+            }
+            _ => false,
+        };
+        self.holder = holder;
+    }
+
+    /// The verdict on the job's own lock.
+    pub(super) fn judge(&self, run: Run, poll: &Poll) -> Verdict {
+        let Some(holder) = self.holder.as_ref().filter(|it| !it.seems_expired) else {
+            return self.judge_obstacle(poll);
+        };
+        let age = holder.held_for.unwrap_or_default();
+        // A cron host that died before its marker leaves no longer an entry than this.
+        let longest = longest_lifetime(poll.ttl.max(poll.skew));
+        let has_period = holder
+            .remaining
+            .is_none_or(|it| age.saturating_add(it) > longest);
+        match (holder.kind, run) {
+            (HolderKind::Kept, Run::Other) => Verdict::Evict,
+            (HolderKind::Kept, _) => Verdict::Skip,
+            (HolderKind::Held, Run::Other) => self.judge_obstacle(poll),
+            (HolderKind::Held, Run::Marked) if self.stays(holder, poll) => Verdict::Skip,
+            (HolderKind::Held, Run::Marked) => Verdict::Undecided,
+            (HolderKind::Held, _) if self.is_alive || outlasts_a_crash(holder, poll) => {
+                Verdict::Skip
+            }
+            // Its crash is a reason to run the job.
+            (HolderKind::Held, _) if poll.retry_failed => self.judge_obstacle(poll),
+            (HolderKind::Held, _) if has_period => Verdict::Skip,
+            (HolderKind::Held, _) if age.max(poll.waited) < MARKER_DELAY && !poll.is_last => {
+                Verdict::Undecided
+            }
+            (HolderKind::Held, _) => Verdict::Unconfirmed,
+            // Another lock library, during a migration.
+            (HolderKind::Foreign, _) if holder.remaining.is_some() => Verdict::Skip,
+            _ => Verdict::Blocked,
+        }
+    }
+
+    /// The verdict on a holder that does not run this occurrence.
+    pub(super) fn judge_obstacle(&self, poll: &Poll) -> Verdict {
+        let stays = match &self.holder {
+            // The lock is free, but has waiters.
+            None => poll.waited > longest_lifetime(poll.ttl),
+            Some(holder) if holder.seems_expired => false,
+            Some(holder) => holder.kind != HolderKind::Held || self.stays(holder, poll),
+        };
+        if stays {
+            Verdict::Blocked
+        } else {
+            Verdict::Undecided
+        }
+    }
+
+    /// Whether waiting for the lease to expire is pointless.
+    fn stays(&self, holder: &Holder, poll: &Poll) -> bool {
+        self.is_alive
+            || outlasts_a_crash(holder, poll)
+            || poll.waited > poll.limit()
+            || poll.is_last
+    }
+}
+
+impl Poll {
+    /// A crashed run's entry lasts for its lease or its minimum hold.
+    fn limit(&self) -> Duration {
+        longest_lifetime(self.ttl.max(MAX_SKEW))
+    }
+}
+
+fn outlasts_a_crash(holder: &Holder, poll: &Poll) -> bool {
+    holder.remaining.is_none_or(|it| it > poll.limit())
+}

@@ -1,0 +1,52 @@
+//! Checks that the record reports each missed occurrence, and no other.
+
+use super::{DAY, Outcome, Round, Run, SECOND, span};
+
+/// Checks the last of `rounds`, with all `runs` near it.
+pub(super) fn check(rounds: &[Round], runs: &[Run]) -> Result<(), &'static str> {
+    let Some((round, earlier)) = rounds.split_last() else {
+        return Ok(());
+    };
+    for (at, record) in &round.readings {
+        let Some(record) = record else { continue };
+        if !record.conflicting_schedules.is_empty() {
+            return Err("one schedule is reported as two");
+        }
+        let Some(miss) = record.last_miss else {
+            continue;
+        };
+        if runs.iter().any(|it| it.occurrence.at == miss.last) {
+            return Err("a run is reported as missed");
+        }
+        let is_fresh = |it: &Run| it.alert.is_some() && span(it.from, *at) < SECOND * 915;
+        // A job of every minute has more runs in that time than are near.
+        let is_all = runs.iter().any(|it| span(it.from, *at) > SECOND * 915);
+        if record.has_missed() && is_all && !runs.iter().any(is_fresh) {
+            return Err("an old miss still fails the check");
+        }
+    }
+    let Some(run) = round.runs().min_by_key(|it| it.from) else {
+        return Ok(());
+    };
+    let gap = earlier.iter().rev().take_while(|it| it.runs().count() == 0);
+    let gap: Vec<_> = gap.collect();
+    let previous = earlier.iter().rev().find_map(|it| it.runs().last());
+    let reported = run
+        .alert
+        .filter(|it| previous.is_none_or(|run| it.last > run.occurrence.at));
+    let count = reported.map_or(0, |it| it.count as usize);
+    // The marker of a call that died passes for a run while it lasts, and a record for a week.
+    let has_died = |it: &&&Round| it.calls.iter().any(|it| it.1 == Outcome::Died);
+    let unsure = gap.iter().take(2).filter(has_died).count();
+    match previous {
+        None if count > 0 => Err("a first run reports a miss"),
+        _ if count > gap.len() => Err("a miss is invented"),
+        Some(previous) if span(previous.from, run.from) < DAY * 7 && count + unsure < gap.len() => {
+            Err("a miss is not reported")
+        }
+        _ if unsure == 0 && reported.is_some_and(|it| it.last != gap[0].occurrence.at) => {
+            Err("the last miss has the wrong time")
+        }
+        _ => Ok(()),
+    }
+}
