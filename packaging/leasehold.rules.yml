@@ -17,6 +17,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "No host has started {{ $labels.name }} on schedule."
+      # The next run notices a miss, and ends the overdue state before that can fire.
+      - alert: LeaseholdJobMissed
+        expr: leasehold_job_missed == 1
+        keep_firing_for: 6m
+        labels: { severity: warning }
+        annotations:
+          summary: "No host has run one or more occurrences of {{ $labels.name }}."
       # The period of a cron job is the time from the start of its run to the next occurrence.
       - alert: LeaseholdJobHung
         expr: >-

@@ -2,6 +2,7 @@
 
 use std::{
     error::Error,
+    ffi::OsString,
     time::{Duration, SystemTime},
 };
 
@@ -29,6 +30,17 @@ pub(crate) fn label(text: &str) -> Parsed<String> {
             "a label is at most 200 bytes",
         ),
     }
+}
+
+/// An empty line would succeed, and use up a job's occurrence.
+pub(crate) fn command_line(line: OsString) -> Parsed<OsString> {
+    if line.as_encoded_bytes().trim_ascii().is_empty() {
+        return reject(
+            "the command line is empty",
+            "give -c a shell command; is a variable unset?",
+        );
+    }
+    Ok(line)
 }
 
 pub(crate) fn value(text: &str) -> Parsed<String> {

@@ -1,6 +1,10 @@
 //! Every environment variable the command reads or sets.
 
-use std::{env, path::PathBuf};
+use std::{
+    env,
+    ffi::OsString,
+    path::{Path, PathBuf},
+};
 
 use leasehold::{Guard, MultiGuard};
 
@@ -30,6 +34,8 @@ pub(crate) const OCCURRENCE: &str = "LEASEHOLD_OCCURRENCE";
 pub(crate) const HELD: &str = "LEASEHOLD_HELD";
 /// Read: where the command's program is looked for, as the system does.
 const PATH: &str = "PATH";
+/// Read: the shell that runs the command line of `-c`.
+const SHELL: &str = "SHELL";
 /// Read: no colours, when it is set to anything.
 const NO_COLOR: &str = "NO_COLOR";
 
@@ -82,6 +88,17 @@ fn text(variable: &str) -> Result<Option<String>, Problem> {
 pub(crate) fn search_path() -> Vec<PathBuf> {
     let folders = env::var_os(PATH).unwrap_or_else(|| "/bin:/usr/bin".into());
     env::split_paths(&folders).collect()
+}
+
+/// The user's shell, as in flock(1). The login shell of a service account runs no commands.
+pub(crate) fn shell() -> OsString {
+    let runs_commands = |shell: &OsString| {
+        let name = Path::new(shell).file_name();
+        name.is_some_and(|it| it != "nologin" && it != "false")
+    };
+    env::var_os(SHELL)
+        .filter(runs_commands)
+        .unwrap_or_else(|| "/bin/sh".into())
 }
 
 /// Whether colours are unwanted.

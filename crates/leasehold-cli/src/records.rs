@@ -68,12 +68,19 @@ pub(crate) fn run_of<'a>(holder: &Holder, job: Option<&'a JobRecord>) -> Option<
 }
 
 pub(crate) fn is_healthy(job: &JobRecord) -> bool {
-    !job.has_failed() && !job.is_overdue()
+    !job.has_failed() && !job.is_overdue() && !job.has_missed()
 }
 
 /// For example `failed (status 3)`.
 pub(crate) fn outcome(run: &JobRun) -> String {
     match run.status {
+        Some(status) if run.outcome == JobOutcome::Running => format!(
+            "exited (status {status}), waiting for {} without --leave-daemons",
+            escape(run.waiting_for.as_deref().unwrap_or("descendants"))
+        ),
+        Some(status) if run.outcome == JobOutcome::Terminated => {
+            format!("exited (status {status}), descendants stopped by --max-hold")
+        }
         Some(status) if run.unstarted => format!("failed to start (status {status})"),
         None if run.unstarted => "failed to start (blocked by an old hold)".into(),
         Some(status) => format!("{} (status {status})", run.outcome),
@@ -94,8 +101,29 @@ pub(crate) fn summary(job: &JobRecord) -> String {
     }
     if job.is_overdue() {
         text = format!("overdue, last run {text}");
+    } else if let Some(miss) = job.last_miss.filter(|_| job.has_missed()) {
+        text = format!("missed {}, last run {text}", miss.count);
     }
-    text
+    match conflict(job) {
+        Some(others) => format!("{text}; also scheduled as {others}"),
+        None => text,
+    }
+}
+
+/// For example `3, last 5 m ago`.
+pub(crate) fn last_miss(job: &JobRecord) -> Option<String> {
+    let miss = job.last_miss?;
+    Some(format!("{}, last {}", miss.count, relative(job, miss.last)))
+}
+
+/// The other schedules under the job's name.
+fn conflict(job: &JobRecord) -> Option<String> {
+    let others: Vec<_> = job
+        .conflicting_schedules
+        .iter()
+        .map(|it| cron(it))
+        .collect();
+    (!others.is_empty()).then(|| others.join(" and "))
 }
 
 /// For example `5 m ago` or `in 2 h`, as of when `job` was read.
@@ -138,6 +166,8 @@ pub(crate) fn text(job: &JobRecord) -> String {
             success.as_deref().unwrap_or("none on record")
         );
     }
+    text.extend(last_miss(job).map(|it| format!("  missed: {it}\n")));
+    text.extend(conflict(job).map(|it| format!("  also scheduled as: {it}\n")));
     let due = if job.is_overdue() {
         "overdue, was due"
     } else {
@@ -150,10 +180,17 @@ pub(crate) fn text(job: &JobRecord) -> String {
 
 /// A cron job's expression and zone, or else the period.
 pub(crate) fn schedule(job: &JobRecord) -> String {
-    match job.cron.as_deref() {
-        Some("") => "cron".into(),
-        Some(cron) => escape(cron),
-        None => duration::show(job.period),
+    job.cron
+        .as_deref()
+        .map_or_else(|| duration::show(job.period), cron)
+}
+
+/// A record has no room for a very long schedule.
+fn cron(schedule: &str) -> String {
+    if schedule.is_empty() {
+        "cron".into()
+    } else {
+        escape(schedule)
     }
 }
 
@@ -170,6 +207,7 @@ pub(crate) fn object(job: &JobRecord) -> Value {
             "manual": run.manual,
             "force_released": run.force_released,
             "unstarted": run.unstarted,
+            "waiting_for": run.waiting_for,
         })
     };
     json!({
@@ -181,6 +219,9 @@ pub(crate) fn object(job: &JobRecord) -> Value {
         "overdue_after_ms": millis(job.grace),
         "failed": job.has_failed(),
         "overdue": job.is_overdue(),
+        "missed": job.has_missed(),
+        "last_miss": job.last_miss.map(|it| json!({ "count": it.count, "last": Wall::from(it.last).to_string() })),
+        "conflicting_schedules": job.conflicting_schedules,
         "due_at": Wall::from(job.due_at).to_string(),
         "last_run": run(&job.last_run),
         "last_finished": job.last_finished.as_ref().map(run),

@@ -69,7 +69,8 @@ pub(crate) fn problem(error: &clap::Error, scheme: Scheme) -> Problem {
     if scheme == Scheme::Run && misses_command {
         let elect = rendered.contains("Usage: leasehold elect");
         let verb = if elect { "elect" } else { "run" };
-        let form = format!("the form is leasehold {verb} NAME [OPTIONS] -- CMD [ARG]...");
+        let form =
+            format!("the form is leasehold {verb} NAME [OPTIONS] -- CMD [ARG]..., or -c 'LINE'");
         hints.insert(0, form);
     }
     if hints.is_empty() {

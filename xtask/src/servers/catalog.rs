@@ -160,6 +160,11 @@ pub(super) const DEEP: &[Server] = &[
         conda: None,
     },
     Server {
+        programs: &["faketime"],
+        debian: Some("faketime"),
+        conda: None,
+    },
+    Server {
         programs: &["systemd-analyze"],
         debian: Some("systemd"),
         conda: None,

@@ -77,6 +77,7 @@ const PARTS: &[(&str, Part)] = &[
     ("released-clis", Task(released::build_clis)),
     ("released", Only(&RELEASED)),
     ("jobs", Only(&[("--test cli", "jobs::on_call::")])),
+    ("job-clocks", Only(&[("--test cli", "jobs::clocks::")])),
     ("cli", Only(&[("--test cli", "")])),
     ("deployments-sql", Only(&[(DEPLOYMENTS, "mysql:: postgres::")])),
     ("deployments", Only(&[(DEPLOYMENTS, "")])),

@@ -36,7 +36,15 @@ impl Supervisor<'_> {
                     "the lease expires in {left} and is not renewed: terminating the command"
                 ));
             } else if self.max_hold().is_some_and(|limit| now >= limit) {
-                self.end("--max-hold expired: terminating the command".into());
+                self.own_exit = self.command.exit();
+                self.end(match self.own_exit {
+                    Some(exit) => format!(
+                        "--max-hold expired: terminating what the command left running when it \
+                         exited with {} (--leave-daemons does not wait for daemons)",
+                        exit.get()
+                    ),
+                    None => "--max-hold expired: terminating the command".into(),
+                });
             }
         }
         let plan = self.plan();
@@ -138,12 +146,15 @@ impl Supervisor<'_> {
         if descendants.len() > MOST {
             names.push(format!("{} more", descendants.len() - MOST));
         }
+        let names = names.join(", ");
+        if let Some(exit) = self.command.exit() {
+            (self.on_exit)(exit, &names);
+        }
         self.talk.say(
             Level::Note,
             format!(
-                "the command ended and left {} running: holding the lock until that ends \
-                 (--leave-daemons does not wait for daemons)",
-                names.join(", ")
+                "the command ended and left {names} running: holding the lock until that ends \
+                 (--leave-daemons does not wait for daemons)"
             ),
         );
     }

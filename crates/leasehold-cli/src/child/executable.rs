@@ -50,7 +50,7 @@ pub(super) fn not_run(command: &[OsString], error: &io::Error) -> Problem {
     let problem = failed(Exit::NOT_FOUND, &error.to_string());
     if command.len() == 1 && program.contains(char::is_whitespace) {
         return problem.hint(format!(
-            "the command is run without a shell: remove the quotes, or run sh -c {}",
+            "the command is run without a shell: remove the quotes, or use -c {}",
             word(&program)
         ));
     }

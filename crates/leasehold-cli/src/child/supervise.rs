@@ -54,7 +54,12 @@ pub(crate) struct Outcome {
     pub(crate) terminated: bool,
     /// Whether a signal asked for the end of it all.
     pub(crate) told_to_end: bool,
+    /// The command's own status, if `--max-hold` has ended only its descendants.
+    pub(crate) own_exit: Option<Exit>,
 }
+
+/// Gets the status of a command that has exited, and the names of its remaining descendants.
+pub(crate) type OnExit<'a> = &'a (dyn Fn(Exit, &str) + Sync);
 
 impl Outcome {
     /// The wrapper ends with `exit`, of its own accord.
@@ -64,6 +69,7 @@ impl Outcome {
             lost: false,
             terminated: false,
             told_to_end: false,
+            own_exit: None,
         }
     }
 }
@@ -80,6 +86,7 @@ pub(crate) async fn run(
     options: Options,
     signals: &mut Signals,
     talk: &Talk,
+    on_exit: OnExit<'_>,
 ) -> Result<Outcome, Problem> {
     let has_terminal = ready.terminal.is_some();
     let saved = ready.terminal.take().and_then(Saved::take);
@@ -99,6 +106,8 @@ pub(crate) async fn run(
         has_terminal,
         signals,
         talk,
+        on_exit,
+        own_exit: None,
         began: CLOCK.now(),
         ending: None,
         killed: None,
@@ -142,6 +151,9 @@ pub(super) struct Supervisor<'a> {
     pub(super) has_terminal: bool,
     pub(super) signals: &'a mut Signals,
     pub(super) talk: &'a Talk,
+    pub(super) on_exit: OnExit<'a>,
+    /// The command's status when `--max-hold` expired, if it had one by then.
+    pub(super) own_exit: Option<Exit>,
     /// When the command began.
     pub(super) began: Instant,
     /// When it was asked to end on account of the lock.
@@ -238,6 +250,7 @@ impl Supervisor<'_> {
             lost: self.lost.is_some(),
             terminated: exit.is_none(),
             told_to_end: self.told_to_end,
+            own_exit: self.own_exit,
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::{check, duration, exit::Problem};
 
 #[derive(Args, Clone, Debug)]
 #[command(group = ArgGroup::new("job")
-    .conflicts_with_all(["at_least", "shared", "permits", "also", "wait", "no_wait"]))]
+    .conflicts_with_all(["at_least", "shared", "permits", "no_wait"]))]
 pub(crate) struct Schedule {
     /// Run each occurrence of this schedule, such as '0 6 * * 1-5' or @daily, on only one host; the
     /// others exit with status 0, silently unless on a terminal
@@ -28,8 +28,13 @@ pub(crate) struct Schedule {
     #[arg(long, value_name = "DUR", value_parser = duration::parse)]
     #[arg(requires = "cron", conflicts_with = "once_per")]
     deadline: Option<Duration>,
+    /// With --cron: skip the call like a host that came second, if an earlier run or the holder of
+    /// an --also lock is still at work; the skip is no miss
+    #[arg(long, requires = "cron", conflicts_with_all = ["once_per", "now"])]
+    pub(crate) skip_if_busy: bool,
     /// Like --cron, for a fixed period such as 1h or 7d
     #[arg(long, value_name = "PERIOD", value_parser = check::period, group = "job")]
+    #[arg(conflicts_with_all = ["also", "wait"])]
     pub(crate) once_per: Option<Duration>,
     /// With --once-per: for interval timers that start at different times on each host; runs start
     /// at least one full period apart
@@ -40,7 +45,7 @@ pub(crate) struct Schedule {
     pub(crate) retry_failed: bool,
     /// For a job: run it by hand, even if it has run, and without using up the next scheduled run;
     /// status 124 if its lock is still held
-    #[arg(long, requires = "job")]
+    #[arg(long, requires = "job", conflicts_with = "wait")]
     pub(crate) now: bool,
     /// For a job: leave no record for `leasehold jobs`
     #[arg(long, requires = "job")]
@@ -106,8 +111,8 @@ pub(crate) struct Jobs {
     /// Only jobs whose names begin with this
     #[arg(long, value_name = "PREFIX", conflicts_with = "names")]
     pub(crate) name_prefix: Option<String>,
-    /// Exit with 1 if a job failed, was terminated, crashed or is overdue, or if a named job has no
-    /// record
+    /// Exit with 1 if a job failed, was terminated, crashed, is overdue or has just missed an
+    /// occurrence, or if a named job has no record
     #[arg(long)]
     pub(crate) check: bool,
     /// With --check: also exit with 1 if there is no record at all, as in the wrong store
@@ -130,6 +135,8 @@ pub(crate) struct Overdue {
 
 impl Overdue {
     pub(crate) fn apply(self, job: &mut JobRecord) {
-        job.grace = self.overdue_after.unwrap_or(job.grace);
+        if let Some(allowance) = self.overdue_after {
+            job.set_overdue_after(allowance);
+        }
     }
 }

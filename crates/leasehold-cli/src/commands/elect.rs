@@ -36,7 +36,7 @@ pub(crate) async fn run(args: &Elect, global: &Global, talk: &Talk) -> Result<Ex
         timetable: None,
     };
     under.check()?;
-    let mut ready = Ready::start(&args.holding.command)?;
+    let mut ready = Ready::start(&args.holding.command())?;
     let client = Box::pin(under.connect(&mut signals)).await?;
     let mut request = LockRequest::new(&names);
     request.leader_value = Some(args.value.clone());
@@ -56,6 +56,6 @@ pub(crate) async fn run(args: &Elect, global: &Global, talk: &Talk) -> Result<Ex
         if let Ended::Signal(signal) = wait::unless_signalled(&mut signals, pause).await {
             return Err(wait::stopped(signal));
         }
-        ready = Ready::start(&args.holding.command)?;
+        ready = Ready::start(&args.holding.command())?;
     }
 }

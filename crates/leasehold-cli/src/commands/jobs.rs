@@ -93,6 +93,7 @@ fn listing(jobs: &[JobRecord], is_verbose: bool) -> String {
         "HOST",
         "LAST SUCCESS",
         "DUE",
+        "MISSED",
         "FENCING TOKEN",
     ];
     let rows: Vec<_> = jobs.iter().map(|job| row(job, is_verbose)).collect();
@@ -115,7 +116,7 @@ fn repair(name: &str) -> String {
     format!("delete the lock {lock} with the store's own tools; the next run writes a new record")
 }
 
-fn row(job: &JobRecord, verbose: bool) -> [String; 9] {
+fn row(job: &JobRecord, verbose: bool) -> [String; 10] {
     let (run, success) = (&job.last_run, job.last_success.as_ref());
     [
         word(&job.name),
@@ -126,6 +127,7 @@ fn row(job: &JobRecord, verbose: bool) -> [String; 9] {
         escape(&run.host) + if run.manual { " (by hand)" } else { "" },
         success.map_or_else(|| "-".into(), |it| records::relative(job, it.started_at)),
         records::relative(job, job.due_at),
+        records::last_miss(job).unwrap_or_default(),
         if verbose {
             run.fencing_token.to_string()
         } else {

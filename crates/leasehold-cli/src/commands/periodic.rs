@@ -1,22 +1,27 @@
 //! What `run --cron` and `run --once-per` add to a plain run.
 
-use leasehold::{Client, Cron, HolderKind, Lock, MultiGuard, OncePer};
+use std::{fs, io::Write, time::Duration};
+
+use leasehold::{Client, Cron, HolderKind, Lock, MultiGuard, OncePer, StoreAccess, backend::file};
 
 use crate::{
     child::Outcome,
-    cli::{Global, Schedule},
-    duration,
+    cli::{Global, Run, Schedule, Waiting},
+    duration, env,
     exit::{Exit, Problem, Scheme},
     output::{Level, Talk, lock, word},
     records::{self, State},
     store::Store,
-    time,
+    time::{self, CLOCK, Instant},
 };
 
 /// A job's validated options.
 pub(super) struct Timetable<'a> {
     options: &'a Schedule,
     cron: Option<Cron>,
+    also: &'a [String],
+    /// When `--wait` ends.
+    give_up: Instant,
 }
 
 pub(super) struct Job<'a> {
@@ -28,9 +33,35 @@ pub(super) struct Job<'a> {
 
 impl<'a> Timetable<'a> {
     /// `None` for a plain run.
-    pub(super) fn of(options: &'a Schedule) -> Result<Option<Self>, Problem> {
-        let cron = options.cron()?;
-        Ok((cron.is_some() || options.once_per.is_some()).then_some(Self { options, cron }))
+    pub(super) fn of(args: &'a Run) -> Result<Option<Self>, Problem> {
+        let (options, cron) = (&args.schedule, args.schedule.cron()?);
+        let wait = args.holding.waiting.wait.unwrap_or_default();
+        Ok(
+            (cron.is_some() || options.once_per.is_some()).then_some(Self {
+                options,
+                cron,
+                also: &args.also,
+                give_up: CLOCK.now().after(wait),
+            }),
+        )
+    }
+
+    pub(super) fn store_access(&self) -> StoreAccess {
+        match self.cron.as_ref().filter(|_| !self.options.now) {
+            Some(cron) => cron.store_access(time::now(), self.give_up - CLOCK.now()),
+            None => StoreAccess::Required(Duration::ZERO),
+        }
+    }
+
+    /// How long this call may still wait.
+    pub(super) fn waiting(&self) -> Waiting {
+        match self.store_access() {
+            StoreAccess::Required(limit) if !limit.is_zero() => Waiting {
+                wait: Some(limit),
+                no_wait: false,
+            },
+            _ => Waiting::NOT,
+        }
     }
 
     pub(super) fn job(&'a self, lock: &Lock, talk: &'a Talk) -> Job<'a> {
@@ -42,6 +73,8 @@ impl<'a> Timetable<'a> {
         let once_per = once_per
             .with_retry_failed(options.retry_failed)
             .with_record(!options.no_record)
+            .with_wait(self.give_up - CLOCK.now())
+            .with_skip_if_busy(options.skip_if_busy)
             .unaligned(options.unaligned);
         Job {
             timetable: self,
@@ -63,7 +96,7 @@ impl<'a> Timetable<'a> {
         let latest = cron
             .occurrence_of_call(now)
             .ok()
-            .filter(|it| it.deadline < now)?;
+            .filter(|it| it.is_past_deadline(now))?;
         let [at, next] = [latest.at, latest.next].map(|it| cron.local_time(it));
         let deadline = duration::show(latest.deadline.duration_since(latest.at).ok()?);
         let message = format!(
@@ -115,19 +148,55 @@ impl Job<'_> {
         &self,
         client: &Client,
     ) -> Result<Result<MultiGuard, Problem>, Problem> {
-        let taken = if self.is_scheduled() {
-            self.once_per.acquire().await
-        } else {
-            self.once_per.acquire_now().await.map(Some)
-        };
-        match taken.map_err(Problem::from) {
-            Ok(Some(guard)) => Ok(Ok(guard.into())),
+        let taken = self
+            .once_per
+            .acquire_with(self.timetable.also, !self.is_scheduled());
+        match taken.await {
+            Ok(Some(held)) => Ok(Ok(held)),
             Ok(None) => Ok(Err(self.skipped(client).await)),
-            Err(mut problem) if problem.is_busy() => {
-                problem.hint = problem.hint.map(|it| it.replace("NAME", &word(&self.name)));
+            Err(error) => {
+                let name = word(error.lock_name().unwrap_or(&self.name));
+                let mut problem = Problem::from(error);
+                if problem.is_busy() {
+                    problem.hint = problem.hint.map(|it| it.replace("NAME", &name));
+                }
                 Err(problem)
             }
-            Err(problem) => Err(problem),
+        }
+    }
+
+    /// Cron reads no shell profile, so a job easily lacks its URL. A file beside the default store
+    /// lists the jobs that were told, because a reboot empties the store itself.
+    pub(super) fn warn_of_local_store(&self, global: &Global) {
+        // A terminal has had the store's own note.
+        let is_heard = self.talk.says(Level::Warning) && !self.talk.is_watched();
+        if !is_heard || global.url.is_some() || !matches!(env::url(), Ok(None)) {
+            return;
+        }
+        let Ok(store) = file::Config::from_url("file:") else {
+            return;
+        };
+        let list = store.path().with_added_extension("jobs");
+        let told = fs::read_to_string(&list).unwrap_or_default();
+        if told.lines().any(|it| it == self.name) {
+            return;
+        }
+        let file = fs::File::options().create(true).append(true).open(list);
+        let _ = file.and_then(|mut it| it.write_all(format!("{}\n", self.name).as_bytes()));
+        let message = format!(
+            "the job {} uses this host's own store, so every other host will run it too",
+            word(&self.name)
+        );
+        let hint = "set LEASEHOLD_URL in the crontab or the unit, which reads no shell profile; \
+                    file: confirms the local store";
+        self.talk.say_hinted(Level::Warning, &message, Some(hint));
+    }
+
+    /// Reports that the command has exited, and that `descendants` keep its run alive.
+    pub(super) fn report_descendants(&self, held: &MultiGuard, exit: Exit, descendants: &str) {
+        if let Some(guard) = held.guard(&self.name) {
+            self.once_per
+                .await_descendants(guard, exit.get().into(), descendants);
         }
     }
 
@@ -145,8 +214,11 @@ impl Job<'_> {
                         with another status is retried";
             self.talk.say_hinted(Level::Warning, &message, Some(hint));
         }
-        for guard in held.guards() {
+        if let Some(guard) = held.guard(&self.name) {
             // The first result is recorded. Status 0 uses up the period in any case.
+            if let Some(exit) = outcome.own_exit {
+                self.once_per.abort_descendants(guard, exit.get().into());
+            }
             if is_stopped {
                 self.once_per.abort(guard);
             }
@@ -175,7 +247,12 @@ impl Job<'_> {
         let at =
             cron.and_then(|it| Some(it.local_time(it.occurrence_of_call(time::now()).ok()?.at)));
         let when = at.map_or_else(|| "in this period".into(), |at| format!("for {at}"));
-        let message = format!("{}: the job already started {when}", lock(&self.name));
+        let or = if self.timetable.options.skip_if_busy {
+            ", or is still busy"
+        } else {
+            ""
+        };
+        let message = format!("{}: the job already started {when}{or}", lock(&self.name));
         if !self.talk.is_watched() {
             return Problem::busy(message);
         }

@@ -1,13 +1,12 @@
 //! `leasehold run NAME -- CMD`
 
-use leasehold::{LockRequest, Mode};
+use leasehold::{LockRequest, Mode, StoreAccess};
 
 use super::{periodic::Timetable, under::Under};
 use crate::{
     child::Ready,
     cli::{Global, Run},
-    env,
-    exit::{Exit, Problem},
+    exit::{Exit, Problem, Scheme},
     output::Talk,
     signals::Signals,
     time::CLOCK,
@@ -29,12 +28,12 @@ pub(crate) async fn run(args: &Run, global: &Global, talk: &Talk) -> Result<Exit
         global,
         talk,
         begun: CLOCK.now(),
-        timetable: Timetable::of(&args.schedule)?,
+        timetable: Timetable::of(args)?,
     };
     under.check()?;
     let timetable = under.timetable.as_ref();
     let skip = timetable.and_then(|it| it.past_deadline(&args.name));
-    let ready = match (Ready::start(&args.holding.command), timetable) {
+    let ready = match (Ready::start(&args.holding.command()), timetable) {
         (Err(problem), Some(timetable)) if skip.is_none() => {
             let record = timetable.record_failure(&args.name, &problem, global, talk);
             wait::unless_signalled(&mut signals, Box::pin(record)).await;
@@ -42,11 +41,17 @@ pub(crate) async fn run(args: &Run, global: &Global, talk: &Talk) -> Result<Exit
         }
         (ready, _) => ready?,
     };
-    // Most calls of a job that is called every minute end here, without the store.
-    if let Some(skip) = skip.filter(|_| env::held().is_empty()) {
-        return Ok(under.busy(skip)?.exit);
-    }
-    let client = Box::pin(under.connect(&mut signals)).await?;
+    let client = match skip.zip(timetable.map(Timetable::store_access)) {
+        // Most calls of a job that is called every minute end here, without the store.
+        Some((skip, StoreAccess::Unneeded)) => return Ok(under.busy(skip)?.exit),
+        Some((skip, StoreAccess::Optional)) => match Box::pin(under.connect(&mut signals)).await {
+            Err(problem) if !matches!(problem.exit(Scheme::Run), Exit::Signal(_)) => {
+                return Ok(under.busy(skip)?.exit);
+            }
+            client => client?,
+        },
+        _ => Box::pin(under.connect(&mut signals)).await?,
+    };
     let mut request = LockRequest::new(&names);
     request.min_hold = args.at_least;
     request.mode = match args.permits {

@@ -21,6 +21,9 @@ use crate::{
 /// The schedule is invalid.
 pub(crate) fn run(args: &Preview, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
     let cron = args.cron()?;
+    if let Some(advice) = cron.advice() {
+        talk.say(Level::Warning, advice);
+    }
     let mut all = vec![cron.next_after(args.after.unwrap_or_else(time::now))?];
     while all.len() < args.count as usize
         && let Some(Ok(next)) = all.last().map(|it| cron.next_after(it.at))

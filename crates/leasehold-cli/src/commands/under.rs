@@ -1,6 +1,6 @@
 //! Running a command, once, under whatever is to be held.
 
-use std::{ffi::OsString, time::Duration};
+use std::time::Duration;
 
 use leasehold::{Client, ErrorKind, LockRequest, MultiGuard, Ttl};
 use nix::sys::signal::Signal;
@@ -69,16 +69,6 @@ impl Under<'_> {
         }
     }
 
-    /// What people are told about the holder.
-    fn label(&self) -> String {
-        let program = || {
-            let program = self.holding.command.first();
-            let program = program.map(|program| program.to_string_lossy());
-            program.unwrap_or_default().chars().take(50).collect()
-        };
-        self.holding.label.clone().unwrap_or_else(program)
-    }
-
     /// Takes what is wanted, runs the command, gives back what was taken.
     ///
     /// # Errors
@@ -92,7 +82,7 @@ impl Under<'_> {
         signals: &mut Signals,
     ) -> Result<Outcome, Problem> {
         let talk = self.talk;
-        let lock = client.lock(&self.names[0]).with_label(self.label());
+        let lock = client.lock(&self.names[0]).with_label(self.holding.label());
         let job = self.timetable.as_ref().map(|it| it.job(&lock, talk));
         let held = match Box::pin(self.acquire(client, request, job.as_ref(), signals)).await? {
             Ok(held) => held,
@@ -101,13 +91,21 @@ impl Under<'_> {
                 return nested.map_or_else(|| self.busy(busy), Err);
             }
         };
+        if let Some(job) = &job {
+            job.warn_of_local_store(self.global);
+        }
         let ran = async {
             // The granted TTL may rule the grace period out, which must not leave the lock taken.
             let options = self.options(&held)?;
             let environment = env::for_command(&held, self.names);
-            let command: &[OsString] = &self.holding.command;
-            let (lock, command) = ((client, &held), (ready, command));
-            child::run(lock, command, environment, options, signals, talk).await
+            let command = self.holding.command();
+            let (lock, command) = ((client, &held), (ready, &*command));
+            let on_exit = |exit, descendants: &str| {
+                if let Some(job) = &job {
+                    job.report_descendants(&held, exit, descendants);
+                }
+            };
+            child::run(lock, command, environment, options, signals, talk, &on_exit).await
         };
         match ran.await {
             Ok(outcome) => {
@@ -156,9 +154,16 @@ impl Under<'_> {
         job: Option<&Job<'_>>,
         signals: &mut Signals,
     ) -> Result<Result<MultiGuard, Problem>, Problem> {
-        let (waiting, names) = (self.waiting(), self.names);
+        // Cron would mail the notes of a job that waits.
+        let is_silent = job.is_some() && !self.talk.is_watched();
+        let waiting = if is_silent {
+            Waiting::NOT
+        } else {
+            self.waiting()
+        };
+        let names = self.names;
         let mut request = request.clone();
-        request.label = Some(self.label());
+        request.label = Some(self.holding.label());
         request.wait = Some(waiting.less(CLOCK.now() - self.begun));
         // The outer error gets a description of the holders; the inner one is final.
         let taking = async {
@@ -193,7 +198,7 @@ impl Under<'_> {
     fn waiting(&self) -> Waiting {
         self.timetable
             .as_ref()
-            .map_or(self.holding.waiting, |_| Waiting::NOT)
+            .map_or(self.holding.waiting, Timetable::waiting)
     }
 
     fn options(&self, held: &MultiGuard) -> Result<Options, Problem> {

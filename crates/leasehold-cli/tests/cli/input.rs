@@ -195,7 +195,7 @@ fn a_directory_that_may_not_be_written() {
 #[test]
 fn what_is_typed_wrong_has_the_form_of_other_errors() {
     let store = Store::new();
-    let form = "the form is leasehold run NAME [OPTIONS] -- CMD [ARG]...";
+    let form = "the form is leasehold run NAME [OPTIONS] -- CMD [ARG]..., or -c 'LINE'";
     let (_, hint) = refused(&store.ask(["run", "j"]), 125);
     assert_eq!(hint, form);
     let (message, hint) = refused(&store.ask(["run", "j", "echo", "hi"]), 125);

@@ -11,8 +11,10 @@ use crate::{
 
 #[cfg(feature = "serve")]
 mod alerts;
+mod clocks;
 mod cron;
 mod daemon;
+mod mistakes;
 #[cfg(feature = "serve")]
 mod on_call;
 mod systemd;
@@ -230,6 +232,7 @@ fn runs_silently_without_a_record(store: &Store) {
     assert_eq!(ask(store, "jobs --check job").code(), 2);
     let doctor = ask(store, "doctor").stdout;
     assert!(doctor.contains("job records: cannot write"), "{doctor}");
+    assert!(doctor.contains("run markers: cannot write"), "{doctor}");
 }
 
 #[test]

@@ -85,11 +85,17 @@ fn the_lines_for_crontabs_run_quietly_and_bound_their_jobs() {
         .flat_map(|block| block.lines())
     {
         let Some((_, command)) = line.split_once("  ") else {
-            assert!(line.starts_with("LEASEHOLD_URL="), "{line}");
+            assert!(
+                line.starts_with("LEASEHOLD_URL=") || line.starts_with("PATH="),
+                "{line}"
+            );
             continue;
         };
         lines += 1;
-        assert!(command.contains("--max-hold "), "{command}");
+        assert!(
+            command.contains("--max-hold ") && command.contains(" -c '"),
+            "{command}"
+        );
         let store = Store::new();
         let said = shell(&store, &command.replace("/usr/local/bin/", "./")).end();
         assert_eq!(said.code(), 0, "{said:?}");
@@ -143,7 +149,12 @@ fn run_arguments(line: &str) -> Option<String> {
         return None;
     }
     let (_, rest) = line.split_once(" run ")?;
-    Some(rest.split_once(" -- ")?.0.to_owned())
+    Some(
+        rest.split_once(" -- ")
+            .or(rest.split_once(" -c '"))?
+            .0
+            .to_owned(),
+    )
 }
 
 /// On the file store and with `true` as the command, whatever the sample names.

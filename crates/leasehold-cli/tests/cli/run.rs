@@ -383,7 +383,7 @@ fn a_line_of_a_shell_in_quotes_leads_to_one() {
     let said = store.ask(["run", "j", "--", "echo it's"]);
     assert_eq!((said.code(), said.stdout.as_str()), (127, ""));
     assert!(
-        said.stderr.contains("or run sh -c 'echo it'\\''s'"),
+        said.stderr.contains("or use -c 'echo it'\\''s'"),
         "{said:?}"
     );
     // A program may have such a name.

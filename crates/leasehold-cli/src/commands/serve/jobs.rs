@@ -22,7 +22,7 @@ const OUTCOMES: [JobOutcome; 5] = [
 /// A name, its help text, and its value if that is known.
 type Gauge = (&'static str, &'static str, fn(&JobRecord) -> Option<f64>);
 
-const GAUGES: [Gauge; 9] = [
+const GAUGES: [Gauge; 13] = [
     (
         "job_period_seconds",
         "The job's period, or the time from a cron job's last start to its next occurrence",
@@ -46,6 +46,26 @@ const GAUGES: [Gauge; 9] = [
     ("job_overdue", "Whether the next run is overdue", |job| {
         Some(job.is_overdue().into())
     }),
+    (
+        "job_missed",
+        "Whether a run has noticed missed occurrences in the last 15 minutes",
+        |job| Some(job.has_missed().into()),
+    ),
+    (
+        "job_last_miss_occurrences",
+        "How many occurrences were missed in a row, the last time",
+        |job| Some(job.last_miss?.count.into()),
+    ),
+    (
+        "job_last_miss_timestamp_seconds",
+        "The last missed occurrence",
+        |job| timestamp(job.last_miss?.last),
+    ),
+    (
+        "job_schedule_conflict",
+        "Whether several schedules use the job's name",
+        |job| Some((!job.conflicting_schedules.is_empty()).into()),
+    ),
     ("job_running_seconds", "Age of the current run", |job| {
         let is_running = job.last_run.outcome == JobOutcome::Running;
         is_running.then_some(job.last_run.duration?.as_secs_f64())

@@ -3,6 +3,7 @@
 use std::{
     fs,
     os::unix::fs::PermissionsExt,
+    process::Command,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -19,13 +20,14 @@ use crate::{
 };
 
 /// A daily schedule in UTC, and its latest occurrence.
-struct Daily {
-    expression: String,
-    occurrence: String,
+#[derive(Clone)]
+pub(super) struct Daily {
+    pub(super) expression: String,
+    pub(super) occurrence: String,
 }
 
 impl Daily {
-    fn minutes_ago(minutes: u64) -> Self {
+    pub(super) fn minutes_ago(minutes: u64) -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
         let minute = now.as_secs() / 60 - minutes;
         let at = UNIX_EPOCH + Duration::from_secs(minute * 60);
@@ -35,19 +37,22 @@ impl Daily {
         }
     }
 
-    fn start(&self, store: &Store, options: &str, command: &[&str]) -> Running {
+    pub(super) fn command(&self, store: &Store, options: &str) -> Command {
         let line = format!("run job --timezone UTC {options} --cron");
-        let words = line.split_whitespace().chain([&*self.expression, "--"]);
-        store.start(words.chain(command.iter().copied()))
+        store.command(line.split_whitespace().chain([&*self.expression]))
+    }
+
+    pub(super) fn start(&self, store: &Store, options: &str, command: &[&str]) -> Running {
+        Running::start(self.command(store, options).arg("--").args(command))
     }
 
     /// Prints the occurrence if it runs, and exits with `status`.
-    fn call(&self, store: &Store, options: &str, status: u8) -> Running {
+    pub(super) fn call(&self, store: &Store, options: &str, status: u8) -> Running {
         let script = format!("echo $LEASEHOLD_OCCURRENCE; exit {status}");
         self.start(store, options, &["sh", "-c", &script])
     }
 
-    fn runs(&self, store: &Store, options: &str, status: u8) -> bool {
+    pub(super) fn runs(&self, store: &Store, options: &str, status: u8) -> bool {
         let said = self.call(store, options, status).end();
         let has_run = said.stdout == self.occurrence;
         assert_eq!(
@@ -238,6 +243,11 @@ fn the_documented_schedule_is_printed_without_zone_files() {
         "2032-02-29T00:00:00Z"
     );
     assert!(leap_day.stderr.contains("366 days or more"), "{leap_day:?}");
+    let quartz = schedule("0 12 ? * 2-6", "--timezone UTC");
+    assert!(
+        quartz.code() == 0 && quartz.stderr.contains("Quartz"),
+        "{quartz:?}"
+    );
 }
 
 #[test]
@@ -250,7 +260,12 @@ fn a_wrong_schedule_is_refused_with_its_fix() {
         ("--cron @daily --timezone UTC --deadline 0s", "from 1s"),
         ("--cron @daily --timezone UTC --unaligned", "--unaligned"),
         ("--cron @daily --timezone UTC --once-per 1d", "--once-per"),
-        ("--cron @daily --timezone UTC --wait 1s", "--wait"),
+        ("--cron @daily --timezone UTC --now --wait 1s", "--wait"),
+        ("--cron @daily --timezone UTC --no-wait", "--no-wait"),
+        ("--once-per 1d --wait 1s", "--wait"),
+        ("--once-per 1d --also other", "--also"),
+        ("--once-per 1d --skip-if-busy", "--skip-if-busy"),
+        ("--cron 0_22-6_*_*_* --timezone UTC", "the hour field"),
         ("--once-per 1d --timezone UTC", "--timezone"),
         ("--once-per 1d --deadline 1h", "--deadline"),
         ("--once-per 1mo", "use --cron"),

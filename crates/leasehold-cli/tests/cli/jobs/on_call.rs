@@ -264,10 +264,10 @@ fn the_page_fits_a_phone_and_shows_a_force_release() {
     );
     browser.wait_for("document.querySelectorAll('#jobs .running').length === 2");
     drop(killed);
-    let settled = "by('job-sums').textContent === '2 of 4 failed or overdue'";
+    let settled = "by('job-sums').textContent === '2 of 4 unhealthy'";
     browser.wait_for(settled);
-    browser.wait_for("document.title.startsWith('2 of 4 jobs failed or overdue')");
-    browser.wait_for("by('sums').textContent.startsWith('2 of 4 jobs failed') && !rows.size");
+    browser.wait_for("document.title.startsWith('2 of 4 jobs unhealthy')");
+    browser.wait_for("by('sums').textContent.startsWith('2 of 4 jobs unhealthy') && !rows.size");
     browser.picture(&pictures().join("jobs.png"));
     let mut phone = Browser::start(375, 1500);
     phone.open(&format!("http://{}/", page.address));

@@ -5,6 +5,9 @@ const FIRST_JOBS = 10; // the server sends the unhealthy ones first
 let jobReport = {jobs: [], omitted: 0};
 let showsAllJobs = false;
 
+/** @param {Record<string, any>} job */
+const isUnhealthy = job => job.failed || job.overdue || job.missed;
+
 async function pollJobs() {
   try {
     const answer = await fetch('api/jobs', {signal: AbortSignal.timeout(5000)});
@@ -15,7 +18,7 @@ async function pollJobs() {
   const {jobs, omitted, unhealthy} = jobReport;
   jobNames.clear();
   for (const job of jobs) jobNames.add(job.name);
-  jobAlert = unhealthy ? `${unhealthy} of ${jobs.length + omitted} jobs failed or overdue` : '';
+  jobAlert = unhealthy ? `${unhealthy} of ${jobs.length + omitted} jobs unhealthy` : '';
   drawJobs();
   draw();
   setTimeout(pollJobs, 2000);
@@ -26,8 +29,8 @@ function drawJobs() {
   const filter = by('find').value.toLowerCase();
   const matches = jobs.filter(job => `${job.name}\n${job.last_run.host}`.toLowerCase().includes(filter));
   const visible = showsAllJobs ? matches : matches.slice(0, FIRST_JOBS);
-  const unhealthy = jobs.filter(job => job.failed || job.overdue).length;
-  const health = unhealthy ? `${unhealthy} of ${jobs.length} failed or overdue` : `${jobs.length} healthy`;
+  const unhealthy = jobs.filter(isUnhealthy).length;
+  const health = unhealthy ? `${unhealthy} of ${jobs.length} unhealthy` : `${jobs.length} healthy`;
   set(by('job-sums'), health + (omitted ? `; leasehold jobs lists ${omitted} more` : ''));
   by('job-view').hidden = !matches.length;
   by('all-jobs').hidden = visible.length === matches.length;
@@ -43,10 +46,11 @@ function fillJob(row, job) {
     const past = Date.parse(jobReport.observed_at) - Date.parse(at); // by the server's clock
     return at ? [past > -1000 ? `${span(past)} ago` : `in ${span(-past)}`, clock(at)] : ['none'];
   };
+  const miss = job.last_miss;
   const took = run.duration_ms;
   const cells = [
     [job.display_name, job.display_name],
-    [job.summary],
+    [job.summary + (miss ? `\n${miss.count} missed, last ${time(miss.last)[0]}` : '')],
     time(run.started_at),
     [took === null ? 'unknown' : took < 1000 ? `${took} ms` : span(took)],
     [run.host + (run.manual ? ' (by hand)' : ''), `process ${run.pid}, fencing token ${run.fencing_token}`],
@@ -55,7 +59,7 @@ function fillJob(row, job) {
     time(job.due_at),
   ];
   const headings = row.closest('table').tHead.rows[0].cells;
-  row.className = job.failed || job.overdue ? 'unhealthy' : run.outcome;
+  row.className = isUnhealthy(job) ? 'unhealthy' : run.outcome;
   cells.forEach(([text, title = ''], index) => {
     const cell = row.cells[index] ?? row.insertCell();
     set(index ? cell : nameButton(cell, job), text);

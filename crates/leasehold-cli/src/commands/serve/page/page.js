@@ -115,12 +115,14 @@ function draw() {
     else by('locks').insertBefore(row, place);
   }
   by('none').hidden = all.length > 0 || frozenAt !== null;
+  const active = [...locks.values()].filter(it => it.holders.some(isActive)).length;
+  const hasJobs = [...locks.values()].some(isJob);
+  set(by('none'), hasJobs ? 'No locks other than those of the jobs above.' : 'No locks.');
   by('more').hidden = all.length <= shown;
   by('more').textContent = `Show more (${all.length - page.length} left)`;
   const count = plainLocks();
   const sum = count.reduce((sum, lock) => sum + waiting(lock), 0);
-  const active = count.filter(it => it.holders.some(isActive)).length;
-  const idle = count.filter(it => it.held).length - active;
+  const idle = count.filter(it => it.held && !it.holders.some(isActive)).length;
   const sums = `${active} held, ${idle ? `${idle} finished or crashed, ` : ''}${sum} waiting`;
   set(by('sums'), jobAlert ? `${jobAlert}. Locks: ${sums}` : sums);
   by('sums').classList.toggle('unhealthy', Boolean(jobAlert));
