@@ -42,6 +42,8 @@ fn record(language: Language, job: &JobRecord) -> Value {
         "period": language.number(job.period),
         "failed": job.has_failed(),
         "overdue": job.is_overdue(),
+        "missed": job.has_missed(),
+        language.spell("last_miss"): job.last_miss.map(|it| json!({ "count": it.count, "last": time(it.last) })),
         language.spell("due_at"): time(job.due_at),
         language.spell("last_run"): run(&job.last_run),
         language.spell("last_success"): job.last_success.as_ref().map(run),

@@ -1,7 +1,7 @@
 /** One run of a periodic job. */
 export interface JobRun {
   outcome: 'running' | 'succeeded' | 'failed' | 'terminated' | 'crashed'
-  /** The exit status of a command that failed under the CLI. */
+  /** The exit status of a CLI command that failed, or that has left descendants running. */
   status: number | null
   host: string
   pid: number
@@ -11,6 +11,13 @@ export interface JobRun {
   fencingToken: number
   /** Whether it was started by hand, with `runNow` or `leasehold run --now`. */
   manual: boolean
+}
+
+/** Consecutive occurrences of a `cron` job that no host ran. */
+export interface JobMiss {
+  count: number
+  /** The scheduled time of the last of them. */
+  last: Date
 }
 
 /** The last run and the last success of a periodic job. */
@@ -24,11 +31,14 @@ export interface JobRecord {
   dueAt: Date
   lastRun: JobRun
   lastSuccess: JobRun | null
+  /** Whether a run has noticed missed occurrences in the last 15 minutes. `jobs` always sets it. */
+  missed?: boolean
+  lastMiss?: JobMiss | null
 }
 
 /** @internal */
 export function parseRecords(json: string): JobRecord[] {
   return JSON.parse(json, (key, value) =>
-    key === 'startedAt' || key === 'dueAt' ? new Date(Math.round(value)) : value,
+    ['startedAt', 'dueAt', 'last'].includes(key) ? new Date(Math.round(value)) : value,
   )
 }

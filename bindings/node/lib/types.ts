@@ -51,6 +51,16 @@ export interface CronOptions extends Omit<JobOptions, 'unaligned'> {
    * the next occurrence if that is less.
    */
   deadline?: Duration
+  /**
+   * How long a call waits for an unavailable store or an earlier run, at most until the deadline.
+   * By default it does not wait, whatever the client's `wait` is.
+   */
+  wait?: Duration
+  /**
+   * Skip the call instead of rejecting with `Busy` if an earlier run still holds the lock. The
+   * record does not count that as a miss.
+   */
+  skipIfBusy?: boolean
 }
 
 export interface CandidateOptions extends LeaseOptions {

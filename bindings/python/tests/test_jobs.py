@@ -4,7 +4,9 @@ import asyncio
 import signal
 import subprocess
 import sys
+from concurrent.futures import Future, ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
+from functools import partial
 
 import leasehold
 from support import REDIS, Case, cli, unix_only, until
@@ -29,6 +31,33 @@ class Cron(Case):
         self.assertEqual(self.locks.jobs()[0].due_at, at + timedelta(days=1))
         self.assertEqual(job.run_now(occurrence), at)
         self.assertIsNone(self.locks.once_per("other", "1h").run_now(occurrence))
+
+    def test_a_call_is_blocked_by_a_holder_or_skips_it_or_waits_for_it(self) -> None:
+        expression, at = daily(0)
+        job = partial(self.locks.cron, "job", expression, timezone="UTC")
+        earlier = self.locks.cron("job", daily(30)[0], timezone="UTC", ttl="1h")
+
+        def overrun() -> Future[datetime | None]:
+            waiting = pool.submit(job(wait="1h").run, occurrence)
+            self.assertRaises(leasehold.Busy, job().run, occurrence)
+            self.assertIsNone(job(skip_if_busy=True).run(occurrence))
+            return waiting
+
+        with ThreadPoolExecutor() as pool:
+            waiting = earlier.run(overrun)
+            self.assertEqual(waiting and waiting.result(), at)
+
+    def test_a_miss_is_reported_beside_the_items_of_the_record(self) -> None:
+        _, at = daily(0)
+        expression, start = f"{at.minute} * * * *", int(at.timestamp() - 3 * 3600) * 1000
+        plan = f"token=1,start={start},elapsed=0,period=3600000,cron={expression} UTC"
+        # The entry of a run three hours ago, which the next run removes.
+        old = self.locks.lock("leasehold-job.job", shared=True, label=f"job1,succeeded,{plan}")
+        old.acquire().into_lease()
+        self.locks.cron("job", expression, timezone="UTC", record=True).run(occurrence)
+        [record] = self.locks.jobs()
+        self.assertEqual((record.missed, record.last_miss), (True, (2, at - timedelta(hours=1))))
+        self.assertEqual(len(record), 7)
 
     def test_a_wrong_schedule_is_refused_at_once(self) -> None:
         for expression, zone in (("0 0 6 * * *", "UTC"), ("0 0 30 2 *", "UTC"), ("@daily", "Oz")):

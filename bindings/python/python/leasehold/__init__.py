@@ -11,7 +11,7 @@ from ._decorator import Job, current_guard
 from ._election import Election
 from ._errors import Busy, Error, Invalid, Lost, Unavailable
 from ._guard import Guard
-from ._jobs import JobRecord, JobRun
+from ._jobs import JobMiss, JobRecord, JobRun
 from ._lock import Lock
 from ._native import VERSION as __version__
 from ._types import Duration, Event, Holder, Leader, Status
@@ -27,6 +27,7 @@ __all__ = [
     "Holder",
     "Invalid",
     "Job",
+    "JobMiss",
     "JobRecord",
     "JobRun",
     "Leader",

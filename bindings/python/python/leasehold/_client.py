@@ -70,6 +70,8 @@ class Client:
         *,
         timezone: str,
         deadline: Duration | None = None,
+        wait: Duration | None = None,
+        skip_if_busy: bool = False,
         **options: Unpack[CronOptions],
     ) -> Job:
         """Describe a job that starts at most once per occurrence of a cron schedule.
@@ -81,11 +83,16 @@ class Client:
             timezone: An IANA name, such as "Europe/Berlin" or "UTC".
             deadline: How long after an occurrence a late call still runs it. The default is one
                 hour, or half the time to the next occurrence if that is less.
+            wait: How long a call waits for an unavailable store or an earlier run, at most until
+                the deadline. By default it does not wait, whatever the client's `wait` is.
+            skip_if_busy: Skip the call instead of raising `Busy` if an earlier run still holds the
+                lock. The record does not count that as a miss.
             retry_failed, record, overdue_after, ttl, label, at_most, progress_within: As for
                 `once_per`.
         """
         timing = {"cron": string(expression, "the cron expression")}
-        return self._job(name, timing, {**options, "timezone": timezone, "deadline": deadline})
+        own = {"deadline": deadline, "wait": wait, "skip_if_busy": skip_if_busy}
+        return self._job(name, timing, {**options, "timezone": timezone, **own})
 
     def once_per(self, name: str, period: Duration, **options: Unpack[JobOptions]) -> Job:
         """Describe a job that every host schedules and only one runs in each period.

@@ -10,7 +10,7 @@ class JobRun(NamedTuple):
 
     outcome: Literal["running", "succeeded", "failed", "terminated", "crashed"]
     status: int | None
-    """The exit status of a command that failed under the CLI."""
+    """The exit status of a CLI command that failed, or that has left descendants running."""
     host: str
     pid: int
     started_at: datetime
@@ -21,9 +21,15 @@ class JobRun(NamedTuple):
     """Whether it was started by hand, with `run_now` or `leasehold run --now`."""
 
 
-class JobRecord(NamedTuple):
-    """The last run and the last success of a periodic job."""
+class JobMiss(NamedTuple):
+    """Consecutive occurrences of a `cron` job that no host ran."""
 
+    occurrences: int
+    last: datetime
+    """The scheduled time of the last of them."""
+
+
+class _JobTuple(NamedTuple):
     name: str
     period: float
     """In seconds. For a `cron` job, it is the time from the last start to the next occurrence."""
@@ -35,11 +41,28 @@ class JobRecord(NamedTuple):
     last_success: JobRun | None
 
 
+class JobRecord(_JobTuple):
+    """The last run and the last success of a periodic job.
+
+    `missed` and `last_miss` are attributes only, so the tuple keeps its seven items.
+    """
+
+    missed: bool = False
+    """Whether a run has noticed missed occurrences in the last 15 minutes."""
+    last_miss: JobMiss | None = None
+
+
 def to_records(text: str) -> list[JobRecord]:
     return list(json.loads(text, object_hook=_convert))
 
 
-def _convert(fields: dict[str, Any]) -> JobRecord | JobRun:
-    for key in fields.keys() & {"started_at", "due_at"}:
+def _convert(fields: dict[str, Any]) -> JobRecord | JobRun | JobMiss:
+    for key in fields.keys() & {"started_at", "due_at", "last"}:
         fields[key] = datetime.fromtimestamp(fields[key], UTC)
-    return JobRun(**fields) if "outcome" in fields else JobRecord(**fields)
+    if "outcome" in fields:
+        return JobRun(**fields)
+    if "last" in fields:
+        return JobMiss(fields["count"], fields["last"])
+    record = JobRecord(*(fields[key] for key in JobRecord._fields))
+    record.missed, record.last_miss = fields["missed"], fields["last_miss"]
+    return record

@@ -62,6 +62,23 @@ public final class Job {
     return with("deadline", deadline);
   }
 
+  /**
+   * Lets a call wait for an unavailable store or an earlier run, at most until the deadline. By
+   * default it does not wait, whatever the client's wait is. Only a job from {@link Leasehold#cron}
+   * has it.
+   */
+  public Job withWait(Duration limit) {
+    return with("wait", limit);
+  }
+
+  /**
+   * Skips a call instead of throwing {@link LockBusyException} if an earlier run still holds the
+   * lock. The record does not count that as a miss. Only a job from {@link Leasehold#cron} has it.
+   */
+  public Job withSkipIfBusy(boolean skip) {
+    return with("skipIfBusy", skip);
+  }
+
   /** See {@link LeaseholdLock#withTtl}. */
   public Job withTtl(Duration ttl) {
     return with("ttl", ttl);

@@ -9,7 +9,7 @@ import java.util.OptionalLong;
  * One run of a job.
  *
  * @param outcome how it ended
- * @param status the exit status of a command that failed under the CLI
+ * @param status the exit status of a CLI command that failed, or has left descendants running
  * @param host where it ran
  * @param pid the process that ran it
  * @param startedAt when it started

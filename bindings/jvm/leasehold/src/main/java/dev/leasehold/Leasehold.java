@@ -129,6 +129,16 @@ public final class Leasehold implements AutoCloseable {
     return records(prefix).future(connection.executor);
   }
 
+  /** Reports the latest miss of each recorded cron job whose name begins with {@code prefix}. */
+  public List<JobMiss> jobMisses(String prefix) throws InterruptedException {
+    return connection.report(JobMiss::allOf, "jobs", prefix).await();
+  }
+
+  /** See {@link #jobMisses}. */
+  public CompletableFuture<List<JobMiss>> jobMissesAsync(String prefix) {
+    return connection.report(JobMiss::allOf, "jobs", prefix).future(connection.executor);
+  }
+
   /**
    * Takes over a lease from {@link Guard#intoLease} or the CLI. Only one process may adopt it.
    *

@@ -13,7 +13,9 @@ import java.time.ZoneId;
 import java.time.ZoneOffset;
 import java.time.temporal.ChronoUnit;
 import java.util.List;
+import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicReference;
 import org.junit.jupiter.api.Test;
 
 class JobsTest extends Fixture {
@@ -79,6 +81,43 @@ class JobsTest extends Fixture {
       assertThat(daily.call(guard -> guard.occurrence().orElseThrow())).contains(due);
       assertThat(daily.withDeadline(ofHours(2)).run(Guard::check)).isFalse();
     }
+  }
+
+  @Test
+  void aCronCallIsBlockedByAnEarlierRunOrSkipsItOrWaitsForIt() throws Exception {
+    Instant now = Instant.now();
+    Job daily = daily(now);
+    var waiting = new AtomicReference<CompletableFuture<Optional<String>>>();
+    daily(now.minus(ofMinutes(30)))
+        .withTtl(ofHours(1))
+        .run(
+            guard -> {
+              waiting.set(daily.withWait(ofHours(1)).callAsync(it -> completedFuture("ran")));
+              assertThatThrownBy(() -> daily.run(Guard::check))
+                  .isInstanceOf(LockBusyException.class);
+              assertThat(daily.withSkipIfBusy(true).run(Guard::check)).isFalse();
+            });
+    assertThat(waiting.get().get()).contains("ran");
+  }
+
+  @Test
+  void missedOccurrencesAreReported() throws Exception {
+    Instant due = Instant.now().truncatedTo(ChronoUnit.MINUTES);
+    String hourly = due.atZone(ZoneOffset.UTC).getMinute() + " * * * *";
+    String oldRun =
+        "job1,succeeded,token=1,start=%d,elapsed=0,period=3600000,cron=%s UTC"
+            .formatted(due.minus(ofHours(3)).toEpochMilli(), hourly);
+    locks.readLock("leasehold-job.late").withLabel(oldRun).acquire().intoLease();
+    locks.cron("late", hourly, ZoneOffset.UTC).withRecord(true).run(Guard::check);
+    job.run(Guard::check);
+    assertThat(locks.jobMisses(""))
+        .containsExactly(new JobMiss("late", 2, due.minus(ofHours(1)), true))
+        .isEqualTo(locks.jobMissesAsync("late").get());
+  }
+
+  private Job daily(Instant at) {
+    var time = at.atZone(ZoneOffset.UTC);
+    return locks.cron("job", time.getMinute() + " " + time.getHour() + " * * *", ZoneOffset.UTC);
   }
 
   private JobRecord recordWith(JobRun.Outcome outcome) throws Exception {

@@ -1,0 +1,35 @@
+import assert from 'node:assert/strict'
+import { redis, testOn } from './support.mjs'
+
+const test = testOn(redis)
+const HOUR = 3_600_000
+
+/** @param {number} minutes @returns {Date} */
+const minutesAgo = (minutes) => new Date((Math.floor(Date.now() / 60_000) - minutes) * 60_000)
+
+test('a cron call is blocked by an earlier run, skips it or waits for it', async (locks) => {
+  const daily = (at, options) =>
+    locks.cron('job', `${at.getUTCMinutes()} ${at.getUTCHours()} * * *`, {
+      timezone: 'UTC',
+      ...options,
+    })
+  const [at, occurrence] = [minutesAgo(0), (guard) => guard.occurrence]
+  let waiting
+  await daily(minutesAgo(30), { ttl: '1h' }).run(async () => {
+    waiting = daily(at, { wait: '1h' }).run(occurrence)
+    await assert.rejects(daily(at).run(occurrence), { name: 'Busy' })
+    assert.equal(await daily(at, { skipIfBusy: true }).run(occurrence), null)
+  })
+  assert.deepEqual(await waiting, at)
+})
+
+test('a record reports missed occurrences', async (locks) => {
+  const at = minutesAgo(0)
+  const hourly = `${at.getUTCMinutes()} * * * *`
+  const plan = `start=${at.getTime() - 3 * HOUR},elapsed=0,period=${HOUR},cron=${hourly} UTC`
+  const oldRun = { shared: true, label: `job1,succeeded,token=1,${plan}` }
+  await (await locks.lock('leasehold-job.job', oldRun).acquire()).intoLease()
+  await locks.cron('job', hourly, { timezone: 'UTC', record: true }).run(() => {})
+  const [{ missed, lastMiss }] = await locks.jobs()
+  assert.deepEqual([missed, lastMiss], [true, { count: 2, last: new Date(at.getTime() - HOUR) }])
+})
