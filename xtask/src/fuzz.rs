@@ -1,4 +1,4 @@
-//! Whatever the library parses, fed with what a fuzzer makes up.
+//! Whatever the library and the CLI parse, fed with what a fuzzer makes up.
 
 use std::{num::NonZero, sync::Mutex, thread};
 
@@ -13,8 +13,12 @@ use crate::workspace::{cargo, read, run as run_command, side_by_side};
 pub(crate) fn run(minutes: &str) -> Result<()> {
     let minutes: u32 = minutes.parse().context("how many minutes?")?;
     let hint = "cargo install cargo-bolero";
-    let list = read(cargo().args(["bolero", "list", "--package", "leasehold", "--all-features"]));
-    let list = list.context(hint)?;
+    let mut list = String::new();
+    for package in ["leasehold", "leasehold-cli"] {
+        let arguments = ["bolero", "list", "--package", package, "--all-features"];
+        list += &read(cargo().args(arguments)).context(hint)?;
+        list.push('\n');
+    }
     let lines = list.lines().filter(|line| !line.is_empty());
     let targets: Result<Vec<_>> = lines.map(target).collect();
     let failed = Mutex::new(Vec::new());

@@ -5,12 +5,14 @@ use std::{ffi::OsString, net::SocketAddr, path::PathBuf, time::Duration};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
 pub(crate) use self::{
+    crontab::{Crontab, CrontabAction, CrontabCall, CrontabChild, CrontabImport, Internal},
     fence::{Database, Fence, Fenced},
     jobs::{Jobs, Overdue, Preview, Schedule},
     run::{Elect, Holding, Run},
 };
 use crate::{check, duration, exit::Scheme, output::Format};
 
+mod crontab;
 mod fence;
 mod jobs;
 mod run;
@@ -56,6 +58,9 @@ pub(crate) struct Global {
     pub(crate) password_command: Option<OsString>,
     #[arg(skip)]
     pub(crate) password_runner: Option<crate::password::Runner>,
+    /// Waiting for the store is no warning, because cron would mail it every minute.
+    #[arg(skip)]
+    pub(crate) waits_quietly: bool,
     /// Prefix for every lock name in the store [env: LEASEHOLD_PREFIX]
     #[arg(long, global = true, value_name = "TEXT")]
     pub(crate) prefix: Option<String>,
@@ -136,6 +141,10 @@ pub(crate) enum Command {
     ///
     /// Exit status: 0, or 1 if --check finds a problem or --forget finds no record; 2 error.
     Jobs(Jobs),
+    /// Run the same crontab on several hosts, each line on only one of them
+    Crontab(Crontab),
+    #[command(skip)]
+    CrontabChild(CrontabChild),
     /// Check a cron schedule, and print its next occurrences
     Schedule(Preview),
     /// Show a live table of locks, or stream their events
@@ -309,6 +318,9 @@ pub(crate) struct Man {
 impl Command {
     /// Whether it has data to print that could be JSON.
     pub(crate) const fn has_data(&self) -> bool {
+        if let Self::Crontab(Crontab { action }) = self {
+            return matches!(action, CrontabAction::Check { .. });
+        }
         !matches!(
             self,
             Self::Run(_)
@@ -329,7 +341,7 @@ impl Command {
     /// Whose exit statuses apply.
     pub(crate) const fn scheme(&self) -> Scheme {
         match self {
-            Self::Run(_) | Self::Elect(_) => Scheme::Run,
+            Self::Run(_) | Self::Elect(_) | Self::CrontabChild(_) => Scheme::Run,
             _ => Scheme::Ask,
         }
     }
@@ -341,6 +353,11 @@ impl Command {
 ///
 /// It is wrong, or asks for help.
 pub(crate) fn parse(arguments: &[OsString]) -> Result<Cli, clap::Error> {
+    if arguments.get(1).is_some_and(|it| it == Internal::ARGUMENT) {
+        let Internal { global, child } = Internal::try_parse_from(&arguments[1..])?;
+        let command = Command::CrontabChild(child);
+        return Ok(Cli { global, command });
+    }
     Cli::from_arg_matches(&definition().try_get_matches_from(arguments)?)
 }
 

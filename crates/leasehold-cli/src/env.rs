@@ -2,7 +2,8 @@
 
 use std::{
     env,
-    ffi::OsString,
+    ffi::{OsStr, OsString},
+    os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
 };
 
@@ -32,10 +33,14 @@ pub(crate) const OCCURRENCE: &str = "LEASEHOLD_OCCURRENCE";
 /// Set and read: the owners of all the runs around this process, separated by spaces. By it a
 /// nested run of the same name is known.
 pub(crate) const HELD: &str = "LEASEHOLD_HELD";
+/// Read from a crontab: the only user who may run it.
+pub(crate) const USER: &str = "LEASEHOLD_USER";
+/// Set and read: precedes the name of a crontab's variable on its way to the command.
+const WRAPPER: &str = "LEASEHOLD_CRONTAB_";
 /// Read: where the command's program is looked for, as the system does.
 const PATH: &str = "PATH";
 /// Read: the shell that runs the command line of `-c`.
-const SHELL: &str = "SHELL";
+pub(crate) const SHELL: &str = "SHELL";
 /// Read: no colours, when it is set to anything.
 const NO_COLOR: &str = "NO_COLOR";
 
@@ -99,6 +104,24 @@ pub(crate) fn shell() -> OsString {
     env::var_os(SHELL)
         .filter(runs_commands)
         .unwrap_or_else(|| "/bin/sh".into())
+}
+
+/// The inherited value of a setting that a crontab can also have.
+pub(crate) fn get(name: impl AsRef<OsStr>) -> Option<OsString> {
+    env::var_os(name)
+}
+
+/// The name under which a crontab's variable affects no process.
+pub(crate) fn wrapped(name: &OsStr) -> OsString {
+    [WRAPPER.as_ref(), name].into_iter().collect()
+}
+
+/// Each [`wrapped`] variable's name, its original name and its value.
+pub(crate) fn unwrapped() -> impl Iterator<Item = (OsString, OsString, OsString)> {
+    env::vars_os().filter_map(|(wrapped, value)| {
+        let name = OsStr::from_bytes(wrapped.as_bytes().strip_prefix(WRAPPER.as_bytes())?).into();
+        Some((wrapped, name, value))
+    })
 }
 
 /// Whether colours are unwanted.

@@ -7,7 +7,7 @@ use std::{
 };
 
 use crate::{
-    cli::{Cli, Color, Command, Global},
+    cli::{Cli, Color, Command, CrontabChild, Global},
     exit::{Exit, Problem},
     output::{Format, Level, Talk},
 };
@@ -38,6 +38,9 @@ fn main() -> ExitCode {
     let exit = match &arguments[..] {
         [_, first, rest @ ..] if first == child::guard::ARGUMENT => child::guard::run(rest),
         [_, first, command] if first == password::ARGUMENT => password::serve(command),
+        [_, first, announcement, shell, rest @ ..] if first == commands::crontab::EXEC => {
+            commands::crontab::exec(announcement, shell, rest)
+        }
         _ => run(&arguments),
     };
     exit.leave()
@@ -104,6 +107,8 @@ fn dispatch(cli: Cli, talk: &Talk) -> Result<Exit, Problem> {
                 .hint("use --log-format json for messages on stderr"),
         );
     }
+    global.waits_quietly =
+        matches!(&command, Command::CrontabChild(CrontabChild::Call(call)) if call.once);
     match command {
         Command::Fence(args) => commands::fence::run(&args),
         Command::Completions(args) => commands::completions::run(&args),

@@ -21,6 +21,9 @@ const TERMINATING: [Signal; 4] = [
     Signal::SIGQUIT,
 ];
 const USER: [Signal; 2] = [Signal::SIGUSR1, Signal::SIGUSR2];
+/// Ends the wait of a crontab's call, and does nothing once its command has started. It kills a
+/// process that is not ready for it, so it cannot be lost.
+pub(crate) const CANCEL: Signal = Signal::SIGALRM;
 const STOPPING: [Signal; 3] = [Signal::SIGTSTP, Signal::SIGTTIN, Signal::SIGTTOU];
 
 /// The signals of this process. Create it before any thread starts, so that all threads inherit the
@@ -67,6 +70,15 @@ impl Signals {
         Self::receive(&USER, &STOPPING)
     }
 
+    /// As [`Signals::for_command`], and also receives [`CANCEL`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Signals::install`].
+    pub(crate) fn cancellable() -> Result<Self, Problem> {
+        Self::receive(&[USER[0], USER[1], CANCEL], &STOPPING)
+    }
+
     fn receive(user: &[Signal], stopping: &[Signal]) -> Result<Self, Problem> {
         let heeded = |signals: &[Signal]| -> SigSet {
             let signals = signals.iter().copied();
@@ -96,7 +108,7 @@ impl Signals {
                 biased;
                 received = next(&mut self.received, &self.stops) => match received {
                     Received::Stop => self.suspend(),
-                    Received::Sent(signal) if self.had_command && USER.contains(&signal) => {}
+                    Received::Sent(signal) if self.had_command && (USER.contains(&signal) || signal == CANCEL) => {}
                     Received::Sent(signal) | Received::Typed(signal) => return signal,
                 },
                 _ = self.deaths.recv() => while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {},
@@ -111,7 +123,12 @@ impl Signals {
     /// Safe: no signal is lost.
     pub(crate) async fn next_for_command(&mut self) -> Received {
         self.had_command = true;
-        next(&mut self.received, &self.stops).await
+        loop {
+            match next(&mut self.received, &self.stops).await {
+                Received::Sent(CANCEL) => {}
+                received => return received,
+            }
+        }
     }
 
     /// Delivers a pending stop signal, and returns when this process is continued. The kernel

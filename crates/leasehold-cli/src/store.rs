@@ -32,6 +32,7 @@ pub(crate) struct Store {
     /// `None` for what the store has by default.
     prefix: Option<String>,
     has_padded_password: bool,
+    waits_quietly: bool,
     builder: ClientBuilder,
 }
 
@@ -53,12 +54,7 @@ impl Store {
         }
         let by_default = named.is_none();
         let url = named.unwrap_or_else(|| "file:".into());
-        let shown = without_password(&url);
-        if shown.eq_ignore_ascii_case("memory:") {
-            let message = "memory: is a store within one process, and excludes no other process";
-            return Err(Problem::usage(message).hint("use file:PATH or redis://HOST:PORT"));
-        }
-        features::check(&shown)?;
+        check_url(&url)?;
         let prefix = match &global.prefix {
             Some(prefix) => Some(prefix.clone()),
             None => env::prefix()?.inspect(|prefix| warn_if_odd(prefix, talk)),
@@ -93,6 +89,7 @@ impl Store {
             by_default,
             prefix,
             has_padded_password,
+            waits_quietly: global.waits_quietly,
             builder,
         })
     }
@@ -165,7 +162,8 @@ impl Store {
                     left => format!("; trying for another {}", duration::show(left)),
                 };
                 let message = format!("cannot reach {self}: {reason}{goes_on}");
-                talk.say_hinted(Level::Warning, &message, error.as_ref().and_then(Error::hint));
+                let level = if self.waits_quietly { Level::Info } else { Level::Warning };
+                talk.say_hinted(level, &message, error.as_ref().and_then(Error::hint));
                 std::future::pending().await
             } => never,
         }
@@ -210,6 +208,16 @@ impl Store {
             Err(_) => without_password(&self.url),
         }
     }
+}
+
+/// Refuses a store that this program cannot use.
+pub(crate) fn check_url(url: &str) -> Result<(), Problem> {
+    let shown = without_password(url);
+    if shown.eq_ignore_ascii_case("memory:") {
+        let message = "memory: is a store within one process, and excludes no other process";
+        return Err(Problem::usage(message).hint("use file:PATH or redis://HOST:PORT"));
+    }
+    features::check(&shown)
 }
 
 /// An env file easily leaves a prefix empty, quoted or padded, which selects other locks.

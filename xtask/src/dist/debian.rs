@@ -50,7 +50,11 @@ fn package(dist: &Path, program: &Path, arch: &str, launch: Launch<'_>) -> Resul
             .arg("755")
             .arg(tree.join("usr/bin/leasehold")),
     )?;
-    for unit in ["leasehold@.service", "leasehold@.timer"] {
+    for unit in [
+        "leasehold@.service",
+        "leasehold@.timer",
+        "leasehold-crontab@.service",
+    ] {
         let content = own(&format!("packaging/{unit}"))?;
         put(&format!("usr/lib/systemd/system/{unit}"), &content)?;
     }

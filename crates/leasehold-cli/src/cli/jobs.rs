@@ -1,6 +1,9 @@
 //! The options that concern periodic jobs.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    path::PathBuf,
+    time::{Duration, SystemTime},
+};
 
 use clap::{ArgGroup, Args};
 use leasehold::{Cron, JobRecord};
@@ -111,6 +114,10 @@ pub(crate) struct Jobs {
     /// Only jobs whose names begin with this
     #[arg(long, value_name = "PREFIX", conflicts_with = "names")]
     pub(crate) name_prefix: Option<String>,
+    /// Only the recorded jobs of this crontab, in its store; a new job needs a record only after
+    /// its first deadline
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["names", "name_prefix", "forget"])]
+    pub(crate) crontab: Option<PathBuf>,
     /// Exit with 1 if a job failed, was terminated, crashed, is overdue or has just missed an
     /// occurrence, or if a named job has no record
     #[arg(long)]

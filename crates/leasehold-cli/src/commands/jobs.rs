@@ -3,7 +3,7 @@
 use leasehold::{Client, Error, ErrorKind, JobRecord};
 use serde_json::{Map, json};
 
-use super::table::table;
+use super::{crontab::Monitored, table::table};
 use crate::{
     cli::{Global, Jobs},
     duration,
@@ -19,13 +19,18 @@ use crate::{
 ///
 /// The store is unavailable, or has no periodic jobs.
 pub(crate) async fn run(args: &Jobs, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
+    let crontab = args.crontab.as_ref();
+    let crontab = crontab
+        .map(|it| Monitored::load(it, global, talk))
+        .transpose()?;
     let store = Store::find(global, talk)?;
     let client = store.connect().await?;
     if args.forget {
         return forget(&client, &args.names, global, talk).await;
     }
     let (mut jobs, mut missing, mut damaged) = (Vec::new(), Vec::new(), Vec::new());
-    if args.names.is_empty() {
+    let mut pending = Vec::new();
+    if args.names.is_empty() && crontab.is_none() {
         let prefix = args.name_prefix.as_deref().unwrap_or_default();
         (jobs, damaged) = client.jobs_partial(prefix).await?;
         for name in &damaged {
@@ -33,9 +38,12 @@ pub(crate) async fn run(args: &Jobs, global: &Global, talk: &Talk) -> Result<Exi
             talk.say_hinted(Level::Warning, &message, Some(&repair(name)));
         }
     }
-    for name in &args.names {
+    for name in crontab.as_ref().map_or(&args.names, |it| &it.names) {
         match client.job(name).await {
             Ok(Some(job)) => jobs.push(job),
+            Ok(None) if crontab.as_ref().is_some_and(|it| it.new.contains(name)) => {
+                pending.push(name)
+            }
             Ok(None) => missing.push(name),
             Err(error) => damaged.push(report_damage(name, error, talk)?),
         }
@@ -43,12 +51,14 @@ pub(crate) async fn run(args: &Jobs, global: &Global, talk: &Talk) -> Result<Exi
     jobs.iter_mut().for_each(|job| args.overdue.apply(job));
     let is_complete =
         missing.is_empty() && damaged.is_empty() && !(args.fail_if_empty && jobs.is_empty());
-    let is_healthy = is_complete && jobs.iter().all(records::is_healthy);
+    let has_errors = crontab.as_ref().is_some_and(|it| it.has_errors);
+    let is_healthy = is_complete && !has_errors && jobs.iter().all(records::is_healthy);
     if global.json {
         let mut object = store.object();
         object.insert("healthy".into(), is_healthy.into());
         object.insert("jobs".into(), jobs.iter().map(records::object).collect());
         object.insert("missing".into(), json!(missing));
+        object.insert("pending".into(), json!(pending));
         object.insert("damaged".into(), json!(damaged));
         output::json(object)?;
     } else {
@@ -56,21 +66,17 @@ pub(crate) async fn run(args: &Jobs, global: &Global, talk: &Talk) -> Result<Exi
         if !jobs.is_empty() {
             talk.say(Level::Info, format!("jobs in {store}"));
             text = listing(&jobs, global.verbose > 0);
-        } else if missing.is_empty() && damaged.is_empty() {
-            let which = args
-                .name_prefix
-                .as_ref()
-                .map(|it| format!(" that begins with {}", word(it)));
-            text = format!(
-                "no job{} has a record in {store}\n",
-                which.unwrap_or_default()
-            );
+        } else if missing.is_empty() && pending.is_empty() && damaged.is_empty() {
+            let which = args.name_prefix.as_deref().map(word);
+            let which = which.map_or_else(String::new, |it| format!(" that begins with {it}"));
+            text = format!("no job{which} has a record in {store}\n");
         }
-        text.extend(
-            missing
-                .iter()
-                .map(|name| format!("{}: no record in {store}\n", word(name))),
-        );
+        for name in missing {
+            text += &format!("{}: no record in {store}\n", word(name));
+        }
+        for name in pending {
+            text += &format!("{}: its first run is not due yet\n", word(name));
+        }
         output::data(&text)?;
     }
     Ok(if !damaged.is_empty() {

@@ -34,6 +34,9 @@ pub(crate) fn run(args: &cli::Man) -> Result<Exit, Problem> {
     for subcommand in root.get_subcommands() {
         let name = format!("leasehold-{}", subcommand.get_name());
         write(subcommand.clone(), &name)?;
+        for nested in subcommand.get_subcommands() {
+            write(nested.clone(), &format!("{name}-{}", nested.get_name()))?;
+        }
     }
     write(root.clone(), "leasehold")?;
     output::data(&written)?;

@@ -7,6 +7,7 @@ use crate::{
 };
 
 pub(crate) mod completions;
+pub(crate) mod crontab;
 pub(crate) mod fence;
 pub(crate) mod man;
 pub(crate) mod schedule;
@@ -52,6 +53,8 @@ pub(crate) async fn run_async(
         Command::Status(args) => status::run(&args, global, talk).await,
         Command::List(args) => list::run(&args, global, talk).await,
         Command::Jobs(args) => Box::pin(jobs::run(&args, global, talk)).await,
+        Command::Crontab(args) => Box::pin(crontab::run(&args, global, talk)).await,
+        Command::CrontabChild(args) => Box::pin(crontab::run_child(args, global, talk)).await,
         Command::Watch(args) => Box::pin(watch::run(&args, global, talk)).await,
         #[cfg(feature = "serve")]
         Command::Serve(args) => Box::pin(serve::run(&args, global, talk)).await,

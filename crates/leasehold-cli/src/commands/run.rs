@@ -19,7 +19,15 @@ use crate::{
 ///
 /// The command was not run.
 pub(crate) async fn run(args: &Run, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
-    let mut signals = Signals::for_command()?;
+    run_with(args, global, talk, Signals::for_command()?).await
+}
+
+pub(super) async fn run_with(
+    args: &Run,
+    global: &Global,
+    talk: &Talk,
+    mut signals: Signals,
+) -> Result<Exit, Problem> {
     let mut names = vec![args.name.clone()];
     names.extend(args.also.iter().cloned());
     let under = Under {

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 
 pub(crate) use self::{
     screen::{Key, Screen},
-    talk::{Format, Level, Talk},
+    talk::{Format, Level, Stream, Talk},
 };
 
 pub(crate) mod events;
@@ -25,11 +25,12 @@ use crate::exit::Problem;
 ///
 /// Stdout cannot be written to for another reason, such as a full disk.
 pub(crate) fn print(text: &str) -> io::Result<bool> {
+    print_bytes(text.as_bytes())
+}
+
+fn print_bytes(bytes: &[u8]) -> io::Result<bool> {
     let mut stdout = io::stdout().lock();
-    match stdout
-        .write_all(text.as_bytes())
-        .and_then(|()| stdout.flush())
-    {
+    match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
         Err(error) => Err(error),
@@ -42,7 +43,12 @@ pub(crate) fn print(text: &str) -> io::Result<bool> {
 ///
 /// Stdout cannot be written to. That nobody reads it any more is no error.
 pub(crate) fn data(text: &str) -> Result<(), Problem> {
-    match print(text) {
+    bytes(text.as_bytes())
+}
+
+/// As [`data`], in any encoding.
+pub(crate) fn bytes(bytes: &[u8]) -> Result<(), Problem> {
+    match print_bytes(bytes) {
         Ok(_) => Ok(()),
         Err(error) => Err(Problem::usage(format!("cannot write to stdout: {error}"))),
     }

@@ -77,6 +77,13 @@ impl Format {
     }
 }
 
+/// Where a job has written its output.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Stream {
+    Stdout,
+    Stderr,
+}
+
 /// The way to stderr.
 ///
 /// A thread of its own writes, so that a terminal that was stopped with Ctrl-S, or a pipe that
@@ -157,6 +164,28 @@ impl Talk {
             };
             self.send(format!("\n{on}hint:{off} {hint}\n"));
         }
+    }
+
+    /// Prints a line of a job's output to the same stream, with the job's name. Unlike a message,
+    /// it is never dropped, so this blocks.
+    pub(crate) fn relay(&self, job: &str, stream: Stream, line: &[u8]) {
+        let (name, mut sink): (_, Box<dyn Write>) = match stream {
+            Stream::Stdout => ("stdout", Box::new(io::stdout().lock())),
+            Stream::Stderr => ("stderr", Box::new(io::stderr().lock())),
+        };
+        let line = match self.format {
+            Format::Text => [super::word(job).as_bytes(), b": ", line, b"\n"].concat(),
+            Format::Json => {
+                let facts = [("job".into(), json!(job)), ("stream".into(), json!(name))];
+                json_line(
+                    Level::Info,
+                    &String::from_utf8_lossy(line),
+                    Map::from_iter(facts),
+                )
+                .into()
+            }
+        };
+        let _ = sink.write_all(&line);
     }
 
     /// Waits until everything said so far is written, or a second is over.

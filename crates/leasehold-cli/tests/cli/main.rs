@@ -11,6 +11,7 @@
 #[cfg(feature = "serve")]
 mod browser;
 mod bucket;
+mod crontab;
 mod descendants;
 mod doctor;
 mod fence;

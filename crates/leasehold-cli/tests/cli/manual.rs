@@ -4,16 +4,28 @@ use std::{collections::BTreeSet, fs};
 
 use super::kit::{Store, bare, finish};
 
-/// The subcommands, from the help of the command.
+/// The subcommands at every level, from the help.
 fn subcommands() -> Vec<String> {
-    let help = finish(bare().arg("--help")).stdout;
-    let commands = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-    commands
-        .take_while(|line| !line.is_empty())
-        .filter_map(|line| line.split_whitespace().next())
-        .filter(|word| *word != "help")
-        .map(Into::into)
-        .collect()
+    let (mut all, mut next) = (vec![String::new()], 0);
+    while let Some(parent) = all.get(next).cloned() {
+        let help = help(&parent);
+        let commands = help.lines().skip_while(|line| *line != "Commands:").skip(1);
+        let names = commands
+            .take_while(|line| !line.is_empty())
+            .filter_map(|line| line.split_whitespace().next())
+            .filter(|word| *word != "help");
+        all.extend(names.map(|name| format!("{parent} {name}").trim().to_owned()));
+        next += 1;
+    }
+    all.split_off(1)
+}
+
+fn help(subcommand: &str) -> String {
+    finish(bare().args(subcommand.split_whitespace()).arg("--help")).stdout
+}
+
+fn page_name(subcommand: &str) -> String {
+    format!("leasehold-{}.1", subcommand.replace(' ', "-"))
 }
 
 /// The long options that `text` has.
@@ -31,10 +43,7 @@ fn every_subcommand_has_a_manual_page_with_the_options_of_its_help() {
     let directory = store.path().join("man/man1");
     let said = finish(bare().arg("man").arg(&directory));
     assert_eq!((said.code(), said.stderr.as_str()), (0, ""));
-    let mut expected: BTreeSet<String> = subcommands()
-        .iter()
-        .map(|name| format!("leasehold-{name}.1"))
-        .collect();
+    let mut expected: BTreeSet<String> = subcommands().iter().map(|name| page_name(name)).collect();
     expected.insert("leasehold.1".into());
     let written: BTreeSet<String> = fs::read_dir(&directory)
         .unwrap()
@@ -43,8 +52,8 @@ fn every_subcommand_has_a_manual_page_with_the_options_of_its_help() {
     assert_eq!(written, expected);
     assert_eq!(said.stdout.lines().count(), written.len());
     for name in subcommands() {
-        let page = fs::read_to_string(directory.join(format!("leasehold-{name}.1"))).unwrap();
-        let help = finish(bare().args([name.as_str(), "--help"])).stdout;
+        let page = fs::read_to_string(directory.join(page_name(&name))).unwrap();
+        let help = help(&name);
         let fonts = ["\\fB", "\\fR", "\\fI"];
         let plain = fonts
             .iter()
@@ -65,8 +74,11 @@ fn completions_know_every_subcommand_and_option() {
         let said = finish(bare().args(["completions", shell]));
         assert_eq!((said.code(), said.stderr.as_str()), (0, ""));
         for name in subcommands() {
-            assert!(said.stdout.contains(&name), "{shell}: {name}");
-            let help = finish(bare().args([name.as_str(), "--help"])).stdout;
+            assert!(
+                name.split(' ').all(|it| said.stdout.contains(it)),
+                "{shell}: {name}"
+            );
+            let help = help(&name);
             for option in options(&help) {
                 // Text in the help may name options of other commands.
                 let bare_option = option.trim_start_matches('-');
@@ -77,6 +89,7 @@ fn completions_know_every_subcommand_and_option() {
             }
         }
         assert!(!said.stdout.contains("__guard"), "{shell}");
+        assert!(!said.stdout.contains("--late"), "{shell}");
     }
     assert_eq!(finish(bare().args(["completions", "tcsh"])).code(), 2);
 }

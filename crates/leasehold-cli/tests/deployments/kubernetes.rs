@@ -23,6 +23,7 @@ pub(crate) mod kubeconfig;
 
 const PAGE: &str = concat!(
     include_str!("../../../../docs/kubernetes.md"),
+    include_str!("../../../../docs/crontab.md"),
     include_str!("../../../../docs/scheduled-jobs.md")
 );
 const FLOW_CONTROL: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";

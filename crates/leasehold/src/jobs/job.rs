@@ -306,6 +306,20 @@ impl OncePer {
         client.record_unstarted(name, plan, Some(status)).await
     }
 
+    /// For the CLI's crontab: whether the current occurrence of a cron job is within its deadline
+    /// and has not been used up. It takes no lock.
+    #[doc(hidden)]
+    #[cfg(feature = "cron")]
+    pub async fn is_due(&self) -> Result<bool> {
+        let Timing::Cron(cron) = &self.timing else {
+            return Ok(false);
+        };
+        Ok(occurrence::Call::new(self, cron, &[])?
+            .plan_if_due()
+            .await?
+            .is_some())
+    }
+
     /// Marks the run under `guard` as successful, so that its release uses up the period. Only
     /// needed after [`with_retry_failed`](Self::with_retry_failed) or
     /// [`with_record`](Self::with_record).

@@ -24,6 +24,10 @@ fn the_units_are_valid_and_leave_signalling_the_command_to_leasehold() {
             "leasehold@.timer",
             include_str!("../../../../../packaging/leasehold@.timer"),
         ),
+        (
+            "leasehold-crontab@.service",
+            include_str!("../../../../../packaging/leasehold-crontab@.service"),
+        ),
         ("report.service", documented.unwrap()),
     ] {
         assert_eq!(
@@ -39,7 +43,9 @@ fn the_units_are_valid_and_leave_signalling_the_command_to_leasehold() {
     let said = finish(&mut verify);
     assert_eq!(said.code(), 0, "{said:?}");
     assert!(
-        !said.stderr.contains("leasehold@") && !said.stderr.contains("report."),
+        !said.stderr.contains("leasehold@")
+            && !said.stderr.contains("crontab@")
+            && !said.stderr.contains("report."),
         "{said:?}"
     );
 }

@@ -1,0 +1,100 @@
+//! The options of `leasehold crontab`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Parser, Subcommand};
+
+use super::{Global, Run};
+
+#[derive(Args, Debug)]
+#[command(after_help = AFTER_HELP)]
+pub(crate) struct Crontab {
+    #[command(subcommand)]
+    pub(crate) action: CrontabAction,
+}
+
+const AFTER_HELP: &str = "\
+Example, a crontab with a store, a time zone and one job:
+  LEASEHOLD_URL=redis://locks.internal
+  CRON_TZ=Europe/Berlin
+  # leasehold: backup
+  30 2 * * *  pg_dump app | gzip > /shared/app.gz";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum CrontabAction {
+    /// Print a crontab with a name for each job and a time zone
+    ///
+    /// All else stays as it is. Notes on stderr say what needs a decision.
+    ///
+    /// Exit status: 0, 1 if a line is invalid, 2 error.
+    Import(CrontabImport),
+    /// Report invalid lines, and print each job's next run; needs no store
+    ///
+    /// Exit status: 0, 1 if a line is invalid, 2 error.
+    Check {
+        /// The crontab, or - for stdin
+        file: PathBuf,
+    },
+    /// Run each line of a crontab on one of the hosts that have the same file
+    ///
+    /// It stays in the foreground, logs each job's start, output and end, and rereads the file when
+    /// that changes. TERM lets running jobs finish, and a second signal terminates them.
+    ///
+    /// Exit status: 0, with --once 1 if a job failed or an invalid line was reported; 2 error.
+    Run {
+        /// The crontab
+        file: PathBuf,
+        /// Run what is due in this minute, print only the jobs' output, and exit; for cron to call
+        /// every minute
+        #[arg(long)]
+        once: bool,
+    },
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct CrontabImport {
+    /// The crontab, or - for stdin
+    #[arg(default_value = "-")]
+    pub(crate) file: PathBuf,
+    /// The time zone of its schedules, such as Europe/Berlin or UTC [default: this host's]
+    #[arg(long, value_name = "ZONE")]
+    pub(crate) timezone: Option<String>,
+    /// For a system crontab: keep this user's lines, and drop the column of users
+    #[arg(long, value_name = "USER")]
+    pub(crate) user: Option<String>,
+}
+
+/// The command line of the runner's child processes, which help and completions do not show.
+#[derive(Debug, Parser)]
+pub(crate) struct Internal {
+    #[command(flatten)]
+    pub(super) global: Global,
+    #[command(subcommand)]
+    pub(super) child: CrontabChild,
+}
+
+impl Internal {
+    /// The first argument that selects it.
+    pub(crate) const ARGUMENT: &str = "__crontab";
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum CrontabChild {
+    Call(Box<CrontabCall>),
+    Late {
+        /// Each job's arguments, as JSON.
+        jobs: Vec<String>,
+    },
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct CrontabCall {
+    /// The occurrence's own minute is over.
+    #[arg(long)]
+    pub(crate) late: bool,
+    /// Cron mails what it prints.
+    #[arg(long)]
+    pub(crate) once: bool,
+    #[command(flatten)]
+    pub(crate) run: Run,
+}

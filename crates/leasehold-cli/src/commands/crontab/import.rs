@@ -1,0 +1,300 @@
+//! `leasehold crontab import`: adds names and the time zone, and keeps all other bytes.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    io::{self, IsTerminal},
+    path::Path,
+};
+
+use leasehold::Cron;
+use nix::unistd::User;
+
+use super::{
+    file::{self, Crontab, Finding, Job, TIMEZONE},
+    shell,
+    syntax::{self, ANNOTATION, BOM, Entry, Kind, Line},
+};
+use crate::{
+    cli::CrontabImport,
+    env,
+    exit::{Exit, Problem},
+    output::{self, Level, Talk, word},
+};
+
+const CLOSING_NOTES: [&str; 2] = [
+    "each line will run on one host, and not always the same; move work on local files, such as \
+     log rotation, back to each host's own crontab",
+    "remove the old lines from cron on every host before you start the runner on any",
+];
+
+pub(super) fn run(args: &CrontabImport, talk: &Talk) -> Result<Exit, Problem> {
+    if args.file == Path::new("-") && io::stdin().is_terminal() {
+        let hint = "give a file, or run crontab -l | leasehold crontab import > app.cron";
+        return Err(Problem::usage("no crontab is given").hint(hint));
+    }
+    let (text, _) = file::read(&args.file)?;
+    let (converted, mut notes) = convert(&text, args)?;
+    output::bytes(&converted)?;
+    let crontab = Crontab::parse(&converted)?;
+    notes.extend(crontab.jobs.iter().flat_map(advise));
+    notes.extend(unknown_programs(&crontab.jobs));
+    notes.sort_by_key(|it| it.line);
+    // The line numbers are those of the output, which is the file that the user will edit.
+    (notes.iter()).for_each(|it| it.report(Level::Note, "output", talk));
+    crontab.report_errors("output", talk);
+    if converted != text {
+        CLOSING_NOTES
+            .iter()
+            .for_each(|it| talk.say(Level::Note, it));
+    }
+    Ok(if crontab.errors.is_empty() {
+        Exit::YES
+    } else {
+        Exit::NO
+    })
+}
+
+/// The new file, and notes about the changes.
+pub(super) fn convert(
+    text: &[u8],
+    args: &CrontabImport,
+) -> Result<(Vec<u8>, Vec<Finding>), Problem> {
+    let lines = syntax::lines(text);
+    let user = user_column(&lines, args)?;
+    let mut output = Output {
+        text: Vec::from(if text.starts_with(BOM) { BOM } else { &[] }),
+        has_crlf: lines.first().is_some_and(|it| it.raw.ends_with(b"\r\n")),
+        ..Output::default()
+    };
+    if lacks_timezone(&lines) {
+        let zone = args.timezone.clone().map_or_else(host_timezone, Ok)?;
+        Cron::new("@daily", &zone)?;
+        if args.timezone.is_none() {
+            let hint = "change it if the crontab comes from a host in another zone";
+            output.note(format!("{zone} is this host's time zone"), hint);
+        }
+        output.add(&format!("{TIMEZONE}={zone}"));
+    }
+    if let Some(user) = &user {
+        let message = format!(
+            "the column of users is dropped, and only {} may run this file",
+            word(user)
+        );
+        output.note(message, "start the runner as that user");
+        output.add(&format!("{}={user}", env::USER));
+    }
+    let mut names = Names::new(&lines);
+    for line in &lines {
+        match &line.kind {
+            Kind::Job(entry) => output.job(line, entry, user.as_deref(), &mut names),
+            _ => output.copy(&[line.raw]),
+        }
+    }
+    Ok((output.text, output.notes))
+}
+
+#[derive(Default)]
+struct Output {
+    text: Vec<u8>,
+    lines: usize,
+    has_crlf: bool,
+    notes: Vec<Finding>,
+}
+
+impl Output {
+    fn job(&mut self, line: &Line<'_>, entry: &Entry<'_>, user: Option<&str>, names: &mut Names) {
+        let (first, rest) = syntax::split_word(entry.command);
+        if user.is_some_and(|it| it.as_bytes() != first) {
+            let hint = "import it into a file of its own, with --user";
+            self.note("the line is another user's, and is commented out", hint);
+            return self.copy(&[b"# ", line.raw]);
+        }
+        if entry.schedule == "@reboot" {
+            let hint = "keep it in each host's own crontab";
+            self.note("@reboot concerns one host, and is commented out", hint);
+            return self.copy(&[b"# ", line.raw]);
+        }
+        let command = if user.is_some() { rest } else { entry.command };
+        if entry.annotation.is_none() {
+            let name = names.claim(&shell::name(&shell_text(command)));
+            let also = names
+                .locks
+                .get(&line.number)
+                .map(|it| format!(" --also {it}"));
+            self.add(&format!(
+                "# {ANNOTATION} {name}{}",
+                also.unwrap_or_default()
+            ));
+        }
+        let ending = line
+            .raw
+            .iter()
+            .rev()
+            .take_while(|it| b"\r\n".contains(it))
+            .count();
+        let start = line.raw.len() - ending - entry.command.len();
+        let dropped = entry.command.len() - command.len();
+        self.copy(&[&line.raw[..start], &line.raw[start + dropped..]]);
+    }
+
+    fn add(&mut self, line: &str) {
+        let ending = if self.has_crlf { "\r\n" } else { "\n" };
+        self.copy(&[line.as_bytes(), ending.as_bytes()]);
+    }
+
+    fn copy(&mut self, parts: &[&[u8]]) {
+        self.text.extend(parts.concat());
+        self.lines += 1;
+    }
+
+    /// About the next line.
+    fn note(&mut self, message: impl Into<String>, hint: &str) {
+        self.notes.push(Finding::new(self.lines + 1, message, hint));
+    }
+}
+
+/// The names of jobs and locks that are in use.
+struct Names {
+    taken: BTreeSet<String>,
+    /// For each line that shares a lock file with another, the lock that replaces the file.
+    locks: BTreeMap<usize, String>,
+}
+
+impl Names {
+    fn new(lines: &[Line<'_>]) -> Self {
+        let annotations = entries(lines).filter_map(|(_, it)| file::words(it.annotation?));
+        let mut names = Self {
+            taken: annotations.flatten().collect(),
+            locks: BTreeMap::new(),
+        };
+        let commands = entries(lines).map(|(line, it)| (line, shell_text(it.command)));
+        let commands = Vec::from_iter(commands);
+        for (file, lines) in shell::shared_lock_files(commands.iter().map(|it| (it.0, &*it.1))) {
+            let lock = names.claim(&shell::lock_name(file));
+            (names.locks).extend(lines.into_iter().map(|it| (it, lock.clone())));
+        }
+        names
+    }
+
+    fn claim(&mut self, name: &str) -> String {
+        let (mut unique, mut number) = (name.to_owned(), 1);
+        while !self.taken.insert(unique.clone()) {
+            number += 1;
+            unique = format!("{name}-{number}");
+        }
+        unique
+    }
+}
+
+fn entries<'a>(lines: &'a [Line<'a>]) -> impl Iterator<Item = (usize, &'a Entry<'a>)> {
+    lines.iter().filter_map(|line| match &line.kind {
+        Kind::Job(entry) => Some((line.number, entry)),
+        _ => None,
+    })
+}
+
+fn shell_text(command: &[u8]) -> String {
+    String::from_utf8_lossy(&syntax::split_input(command).0).into()
+}
+
+fn sets(line: &Line<'_>, variable: &str) -> bool {
+    matches!(line.kind, Kind::Variable(name, _) if name == variable.as_bytes())
+}
+
+fn lacks_timezone(lines: &[Line<'_>]) -> bool {
+    let end = lines.iter().position(|it| sets(it, TIMEZONE));
+    entries(&lines[..end.unwrap_or(lines.len())]).any(|(_, entry)| {
+        let words = entry.annotation.and_then(file::words);
+        !words.is_some_and(|it| file::has_option(&it, "--timezone"))
+    })
+}
+
+/// The zone of this host's cron, which ignores the `TZ` of a user's shell.
+fn host_timezone() -> Result<String, Problem> {
+    let linked = fs::read_link("/etc/localtime").ok();
+    let linked = linked.and_then(|it| Some(it.to_str()?.split_once("zoneinfo/")?.1.to_owned()));
+    let zone = linked.or_else(|| Some(fs::read_to_string("/etc/timezone").ok()?.trim().into()));
+    let zone = zone.or_else(|| (!Path::new("/etc/localtime").exists()).then(|| "UTC".into()));
+    zone.map(|it| it.replace("Etc/UTC", "UTC")).ok_or_else(|| {
+        Problem::usage("this host's time zone has no name")
+            .hint("give the crontab's zone, as in --timezone Europe/Berlin")
+    })
+}
+
+/// The user whose lines to keep, if this is a system crontab.
+fn user_column(lines: &[Line<'_>], args: &CrontabImport) -> Result<Option<String>, Problem> {
+    if lines.iter().any(|it| sets(it, env::USER)) {
+        return Ok(None);
+    }
+    let first_word =
+        |it: &Entry<'_>| String::from_utf8_lossy(syntax::split_word(it.command).0).into_owned();
+    let unnamed = entries(lines).filter(|it| it.1.annotation.is_none());
+    let words: BTreeSet<String> = unnamed.map(|it| first_word(it.1)).collect();
+    if let Some(user) = &args.user {
+        if !entries(lines).any(|it| first_word(it.1) == *user) {
+            let message = format!("no line has the user {} after its schedule", word(user));
+            let hint = "--user is for a system crontab, such as /etc/crontab";
+            return Err(Problem::usage(message).hint(hint));
+        }
+        return Ok(Some(user.clone()));
+    }
+    let is_user =
+        |it: &&String| User::from_name(it).is_ok_and(|it| it.is_some()) && !is_program(it);
+    match Vec::from_iter(words.iter().filter(is_user).map(String::as_str))[..] {
+        [] => Ok(None),
+        ["root"] if words.len() == 1 => Ok(Some("root".into())),
+        ref users => Err(Problem::usage(format!(
+            "this looks like a system crontab, with lines of {}, and the runner changes no user",
+            users.join(", ")
+        ))
+        .hint(
+            "import one file per user, with --user USER; if that word is a command, give its path",
+        )),
+    }
+}
+
+fn is_program(name: &str) -> bool {
+    (env::search_path().iter()).any(|it| it.join(name).is_file())
+}
+
+/// What the user has to decide about a job.
+fn advise(job: &Job) -> Vec<Finding> {
+    let command = String::from_utf8_lossy(&job.command);
+    let mut notes = Vec::new();
+    let mut note = |message: &str, hint: &str| notes.push(Finding::new(job.line, message, hint));
+    if let Some(wrapper) = shell::lock_wrapper(&command) {
+        note(
+            &format!("{wrapper} excludes other processes only on its own host"),
+            "a job never overlaps itself, and lines that must exclude each other need the same --also",
+        );
+    }
+    if shell::calls_leasehold(&command) {
+        note(
+            "the command calls leasehold",
+            "if that schedules the job, move its name and options into the comment, and keep only the command",
+        );
+    }
+    if shell::ends_in_background(&command) {
+        note(
+            "the job lasts until its background process has ended",
+            "remove the &, or start a daemon with setsid",
+        );
+    }
+    notes
+}
+
+/// A user whom this host does not know looks like a command that it does not have.
+fn unknown_programs(jobs: &[Job]) -> impl Iterator<Item = Finding> {
+    let mut seen = BTreeSet::new();
+    jobs.iter().filter_map(move |job| {
+        let (first, rest) = syntax::split_word(&job.command);
+        let is_plain = |it: &u8| it.is_ascii_alphanumeric() || b"_-".contains(it);
+        let name = str::from_utf8(first).ok()?;
+        let is_new = first.iter().all(is_plain) && !rest.is_empty() && seen.insert(name);
+        (is_new && !shell::is_builtin(name) && !is_program(name)).then(|| {
+            let hint = "if it is a user, import the original again with --user";
+            Finding::new(job.line, format!("{name} is not in this host's PATH"), hint)
+        })
+    })
+}

@@ -1,0 +1,48 @@
+//! `leasehold crontab`: the same crontab on every host, with each line run once.
+//!
+//! The [`runner`] is a clock without state or connection. For each job that is due it starts a
+//! [`call`], which is `leasehold run --cron`, so the library alone decides who runs. To find the
+//! occurrences that may still start [`late`], it starts one process that asks the store.
+
+pub(crate) use self::{
+    call::{EXEC, exec},
+    monitor::Monitored,
+};
+use crate::{
+    cli::{Crontab, CrontabAction, CrontabChild, Global},
+    exit::{Exit, Problem},
+    output::Talk,
+};
+
+mod call;
+mod check;
+mod file;
+mod import;
+mod late;
+mod monitor;
+mod relay;
+mod runner;
+mod settings;
+mod shell;
+mod syntax;
+#[cfg(test)]
+mod tests;
+
+pub(super) async fn run(args: &Crontab, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
+    match &args.action {
+        CrontabAction::Import(args) => import::run(args, talk),
+        CrontabAction::Check { file } => check::run(file, global, talk),
+        CrontabAction::Run { file, once } => runner::run(file, *once, global, talk).await,
+    }
+}
+
+pub(super) async fn run_child(
+    args: CrontabChild,
+    global: &Global,
+    talk: &Talk,
+) -> Result<Exit, Problem> {
+    match args {
+        CrontabChild::Call(args) => call::run(*args, global, talk).await,
+        CrontabChild::Late { jobs } => late::run(&jobs, global, talk).await,
+    }
+}

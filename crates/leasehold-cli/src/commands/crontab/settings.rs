@@ -1,0 +1,136 @@
+//! Which store a crontab uses. Options, the environment and the file must agree on it.
+
+use std::{
+    collections::BTreeMap, ffi::OsString, io, os::unix::process::CommandExt, process::Command,
+};
+
+use leasehold::Client;
+use nix::unistd::{User, geteuid};
+
+use super::file::Crontab;
+use crate::{
+    cli::{Global, Internal},
+    env,
+    exit::Problem,
+    os,
+    output::{Format, escape},
+    store,
+};
+
+/// The `LEASEHOLD_*` variables of the runner's child processes.
+pub(super) struct Settings(BTreeMap<OsString, OsString>);
+
+impl Settings {
+    pub(super) fn of(crontab: &Crontab, global: &Global) -> Result<Self, Problem> {
+        let options = [
+            (env::URL, "--url", &global.url),
+            (env::PREFIX, "--prefix", &global.prefix),
+        ];
+        let options = options.into_iter().filter_map(|(name, option, value)| {
+            Some((name.into(), value.as_ref()?.into(), option.to_owned()))
+        });
+        let lines = (crontab.settings.iter()).map(|it| {
+            (
+                it.name.clone(),
+                it.value.clone(),
+                format!("line {}", it.line),
+            )
+        });
+        let mut settings = BTreeMap::<OsString, (OsString, String)>::new();
+        for (name, value, source) in options.chain(lines) {
+            let inherited = env::get(&name).map(|it| (it, "the environment".to_owned()));
+            if let Some((other, earlier)) = settings.get(&name).or(inherited.as_ref())
+                && *other != value
+            {
+                let name = escape(&name.to_string_lossy());
+                let message = format!("{earlier} and {source} disagree about {name}");
+                return Err(Problem::usage(message).hint("set it in one place only"));
+            }
+            settings.insert(name, (value, source));
+        }
+        let settings = Self(
+            settings
+                .into_iter()
+                .map(|(name, it)| (name, it.0))
+                .collect(),
+        );
+        if let Some(url) = settings.get(env::URL) {
+            store::check_url(&url)?;
+            Client::builder().connect_lazy(&url)?;
+        }
+        Ok(settings)
+    }
+
+    /// Refuses the implicit local store, with which every host would run every job.
+    pub(super) fn require_store(&self) -> Result<(), Problem> {
+        self.get(env::URL).map(drop).ok_or_else(|| {
+            Problem::usage("no store is given").hint(
+                "put a line such as LEASEHOLD_URL=redis://locks.internal into the file, or set it \
+                 in the environment; for a single host, use LEASEHOLD_URL=file:",
+            )
+        })
+    }
+
+    /// Refuses another user than the one that the file names.
+    pub(super) fn require_user(&self) -> Result<(), Problem> {
+        let Some(name) = self.get(env::USER) else {
+            return Ok(());
+        };
+        if User::from_name(&name).is_ok_and(|it| it.is_some_and(|it| it.uid == geteuid())) {
+            return Ok(());
+        }
+        let message = format!("the crontab is for the user {}", escape(&name));
+        Err(Problem::usage(message).hint(format!("run it as that user, or change {}", env::USER)))
+    }
+
+    /// Whether this process has them in its own environment.
+    pub(super) fn are_inherited(&self) -> bool {
+        self.0.keys().all(|it| env::get(it).is_some())
+    }
+
+    /// This program, with the settings.
+    pub(super) fn program(&self) -> io::Result<Command> {
+        let mut command = Command::new(os::program()?);
+        command.arg0("leasehold").envs(&self.0);
+        Ok(command)
+    }
+
+    /// A child process of the runner, with the settings and the global options.
+    pub(super) fn child(
+        &self,
+        subcommand: &str,
+        global: &Global,
+        format: Format,
+    ) -> io::Result<Command> {
+        let mut command = self.program()?;
+        command.args([
+            Internal::ARGUMENT,
+            subcommand,
+            "--log-format",
+            format.word(),
+        ]);
+        for (option, timeout) in [
+            ("connect", global.connect_timeout),
+            ("call", global.call_timeout),
+        ] {
+            command.arg(format!("--{option}-timeout={}ms", timeout.as_millis()));
+        }
+        command.args(global.prefix.iter().map(|it| format!("--prefix={it}")));
+        if let Some(path) = &global.password_file {
+            command.arg("--password-file").arg(path);
+        }
+        if let Some(script) = &global.password_command {
+            command.arg("--password-command").arg(script);
+        }
+        command.args(global.quiet.then_some("-q"));
+        command.args((0..global.verbose).map(|_| "-v"));
+        // Ctrl-C must reach only the runner.
+        command.process_group(0);
+        Ok(command)
+    }
+
+    fn get(&self, name: &str) -> Option<String> {
+        let value = self.0.get(&OsString::from(name)).cloned();
+        Some(value.or_else(|| env::get(name))?.to_string_lossy().into())
+    }
+}

@@ -1,0 +1,138 @@
+//! Guesses about a shell command, for `import` and `check`. No run depends on them.
+
+use std::{collections::BTreeMap, path::Path};
+
+/// They prepare or test something, so a later command says more about the job.
+const PRELIMINARIES: [&str; 14] = [
+    ".", "[", "[[", "cd", "command", "echo", "export", "for", "if", "set", "sleep", "source",
+    "test", "umask",
+];
+/// They run their arguments.
+const LAUNCHERS: [&str; 24] = [
+    "!", "bash", "bundle", "chronic", "cronic", "dash", "do", "env", "exec", "ionice", "nice",
+    "node", "nohup", "perl", "php", "python", "ruby", "run", "setsid", "sh", "sudo", "then",
+    "time", "timeout",
+];
+/// Their first argument names a task. That of another program could be a secret.
+const TASK_RUNNERS: [&str; 11] = [
+    "artisan", "certbot", "console", "drush", "git", "make", "manage", "occ", "rails", "rake", "wp",
+];
+const LOCK_WRAPPERS: [&str; 8] = [
+    "flock",
+    "lckdo",
+    "lockf",
+    "lockrun",
+    "run-one",
+    "setlock",
+    "solo",
+    "with-lock-ex",
+];
+
+/// A readable name for the job that runs `command`.
+pub(super) fn name(command: &str) -> String {
+    let command = &without_assignments(command);
+    let lock_file = lock_file(command);
+    let named = command.split([';', '|', '&']).find_map(|simple| {
+        let mut words = words(simple).skip_while(|&it| {
+            let program = stem(it).trim_end_matches(|it: char| it.is_ascii_digit());
+            it.starts_with(|it: char| it.is_ascii_digit() || "-<>".contains(it))
+                || (LAUNCHERS.contains(&program) && !it.contains(".s"))
+                || LOCK_WRAPPERS.contains(&program)
+                || Some(it) == lock_file
+        });
+        let path = words.next().filter(|it| !PRELIMINARIES.contains(it))?;
+        let folder = Path::new(path).parent().and_then(Path::to_str).map(stem);
+        let task = words.next().filter(|it| !it.starts_with(['-', '>']));
+        let name = match (stem(path), folder, task) {
+            (program, _, Some(task)) if TASK_RUNNERS.contains(&program) => {
+                [program, task].join("-")
+            }
+            (program @ ("cron" | "index" | "main" | "run"), Some(folder), _) => {
+                [folder, program].join("-")
+            }
+            (program, ..) => program.into(),
+        };
+        Some(slug(&name)).filter(|it| !it.is_empty())
+    });
+    named.unwrap_or_else(|| "job".into())
+}
+
+/// A name for the lock that replaces a lock file.
+pub(super) fn lock_name(file: &str) -> String {
+    slug(&format!("{}-lock", stem(file)))
+}
+
+/// The program that limits `command` to one run at a time on its host.
+pub(super) fn lock_wrapper(command: &str) -> Option<&str> {
+    words(command)
+        .map(basename)
+        .find(|it| LOCK_WRAPPERS.contains(it))
+}
+
+pub(super) fn calls_leasehold(command: &str) -> bool {
+    let words = Vec::from_iter(words(command).map(basename));
+    words
+        .windows(2)
+        .any(|it| matches!(it, ["leasehold", "run" | "crontab"]))
+}
+
+pub(super) fn is_builtin(word: &str) -> bool {
+    PRELIMINARIES.contains(&word) || word == "exec"
+}
+
+pub(super) fn ends_in_background(command: &str) -> bool {
+    let rest = command.trim_end().strip_suffix('&');
+    rest.is_some_and(|it| !it.ends_with('\\'))
+}
+
+/// The lock files that several of `commands` use, each with the keys of these commands.
+pub(super) fn shared_lock_files<'a, K>(
+    commands: impl Iterator<Item = (K, &'a str)>,
+) -> BTreeMap<&'a str, Vec<K>> {
+    let mut files = BTreeMap::<_, Vec<K>>::new();
+    for (key, command) in commands {
+        if let Some(file) = lock_file(command) {
+            files.entry(file).or_default().push(key);
+        }
+    }
+    files.retain(|_, users| users.len() > 1);
+    files
+}
+
+/// Their values may be secrets.
+fn without_assignments(command: &str) -> String {
+    let is_kept = |word: &String| !word.contains('=');
+    let before_any = || command.split('=').take(1).map(Into::into).collect();
+    let words = shlex::split(command).unwrap_or_else(before_any);
+    Vec::from_iter(words.into_iter().filter(is_kept)).join(" ")
+}
+
+fn lock_file(command: &str) -> Option<&str> {
+    let wrapper = lock_wrapper(command).filter(|it| !["run-one", "solo"].contains(it))?;
+    let arguments = words(command)
+        .skip_while(|it| basename(it) != wrapper)
+        .skip(1);
+    let mut values = arguments.map(|it| it.strip_prefix("--lockfile=").unwrap_or(it));
+    values.find(|it| !it.starts_with('-') && it.parse::<f64>().is_err())
+}
+
+fn words(command: &str) -> impl Iterator<Item = &str> {
+    let words = command.split(|it: char| it.is_whitespace() || "\"'();|&".contains(it));
+    words.filter(|it| !["", "{"].contains(it))
+}
+
+fn basename(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or(path)
+}
+
+/// The file's name without its extensions.
+fn stem(path: &str) -> &str {
+    let mut parts = basename(path).split('.');
+    parts.find(|it| !it.is_empty()).unwrap_or_default()
+}
+
+fn slug(text: &str) -> String {
+    let parts = text.split(|it: char| !it.is_alphanumeric() && it != '_');
+    let slug = Vec::from_iter(parts.filter(|it| !it.is_empty())).join("-");
+    slug.to_lowercase().chars().take(50).collect()
+}

@@ -1,0 +1,213 @@
+//! `leasehold crontab`: the file, `import`, `check`, and `jobs --crontab`.
+
+use std::{
+    fs::{self, File},
+    process::Command,
+    thread,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use serde_json::json;
+
+use super::kit::{Said, Store, bare, finish};
+
+mod late;
+mod manual;
+mod runner;
+
+const FILE: &str = "app.cron";
+
+/// Writes the crontab of `store`, by renaming. It has the store's URL and a zone in two first lines.
+fn write(store: &Store, lines: &str) {
+    let text = format!("LEASEHOLD_URL={}\nCRON_TZ=UTC\n{lines}", store.url());
+    fs::write(store.path().join("new"), text).unwrap();
+    fs::rename(store.path().join("new"), store.path().join(FILE)).unwrap();
+}
+
+/// `leasehold ARGUMENTS app.cron` in the store's directory, without the store in its environment.
+fn command(store: &Store, arguments: &str) -> Command {
+    let mut command = bare();
+    command.current_dir(store.path());
+    command.args(arguments.split(' ')).arg(FILE);
+    command
+}
+
+fn ask(store: &Store, arguments: &str) -> Said {
+    finish(&mut command(store, arguments))
+}
+
+fn seconds() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap().as_secs()
+}
+
+fn daily(minute: u64) -> String {
+    format!("{} {} * * *", minute % 60, minute / 60 % 24)
+}
+
+/// A daily schedule whose own minute lasts for at least another 15 s.
+fn due_now() -> String {
+    // From ten seconds before a minute, a call belongs to it.
+    while (45..50).contains(&(seconds() % 60)) {
+        thread::sleep(Duration::from_millis(100));
+    }
+    daily((seconds() + 10) / 60)
+}
+
+fn minutes_ago(minutes: u64) -> String {
+    daily(seconds() / 60 - minutes)
+}
+
+fn import(store: &Store, text: &str, options: &str) -> Said {
+    fs::write(store.path().join(FILE), text).unwrap();
+    ask(store, &format!("crontab import --timezone UTC{options}"))
+}
+
+#[test]
+fn import_adds_names_and_the_zone_and_says_what_needs_a_decision() {
+    let store = &Store::new();
+    let original = "MAILTO=ops\n\n# Nightly\n30 2\t* * *  cd /srv && ./backup.sh | gzip\n\
+        @reboot /bin/warm\n0 * * * * flock -n /run/idx.lock ./index\n\
+        5 * * * * flock /run/idx.lock ./index --all &";
+    let expected = "CRON_TZ=UTC\nMAILTO=ops\n\n# Nightly\n# leasehold: backup\n\
+        30 2\t* * *  cd /srv && ./backup.sh | gzip\n# @reboot /bin/warm\n\
+        # leasehold: index --also idx-lock\n0 * * * * flock -n /run/idx.lock ./index\n\
+        # leasehold: index-2 --also idx-lock\n5 * * * * flock /run/idx.lock ./index --all &";
+    let said = import(store, original, "");
+    assert_eq!((said.code(), &*said.stdout), (0, expected), "{said:?}");
+    for note in [
+        ":7: @reboot",
+        ":9: flock",
+        ":11: the job lasts until its background",
+        "log rotation",
+        "remove the old lines",
+    ] {
+        assert!(said.stderr.contains(note), "{note}: {said:?}");
+    }
+    assert_eq!(import(store, expected, "").stdout, expected);
+
+    let said = ask(store, "crontab check");
+    assert!(
+        said.code() == 0 && said.stderr.contains(":2: MAILTO"),
+        "{said:?}"
+    );
+    assert!(
+        said.stdout.contains("6     backup   30 2 * * * UTC"),
+        "{said:?}"
+    );
+    fs::write(
+        store.path().join(FILE),
+        expected.replacen(" --also idx-lock", "", 1),
+    )
+    .unwrap();
+    let said = ask(store, "crontab check --json");
+    assert_eq!(
+        (said.code(), &said.json()["errors"][0]["line"]),
+        (1, &json!(11))
+    );
+}
+
+#[test]
+fn a_system_crontab_becomes_one_file_per_user_which_nobody_else_runs() {
+    let store = &Store::new();
+    let original = "@daily root /bin/a\r\n@daily\tnobody  /bin/b x\r\n";
+    let said = import(store, original, "");
+    assert_eq!((said.code(), &*said.stdout), (2, ""));
+    assert!(said.stderr.contains("nobody, root") && said.stderr.contains("--user"));
+    let expected = "CRON_TZ=UTC\r\nLEASEHOLD_USER=nobody\r\n# @daily root /bin/a\r\n\
+                    # leasehold: b\r\n@daily\t/bin/b x\r\n";
+    for text in [original, expected] {
+        assert_eq!(import(store, text, " --user nobody").stdout, expected);
+    }
+    write(store, expected);
+    let said = ask(store, "crontab run --once");
+    assert!(
+        said.code() == 2 && said.stderr.contains("for the user nobody"),
+        "{said:?}"
+    );
+}
+
+#[test]
+fn the_store_is_required_and_has_one_value_and_its_password_is_never_printed() {
+    let store = &Store::new();
+    let url = "LEASEHOLD_URL=redis://:secret@127.0.0.1:1";
+    for (text, option, inherited, message) in [
+        ("", "", None, "no store is given"),
+        (url, " --url file:a", None, "--url and line 1 disagree"),
+        (
+            url,
+            "",
+            Some("file:a"),
+            "the environment and line 1 disagree",
+        ),
+        (
+            "",
+            " --url file:b",
+            Some("file:a"),
+            "the environment and --url",
+        ),
+        (
+            &format!("{url}\n{url}0"),
+            "",
+            None,
+            "line 1 and line 2 disagree",
+        ),
+        (&format!("{url}?typo=1"), "", None, "typo"),
+        (&format!("export {url}"), "", None, "line 1"),
+        ("LEASEHOLD_URL=memory:", "", None, "memory:"),
+        ("\0", "", None, "UTF-16"),
+        (&"#".repeat(256 * 1024 + 1), "", None, "larger than 256 KiB"),
+    ] {
+        fs::write(store.path().join(FILE), text).unwrap();
+        for call in ["crontab run{}", "crontab run --once{}", "jobs{} --crontab"] {
+            let mut command = command(store, &call.replace("{}", option));
+            let said = finish(command.envs(inherited.map(|it| ("LEASEHOLD_URL", it))));
+            assert!(
+                said.code() == 2 && said.stderr.contains(message),
+                "{said:?}"
+            );
+            assert!(!said.stderr.contains("secret"), "{said:?}");
+        }
+    }
+}
+
+#[test]
+fn the_check_of_jobs_covers_exactly_the_file_and_gives_a_new_job_until_its_deadline() {
+    let store = &Store::new();
+    let run = |name: &str, command: &str| {
+        let line =
+            format!("run {name} --prefix p/ --cron @yearly --timezone UTC --now -- {command}");
+        store.ask(line.split(' '))
+    };
+    run("retired", "false");
+    run("kept", "true");
+    let check = |lines: &str, minutes_old: u64| {
+        write(store, &format!("LEASEHOLD_PREFIX=p/\n{lines}"));
+        let changed = SystemTime::now() - Duration::from_secs(minutes_old * 60);
+        let file = File::open(store.path().join(FILE)).unwrap();
+        file.set_modified(changed).unwrap();
+        let said = ask(store, "jobs --check --json --crontab");
+        let report = said.json();
+        let count = report["jobs"].as_array().unwrap().len();
+        json!([said.code(), count, report["pending"], report["missing"]])
+    };
+    let kept = "# leasehold: kept\n@yearly true\n# leasehold: off --no-record\n* * * * * true\n";
+    let new = |deadline| {
+        format!(
+            "{kept}# leasehold: new --deadline {deadline}\n{} true",
+            minutes_ago(10)
+        )
+    };
+    assert_eq!(check("", 20), json!([0, 0, [], []]));
+    assert_eq!(check(kept, 20), json!([0, 1, [], []]));
+    assert_eq!(check(&new("1h"), 20), json!([0, 1, ["new"], []]));
+    assert_eq!(check(&new("5m"), 8), json!([0, 1, ["new"], []]));
+    assert_eq!(check(&new("5m"), 20), json!([1, 1, [], ["new"]]));
+    assert_eq!(
+        check(&format!("{kept}@daily unnamed"), 0),
+        json!([1, 1, [], []])
+    );
+    assert_eq!(
+        check("# leasehold: retired\n@yearly true", 0),
+        json!([1, 1, [], []])
+    );
+}

@@ -1,0 +1,90 @@
+//! Calls after an occurrence's own minute, and what a minute costs.
+
+use leasehold_testkit::servers::{RedisServer, refusing_address};
+
+use super::{ask, minutes_ago, write};
+use crate::kit::{Store, finish};
+
+fn run_by_hand(store: &Store, name: &str, schedule: &str) {
+    let mut run = store.command(["run", name, "--cron", schedule]);
+    let said = finish(run.args(["--timezone", "UTC", "--now", "--", "true"]));
+    assert_eq!(said.code(), 0, "{said:?}");
+}
+
+/// Leaves only the record of a run.
+fn add_record(store: &Store, name: &str, schedule: &str) {
+    run_by_hand(store, name, schedule);
+    for lock in [name, &format!("leasehold-run.{name}")] {
+        store.ask(["release", "--force", lock, "--all", "--yes"]);
+    }
+}
+
+/// The same, for a run an hour ago. Readers date it by the time that its entries have left.
+fn add_history(server: &RedisServer, store: &Store, name: &str, schedule: &str) {
+    add_record(store, name, schedule);
+    let key = server.cli(&["KEYS", &format!("*~held:leasehold-job.{name}")]);
+    for entry in server.cli(&["ZRANGE", key.trim(), "0", "-1"]).lines() {
+        server.cli(&["ZINCRBY", key.trim(), "-3600000", entry]);
+    }
+}
+
+#[test]
+fn a_late_start_needs_the_record_of_a_run_on_the_same_schedule() {
+    let server = &RedisServer::start();
+    let (store, schedule) = (&Store::at(&server.url()), minutes_ago(2));
+    for name in ["missed", "unrecorded", "too-late", "blocked"] {
+        add_history(server, store, name, &schedule);
+    }
+    add_history(server, store, "edited", &minutes_ago(3));
+    add_record(store, "emptied-during-the-run", &schedule);
+    run_by_hand(store, "done", &schedule);
+    assert_eq!(store.ask("acquire other --ttl 1h".split(' ')).code(), 0);
+    let lines = [
+        "imported",
+        "edited",
+        "emptied-during-the-run",
+        "done",
+        "unrecorded --no-record",
+        "too-late --deadline 1m",
+        "blocked --also other",
+        "missed",
+    ];
+    let lines = lines.map(|it| format!("# leasehold: {it}\n{schedule} echo $LEASEHOLD_NAME\n"));
+    write(store, &lines.concat());
+    for output in ["missed\n", ""] {
+        let said = ask(store, "crontab run --once");
+        assert_eq!((said.code(), &*said.stdout, &*said.stderr), (0, output, ""));
+    }
+}
+
+#[test]
+fn an_outage_is_silent_after_the_occurrences_own_minute() {
+    let store = &Store::at(&format!("redis://{}", refusing_address()));
+    write(store, &format!("# leasehold: a\n{} true", minutes_ago(2)));
+    let said = ask(store, "crontab run --once");
+    assert_eq!((said.code(), &*said.stdout, &*said.stderr), (0, "", ""));
+}
+
+#[test]
+fn jobs_that_are_not_due_need_no_connection_and_those_that_have_run_share_one() {
+    let server = RedisServer::start();
+    let store = &Store::at(&server.url());
+    let total = || {
+        let info = server.cli(&["INFO", "stats"]);
+        let mut lines = info.lines();
+        let count = lines.find_map(|it| it.strip_prefix("total_connections_received:"));
+        count.unwrap().trim().parse::<u32>().unwrap()
+    };
+    let connections = |jobs: u32, schedule: &str| {
+        let line = |it| format!("# leasehold: job-{it}\n{schedule} echo ran\n");
+        write(store, &String::from_iter((0..jobs).map(line)));
+        let before = total();
+        let said = ask(store, "crontab run --once");
+        assert_eq!((said.code(), &*said.stdout, &*said.stderr), (0, "", ""));
+        total() - before - 1
+    };
+    assert_eq!(connections(200, &minutes_ago(120)), 0);
+    let schedule = minutes_ago(2);
+    (0..5).for_each(|it| run_by_hand(store, &format!("job-{it}"), &schedule));
+    assert_eq!(connections(5, &schedule), 1);
+}

@@ -1,0 +1,45 @@
+//! The samples of the manual's page.
+
+use std::fs;
+
+use super::{FILE, ask};
+use crate::kit::{Store, finish};
+
+const PAGE: &str = include_str!("../../../../../docs/crontab.md");
+
+#[test]
+fn the_sample_crontab_is_valid_and_each_documented_call_is_accepted() {
+    let store = &Store::new();
+    let sample = PAGE.split("```").find_map(|it| it.strip_prefix("text\n"));
+    let sample = sample
+        .unwrap()
+        .replace("redis://locks.internal", &store.url());
+    fs::write(store.path().join(FILE), &sample).unwrap();
+    let said = ask(store, "crontab check");
+    assert_eq!(
+        (said.code(), said.stdout.lines().count(), &*said.stderr),
+        (0, 4, "")
+    );
+    assert_eq!(ask(store, "crontab import").stdout, sample);
+    assert_eq!(ask(store, "jobs --check --crontab").code(), 0);
+
+    // Without its file, a valid call gets as far as reading it.
+    let unit = include_str!("../../../../../packaging/leasehold-crontab@.service");
+    let lines = PAGE
+        .lines()
+        .chain(unit.lines())
+        .map(|it| it.replace([',', ']'], ""));
+    let calls = lines.filter_map(|it| Some(it.split_once("leasehold crontab run ")?.1.to_owned()));
+    let calls = Vec::from_iter(calls);
+    assert_eq!(calls.len(), 4, "{calls:?}");
+    for call in calls {
+        let options = call.split(' ').take_while(|it| !it.ends_with(".cron"));
+        let said = finish(
+            store
+                .command(["crontab", "run"])
+                .args(options)
+                .arg("missing.cron"),
+        );
+        assert!(said.stderr.contains("cannot read missing.cron"), "{said:?}");
+    }
+}

@@ -1,0 +1,244 @@
+//! Calls in an occurrence's own minute: what the command gets, the log, and signals.
+
+use std::{fs, os::unix::ffi::OsStrExt};
+
+use leasehold_testkit::{platform::require_linux, servers::refusing_address};
+use nix::sys::signal::Signal;
+use serde_json::{Value, json};
+
+use super::{FILE, ask, command, due_now, write};
+use crate::kit::{Marker, Running, Store, finish, wait_until};
+
+fn job(annotation: &str, schedule: &str, command: &str) -> String {
+    format!("# leasehold: {annotation}\n{schedule} {command}\n")
+}
+
+#[test]
+fn three_hosts_run_each_line_once_with_its_input_and_variables() {
+    require_linux();
+    let (store, due, agent) = (&Store::new(), &due_now(), Marker::new());
+    let home = store.path().join("home");
+    fs::create_dir(&home).unwrap();
+    let lines = [
+        job("first", due, r#"echo "[$A] $0 $INHERITED" >> first"#),
+        "A = 'one  $two' \n".into(),
+        job("input", due, r"tr a-z A-Z >> input%a \% b%c"),
+        job(
+            "agent",
+            due,
+            &format!(
+                "setsid sleep {} >/dev/null 2>&1 & echo >> agent",
+                agent.text()
+            ),
+        ),
+        job(
+            "secret",
+            due,
+            r"ps -o args= -p $PPID >> secret; env | grep -c one >> secret",
+        ),
+        format!("SHELL=/bin/bash\nHOME={}\nA=last\n", home.display()),
+        job("last", due, r#"echo "[$A] $0 $SHELL" 100\% 'a\\b' >> last"#),
+    ];
+    write(store, &lines.concat());
+    let hosts = [(); 3].map(|()| {
+        let mut host = command(store, "crontab run --once");
+        Running::start(host.env_clear().envs([
+            ("INHERITED", "x"),
+            ("SHELL", "/bin/false"),
+            ("PATH", "/usr/bin:/bin"),
+        ]))
+    });
+    for said in hosts.map(Running::end) {
+        assert_eq!((said.code(), &*said.stdout, &*said.stderr), (0, "", ""));
+    }
+    let read = |name: &str| fs::read_to_string(store.path().join(name)).unwrap();
+    assert_eq!(read("first"), "[] /bin/sh x\n");
+    assert_eq!(read("input"), "A % B\nC\n");
+    assert_eq!(read("home/last"), "[last] /bin/bash /bin/bash 100% a\\b\n");
+    assert!(read("secret").ends_with("\n1\n") && !read("secret").contains("$two"));
+    assert_eq!((&*read("agent"), agent.alive()), ("\n", 1));
+}
+
+#[test]
+fn the_files_variables_do_not_move_the_locks_and_its_bytes_reach_the_command() {
+    require_linux();
+    let store = &Store::new();
+    let mut text = b"LEASEHOLD_URL=file:\nCRON_TZ=UTC\nXDG_STATE_HOME=/dev/null\nA=\xe9\n".to_vec();
+    text.extend(
+        job("a", &due_now(), "echo $A $XDG_STATE_HOME > ")
+            .trim_end()
+            .bytes(),
+    );
+    text.extend(b"\xff");
+    fs::write(store.path().join(FILE), text).unwrap();
+    let said = finish(command(store, "crontab run --once").env("XDG_STATE_HOME", store.path()));
+    assert_eq!((said.code(), &*said.stderr), (0, ""));
+    let written = fs::read(store.path().join(std::ffi::OsStr::from_bytes(b"\xff")));
+    assert_eq!(written.unwrap(), b"\xe9 /dev/null\n");
+}
+
+#[test]
+fn once_prints_the_output_and_fails_for_a_job_or_an_invalid_line() {
+    let (store, due) = (&Store::new(), &due_now());
+    let lines = [
+        job("a", due, "echo out; echo err >&2; exit 3"),
+        format!("{due} echo unnamed\n{}", job("b", due, "echo named")),
+        format!("SHELL=/missing\n{}", job("c", due, "true")),
+    ];
+    let [failed, invalid, unstarted] = lines.map(|lines| {
+        write(store, &lines);
+        let said = ask(store, "crontab run --once");
+        assert_eq!(said.code(), 1, "{said:?}");
+        said
+    });
+    assert_eq!((&*failed.stdout, &*failed.stderr), ("out\n", "err\n"));
+    assert!(
+        invalid.stdout == "named\n" && invalid.stderr.contains("app.cron:3: the job has no name")
+    );
+    assert!(
+        unstarted.stderr.contains("cannot run /missing"),
+        "{unstarted:?}"
+    );
+    // A host that has the shell can still run it.
+    write(store, &job("c", due, "echo ran"));
+    assert_eq!(ask(store, "crontab run --once").stdout, "ran\n");
+}
+
+#[test]
+fn the_first_call_waits_for_an_obstacle_and_delays_no_other_job() {
+    let (store, due) = (&Store::new(), &due_now());
+    let lease = store.ask("acquire shared --ttl 1h".split(' ')).stdout;
+    let lines = [
+        job("waits --also shared", due, "echo waits"),
+        job("gives-up --also shared --wait 1s", due, "echo never"),
+        job("free", due, "echo free"),
+    ];
+    write(store, &lines.concat());
+    let runner = Running::start(&mut command(store, "crontab run --once"));
+    wait_until("one has run and one has given up", || {
+        runner.stdout() == "free\n" && runner.stderr().contains("blocked")
+    });
+    store.ask(["release", lease.trim()]);
+    let said = runner.end();
+    assert_eq!(
+        (said.code(), &*said.stdout),
+        (1, "free\nwaits\n"),
+        "{said:?}"
+    );
+}
+
+#[test]
+fn an_outage_is_reported_for_each_job_that_is_not_due_every_minute() {
+    let (store, due) = (
+        &Store::at(&format!("redis://{}", refusing_address())),
+        due_now(),
+    );
+    let minute: u32 = due.split(' ').next().unwrap().parse().unwrap();
+    let frequent = format!("{}-{minute} * * * *", minute / 5 * 5);
+    let lines = [
+        job("daily --wait 1s", &due, "true"),
+        job("frequent --wait 1s", &frequent, "true"),
+    ];
+    write(store, &lines.concat());
+    let said = ask(store, "crontab run --once");
+    assert!(
+        said.code() == 1 && said.stderr.contains("the job daily was not run"),
+        "{said:?}"
+    );
+    assert!(said.stderr.contains("frequent"), "{said:?}");
+}
+
+#[test]
+fn the_foreground_logs_each_line_with_its_jobs_name_and_rereads_the_file() {
+    let store = &Store::new();
+    write(
+        store,
+        &job("'a \"b'", &due_now(), "echo 1; printf 2 >&2; exit 3"),
+    );
+    let runner = Running::start(&mut command(store, "crontab run --log-format json"));
+    wait_until("the job has ended", || {
+        runner.stderr().contains("\"failed\"")
+    });
+    let log = runner.stderr() + &runner.stdout();
+    let lines = log
+        .lines()
+        .skip(1)
+        .map(|it| serde_json::from_str::<Value>(it).unwrap());
+    let facts = lines.map(|it| match it["stream"].as_str() {
+        Some(stream) => json!([it["job"], stream, it["message"]]),
+        None => json!([it["job"], it["event"], it["status"]]),
+    });
+    let expected = json!([
+        ["a \"b", "started", null],
+        ["a \"b", "stderr", "2"],
+        ["a \"b", "failed", 3],
+        ["a \"b", "stdout", "1"],
+    ]);
+    assert_eq!(facts.collect::<Value>(), expected);
+
+    write(store, "@daily unnamed");
+    wait_until("the error", || {
+        runner.stderr().contains("app.cron:3: the job has no name")
+    });
+    write(store, "LEASEHOLD_URL=file:other");
+    wait_until("the refusal", || {
+        runner.stderr().contains("previous jobs stay")
+    });
+    runner.signal(Signal::SIGTERM);
+    assert_eq!(runner.end().code(), 0);
+}
+
+#[test]
+fn term_to_process_1_cancels_a_waiting_call_and_lets_a_running_job_finish() {
+    let (store, due) = (&Store::new(), &due_now());
+    store.ask("acquire shared --ttl 1h".split(' '));
+    let script = format!("kill -TERM 1; {}; sleep 0.5; echo finished", store.script());
+    write(
+        store,
+        &(job("waits --also shared", due, "echo never") + &job("runs", due, &script)),
+    );
+    let mut runner = store.in_pid_namespace(env!("CARGO_BIN_EXE_leasehold"));
+    let runner = Running::start(
+        runner
+            .current_dir(store.path())
+            .args(["crontab", "run", FILE]),
+    );
+    wait_until("it stops", || runner.stderr().contains("stopping when"));
+    store.let_end();
+    let said = runner.end();
+    assert_eq!(
+        (said.code(), &*said.stdout),
+        (0, "runs: finished\n"),
+        "{said:?}"
+    );
+    assert!(
+        said.stderr.contains("runs: succeeded") && !said.stderr.contains("waits"),
+        "{said:?}"
+    );
+}
+
+#[test]
+fn a_second_signal_terminates_the_jobs_and_a_killed_runner_leaves_them_under_their_locks() {
+    for is_killed in [false, true] {
+        let (store, marker) = (&Store::new(), Marker::new());
+        write(
+            store,
+            &job("a --ttl 10s", &due_now(), marker.script("").trim()),
+        );
+        let runner = Running::start(&mut command(store, "crontab run"));
+        marker.wait_alive(2);
+        if is_killed {
+            runner.signal(Signal::SIGKILL);
+            runner.end();
+            assert!(store.is_held("a") && marker.alive() == 2);
+            store.ask("release --force a --yes".split(' '));
+        } else {
+            runner.signal(Signal::SIGINT);
+            wait_until("it stops", || runner.stderr().contains("stopping when"));
+            assert_eq!(marker.alive(), 2);
+            runner.signal(Signal::SIGTERM);
+            assert!(runner.end().stderr.contains("a: failed (status 143)"));
+        }
+        marker.wait_alive(0);
+    }
+}
