@@ -37,6 +37,11 @@ record LockAdvice(
     default boolean hasCommitted() {
       return false;
     }
+
+    /** What the method returned, even if its transaction failed afterwards. */
+    default @Nullable Object returned() {
+      return null;
+    }
   }
 
   @Override
@@ -59,7 +64,11 @@ record LockAdvice(
       }
       requireFinished(result);
     } catch (Throwable failure) {
-      LockContext.releaseQuietly(guard);
+      if (section.returned() instanceof CompletionStage<?> stage && !isDone(stage)) {
+        var unused = releaseAfter(stage, guard, false);
+      } else {
+        LockContext.releaseQuietly(guard);
+      }
       throw failure;
     }
     if (section.hasCommitted()) {
@@ -88,7 +97,7 @@ record LockAdvice(
   private static CompletableFuture<@Nullable Object> releaseAfter(
       CompletionStage<?> work, Guard guard, boolean hasCommitted) {
     var result = new CompletableFuture<@Nullable Object>();
-    boolean isSafe = hasCommitted && work instanceof Future<?> future && future.isDone();
+    boolean isSafe = hasCommitted && isDone(work);
     var unused =
         work.handle(
             (value, failure) ->
@@ -102,6 +111,11 @@ record LockAdvice(
                               : result.completeExceptionally(problem);
                         }));
     return result;
+  }
+
+  /** A minimal stage refuses {@code isDone}, but its copy does not. */
+  private static boolean isDone(CompletionStage<?> work) {
+    return work instanceof CompletableFuture<?> future && future.toCompletableFuture().isDone();
   }
 
   /** For a method whose declared type hides what it returns. */

@@ -32,6 +32,7 @@ import org.springframework.expression.spel.standard.SpelExpression;
 import org.springframework.expression.spel.standard.SpelExpressionParser;
 import org.springframework.expression.spel.support.SimpleEvaluationContext;
 import org.springframework.util.ClassUtils;
+import org.springframework.util.ObjectUtils;
 import org.springframework.util.StringUtils;
 
 /** The template of a lock's name. It is parsed once, so that arguments are only ever data. */
@@ -85,14 +86,14 @@ final class LockName {
     for (Expression part : parts) {
       Object value = part.getValue(context);
       boolean isKey = part instanceof SpelExpression it && !(it.getAST() instanceof StringLiteral);
-      name.append(isKey ? key(part, value) : value);
+      name.append(isKey ? key(part, ObjectUtils.unwrapOptional(value)) : value);
     }
     return name.toString();
   }
 
   private String key(Expression part, @Nullable Object value) {
     String subject = "%s in the lock name %s".formatted(part.getExpressionString(), template);
-    if (value == null || value.toString().isBlank()) {
+    if (value == null || ObjectUtils.isEmpty(value) || value.toString().isBlank()) {
       throw new InvalidArgumentException(
           subject + (value == null ? " is null" : " is empty"),
           "pass a value, or give a default as in #{#id ?: 'none'}");

@@ -10,9 +10,14 @@ import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.function.UnaryOperator;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
+import org.springframework.beans.factory.DisposableBean;
+import org.springframework.beans.factory.InitializingBean;
 import org.springframework.boot.convert.DurationStyle;
 import org.springframework.core.KotlinDetector;
+import org.springframework.core.annotation.MergedAnnotations;
+import org.springframework.core.annotation.MergedAnnotations.SearchStrategy;
 import org.springframework.util.ClassUtils;
 
 /** A method's {@link WithLock}, parsed and validated. */
@@ -36,6 +41,10 @@ record LockedMethod(
           "org.springframework.web.context.request.async.WebAsyncTask",
           "org.springframework.web.servlet.mvc.method.annotation.ResponseBodyEmitter",
           "org.springframework.web.servlet.mvc.method.annotation.StreamingResponseBody");
+
+  static final String CALLBACK =
+      "Spring calls a lifecycle callback without the proxy; acquire the lock inside it, or lock an"
+          + " ApplicationRunner or a listener of ApplicationReadyEvent";
 
   /** {@code resolve} replaces the placeholders of properties. */
   static LockedMethod of(
@@ -75,7 +84,17 @@ record LockedMethod(
     if (!isVisible || (modifiers & (Modifier.PRIVATE | Modifier.STATIC | Modifier.FINAL)) != 0) {
       throw new IllegalArgumentException(
           "a proxy cannot intercept it; make it public, and neither static nor final");
+    } else if (isCallback(method, beanClass)) {
+      throw new IllegalArgumentException(CALLBACK);
     }
+  }
+
+  private static boolean isCallback(Method method, Class<?> beanClass) {
+    var annotations = MergedAnnotations.from(method, SearchStrategy.TYPE_HIERARCHY);
+    return annotations.isPresent("jakarta.annotation.PostConstruct")
+        || annotations.isPresent("jakarta.annotation.PreDestroy")
+        || Stream.of(InitializingBean.class, DisposableBean.class)
+            .anyMatch(it -> it.isAssignableFrom(beanClass) && ClassUtils.hasMethod(it, method));
   }
 
   private static void requireSupportedResult(Method method) {

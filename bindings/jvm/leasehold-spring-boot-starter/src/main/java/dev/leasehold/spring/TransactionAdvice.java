@@ -112,6 +112,7 @@ final class TransactionAdvice implements LockAdvice.Boundary, MethodInterceptor 
     private final @Nullable TransactionAttribute attribute;
     private final LockedTransaction transaction;
     private boolean hasTransaction;
+    private @Nullable Object returned;
 
     Call(LockedMethod method, ProxyMethodInvocation invocation) {
       this.method = method;
@@ -129,7 +130,7 @@ final class TransactionAdvice implements LockAdvice.Boundary, MethodInterceptor 
       return transaction.outside(
           guard,
           () ->
-              attribute != null && transaction.followsAnother()
+              transaction.followsAnother()
                   ? suspending(attribute).invoke(invocation)
                   : invocation.proceed());
     }
@@ -137,6 +138,11 @@ final class TransactionAdvice implements LockAdvice.Boundary, MethodInterceptor 
     @Override
     public boolean hasCommitted() {
       return hasTransaction;
+    }
+
+    @Override
+    public @Nullable Object returned() {
+      return returned;
     }
 
     @Nullable Object inside(MethodInvocation inner) throws Throwable {
@@ -157,7 +163,7 @@ final class TransactionAdvice implements LockAdvice.Boundary, MethodInterceptor 
             }
             refresh();
           },
-          inner::proceed);
+          () -> returned = inner.proceed());
     }
 
     private void refresh() {
@@ -170,13 +176,15 @@ final class TransactionAdvice implements LockAdvice.Boundary, MethodInterceptor 
     }
   }
 
-  /** Suspends a transaction that has ended, which the method's own would otherwise join. */
-  private TransactionInterceptor suspending(TransactionAttribute own) {
+  /** Suspends a transaction that has ended, whose connection would commit after the release. */
+  private TransactionInterceptor suspending(@Nullable TransactionAttribute own) {
     var attribute = new DefaultTransactionAttribute(PROPAGATION_NOT_SUPPORTED);
-    attribute.setQualifier(own.getQualifier());
+    attribute.setQualifier(own == null ? null : own.getQualifier());
     var interceptor = new TransactionInterceptor();
     interceptor.setBeanFactory(beans);
-    interceptor.setTransactionManager(Objects.requireNonNull(transactions).getTransactionManager());
+    if (transactions != null) {
+      interceptor.setTransactionManager(transactions.getTransactionManager());
+    }
     interceptor.setTransactionAttributeSource((method, target) -> attribute);
     return interceptor;
   }

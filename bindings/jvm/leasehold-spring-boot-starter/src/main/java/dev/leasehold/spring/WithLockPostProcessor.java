@@ -22,6 +22,7 @@ import org.springframework.aop.support.AopUtils;
 import org.springframework.aop.support.DefaultPointcutAdvisor;
 import org.springframework.aop.support.StaticMethodMatcherPointcut;
 import org.springframework.beans.factory.SmartInitializingSingleton;
+import org.springframework.beans.factory.config.BeanDefinition;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.core.MethodIntrospector;
@@ -75,6 +76,7 @@ public final class WithLockPostProcessor
     }
     for (Method method : methods.keySet()) {
       requireProxied(method, type, interfaces);
+      requireNoCallback(method, beanName);
     }
     if (bean instanceof Advised advised) {
       advise(advised, type, methods);
@@ -145,6 +147,16 @@ public final class WithLockPostProcessor
             .noneMatch(it -> AopUtils.getMostSpecificMethod(it, type).equals(method))) {
       throw LockedMethod.invalid(
           method, "the bean's proxy has only its interfaces; declare the method in one", null);
+    }
+  }
+
+  private void requireNoCallback(Method method, String beanName) {
+    if (method.getParameterCount() == 0 && beans.containsBeanDefinition(beanName)) {
+      BeanDefinition bean = beans.getMergedBeanDefinition(beanName);
+      String name = method.getName();
+      if (name.equals(bean.getInitMethodName()) || name.equals(bean.getDestroyMethodName())) {
+        throw LockedMethod.invalid(method, LockedMethod.CALLBACK, null);
+      }
     }
   }
 

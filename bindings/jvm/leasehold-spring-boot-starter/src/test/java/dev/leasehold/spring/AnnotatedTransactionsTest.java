@@ -15,6 +15,9 @@ import dev.leasehold.jdbc.StaleTokenException;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
+import java.util.function.Supplier;
 import javax.sql.DataSource;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.BeforeEach;
@@ -25,6 +28,7 @@ import org.junit.jupiter.api.function.Executable;
 import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.dao.DataIntegrityViolationException;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.TransactionTimedOutException;
@@ -81,7 +85,15 @@ class AnnotatedTransactionsTest {
     }
 
     @WithLock("a")
-    public void withoutTransaction() {}
+    public void withoutTransaction(Executable work) throws Throwable {
+      work.execute();
+    }
+
+    @WithLock("a")
+    @Transactional
+    public CompletionStage<String> start(Supplier<CompletionStage<String>> work) {
+      return work.get();
+    }
 
     @Transactional
     public void withoutLock(Executable work) throws Throwable {
@@ -150,7 +162,7 @@ class AnnotatedTransactionsTest {
         status -> {
           assertThatThrownBy(() -> service.write(this::deposit))
               .isInstanceOf(IllegalTransactionStateException.class);
-          assertThatThrownBy(service::withoutTransaction)
+          assertThatThrownBy(() -> service.withoutTransaction(this::deposit))
               .isInstanceOf(IllegalTransactionStateException.class);
           assertDoesNotThrow(() -> service.writeApart(this::deposit));
           assertDoesNotThrow(() -> apart.executeWithoutResult(locks.lock("a"), it -> deposit()));
@@ -179,6 +191,36 @@ class AnnotatedTransactionsTest {
     service.withoutLock(() -> context.publishEvent(new Committed(reaction)));
     assertThat(commits).containsExactly(1L, 2L, 3L, 4L, 5L, 6L);
     assertThat(balance()).isEqualTo(6);
+  }
+
+  @Test
+  void aListenersMethodWithoutATransactionCommitsItsWritesBeforeTheRelease() throws Throwable {
+    var seenByOthers = new ArrayList<Long>();
+    Executable work =
+        () -> {
+          deposit();
+          service.withoutLock(this::deposit);
+          seenByOthers.add(supplyAsync(this::balance).get());
+        };
+    var event = new Committed(() -> service.withoutTransaction(work));
+    service.withoutLock(() -> context.publishEvent(event));
+    assertThat(seenByOthers).containsExactly(2L);
+  }
+
+  @Test
+  void aFutureKeepsTheLockAlthoughTheCommitFails() throws Exception {
+    jdbc.execute("ALTER TABLE accounts ADD UNIQUE (id) INITIALLY DEFERRED");
+    var running = new CompletableFuture<String>();
+    Supplier<CompletionStage<String>> work =
+        () -> {
+          jdbc.update("INSERT INTO accounts VALUES (7, 0)");
+          return running;
+        };
+    assertThatThrownBy(() -> service.start(work).toCompletableFuture().join())
+        .isInstanceOf(DataIntegrityViolationException.class);
+    assertThat(locks.inspect("a").holders()).hasSize(1);
+    running.complete("done");
+    until(() -> locks.list("").isEmpty());
   }
 
   @Test

@@ -15,6 +15,9 @@ import org.junit.jupiter.params.provider.CsvSource;
 import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
+import org.springframework.data.redis.connection.RedisStandaloneConfiguration;
+import org.springframework.data.redis.connection.lettuce.LettuceClientConfiguration;
+import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
 import org.springframework.util.ClassUtils;
 
 /** The store from the application's own settings. */
@@ -135,11 +138,33 @@ class SettingsTest {
     return runner.withBean(type, () -> type.cast(details.getProxy()));
   }
 
+  @ParameterizedTest
+  @CsvSource({"0, false, true", "3, false, false", "0, true, false"})
+  void theApplicationsOwnRedisFactoryMustAgreeWithTheDetails(
+      int database, boolean hasTls, boolean agrees) {
+    var server = new RedisStandaloneConfiguration("127.0.0.1", REDIS.getPort());
+    server.setDatabase(database);
+    var client = LettuceClientConfiguration.builder();
+    var factory =
+        new LettuceConnectionFactory(server, hasTls ? client.useSsl().build() : client.build());
+    runner("leasehold.store=redis $R.host=127.0.0.1 $R.port=$PORT")
+        .withBean(LettuceConnectionFactory.class, () -> factory)
+        .run(
+            it -> {
+              if (agrees) {
+                assertThat(it).hasNotFailed();
+              } else {
+                assertRefused(it.getStartupFailure(), "RedisConnectionFactory");
+              }
+            });
+  }
+
   @Test
   void aTrustStoreOfTheJvmIsNotSilentlyReplaced() {
     for (String properties :
         new String[] {
           "leasehold.url=jdbc:mariadb://$SQL?sslMode=verify-full",
+          "leasehold.url=jdbc:mysql://$SQL?useSSL=true&permitMysqlScheme",
           "leasehold.store=redis $R.url=rediss://$REDIS"
         }) {
       runner(properties)

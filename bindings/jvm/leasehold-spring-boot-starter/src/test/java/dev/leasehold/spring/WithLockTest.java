@@ -10,8 +10,11 @@ import dev.leasehold.Leasehold;
 import dev.leasehold.LockBusyException;
 import dev.leasehold.LockLostException;
 import dev.leasehold.spring.boot.LeaseholdAutoConfiguration;
+import jakarta.annotation.PostConstruct;
+import jakarta.annotation.PreDestroy;
 import java.lang.reflect.Method;
 import java.util.List;
+import java.util.Optional;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
@@ -24,6 +27,9 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestInstance;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import org.springframework.beans.factory.DisposableBean;
+import org.springframework.beans.factory.InitializingBean;
+import org.springframework.beans.factory.config.BeanDefinitionCustomizer;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
@@ -107,8 +113,15 @@ class WithLockTest {
   }
 
   @Test
+  void anOptionalKeyNamesTheLockOfItsValue() throws Exception {
+    assertThat(service.call(Optional.of(7), LockContext::currentGuard).fencingTokens())
+        .containsOnlyKeys("eu/7");
+  }
+
+  @Test
   void aMissingOrUnstableKeyIsAnError() {
-    for (Object key : new Object[] {null, "", " ", new Object(), new int[] {1}}) {
+    for (Object key :
+        new Object[] {null, "", " ", Optional.empty(), List.of(), new Object(), new int[] {1}}) {
       assertThatThrownBy(() -> service.call(key, () -> 1))
           .isInstanceOf(InvalidArgumentException.class)
           .hasMessageContaining("#key");
@@ -170,7 +183,23 @@ class WithLockTest {
         .hasMessageContaining(reason);
   }
 
-  static class Unsupported {
+  static class Unsupported implements InitializingBean, DisposableBean {
+    @WithLock("a")
+    @PostConstruct
+    public void migrate() {}
+
+    @WithLock("a")
+    @PreDestroy
+    public void flush() {}
+
+    @WithLock("a")
+    @Override
+    public void afterPropertiesSet() {}
+
+    @WithLock("a")
+    @Override
+    public void destroy() {}
+
     @WithLock("a")
     private void isPrivate() {}
 
@@ -202,7 +231,7 @@ class WithLockTest {
   @Test
   void aMethodThatCannotBeLockedIsRefusedByName() {
     assertThat(Unsupported.class.getDeclaredMethods())
-        .hasSize(7)
+        .hasSize(11)
         .allSatisfy(
             method -> {
               WithLock it = AnnotatedElementUtils.findMergedAnnotation(method, WithLock.class);
@@ -263,6 +292,19 @@ class WithLockTest {
         .withUserConfiguration(Writer.class)
         .run(it -> it.getBean(Writer.class).run());
     assertThat(new JdbcTemplate(database).queryForList("SELECT * FROM fences")).hasSize(1);
+  }
+
+  @Test
+  void anInitOrDestroyMethodFailsTheStartup() {
+    List<BeanDefinitionCustomizer> callbacks =
+        List.of(it -> it.setInitMethodName("run"), it -> it.setDestroyMethodName("run"));
+    for (BeanDefinitionCustomizer callback : callbacks) {
+      new ApplicationContextRunner()
+          .withConfiguration(AutoConfigurations.of(LeaseholdAutoConfiguration.class))
+          .withPropertyValues("leasehold.url=memory:")
+          .withBean(Writer.class, Writer::new, callback)
+          .run(it -> assertThat(it).getFailure().hasMessageContaining("lifecycle callback"));
+    }
   }
 
   @Test

@@ -64,7 +64,8 @@ final class DataSourceAddress {
   static void checkTrust(String url) {
     if (url.matches(
             "(?i)jdbc:m.*[?&](sslMode=(verify|1|true)|verifyServerCertificate=(true|yes)).*")
-        || url.matches("(?i)jdbc:mariadb.*[?&]useSsl(=true|=1|=)?(&.*)?")) {
+        || url.matches(
+            "(?i)jdbc:(mariadb|(?=.*[?&]permitMysqlScheme)).*[?&]useSsl(=true|=1|=)?(&.*)?")) {
       if (!url.matches("(?i).*[?&](ssl-ca|serverSslCert)=.*")) {
         StoreAddress.requireDefaultTrustStore("add ssl-ca=PATH to the URL, with a PEM file");
       }

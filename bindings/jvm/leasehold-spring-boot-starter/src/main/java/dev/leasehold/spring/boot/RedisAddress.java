@@ -7,9 +7,11 @@ import dev.leasehold.InvalidArgumentException;
 import dev.leasehold.spring.boot.StoreAddress.Details;
 import java.util.List;
 import java.util.Optional;
+import java.util.function.Predicate;
 import org.springframework.boot.ssl.SslBundle;
 import org.springframework.boot.ssl.SslStoreBundle;
 import org.springframework.context.ApplicationContext;
+import org.springframework.util.ClassUtils;
 
 /** {@code leasehold.store=redis}: the server, Sentinels or cluster of Spring Data Redis. */
 final class RedisAddress {
@@ -36,7 +38,13 @@ final class RedisAddress {
           "leasehold.store=redis cannot tell the primary in a list of replicas", USE_URL);
     }
     Details mode = sentinel.or(() -> cluster).or(() -> details.get("getStandalone")).orElseThrow();
-    String scheme = hasTls(context, details, mode) ? "rediss" : "redis";
+    boolean hasTls = hasTls(context, details, mode);
+    requireFactory(
+        context,
+        it ->
+            (hasTls || !isSet(it, "isUseSsl"))
+                && (sentinel.isPresent() || cluster.isPresent() || connectsTo(it, mode)));
+    String scheme = hasTls ? "rediss" : "redis";
     String database = mode.text("getDatabase");
     if (sentinel.isPresent()) {
       String master = encode(mode.text("getMaster"));
@@ -47,6 +55,36 @@ final class RedisAddress {
     }
     String node = node(mode.text("getHost"), mode.text("getPort"));
     return details.at("%s://%s/%s".formatted(scheme, node, database));
+  }
+
+  /** An application's own factory or customizer need not follow the connection details. */
+  private static void requireFactory(ApplicationContext context, Predicate<Details> agrees) {
+    String name = "org.springframework.data.redis.connection.RedisConnectionFactory";
+    Class<?> type = ClassUtils.resolveClassName(name, context.getClassLoader());
+    List<Details> factories =
+        context.getBeanProvider(type).stream()
+            .map(Details::new)
+            // Only Lettuce's and Jedis's expose their settings.
+            .filter(it -> it.get("isUseSsl").isPresent())
+            .toList();
+    if (!factories.isEmpty() && factories.stream().noneMatch(agrees)) {
+      throw new InvalidArgumentException(
+          "the application's RedisConnectionFactory has another server, database or TLS setting"
+              + " than spring.data.redis",
+          "move these settings to spring.data.redis, or " + USE_URL);
+    }
+  }
+
+  private static boolean connectsTo(Details factory, Details server) {
+    return !isSet(factory, "isRedisSentinelAware")
+        && factory.get("getClusterConfiguration").isEmpty()
+        && factory.text("getHostName").equals(server.text("getHost"))
+        && factory.text("getPort").equals(server.text("getPort"))
+        && factory.text("getDatabase").equals(server.text("getDatabase"));
+  }
+
+  private static boolean isSet(Details details, String accessor) {
+    return Boolean.parseBoolean(details.text(accessor));
   }
 
   private static boolean hasTls(ApplicationContext context, Details details, Details mode) {
