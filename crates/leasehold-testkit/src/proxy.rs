@@ -206,6 +206,12 @@ impl Proxy {
         (count(&self.trap.connections), count(&self.trap.requests))
     }
 
+    /// How many connections are open.
+    #[must_use]
+    pub fn open_connections(&self) -> u64 {
+        self.trap.open.load(Ordering::Relaxed)
+    }
+
     fn drop_server_side(&self, resets: bool) {
         self.state.send_modify(|state| {
             (state.server_cuts, state.resets) = (state.server_cuts + 1, resets)
@@ -278,7 +284,12 @@ async fn accept(listener: TcpListener, state: watch::Receiver<State>, trap: Arc<
             unanswered.push(client);
             continue;
         }
-        tokio::spawn(serve(client, state.clone(), Arc::clone(&trap)));
+        let (state, trap) = (state.clone(), Arc::clone(&trap));
+        trap.open.fetch_add(1, Ordering::Relaxed);
+        tokio::spawn(async move {
+            serve(client, state, Arc::clone(&trap)).await;
+            trap.open.fetch_sub(1, Ordering::Relaxed);
+        });
     }
 }
 

@@ -39,6 +39,7 @@ use crate::{
 pub struct Client {
     driver: Arc<Driver>,
     defaults: Arc<Defaults>,
+    is_polling: bool,
 }
 
 impl Client {
@@ -120,7 +121,17 @@ impl Client {
         Self {
             driver,
             defaults: Arc::new(defaults),
+            is_polling: false,
         }
+    }
+
+    /// The same client for a loop of reads. After a refused login they back off, while any other
+    /// call gets an attempt.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn polling(mut self) -> Self {
+        self.is_polling = true;
+        self
     }
 
     /// Who holds `name` and who waits for it.
@@ -476,6 +487,9 @@ impl Client {
     ) -> Result<T> {
         self.driver.check_usable()?;
         let shared = &self.driver.shared;
+        if !self.is_polling {
+            shared.count_call();
+        }
         let until = shared.clock.now().after(shared.settings.call_limit);
         tokio::select! { biased;
             answer = call => answer.map_err(|it| shared.error(it)),

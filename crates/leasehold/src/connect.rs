@@ -88,7 +88,11 @@ pub(crate) fn timeout(url: &str, own: Duration) -> Duration {
 /// Opens the store that `url` names.
 pub(crate) async fn open(url: &str, options: Options) -> Result<Arc<dyn ErasedBackend>> {
     let connecting = prepare(url, &options)?;
-    for warning in warnings::of(url) {
+    let acknowledged = warnings::Acknowledged::from_url(&mut Url::new(Parts::of(url)))?;
+    for warning in warnings::of(url)
+        .iter()
+        .filter(|it| !acknowledged.covers(it))
+    {
         // For libpq, a URL without a host is the usual way to reach the local server.
         match Parts::of(url).scheme.starts_with("postgres") {
             true => warnings::advise(warning.to_string()),

@@ -110,6 +110,12 @@ impl Client {
         let url = self.driver().shared.settings.store.as_deref();
         findings.extend(url.into_iter().flat_map(warnings::of));
         findings.push(leftovers(self).await);
+        // Latency can be acknowledged, but not a lock that fails the trial.
+        findings
+            .extend(tried.extract_if(.., |it| it.topic == "speed" || it.topic == "job records"));
+        if let Some(activity) = self.driver().shared.backend.activities().first() {
+            activity.acknowledged().mark(&mut findings);
+        }
         findings.append(&mut tried);
         findings
     }

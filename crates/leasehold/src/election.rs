@@ -159,7 +159,7 @@ impl Stream for Observe {
 
 /// Looks until what is seen differs from `known`; the first look always does.
 async fn next_change(
-    election: Election,
+    mut election: Election,
     known: Option<Option<Leader>>,
 ) -> (Election, Option<Leader>) {
     const LOOKS: Duration = Duration::from_millis(500);
@@ -174,7 +174,9 @@ async fn next_change(
             shared.clock.sleep_until(until).await;
         }
         pause = true;
-        match election.leader().await {
+        let seen = election.leader().await;
+        election.terms.client = election.terms.client.polling();
+        match seen {
             Ok(seen) if known.as_ref() != Some(&seen) => return (election, seen),
             _ => {}
         }

@@ -54,8 +54,8 @@ pub(crate) async fn run(global: &Global, talk: &Talk) -> Result<Exit, Problem> {
         ));
     }
     // The worst first: it is what somebody who was woken is looking for.
-    findings.sort_by_key(|finding| std::cmp::Reverse(finding.verdict));
-    let is_well = findings.iter().all(|it| it.verdict < Verdict::Risk);
+    findings.sort_by_key(|it| (it.is_acknowledged, std::cmp::Reverse(it.verdict)));
+    let is_well = (findings.iter()).all(|it| it.verdict < Verdict::Risk || it.is_acknowledged);
     if global.json {
         let mut object = store.object();
         object.insert("healthy".into(), is_well.into());
@@ -77,6 +77,9 @@ fn text(findings: &[Finding], whole: bool) -> String {
     let mut text = String::new();
     for finding in wrong {
         let (word, topic) = (word(finding.verdict), topic(finding));
+        if finding.is_acknowledged {
+            text.push_str("acknowledged ");
+        }
         text.push_str(&format!("{word}: {topic}: {}\n", escape(&finding.seen)));
         text.push_str(&format!("  why   {}\n", finding.why));
         if finding.verdict > Verdict::Good {
@@ -118,5 +121,6 @@ fn object_of(finding: &Finding) -> Value {
         "seen": finding.seen,
         "why": finding.why,
         "mend": finding.mend,
+        "acknowledged": finding.is_acknowledged,
     })
 }

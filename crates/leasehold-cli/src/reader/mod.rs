@@ -58,9 +58,9 @@ pub(crate) fn later(lock: &Status, since: Duration) -> Status {
 }
 
 impl Reader {
-    pub(crate) const fn new(client: Client, prefix: String) -> Self {
+    pub(crate) fn new(client: Client, prefix: String) -> Self {
         Self {
-            client,
+            client: client.polling(),
             prefix,
             next: Instant::ORIGIN,
             last: BTreeMap::new(),

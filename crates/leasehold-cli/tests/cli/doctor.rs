@@ -116,6 +116,23 @@ fn each_fault_of_a_redis_is_found_with_its_mend() {
 }
 
 #[test]
+fn an_acknowledged_finding_is_listed_and_fails_nothing() {
+    let server = redis(&["--maxmemory", "100mb", "--maxmemory-policy", "volatile-ttl"]);
+    let job = ["run", "job", "--", "true"];
+    assert!(Store::at(&server.url()).ask(job).stderr.contains("evicts"));
+
+    let store = Store::at(&format!("{}?acknowledge=eviction", server.url()));
+    assert_eq!(store.ask(job).stderr, "");
+    let said = store.ask(["doctor"]);
+    assert_eq!(said.code(), 0, "{said:?}");
+    assert!(said.stdout.contains("acknowledged danger: eviction: "));
+    let object = store.ask(["doctor", "--json"]).json();
+    let mut findings = object["findings"].as_array().unwrap().iter();
+    let eviction = findings.find(|it| it["topic"] == "eviction").unwrap();
+    assert!(object["healthy"] == true && eviction["acknowledged"] == true);
+}
+
+#[test]
 fn missing_rights_are_found_and_what_a_server_does_not_tell_is_unknown() {
     let server = redis(&[]);
     let login = |user: &str| Store::at(&server.url().replace("//", &format!("//{user}:p@")));

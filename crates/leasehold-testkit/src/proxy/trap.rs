@@ -48,6 +48,8 @@ pub(super) enum Stage {
 pub(super) struct Trap {
     pub(super) stage: watch::Sender<Stage>,
     pub(super) connections: AtomicU64,
+    /// How many of them are being served.
+    pub(super) open: AtomicU64,
     pub(super) requests: AtomicU64,
     late: Mutex<Option<Request>>,
 }

@@ -11,7 +11,7 @@ use std::{
 
 use leasehold::{
     backend::{
-        Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, Event, Events, Failure,
+        Activity, Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, Event, Events, Failure,
         FencingToken, Grant, Name, Owner, Released, Renewal, Renewed, Request, Ttl,
     },
     clock::Clock,
@@ -192,6 +192,10 @@ impl<B: Backend> Backend for Mutated<B> {
     }
 
     pass_on!(wire);
+
+    fn activities(&self) -> &[Activity] {
+        self.wire.activities()
+    }
 
     fn clock(&self) -> Option<Clock> {
         self.wire.clock()

@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use leasehold::{
     backend::{
-        Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, Event, Events, Failure, Grant,
-        Name, Owner, Released, Renewal, Renewed, Request,
+        Activity, Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, Event, Events, Failure,
+        Grant, Name, Owner, Released, Renewal, Renewed, Request,
     },
     clock::Clock,
 };
@@ -175,6 +175,10 @@ impl<B: Backend> Backend for Noted<B> {
     }
 
     pass_on!(way);
+
+    fn activities(&self) -> &[Activity] {
+        self.way.activities()
+    }
 
     fn clock(&self) -> Option<Clock> {
         self.way.clock()

@@ -11,8 +11,8 @@ use std::{
 
 use leasehold::{
     backend::{
-        Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, Event, Events, Failure, Grant,
-        Name, Owner, Released, Renewal, Renewed, Request, memory::Memory,
+        Activity, Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, Event, Events, Failure,
+        Grant, Name, Owner, Released, Renewal, Renewed, Request, memory::Memory,
     },
     clock::Clock,
 };
@@ -218,6 +218,10 @@ impl Backend for Wire {
     }
 
     pass_on!(store);
+
+    fn activities(&self) -> &[Activity] {
+        &[]
+    }
 
     fn clock(&self) -> Option<Clock> {
         Some(self.clock.clone())

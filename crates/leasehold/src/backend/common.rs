@@ -17,6 +17,7 @@
     allow(dead_code, unused_imports, unused_macros)
 )]
 
+pub(crate) mod activity;
 pub(crate) mod address;
 pub(crate) mod duration;
 pub(crate) mod fetcher;
@@ -25,6 +26,7 @@ pub(crate) mod graceful;
 pub(crate) mod listeners;
 pub(crate) mod net;
 pub(crate) mod password;
+pub(crate) mod refusals;
 pub(crate) mod setters;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 pub(crate) mod skew;

@@ -4,8 +4,8 @@
 use std::{fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use super::{
-    Attempt, Backend, Capabilities, ClientId, Events, Failure, Finding, Grant, Name, Owner, Page,
-    Released, Renewal, Renewed, Request, Status,
+    Activity, Attempt, Backend, Capabilities, ClientId, Events, Failure, Finding, Grant, Name,
+    Owner, Page, Released, Renewal, Renewed, Request, Status, common::activity::InUse,
 };
 use crate::{clock::Clock, runtime::boxed};
 
@@ -45,6 +45,7 @@ pub(crate) trait ErasedBackend: fmt::Debug + Send + Sync + 'static {
     fn diagnose(&self) -> Reply<'_, Result<Vec<Finding>, Failure>>;
     fn clock(&self) -> Option<Clock>;
     fn session_timeout(&self) -> Option<Duration>;
+    fn activities(&self) -> &[Activity];
     #[cfg(unix)]
     fn session(&self) -> Option<std::os::fd::OwnedFd>;
 }
@@ -54,13 +55,14 @@ impl<B: Backend> ErasedBackend for B {
         Backend::capabilities(self)
     }
     fn attach(&self, client: &ClientId) -> Events {
+        (Backend::activities(self).iter()).for_each(|it| it.attach(client));
         Backend::attach(self, client)
     }
     fn acquire<'a>(&'a self, request: &'a Request) -> Reply<'a, Result<Attempt, Failure>> {
-        boxed(|| Backend::acquire(self, request))
+        tracked(self, move || Backend::acquire(self, request))
     }
     fn renew<'a>(&'a self, renewals: &'a [Renewal]) -> Reply<'a, Vec<Result<Renewed, Failure>>> {
-        boxed(|| Backend::renew(self, renewals))
+        tracked(self, move || Backend::renew(self, renewals))
     }
     fn release<'a>(
         &'a self,
@@ -68,49 +70,49 @@ impl<B: Backend> ErasedBackend for B {
         owner: &'a Owner,
         min_hold: Option<Duration>,
     ) -> Reply<'a, Result<Released, Failure>> {
-        boxed(|| Backend::release(self, name, owner, min_hold))
+        tracked(self, move || Backend::release(self, name, owner, min_hold))
     }
     fn detach<'a>(&'a self, renewal: &'a Renewal) -> Reply<'a, Result<Renewed, Failure>> {
-        boxed(|| Backend::detach(self, renewal))
+        tracked(self, move || Backend::detach(self, renewal))
     }
     fn acquire_all<'a>(
         &'a self,
         requests: &'a [Request],
     ) -> Reply<'a, Result<Option<Vec<Grant>>, Failure>> {
-        boxed(|| Backend::acquire_all(self, requests))
+        tracked(self, move || Backend::acquire_all(self, requests))
     }
     fn downgrade<'a>(&'a self, renewal: &'a Renewal) -> Reply<'a, Result<Renewed, Failure>> {
-        boxed(|| Backend::downgrade(self, renewal))
+        tracked(self, move || Backend::downgrade(self, renewal))
     }
     fn annotate<'a>(
         &'a self,
         renewal: &'a Renewal,
         note: Option<&'a str>,
     ) -> Reply<'a, Result<Renewed, Failure>> {
-        boxed(|| Backend::annotate(self, renewal, note))
+        tracked(self, move || Backend::annotate(self, renewal, note))
     }
     fn inspect<'a>(&'a self, name: &'a Name) -> Reply<'a, Result<Status, Failure>> {
-        boxed(|| Backend::inspect(self, name))
+        tracked(self, move || Backend::inspect(self, name))
     }
     fn list<'a>(
         &'a self,
         prefix: &'a str,
         after: Option<&'a str>,
     ) -> Reply<'a, Result<Page, Failure>> {
-        boxed(|| Backend::list(self, prefix, after))
+        tracked(self, move || Backend::list(self, prefix, after))
     }
     fn ask<'a>(&'a self, name: &'a Name, observed: &'a str) -> Reply<'a, Result<bool, Failure>> {
-        boxed(|| Backend::ask(self, name, observed))
+        tracked(self, move || Backend::ask(self, name, observed))
     }
 
     fn force<'a>(&'a self, name: &'a Name, observed: &'a str) -> Reply<'a, Result<bool, Failure>> {
-        boxed(|| Backend::force(self, name, observed))
+        tracked(self, move || Backend::force(self, name, observed))
     }
     fn ping(&self) -> Reply<'_, Result<(), Failure>> {
-        boxed(|| Backend::ping(self))
+        tracked(self, move || Backend::ping(self))
     }
     fn diagnose(&self) -> Reply<'_, Result<Vec<Finding>, Failure>> {
-        boxed(|| Backend::diagnose(self))
+        tracked(self, move || Backend::diagnose(self))
     }
     fn clock(&self) -> Option<Clock> {
         Backend::clock(self)
@@ -118,10 +120,24 @@ impl<B: Backend> ErasedBackend for B {
     fn session_timeout(&self) -> Option<Duration> {
         Backend::session_timeout(self)
     }
+    fn activities(&self) -> &[Activity] {
+        Backend::activities(self)
+    }
     #[cfg(unix)]
     fn session(&self) -> Option<std::os::fd::OwnedFd> {
         Backend::session(self)
     }
+}
+
+/// Boxes a request, which keeps `backend` active while it is in flight.
+fn tracked<'a, F: Future + Send + 'a>(
+    backend: &'a impl Backend,
+    request: impl FnOnce() -> F + Send + 'a,
+) -> Reply<'a, F::Output> {
+    boxed(|| async move {
+        let _in_use = InUse::new(Backend::activities(backend));
+        request().await
+    })
 }
 
 /// Any backend behind one pointer, for code that need not exist once per store.
@@ -193,6 +209,9 @@ impl Backend for AnyBackend {
     }
     fn session_timeout(&self) -> Option<Duration> {
         self.0.session_timeout()
+    }
+    fn activities(&self) -> &[Activity] {
+        self.0.activities()
     }
     #[cfg(unix)]
     fn session(&self) -> Option<std::os::fd::OwnedFd> {

@@ -57,6 +57,7 @@ impl Check {
             seen: seen.into(),
             why: self.why,
             mend: self.mend.into(),
+            is_acknowledged: false,
         }
     }
 }
@@ -91,6 +92,8 @@ pub struct Finding {
     pub why: &'static str,
     /// How to put it in order.
     pub mend: Cow<'static, str>,
+    /// The URL option `acknowledge` names its topic: an operator has accepted it.
+    pub is_acknowledged: bool,
 }
 
 impl Finding {
@@ -124,17 +127,6 @@ impl Finding {
                 self.with_mend("check that the URL has the right scheme and port for this server")
             }
             _ => self,
-        }
-    }
-
-    /// Tells the log of `server` what is wrong, if anything is.
-    #[cfg_attr(
-        not(any(feature = "mysql", feature = "postgres", feature = "redis")),
-        allow(dead_code)
-    )]
-    pub(crate) fn log(&self, server: &impl fmt::Display) {
-        if self.verdict >= Verdict::Risk {
-            tracing::warn!(%server, "{self}");
         }
     }
 }

@@ -21,6 +21,8 @@ pub use leasehold_core::{
 };
 use tokio::sync::mpsc;
 
+#[doc(hidden)]
+pub use self::common::activity::Activity;
 pub use self::{
     capabilities::Capabilities,
     common::{address::without_password, duration::parse_duration},
@@ -250,6 +252,12 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// do not determine that.
     fn session_timeout(&self) -> Option<Duration> {
         None
+    }
+
+    /// Where this crate's stores learn whether their clients are idle: one, or one for each node.
+    #[doc(hidden)]
+    fn activities(&self) -> &[Activity] {
+        &[]
     }
 
     /// A descriptor that keeps this client's leases alive while any process has it open, where the

@@ -25,6 +25,12 @@ pub trait Node: fmt::Debug + Send + Sync + 'static {
         super::common::setters::TIMEOUT
     }
 
+    /// Where it learns whether its clients are idle.
+    #[doc(hidden)]
+    fn activity(&self) -> Option<super::Activity> {
+        None
+    }
+
     /// What it tells without being asked. Called once.
     fn news(&self) -> mpsc::Receiver<News>;
 

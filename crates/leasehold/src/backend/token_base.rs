@@ -8,9 +8,9 @@ use std::{sync::Arc, time::Duration};
 use tokio::{runtime::Handle, sync::mpsc};
 
 use super::{
-    Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, ErasedBackend, Event, Events, Failure,
-    FencingToken, Finding, Grant, Holder, Name, Owner, Page, Released, Renewal, Renewed, Request,
-    Status,
+    Activity, Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, ErasedBackend, Event, Events,
+    Failure, FencingToken, Finding, Grant, Holder, Name, Owner, Page, Released, Renewal, Renewed,
+    Request, Status,
 };
 use crate::clock::Clock;
 
@@ -175,6 +175,10 @@ impl Backend for TokenBase {
 
     fn session_timeout(&self) -> Option<Duration> {
         self.below.session_timeout()
+    }
+
+    fn activities(&self) -> &[Activity] {
+        self.below.activities()
     }
 
     #[cfg(unix)]

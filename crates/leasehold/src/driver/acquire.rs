@@ -47,6 +47,7 @@ pub(crate) async fn acquire(
     wait: Duration,
 ) -> Result<Caller> {
     let shared = &driver.shared;
+    shared.count_call();
     let telemetry = Telemetry::begin(&spec.name, &shared.settings.meter, shared.clock.now());
     let acquired = run(driver, spec, wait, &telemetry).instrument(telemetry.span.clone());
     acquired.await.map_err(|error| {

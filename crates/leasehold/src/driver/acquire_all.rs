@@ -49,6 +49,7 @@ type Attempted = (Vec<Caller>, Instant, Result<Option<Vec<Grant>>, Failure>);
 async fn attempt(driver: &Arc<Driver>, specs: &[LockSpec]) -> Result<Attempted> {
     driver.check_usable()?;
     let shared = &driver.shared;
+    shared.count_call();
     let until = shared.clock.now().after(shared.settings.call_limit);
     let permit = shared.admission.admit(&shared.clock, until).await;
     let permit = permit.map_err(|it| shared.error(it))?;

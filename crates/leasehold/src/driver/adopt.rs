@@ -55,6 +55,7 @@ pub(crate) async fn renew(driver: &Arc<Driver>, lease: &Lease, ttl: Ttl) -> Resu
 pub(crate) async fn release(driver: &Driver, lease: &Lease) -> Result<()> {
     let shared = &driver.shared;
     driver.check_usable()?;
+    shared.count_call();
     // The failures of a release that this call joins may be out of date.
     let pending = shared.registry.get(&lease.owner);
     let earlier = pending.map_or(0, |it| it.lock().release_attempts);

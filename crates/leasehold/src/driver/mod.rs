@@ -29,6 +29,7 @@ pub(crate) mod adopt;
 mod backlog;
 pub(crate) mod caller;
 pub(crate) mod convert;
+mod demand;
 mod drain;
 pub(crate) mod extend;
 mod keys;
@@ -82,6 +83,7 @@ impl Driver {
         let (reaper, jobs) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared::new(backend, settings, reaper.downgrade()));
         let events = shared.backend.attach(&shared.client);
+        shared.report_demand();
         let stop = CancellationToken::new();
         let ending = || Ending(Arc::clone(&shared), stop.clone());
         runtime.spawn(reaper::run(jobs));

@@ -5,12 +5,13 @@ use std::{
     os::unix::fs::PermissionsExt,
     sync::{
         Arc,
-        atomic::{AtomicU32, Ordering},
+        atomic::{AtomicBool, AtomicU32, Ordering},
     },
     time::Duration,
 };
 
 use leasehold::{Client, Error, ErrorKind};
+use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::servers::{
     EtcdCluster, MariadbServer, PgBouncer, PostgresServer, ZooKeeperEnsemble, ZooKeeperOptions,
     refusing_address,
@@ -23,7 +24,7 @@ use tokio::{
 };
 
 use super::{deployment, deployment::Deployment, within};
-use crate::common::{SOON, assert_error, connect, cycle, patient};
+use crate::common::{SOON, assert_error, connect, cycle, patient, until};
 
 table!(slow_password: etcd kubernetes mysql postgres redis redis_cluster redis_sentinel redlock zookeeper);
 // ZooKeeper takes any password for an identity of its own.
@@ -59,6 +60,54 @@ async fn wrong_password(store: Deployment) {
         let url = url.replace(&host.address().to_string(), &refusing_address().to_string());
         assert_error(&refusal(&url).await, ErrorKind::Denied, "");
     }
+}
+
+// etcd and buckets count theirs in their own tests.
+table!(refused_logins_back_off: kubernetes mysql postgres redis redis_cluster redis_sentinel redlock);
+
+/// An observer and a waiter, whose source returns another wrong token each time.
+async fn refused_logins_back_off(store: Deployment) {
+    let is_token = store.url.starts_with("kubernetes");
+    let (is_wrong, serial) = (Arc::new(AtomicBool::new(false)), AtomicU32::new(0));
+    let switch = Arc::clone(&is_wrong);
+    let builder = patient().password_callback(move || {
+        std::future::ready(Ok::<_, String>(match switch.load(Ordering::SeqCst) {
+            true => serial.fetch_add(1, Ordering::SeqCst).to_string(),
+            false => if is_token { "tester" } else { "secret" }.into(),
+        }))
+    });
+    let client = builder.connect(&store.url).await.unwrap();
+    let holder = connect(&store.url).await;
+    let _guard = holder
+        .lock("job")
+        .with_ttl(SOON * 2)
+        .acquire()
+        .await
+        .unwrap();
+    let (poller, lock) = (client.clone().polling(), client.lock("job"));
+    let waiter = tokio::spawn(async move { lock.acquire().await.map(drop) });
+    let observer = tokio::spawn(async move {
+        loop {
+            let _ = poller.inspect("job").await;
+            sleep(Duration::from_millis(100)).await;
+        }
+    });
+    sleep(Duration::from_secs(1)).await;
+    is_wrong.store(true, Ordering::SeqCst);
+    store.each_proxy(Proxy::cut);
+    // Kubernetes asks the source again after a minute.
+    sleep(Duration::from_secs(if is_token { 55 } else { 0 })).await;
+    let connections = || Vec::from_iter(store.proxies().map(|it| it.traffic().0));
+    let before = connections();
+    until("the waiter gives up", async || waiter.is_finished()).await;
+    assert_error(&waiter.await.unwrap().unwrap_err(), ErrorKind::Denied, "");
+    let logins = Vec::from_iter(connections().iter().zip(before).map(|it| it.0 - it.1));
+    assert!(logins.iter().all(|it| *it < 10), "{logins:?}");
+
+    // The skipped pause is spent, so only a new call can find the right password at once.
+    is_wrong.store(false, Ordering::SeqCst);
+    assert!(client.lock("other").try_acquire().await.unwrap().is_some());
+    observer.abort();
 }
 
 /// The error of a client that would wait out an outage.

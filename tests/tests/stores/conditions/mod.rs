@@ -40,6 +40,7 @@ macro_rules! table {
     )+};
 }
 
+mod idle;
 mod logins;
 mod names;
 mod progress;

@@ -13,7 +13,7 @@ use super::access::with_users;
 use crate::common::{connect, until};
 
 /// How often the member has answered a call of this name.
-fn calls(member: SocketAddr, name: &str) -> u64 {
+pub(super) fn calls(member: SocketAddr, name: &str) -> u64 {
     let mut stream = TcpStream::connect(member).unwrap();
     stream
         .write_all(b"GET /metrics HTTP/1.0\r\nHost: member\r\n\r\n")
@@ -78,9 +78,14 @@ async fn a_lock_costs_two_transactions_and_a_hand_off_one_read() {
 
 /// Load balancers drop connections that carry nothing for a minute.
 #[tokio::test]
-async fn an_idle_client_sends_a_heartbeat_within_a_minute() {
+async fn a_holder_sends_a_heartbeat_within_a_minute() {
     let cluster = EtcdCluster::start(1);
-    let _client = connect(&cluster.url()).await;
+    let lock = connect(&cluster.url()).await.lock("a");
+    let _guard = lock
+        .with_ttl(Duration::from_secs(3600))
+        .acquire()
+        .await
+        .unwrap();
     tokio::task::yield_now().await;
     let before = calls(cluster.address(0), "Status");
     tokio::time::pause();

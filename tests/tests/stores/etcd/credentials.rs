@@ -9,8 +9,10 @@ use std::{
     },
 };
 
+use leasehold::ErrorKind;
 use leasehold_testkit::servers::{EtcdCluster, EtcdOptions};
 use leasehold_tests::cluster::LONG;
+use tokio::task::JoinSet;
 
 use crate::{
     common::{connect, cycle, enqueue, patient, retry},
@@ -114,4 +116,33 @@ async fn a_callback_that_hangs_or_fails_costs_no_lock_when_tokens_expire() {
         guard.release().await.unwrap();
         assert_eq!(calls.load(Ordering::SeqCst), 1);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: waiters retry for 30 s"]
+async fn refused_logins_back_off_and_a_new_password_is_used_after_a_gap() {
+    let cluster = EtcdCluster::start(1);
+    enable_auth(&cluster);
+    let url = |login: &str| cluster.url().replace("://", &format!("://{login}@"));
+    let holder = connect(&url("root:root")).await.lock("job");
+    let _guard = holder.acquire().await.unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, "old").unwrap();
+    let builder = patient().password_file(file.path());
+    let idle = builder.connect(&url("app")).await.unwrap();
+    let client = connect(&url("app:old")).await;
+    let wait = |lock: leasehold::Lock| async move { lock.acquire().await.map(drop) };
+    let waiters = JoinSet::from_iter((0..12).map(|_| wait(client.lock("job"))));
+    leasehold_testkit::conformance::client::waiters(&client, "job", 12).await;
+
+    set_password(&cluster, "new");
+    let logins = || super::cost::calls(cluster.address(0), "Authenticate");
+    let before = logins();
+    for outcome in waiters.join_all().await {
+        assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Denied);
+    }
+    let refused = logins() - before;
+    assert!((2..10).contains(&refused), "{refused}");
+    fs::write(&file, "new").unwrap();
+    cycle(&idle.lock("other")).await;
 }

@@ -60,6 +60,11 @@ impl Config {
                 return Err(malformed("has no bucket", "s3://BUCKET/FOLDER"));
             }
             let look_every = url.span("look_every", 0)?.unwrap_or(LOOK_EVERY);
+            if let Some(&(_, timeout)) = url.options.iter().rfind(|it| it.0 == "idle_timeout") {
+                // Validated first, so that an error names this option.
+                url.clone().span("idle_timeout", 1000)?;
+                url.options.push(("pool_idle_timeout", timeout));
+            }
             let mut fallback = provider::open_in_default_region(url, bucket)?;
             let store = provider::open(url, bucket);
             let store = store.or_else(|failure| fallback.take().ok_or(failure))?;

@@ -10,7 +10,7 @@ use object_store::{
 use crate::{
     backend::{
         Failure, Sent,
-        common::{text::one_line, tls},
+        common::{address::is_in, text::one_line, tls},
     },
     error::ErrorKind,
 };
@@ -22,6 +22,17 @@ const LOGINS: [&str; 4] = [
     "/computeMetadata/",
     "/metadata/identity",
 ];
+
+/// The error codes that AWS's SDKs retry whatever the HTTP status is, which is often 400.
+const THROTTLING: &str = "BandwidthLimitExceeded LimitExceededException RequestLimitExceeded \
+    RequestThrottled RequestThrottledException SlowDown ThrottledException Throttling \
+    ThrottlingException TooManyRequestsException";
+const TRANSIENT: &str =
+    "IDPCommunicationError PriorRequestNotComplete RequestTimeout RequestTimeoutException";
+
+/// The error codes that refuse the credentials themselves, and not one permission.
+const BAD_CREDENTIALS: &str = "AuthenticationFailed ExpiredToken InvalidAccessKeyId \
+    InvalidIdentityToken InvalidToken SignatureDoesNotMatch TokenRefreshRequired";
 
 /// Hints by what the provider's response contains. The first match applies.
 const HINTS: [(&[&str], &str); 5] = [
@@ -75,6 +86,10 @@ pub(super) fn from(error: Error, sent: Sent) -> Failure {
         .any(|text| LOGINS.iter().any(|path| text.contains(path)));
     let refused = |kind, message: &str| Failure::new(kind, Sent::No, message);
     let failure = match &error {
+        _ if has_code(&error, THROTTLING) => throttled(sent, &message(said)),
+        _ if has_code(&error, TRANSIENT) => {
+            Failure::new(ErrorKind::Unavailable, sent, message(said))
+        }
         _ if said.contains("proxy authorization required") => {
             refused(ErrorKind::Denied, "the HTTP proxy refused the login")
                 .with_hint("check the user and the password in proxy_url or HTTPS_PROXY")
@@ -98,7 +113,9 @@ pub(super) fn from(error: Error, sent: Sent) -> Failure {
                 .with_hint("check the role or identity in the environment, and its token file")
         }
         _ if matches!(status, Some(429 | 503)) && !lacks_login => throttled(sent, &message(said)),
-        _ if said.contains("ExpiredToken") => refused(ErrorKind::Denied, &message(said)),
+        _ if said.contains("ExpiredToken") || has_code(&error, BAD_CREDENTIALS) => {
+            refused(ErrorKind::Denied, &message(said))
+        }
         Error::NotFound { .. } => refused(ErrorKind::Invalid, &message(said))
             .with_hint("create the bucket, or correct its name in the URL"),
         Error::Generic { .. } if !is_final => {
@@ -149,7 +166,7 @@ pub(super) fn naming(failure: Failure, bucket: &impl Display) -> Failure {
     }
 }
 
-/// The failure of a request that the provider has answered with 429 or 503.
+/// The failure of a request that the provider has throttled.
 pub(super) fn throttled(sent: Sent, response: &str) -> Failure {
     let message = format!("the bucket is throttled or overloaded: {response}");
     Failure::new(ErrorKind::Unavailable, sent, message)
@@ -158,7 +175,23 @@ pub(super) fn throttled(sent: Sent, response: &str) -> Failure {
 
 /// Whether the provider asks to slow down.
 pub(super) fn is_throttled(failure: &Failure) -> bool {
-    causes(failure).any(|it| matches!(status(&it.to_string()), Some(429 | 503)))
+    has_code(failure, THROTTLING)
+        || causes(failure).any(|it| matches!(status(&it.to_string()), Some(429 | 503)))
+}
+
+/// Whether every request with these credentials would be refused.
+pub(super) fn refuses_credentials(error: &Error) -> bool {
+    matches!(error, Error::Unauthenticated { .. }) || has_code(error, BAD_CREDENTIALS)
+}
+
+/// Whether the provider's XML has one of these error `codes`.
+fn has_code(error: &(dyn StdError + 'static), codes: &str) -> bool {
+    causes(error).any(|it| element(&it.to_string(), "Code").is_some_and(|it| is_in(codes, it)))
+}
+
+fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
+    let (_, rest) = xml.split_once(&format!("<{name}>"))?;
+    Some(rest.split_once(&format!("</{name}>"))?.0)
 }
 
 fn causes<'a>(
@@ -180,6 +213,34 @@ fn status(text: &str) -> Option<u16> {
 
 /// What a provider's XML says in it, or all of a text that is none.
 fn message(text: &str) -> String {
-    let inner = || Some(text.split_once("<Message>")?.1.split_once("</Message>")?.0);
-    one_line(inner().unwrap_or(text))
+    one_line(element(text, "Message").unwrap_or(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_code_counts_before_the_status() {
+        use ErrorKind::{Denied, Invalid, Unavailable};
+        for (code, kind, sent) in [
+            ("RequestTimeout", Unavailable, Sent::Maybe),
+            ("Throttling", Unavailable, Sent::Maybe),
+            ("IDPCommunicationError", Unavailable, Sent::Maybe),
+            ("InvalidToken", Denied, Sent::No),
+            ("InvalidArgument", Invalid, Sent::No),
+        ] {
+            let xml =
+                format!("<Error><Code>{code}</Code><Message>RequestTimeout</Message></Error>");
+            let source = format!("non-2xx status code: 400 Bad Request: {xml}").into();
+            let failure = from(
+                Error::Generic {
+                    store: "S3",
+                    source,
+                },
+                Sent::Maybe,
+            );
+            assert_eq!((failure.kind(), failure.sent()), (kind, sent), "{code}");
+        }
+    }
 }

@@ -45,6 +45,7 @@ impl Bucket {
     }
 
     async fn open(config: Config) -> Result<Self, Failure> {
+        let config = config.activated();
         let settings = config.settings();
         let (clock, limit) = (config.clock.clone(), config.connect_timeout);
         let objects = Objects::new(config);

@@ -82,17 +82,31 @@ impl Objects {
         request: impl Future<Output = Result<T, Error>> + Send,
     ) -> Result<Result<T, Error>, Failure> {
         let Config {
+            activity,
             clock,
             call_timeout,
             ..
         } = &self.config;
         let request = async {
+            // Each request is a login. Only its provider sees the credentials.
+            let attempt = activity.admit_login("bucket", async { None }).await?;
             let _room = self.room.acquire().await;
-            request.await
+            match request.await {
+                Err(error) if failure::refuses_credentials(&error) => {
+                    let refusal = failure::from(error, Sent::No);
+                    attempt.finish("", Some(&refusal));
+                    Err(refusal)
+                }
+                outage @ Err(Error::Generic { .. }) => Ok(outage),
+                answer => {
+                    attempt.finish("", None);
+                    Ok(answer)
+                }
+            }
         };
         let limit = Context::current().timeout(*call_timeout);
         let answer = clock.within(limit, request).await;
-        answer.ok_or_else(|| failure::too_slow(sent))
+        answer.unwrap_or_else(|| Err(failure::too_slow(sent)))
     }
 
     pub(super) async fn get(&self, path: &Path) -> Result<Option<Found<Version>>, Failure> {

@@ -59,6 +59,7 @@ fn error(status: u16) -> object_store::Error {
     let (store, path) = ("S3", String::new());
     let source = format!("status code: {status}").into();
     match status {
+        401 => object_store::Error::Unauthenticated { path, source },
         412 => object_store::Error::Precondition { path, source },
         _ => object_store::Error::Generic { store, source },
     }
@@ -133,7 +134,7 @@ impl ObjectStore for Provider {
     async fn get_opts(&self, at: &Path, options: GetOptions) -> Result<GetResult> {
         self.reads.fetch_add(1, Ordering::Relaxed);
         let next = self.script.lock().unwrap().pop();
-        if let Some((status @ (400 | 500..), _)) = next {
+        if let Some((status @ (400 | 401 | 500..), _)) = next {
             return Err(error(status));
         }
         self.objects.get_opts(at, options).await
@@ -429,4 +430,21 @@ async fn a_release_whose_retry_meets_the_next_holder_is_no_loss() {
     };
     let (released, next) = tokio::join!(guard.release(), follow);
     assert!(released.is_ok() && next.is_some(), "{released:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_observer_whose_credentials_are_refused_backs_off() {
+    let (provider, clock) = (Provider::with(Fault::None), Clock::virtual_time());
+    let client = client(&provider, &clock, 1).await;
+    *provider.script.lock().unwrap() = vec![(401, false); 1000];
+    provider.counted();
+    let mut leaders = client.election("a").observe();
+    let next = std::future::poll_fn(|it| {
+        futures_core::Stream::poll_next(std::pin::Pin::new(&mut leaders), it)
+    });
+    assert!(clock.within(Duration::from_secs(180), next).await.is_none());
+    let (reads, _) = provider.counted();
+    assert!((5..10).contains(&reads), "{reads}");
+    provider.script.lock().unwrap().clear();
+    assert!(client.inspect("a").await.unwrap().is_free());
 }

@@ -6,7 +6,10 @@
 
 use std::{
     mem, process,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -54,6 +57,7 @@ struct Shared<T> {
     last: Mutex<Option<Fetched<T>>>,
     /// Of the latest call, even if it failed.
     latency: Mutex<Option<Duration>>,
+    has_failed: AtomicBool,
 }
 
 /// The part of the connect `timeout` for which an attempt waits, so that its error names the source.
@@ -68,6 +72,7 @@ impl<T: Clone + Send + Sync + 'static> Fetcher<T> {
             clock,
             last: Mutex::default(),
             latency: Mutex::default(),
+            has_failed: AtomicBool::new(false),
         });
         let call = Mutex::default();
         Self { shared, call }
@@ -75,6 +80,11 @@ impl<T: Clone + Send + Sync + 'static> Fetcher<T> {
 
     pub(crate) fn last(&self) -> Option<Fetched<T>> {
         lock(&self.shared.last).clone()
+    }
+
+    /// Whether the latest call has failed or was cancelled.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.shared.has_failed.load(Relaxed)
     }
 
     /// The failure of a first call that has been running for at least `span`.
@@ -167,6 +177,7 @@ impl<T: Clone + Send + 'static> Shared<T> {
         let outcome = outcome.unwrap_or_else(|| Err(self.slow(started)));
         let at = clock.now();
         let latency = *lock(&self.latency).insert(at - started);
+        self.has_failed.store(outcome.is_err(), Relaxed);
         let has_last = lock(&self.last).is_some();
         match outcome.clone() {
             Ok(value) => *lock(&self.last) = Some(Fetched { value, at, latency }),

@@ -66,6 +66,13 @@ pub(crate) fn keep_alive(stream: &tokio::net::TcpStream) -> io::Result<socket2::
     socket.set_tcp_keepalive(&keepalive).map(|()| socket)
 }
 
+/// Keeps a NAT or load balancer from dropping `stream` while it carries no requests.
+#[cfg(any(feature = "etcd", feature = "postgres"))]
+pub(crate) fn keep_open(stream: &tokio::net::TcpStream) -> io::Result<()> {
+    let keepalive = socket2::TcpKeepalive::new().with_time(Duration::from_secs(30));
+    socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive)
+}
+
 /// Runs blocking `work`, such as reading a file, on a thread of its own, as [`resolve`] does.
 pub(crate) async fn off_runtime<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Failure> + Send + 'static,

@@ -11,6 +11,7 @@ use std::{
 };
 
 use super::{
+    activity::Activity,
     fetcher::{Fetcher, share_of},
     files, net,
     text::one_line,
@@ -124,6 +125,12 @@ impl Password {
     ///
     /// Safe: the call runs in a task.
     pub(crate) async fn get(&self, timeout: Duration) -> Outcome {
+        self.fetch(timeout, true).await
+    }
+
+    /// [`get`](Self::get), which waits for a slow source unless it `is_urgent`: the last password
+    /// may be a token that has expired.
+    async fn fetch(&self, timeout: Duration, is_urgent: bool) -> Outcome {
         let source = match &self.0 {
             Kind::Fixed(password) => return Ok(password.clone()),
             Kind::Dynamic(source) => source,
@@ -142,22 +149,32 @@ impl Password {
             let fetch = Arc::clone(&fetch);
             async move { fetch().await }
         });
-        let limit = match last {
-            Some(_) => call.started.after(BRIEF_WAIT.min(timeout / 2)) - CLOCK.now(),
-            None => limit,
+        let is_recent = last
+            .as_ref()
+            .is_some_and(|it| CLOCK.now() - it.at < timeout);
+        let may_fall_back = || is_urgent || is_recent || source.fetcher.has_failed();
+        let limit = match last.is_some() && may_fall_back() {
+            true => call.started.after(BRIEF_WAIT.min(timeout / 2)) - CLOCK.now(),
+            false => limit,
         };
-        let outcome = call.wait(limit).await;
-        outcome.or_else(|failure| source.fetcher.last().map(|it| it.value).ok_or(failure))
+        call.wait(limit).await.or_else(|failure| {
+            let last = source.fetcher.last().filter(|_| may_fall_back());
+            last.map(|it| it.value).ok_or(failure)
+        })
     }
 }
 
-/// [`Password::get`], if there is a password.
+/// The password for a login, if there is one. Only a holder cannot wait for a slow source.
 pub(crate) async fn current(
     password: Option<&Password>,
     timeout: Duration,
+    activity: &Activity,
 ) -> Result<Option<String>, Failure> {
     match password {
-        Some(password) => password.get(timeout).await.map(Some),
+        Some(password) => password
+            .fetch(timeout, activity.is_holding())
+            .await
+            .map(Some),
         None => Ok(None),
     }
 }

@@ -3,8 +3,8 @@
 /// The default timeout for connecting and for a call.
 pub(crate) const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// Declares a store's `Config`: the given fields, and `password`, `connect_timeout`,
-/// `call_timeout`, `clock` and `random`. `Config::new` takes the required fields.
+/// Declares a store's `Config`: the given fields, and `password`, the timeouts,
+/// `acknowledged`, `activity`, `clock` and `random`. `Config::new` takes the required fields.
 macro_rules! config {
     (
         $(#[$doc:meta])*
@@ -19,7 +19,10 @@ macro_rules! config {
             pub(super) password: Option<$crate::backend::common::password::Password>,
             pub(super) connect_timeout: std::time::Duration,
             pub(super) call_timeout: std::time::Duration,
-            #[allow(dead_code)] // etcd uses the system's
+            pub(super) idle_timeout: Option<std::time::Duration>,
+            pub(super) acknowledged: $crate::backend::common::warnings::Acknowledged,
+            /// That of the store which is opened with it, after `activated`.
+            pub(super) activity: $crate::backend::Activity,
             pub(super) clock: $crate::clock::Clock,
             pub(super) random: $crate::random::Random,
         }
@@ -32,6 +35,9 @@ macro_rules! config {
                     password: None,
                     connect_timeout: $crate::backend::common::setters::TIMEOUT,
                     call_timeout: $crate::backend::common::setters::TIMEOUT,
+                    idle_timeout: None,
+                    acknowledged: Default::default(),
+                    activity: Default::default(),
                     clock: $crate::clock::Clock::system(),
                     random: $crate::random::Random::system(),
                 }
@@ -49,7 +55,24 @@ macro_rules! config {
             /// Takes the URL options that all stores have.
             fn with_common(mut self, url: &mut Url<'_>) -> Result<Self, Failure> {
                 self.connect_timeout = url.connect_timeout()?.unwrap_or(self.connect_timeout);
+                self.idle_timeout = url.span("idle_timeout", 1000)?;
+                self.acknowledged = $crate::backend::common::warnings::Acknowledged::from_url(url)?;
                 url.take("prefix")?.iter().try_fold(self, |it, prefix| it.with_prefix(prefix))
+            }
+
+            /// The same for a store that is being opened, which shares no activity with others.
+            pub(super) fn activated(mut self) -> Self {
+                let (clock, acknowledged) = (self.clock.clone(), self.acknowledged.clone());
+                self.activity = $crate::backend::Activity::new(clock, self.idle_timeout, acknowledged);
+                self
+            }
+
+            /// Closes the connections of a client that has held, awaited and asked nothing for this
+            /// long, at least a second. By default they stay open. The next call reconnects.
+            #[must_use]
+            pub fn with_idle_timeout(mut self, timeout: std::time::Duration) -> Self {
+                self.idle_timeout = Some(timeout.max(std::time::Duration::from_secs(1)));
+                self
             }
 
             $crate::backend::common::setters::setters!(connect_timeout call_timeout random);
@@ -126,6 +149,7 @@ macro_rules! setters {
                 .with_prefix(&self.prefix)
                 .with_clock(self.clock.clone())
                 .with_random(self.random.clone())
+                .with_activity(self.activity.clone())
                 .on_machine(self.machine.clone())
         }
     };

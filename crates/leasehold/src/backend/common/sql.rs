@@ -1,7 +1,8 @@
-//! How the SQL stores report a defect of the lock table.
+//! How the SQL stores report a defect of the lock table, and a server of another make.
 
 use crate::backend::{
     Failure,
+    common::text::one_line,
     health::{Check, Finding, Verdict},
 };
 
@@ -30,6 +31,17 @@ const TABLE: Check = Check::new(
     "a lock table with another definition can lose or confuse locks",
     "restore its definition",
 );
+
+const ENGINE: Check = Check::new(
+    "engine",
+    "locks rely on transactions and a clock that are unchecked on this server, and may have two holders",
+    "check fencing tokens, or use another store",
+);
+
+/// For a server that only speaks the protocol, and calls itself `banner`.
+pub(crate) fn imitation(banner: &str) -> Finding {
+    ENGINE.risk(one_line(banner))
+}
 
 /// Fails on a fatal defect; reports the others.
 pub(crate) fn table_findings(defects: Vec<Defect>) -> Result<Vec<Finding>, Failure> {

@@ -1,9 +1,19 @@
 //! What is risky about a valid URL: logged on connect, and reported by `doctor`.
 
-use std::{collections::BTreeSet, sync::Mutex};
+use std::{
+    collections::BTreeSet,
+    fmt::Display,
+    sync::{Arc, Mutex},
+};
 
-use super::address::{Parts, entries, is_in, options, variable};
-use crate::backend::{Finding, health::Check};
+use super::{
+    address::{Parts, entries, is_in, options, variable},
+    url::{Url, decoded},
+};
+use crate::backend::{
+    Failure, Finding,
+    health::{Check, Verdict},
+};
 
 const HOST: Check = Check::new(
     "host",
@@ -15,6 +25,48 @@ pub(crate) const TLS: Check = Check::new(
     "a security setting is not enforced",
     "authenticate the server with sslmode=verify-full (MySQL: ssl-mode=VERIFY_IDENTITY) instead",
 );
+
+const ACKNOWLEDGE: Check = Check::new(
+    "acknowledge",
+    "a name that matches no finding silences nothing",
+    "correct it in the URL's option acknowledge, or remove it if the finding is gone",
+);
+
+/// The topics in the URL option `acknowledge`. Their findings are not logged.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Acknowledged(Arc<BTreeSet<String>>);
+
+impl Acknowledged {
+    pub(crate) fn from_url(url: &mut Url<'_>) -> Result<Self, Failure> {
+        let lists = decoded(&url.take_all("acknowledge").join(","))?;
+        let topic = |name: &str| name.replace(['-', '_', '+'], " ").trim().to_lowercase();
+        let topics = lists.split(',').map(topic).filter(|it| !it.is_empty());
+        Ok(Self(Arc::new(topics.collect())))
+    }
+
+    pub(crate) fn covers(&self, finding: &Finding) -> bool {
+        self.0.contains(finding.topic)
+    }
+
+    /// Warns of a risk or a danger at `server`, unless it is acknowledged.
+    pub(crate) fn log(&self, finding: &Finding, server: &impl Display) {
+        if finding.verdict >= Verdict::Risk && !self.covers(finding) {
+            tracing::warn!(%server, "{finding}");
+        }
+    }
+
+    /// Marks the findings that it covers, and adds one for the names that match none.
+    pub(crate) fn mark(&self, findings: &mut Vec<Finding>) {
+        for finding in findings.iter_mut() {
+            finding.is_acknowledged = finding.verdict > Verdict::Good && self.covers(finding);
+        }
+        let is_unused = |name: &&String| findings.iter().all(|it| it.topic != *name);
+        let unused = Vec::from_iter(self.0.iter().filter(is_unused));
+        if !unused.is_empty() {
+            findings.push(ACKNOWLEDGE.unknown(format!("matches no finding: {unused:?}")));
+        }
+    }
+}
 
 pub(crate) fn of(url: &str) -> Vec<Finding> {
     let parts = Parts::of(url);

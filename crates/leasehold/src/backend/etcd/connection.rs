@@ -75,5 +75,6 @@ pub(super) fn endpoint(member: &str, config: &Config) -> Result<Endpoint, Failur
 async fn dial(uri: &http::Uri) -> io::Result<TcpStream> {
     let (host, port) = (uri.host().unwrap_or(""), uri.port_u16().unwrap_or(2379));
     let stream = net::race(host, port, TcpStream::connect).await?;
+    net::keep_open(&stream)?;
     stream.set_nodelay(true).map(|()| stream)
 }

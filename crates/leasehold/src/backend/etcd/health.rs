@@ -108,9 +108,10 @@ pub(super) async fn check(store: &Store) -> Result<(), Failure> {
     let ((), (status, renewal)) = try_join!(biased; hosts, others)?;
     // Not every user may ask.
     if let Ok(status) = status {
-        let finding = version(&status.version);
+        let (finding, acknowledged) = (version(&status.version), &members.config.acknowledged);
         match weakness(&status.version) {
-            Some(DIVERGES) => finding.log(&"etcd"),
+            _ if acknowledged.covers(&finding) => {}
+            Some(DIVERGES) => acknowledged.log(&finding, &"etcd"),
             Some(_) => warnings::advise(finding.to_string()),
             None => {}
         }

@@ -32,7 +32,7 @@ use super::{
 };
 use crate::{
     backend::{
-        self, Failure,
+        self, Activity, Failure,
         hedge::{Context, Latency},
     },
     clock::Clock,
@@ -57,6 +57,7 @@ pub(super) struct Members {
     /// The password of the last login.
     password: Mutex<Option<String>>,
     ticket: Mutex<Option<Ticket>>,
+    login_turn: tokio::sync::Mutex<()>,
 }
 
 type Ticket = MetadataValue<Ascii>;
@@ -98,8 +99,14 @@ impl Members {
             latency: Latency::default(),
             password: Mutex::new(None),
             ticket: Mutex::new(None),
+            login_turn: tokio::sync::Mutex::default(),
         });
-        tokio::spawn(heartbeat(Arc::downgrade(&members), members.moves()));
+        let (weak, mut moves) = (Arc::downgrade(&members), members.moves());
+        let heartbeat = heartbeat(weak, members.moves(), config.activity.clone());
+        tokio::spawn(async move {
+            let dropped = async { while moves.changed().await.is_ok() {} };
+            tokio::select! { biased; () = dropped => {} () = heartbeat => {} }
+        });
         Ok(members)
     }
 
@@ -330,6 +337,14 @@ impl Members {
         }
     }
 
+    /// Closes the connection once its requests have ended. The next one reconnects.
+    fn disconnect(&self) {
+        let moves = lock(&self.in_use).route.moves;
+        self.switch(moves, |at| {
+            (at, Connection::new(&self.endpoints[at], &self.config))
+        });
+    }
+
     /// What a failed call says about the member and the login.
     fn judge(&self, status: &Status, moves: u64) {
         match failure::from_status(status).1 {
@@ -372,10 +387,18 @@ fn with_headers<T>(body: T, ticket: Option<Ticket>) -> Request<T> {
     request
 }
 
-/// Keeps the connection in use alive. HTTP/2 pings cannot: etcd forbids them without a stream.
-async fn heartbeat(members: Weak<Members>, mut moves: watch::Receiver<u64>) {
+/// Keeps the connection of an active client alive. HTTP/2 pings cannot: etcd forbids them without a
+/// stream. Closes it at the idle timeout.
+async fn heartbeat(members: Weak<Members>, mut moves: watch::Receiver<u64>, activity: Activity) {
     loop {
-        let is_due = timeout(HEARTBEAT, moves.changed()).await.is_err();
+        let is_due = tokio::select! { biased;
+            () = activity.until_idle() => {
+                let close = async { members.upgrade().iter().for_each(|it| it.disconnect()) };
+                activity.rest(close).await;
+                false
+            }
+            moved = timeout(HEARTBEAT, moves.changed()) => moved.is_err(),
+        };
         let Some(members) = members.upgrade() else {
             return;
         };

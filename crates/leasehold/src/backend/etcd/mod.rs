@@ -10,7 +10,7 @@ pub(crate) use self::keyspace::Keyspace;
 use self::{steps::Keys, store::Store};
 use crate::{
     backend::{
-        self, Backend, Capabilities, Failure, Finding,
+        self, Activity, Backend, Capabilities, Failure, Finding,
         hedge::Context,
         line::{self, Line},
     },
@@ -69,6 +69,7 @@ impl Etcd {
     ///
     /// If dropped, it leaves at most some empty leases, which expire in a minute.
     pub async fn connect(config: Config) -> Result<Self, Failure> {
+        let config = config.activated();
         let store = Arc::new(Store::new(&config)?);
         let limit = config.connect_timeout;
         let check = Context::connecting(limit).scope(health::check(&store));
@@ -116,6 +117,10 @@ impl Backend for Etcd {
 
     async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
         Ok(Box::pin(health::examine(&self.line.steps)).await)
+    }
+
+    fn activities(&self) -> &[Activity] {
+        std::slice::from_ref(&self.config.activity)
     }
 }
 

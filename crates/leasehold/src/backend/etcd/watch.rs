@@ -178,6 +178,8 @@ struct Stream {
 enum End {
     Broken,
     Refused,
+    /// An open stream would need HTTP/2 pings.
+    Idle,
 }
 
 impl Hearer {
@@ -211,8 +213,10 @@ impl Hearer {
                 Err(failure) if failure.is_passing() => End::Broken,
                 Err(_) => End::Refused,
             };
-            if end == End::Refused {
-                self.refused().await?;
+            match end {
+                End::Broken => {}
+                End::Refused => self.refused().await?,
+                End::Idle => has_run = false,
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -232,6 +236,7 @@ impl Hearer {
 
     /// Until the stream ends; `None` when the handle is gone.
     async fn follow(&mut self, mut stream: Stream) -> Option<End> {
+        let activity = self.store.members.config.activity.clone();
         loop {
             tokio::select! { biased;
                 command = self.commands.recv() => {
@@ -239,6 +244,7 @@ impl Hearer {
                         let _ = stream.requests.send(request);
                     }
                 }
+                () = activity.until_idle(), if self.watches.is_empty() => return Some(End::Idle),
                 // Another member is in use: this one did not answer.
                 moved = stream.moves.wait_for(|&moves| moves != stream.moved) => {
                     return moved.is_ok().then_some(End::Broken);

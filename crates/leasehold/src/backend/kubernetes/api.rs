@@ -22,7 +22,9 @@ use super::{
     failure, health,
     session::{RELOAD_PAUSE, Session},
 };
-use crate::backend::{Failure, Sent, common::warnings, hedge::Context, register::http::InFlight};
+use crate::backend::{
+    Failure, Finding, Sent, common::warnings, hedge::Context, register::http::InFlight,
+};
 
 /// Each request in flight has a connection of its own.
 const IN_FLIGHT: usize = 32;
@@ -147,11 +149,10 @@ impl Api {
     }
 
     async fn send_until_accepted(&self, request: &Request<'_>) -> Result<Reply, Failure> {
-        self.reload_if_due();
+        self.reload_if_due().await;
         let (mut retries, mut is_rechecked) = (0, false);
         loop {
-            let session = self.session();
-            let reply = self.exchange(&session, request).await?;
+            let (session, reply) = self.exchange_unless_refused(request, is_rechecked).await?;
             let is_expected = request.expected.contains(&reply.status);
             match reply.status {
                 200..300 if reply.stream.is_some() || reply.body["kind"].is_string() => {
@@ -162,10 +163,7 @@ impl Api {
                 _ if is_expected && reply.body["kind"] == "Status" => return Ok(reply),
                 401 if !is_rechecked => {
                     is_rechecked = true;
-                    let _reloading = self.reloading.lock().await;
-                    if Arc::ptr_eq(&session, &self.session()) {
-                        self.reload(&session).await?;
-                    }
+                    self.replace(&session).await?;
                 }
                 403 if !is_rechecked => {
                     is_rechecked = true;
@@ -176,13 +174,54 @@ impl Api {
                 429 if retries < THROTTLE_RETRIES => {
                     retries += 1;
                     self.throttled.fetch_add(1, Ordering::Relaxed);
-                    warnings::log_once(health::throttling().to_string());
+                    self.warn(&health::throttling());
                     let asked = Duration::from_secs(reply.retry_after.unwrap_or(1));
                     let pause = asked.clamp(Duration::from_millis(200), Duration::from_secs(1));
                     self.pause(jittered(pause, self.config.random.bits())).await;
                 }
                 _ => return Err(failure::rejected(self, request, &reply)),
             }
+        }
+    }
+
+    /// Each request is a login, so requests back off after a 401. A retry reloads the credentials
+    /// first, unless this request `has_reloaded` them.
+    async fn exchange_unless_refused(
+        &self,
+        request: &Request<'_>,
+        has_reloaded: bool,
+    ) -> Result<(Arc<Session>, Reply), Failure> {
+        let before = self.session();
+        let reload = || async {
+            match has_reloaded {
+                true => Ok(()),
+                false => self.replace(&before).await,
+            }
+        };
+        let current = async {
+            reload().await.ok()?;
+            Some(self.session().secret())
+        };
+        let attempt = self.config.activity.admit_login("api", current).await?;
+        if attempt.is_retry() {
+            reload().await?;
+        }
+        let session = self.session();
+        let reply = self.exchange(&session, request).await?;
+        match reply.status {
+            401 => attempt.finish(
+                &session.secret(),
+                Some(&failure::rejected(self, request, &reply)),
+            ),
+            _ => attempt.finish("", None),
+        }
+        Ok((session, reply))
+    }
+
+    /// Logs `finding` once, unless it is acknowledged.
+    pub(super) fn warn(&self, finding: &Finding) {
+        if !self.config.acknowledged.covers(finding) {
+            warnings::log_once(finding.to_string());
         }
     }
 
@@ -204,10 +243,12 @@ impl Api {
         Ok(status >= 500 || body["message"].as_str().is_some_and(is_rbac))
     }
 
-    /// Reloads in the background, so that a slow plugin delays no renewal.
-    fn reload_if_due(&self) {
-        let session = self.session();
-        if session.reload_at <= self.config.clock.now()
+    /// Reloads in the background, so that a slow plugin delays no renewal. A client that holds
+    /// nothing waits for that if its token may have expired during a pause.
+    async fn reload_if_due(&self) {
+        let (session, now) = (self.session(), self.config.clock.now());
+        let due = session.reload_at;
+        if due <= now
             && let Ok(reloading) = Arc::clone(&self.reloading).try_lock_owned()
             && let Some(api) = self.this.upgrade()
         {
@@ -220,6 +261,18 @@ impl Api {
                 drop(reloading);
             });
         }
+        if now - due > RELOAD_PAUSE && !self.config.activity.is_holding() {
+            drop(self.reloading.lock().await);
+        }
+    }
+
+    /// Reloads, unless another request has replaced `session` already.
+    async fn replace(&self, session: &Arc<Session>) -> Result<(), Failure> {
+        let _reloading = self.reloading.lock().await;
+        if Arc::ptr_eq(session, &self.session()) {
+            self.reload(session).await?;
+        }
+        Ok(())
     }
 
     async fn reload(&self, last: &Session) -> Result<(), Failure> {

@@ -48,6 +48,7 @@ impl Kubernetes {
     }
 
     async fn open(config: Config) -> Result<Self, Failure> {
+        let config = config.activated();
         let settings = config.settings();
         let (clock, limit) = (config.clock.clone(), config.connect_timeout);
         let api = api::Api::open(config).await?;

@@ -24,6 +24,9 @@ use crate::backend::{
 /// The kubelet replaces a token at least two minutes before it expires.
 const RELOAD_EVERY: Duration = Duration::from_secs(60);
 
+/// Load balancers commonly drop a connection after a minute.
+const MAX_IDLE: Duration = Duration::from_secs(50);
+
 /// The shortest time between scheduled reloads. A plugin may repeat a token until it has expired.
 pub(super) const RELOAD_PAUSE: Duration = Duration::from_secs(10);
 
@@ -45,6 +48,7 @@ struct Transport {
     tls: ClientConfig,
     proxy: Option<Url>,
     resolver: Resolver,
+    idle_timeout: Duration,
 }
 
 /// Looks up a host, or always this one: the URL has the `tls-server-name` then.
@@ -71,7 +75,12 @@ impl Session {
             return Err(Failure::invalid(message).with_hint("restart this program"));
         }
         let mut lifetime = RELOAD_EVERY;
-        let token = password::current(config.password.as_ref(), config.connect_timeout).await?;
+        let token = password::current(
+            config.password.as_ref(),
+            config.connect_timeout,
+            &config.activity,
+        )
+        .await?;
         if token.is_some() && access.server.scheme() == "https" {
             (access.token, access.pem.cert, access.pem.key) = (token, None, None);
         } else if let Some(plugin) = access.plugin.take() {
@@ -83,7 +92,8 @@ impl Session {
         }
         let (own, uses_all_proxy) = (access.clone(), config.uses_all_proxy);
         let transport = read_files(config, move || Transport::new(&own, uses_all_proxy)).await;
-        let (transport, base) = transport.inspect_err(|_| config.plugins.reset())?;
+        let (mut transport, base) = transport.inspect_err(|_| config.plugins.reset())?;
+        transport.idle_timeout = MAX_IDLE.min(config.idle_timeout.unwrap_or(MAX_IDLE));
         Ok(Self {
             base,
             pools: transport.clone().pools()?,
@@ -92,6 +102,11 @@ impl Session {
             access,
             source,
         })
+    }
+
+    /// What the server checks at a login.
+    pub(super) fn secret(&self) -> String {
+        format!("{:?} {:?}", self.access.token, self.access.pem.cert)
     }
 
     /// An authenticated request for `path`, which may have a query.
@@ -162,6 +177,7 @@ impl Transport {
                 tls,
                 proxy,
                 resolver,
+                idle_timeout: MAX_IDLE,
             },
             base,
         ))
@@ -181,8 +197,7 @@ impl Transport {
             .dns_resolver(self.resolver.clone())
             .user_agent(concat!("leasehold/", env!("CARGO_PKG_VERSION")))
             .redirect(Policy::none())
-            // Load balancers commonly drop a connection after a minute.
-            .pool_idle_timeout(Duration::from_secs(50))
+            .pool_idle_timeout(self.idle_timeout)
             // A silent connection then costs one request, and not all that share it.
             .http1_only();
         match &self.proxy {

@@ -1,6 +1,6 @@
 //! Notifications: one watch for the writes that are labelled for this process's client.
 //!
-//! Renewals carry no such label, so they cause no events.
+//! Renewals carry no such label, so they cause no events. An idle client does not watch.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -19,7 +19,6 @@ use super::{
 use crate::{
     backend::{
         ClientId, Failure,
-        common::warnings,
         register::{Listener, catch_panic},
     },
     error::ErrorKind,
@@ -87,7 +86,13 @@ impl Watcher {
     async fn run(mut self, client: ClientId, mut is_wide: watch::Receiver<bool>) {
         let api = Arc::clone(&self.api);
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
+        let activity = &api.config.activity;
         loop {
+            if activity.is_idle() {
+                self.has_missed = true;
+                self.listener.doubt();
+                activity.until_active().await;
+            }
             let selector = match *is_wide.borrow_and_update() {
                 true => NOTIFY.into(),
                 false => format!("{NOTIFY}+in+({client},{EVERYONE})"),
@@ -99,6 +104,7 @@ impl Watcher {
             let follow = api.config.clock.within(limit, self.follow(&selector));
             let outcome = tokio::select! { biased;
                 Ok(()) = is_wide.changed() => continue,
+                () = activity.until_idle() => continue,
                 () = api.stalled.notified() => None,
                 outcome = catch_panic(follow) => outcome.unwrap_or_else(|it| Some(Err(it))),
             };
@@ -112,7 +118,7 @@ impl Watcher {
                 self.listener.doubt();
                 if failure.kind() == ErrorKind::Denied && failure.message().contains("cannot watch")
                 {
-                    warnings::log_once(health::permission(&api, "watch", false).to_string());
+                    api.warn(&health::permission(&api, "watch", false));
                     pause = Duration::from_secs(300);
                 }
             }

@@ -46,7 +46,8 @@ impl Config {
     /// The configuration that a URL describes: `mysql://[user[:password]@]HOST[:PORT]/DATABASE`.
     ///
     /// Options behind a `?`: `prefix`, `semi_sync`, and those of the connection: `ssl-mode`,
-    /// `ssl-ca`, `ssl-cert`, `ssl-key`, `server-public-key-path`, `get-server-public-key` and `socket`.
+    /// `ssl-ca`, `ssl-cert`, `ssl-key`, `server-public-key-path`, `get-server-public-key`,
+    /// `enable-cleartext-plugin` and `socket`.
     ///
     /// # Errors
     ///
@@ -59,6 +60,10 @@ impl Config {
             config.warnings = client_defaults::ignored(endpoint, url.parts.nodes[0].hosts);
             if endpoint.mode < Mode::VerifyCa && endpoint.tls.ca.is_some() {
                 let seen = "the CA file is not used in this SSL mode";
+                config.warnings.push(TLS.risk(seen));
+            }
+            if config.endpoint.may_expose_password() {
+                let seen = "the password may be sent in clear to another host";
                 config.warnings.push(TLS.risk(seen));
             }
             let choices = [("prefer", false), ("require", true)];
@@ -96,7 +101,8 @@ impl Config {
 
     /// The pool's settings and the password as they are now.
     pub(super) async fn current_endpoint(&self) -> Result<Endpoint, Failure> {
-        let password = password::current(self.password.as_ref(), self.connect_timeout).await?;
+        let password =
+            password::current(self.password.as_ref(), self.connect_timeout, &self.activity).await?;
         let mut endpoint = match &self.pool {
             Some(pool) => Endpoint::from_pool(&pool.connect_options(), self.endpoint.tls.clone()),
             None => self.endpoint.clone(),

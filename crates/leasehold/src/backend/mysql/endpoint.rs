@@ -1,6 +1,9 @@
 //! Where to log in and how, from a URL or from a `sqlx` pool.
 
-use std::path::{self, Path, PathBuf};
+use std::{
+    net::IpAddr,
+    path::{self, Path, PathBuf},
+};
 
 use sqlx::{
     ConnectOptions,
@@ -18,6 +21,8 @@ use crate::backend::{
 };
 
 pub(super) const DEFAULT_PORT: u16 = 3306;
+
+const SWITCH: [(&str, bool); 2] = [("true 1 on", true), ("false 0 off", false)];
 
 #[derive(Clone)]
 pub(super) struct Endpoint {
@@ -77,6 +82,8 @@ impl Endpoint {
             Mode::Prefer
         });
         let paths = [ssl.ca, ssl.cert, ssl.key].map(|it| it.map(absolute));
+        let names = "enable-cleartext-plugin enable_cleartext_plugin allowCleartextPasswords";
+        let allows_cleartext = url.choice(names, &SWITCH)?;
         Ok(Self {
             host: host.into(),
             port,
@@ -87,9 +94,16 @@ impl Endpoint {
             mode,
             tls: configure(Tls::default(), mode, paths),
             server_name: Some(host.into()),
-            allows_cleartext: mode >= Mode::Require,
+            allows_cleartext: allows_cleartext.unwrap_or(mode >= Mode::Require),
             public_key: KeySource::from_url(url)?,
         })
+    }
+
+    /// Whether a cleartext password could cross a network without TLS.
+    pub(super) fn may_expose_password(&self) -> bool {
+        let address = self.host.trim_matches(['[', ']']).parse::<IpAddr>();
+        let is_local = address.map_or(self.host == "localhost", |it| it.is_loopback());
+        self.allows_cleartext && self.mode < Mode::Require && self.socket.is_none() && !is_local
     }
 
     /// `tls` has the files that were last valid.
@@ -141,8 +155,7 @@ impl Endpoint {
 impl KeySource {
     fn from_url(url: &mut Url<'_>) -> Result<Self, Failure> {
         let path = url.take("server-public-key-path serverRSAPublicKeyFile")?;
-        let choices = [("true 1 on", true), ("false 0 off", false)];
-        let fetches = url.choice("get-server-public-key allowPublicKeyRetrieval", &choices)?;
+        let fetches = url.choice("get-server-public-key allowPublicKeyRetrieval", &SWITCH)?;
         Ok(match (path, fetches) {
             (Some(path), _) => Self::File(absolute(path.into()), Retained::default()),
             (None, Some(true)) => Self::Server,

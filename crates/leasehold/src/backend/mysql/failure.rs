@@ -70,7 +70,8 @@ impl Error {
     /// The server offers no TLS, and the SSL mode requires it.
     pub(super) fn no_tls() -> Self {
         let failure = Failure::new(ErrorKind::Denied, Sent::No, "the server offers no TLS");
-        let hint = "set ssl_cert and ssl_key on the server, or use ssl-mode=PREFERRED";
+        let hint = "set ssl_cert and ssl_key on the server, or use ssl-mode=PREFERRED; for a \
+            token through a local proxy, also add enable-cleartext-plugin=true";
         failure.with_hint(hint).into()
     }
 
@@ -79,6 +80,21 @@ impl Error {
             class: Class::Unknown,
             ..failure.into()
         }
+    }
+
+    /// Whether the server does not know a statement. Vitess has only a generic number for that.
+    pub(super) fn is_unsupported(&self) -> bool {
+        let says = |text| self.failure.message().contains(text);
+        match self.number {
+            Some(1105) => says("syntax error") || says("unsupported"),
+            number => matches!(number, Some(1064 | 1235 | 1295)),
+        }
+    }
+
+    /// Whether the server has declined an optional query, and may still carry locks.
+    pub(super) fn is_declined(&self) -> bool {
+        // The first statement of a request is the guard, and a login comes before that.
+        self.is_unsupported() || self.completed > 0 && !self.failure.is_passing()
     }
 
     /// The same for a request that was `sent` or not.
@@ -137,8 +153,8 @@ fn classify(number: u16, message: &str) -> (Class, ErrorKind) {
         // An obsolete password hash, a missing authentication plugin, too many failed logins.
         1275 | 1524 | 3955 | 4150 => (Class::Refused, ErrorKind::Denied),
         // No such database, table, column, variable or engine; syntax; a value that does not fit.
-        1046 | 1048 | 1049 | 1054 | 1064 | 1071 | 1102 | 1136 | 1146 | 1153 | 1193 | 1264
-        | 1286 | 1364 | 1366 | 1406 | 1709 => (Class::Refused, ErrorKind::Invalid),
+        1046 | 1048 | 1049 | 1054 | 1064 | 1071 | 1102 | 1136 | 1146 | 1153 | 1193 | 1235
+        | 1264 | 1286 | 1364 | 1366 | 1406 | 1709 => (Class::Refused, ErrorKind::Invalid),
         _ => (Class::Unknown, ErrorKind::Unavailable),
     }
 }

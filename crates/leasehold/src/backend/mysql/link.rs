@@ -25,8 +25,6 @@ use crate::backend::{
 /// client that is paused or cut off would keep its row locks for hours.
 const IDLE_TRANSACTION: Duration = Duration::from_secs(3);
 const END: &str = "SET wait_timeout = DEFAULT";
-const COMMIT: &str = "COMMIT AND NO CHAIN NO RELEASE";
-const ROLLBACK: &str = "ROLLBACK AND NO CHAIN NO RELEASE";
 
 /// Needs the table locks of a write, and no row lock.
 const PROBE: &str =
@@ -100,6 +98,11 @@ impl Link {
 
     pub(super) fn config(&self) -> &Config {
         &self.pool.config
+    }
+
+    /// Waits until an idle client is used again.
+    pub(super) async fn rest(&self) {
+        self.pool.rest().await;
     }
 
     pub(super) fn is_busy(&self) -> bool {
@@ -205,14 +208,14 @@ impl Link {
                 }
                 Err(error) => error,
             };
-            // Only the guard can cause these.
-            if let Some(SEVERAL_ROWS | UNKNOWN_VARIABLE) = error.number {
+            let may_be_guard = error.completed == 0 || matches!(request, Request::Commit(_));
+            if may_be_guard && matches!(error.number, Some(SEVERAL_ROWS | UNKNOWN_VARIABLE)) {
                 self.pool.clear();
                 let moved = Failure::unavailable("the server's role in replication has changed");
-                match (error.completed, request) {
-                    (0, _) if !has_moved => has_moved = true,
-                    (1.., Request::Commit(_)) => return Err(moved.maybe_sent().into()),
-                    _ => return Err(moved.into()),
+                match error.completed {
+                    0 if !has_moved => has_moved = true,
+                    0 => return Err(moved.into()),
+                    _ => return Err(moved.maybe_sent().into()),
                 }
                 continue;
             }
@@ -269,9 +272,9 @@ impl Link {
                 let made = results.iter().skip(3).filter(|it| it.affected > 0);
                 let is_made = made.count() == writes.len();
                 if is_made {
-                    self.conclude(lent, END, COMMIT).await?;
+                    self.conclude(lent, END, &server.ending("COMMIT")).await?;
                 } else {
-                    lent.run(format!("{END}; {ROLLBACK}")).await?;
+                    roll_back(lent).await?;
                 }
                 is_made
             }
@@ -318,9 +321,14 @@ fn missing_result() -> Error {
     Error::protocol("a result is missing")
 }
 
+async fn roll_back(lent: &mut Lent<'_>) -> Result<(), Error> {
+    let rollback = lent.session.server.ending("ROLLBACK");
+    lent.run(format!("{END}; {rollback}")).await.map(drop)
+}
+
 /// Rolls back after a conflict, and tells whether a table lock was its cause.
 async fn is_table_lock(mut lent: Lent<'_>, conflict: &Error) -> Result<bool, Error> {
-    lent.run(format!("{END}; {ROLLBACK}")).await?;
+    roll_back(&mut lent).await?;
     let mut is_locked = false;
     if conflict.number == Some(LOCK_WAIT_TIMEOUT) {
         match lent.run(PROBE.into()).await {

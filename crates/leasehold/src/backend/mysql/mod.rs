@@ -43,10 +43,12 @@ impl Mysql {
     /// Safe: the connection is closed. The tables may have been made.
     pub async fn connect(config: Config) -> Result<Self, Failure> {
         // First, because they may explain why the connection fails.
-        config
+        let config = config.activated();
+        (config
             .warnings
             .iter()
-            .for_each(|it| warnings::advise(format!("{config}: {it}")));
+            .filter(|it| !config.acknowledged.covers(it)))
+        .for_each(|it| warnings::advise(format!("{config}: {it}")));
         let settings = config.settings();
         let link = Arc::new(link::Link::new(config));
         schema::prepare(&link).await?;

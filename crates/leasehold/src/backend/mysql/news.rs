@@ -1,7 +1,7 @@
 //! What other processes have to tell the clients of this one.
 //!
 //! The server cannot tell anybody by itself, so this asks: ten times a second while somebody here
-//! waits, else once a second.
+//! waits, never while the clients are idle, and else once a second.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -113,6 +113,11 @@ async fn read_on(state: Arc<Mutex<State>>, link: Arc<Link>, wake: Arc<Notify>) {
     let mut failed = false;
     loop {
         pause(&state, &link, &wake).await;
+        if link.config().activity.is_idle() {
+            link.rest().await;
+            // The call that has ended the rest needs the connection first.
+            continue;
+        }
         let listeners = lock(&state).listeners.clone();
         let polled = catch_panic(read(&link, &listeners, &mut known)).await;
         match polled.unwrap_or_else(Err) {

@@ -39,7 +39,8 @@ const REPEATS: usize = 4;
 /// `wait_timeout` can be one second.
 const PING_AFTER: Duration = Duration::from_millis(500);
 
-/// One that was idle for longer is closed, since a load balancer may have dropped it silently.
+/// One that was idle for longer is closed, since a load balancer may have dropped it silently. The
+/// most recent one stays, because a fixed password may no longer open another.
 const MAX_IDLE: Duration = Duration::from_secs(50);
 
 /// After this many seconds a statement counts as blocked. Waits for locks end sooner. The server
@@ -147,6 +148,15 @@ impl Pool {
         lock(&self.idle).clear();
     }
 
+    /// Keeps one connection while the client is idle, or none after its idle timeout.
+    pub(super) async fn rest(&self) {
+        {
+            let mut idle = lock(&self.idle);
+            *idle = Vec::from_iter(idle.pop());
+        }
+        self.config.activity.rest(async { self.clear() }).await;
+    }
+
     /// Closes those that have been idle for as long as one that was found dead.
     pub(super) fn clear_until(&self, used: Instant) {
         lock(&self.idle).retain(|it| it.used > used);
@@ -162,11 +172,9 @@ impl Pool {
     fn take_idle(&self, context: Context) -> Option<Idle> {
         let (now, server) = (self.config.clock.now(), self.server.load(Ordering::Relaxed));
         let mut idle = lock(&self.idle);
-        idle.retain(
-            |Idle {
-                 session: it, used, ..
-             }| it.server.salt == server && now - *used < MAX_IDLE,
-        );
+        idle.retain(|it| it.session.server.salt == server);
+        let newest = idle.last().map(|it| it.used);
+        idle.retain(|it| now - it.used < MAX_IDLE || Some(it.used) == newest);
         let fits = |it: &Idle| !context.is_repeat || it.by_repeat && self.is_fresh(it);
         idle.iter().rposition(fits).map(|at| idle.remove(at))
     }

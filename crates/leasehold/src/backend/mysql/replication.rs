@@ -1,10 +1,7 @@
 //! Whether a failover can lose commits, as far as the primary shows it.
 
 use super::{failure::Error, link::Link, semi_sync::SemiSync, server::Variables};
-use crate::{
-    backend::health::{Check, Finding},
-    error::ErrorKind,
-};
+use crate::backend::health::{Check, Finding};
 
 const REPLICAS: Check = Check::new(
     "replicas",
@@ -39,6 +36,10 @@ struct Topology {
 }
 
 pub(super) async fn examine(link: &Link) -> Result<Vec<Finding>, Error> {
+    super::health::or_unknown(survey(link).await, REPLICAS)
+}
+
+async fn survey(link: &Link) -> Result<Vec<Finding>, Error> {
     let settings = Variables::new(&link.query(SETTINGS).await?.rows);
     let status = Variables::new(&link.query(STATUS).await?.rows);
     // MariaDB shows the numbers to everybody.
@@ -68,7 +69,7 @@ async fn count(link: &Link, spellings: [&str; 2]) -> Result<Option<u64>, Error> 
     for statement in spellings {
         match link.query(statement).await {
             Ok(reply) => return Ok(Some(reply.rows.len() as u64)),
-            Err(it) if matches!(it.failure.kind(), ErrorKind::Denied | ErrorKind::Invalid) => {}
+            Err(it) if it.is_declined() => {}
             Err(error) => return Err(error),
         }
     }

@@ -87,26 +87,32 @@ pub(super) fn raise_removed(token: i64) -> String {
 
 /// Creates the tables if they are missing, and checks them and the server.
 pub(super) async fn prepare(link: &Link) -> Result<(), Failure> {
-    let checks = link.query_all([health::SETTINGS, TABLES, DEFINITION, HAS_REMOVED]);
-    let ([settings, definition], has_removed) = match checks.await {
-        Ok([settings, tables, definition, removed]) if tables.rows.len() == 2 => {
-            ([settings, definition], !removed.rows.is_empty())
+    let checks = [
+        health::IDENTITY,
+        health::SETTINGS,
+        TABLES,
+        DEFINITION,
+        HAS_REMOVED,
+    ];
+    let (findings, has_removed) = match link.query_all(checks).await {
+        Ok([identity, settings, tables, definition, removed]) if tables.rows.len() == 2 => {
+            let server = [
+                health::identity(&identity.rows)?,
+                health::settings(&settings.rows)?,
+            ];
+            let findings = [server.concat(), findings(&definition.rows)?];
+            (findings, !removed.rows.is_empty())
         }
-        Err(error) if error.completed == 0 || error.failure.is_passing() => {
-            return Err(error.into());
-        }
-        // A table, a column or a privilege is missing.
+        Err(error) if !error.is_declined() => return Err(error.into()),
+        // A table, a column, a privilege or a setting is missing.
         _ => {
             create(link).await?;
-            (link.query_all([health::SETTINGS, DEFINITION]).await?, false)
+            ([health::server(link).await?, examine(link).await?], false)
         }
     };
-    let findings = [
-        health::findings(&settings.rows)?,
-        findings(&definition.rows)?,
-    ]
-    .concat();
-    findings.iter().for_each(|it| it.log(link.config()));
+    for finding in findings.iter().flatten() {
+        link.config().acknowledged.log(finding, link.config());
+    }
     // Clients of version 0.1.0 panic without this row.
     if !has_removed && link.query(HAS_REMOVED).await?.rows.is_empty() {
         link.execute(&raise_removed(0)).await?;

@@ -11,7 +11,7 @@ use super::{semi_sync::SemiSync, statement::Row};
 /// omit `wsrep_on` on Percona, where it is a session variable.
 pub(super) const VARIABLES: &str = "SHOW VARIABLES WHERE Variable_name IN \
     ('server_id', 'server_uuid', 'wsrep_on', 'wsrep_cluster_name', 'wsrep_sync_wait', \
-    'group_replication_group_name', 'read_only', 'innodb_read_only', \
+    'group_replication_group_name', 'read_only', 'innodb_read_only', 'completion_type', \
     'rpl_semi_sync_master_enabled', 'rpl_semi_sync_master_wait_no_slave', \
     'rpl_semi_sync_source_enabled', 'rpl_semi_sync_source_wait_no_replica')";
 
@@ -71,6 +71,8 @@ pub(super) struct Server {
     /// When it started, in microseconds since 1970, up to two seconds early; 0 if unknown.
     pub(super) started: u64,
     pub(super) is_cluster: bool,
+    /// A bare `COMMIT` would begin another transaction, or close the connection.
+    has_completion_type: bool,
     pub(super) semi_sync: Option<SemiSync>,
     /// A statement that fails on a read-only server, where privileged users could still write, and
     /// where this description no longer holds. As a condition of the write itself, a
@@ -113,8 +115,18 @@ impl Server {
             identity,
             salt: (hasher.finish() >> 1).cast_signed(),
             is_cluster: cluster.is_some(),
+            has_completion_type: (variables.get("completion_type"))
+                .is_some_and(|it| !matches!(it, "NO_CHAIN" | "0")),
             semi_sync: SemiSync::of(variables),
             guard: format!("SELECT (SELECT 1 UNION ALL SELECT 1 FROM DUAL WHERE {changes})"),
+        }
+    }
+
+    /// `COMMIT` or `ROLLBACK`, with its clauses only where they are needed: Vitess lacks them.
+    pub(super) fn ending(&self, verb: &str) -> String {
+        match self.has_completion_type {
+            true => format!("{verb} AND NO CHAIN NO RELEASE"),
+            false => verb.into(),
         }
     }
 }

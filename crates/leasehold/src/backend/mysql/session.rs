@@ -5,6 +5,7 @@ use std::{io, sync::Arc, time::Duration};
 use super::{
     config::Config,
     connection::Connection,
+    endpoint::Endpoint,
     failure::Error,
     logins::Ticket,
     replication, semi_sync,
@@ -43,6 +44,26 @@ impl Session {
     /// bare probe would count towards the server's `max_connect_errors`.
     pub(super) async fn open(config: &Config, latency: Duration) -> Result<Self, Error> {
         let endpoint = &config.current_endpoint().await?;
+        let password = async { Some(endpoint.password.clone()) };
+        let attempt = config
+            .activity
+            .admit_login(&endpoint.host, password)
+            .await?;
+        let opened = Self::dial(config, endpoint, (!attempt.is_retry()).then_some(latency)).await;
+        attempt.finish(
+            &endpoint.password,
+            opened.as_ref().err().map(|it| &it.failure),
+        );
+        opened
+    }
+
+    /// Repeats a login that is slow for `latency`. After a refusal there is none, because a slow
+    /// refusal would count twice.
+    async fn dial(
+        config: &Config,
+        endpoint: &Endpoint,
+        latency: Option<Duration>,
+    ) -> Result<Self, Error> {
         if endpoint.socket.is_some() {
             return Self::set_up(config, Connection::open(endpoint, None).await?).await;
         }
@@ -60,7 +81,10 @@ impl Session {
             }
         };
         let race = || async { net::race(&endpoint.host, endpoint.port, attempt).await? };
-        hedge::backed_up(&config.clock, latency * ROUND_TRIPS / 2, race(), race).await
+        match latency {
+            Some(it) => hedge::backed_up(&config.clock, it * ROUND_TRIPS / 2, race(), race).await,
+            None => race().await,
+        }
     }
 
     async fn set_up(config: &Config, mut connection: Connection) -> Result<Self, Error> {
@@ -87,8 +111,11 @@ impl Session {
             connection.defer("SET wsrep_sync_wait = 1");
         }
         let server = Arc::new(Server::new(&variables));
-        if server.semi_sync.is_some_and(|it| !it.is_active(&variables)) {
-            warnings::log_once(format!("{config}: {}", replication::fallen_back()));
+        let fallen_back = replication::fallen_back();
+        if server.semi_sync.is_some_and(|it| !it.is_active(&variables))
+            && !config.acknowledged.covers(&fallen_back)
+        {
+            warnings::log_once(format!("{config}: {fallen_back}"));
         }
         Ok(Self {
             connection,

@@ -42,7 +42,7 @@ pub struct Table {
     news: News,
     epoch: Epoch,
     recent: RecentKeys,
-    /// The server has refused `PREPARE`. Each refusal costs a connection.
+    /// The server has refused `PREPARE` or a user variable. Each refusal costs a connection.
     lacks_prepare: AtomicBool,
 }
 
@@ -131,8 +131,11 @@ impl Table {
             {
                 // It failed before `EXECUTE`, as at the limit of `max_prepared_stmt_count`.
                 Err(error) if error.number.is_some() && matches!(error.completed, 1 | 2) => {
-                    self.lacks_prepare.store(error.completed == 2, Relaxed);
+                    let is_lasting = error.completed == 2 || error.is_unsupported();
+                    self.lacks_prepare.store(is_lasting, Relaxed);
                 }
+                // TiDB parses the whole request first, and has no `SELECT ... INTO @variable`.
+                Err(error) if error.is_unsupported() => self.lacks_prepare.store(true, Relaxed),
                 found => return found,
             }
         }

@@ -61,9 +61,11 @@ impl Error {
         (self.code.as_ref()).is_some_and(|it| codes.contains(&it.code()))
     }
 
-    /// Whether a system function or view is missing, disabled or not permitted.
+    /// Whether a system function, view or setting is missing, disabled or not permitted.
     pub(super) fn is_unsupported(&self) -> bool {
-        self.is_any(&["0A000", "42501", "42883", "55000"])
+        let code = self.code.as_ref().map_or("", SqlState::code);
+        let is_disabled = code == "XX000" && self.failure.message().contains("not supported");
+        is_disabled || code.starts_with("42") || matches!(code, "0A000" | "55000")
     }
 }
 
@@ -81,7 +83,7 @@ impl From<Error> for Failure {
 
 fn from_server(code: &str, message: &str, sent: Sent) -> (Failure, Remedy) {
     use ErrorKind::{Denied, Invalid, Unavailable};
-    if let ("08P01", Some(refusal)) = (code, pooler_refusal(message, sent)) {
+    if let ("08P01" | "XX000", Some(refusal)) = (code, pooler_refusal(message, sent)) {
         return (refusal, Remedy::Reconnect);
     }
     let (kind, remedy) = match (code.get(..2).unwrap_or_default(), code) {
@@ -89,6 +91,8 @@ fn from_server(code: &str, message: &str, sent: Sent) -> (Failure, Remedy) {
         (_, "40001" | "40P01") => (Unavailable, Remedy::Retry),
         // Read-only, idle timeouts, out of connections, starting or stopping.
         (_, "25006" | "25P03" | "57P05" | "53300" | "57P03") => (Unavailable, Remedy::Reconnect),
+        // A feature that is switched off, as Aurora's WAL functions are.
+        (_, "55000") if message.contains("wal_level") => (Invalid, Remedy::Isolate),
         (_, "55P03") => return (locked(message), Remedy::Isolate),
         // A limit such as a full NOTIFY queue, statement timeout.
         (_, "54000" | "57014") => (Unavailable, Remedy::Isolate),
@@ -103,8 +107,8 @@ fn from_server(code: &str, message: &str, sent: Sent) -> (Failure, Remedy) {
     (Failure::new(kind, Sent::No, message), remedy)
 }
 
-/// PgBouncer has one SQLSTATE for its own refusals, those of the server, and outages such as a full
-/// pool. Only the text tells them apart.
+/// A pooler has one SQLSTATE for its own refusals, those of the server, and outages such as a full
+/// pool. Only the text tells them apart. Supavisor begins it with a code of its own.
 fn pooler_refusal(message: &str, sent: Sent) -> Option<Failure> {
     const LOGIN: &[&str] = &[
         "authentication failed",
@@ -118,7 +122,9 @@ fn pooler_refusal(message: &str, sent: Sent) -> Option<Failure> {
         "pg_hba.conf",
         "username too long",
         "wrong password type",
+        "(EJITUNAUTHORIZED)",
     ];
+    const TENANT: &str = "check the pooler's host, and write the user as USER.PROJECT";
     let says = |texts: &[&str]| texts.iter().any(|it| message.contains(it));
     let lacks = |what| says(&[what]) && says(&["\" does not exist"]);
     let (kind, hint) = if says(LOGIN) || lacks("role \"") {
@@ -126,7 +132,18 @@ fn pooler_refusal(message: &str, sent: Sent) -> Option<Failure> {
             ErrorKind::Denied,
             "check the user and the password, also in the pooler's settings",
         )
+    } else if says(&["(ENOTFOUND)", "Tenant or user not found"]) {
+        (ErrorKind::Denied, TENANT)
+    } else if says(&["(ENOIDENTIFIER)", "(EINVALIDUSERINFO)", "(EMULTIPLEUSERS)"]) {
+        (ErrorKind::Invalid, TENANT)
+    } else if says(&["(EADDRNOTALLOWED)", "(EBANNED)"]) {
+        (
+            ErrorKind::Denied,
+            "check the project's state and its network restrictions",
+        )
     } else if says(&[
+        "(ESSLREQUIRED)",
+        "SSL connection is required",
         "SSL required",
         "TLS connection required",
         "certificate required",
@@ -187,6 +204,20 @@ pub(super) fn timed_out(sent: Sent) -> Failure {
 
 pub(super) fn closed(sent: Sent) -> Failure {
     Failure::new(ErrorKind::Unavailable, sent, "the connection was closed")
+}
+
+/// Refuses the servers that speak the protocol and are known not to carry locks. `parameter` returns
+/// what the server has announced at the login.
+pub(super) fn check_engine<'a>(parameter: impl Fn(&str) -> Option<&'a str>) -> Result<(), Failure> {
+    let engine = if parameter("crdb_version").is_some() {
+        "CockroachDB"
+    } else if parameter("server_version").is_some_and(|it| it.contains("-YB-")) {
+        "YugabyteDB"
+    } else {
+        return Ok(());
+    };
+    let message = format!("{engine} lacks features of PostgreSQL that locks need, such as ctid");
+    Err(Failure::unsupported(message).with_hint("use PostgreSQL itself, or another store"))
 }
 
 pub(super) fn read_only() -> Failure {

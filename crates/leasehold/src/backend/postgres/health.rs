@@ -1,7 +1,11 @@
 //! Server settings that can cost a lock.
 
-use super::connection::Row;
-use crate::backend::health::{Check, Finding};
+use super::connection::{Row, last};
+use crate::backend::{
+    Failure,
+    common::sql,
+    health::{Check, Finding},
+};
 
 const COMMITS: Check = Check::new(
     "commits",
@@ -29,38 +33,56 @@ const VERSION: Check = Check::new(
     "upgrade the server",
 );
 
-/// The query for [`read`]: a row for each standby, and at least one. Every write sets
-/// `synchronous_commit` for itself. Only privileged roles see `sync_state`, so names are compared.
-pub(super) fn query(tag: i64) -> String {
+/// Whether the server is Neon's, which acknowledges a commit once its own storage has it.
+pub(super) const IS_NEON: &str = "current_setting('neon.timeline_id', true) <> ''";
+
+/// The query for [`server`]. Every write sets `synchronous_commit` for itself.
+pub(super) fn server_query(tag: i64) -> String {
     format!(
-        "SELECT {tag}, current_setting('server_version'), current_setting('fsync')::bool, \
-         current_setting('synchronous_standby_names'), pid IS NOT NULL, it.application_name, \
-         datid IS NULL FROM (SELECT) AS server \
+        "SELECT {tag}, current_setting('server_version'), version(), \
+         current_setting('fsync')::bool, {IS_NEON}"
+    )
+}
+
+pub(super) fn server(row: &Row) -> Vec<Finding> {
+    let version = VERSION.good(format!("PostgreSQL {}", row.text(1)));
+    let mut findings = vec![version, commits(row.is(3), row.is(4))];
+    // Every build of PostgreSQL names its compiler.
+    let banner = row.text(2);
+    if !(banner.starts_with("PostgreSQL ") && banner.contains(", compiled by ")) {
+        findings.push(sql::imitation(banner));
+    }
+    findings
+}
+
+/// The query for [`replication`]: a row for each standby, and at least one. Only privileged roles
+/// see `sync_state`, so names are compared.
+pub(super) fn replication_query(tag: i64) -> String {
+    format!(
+        "SELECT {tag}, current_setting('synchronous_standby_names'), pid IS NOT NULL, \
+         it.application_name, datid IS NULL FROM (SELECT) AS server \
          LEFT JOIN (pg_stat_replication AS it JOIN pg_stat_activity USING (pid)) ON true"
     )
 }
 
-/// Judges the rows of [`query`].
-pub(super) fn read(rows: &[Row]) -> Vec<Finding> {
-    let Some(server) = rows.first() else {
-        return Vec::new();
+pub(super) fn replication(reply: Result<Vec<Row>, Failure>) -> Result<Vec<Finding>, Failure> {
+    let rows = match reply {
+        Err(refusal) if !refusal.is_passing() => {
+            return Ok(vec![STANDBYS.unknown(refusal.message())]);
+        }
+        rows => rows?,
     };
-    let connected = rows.iter().filter(|row| row.is(4));
-    let connected: Vec<_> = connected.map(|row| (row.text(5), row.is(6))).collect();
-    let mut findings = vec![
-        VERSION.good(format!("PostgreSQL {}", server.text(1))),
-        commits(server.is(2)),
-    ];
-    findings.extend(standbys(server.text(3), &connected));
-    findings
+    let connected = rows.iter().filter(|row| row.is(2));
+    let connected: Vec<_> = connected.map(|row| (row.text(3), row.is(4))).collect();
+    Ok(standbys(last(&rows)?.text(1), &connected))
 }
 
 /// Whether commits survive a crash.
-pub(super) fn commits(fsync: bool) -> Finding {
-    if fsync {
-        COMMITS.good("fsync is on, and locks are committed synchronously")
-    } else {
-        COMMITS.danger("fsync is off")
+pub(super) fn commits(fsync: bool, is_neon: bool) -> Finding {
+    match (fsync, is_neon) {
+        (true, _) => COMMITS.good("fsync is on, and locks are committed synchronously"),
+        (false, true) => COMMITS.good("fsync is off, because Neon's own storage keeps commits"),
+        (false, false) => COMMITS.danger("fsync is off"),
     }
 }
 

@@ -42,7 +42,9 @@ impl Postgres {
         let schema = config.schema.clone();
         let config = config.with_schema(&schema)?;
         for finding in &config.server(0).security.findings {
-            warnings::advise(finding.to_string());
+            if !config.acknowledged.covers(finding) {
+                warnings::advise(finding.to_string());
+            }
         }
         let fallback = config.without_inherited_options();
         let opened = Self::open(config).await;
@@ -60,6 +62,7 @@ impl Postgres {
     }
 
     async fn open(config: Config) -> Result<Self, Failure> {
+        let config = config.activated();
         let (orders, received) = mpsc::unbounded_channel();
         let (settings, config) = (config.settings(), Arc::new(config));
         let session = session::Session::open(Arc::clone(&config), received).await?;

@@ -6,7 +6,7 @@ use super::{
     config::Config,
     connection::{Connection, Row, last},
     failure::{self, Error, Remedy},
-    health,
+    health::{self, IS_NEON},
     sequence::NOW,
 };
 use crate::{
@@ -267,7 +267,7 @@ fn check_query(schema: &str, definition: &str) -> String {
          current_setting('fsync')::bool, to_regnamespace('{schema}') IS NOT NULL, {NOW}, \
          host(inet_server_addr()), coalesce(inet_server_port(), current_setting('port')::int), \
          current_setting('synchronous_standby_names') <> '', current_setting('synchronous_commit'), \
-         host(inet_client_addr()), inet_client_port()"
+         host(inet_client_addr()), inet_client_port(), {IS_NEON}"
     )
 }
 
@@ -283,9 +283,11 @@ pub(super) fn evaluate(
     let [definition, server] = rows else {
         return Ok(None);
     };
-    health::commits(server.is(1)).log(config);
+    config
+        .acknowledged
+        .log(&health::commits(server.is(1), server.is(10)), config);
     for finding in examine(&config.schema, definition)? {
-        finding.log(config);
+        config.acknowledged.log(&finding, config);
     }
     Ok(Some(prepared(connection, definition, server)))
 }

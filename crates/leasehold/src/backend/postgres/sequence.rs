@@ -198,7 +198,7 @@ impl Sequence {
             )
         };
         let rows = match self.query_with_timeline(connection, config, sql).await {
-            Err(error) if error.is_unsupported() || error.is_any(&["42704"]) => return Ok(None),
+            Err(error) if error.is_unsupported() => return Ok(None),
             rows => rows?,
         };
         let Some((check, caught_up @ [_, _])) = rows.split_at_checked(2) else {

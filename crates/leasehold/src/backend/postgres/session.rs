@@ -27,8 +27,8 @@ use crate::backend::{
 /// How many statements go into one transaction.
 const MOST: usize = 1000;
 
-/// How often the sequence is read, which renewals do not do. This also keeps a load balancer or NAT
-/// from dropping an idle connection.
+/// How often the sequence is read and advanced, which renewals do not do. An idle client does it
+/// before its next statement instead.
 const HEARTBEAT: Duration = Duration::from_secs(30);
 
 /// Between attempts to connect.
@@ -64,6 +64,8 @@ pub(super) struct Session {
     hearing: Hearing,
     executor: Executor,
     last_heartbeat: Instant,
+    /// A heartbeat was due while the client was idle.
+    owes_heartbeat: bool,
 }
 
 /// Where `client` is told of what concerns it.
@@ -79,6 +81,7 @@ impl Session {
     ) -> Result<Self, Failure> {
         let mut session = Self {
             last_heartbeat: config.clock.now(),
+            owes_heartbeat: false,
             id: config.random.bits(),
             executor: Executor::new(Arc::clone(&config)),
             config,
@@ -101,23 +104,20 @@ impl Session {
     /// Runs until nobody can give orders any more.
     pub(super) async fn run(mut self) {
         let (clock, mut pause) = (self.config.clock.clone(), Duration::ZERO);
+        let activity = self.config.activity.clone();
         while !self.inbox.is_closed() {
             let Some(mut connection) = self.connection.take() else {
-                clock.sleep_until(clock.now().after(pause)).await;
-                match catch_panic(self.reconnect()).await.unwrap_or_else(Err) {
-                    Ok(connection) => self.connection = Some(connection),
-                    Err(failure) => self.inbox.refuse(&failure, |_| true),
-                }
-                pause = match self.connection {
-                    Some(_) => Duration::ZERO,
-                    None => (pause * 2).clamp(SHORTEST_PAUSE, LONGEST_PAUSE),
-                };
+                pause = self.try_to_connect(pause).await;
                 continue;
             };
             let due = self.hearing.due().filter(|_| !self.listeners.is_empty());
             let mut work = Work::default();
             let outcome = tokio::select! { biased;
                 order = self.inbox.next() => match order {
+                    Some(order) if self.owes_heartbeat => {
+                        self.inbox.waiting.push_front(order);
+                        self.heartbeat(&mut connection).await
+                    }
                     Some(order) => self.carry_out(order, &mut work, &mut connection).await,
                     None => return,
                 },
@@ -137,10 +137,15 @@ impl Session {
                         Ok(())
                     }
                 }
-                () = clock.sleep_until(self.last_heartbeat.after(HEARTBEAT)) => {
-                    self.last_heartbeat = clock.now();
-                    self.supervise(Query::Heartbeat, &mut connection).await
+                () = clock.sleep_until(self.last_heartbeat.after(HEARTBEAT)),
+                    if !self.owes_heartbeat => {
+                    self.owes_heartbeat = activity.is_idle();
+                    match self.owes_heartbeat {
+                        true => Ok(()),
+                        false => self.heartbeat(&mut connection).await,
+                    }
                 }
+                () = activity.until_expired() => Err(Lost),
             };
             // What came beside the answers: who gives orders all the time must hear it too.
             while let Some(heard) = connection.buffered() {
@@ -155,6 +160,31 @@ impl Session {
                 self.inbox.waiting.push_front(Order::Execute(statement));
             }
         }
+    }
+
+    /// Makes one attempt after `pause`, once the client needs a connection. Returns the next pause.
+    async fn try_to_connect(&mut self, pause: Duration) -> Duration {
+        let clock = &self.config.clock;
+        clock.sleep_until(clock.now().after(pause)).await;
+        tokio::select! { biased;
+            () = self.config.activity.until_active() => {}
+            () = self.inbox.until_statement() => {}
+        }
+        if !self.inbox.is_closed() {
+            match catch_panic(self.reconnect()).await.unwrap_or_else(Err) {
+                Ok(connection) => self.connection = Some(connection),
+                Err(failure) => self.inbox.refuse(&failure, |_| true),
+            }
+        }
+        match self.connection {
+            Some(_) => Duration::ZERO,
+            None => (pause * 2).clamp(SHORTEST_PAUSE, LONGEST_PAUSE),
+        }
+    }
+
+    async fn heartbeat(&mut self, connection: &mut Connection) -> Result<(), Lost> {
+        (self.last_heartbeat, self.owes_heartbeat) = (self.config.clock.now(), false);
+        self.supervise(Query::Heartbeat, connection).await
     }
 
     /// Runs `query` until it ends, or until another connection is ready to take over.
@@ -226,7 +256,7 @@ impl Session {
         connection.send_deferred().await?;
         connection.is_supervised = true;
         self.server = server;
-        self.last_heartbeat = self.config.clock.now();
+        (self.last_heartbeat, self.owes_heartbeat) = (self.config.clock.now(), false);
         self.hearing = Hearing::new(is_direct, self.last_heartbeat);
         for listener in self.listeners.values() {
             if !is_direct {

@@ -305,8 +305,10 @@ impl Register for Table {
 
     async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
         let schema = &self.config.schema;
-        let server = self.fetch(|tag| Operation::Sql(health::query(tag)));
-        let mut findings = health::read(&server.await?);
+        let server = self.fetch(|tag| Operation::Sql(health::server_query(tag)));
+        let mut findings = health::server(last(&server.await?)?);
+        let standbys = self.fetch(|tag| Operation::Sql(health::replication_query(tag)));
+        findings.extend(health::replication(standbys.await)?);
         let definition = self.fetch(|tag| Operation::Sql(schema::definition(schema, tag)));
         for row in definition.await? {
             findings.extend(schema::examine(schema, &row)?);

@@ -38,6 +38,15 @@ impl Inbox {
         }
     }
 
+    /// Waits until there is a statement, or the store is closed. Cancel safe.
+    pub(super) async fn until_statement(&mut self) {
+        while !(self.waiting.iter()).any(|it| matches!(it, Order::Execute(_)))
+            && let Some(order) = self.orders.recv().await
+        {
+            self.waiting.push_back(order);
+        }
+    }
+
     pub(super) fn try_next(&mut self) -> Option<Order> {
         (self.waiting.pop_front()).or_else(|| self.orders.try_recv().ok())
     }
@@ -67,7 +76,7 @@ impl Inbox {
 
 /// A server and a connection to take over from one whose query, `sent` then, is overdue. It is
 /// opened if others wait, or after half the call timeout: then it is ready for the withdrawal of a
-/// call that times out. `None` once the store is closed.
+/// call that times out. `None` once the store is closed or idle.
 pub(super) async fn replacement(
     config: &Config,
     id: u64,
@@ -84,7 +93,7 @@ pub(super) async fn replacement(
         while inbox.is_empty() && !inbox.is_closed() && clock.now() < due {
             pause(hedge::DELAY / 20).await;
         }
-        if inbox.is_closed() {
+        if inbox.is_closed() || config.activity.is_idle() {
             return Some(None);
         }
         let attempt = async {

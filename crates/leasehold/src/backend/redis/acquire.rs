@@ -158,7 +158,8 @@ impl Redis {
         if findings::is_apart(here, server_millis)
             && !self.clocks_differ.swap(true, Ordering::Relaxed)
         {
-            findings::clock(here, server_millis).log(&self.config);
+            let finding = findings::clock(here, server_millis);
+            self.config.acknowledged.log(&finding, &self.config);
         }
     }
 }

@@ -11,7 +11,7 @@ use super::{
 use crate::backend::{
     Failure,
     common::{
-        password::Password,
+        password::{self, Password},
         setters::{config, setters},
         tls::Tls,
         url::{Url, check_login, decoded, malformed, show},
@@ -206,6 +206,10 @@ impl Config {
     #[must_use]
     pub const fn prefix(&self) -> &Prefix {
         &self.prefix
+    }
+
+    pub(super) async fn current_password(&self) -> Result<Option<String>, Failure> {
+        password::current(self.password.as_ref(), self.connect_timeout, &self.activity).await
     }
 
     /// The same for the one server at `address`.

@@ -32,6 +32,8 @@ const TRANSIENT: [(&str, &str); 9] = [
 /// How the message begins when the server is out of memory.
 pub(super) const FULL: &str = "the server's memory is full";
 
+const LACKS: &str = "missing permission";
+
 /// The message for a connection that the other end closed.
 pub(super) const CLOSED: &str = "the connection was closed";
 
@@ -134,7 +136,8 @@ fn from_server(code: &str, detail: Option<&str>) -> Failure {
     if matches!(code, "MOVED" | "ASK" | "CROSSSLOT") {
         return Failure::unsupported(format!("the server is part of a cluster: {text}"));
     }
-    if detail.contains("max number of clients") {
+    // The second is Upstash's.
+    if says("max number of clients") || says("max concurrent connections exceeded") {
         return unavailable("the server has too many clients");
     }
     // A proxy's, or from the middle of a script that met what should not be there.
@@ -168,8 +171,12 @@ fn unknown_command(text: &str) -> Option<&str> {
         "unknown command",
         "unknown subcommand",
         "unsupported command",
+        "Command is not available",
     ];
-    let (_, rest) = phrases.iter().find_map(|it| text.split_once(it))?;
+    let forbidden = text
+        .split_once("command '")
+        .filter(|it| it.1.contains("' is not allowed"));
+    let (_, rest) = (phrases.iter().find_map(|it| text.split_once(it))).or(forbidden)?;
     let mut words = rest.split(|c: char| !c.is_ascii_alphanumeric());
     Some(words.find(|word| !word.is_empty()).unwrap_or_default())
 }
@@ -181,6 +188,15 @@ pub(super) fn rejects_eval(error: &RedisError) -> bool {
     is_denied || unknown_command(&detail) == Some("eval")
 }
 
+/// Whether an error reply to an optional command only means that the server does not offer it.
+/// Managed services each have their own words for that.
+pub(super) fn is_declined(failure: &Failure) -> bool {
+    match failure.kind() {
+        ErrorKind::Denied => failure.message().starts_with(LACKS),
+        _ => !failure.is_passing(),
+    }
+}
+
 /// The server has no such `commands`.
 pub(super) fn unsupported(commands: &str) -> Failure {
     Failure::unsupported(format!("the server does not support {commands}"))
@@ -189,7 +205,7 @@ pub(super) fn unsupported(commands: &str) -> Failure {
 
 /// The user's ACL does not allow `what`.
 pub(super) fn lacks(what: &str) -> Failure {
-    denied(&format!("missing permission: {what}"))
+    denied(&format!("{LACKS}: {what}"))
         .with_hint("grant the permissions under \"Server requirements\" on the Redis store's page")
 }
 

@@ -80,10 +80,15 @@ const CLOCK: Check = Check::new(
     "fencing tokens may decrease after data loss, and a clock step expires leases early",
     "synchronize the server's clock and this machine's with NTP",
 );
-const RIGHTS: Check = Check::new(
+pub(super) const RIGHTS: Check = Check::new(
     "rights",
     "waiters are not notified, and poll every 100 ms",
     "enable and grant PUBLISH, SUBSCRIBE and PUBSUB on the channels of the prefix",
+);
+pub(super) const ROLE: Check = Check::new(
+    "role",
+    "a replica is noticed only at the first write, and a Redlock node's replicas are not noticed",
+    "allow ROLE or INFO replication, or check the topology by other means",
 );
 const VERSION: Check = Check::new(
     "version",
@@ -213,6 +218,10 @@ pub(super) fn failover_timeout(timeout: Duration) -> Finding {
 }
 
 pub(super) fn replicas(info: &str, policy: Replicas) -> Finding {
+    if field(info, "upstash_version").is_some() {
+        let finding = REPLICAS.risk("Upstash replicates with eventual consistency");
+        return finding.with_mend("check fencing tokens, or use another store");
+    }
     let Some(Ok(count)) = field(info, "connected_slaves").map(str::parse::<u32>) else {
         return REPLICAS.unknown(NOT_TOLD);
     };

@@ -7,11 +7,11 @@ use redis::{Pipeline, Value};
 use super::{
     Redis,
     config::Config,
-    connection::{Connection, Missing, RawConnection},
+    connection::{Connection, RawConnection},
     failure,
     findings::{
-        REPLICA_CLOCK, SHARD, SLOTS, clock, disk, eviction, memory, persistence, replica_clock,
-        replicas, rights, verdict, version,
+        REPLICA_CLOCK, ROLE, SHARD, SLOTS, clock, disk, eviction, memory, persistence,
+        replica_clock, replicas, verdict, version,
     },
     reply::{array, number, string},
     sentinel::Watch,
@@ -79,8 +79,10 @@ pub(super) async fn examine(
     };
     let info = string(info).unwrap_or_default();
     let mut findings = vec![version(info), eviction(info), memory(info), disk(info)];
-    let missing = Missing::read(&connection.run(&Missing::query(config)).await?)?;
-    findings.push(rights(&missing.for_notifications()));
+    findings.push(connection.missing_commands(config).await?.finding());
+    if connection.server.has_replicas.is_none() {
+        findings.push(ROLE.unknown("the server tells neither ROLE nor INFO replication"));
+    }
     if votes {
         return Ok(findings);
     }

@@ -20,7 +20,7 @@ pub use self::{
     script::{Script, scripts},
 };
 use self::{contended::Contended, push::Router, servers::Servers, together::Together};
-use super::{Backend, Capabilities, Events, Failure, Finding, Page};
+use super::{Activity, Backend, Capabilities, Events, Failure, Finding, Page};
 use crate::clock::Clock;
 
 mod acquire;
@@ -76,6 +76,7 @@ impl Redis {
     ///
     /// Safe: the connection is closed.
     pub async fn connect(config: Config) -> Result<Self, Failure> {
+        let config = config.activated();
         let router = Arc::new(Router::of(&config));
         let servers = Arc::new(Servers::open(config.clone(), Arc::clone(&router)).await?);
         Ok(Self {
@@ -185,6 +186,10 @@ impl Backend for Redis {
 
     fn clock(&self) -> Option<Clock> {
         Some(self.config.clock.clone())
+    }
+
+    fn activities(&self) -> &[Activity] {
+        std::slice::from_ref(&self.config.activity)
     }
 
     #[cfg(unix)]

@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     backend::{
-        EVENT_BUFFER, Failure, Finding, Page, Sent,
+        Activity, EVENT_BUFFER, Failure, Finding, Page, Sent,
         hedge::Context,
         node::{Greeting, Mark, News, Node, Reply, Session, Unmarked, Vote},
     },
@@ -54,6 +54,7 @@ impl RedisNode {
     /// Outside of a tokio runtime.
     #[must_use]
     pub fn start(config: Config) -> Self {
+        let config = config.activated();
         let (sender, news) = mpsc::channel(EVENT_BUFFER);
         let router = Arc::new(Router::with_news(config.prefix().clone(), sender));
         router.hear(&config.prefix().revoked());
@@ -93,6 +94,10 @@ impl Node for RedisNode {
 
     fn call_timeout(&self) -> Duration {
         self.config.call_timeout
+    }
+
+    fn activity(&self) -> Option<Activity> {
+        Some(self.config.activity.clone())
     }
 
     fn news(&self) -> mpsc::Receiver<News> {
@@ -171,7 +176,7 @@ impl Session for RedisSession {
     }
 
     fn has_replicas(&self) -> bool {
-        self.connection.server.has_replicas
+        self.connection.server.has_replicas == Some(true)
     }
 
     fn ended(&self) -> Reply<'_, ()> {

@@ -151,6 +151,13 @@ impl Watch {
         }
     }
 
+    /// Closes the connections. The next query opens them again.
+    pub(super) async fn disconnect(&self) {
+        for sentinel in &self.sentinels {
+            *sentinel.line.lock().await = None;
+        }
+    }
+
     /// Completes at the next event from any Sentinel.
     pub(super) fn event(&self) -> impl Future<Output = ()> {
         self.told.notified()

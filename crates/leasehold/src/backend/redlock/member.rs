@@ -30,7 +30,11 @@ pub(super) struct Member {
 pub(super) enum Standing {
     /// It is being connected to.
     Coming,
+    /// It has not been contacted since the client was idle.
+    Resting,
     Away(Failure),
+    /// It has refused a connection, after so many calls had begun.
+    Refused(u64, Failure),
     Here(Met),
 }
 
@@ -70,6 +74,19 @@ impl Member {
 
     pub(super) fn set_standing(&self, standing: Standing) {
         *lock(&self.standing) = standing;
+    }
+
+    /// Whether its standing says nothing about what the call with this number will find.
+    pub(super) fn is_outdated(&self, call: u64) -> bool {
+        match *lock(&self.standing) {
+            Standing::Resting => true,
+            Standing::Refused(before, _) => before < call,
+            _ => false,
+        }
+    }
+
+    pub(super) fn has_debts(&self, now: Instant) -> bool {
+        (lock(&self.debts).back()).is_some_and(|debt| debt.until > now)
     }
 
     /// Notes whether it can never vote, and answers what was noted before.

@@ -12,7 +12,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 pub use self::config::{Config, Settings};
 use self::{news::Waiters, nodes::Nodes, release::Leave};
 use super::{
-    Backend, Capabilities, Event, Events, Failure, Finding, Page,
+    Activity, Backend, Capabilities, Event, Events, Failure, Finding, Page,
     node::{Node, Unmarked},
 };
 use crate::clock::Clock;
@@ -20,6 +20,7 @@ use crate::clock::Clock;
 mod acquire;
 mod config;
 mod health;
+mod idle;
 mod inspect;
 mod member;
 mod news;
@@ -66,7 +67,7 @@ impl Redlock {
             let task = tokio::spawn(async move {
                 tokio::select! { biased;
                     () = stop.cancelled() => {}
-                    () = nodes.attend(at, || waiters.listeners.tell(Event::Reconnected)) => {}
+                    () = nodes.attend_while_active(at, || waiters.listeners.tell(Event::Reconnected)) => {}
                     () = listening => {}
                 }
             });
@@ -105,8 +106,9 @@ impl Redlock {
         let count = nodes.len();
         let size = Size::new(count)
             .ok_or_else(|| Failure::invalid(format!("{count} nodes: from 1 to {}", Size::MAX)))?;
-        health::count(count).log(&"redlock");
-        Ok(Nodes::new(nodes, size, settings))
+        let nodes = Nodes::new(nodes, size, settings);
+        (nodes.activities[0].acknowledged()).log(&health::count(count), &"redlock");
+        Ok(nodes)
     }
 
     /// Whether this can be asked for here at all.
@@ -150,6 +152,7 @@ impl Backend for Redlock {
     }
 
     async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
+        self.nodes.resume(self.nodes.round_timeout).await;
         renew::many(&self.nodes, renewals).await
     }
 
@@ -159,6 +162,7 @@ impl Backend for Redlock {
         owner: &Owner,
         _min_hold: Option<Duration>,
     ) -> Result<Released, Failure> {
+        self.nodes.resume(self.nodes.round_timeout).await;
         let leave = Leave {
             nodes: Arc::clone(&self.nodes),
             name: name.clone(),
@@ -169,6 +173,7 @@ impl Backend for Redlock {
     }
 
     async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
+        self.nodes.resume(self.nodes.round_timeout).await;
         // No lease hangs on a connection, so there is nothing else to do.
         renew::one(&self.nodes, renewal).await
     }
@@ -215,6 +220,10 @@ impl Backend for Redlock {
 
     async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {
         Ok(health::examine(&self.nodes).await)
+    }
+
+    fn activities(&self) -> &[Activity] {
+        &self.nodes.activities
     }
 
     fn clock(&self) -> Option<Clock> {

@@ -28,7 +28,8 @@ use super::{
 };
 use crate::{
     backend::{
-        Failure, Sent,
+        Activity, Failure, Sent,
+        common::warnings::Acknowledged,
         node::{Greeting, Mark, Node, Session, Unmarked},
     },
     error::ErrorKind,
@@ -47,6 +48,8 @@ const TIMER: Duration = Duration::from_millis(2);
 #[derive(Debug)]
 pub(super) struct Nodes {
     pub(super) members: Vec<Member>,
+    /// One for each member.
+    pub(super) activities: Vec<Activity>,
     pub(super) size: Size,
     pub(super) settings: Settings,
     /// How long responses are waited for: less than the call timeout, so that an error can name
@@ -64,6 +67,8 @@ pub(super) struct Nodes {
 
 impl Nodes {
     pub(super) fn new(nodes: Vec<Arc<dyn Node>>, size: Size, settings: Settings) -> Self {
+        let own = || Activity::new(settings.clock.clone(), None, Acknowledged::default());
+        let activities = Vec::from_iter(nodes.iter().map(|it| it.activity().unwrap_or_else(own)));
         let members: Vec<Member> = nodes.into_iter().map(Member::new).collect();
         let mut addresses: Vec<&str> = members.iter().map(|it| &*it.address).collect();
         addresses.sort_unstable();
@@ -72,6 +77,7 @@ impl Nodes {
             round_timeout: call_timeout.unwrap_or_default() / 5 * 4,
             terms: format!("max_ttl {:?}, {}", settings.max_ttl, addresses.join(", ")),
             members,
+            activities,
             size,
             settings,
             odd_terms: Mutex::default(),
@@ -164,6 +170,7 @@ impl Nodes {
     pub(super) async fn attend(&self, at: usize, back: impl Fn() + Send + Sync) {
         let (member, clock) = (&self.members[at], &self.settings.clock);
         loop {
+            let calls = self.activities[at].calls();
             match member.node.session().await {
                 Ok(session) => {
                     tokio::select! { biased;
@@ -173,9 +180,11 @@ impl Nodes {
                     self.set(at, Standing::Coming);
                 }
                 Err(failure) => {
-                    let is_passing = failure.is_passing();
-                    self.set(at, Standing::Away(failure));
-                    let pause = if is_passing { TIMER } else { REFUSED };
+                    let (standing, pause) = match failure.is_passing() {
+                        true => (Standing::Away(failure), TIMER),
+                        false => (Standing::Refused(calls, failure), REFUSED),
+                    };
+                    self.set(at, standing);
                     clock.sleep_until(clock.now().after(pause)).await;
                 }
             }
@@ -286,8 +295,10 @@ impl Nodes {
         let now = self.settings.clock.now();
         let seat = |(at, standing): (usize, &Standing)| {
             let met = match standing {
-                Standing::Coming => return Err(NoVote::Coming),
-                Standing::Away(failure) => return Err(NoVote::Away(failure.clone())),
+                Standing::Coming | Standing::Resting => return Err(NoVote::Coming),
+                Standing::Away(failure) | Standing::Refused(_, failure) => {
+                    return Err(NoVote::Away(failure.clone()));
+                }
                 Standing::Here(met) => met,
             };
             // It would vote twice.
@@ -324,6 +335,7 @@ impl Nodes {
     pub(super) async fn voters(&self, limit: Duration) -> Vec<Seat> {
         let clock = &self.settings.clock;
         let end = clock.now().after(limit);
+        self.resume(limit).await;
         loop {
             let changed = self.changed.notified();
             let seats = self.seats();
@@ -368,13 +380,15 @@ impl Nodes {
     /// Waits until no node is being connected to, for so long at most.
     pub(super) async fn settle(&self, limit: Duration) {
         let clock = &self.settings.clock;
+        let end = clock.now().after(limit);
+        self.resume(limit).await;
         let is_settled = || {
             let seats = self.seats();
             !seats.iter().any(|seat| matches!(seat, Err(NoVote::Coming)))
         };
         tokio::select! { biased;
             () = self.until(is_settled) => {}
-            () = clock.sleep_until(clock.now().after(limit)) => {}
+            () = clock.sleep_until(end) => {}
         }
     }
 
@@ -432,7 +446,7 @@ impl Nodes {
         self.members.iter().map(Member::standing).collect()
     }
 
-    fn set(&self, at: usize, standing: Standing) {
+    pub(super) fn set(&self, at: usize, standing: Standing) {
         let member = &self.members[at];
         member.set_standing(standing);
         // The others may have been enough to connect.
@@ -446,7 +460,7 @@ impl Nodes {
         self.changed.notify_waiters();
     }
 
-    async fn until(&self, is_so: impl Fn() -> bool + Send + Sync) {
+    pub(super) async fn until(&self, is_so: impl Fn() -> bool + Send + Sync) {
         loop {
             let changed = self.changed.notified();
             if is_so() {

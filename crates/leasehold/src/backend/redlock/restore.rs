@@ -132,12 +132,12 @@ pub(super) async fn run(nodes: Arc<Nodes>) {
     let clock = &nodes.settings.clock;
     loop {
         // An operator may restart the next node as soon as one has its vote back.
-        let seats = nodes.seats();
-        let exclusions = seats.iter().filter_map(|it| it.as_ref().err()?.left());
+        // Seats keep their sockets open, so none is held across a wait.
+        let exclusions = nodes.seats().into_iter().filter_map(|it| it.err()?.left());
         let pause = exclusions.fold(PERIOD, Ord::min);
         clock.sleep_until(clock.now().after(pause)).await;
-        let seats = nodes.without_silent(nodes.seats());
-        let voters = Set::all(nodes.size).without(absent(&seats));
+        let absent = absent(&nodes.without_silent(nodes.seats()));
+        let voters = Set::all(nodes.size).without(absent);
         match nodes.leases.incomplete(voters, clock.now()) {
             None => nodes.leases.added.notified().await,
             Some(due) if due.is_empty() || voters.len() < nodes.size.majority() => {}

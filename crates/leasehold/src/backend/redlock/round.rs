@@ -166,6 +166,10 @@ impl Rest {
         self.put(open.into_iter());
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        lock(&self.0).open.is_empty()
+    }
+
     /// Forgets them, and all that come later.
     pub(super) fn close(&self) {
         let open = {

@@ -8,7 +8,7 @@ use std::sync::{
 use super::overflow::Overflow;
 use crate::backend::{
     Event,
-    common::wire,
+    common::{warnings::Acknowledged, wire},
     health::{Check, Finding},
 };
 
@@ -67,14 +67,16 @@ impl Listener {
 #[derive(Debug)]
 pub(super) struct Silence {
     store: &'static str,
+    acknowledged: Acknowledged,
     is_there: AtomicBool,
     is_known: AtomicBool,
 }
 
 impl Silence {
-    pub(super) const fn new(store: &'static str) -> Self {
+    pub(super) const fn new(store: &'static str, acknowledged: Acknowledged) -> Self {
         Self {
             store,
+            acknowledged,
             is_there: AtomicBool::new(false),
             is_known: AtomicBool::new(false),
         }
@@ -89,7 +91,7 @@ impl Silence {
     pub(super) fn found(&self) {
         self.begin();
         if !self.is_known.swap(true, Ordering::Relaxed) {
-            self.finding().iter().for_each(|it| it.log(&self.store));
+            (self.finding().iter()).for_each(|it| self.acknowledged.log(it, &self.store));
         }
     }
 

@@ -18,8 +18,8 @@ use super::{
 };
 use crate::{
     backend::{
-        Attempt, Backend, Capabilities, ClientId, Events, Failure, Finding, Grant, Name, Owner,
-        Page, Released, Renewal, Renewed, Request, Status,
+        Activity, Attempt, Backend, Capabilities, ClientId, Events, Failure, Finding, Grant, Name,
+        Owner, Page, Released, Renewal, Renewed, Request, Status,
         common::{listeners::Listeners, setters::setters},
         hedge::Latency,
     },
@@ -43,6 +43,7 @@ pub struct Settings {
     clock: Clock,
     random: Random,
     machine: Option<String>,
+    activity: Option<Activity>,
 }
 
 #[derive(Debug)]
@@ -63,6 +64,7 @@ pub(super) struct Shared<R: Register> {
     pub(super) listeners: Arc<Listeners>,
     pub(super) overflow: Arc<Overflow>,
     pub(super) silence: Arc<Silence>,
+    activity: Option<Activity>,
 }
 
 const SWEEP_EVERY: Duration = Duration::from_secs(600);
@@ -79,6 +81,7 @@ impl Settings {
             clock: Clock::system(),
             random: Random::system(),
             machine: None,
+            activity: None,
         }
     }
 
@@ -110,6 +113,12 @@ impl Settings {
         self.machine = machine;
         self
     }
+
+    #[allow(dead_code)] // only the networked stores have one
+    pub(crate) fn with_activity(mut self, activity: Activity) -> Self {
+        self.activity = Some(activity);
+        self
+    }
 }
 
 impl Default for Settings {
@@ -127,14 +136,20 @@ impl<R: Register> RegisterStore<R> {
             clock,
             random,
             machine,
+            activity,
         } = settings;
+        let acknowledged = activity.as_ref().map(|it| it.acknowledged().clone());
         let boot = || crate::os::boot_id().ok();
         let machine = machine.or_else(boot).map(|it| it.trim().replace(' ', "-"));
         let unknown = || format!("{:016x}", random.bits());
         let wall = Instant::from_nanos(clock.wall_micros().saturating_mul(1000));
         let listeners = Arc::default();
         let shared = Arc::new(Shared {
-            silence: Arc::new(Silence::new(register.name())),
+            silence: Arc::new(Silence::new(
+                register.name(),
+                acknowledged.unwrap_or_default(),
+            )),
+            activity,
             register,
             prefix,
             opened: (clock.now(), wall),
@@ -188,10 +203,18 @@ impl<R: Register> RegisterStore<R> {
 async fn sweep<R: Register>(shared: Arc<Shared<R>>, mut closed: oneshot::Receiver<()>) {
     let mut pause = SWEEP_EVERY.mul_f64(shared.random.bits() as f64 / u64::MAX as f64);
     loop {
-        let next = shared.clock.now().after(pause);
+        let due = async {
+            shared
+                .clock
+                .sleep_until(shared.clock.now().after(pause))
+                .await;
+            if let Some(activity) = &shared.activity {
+                activity.until_active().await;
+            }
+        };
         tokio::select! { biased;
             _ = &mut closed => return,
-            () = shared.clock.sleep_until(next) => {}
+            () = due => {}
         }
         if let Err(failure) = shared.sweep().await {
             tracing::debug!(%failure, "cleanup of expired locks failed");
@@ -418,6 +441,10 @@ impl<R: Register> Backend for RegisterStore<R> {
 
     fn clock(&self) -> Option<Clock> {
         Some(self.shared.clock.clone())
+    }
+
+    fn activities(&self) -> &[Activity] {
+        self.shared.activity.as_slice()
     }
 
     #[cfg(unix)]

@@ -13,7 +13,7 @@ use self::{
     steps::Nodes,
 };
 use super::{
-    Backend, Capabilities, Event, Failure, Finding,
+    Activity, Backend, Capabilities, Event, Failure, Finding,
     line::{self, Line},
 };
 use crate::backend;
@@ -28,6 +28,10 @@ mod session;
 mod steps;
 #[doc(hidden)] // public only for the simulated ZooKeeper of this project's tests
 pub mod transport;
+
+/// An open session needs pings, so an idle client is silent only without one. Servers check no
+/// password, so closing it loses nothing in a rotation.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Locks as ephemeral nodes of a ZooKeeper.
 pub struct ZooKeeper {
@@ -49,7 +53,9 @@ impl ZooKeeper {
     /// # Cancel safety
     ///
     /// Safe: the session is closed.
-    pub async fn connect(config: Config) -> Result<Self, Failure> {
+    pub async fn connect(mut config: Config) -> Result<Self, Failure> {
+        config.idle_timeout.get_or_insert(IDLE_TIMEOUT);
+        let config = config.activated();
         config.check()?;
         config.tree()?;
         let sessions = Arc::new(Sessions::open(config.clone()).await?);
@@ -107,6 +113,10 @@ impl Backend for ZooKeeper {
         let session = nodes.sessions.current().await?;
         let answer = session.client.check_stat(nodes.tree.root()).await;
         answer.map(drop).map_err(from_error)
+    }
+
+    fn activities(&self) -> &[Activity] {
+        std::slice::from_ref(&self.line.steps.sessions.config().activity)
     }
 
     async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {

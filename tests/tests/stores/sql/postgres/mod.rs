@@ -298,14 +298,3 @@ async fn a_slow_commit_renews_the_lock_and_keeps_its_connection_until_the_timeou
         until("it is idle", async || db.busy_backends().await == 0).await;
     }
 }
-
-#[tokio::test]
-#[ignore = "deep: waits for 30 s"]
-async fn an_idle_connection_sends_a_heartbeat() {
-    let mut db = Database::new("idle").await;
-    let _store = db.store().await;
-    let last = "SELECT (extract(epoch FROM max(query_start)) * 1e6)::int8 FROM pg_stat_activity \
-        WHERE datname = 'idle' AND backend_type = 'client backend' AND pid <> pg_backend_pid()";
-    let before = db.number(last).await;
-    until("a heartbeat", async || db.number(last).await > before).await;
-}

@@ -113,7 +113,8 @@ async fn restricted_roles_keep_working_and_leave_the_jump_to_others() {
 async fn an_idle_client_notices_a_sequence_that_went_back() {
     let db = Database::new("heartbeat").await;
     let idle = db.client().await;
-    rewind_after_a_heartbeat(db, &idle).await;
+    let is_due = async |_: &mut Database| tokio::time::sleep(Duration::from_secs(32)).await;
+    rewind_after(db, &idle, is_due).await;
 }
 
 #[tokio::test]
@@ -122,7 +123,7 @@ async fn a_client_that_only_renews_notices_a_sequence_that_went_back() {
     let db = Database::new("renewing").await;
     let holder = db.client().await;
     let _guard = holder.lock("held").acquire().await.unwrap();
-    rewind_after_a_heartbeat(db, &holder).await;
+    rewind_after(db, &holder, await_heartbeat).await;
 }
 
 /// The dump has that row too, and would fail on a duplicate key.
@@ -130,7 +131,12 @@ async fn a_client_that_only_renews_notices_a_sequence_that_went_back() {
 #[ignore = "deep: waits for a heartbeat"]
 async fn a_heartbeat_inserts_no_epoch_into_a_table_that_is_being_restored() {
     let mut db = Database::new("truncated").await;
-    let _idle = db.client().await;
+    let lock = db
+        .client()
+        .await
+        .lock("held")
+        .with_ttl(Duration::from_secs(3600));
+    let _guard = lock.acquire().await.unwrap();
     db.run("TRUNCATE leasehold.locks").await;
     await_heartbeat(&mut db).await;
     assert_eq!(db.number("SELECT count(*) FROM leasehold.locks").await, 0);
@@ -147,11 +153,11 @@ async fn await_heartbeat(db: &mut Database) {
         .await;
 }
 
-async fn rewind_after_a_heartbeat(mut db: Database, client: &Client) {
+async fn rewind_after(mut db: Database, client: &Client, wait: impl AsyncFnOnce(&mut Database)) {
     lock_and_release(client, "x").await;
     let saved = db.number("SELECT nextval('leasehold.numbers')").await;
     let lost = lock_and_release(&db.client().await, "x").await;
-    await_heartbeat(&mut db).await;
+    wait(&mut db).await;
     db.run(&format!("SELECT setval('leasehold.numbers', {saved})"))
         .await;
     assert!(lock_and_release(client, "x").await > lost);

@@ -2,19 +2,21 @@
 
 use std::time::Duration;
 
+use tokio::time::timeout;
 use tonic::Request;
 
 use super::{Members, Ticket, lock};
 use crate::{
     backend::{
         Failure,
-        common::password,
+        common::{password, tls},
         etcd::{
             failure,
             retry::Outcome,
             rpc,
             wire::{LoginRequest, LoginResponse},
         },
+        hedge,
     },
     error::ErrorKind,
 };
@@ -38,19 +40,24 @@ impl Members {
 
     /// Asks the password's source, which may take up to the connect timeout.
     async fn fetch_password(&self) -> Result<String, Failure> {
-        let source = self.config.password.as_ref();
-        let password = password::current(source, self.config.connect_timeout).await?;
+        let (source, activity) = (self.config.password.as_ref(), &self.config.activity);
+        let password = password::current(source, self.config.connect_timeout, activity).await?;
         lock(&self.password).clone_from(&password);
         Ok(password.unwrap_or_default())
     }
 
-    /// Tokens expire while the connection lives. So that a slow source costs no lock then, it is
-    /// asked only once the last password is refused.
+    /// Tokens expire while the connection lives. So that a slow source costs no lock then, a holder
+    /// asks it only once the last password is refused. Others ask it first.
     pub(super) async fn log_in(&self, user: &str, limit: Duration) -> Result<Ticket, Failure> {
-        let last = lock(&self.password).clone();
-        let mut refused = None;
-        if let Some(last) = last {
-            match self.authenticate(user, &last, limit).await {
+        let (last, mut refused, mut _turn) = (lock(&self.password).clone(), None, None);
+        if !self.config.activity.is_holding() {
+            // Concurrent requests share one login, unless that is slow.
+            _turn = timeout(hedge::DELAY, self.login_turn.lock()).await.ok();
+            if let Some(ticket) = lock(&self.ticket).clone() {
+                return Ok(ticket);
+            }
+        } else if let Some(last) = last {
+            match self.attempt(user, &last, limit).await {
                 Err(it) if it.kind() == ErrorKind::Denied => refused = Some((last, it)),
                 done => return done,
             }
@@ -58,8 +65,28 @@ impl Members {
         let password = self.fetch_password().await?;
         match refused {
             Some((last, failure)) if last == password => Err(failure),
-            _ => self.authenticate(user, &password, limit).await,
+            _ => self.attempt(user, &password, limit).await,
         }
+    }
+
+    /// Logs in, unless logins are backing off. All members have the same users.
+    async fn attempt(
+        &self,
+        user: &str,
+        password: &str,
+        limit: Duration,
+    ) -> Result<Ticket, Failure> {
+        let current = async { Some(password.into()) };
+        let attempt = self.config.activity.admit_login("etcd", current).await?;
+        let ticket = self.authenticate(user, password, limit).await;
+        // A member that fails its TLS handshake says nothing about the others.
+        if !ticket
+            .as_ref()
+            .is_err_and(|it| tls::refusal_in(it.message()).is_some())
+        {
+            attempt.finish(password, ticket.as_ref().err());
+        }
+        ticket
     }
 
     async fn authenticate(

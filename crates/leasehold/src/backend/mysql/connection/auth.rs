@@ -113,8 +113,8 @@ impl Authenticator<'_> {
                 signature.to_bytes().into()
             }
             CLEARTEXT if !self.endpoint.allows_cleartext => {
-                let hint = "enable TLS on the server, and use ssl-mode=VERIFY_IDENTITY or \
-                    REQUIRED; a pool also needs enable_cleartext_plugin";
+                let hint = "use ssl-mode=VERIFY_IDENTITY or REQUIRED; for a local proxy without \
+                    TLS, add enable-cleartext-plugin=true; a pool needs enable_cleartext_plugin";
                 return Err(denied(
                     "this account's authentication plugin asks for a cleartext password",
                     hint,

@@ -69,16 +69,26 @@ impl Connection {
     pub(super) async fn open(config: &Config, server: usize, id: u64) -> Result<Self, Failure> {
         let server = config.server(server);
         let login = async {
-            let own = password::current(config.password.as_ref(), config.connect_timeout).await?;
+            let (source, activity) = (config.password.as_ref(), &config.activity);
+            let own = password::current(source, config.connect_timeout, activity).await?;
             let password = match own {
                 Some(password) => password,
                 None => server.password().await?,
             };
             let login = || transport::login(&server, &password);
-            hedge::backed_up(&config.clock, Duration::ZERO, login(), login).await
+            let (address, current) = (server.to_string(), async { Some(password.clone()) });
+            let attempt = activity.admit_login(&address, current).await?;
+            // A slow refusal would count twice.
+            let opened = match attempt.is_retry() {
+                true => login().await,
+                false => hedge::backed_up(&config.clock, Duration::ZERO, login(), login).await,
+            };
+            attempt.finish(&password, opened.as_ref().err());
+            opened
         };
         let login = config.clock.within(config.connect_timeout, Box::pin(login));
         let (client, driver, ends) = login.await.ok_or_else(|| failure::timed_out(Sent::No))??;
+        failure::check_engine(|name| driver.parameter(name))?;
         Ok(Self {
             client: Arc::new(client),
             pending: None,

@@ -147,6 +147,7 @@ async fn open(server: &Server) -> io::Result<(Box<dyn Socket>, Ends)> {
     let host = host.as_ref().unwrap_or(&server.host);
     let socket = net::race(host, server.port, TcpStream::connect).await?;
     socket.set_nodelay(true)?;
+    net::keep_open(&socket)?;
     let ends = [socket.local_addr()?, socket.peer_addr()?];
     Ok((Box::new(socket), Some(ends)))
 }

@@ -17,10 +17,11 @@ use super::{
     push::Router,
     script::Call,
 };
-use crate::backend::{Failure, Sent, common::password, hedge::Context};
+use crate::backend::{Failure, Sent, hedge::Context};
 
 pub(super) mod slot;
 mod slot_map;
+mod view;
 
 /// For how long a call is tried again whose keys are on the move. Longer waits are the driver's.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -84,7 +85,7 @@ impl Cluster {
         let clock = config.clock.clone();
         let opened = clock.within(limit, async {
             // The first call of a password callback may take longer than a seed node may.
-            password::current(config.password.as_ref(), limit).await?;
+            config.current_password().await?;
             let slots = Arc::new(SlotMap::find(config, router).await?);
             let mut connecting = JoinSet::new();
             for node in slots.nodes() {
@@ -127,6 +128,8 @@ impl Cluster {
     /// Pings all primaries at once: the connections to those that respond, and a failure that
     /// names the others.
     pub(super) async fn probe(&self) -> (Vec<Arc<Connection>>, Option<Failure>) {
+        // The pings say more than its failure.
+        let _ = self.slots.refreshed().await;
         let (config, nodes) = (self.slots.config(), self.slots.nodes());
         // Leaves the caller time to use those that respond.
         let limit = config.call_timeout / 5 * 2;
@@ -232,6 +235,9 @@ impl Cluster {
         calls: Vec<Call>,
         timeouts: Timeouts,
     ) -> Vec<Result<Value, Failure>> {
+        if let Err(failure) = self.slots.refreshed().await {
+            return vec![Err(failure); calls.len()];
+        }
         let calls: Arc<[Call]> = calls.into();
         let mut answers: Vec<Result<Value, Fault>> = Vec::new();
         answers.resize_with(calls.len(), || {
@@ -324,6 +330,7 @@ impl Cluster {
         if self.watcher.is_finished() {
             return Err(Failure::panicked());
         }
+        self.slots.refreshed().await?;
         loop {
             let (_, node) = self.slots.owner(slot)?;
             match node.manager.connection().await {

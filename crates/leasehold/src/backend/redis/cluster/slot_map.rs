@@ -2,10 +2,9 @@
 //!
 //! The members are asked every second, and at once when one turned out not to have what it should.
 //! A member that is cut off from the others goes on naming the former primaries, and is told by its
-//! epoch, which is behind.
+//! epoch, which is behind. An idle client does not ask, so its next call waits for a new map.
 
 use std::{
-    collections::BTreeSet,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -13,20 +12,23 @@ use std::{
     time::Duration,
 };
 
-use redis::{Pipeline, Value};
-use tokio::{sync::Notify, task::JoinSet};
+use tokio::{
+    sync::{Notify, watch},
+    task::JoinSet,
+};
 
-use super::slot::SLOTS;
+use super::{
+    slot::SLOTS,
+    view::{View, inquire, questions, read},
+};
 use crate::backend::{
-    Event, Failure, Sent,
+    Event, Failure,
     common::stall,
     hedge,
     redis::{
         config::Config,
-        connection::{ConnectionManager, Fault, RawConnection},
-        failure,
+        connection::{ConnectionManager, Fault},
         push::Router,
-        reply::{array, entry, number, string},
         topology::{Address, Topology},
     },
 };
@@ -71,6 +73,10 @@ pub(super) struct SlotMap {
     router: Arc<Router>,
     map: Mutex<Map>,
     doubted: Notify,
+    /// The client was idle since the last answer, and may have missed a failover.
+    is_stale: AtomicBool,
+    /// Why the last poll failed, if it did.
+    polled: watch::Sender<Option<Failure>>,
     latency: hedge::Latency,
 }
 
@@ -84,16 +90,6 @@ struct Map {
     older: u32,
 }
 
-/// What a member says.
-#[derive(Debug, PartialEq, Eq)]
-struct View {
-    epoch: u64,
-    /// From, to, and the primary.
-    ranges: Vec<(u16, u16, Address)>,
-    /// The ids of the primaries and replicas.
-    members: BTreeSet<String>,
-}
-
 impl SlotMap {
     /// Asks the members that `config` names, and begins to connect to the primaries.
     pub(super) async fn find(config: Config, router: Arc<Router>) -> Result<Self, Failure> {
@@ -102,6 +98,8 @@ impl SlotMap {
             router,
             map: Mutex::default(),
             doubted: Notify::new(),
+            is_stale: AtomicBool::new(false),
+            polled: watch::Sender::new(None),
             latency: hedge::Latency::default(),
         };
         let view = this.ask_seeds().await?;
@@ -112,15 +110,77 @@ impl SlotMap {
     /// Asks again and again.
     pub(super) async fn watch(&self) {
         const BREATH: Duration = Duration::from_millis(50);
-        let clock = &self.config.clock;
+        let (clock, activity) = (&self.config.clock, &self.config.activity);
         loop {
             let _ = clock.within(RECHECK, self.doubted.notified()).await;
-            match self.look().await {
-                Ok(view) => self.take_in(view),
-                Err(failure) => tracing::debug!(%failure, "no member says who has the slots"),
+            if activity.is_idle() {
+                self.is_stale.store(true, Ordering::SeqCst);
+                activity.until_active().await;
+            }
+            let view = tokio::select! { biased;
+                view = self.poll() => view,
+                () = activity.until_idle() => continue,
+            };
+            match view {
+                Ok(view) => {
+                    self.take_in(view);
+                    self.is_stale.store(false, Ordering::SeqCst);
+                    self.polled.send_replace(None);
+                }
+                Err(failure) => {
+                    tracing::debug!(%failure, "no member says who has the slots");
+                    self.polled.send_replace(Some(failure));
+                }
             }
             clock.sleep_until(clock.now().after(BREATH)).await;
         }
+    }
+
+    /// Waits until the map has been read since the client was last idle.
+    pub(super) async fn refreshed(&self) -> Result<(), Failure> {
+        if !self.is_stale.load(Ordering::SeqCst) {
+            return Ok(());
+        }
+        let mut polled = self.polled.subscribe();
+        self.doubt();
+        if self.is_stale.load(Ordering::SeqCst) {
+            let limit = hedge::Context::current().timeout(self.config.call_timeout);
+            Box::pin(self.config.clock.within(limit, polled.changed())).await;
+        }
+        let silent = || Failure::unavailable("no cluster node responds");
+        match self.is_stale.load(Ordering::SeqCst) {
+            true => Err(polled.borrow().clone().unwrap_or_else(silent)),
+            false => Ok(()),
+        }
+    }
+
+    async fn poll(&self) -> Result<View, Failure> {
+        if self.is_stale.load(Ordering::SeqCst)
+            && let Some(view) = self.ask_primaries().await
+        {
+            return Ok(view);
+        }
+        self.look().await
+    }
+
+    /// The newest view of the known primaries. Any single one may have been cut off and replaced.
+    async fn ask_primaries(&self) -> Option<View> {
+        let ask = |node: Arc<Node>| async move {
+            let connection = node.manager.connection().await.ok()?;
+            read(&connection.ask_all(&questions()).await.ok()?, &node.address).ok()
+        };
+        let mut asked: JoinSet<_> = self.nodes().into_iter().map(ask).collect();
+        let (clock, count) = (&self.config.clock, asked.len());
+        let (began, mut views) = (clock.now(), Vec::new());
+        let mut limit = self.config.call_timeout / 2;
+        while let Some(Some(view)) = clock.within(limit, asked.join_next()).await {
+            views.extend(view.ok().flatten());
+            // A failover needs the votes of a majority, so one of these knows of it.
+            if views.len() > count / 2 {
+                limit = GRACE.max(clock.now() - began).min(limit);
+            }
+        }
+        views.into_iter().max_by_key(|view| view.epoch)
     }
 
     pub(super) const fn config(&self) -> &Config {
@@ -353,83 +413,4 @@ impl Map {
         });
         u16::try_from(place).unwrap_or(NOBODY)
     }
-}
-
-fn questions() -> Pipeline {
-    let mut questions = Pipeline::new();
-    questions.cmd("CLUSTER").arg("INFO");
-    questions.cmd("CLUSTER").arg("SLOTS");
-    questions
-}
-
-/// Asks a member that may be a replica, on a connection for this alone.
-async fn inquire(member: Config) -> Result<View, Failure> {
-    let ask = || async {
-        let (mut connection, questions) = (RawConnection::open(&member).await?, questions());
-        let replies = connection
-            .inner
-            .send_packed_commands(&questions, 0, questions.len());
-        let replies = replies
-            .await
-            .map_err(|error| failure::from_error(&error, Sent::No))?;
-        read(&replies, &member.address)
-    };
-    let view = hedge::backed_up(&member.clock, Duration::ZERO, ask(), ask);
-    member
-        .clock
-        .within(member.connect_timeout, view)
-        .await
-        .unwrap_or_else(|| Err(Failure::unavailable("timed out")))
-}
-
-/// What the member at `asked` answered to CLUSTER INFO and CLUSTER SLOTS.
-fn read(replies: &[Value], asked: &Address) -> Result<View, Failure> {
-    let is_error = |reply: &&Value| matches!(reply, Value::ServerError(_));
-    if let Some(Value::ServerError(error)) = replies.iter().find(is_error) {
-        let failure = failure::from_reply(error);
-        return Err(
-            if error
-                .details()
-                .is_some_and(|it| it.contains("cluster support disabled"))
-            {
-                Failure::invalid("the server is not part of a cluster")
-                    .with_hint("use redis:// for a standalone server")
-            } else {
-                failure
-            },
-        );
-    }
-    let read = || {
-        let [info, slots] = replies else { return None };
-        let mut lines = string(info)?.lines();
-        let epoch = lines.find_map(|line| line.strip_prefix("cluster_current_epoch:"))?;
-        let ranges = array(slots)?.iter().map(|range| {
-            let [from, to, primary, ..] = array(range)? else {
-                return None;
-            };
-            let [host, port, rest @ ..] = array(primary)? else {
-                return None;
-            };
-            let port = u16::try_from(number(port)?).ok()?;
-            // A member that does not know how it is reached, or is not to say it.
-            let host = match string(host) {
-                // It is to announce a hostname and has none.
-                Some("?") => rest.get(1).and_then(|metadata| entry(metadata, "ip")),
-                host => host,
-            };
-            let host = host.filter(|host| !host.is_empty());
-            let address =
-                host.map_or_else(|| asked.with_port(port), |it| asked.with_host(it, port));
-            let bound = |value| u16::try_from(number(value)?).ok().filter(|&it| it < SLOTS);
-            Some((bound(from)?, bound(to)?, address))
-        });
-        let nodes = array(slots)?.iter().filter_map(array).flatten();
-        let ids = nodes.filter_map(|node| string(array(node)?.get(2)?));
-        Some(View {
-            members: ids.map(Into::into).collect(),
-            epoch: epoch.trim().parse().ok()?,
-            ranges: ranges.collect::<Option<_>>()?,
-        })
-    };
-    read().ok_or_else(|| failure::garbage(&format!("CLUSTER SLOTS: {replies:?}")))
 }

@@ -3,14 +3,17 @@
 use leasehold_core::ClientId;
 use redis::Value;
 
-use crate::backend::{
-    Failure,
-    redis::{
-        config::Config,
-        failure,
-        reply::{array, string},
-        script::{Call, RIGHTS},
+use crate::{
+    backend::{
+        Failure, Finding,
+        redis::{
+            config::Config,
+            failure, findings,
+            reply::{array, string},
+            script::{Call, RIGHTS},
+        },
     },
+    error::ErrorKind,
 };
 
 /// Without these, waiters poll.
@@ -25,21 +28,29 @@ pub(in crate::backend::redis) struct Missing {
     denied: Vec<String>,
     /// Renamed or removed.
     unknown: Vec<String>,
+    /// Why the server does not tell, if it does not.
+    refusal: Option<Failure>,
 }
 
 impl Missing {
-    /// The call that finds them.
-    pub(in crate::backend::redis) fn query(config: &Config) -> Call {
+    /// The call that finds them. Without a key, every member of a cluster answers.
+    pub(super) fn query(config: &Config, declares_key: bool) -> Call {
         let key = format!("{}{{0}}~fence", config.prefix());
         let channel = config.prefix().channel(&ClientId::new(0));
-        Call::new::<&str>(&RIGHTS, &[]).arg(key).arg(channel)
+        let keys = Vec::from_iter(declares_key.then_some(&key));
+        Call::new(&RIGHTS, &keys).arg(&key).arg(channel)
     }
 
-    pub(in crate::backend::redis) fn read(reply: &Value) -> Result<Self, Failure> {
-        if let Value::ServerError(error) = reply {
-            return Err(failure::from_reply(error));
-        }
+    /// Fails if no script can run.
+    pub(super) fn read(reply: &Value) -> Result<Self, Failure> {
         let mut missing = Self::default();
+        if let Value::ServerError(error) = reply {
+            let failure = failure::from_reply(error);
+            if failure.kind() != ErrorKind::Protocol && !matches!(error.code(), "MOVED" | "ASK") {
+                return Err(failure);
+            }
+            missing.refusal = Some(failure);
+        }
         for command in array(reply).unwrap_or_default().iter().filter_map(string) {
             match command.strip_prefix('?') {
                 Some(command) => missing.unknown.push(command.into()),
@@ -47,6 +58,18 @@ impl Missing {
             }
         }
         Ok(missing)
+    }
+
+    pub(super) const fn is_known(&self) -> bool {
+        self.refusal.is_none()
+    }
+
+    /// Whether waiters can be notified.
+    pub(in crate::backend::redis) fn finding(&self) -> Finding {
+        match &self.refusal {
+            Some(refusal) => findings::RIGHTS.unknown(refusal.message()),
+            None => findings::rights(&self.for_notifications()),
+        }
     }
 
     /// Fails if locks need one of them.

@@ -10,7 +10,7 @@ use crate::{
             config::{Config, Protocol},
             failure, findings,
             reply::{array, field, number, string},
-            script::scripts,
+            script::{Call, scripts},
             topology::Topology,
         },
     },
@@ -26,7 +26,7 @@ pub(in crate::backend::redis) struct ServerInfo {
     client_id: Option<i64>,
     /// The id of the server's process.
     pub(in crate::backend::redis) run: Option<String>,
-    pub(in crate::backend::redis) has_replicas: bool,
+    pub(in crate::backend::redis) has_replicas: Option<bool>,
     pub(in crate::backend::redis) missing: Missing,
 }
 
@@ -45,24 +45,32 @@ pub(super) async fn run(
     for script in scripts() {
         questions.arg(script.sha());
     }
-    questions.add_command(Missing::query(config).command);
+    questions.add_command(Missing::query(config, false).command);
     let replies = send(connection, &questions).await?;
     let [role, info, client_id, memory, cached, missing] = &replies[..] else {
         return Err(failure::garbage("too few replies"));
     };
-    let has_replicas = check_role(role)?;
+    let has_replicas = match refusal(role)? {
+        None => Some(check_role(role)?),
+        Some(_) => check_replication(connection).await?,
+    };
     let run = check_server(info, &config.topology)?;
-    let missing = Missing::read(&load_scripts(connection, config, cached, missing).await?)?;
+    let mut missing = Missing::read(&load_scripts(connection, config, cached, missing).await?)?;
+    if !missing.is_known() {
+        missing = ask_missing(connection, config, true).await?;
+    }
     missing.check()?;
-    findings::rights(&missing.for_notifications()).log(config);
+    config.acknowledged.log(&missing.finding(), config);
     let server = ServerInfo {
         client_id: number(client_id),
         run,
         has_replicas,
         missing,
     };
-    if before.is_none() {
-        findings::eviction(string(memory).unwrap_or_default()).log(config);
+    // A restarted or promoted server may have other settings.
+    if before.is_none_or(|it| it.run != server.run) {
+        let eviction = findings::eviction(string(memory).unwrap_or_default());
+        config.acknowledged.log(&eviction, config);
     }
     Ok(server)
 }
@@ -120,13 +128,36 @@ async fn load_scripts(
     if loads.is_empty() && !is_cold {
         return Ok(missing.clone());
     }
-    let query = Missing::query(config);
-    loads.add_command(query.command.clone());
-    let mut replies = send(connection, &loads).await?;
+    run_query(connection, loads, &Missing::query(config, false)).await
+}
+
+/// Runs `query` after the commands in `before`.
+async fn run_query(
+    connection: &mut MultiplexedConnection,
+    mut before: Pipeline,
+    query: &Call,
+) -> Result<Value, Failure> {
+    let mut replies = send(connection, before.add_command(query.command.clone())).await?;
     if replies.last().is_some_and(is_noscript) {
         replies = send(connection, Pipeline::new().add_command(query.by_text())).await?;
     }
     Ok(replies.pop().unwrap_or(Value::Nil))
+}
+
+/// Finds the missing commands, without a key unless the server `needs_key`, as ElastiCache
+/// Serverless does.
+pub(super) async fn ask_missing(
+    connection: &mut MultiplexedConnection,
+    config: &Config,
+    mut needs_key: bool,
+) -> Result<Missing, Failure> {
+    loop {
+        let query = Missing::query(config, needs_key);
+        let missing = Missing::read(&run_query(connection, Pipeline::new(), &query).await?)?;
+        if missing.is_known() || std::mem::replace(&mut needs_key, true) {
+            return Ok(missing);
+        }
+    }
 }
 
 fn is_noscript(reply: &Value) -> bool {
@@ -146,21 +177,35 @@ async fn send(
 /// A replica answers reads as if it knew, and loses what is written to it. Answers whether there
 /// are replicas of this one.
 fn check_role(reply: &Value) -> Result<bool, Failure> {
-    if let Some(refusal) = refusal(reply)? {
-        tracing::debug!(refusal = %refusal, "the server does not tell its role");
-        return Ok(false);
-    }
     let parts = array(reply).unwrap_or_default();
     match parts.first().and_then(string) {
         Some("master") => Ok(parts
             .get(2)
             .and_then(array)
             .is_some_and(|it| !it.is_empty())),
-        Some("slave") => Err(Failure::unavailable(REPLICA).with_hint("connect to its primary")),
+        Some("slave") => Err(replica()),
         Some("sentinel") => Err(Failure::unsupported("the server is a Sentinel")
             .with_hint("use a redis-sentinel:// URL")),
         _ => Err(failure::garbage(&format!("ROLE: {reply:?}"))),
     }
+}
+
+/// [`check_role`] for a server that refuses `ROLE`; `None` if it does not tell this way either.
+async fn check_replication(
+    connection: &mut MultiplexedConnection,
+) -> Result<Option<bool>, Failure> {
+    let replies = send(connection, Pipeline::new().cmd("INFO").arg("replication")).await?;
+    let reply = replies.first().unwrap_or(&Value::Nil);
+    refusal(reply)?;
+    let info = string(reply).unwrap_or_default();
+    if field(info, "role") == Some("slave") {
+        return Err(replica());
+    }
+    Ok(field(info, "connected_slaves").map(|count| count != "0"))
+}
+
+fn replica() -> Failure {
+    Failure::unavailable(REPLICA).with_hint("connect to its primary")
 }
 
 /// The id of the server's process, unless it does not tell.
@@ -225,8 +270,7 @@ fn refusal(reply: &Value) -> Result<Option<Failure>, Failure> {
         return Ok(None);
     };
     let failure = failure::from_reply(error);
-    let passes = error.code() == "NOPERM" || failure.kind() == ErrorKind::Unsupported;
-    if passes {
+    if failure::is_declined(&failure) {
         Ok(Some(failure))
     } else {
         Err(failure)

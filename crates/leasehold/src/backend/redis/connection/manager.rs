@@ -1,4 +1,6 @@
 //! Keeps a connection to one server: a task reconnects when it breaks or stalls.
+//!
+//! While the client is idle, the task neither reconnects nor polls the Sentinels.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -15,7 +17,7 @@ use super::{
 };
 use crate::{
     backend::{
-        Event, Failure, Sent, hedge,
+        Activity, Event, Failure, Sent, hedge,
         redis::{config::Config, failure, push::Router, sentinel::Watch},
     },
     clock::Clock,
@@ -33,6 +35,7 @@ pub(in crate::backend::redis) struct ConnectionManager {
     shared: Arc<SharedState>,
     call_timeout: Duration,
     clock: Clock,
+    activity: Activity,
     router: Arc<Router>,
     /// Ends the task that reconnects.
     _stop: DropGuard,
@@ -63,6 +66,7 @@ impl ConnectionManager {
             shared: Arc::clone(&reconnector.shared),
             call_timeout: reconnector.config.call_timeout,
             clock: reconnector.config.clock.clone(),
+            activity: reconnector.config.activity.clone(),
             router: Arc::clone(&reconnector.router),
             _stop: stop.clone().drop_guard(),
         };
@@ -100,23 +104,21 @@ impl ConnectionManager {
     }
 
     async fn reconnected(&self) -> Result<Arc<Connection>, Failure> {
-        let mut seen = None;
+        let (mut seen, calls) = (None, self.activity.calls());
         let limit = hedge::Context::current().timeout(self.call_timeout);
         let found = self.clock.within(limit, async {
             loop {
                 let change = self.shared.change();
                 match self.shared.state() {
                     State::Up(connection) if !connection.is_broken() => return Ok(connection),
-                    State::Up(_) => {}
+                    State::Up(_) | State::Connecting => {}
                     State::Down(attempts, cause) => {
-                        let refused = cause.as_ref().filter(|cause| !cause.is_passing());
-                        if let Some(cause) = refused.or(cause.as_ref().filter(|_| {
-                            let first = *seen.get_or_insert(attempts);
-                            first != attempts
-                        })) {
-                            return Err(unsent(cause));
+                        if *seen.get_or_insert(attempts) != attempts {
+                            return Err(unsent(&cause));
                         }
                     }
+                    State::Refused(before, cause) if before >= calls => return Err(unsent(&cause)),
+                    State::Refused(..) => self.shared.called.notify_one(),
                     State::Ended => return Err(Failure::unavailable("the client was shut down")),
                 }
                 change.await;
@@ -125,7 +127,7 @@ impl ConnectionManager {
         found.await.unwrap_or_else(|| {
             let message = format!("still connecting after {limit:?}");
             Err(match self.shared.state() {
-                State::Down(_, Some(cause)) => unsent(&cause),
+                State::Down(_, cause) | State::Refused(_, cause) => unsent(&cause),
                 _ => Failure::unavailable(message),
             })
         })
@@ -161,7 +163,7 @@ impl Reconnector {
             sentinels: Watch::new(&config),
             config,
             router,
-            shared: Arc::new(SharedState::new(State::Down(0, None))),
+            shared: Arc::new(SharedState::new(State::Connecting)),
         }
     }
 
@@ -179,8 +181,12 @@ impl Reconnector {
         loop {
             let begun = clock.now();
             let successor = self.end(&connection).await;
-            self.shared.set(State::Down(0, None));
-            tracing::warn!(server = %self.config, "lost the connection");
+            let was_lost =
+                matches!(self.shared.state(), State::Up(_)) && !self.config.activity.is_idle();
+            if was_lost {
+                tracing::warn!(server = %self.config, "lost the connection");
+            }
+            self.shared.set(State::Connecting);
             // A server that takes connections and drops them is not to be stormed either.
             if clock.now() < begun.after(BACKOFF_CAP) {
                 self.pause(&mut backoff).await;
@@ -191,7 +197,9 @@ impl Reconnector {
                 .replace(Some(connection), successor, &mut backoff)
                 .await;
             self.shared.set(State::Up(Arc::clone(&connection)));
-            tracing::info!(server = %self.config, "reconnected");
+            if was_lost {
+                tracing::info!(server = %self.config, "reconnected");
+            }
             self.router.listeners.tell(Event::Reconnected);
         }
     }
@@ -208,10 +216,16 @@ impl Reconnector {
         drop(broken);
         let mut attempts = 0;
         loop {
+            if successor.is_none() && self.config.activity.is_idle() {
+                self.shared.set(State::Connecting);
+                self.rest().await;
+                backoff.reset();
+            }
+            let calls = self.config.activity.calls();
             let opened = async {
                 let connection = match successor.take() {
                     Some(connection) => connection,
-                    None => self.connect(before.as_ref()).await?,
+                    None => Box::pin(self.connect(before.as_ref())).await?,
                 };
                 if let Some(before) = &before {
                     connection.supersede(before).await?;
@@ -221,12 +235,70 @@ impl Reconnector {
             match opened.await {
                 Ok(connection) => return Arc::new(connection),
                 Err(failure) => {
-                    attempts += 1;
-                    tracing::debug!(%failure, attempts, "no connection");
-                    self.shared.set(State::Down(attempts, Some(failure)));
+                    self.back_off(failure, (&mut attempts, calls), backoff)
+                        .await
                 }
             }
-            self.pause(backoff).await;
+        }
+    }
+
+    /// Reports the failure of an attempt that began after so many `calls`, and waits for the next.
+    async fn back_off(
+        &self,
+        failure: Failure,
+        (attempts, calls): (&mut u64, u64),
+        backoff: &mut Backoff,
+    ) {
+        *attempts += 1;
+        tracing::debug!(%failure, attempts, "no connection");
+        self.shared.set(match failure.is_passing() {
+            true => State::Down(*attempts, failure),
+            false => State::Refused(calls, failure),
+        });
+        let called = async {
+            let clock = &self.config.clock;
+            clock.sleep_until(clock.now().after(BACKOFF_BASE)).await;
+            self.shared.called.notified().await;
+        };
+        tokio::select! { biased; () = self.pause(backoff) => {} () = called => {} }
+    }
+
+    /// Waits for the next call.
+    async fn rest(&self) {
+        let close = async {
+            if let Some(sentinels) = &self.sentinels {
+                sentinels.disconnect().await;
+            }
+        };
+        self.config.activity.rest(close).await;
+    }
+
+    /// Returns when the Sentinels name another primary. They are not polled for an idle client, so
+    /// its connection is withheld until they have confirmed it again.
+    async fn follow(&self, sentinels: &Watch, connection: &Arc<Connection>) {
+        let activity = &self.config.activity;
+        loop {
+            tokio::select! { biased;
+                () = sentinels.moved_from(&connection.address) => return,
+                () = activity.until_idle() => {}
+            }
+            let (mut attempts, mut backoff) = (0, Backoff::new(BACKOFF_BASE, BACKOFF_CAP));
+            loop {
+                if attempts == 0 || activity.is_idle() {
+                    self.shared.set(State::Connecting);
+                    self.rest().await;
+                }
+                let calls = activity.calls();
+                let confirmed = match sentinels.primary().await {
+                    Ok(primary) if primary != connection.address => return,
+                    Ok(_) => self.resubscribe(connection).await,
+                    Err(failure) => Err(failure),
+                };
+                let Err(failure) = confirmed else { break };
+                self.back_off(failure, (&mut attempts, calls), &mut backoff)
+                    .await;
+            }
+            self.shared.set(State::Up(Arc::clone(connection)));
         }
     }
 
@@ -255,20 +327,29 @@ impl Reconnector {
         })
     }
 
-    /// Waits until the connection has ended. Ends it when another server is the primary, or when a
-    /// new connection overtakes it, which is then returned.
-    async fn end(&self, connection: &Connection) -> Option<Connection> {
+    /// Waits until the connection has ended. Ends it at the idle timeout, when another server is the
+    /// primary, or when a new connection overtakes it, which is then returned.
+    async fn end(&self, connection: &Arc<Connection>) -> Option<Connection> {
         let moved = async {
             match &self.sentinels {
-                Some(sentinels) => sentinels.moved_from(&connection.address).await,
+                Some(sentinels) => self.follow(sentinels, connection).await,
                 None => std::future::pending().await,
             }
         };
-        let clock = &self.config.clock;
-        let probe = || async { self.connect(Some(&connection.server)).await.ok() };
+        let (clock, activity) = (&self.config.clock, &self.config.activity);
+        let expired = async {
+            while !self.shared.withdraw_if(|| activity.is_expired()) {
+                activity.until_expired().await;
+            }
+        };
+        let probe = || async {
+            activity.until_active().await;
+            self.connect(Some(&connection.server)).await.ok()
+        };
         let successor = tokio::select! { biased;
             () = connection.end() => None,
             () = moved => None,
+            () = expired => None,
             new = connection.stalls.overtaken(clock, probe) => Some(new),
             new = connection.listener_stalls.overtaken(clock, probe) => Some(new),
         };
@@ -302,7 +383,7 @@ impl Reconnector {
 impl Drop for Reconnector {
     fn drop(&mut self) {
         self.shared.set(if std::thread::panicking() {
-            State::Down(0, Some(Failure::panicked()))
+            State::Refused(u64::MAX, Failure::panicked())
         } else {
             State::Ended
         });
@@ -313,8 +394,12 @@ impl Drop for Reconnector {
 #[derive(Clone, Debug)]
 enum State {
     Up(Arc<Connection>),
-    /// How often connecting failed since the connection broke, and why last.
-    Down(u64, Option<Failure>),
+    /// No attempt has failed since the connection ended, or since the client was idle.
+    Connecting,
+    /// How many attempts have failed, and the transient cause of the last.
+    Down(u64, Failure),
+    /// How many calls had begun before the last attempt, and why it was refused.
+    Refused(u64, Failure),
     /// There will be none any more.
     Ended,
 }
@@ -325,6 +410,8 @@ enum State {
 struct SharedState {
     state: Mutex<State>,
     changed: Notify,
+    /// A call has begun since the last refusal.
+    called: Notify,
 }
 
 impl SharedState {
@@ -332,6 +419,7 @@ impl SharedState {
         Self {
             state: Mutex::new(state),
             changed: Notify::new(),
+            called: Notify::new(),
         }
     }
 
@@ -344,6 +432,12 @@ impl SharedState {
         let old = std::mem::replace(&mut *self.lock(), state);
         drop(old);
         self.changed.notify_waiters();
+    }
+
+    /// Gives the connection to no further request if it `is_unused`, in one step.
+    fn withdraw_if(&self, is_unused: impl FnOnce() -> bool) -> bool {
+        let mut state = self.lock();
+        is_unused().then(|| *state = State::Connecting).is_some()
     }
 
     /// The next change; to be taken before the state is looked at.

@@ -29,7 +29,7 @@ pub(super) use self::{
 };
 use super::{
     config::{Config, Protocol},
-    failure,
+    failure, findings,
     push::Router,
     replication::AckCounter,
     reply::data,
@@ -42,7 +42,6 @@ use crate::{
         common::stall::{self, StallDetector},
     },
     clock::Clock,
-    error::ErrorKind,
 };
 
 mod commands;
@@ -69,6 +68,7 @@ pub(super) struct Connection {
     /// No more replies count.
     closed: CancellationToken,
     call_timeout: Duration,
+    warns_of_polling: bool,
     stalls: Arc<StallDetector>,
     listener_stalls: Arc<StallDetector>,
     pub(super) contended_requests: Semaphore,
@@ -191,6 +191,7 @@ impl Connection {
             broken: closed.child_token(),
             closed,
             call_timeout: config.call_timeout,
+            warns_of_polling: !config.acknowledged.covers(&findings::rights(&[])),
             stalls: raw.stalls,
             listener_stalls: Arc::default(),
             contended_requests: Semaphore::new(MAX_CONTENDED_REQUESTS),
@@ -204,6 +205,13 @@ impl Connection {
     async fn supersede(&self, before: &ServerInfo) -> Result<(), Failure> {
         let mut inner = self.inner.clone();
         self.bounded(handshake::end(&mut inner, before, &self.server))
+            .await?
+    }
+
+    /// Asks again what the handshake has asked.
+    pub(super) async fn missing_commands(&self, config: &Config) -> Result<Missing, Failure> {
+        let mut inner = self.inner.clone();
+        self.bounded(handshake::ask_missing(&mut inner, config, false))
             .await?
     }
 
@@ -354,12 +362,15 @@ impl Connection {
             .map_err(|error| self.classify(error))
         {
             Ok(()) => Ok(true),
-            Err(fault) => match Failure::from(fault) {
-                failure if matches!(failure.kind(), ErrorKind::Denied | ErrorKind::Unsupported) => {
-                    tracing::warn!(%failure, "no notifications: waiters poll");
+            Err(Fault::Disconnected(failure)) => Err(failure),
+            Err(refusal) => match Failure::from(refusal) {
+                failure if failure.is_passing() => Err(failure),
+                failure => {
+                    if self.warns_of_polling {
+                        tracing::warn!(%failure, "no notifications: waiters poll");
+                    }
                     Ok(false)
                 }
-                failure => Err(failure),
             },
         }
     }

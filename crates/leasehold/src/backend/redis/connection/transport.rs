@@ -15,7 +15,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::backend::{
     Failure,
-    common::{net, password, stall::StallDetector},
+    common::{net, stall::StallDetector},
     redis::{config::Config, failure, topology::Address},
 };
 
@@ -77,25 +77,27 @@ impl RawConnection {
         protocol: ProtocolVersion,
         settings: AsyncConnectionConfig,
     ) -> Result<Self, Failure> {
-        let (login, stream) = Box::pin(prepare(config, protocol)).await?;
         let settings = settings
             .set_connection_timeout(None)
             .set_response_timeout(None);
         let stalls = Arc::<StallDetector>::default();
-        let stream = stalls.observe(stream);
-        let opened = MultiplexedConnection::new_with_config(&login, stream, settings).await;
-        let (inner, driver) = opened.map_err(|error| failure::from_handshake(&error))?;
-        let stop = CancellationToken::new();
-        let stopped = stop.clone().cancelled_owned();
-        tokio::spawn(async move {
-            tokio::select! { biased; () = stopped => {} () = driver => {} }
-        });
-        let driver = stop.drop_guard();
-        Ok(Self {
-            inner,
-            driver,
-            stalls,
-        })
+        let finish = |login, stream| async move {
+            let stream = stalls.observe(stream);
+            let opened = MultiplexedConnection::new_with_config(&login, stream, settings);
+            let (inner, driver) = opened.await?;
+            let stop = CancellationToken::new();
+            let stopped = stop.clone().cancelled_owned();
+            tokio::spawn(async move {
+                tokio::select! { biased; () = stopped => {} () = driver => {} }
+            });
+            let driver = stop.drop_guard();
+            Ok(Self {
+                inner,
+                driver,
+                stalls,
+            })
+        };
+        Box::pin(log_in(config, protocol, finish)).await
     }
 }
 
@@ -104,20 +106,41 @@ pub(super) async fn open_pubsub(
     config: &Config,
     stalls: &Arc<StallDetector>,
 ) -> Result<PubSub, Failure> {
-    let (login, stream) = Box::pin(prepare(config, ProtocolVersion::RESP2)).await?;
-    let opened = PubSub::new(&login, stalls.observe(stream)).await;
-    opened.map_err(|error| failure::from_handshake(&error))
+    let finish = |login, stream| async move { PubSub::new(&login, stalls.observe(stream)).await };
+    Box::pin(log_in(config, ProtocolVersion::RESP2, finish)).await
 }
 
-/// A stream, and what the client library has left to do on it.
+/// Connects and logs in, unless logins are backing off. `finish` is the client library's part.
+async fn log_in<T, F: Future<Output = RedisResult<T>> + Send>(
+    config: &Config,
+    protocol: ProtocolVersion,
+    finish: impl FnOnce(RedisConnectionInfo, Box<dyn Stream>) -> F + Send,
+) -> Result<T, Failure> {
+    config.check()?;
+    let server = config.address.to_string();
+    let current = async { config.current_password().await.ok()? };
+    let attempt = config.activity.admit_login(&server, current).await?;
+    let mut password = None;
+    let opened = async {
+        // In this order, so that an outage does not run a password command at each attempt.
+        let mut stream = dial(config).await?;
+        password = config.current_password().await?;
+        let login = prepare(config, protocol, &mut stream, password.clone()).await?;
+        let opened = finish(login, stream).await;
+        opened.map_err(|error| failure::from_handshake(&error))
+    };
+    let opened = opened.await;
+    attempt.finish(&password.unwrap_or_default(), opened.as_ref().err());
+    opened
+}
+
+/// What the client library has left to do on `stream`.
 async fn prepare(
     config: &Config,
     protocol: ProtocolVersion,
-) -> Result<(RedisConnectionInfo, Box<dyn Stream>), Failure> {
-    config.check()?;
-    // In this order, so that an outage does not run a password command at each attempt.
-    let mut stream = dial(config).await?;
-    let password = password::current(config.password.as_ref(), config.connect_timeout).await?;
+    stream: &mut Box<dyn Stream>,
+    password: Option<String>,
+) -> Result<RedisConnectionInfo, Failure> {
     let mut login = RedisConnectionInfo::default()
         .set_db(config.database.into())
         .set_protocol(protocol)
@@ -134,7 +157,7 @@ async fn prepare(
         (Some(password), true) => {
             let mut auth = redis::cmd("AUTH");
             auth.arg(&config.username).arg(password);
-            let reply = exchange(&mut stream, &auth).await;
+            let reply = exchange(stream, &auth).await;
             reply
                 .and_then(redis::Value::extract_error)
                 .map_err(failed)?;
@@ -142,13 +165,13 @@ async fn prepare(
         // With TLS 1.3 a rejected certificate shows at the first read, which the client library
         // discards unless a request is pending. Any reply will do.
         (None, true) if config.address.has_tls() && config.dialer.is_none() => {
-            exchange(&mut stream, &redis::cmd("PING"))
+            exchange(stream, &redis::cmd("PING"))
                 .await
                 .map_err(failed)?;
         }
         (None, _) => {}
     }
-    Ok((login, stream))
+    Ok(login)
 }
 
 /// Sends a command whose reply is one line, and reads no byte beyond it.

@@ -1,6 +1,6 @@
 -- rights.lua — which of the commands that locks need are denied or missing.
 --
--- KEYS              none, so that every member of a cluster answers
+-- KEYS              none, so that every member of a cluster answers; ARGV[1] if the server needs one
 -- ARGV[1]  key      that begins as the companion keys do: never touched
 -- ARGV[2]  channel  that begins as the push channels do
 --

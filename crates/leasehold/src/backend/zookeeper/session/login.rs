@@ -8,7 +8,11 @@ use std::{fmt, time::Duration};
 use tokio::sync::Mutex;
 use zookeeper_client::{Client, Connector};
 
-use crate::backend::{Failure, common::password::Password, zookeeper::Config};
+use crate::backend::{
+    Failure,
+    common::password::{self, Password},
+    zookeeper::Config,
+};
 
 pub(super) struct Login {
     user: String,
@@ -24,11 +28,12 @@ impl Login {
         let (Some(user), Some(source)) = (&config.username, &config.password) else {
             return Ok(None);
         };
+        let current = password::current(Some(source), config.connect_timeout, &config.activity);
         Ok(Some(Self {
             user: user.clone(),
             source: source.clone(),
             timeout: config.connect_timeout,
-            password: Mutex::new(source.get(config.connect_timeout).await?),
+            password: Mutex::new(current.await?.unwrap_or_default()),
         }))
     }
 

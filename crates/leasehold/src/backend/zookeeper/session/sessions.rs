@@ -130,19 +130,43 @@ impl Sessions {
                     // Its entries are removed at their deadlines, for which they still need it.
                     session.dialer.timeout.outlast_promises(hedge::DELAY).await;
                 };
-                tokio::select! { biased; () = follow(&session, &tell) => {} () = is_spent => {} }
-                self.current.send_replace(None);
-                tell(Change::Over);
+                tokio::select! { biased;
+                    () = follow(&session, &tell) => {}
+                    () = is_spent => {}
+                    () = self.withdraw_when_idle() => {}
+                }
+                // An idle client has lost nothing, and a call may have begun since.
+                if self.current.send_replace(None).is_some() {
+                    tell(Change::Over);
+                }
             }
             self.replace().await;
             tell(Change::Replaced);
         }
     }
 
+    /// Gives up the session at the idle timeout, in one step with checking that no call has it.
+    async fn withdraw_when_idle(&self) {
+        let activity = &self.config.activity;
+        while !(self.current).send_if_modified(|it| activity.is_expired() && it.take().is_some()) {
+            activity.until_expired().await;
+        }
+    }
+
+    /// Opens a session once the client is active, unless logins are backing off.
+    async fn reopen(&self) -> Result<Session, Failure> {
+        let activity = &self.config.activity;
+        activity.until_active().await;
+        let attempt = activity.admit_login("zookeeper", async { None }).await?;
+        let opened = Box::pin(Session::open(&self.config, &self.refusals)).await;
+        attempt.finish("", opened.as_ref().err());
+        opened
+    }
+
     async fn replace(&self) {
         let mut pauses = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
         loop {
-            match Box::pin(Session::open(&self.config, &self.refusals)).await {
+            match self.reopen().await {
                 Ok(session) => {
                     self.current.send_replace(Some(Arc::new(session)));
                     return;

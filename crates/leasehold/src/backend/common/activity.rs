@@ -1,0 +1,286 @@
+//! Whether a store's clients hold locks, only wait, or are idle.
+//!
+//! A store pauses its background work while they are idle. No call depends on that work: each one
+//! resumes it, and the store first repeats the checks that it has skipped.
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    future::pending,
+    panic::AssertUnwindSafe,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst},
+    },
+    time::Duration,
+};
+
+use leasehold_core::{ClientId, Instant};
+use tokio::sync::Notify;
+
+use super::{refusals::Refusals, warnings::Acknowledged};
+use crate::clock::Clock;
+
+/// How long after its last call a client becomes idle, unless its idle timeout is shorter.
+const IDLE_AFTER: Duration = Duration::from_secs(5);
+
+/// What a client has in the store, the most urgent last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Demand {
+    Nothing,
+    /// A place in a queue, or something to withdraw or record.
+    Pending,
+    /// A lease, which can be lost.
+    Holding,
+}
+
+/// A client, as its store sees it.
+pub(crate) trait Owners: Send + Sync {
+    fn demand(&self) -> Demand;
+}
+
+/// The use of one open store. Clones share it.
+///
+/// A store that is called directly, or through a wrapper that hides this, counts as holding.
+#[derive(Clone)]
+pub struct Activity(Arc<AssertUnwindSafe<State>>);
+
+struct State {
+    clock: Clock,
+    idle_timeout: Option<Duration>,
+    acknowledged: Acknowledged,
+    refusals: Refusals,
+    /// `None` for a client that has attached, and does not report its demand.
+    clients: Mutex<BTreeMap<ClientId, Option<Weak<dyn Owners>>>>,
+    in_flight: AtomicUsize,
+    /// When the last request ended, in nanoseconds.
+    last_used: AtomicU64,
+    calls: AtomicU64,
+    /// Spares a busy client the lock in `resumed`.
+    has_sleepers: AtomicBool,
+    resumed: Notify,
+}
+
+/// A request in flight, which keeps these stores active.
+pub(crate) struct InUse<'a>(&'a [Activity]);
+
+impl Activity {
+    pub(crate) fn new(
+        clock: Clock,
+        idle_timeout: Option<Duration>,
+        acknowledged: Acknowledged,
+    ) -> Self {
+        Self(Arc::new(AssertUnwindSafe(State {
+            last_used: clock.now().as_nanos().into(),
+            clock,
+            idle_timeout,
+            acknowledged,
+            refusals: Refusals::default(),
+            clients: Mutex::default(),
+            in_flight: AtomicUsize::new(0),
+            calls: AtomicU64::new(0),
+            has_sleepers: AtomicBool::new(false),
+            resumed: Notify::new(),
+        })))
+    }
+
+    /// Notes a client. It counts as holding until it [reports](Self::report_from) its demand.
+    pub(crate) fn attach(&self, client: &ClientId) {
+        let mut clients = self.clients();
+        clients.retain(|_, owners| owners.as_ref().is_none_or(|it| it.strong_count() > 0));
+        clients.insert(client.clone(), None);
+        drop(clients);
+        drop(InUse::new(std::slice::from_ref(self)));
+    }
+
+    pub(crate) fn report_from(&self, client: &ClientId, owners: Weak<dyn Owners>) {
+        self.clients().insert(client.clone(), Some(owners));
+    }
+
+    /// Notes a call by the application, as opposed to a retry or a poll.
+    pub(crate) fn count_call(&self) {
+        self.0.calls.fetch_add(1, SeqCst);
+    }
+
+    pub(crate) fn calls(&self) -> u64 {
+        self.0.calls.load(SeqCst)
+    }
+
+    pub(crate) fn is_holding(&self) -> bool {
+        self.demand() == Demand::Holding
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.time_to_idle(self.idle_after()).is_zero()
+    }
+
+    /// Whether the clients have been idle for their idle timeout.
+    pub(crate) fn is_expired(&self) -> bool {
+        (self.0.idle_timeout).is_some_and(|it| self.time_to_idle(it).is_zero())
+    }
+
+    pub(crate) async fn until_idle(&self) {
+        self.until_idle_for(self.idle_after()).await;
+    }
+
+    /// Never returns without an idle timeout.
+    pub(crate) async fn until_expired(&self) {
+        match self.0.idle_timeout {
+            Some(timeout) => self.until_idle_for(timeout).await,
+            None => pending().await,
+        }
+    }
+
+    pub(crate) async fn until_active(&self) {
+        loop {
+            let resumed = self.0.resumed.notified();
+            self.0.has_sleepers.store(true, SeqCst);
+            if !self.is_idle() {
+                return;
+            }
+            resumed.await;
+        }
+    }
+
+    /// [`until_active`](Self::until_active), which calls `close` once the idle timeout has passed.
+    pub(crate) async fn rest(&self, close: impl Future<Output = ()> + Send) {
+        let closed = async {
+            self.until_expired().await;
+            close.await;
+            pending().await
+        };
+        tokio::select! { biased; () = self.until_active() => {} () = closed => {} }
+    }
+
+    /// The findings that the URL acknowledges. They reach the client this way from any store.
+    pub(crate) fn acknowledged(&self) -> &Acknowledged {
+        &self.0.acknowledged
+    }
+
+    pub(super) fn refusals(&self) -> &Refusals {
+        &self.0.refusals
+    }
+
+    pub(super) fn now(&self) -> Instant {
+        self.0.clock.now()
+    }
+
+    fn idle_after(&self) -> Duration {
+        IDLE_AFTER.min(self.0.idle_timeout.unwrap_or(IDLE_AFTER))
+    }
+
+    async fn until_idle_for(&self, span: Duration) {
+        loop {
+            match self.time_to_idle(span) {
+                Duration::ZERO => return,
+                left => self.0.clock.sleep_until(self.now().after(left)).await,
+            }
+        }
+    }
+
+    /// The time until the clients can have been idle for `span`.
+    fn time_to_idle(&self, span: Duration) -> Duration {
+        // Read first: a request sets `last_used` before it leaves.
+        let is_in_use = self.0.in_flight.load(SeqCst) > 0;
+        let left = Instant::from_nanos(self.0.last_used.load(SeqCst)).after(span) - self.now();
+        match left.is_zero() && (is_in_use || self.demand() > Demand::Nothing) {
+            true => self.idle_after(),
+            false => left,
+        }
+    }
+
+    fn demand(&self) -> Demand {
+        let clients = Vec::from_iter(self.clients().values().cloned());
+        let demand = |owners: Option<Weak<dyn Owners>>| match owners {
+            Some(owners) => owners.upgrade().map_or(Demand::Nothing, |it| it.demand()),
+            None => Demand::Holding,
+        };
+        let greatest = clients.into_iter().map(demand).max();
+        greatest.unwrap_or(Demand::Holding)
+    }
+
+    fn clients(&self) -> MutexGuard<'_, BTreeMap<ClientId, Option<Weak<dyn Owners>>>> {
+        (self.0.clients.lock()).unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Default for Activity {
+    fn default() -> Self {
+        Self::new(Clock::system(), None, Acknowledged::default())
+    }
+}
+
+impl fmt::Debug for Activity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Activity")
+    }
+}
+
+impl<'a> InUse<'a> {
+    pub(crate) fn new(activities: &'a [Activity]) -> Self {
+        for Activity(state) in activities {
+            state.in_flight.fetch_add(1, SeqCst);
+            if state.has_sleepers.load(SeqCst) && state.has_sleepers.swap(false, SeqCst) {
+                state.resumed.notify_waiters();
+            }
+        }
+        Self(activities)
+    }
+}
+
+impl Drop for InUse<'_> {
+    fn drop(&mut self) {
+        for Activity(state) in self.0 {
+            state.last_used.store(state.clock.now().as_nanos(), SeqCst);
+            state.in_flight.fetch_sub(1, SeqCst);
+        }
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use std::slice;
+
+    use super::*;
+
+    impl Owners for Mutex<Demand> {
+        fn demand(&self) -> Demand {
+            *self.lock().unwrap()
+        }
+    }
+
+    /// An activity in virtual time, and the demand of its only client.
+    pub(in crate::backend::common) fn reporting(demand: Demand) -> (Activity, Arc<Mutex<Demand>>) {
+        let timeout = Some(Duration::from_secs(60));
+        let activity = Activity::new(Clock::virtual_time(), timeout, Acknowledged::default());
+        let demand = Arc::new(Mutex::new(demand));
+        activity.report_from(&ClientId::new(1), Arc::<Mutex<_>>::downgrade(&demand));
+        (activity, demand)
+    }
+
+    async fn is_idle_an_hour_later(activity: &Activity) -> bool {
+        tokio::time::sleep(Duration::from_secs(3600)).await;
+        assert_eq!(activity.is_idle(), activity.is_expired());
+        activity.is_idle()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_owner_a_request_and_an_unknown_client_each_keep_a_store_active() {
+        let (activity, demand) = reporting(Demand::Pending);
+        assert!(!is_idle_an_hour_later(&activity).await);
+        *demand.lock().unwrap() = Demand::Nothing;
+        assert!(activity.is_idle());
+
+        let request = InUse::new(slice::from_ref(&activity));
+        assert!(!is_idle_an_hour_later(&activity).await);
+        drop(request);
+        let ended = activity.now();
+        activity.until_idle().await;
+        assert_eq!((activity.now() - ended).as_secs(), 5);
+        activity.until_expired().await;
+        assert_eq!((activity.now() - ended).as_secs(), 60);
+
+        activity.attach(&ClientId::new(2));
+        assert!(!is_idle_an_hour_later(&activity).await && activity.is_holding());
+    }
+}

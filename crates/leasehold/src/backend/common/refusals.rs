@@ -1,0 +1,235 @@
+//! Backs off after refused logins.
+//!
+//! Servers and poolers block an account or an address after about ten refusals, and the rest of the
+//! application with it. So only a holder, which has a lease to lose, retries at the rate of an outage.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    hash::{DefaultHasher, Hash, Hasher},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use leasehold_core::Instant;
+use tokio::sync::OwnedMutexGuard;
+
+use super::activity::Activity;
+use crate::{backend::Failure, error::ErrorKind};
+
+/// The pauses in seconds after refusals in a row. The fifth attempt is just within the 30 s for
+/// which a waiter outlasts a rotation.
+const PAUSES: [u64; 6] = [1, 3, 7, 14, 45, 60];
+
+/// At most this many refusals fall into a [`WINDOW`], and one more for a changed password. The
+/// pauses alone would allow more after concurrent logins.
+const LIMIT: usize = 8;
+const WINDOW: Duration = Duration::from_secs(181);
+
+/// The servers that have refused the last login, by address.
+#[derive(Default)]
+pub(super) struct Refusals(Mutex<BTreeMap<String, Streak>>);
+
+/// The refusals since the last successful login.
+struct Streak {
+    failure: Failure,
+    /// When the last [`LIMIT`] ones happened.
+    times: VecDeque<Instant>,
+    /// The [`digest`] of the last password.
+    password: u64,
+    /// A changed password has skipped a pause.
+    has_skipped: bool,
+    /// How many calls had begun before the last attempt.
+    calls: u64,
+    /// Attempts take turns, and share their outcome.
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// The permission to log in once. Dropping it records nothing.
+pub(crate) struct Login<'a> {
+    activity: &'a Activity,
+    server: &'a str,
+    calls: u64,
+    skips: bool,
+    turn: Option<OwnedMutexGuard<()>>,
+}
+
+impl Activity {
+    /// Allows a login at `server`, or fails with its last refusal. `password` is awaited only to see
+    /// whether it has changed.
+    pub(crate) async fn admit_login<'a>(
+        &'a self,
+        server: &'a str,
+        password: impl Future<Output = Option<String>> + Send,
+    ) -> Result<Login<'a>, Failure> {
+        let admit = |skips, turn| Login {
+            activity: self,
+            server,
+            calls: self.calls(),
+            skips,
+            turn,
+        };
+        let turn = self.streak(server, |it| Arc::clone(&it.turn));
+        let Some(turn) = turn.filter(|_| !self.is_holding()) else {
+            return Ok(admit(false, None));
+        };
+        let turn = Some(turn.lock_owned().await);
+        let pause = || {
+            let is_due = |it: &Streak| self.calls() > it.calls || self.now() >= it.next_attempt();
+            let pause = |it: &Streak| (it.failure.clone(), it.password, it.has_skipped);
+            self.streak(server, |it| (!is_due(it)).then(|| pause(it)))?
+        };
+        let current = match pause() {
+            Some((.., false)) => Box::pin(password).await,
+            _ => None,
+        };
+        // A call may have begun meanwhile.
+        match (pause(), current) {
+            (None, _) => Ok(admit(false, turn)),
+            (Some((_, refused, _)), Some(current)) if digest(&current) != refused => {
+                Ok(admit(true, turn))
+            }
+            (Some((failure, ..)), _) => Err(failure),
+        }
+    }
+
+    fn streak<T>(&self, server: &str, read: impl FnOnce(&Streak) -> T) -> Option<T> {
+        self.refusals().lock().get(server).map(read)
+    }
+}
+
+impl Login<'_> {
+    /// Whether this is one of the few attempts that are allowed after a refusal.
+    pub(crate) const fn is_retry(&self) -> bool {
+        self.turn.is_some()
+    }
+
+    /// Records the `failure` of a login with `password`, or its success. An outage changes nothing.
+    pub(crate) fn finish(self, password: &str, failure: Option<&Failure>) {
+        let mut streaks = self.activity.refusals().lock();
+        let Some(failure) = failure else {
+            streaks.remove(self.server);
+            return;
+        };
+        if failure.kind() != ErrorKind::Denied {
+            return;
+        }
+        let streak = streaks.entry(self.server.into()).or_insert_with(|| Streak {
+            failure: failure.clone(),
+            times: VecDeque::new(),
+            password: 0,
+            has_skipped: false,
+            calls: 0,
+            turn: Arc::default(),
+        });
+        streak.times.truncate(LIMIT - 1);
+        streak.times.push_front(self.activity.now());
+        (streak.failure, streak.password) = (failure.clone(), digest(password));
+        streak.has_skipped |= self.skips;
+        streak.calls = streak.calls.max(self.calls);
+        drop(streaks);
+    }
+}
+
+impl Streak {
+    fn next_attempt(&self) -> Instant {
+        let pause = PAUSES[self.times.len().min(PAUSES.len()) - 1];
+        let next = self.times[0].after(Duration::from_secs(pause));
+        let oldest = self.times.get(LIMIT - 1);
+        oldest.map_or(next, |it| next.max(it.after(WINDOW)))
+    }
+}
+
+impl Refusals {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Streak>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn digest(password: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    password.hash(&mut hasher);
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::backend::{
+        Sent,
+        common::activity::{Demand, tests::reporting},
+    };
+
+    fn refusal() -> Failure {
+        Failure::new(ErrorKind::Denied, Sent::No, "wrong password")
+    }
+
+    async fn admit<'a>(activity: &'a Activity, password: &str) -> Result<Login<'a>, Failure> {
+        activity
+            .admit_login("a", ready(Some(password.into())))
+            .await
+    }
+
+    /// Whether a login with `password` reaches the server, which refuses it.
+    async fn is_sent(activity: &Activity, password: &str) -> bool {
+        let login = admit(activity, password).await;
+        login
+            .map(|it| it.finish(password, Some(&refusal())))
+            .is_ok()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_waiter_is_refused_fewer_than_ten_times_in_any_three_minutes() {
+        for (concurrent, changes_from) in [(1, 0), (8, 0), (1, 30), (8, 179), (3, 400), (1, 9999)] {
+            let (activity, _demand) = reporting(Demand::Pending);
+            let (mut first, mut seconds) = (Vec::new(), vec![0; concurrent]);
+            for _ in 0..concurrent {
+                first.push(admit(&activity, "0").await.unwrap());
+            }
+            (first.into_iter()).for_each(|it| it.finish("0", Some(&refusal())));
+            for second in 1..1000_u32 {
+                sleep(Duration::from_secs(1)).await;
+                if is_sent(&activity, &second.saturating_sub(changes_from).to_string()).await {
+                    seconds.push(second);
+                }
+            }
+            assert!(seconds.len() > 15, "it gave up: {seconds:?}");
+            let is_sparse = seconds.windows(10).all(|it| it[9] - it[0] > 180);
+            assert!(is_sparse, "{seconds:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_changed_password_skips_one_pause_and_each_call_gets_an_attempt() {
+        let (activity, demand) = reporting(Demand::Pending);
+        assert!(is_sent(&activity, "old").await && !is_sent(&activity, "old").await);
+        assert!(is_sent(&activity, "new").await && !is_sent(&activity, "newer").await);
+        for _ in 0..20 {
+            activity.count_call();
+            assert!(is_sent(&activity, "new").await && !is_sent(&activity, "new").await);
+        }
+        assert!(activity.admit_login("b", ready(None)).await.is_ok());
+
+        *demand.lock().unwrap() = Demand::Holding;
+        assert!(is_sent(&activity, "new").await);
+        admit(&activity, "new").await.unwrap().finish("new", None);
+        *demand.lock().unwrap() = Demand::Pending;
+        assert!(is_sent(&activity, "new").await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn concurrent_calls_share_a_successful_attempt() {
+        let (activity, _demand) = reporting(Demand::Pending);
+        assert!(is_sent(&activity, "same").await);
+        activity.count_call();
+        let first = admit(&activity, "same").await.unwrap();
+        let succeeds = async {
+            sleep(Duration::from_millis(10)).await;
+            first.finish("same", None);
+        };
+        assert!(tokio::join!(admit(&activity, "same"), succeeds).0.is_ok());
+    }
+}

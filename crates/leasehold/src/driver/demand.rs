@@ -1,0 +1,40 @@
+//! Tells the store what this client needs from it, so that it can rest and back off.
+
+use std::sync::Arc;
+
+use leasehold_core::{FencingToken, lifecycle::Phase};
+
+use super::{shared::Shared, state::LockState};
+use crate::backend::common::activity::{Demand, Owners};
+
+impl Shared {
+    pub(super) fn report_demand(self: &Arc<Self>) {
+        for activity in self.backend.activities() {
+            activity.report_from(&self.client, Arc::<Self>::downgrade(self));
+        }
+    }
+
+    /// Notes a call by the application. It gets a login attempt even if logins are backing off.
+    pub(crate) fn count_call(&self) {
+        (self.backend.activities().iter()).for_each(|it| it.count_call());
+    }
+}
+
+impl Owners for Shared {
+    fn demand(&self) -> Demand {
+        let records = (!self.observers.is_idle()).then_some(Demand::Pending);
+        let owners = self.registry.all().into_iter().map(|it| demand_of(&it));
+        owners.chain(records).max().unwrap_or(Demand::Nothing)
+    }
+}
+
+fn demand_of(state: &LockState) -> Demand {
+    let lifecycle = &state.lock().lifecycle;
+    let was_granted = lifecycle.token() != FencingToken::MAX;
+    match lifecycle.phase() {
+        Phase::Lost | Phase::Done => Demand::Nothing,
+        Phase::New | Phase::Acquiring(_) => Demand::Pending,
+        Phase::Releasing(_) if !was_granted => Demand::Pending,
+        _ => Demand::Holding,
+    }
+}

@@ -1,0 +1,78 @@
+//! An idle client is silent, and its next call works whatever has happened meanwhile.
+
+use std::time::Duration;
+
+use leasehold_testkit::proxy::Proxy;
+use tokio::time::{sleep, timeout};
+
+use crate::{
+    common::{SOON, connect, cycle, hand_off, until},
+    conditions::{
+        LONG_TTL,
+        deployment::{self, Deployment},
+        hold,
+    },
+};
+
+table!(an_idle_client_is_silent an_idle_timeout_closes_connections);
+
+/// Sums a count over the proxies that only clients use. A Sentinel also talks to its primary.
+fn total(store: &Deployment, count: impl Fn(&Proxy) -> u64) -> u64 {
+    let is_shared = store.url.contains("-sentinel");
+    let own = if is_shared {
+        store.hosts.len()
+    } else {
+        usize::MAX
+    };
+    store.proxies().take(own).map(count).sum()
+}
+
+async fn an_idle_client_is_silent(store: Deployment) {
+    let (one, other) = (connect(&store.url).await, connect(&store.url).await);
+    hand_off(&one, &other).await;
+    let traffic = || [0, 1].map(|at| total(&store, |it| <[u64; 2]>::from(it.traffic())[at]));
+    let open = || total(&store, Proxy::open_connections);
+    if store.url.starts_with("zookeeper") {
+        until("the sessions are closed", async || open() == 0).await;
+    }
+    sleep(Duration::from_secs(9)).await;
+    let before = traffic();
+    // Longer than the slowest heartbeat.
+    sleep(Duration::from_secs(33)).await;
+    assert_eq!(traffic(), before, "connections and requests");
+    assert!(open() > 0 || store.url.starts_with("zookeeper"));
+
+    store.each_proxy(Proxy::cut);
+    sleep(Duration::from_secs(4)).await;
+    assert_eq!(traffic(), before, "after the server has closed them");
+    assert!(one.lock("y").try_acquire().await.unwrap().is_some());
+    hand_off(&one, &other).await;
+}
+
+/// The server restarts during the gap.
+async fn an_idle_timeout_closes_connections(mut store: Deployment) {
+    let url = format!("{}&idle_timeout=1s", store.url);
+    let (one, other) = (connect(&url).await, connect(&url).await);
+    // A holder is not idle between its renewals.
+    let guard = hold(&one, "job", LONG_TTL).await;
+    sleep(Duration::from_secs(3)).await;
+    let is_http = url.starts_with("s3");
+    assert!(total(&store, Proxy::open_connections) > 0 || is_http);
+    let token = guard.fencing_token();
+    guard.release().await.unwrap();
+
+    let is_closed = async || total(&store, Proxy::open_connections) == 0;
+    let gap = async || timeout(SOON / 2, until("closed", is_closed)).await.unwrap();
+    gap().await;
+    if one.capabilities().detach {
+        let lease = hold(&one, "detached", LONG_TTL).await.into_lease().await;
+        gap().await;
+        let lease = one.renew(&lease.unwrap(), LONG_TTL).await.unwrap();
+        gap().await;
+        one.release(lease).await.unwrap();
+        gap().await;
+    }
+    (store.restart)();
+    assert!(cycle(&one.lock("job").with_wait(SOON * 2)).await > token);
+    hand_off(&one, &other).await;
+}

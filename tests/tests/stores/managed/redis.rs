@@ -1,0 +1,236 @@
+//! Redis behind a proxy that refuses or changes commands.
+
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+};
+
+use leasehold::{ErrorKind, backend::health::Verdict};
+use leasehold_testkit::{proxy::Proxy, servers::RedisServer};
+use tokio::{
+    io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
+    net::{TcpListener, TcpStream, tcp::OwnedReadHalf},
+};
+
+use super::finding;
+use crate::common::{assert_error, connect, hand_off, logged, patient, retry, until};
+
+type Command = Vec<String>;
+
+/// The URL of a proxy that passes each command through `dialect`.
+async fn speaking(
+    server: &RedisServer,
+    dialect: impl Fn(&mut Command) + Send + Sync + 'static,
+) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("redis://{}", listener.local_addr().unwrap());
+    let (address, dialect) = (server.address(), Arc::new(dialect));
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            let dialect = Arc::clone(&dialect);
+            tokio::spawn(async move {
+                let (requests, mut to_client) = client.into_split();
+                let (mut replies, mut to_server) = TcpStream::connect(address).await?.into_split();
+                tokio::spawn(async move { tokio::io::copy(&mut replies, &mut to_client).await });
+                let mut requests = BufReader::new(requests);
+                while let Ok(mut command) = read(&mut requests).await {
+                    dialect(&mut command);
+                    let words = command
+                        .iter()
+                        .map(|it| format!("${}\r\n{it}\r\n", it.len()));
+                    let packed = format!("*{}\r\n{}", command.len(), String::from_iter(words));
+                    to_server.write_all(packed.as_bytes()).await?;
+                }
+                io::Result::Ok(())
+            });
+        }
+    });
+    url
+}
+
+async fn read(requests: &mut BufReader<OwnedReadHalf>) -> io::Result<Command> {
+    let length = async |requests: &mut BufReader<OwnedReadHalf>| {
+        let mut line = String::new();
+        requests.read_line(&mut line).await?;
+        let digits = line.trim_matches(['*', '$', '\r', '\n']);
+        digits.parse::<usize>().map_err(io::Error::other)
+    };
+    let mut command = Vec::new();
+    for _ in 0..length(requests).await? {
+        let mut word = vec![0; length(requests).await? + 2];
+        requests.read_exact(&mut word).await?;
+        command.push(String::from_utf8_lossy(&word[..word.len() - 2]).into());
+    }
+    Ok(command)
+}
+
+/// The server itself returns `error`, so replies stay in order.
+fn refuse(command: &mut Command, error: &str) {
+    *command = ["EVAL", "return { err = ARGV[1] }", "0", error]
+        .map(Into::into)
+        .into();
+}
+
+/// Whether it runs the script that looks for missing commands.
+fn asks_for_rights(command: &Command) -> bool {
+    command[0].starts_with("EVAL")
+        && command.iter().any(|it| it.ends_with("{0}~fence"))
+        && command.len() <= 6
+}
+
+#[tokio::test]
+async fn optional_commands_may_be_refused_in_any_words() {
+    const OPTIONAL: [&str; 6] = ["CLIENT", "CONFIG", "HELLO", "INFO", "ROLE", "SUBSCRIBE"];
+    let server = RedisServer::start();
+    for words in [
+        "ERR Command is not available: 'NAME'.",
+        "ERR command 'NAME' is not allowed",
+        "RESTRICTED this plan has no NAME",
+    ] {
+        let url = speaking(&server, move |command| {
+            if OPTIONAL.contains(&&*command[0]) || asks_for_rights(command) {
+                let name = if asks_for_rights(command) {
+                    ""
+                } else {
+                    &*command[0]
+                };
+                let words = if name.is_empty() {
+                    "ERR not here"
+                } else {
+                    words
+                };
+                refuse(command, &words.replace("NAME", name));
+            }
+        });
+        let client = connect(&url.await).await;
+        for topic in ["role", "rights", "eviction"] {
+            assert_eq!(finding(&client, topic).await.verdict, Verdict::Unknown);
+        }
+    }
+}
+
+#[tokio::test]
+async fn replicas_are_noticed_without_the_command_role() {
+    let (primary, replica) = (RedisServer::start(), RedisServer::start());
+    replica.cli(&[
+        "REPLICAOF",
+        "127.0.0.1",
+        &primary.address().port().to_string(),
+    ]);
+    let without_role = |command: &mut Command| {
+        if command[0] == "ROLE" {
+            refuse(command, "ERR Command is not available: 'ROLE'.");
+        }
+    };
+    let url = speaking(&replica, without_role).await;
+    let error = patient().connect(&url).await.unwrap_err();
+    assert_error(&error, ErrorKind::Unavailable, "replica");
+
+    let has_replica = async || primary.cli(&["INFO"]).contains("connected_slaves:1");
+    until("it follows", has_replica).await;
+    let url = speaking(&primary, without_role)
+        .await
+        .replace("redis:", "redlock:");
+    let error = patient().connect(&url).await.unwrap_err();
+    assert_error(&error, ErrorKind::Invalid, "has replicas");
+}
+
+/// As on ElastiCache Serverless.
+#[tokio::test]
+async fn permissions_are_checked_where_every_script_needs_a_key() {
+    let server = RedisServer::start();
+    let url = speaking(&server, |command| {
+        if command[0].starts_with("EVAL") && command[2] == "0" {
+            refuse(
+                command,
+                "ERR Lua scripts without any input keys are not supported.",
+            );
+        }
+    });
+    let rights = finding(&connect(&url.await).await, "rights").await;
+    assert_eq!(rights.verdict, Verdict::Good, "{rights:?}");
+}
+
+#[tokio::test]
+async fn upstash_s_connection_limit_is_transient() {
+    let (server, is_full) = (RedisServer::start(), Arc::new(AtomicBool::new(true)));
+    let switch = Arc::clone(&is_full);
+    let url = speaking(&server, move |command| {
+        if switch.load(SeqCst) {
+            refuse(command, "ERR max concurrent connections exceeded");
+        }
+    });
+    let lazy = patient().connect_lazy(&url.await).unwrap();
+    assert_error(
+        &lazy.get().await.unwrap_err(),
+        ErrorKind::Unavailable,
+        "too many clients",
+    );
+    is_full.store(false, SeqCst);
+    lazy.get().await.unwrap();
+}
+
+/// The client cannot know it in advance: PUBLISH fails in scripts, or the subscriber is elsewhere.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: the waiter's heartbeat takes seconds"]
+async fn a_waiter_gets_the_lock_where_scripts_cannot_publish() {
+    for is_sharded in [false, true] {
+        let server = RedisServer::start();
+        if !is_sharded {
+            server.cli(&["ACL", "SETUSER", "default", "-publish"]);
+        }
+        let url = speaking(&server, move |command| {
+            if asks_for_rights(command) {
+                refuse(command, "ERR not here");
+            } else if is_sharded && command[0] == "SUBSCRIBE" {
+                command[1] += "-elsewhere";
+            }
+        });
+        let client = connect(&url.await).await;
+        assert_eq!(finding(&client, "rights").await.verdict, Verdict::Unknown);
+        hand_off(&client, &client).await;
+    }
+}
+
+#[tokio::test]
+async fn an_acknowledged_finding_is_listed_and_not_logged() {
+    let server =
+        RedisServer::start_with(&["--maxmemory", "99mb", "--maxmemory-policy", "allkeys-lru"]);
+    let (client, log) = logged(connect(&server.url())).await;
+    assert!(log.contains("evicts"), "{log}");
+    assert!(!finding(&client, "eviction").await.is_acknowledged);
+
+    let url = server.url() + "?acknowledge=job-records,Eviction&acknowledge=typo";
+    let (client, log) = logged(connect(&url)).await;
+    assert!(!log.contains("evicts"), "{log}");
+    let eviction = finding(&client, "eviction").await;
+    assert_eq!(
+        (eviction.verdict, eviction.is_acknowledged),
+        (Verdict::Danger, true)
+    );
+    let unused = finding(&client, "acknowledge").await.seen;
+    assert!(
+        unused.contains("typo") && !unused.contains("job"),
+        "{unused}"
+    );
+}
+
+/// The runtime has one thread, so the log includes that of the task which reconnects.
+#[tokio::test]
+async fn the_eviction_policy_of_a_new_server_is_checked() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let logger = tracing_subscriber::fmt().with_writer(Arc::new(log.reopen().unwrap()));
+    let _logging = tracing::subscriber::set_default(logger.finish());
+    let old = RedisServer::start();
+    let new =
+        RedisServer::start_with(&["--maxmemory", "99mb", "--maxmemory-policy", "allkeys-lru"]);
+    let proxy = Proxy::start(old.address()).await;
+    let client = connect(&format!("redis://{}", proxy.address())).await;
+    proxy.redirect(new.address());
+    proxy.cut();
+    retry("a new connection", || client.inspect("a")).await;
+    assert!(std::fs::read_to_string(&log).unwrap().contains("evicts"));
+}
