@@ -69,6 +69,9 @@ impl Call<'_> {
             }
             pause = (pause * 2).min(MAX_POLL);
             let poll = self.poll(occurrence, clock.now() - began, pause);
+            if sighting.is_known_alive(&poll) {
+                self.live_holder.clone_from(&sighting.holder);
+            }
             let verdict = match sighting.judge_obstacle(&poll) {
                 _ if is_own_lock => {
                     sighting.judge(self.run_of(sighting, occurrence, &markers, seen), &poll)

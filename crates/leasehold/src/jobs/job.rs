@@ -133,7 +133,8 @@ impl OncePer {
 
     /// With `true`, a scheduled call of a cron job is skipped if an earlier run still holds the lock
     /// when its [wait](Self::with_wait) ends. The record does not count that as a miss. Default:
-    /// `false`, and the call fails with `Busy`.
+    /// `false`, and the call fails with `Busy`. It also fails if that run is not seen to renew its
+    /// lease before the deadline.
     pub const fn with_skip_if_busy(mut self, skip: bool) -> Self {
         self.skip_if_busy = skip;
         self
@@ -199,16 +200,11 @@ impl OncePer {
     ///
     /// Safe: a grant is undone in the background, and does not use up the period.
     pub async fn acquire(&self) -> Result<Option<Guard>> {
-        self.refuse_enclosing_run().await?;
-        self.terms
-            .client
-            .driver()
-            .shared
-            .manual_runs
-            .refuse_call(&self.terms)
-            .await?;
         match &self.timing {
-            &Timing::Period(period) => period::Call { job: self, period }.acquire().await,
+            &Timing::Period(period) => {
+                self.refuse_nested_call().await?;
+                period::Call { job: self, period }.acquire().await
+            }
             #[cfg(feature = "cron")]
             Timing::Cron(cron) => {
                 let held = Box::pin(occurrence::Call::new(self, cron, &[])?.acquire()).await?;
@@ -221,7 +217,7 @@ impl OncePer {
     ///
     /// A free name is taken without a minimum hold, so the next scheduled run is not affected. The
     /// hold of a finished run is taken over, and still ends at about the same time. A scheduled
-    /// call during the manual run is skipped.
+    /// call during the manual run is skipped on other clients, and fails with `Busy` on this one.
     ///
     /// The manual run of a cron job counts as a run of the latest occurrence. It blocks a later
     /// occurrence while it lasts.
@@ -266,9 +262,9 @@ impl OncePer {
                 "only a cron job takes other locks",
             )),
             Timing::Cron(cron) => {
-                self.refuse_enclosing_run().await?;
                 let call = occurrence::Call::new(self, cron, also)?;
                 if manual {
+                    self.refuse_enclosing_run().await?;
                     return Box::pin(call.acquire_now()).await.map(Some);
                 }
                 Box::pin(call.acquire()).await
@@ -374,6 +370,13 @@ impl OncePer {
             grace: self.overdue_after,
             ..Plan::new(self.terms.client.clock().wall(), period)
         }
+    }
+
+    /// Fails if this scheduled call is the work of a run that holds the job's lock.
+    pub(super) async fn refuse_nested_call(&self) -> Result<()> {
+        self.refuse_enclosing_run().await?;
+        let manual_runs = &self.terms.client.driver().shared.manual_runs;
+        manual_runs.refuse_call(&self.terms).await
     }
 
     /// A job inside `leasehold run NAME` would skip because of its own wrapper, which would then

@@ -10,7 +10,7 @@ use std::{
 };
 
 use leasehold_core::{
-    FencingToken, HolderKind, Mode, Name, Ttl, backoff::Backoff, lifecycle::Event,
+    FencingToken, Holder, HolderKind, Mode, Name, Ttl, backoff::Backoff, lifecycle::Event,
 };
 
 use super::{
@@ -43,6 +43,8 @@ pub(super) struct Call<'a> {
     pub(super) also: Vec<LockSpec>,
     /// An earlier attempt has failed.
     pub(super) is_repeated: bool,
+    /// The last holder in its way that was known to be alive.
+    pub(super) live_holder: Option<Holder>,
     markers: Markers,
     /// The grants under which it did not start. Their markers are removed in the background.
     abandoned: Vec<FencingToken>,
@@ -75,6 +77,7 @@ impl<'a> Call<'a> {
             cron,
             also: also.collect::<Result<_>>()?,
             is_repeated: false,
+            live_holder: None,
             markers: Markers::new(&client.driver().shared, &spec.name, spec.ttl)?,
             abandoned: Vec::new(),
             spec,
@@ -87,6 +90,7 @@ impl<'a> Call<'a> {
         let clock = client.clock();
         let occurrence = self.cron.occurrence_of_call(clock.wall())?;
         if occurrence.is_past_deadline(clock.wall()) {
+            self.job.refuse_nested_call().await?;
             self.check_zone(&occurrence).await;
             return Ok(None);
         }
@@ -98,7 +102,13 @@ impl<'a> Call<'a> {
         let mut backoff = Backoff::new(Duration::from_millis(100), MAX_POLL);
         let mut obstacle = None;
         let error = loop {
-            let error = match (self.attempt(&occurrence).await, obstacle) {
+            let attempt = match self.job.refuse_nested_call().await {
+                Ok(()) => self.attempt(&occurrence).await,
+                // The manual run around this call cannot end while it waits.
+                Err(error) if error.kind() == ErrorKind::Busy => return Err(error),
+                Err(error) => Err(error),
+            };
+            let error = match (attempt, obstacle) {
                 (Ok(Attempt::Started(guards)), _) => return Ok(Some(guards)),
                 (Ok(Attempt::Skipped(markers)), _) => {
                     self.report_skip(occurrence, markers).await;
@@ -119,13 +129,24 @@ impl<'a> Call<'a> {
                 .await;
             (obstacle, self.is_repeated) = (Some(error), true);
         };
-        let holder = error.holder();
-        let is_at_work = holder.is_some_and(|it| it.kind == HolderKind::Held && !it.seems_expired);
-        if self.job.skip_if_busy && is_at_work {
+        let Some(holder) = error
+            .holder()
+            .filter(|it| self.job.skip_if_busy && it.kind == HolderKind::Held && !it.seems_expired)
+        else {
+            return Err(error);
+        };
+        if self
+            .live_holder
+            .as_ref()
+            .is_some_and(|it| it.value == holder.value)
+        {
             self.note_skip(occurrence).await;
             return Ok(None);
         }
-        Err(error)
+        Err(error.with_hint(
+            "the holder was not seen to renew, so it may have crashed: check its host; if it is \
+             healthy, keep its TTL below the deadline, and call earlier",
+        ))
     }
 
     /// A manual run belongs to the latest occurrence, whatever its deadline and markers say.
@@ -257,12 +278,19 @@ impl<'a> Call<'a> {
     /// Another job would take this call's hold on its lock for its own run, and skip.
     pub(super) async fn refuse_job_names(&self) -> Result<()> {
         let client = &self.job.terms.client;
-        for LockSpec { name, ttl, .. } in self.also.iter().filter(|_| !self.is_repeated) {
+        for LockSpec { name, ttl, .. } in &self.also {
             let markers = Markers::new(&client.driver().shared, name, *ttl)?;
-            // This client need not be allowed to read them.
             let (markers, record) = tokio::join!(biased; markers.read(), client.job(name.as_str()));
-            if markers.is_ok_and(|it| !it.is_empty()) || record.is_ok_and(|it| it.is_some()) {
-                return Err(job_name_error(name.as_str()));
+            for is_job in [
+                markers.map(|it| !it.is_empty()),
+                record.map(|it| it.is_some()),
+            ] {
+                match is_job {
+                    Ok(true) => return Err(job_name_error(name.as_str())),
+                    Err(error) if error.is_retryable() => return Err(error),
+                    // This client need not be allowed to read them.
+                    _ => {}
+                }
             }
         }
         Ok(())

@@ -15,6 +15,7 @@ use crate::{
         health::{Check, Finding},
     },
     client::Client,
+    driver::millis,
     error::{Error, ErrorKind, Result},
 };
 
@@ -170,7 +171,7 @@ impl Client {
             return Ok(());
         };
         let before = Entries::of(&before);
-        let entry = Entry {
+        let mut entry = Entry {
             status,
             ..Entry::new(
                 Kind::Unstarted,
@@ -178,9 +179,14 @@ impl Client {
                 plan,
             )
         };
+        // Without the hold, a reader on Redis could not tell the entry's age.
+        let needed = before.retention_for(&entry);
+        entry.hold = (needed > entry.plan.retention())
+            .then(|| Duration::from_secs(millis(needed).div_ceil(1000)));
         let write = async {
             let owner = writer.owner(&entry.label());
-            writer.store(&owner, before.retention_for(&entry)).await?;
+            let retention = entry.hold.unwrap_or(entry.plan.retention());
+            writer.store(&owner, retention).await?;
             let after = writer.read().await?;
             writer
                 .remove(&Entries::of(&after).obsolete(&entry, writer.now()))

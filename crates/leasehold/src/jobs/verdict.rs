@@ -82,11 +82,9 @@ impl Sighting {
             (HolderKind::Kept, Run::Other) => Verdict::Evict,
             (HolderKind::Kept, _) => Verdict::Skip,
             (HolderKind::Held, Run::Other) => self.judge_obstacle(poll),
-            (HolderKind::Held, Run::Marked) if self.stays(holder, poll) => Verdict::Skip,
+            (HolderKind::Held, Run::Marked) if self.stays(poll) => Verdict::Skip,
             (HolderKind::Held, Run::Marked) => Verdict::Undecided,
-            (HolderKind::Held, _) if self.is_alive || outlasts_a_crash(holder, poll) => {
-                Verdict::Skip
-            }
+            (HolderKind::Held, _) if self.is_known_alive(poll) => Verdict::Skip,
             // Its crash is a reason to run the job.
             (HolderKind::Held, _) if poll.retry_failed => self.judge_obstacle(poll),
             (HolderKind::Held, _) if has_period => Verdict::Skip,
@@ -106,7 +104,7 @@ impl Sighting {
             // The lock is free, but has waiters.
             None => poll.waited > longest_lifetime(poll.ttl),
             Some(holder) if holder.seems_expired => false,
-            Some(holder) => holder.kind != HolderKind::Held || self.stays(holder, poll),
+            Some(holder) => holder.kind != HolderKind::Held || self.stays(poll),
         };
         if stays {
             Verdict::Blocked
@@ -115,12 +113,15 @@ impl Sighting {
         }
     }
 
+    /// Whether the holder has renewed, or has a longer lease than a crashed run leaves.
+    pub(super) fn is_known_alive(&self, poll: &Poll) -> bool {
+        let outlasts_a_crash = |it: &Holder| it.remaining.is_none_or(|left| left > poll.limit());
+        self.is_alive || self.holder.as_ref().is_some_and(outlasts_a_crash)
+    }
+
     /// Whether waiting for the lease to expire is pointless.
-    fn stays(&self, holder: &Holder, poll: &Poll) -> bool {
-        self.is_alive
-            || outlasts_a_crash(holder, poll)
-            || poll.waited > poll.limit()
-            || poll.is_last
+    fn stays(&self, poll: &Poll) -> bool {
+        self.is_known_alive(poll) || poll.waited > poll.limit() || poll.is_last
     }
 }
 
@@ -129,8 +130,4 @@ impl Poll {
     fn limit(&self) -> Duration {
         longest_lifetime(self.ttl.max(MAX_SKEW))
     }
-}
-
-fn outlasts_a_crash(holder: &Holder, poll: &Poll) -> bool {
-    holder.remaining.is_none_or(|it| it > poll.limit())
 }

@@ -54,6 +54,7 @@ struct Faults {
     requests_left: AtomicI64,
     /// The process lives on when no requests are left.
     is_outage: AtomicBool,
+    hides_ages: AtomicBool,
 }
 
 impl Fleet {
@@ -90,6 +91,7 @@ impl Fleet {
         let faults = Arc::new(Faults {
             requests_left: AtomicI64::new(i64::MAX),
             is_outage: AtomicBool::new(false),
+            hides_ages: AtomicBool::new(false),
         });
         let (builder, left) = (
             Client::builder().random(Random::seeded(seed)),
@@ -125,6 +127,11 @@ impl Process {
         self.crash_after(requests);
         sleep(outage).await;
         self.crash_after(i64::MAX);
+    }
+
+    /// As on Redis, a status does not say how old its holders are.
+    pub(super) fn hide_ages(&self) {
+        self.faults.hides_ages.store(true, Relaxed);
     }
 
     pub(super) fn has_crashed(&self) -> bool {
@@ -194,7 +201,13 @@ impl<B: Backend> Backend for Mortal<B> {
     }
 
     async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
-        self.send(self.0.inspect(name)).await
+        let mut status = self.send(self.0.inspect(name)).await?;
+        if self.2.hides_ages.load(Relaxed) {
+            for holder in &mut status.holders {
+                holder.held_for = None;
+            }
+        }
+        Ok(status)
     }
 
     async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {

@@ -205,3 +205,99 @@ async fn a_manual_run_of_the_scheduled_call_fails() {
         assert!(fleet.record().await.has_failed());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_call_waits_through_an_outage_after_a_manual_run() {
+    for fleet in fleets() {
+        let process = fleet.process(fleet.now());
+        let job = job(&process.client, "@hourly").with_wait(HOUR);
+        let manual = job.run_now(async |_| Ok::<_, ()>(()));
+        manual.await.unwrap().unwrap();
+        fleet.at(HOUR).await;
+        let (_, ran) = tokio::join!(biased; process.disconnect_after(0, MINUTE), call(&job));
+        assert_eq!(ran, Some(HOUR));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_manual_run_of_the_scheduled_call_fails_after_an_outage_or_the_deadline() {
+    for (is_late, fleet) in both_ways() {
+        let process = fleet.process(fleet.now());
+        let job = job(&process.client, "@hourly").with_wait(HOUR);
+        let _guard = job.acquire_now().await.unwrap();
+        let nested = if is_late {
+            fleet.at(MINUTE * 45).await;
+            job.acquire().await
+        } else {
+            tokio::join!(biased; process.disconnect_after(0, SECOND * 10), job.acquire()).1
+        };
+        assert_eq!(nested.unwrap_err().kind(), ErrorKind::Busy);
+        assert!(fleet.now() < new_year() + MINUTE * (1 + 45 * u32::from(is_late)));
+    }
+}
+
+/// The shortest outage ends between the check of the name and the first request for a lock.
+#[tokio::test(start_paused = true)]
+async fn a_jobs_name_is_refused_as_another_lock_after_an_outage() {
+    for outage in [MINUTE, Duration::from_millis(7)] {
+        for fleet in fleets() {
+            call(&job(&fleet.client(), "@daily")).await.unwrap();
+            fleet.at(HOUR).await;
+            let process = fleet.process(fleet.now());
+            let (cron, also) = (Cron::new("@hourly", "UTC").unwrap(), ["job".into()]);
+            let other = process.client.lock("other").cron(cron).with_wait(HOUR);
+            let (_, result) = tokio::join!(biased;
+                process.disconnect_after(0, outage),
+                other.acquire_with(&also, false),
+            );
+            assert_eq!(result.unwrap_err().kind(), ErrorKind::Invalid, "{outage:?}");
+        }
+    }
+}
+
+/// The dead host's leases outlast the deadline.
+#[tokio::test(start_paused = true)]
+async fn a_dead_holder_is_no_overrun_to_skip_and_its_occurrence_is_missed() {
+    for (has_also, fleet) in both_ways() {
+        let also = Vec::from_iter(has_also.then(|| "data".to_string()));
+        let every = |client: &Client| {
+            let job = job(client, "* * * * *").with_skip_if_busy(true);
+            job.with_retry_failed(!has_also)
+        };
+        call(&every(&fleet.client())).await.unwrap();
+        fleet.at(MINUTE + SECOND).await;
+        let dead = fleet.process(fleet.now());
+        dead.crash_after(if has_also { 4 } else { 1 });
+        let (crashed, healthy) = (every(&dead.client), every(&fleet.client()));
+        crashed.acquire_with(&also, false).await.unwrap_err();
+        let client = fleet.client();
+        let holder = client.inspect("job").await.unwrap().holders.remove(0);
+        let error = healthy.acquire_with(&also, false).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Busy);
+        assert!(error.hint().unwrap().contains("crashed"), "{error}");
+        client.force_release("job", &holder.value).await.unwrap();
+        call(&every(&fleet.at(MINUTE * 2).await)).await.unwrap();
+        assert_eq!(fleet.record().await.last_miss.unwrap().count, 1);
+    }
+}
+
+/// A call that waits may see no renewal in its last attempt, and with the long TTL it sees none.
+#[tokio::test(start_paused = true)]
+async fn an_overrun_is_skipped_only_if_it_renews_before_the_deadline() {
+    for (renews, fleet) in both_ways() {
+        let ttl = if renews { SECOND * 24 } else { MINUTE * 10 };
+        let every = |client: Client| {
+            let cron = Cron::new("* * * * *", "UTC").unwrap();
+            let job = client.lock("job").with_ttl(ttl).cron(cron);
+            job.with_wait(HOUR).with_skip_if_busy(true)
+        };
+        let _earlier = every(fleet.client()).acquire().await.unwrap().unwrap();
+        let result = every(fleet.at(MINUTE).await).acquire().await;
+        assert!(fleet.now() <= new_year() + SECOND * 91);
+        if renews {
+            assert!(result.unwrap().is_none());
+        } else {
+            assert_eq!(result.unwrap_err().kind(), ErrorKind::Busy);
+        }
+    }
+}

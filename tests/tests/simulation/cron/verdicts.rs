@@ -152,6 +152,26 @@ async fn a_failure_to_start_uses_up_nothing_and_replaces_no_run_of_its_period() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_failure_to_start_that_outlasts_a_longer_period_keeps_its_date() {
+    for (hides_ages, fleet) in both_ways() {
+        let every = |period| fleet.client().lock("job").once_per(period);
+        call(&every(DAY).with_record(true)).await.unwrap();
+        fleet.at(DAY).await;
+        let hourly = every(HOUR).with_record(true);
+        hourly.fail_to_start(127).await.unwrap();
+        fleet.at(DAY * 2).await;
+        let reader = fleet.process(fleet.now());
+        if hides_ages {
+            reader.hide_ages();
+        }
+        let record = reader.client.job("job").await.unwrap().unwrap();
+        let started = record.last_run.started_at.duration_since(new_year());
+        assert!(started.unwrap().abs_diff(DAY) < SECOND, "{record:?}");
+        assert!(record.has_failed() && record.is_overdue(), "{record:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_wrong_clock_on_the_writer_or_the_reader_changes_no_verdict() {
     let clocks = [(DAY * 2, DAY), (DAY, DAY * 2), (DAY * 2, DAY * 2)];
     for ((writer, reader), fleet) in clocks
