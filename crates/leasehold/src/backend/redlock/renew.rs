@@ -149,7 +149,9 @@ impl Poll {
     fn failure(&self) -> Failure {
         let causes = self.causes.iter().cloned();
         let failure = self.nodes.failure("renewed", causes);
-        if self.denied.len() > self.nodes.size.spare() {
+        // The driver splits a denied batch. One denial can decide it while another node is down.
+        let is_batch = self.claims.len() > 1;
+        if self.denied.len() > if is_batch { 0 } else { self.nodes.size.spare() } {
             return Failure::new(ErrorKind::Denied, Sent::Maybe, failure.message());
         }
         failure.maybe_sent()

@@ -82,7 +82,10 @@ impl Session {
     pub(super) fn check_usable(&self) -> Result<(), Failure> {
         let (timeout, window) = (self.timeout(), self.window().unwrap_or_default());
         if timeout.saturating_sub(window) >= Ttl::MIN.get() {
-            return Ok(());
+            return match self.unusable.is_cancelled() {
+                true => Err(Failure::unavailable("the session is being replaced")),
+                false => Ok(()),
+            };
         }
         self.unusable.cancel();
         Err(Failure::invalid(format!(
