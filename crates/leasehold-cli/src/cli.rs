@@ -8,7 +8,7 @@ pub(crate) use self::{
     crontab::{Crontab, CrontabAction, CrontabCall, CrontabChild, CrontabImport, Internal},
     fence::{Database, Fence, Fenced},
     jobs::{Jobs, Overdue, Preview, Schedule},
-    run::{Elect, Holding, Run},
+    run::{Elect, Hold, Holding, Run},
 };
 use crate::{check, duration, exit::Scheme, output::Format};
 
@@ -111,6 +111,12 @@ pub(crate) enum Command {
     /// they get TERM when only the grace period is left, and KILL shortly before the lease expires.
     /// A guard process does this even if leasehold itself is killed or stopped.
     Run(Run),
+    /// Hold a lock for the program that starts this, in any language
+    ///
+    /// It prints JSON lines: "held" when the work may begin, "stop" when it must end, and at last
+    /// "released" or "lost". The caller releases the lock by writing its exit status as a line.
+    /// The options and exit statuses are those of `run`.
+    Hold(Hold),
     /// Run a command while elected leader
     ///
     /// The command starts when this candidate wins, and is terminated before another can lead, as
@@ -324,6 +330,7 @@ impl Command {
         !matches!(
             self,
             Self::Run(_)
+                | Self::Hold(_)
                 | Self::Elect(_)
                 | Self::Serve(_)
                 | Self::FirstStart(_)
@@ -341,7 +348,7 @@ impl Command {
     /// Whose exit statuses apply.
     pub(crate) const fn scheme(&self) -> Scheme {
         match self {
-            Self::Run(_) | Self::Elect(_) | Self::CrontabChild(_) => Scheme::Run,
+            Self::Run(_) | Self::Hold(_) | Self::Elect(_) | Self::CrontabChild(_) => Scheme::Run,
             _ => Scheme::Ask,
         }
     }

@@ -37,6 +37,7 @@ fn main() -> ExitCode {
     let arguments: Vec<OsString> = process_env::args_os().collect();
     let exit = match &arguments[..] {
         [_, first, rest @ ..] if first == child::guard::ARGUMENT => child::guard::run(rest),
+        [_, first] if first == child::sentinel::ARGUMENT => child::sentinel::run(),
         [_, first, command] if first == password::ARGUMENT => password::serve(command),
         [_, first, announcement, shell, rest @ ..] if first == commands::crontab::EXEC => {
             commands::crontab::exec(announcement, shell, rest)

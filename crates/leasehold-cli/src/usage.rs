@@ -15,7 +15,9 @@ pub(crate) fn scheme(arguments: &[OsString]) -> Scheme {
     let definition = definition();
     let mut words = arguments.iter().skip(1).take_while(|word| *word != "--");
     match words.find_map(|word| definition.find_subcommand(word)) {
-        Some(subcommand) if ["run", "elect"].contains(&subcommand.get_name()) => Scheme::Run,
+        Some(subcommand) if ["run", "hold", "elect"].contains(&subcommand.get_name()) => {
+            Scheme::Run
+        }
         _ => Scheme::Ask,
     }
 }
@@ -66,7 +68,7 @@ pub(crate) fn problem(error: &clap::Error, scheme: Scheme) -> Problem {
         error.kind(),
         ErrorKind::UnknownArgument | ErrorKind::MissingRequiredArgument
     );
-    if scheme == Scheme::Run && misses_command {
+    if scheme == Scheme::Run && misses_command && !rendered.contains("Usage: leasehold hold") {
         let elect = rendered.contains("Usage: leasehold elect");
         let verb = if elect { "elect" } else { "run" };
         let form =

@@ -185,6 +185,18 @@ pub(super) const DEEP: &[Server] = &[
         conda: None,
     },
     Server {
+        programs: &["ruby"],
+        debian: Some("ruby"),
+        conda: None,
+    },
+    Server {
+        programs: &["php"],
+        debian: Some(
+            "php-cli php-redis php-symfony-lock php-illuminate-cache php-illuminate-redis",
+        ),
+        conda: None,
+    },
+    Server {
         programs: &["strace"],
         debian: Some("strace libnss-wrapper"),
         conda: None,

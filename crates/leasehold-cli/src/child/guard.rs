@@ -117,7 +117,7 @@ fn stand(command: &[OsString]) -> io::Result<()> {
 
 /// Keeps away what is sent to all processes of a service or a terminal at once: this one has to
 /// outlive the command. Signals with a handler are in their default state in the command.
-fn disregard_signals() -> io::Result<()> {
+pub(super) fn disregard_signals() -> io::Result<()> {
     const NOTED: [Signal; 10] = [
         Signal::SIGINT,
         Signal::SIGTERM,
@@ -204,18 +204,18 @@ struct Guard {
 
 /// What the wrapper says, as it comes.
 #[derive(Default)]
-struct Orders(Vec<u8>);
+pub(super) struct Orders(Vec<u8>);
 
 impl Orders {
     /// Reads what is there; 0 when there will be nothing any more.
-    fn read(&mut self, wrapper: &mut UnixStream) -> io::Result<usize> {
+    pub(super) fn read(&mut self, wrapper: &mut UnixStream) -> io::Result<usize> {
         let mut buffer = [0; 4096];
         let read = wrapper.read(&mut buffer)?;
         self.0.extend_from_slice(&buffer[..read]);
         Ok(read)
     }
 
-    fn next(&mut self) -> Option<Order> {
+    pub(super) fn next(&mut self) -> Option<Order> {
         while let Some(end) = self.0.iter().position(|&byte| byte == b'\n') {
             let line: Vec<u8> = self.0.drain(..=end).collect();
             let order = Order::parse(&String::from_utf8_lossy(&line));

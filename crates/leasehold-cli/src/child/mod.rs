@@ -16,11 +16,14 @@ use nix::unistd::Pid;
 pub(crate) use self::{
     command::Ready,
     family::Family,
+    remote::Remote,
     supervise::{OnLost, Options, Outcome, run},
 };
 
+pub(crate) mod events;
 pub(crate) mod guard;
 pub(crate) mod plan;
+pub(crate) mod sentinel;
 
 mod command;
 mod ending;
@@ -29,6 +32,7 @@ mod family;
 mod handover;
 mod jobs;
 mod messages;
+mod remote;
 mod supervise;
 mod terminal;
 

@@ -7,11 +7,11 @@ use std::{
 
 use clap::{
     Args,
-    builder::{OsStringValueParser, TypedValueParser},
+    builder::{OsStringValueParser, Resettable, TypedValueParser},
 };
 
 use super::{Schedule, Waiting};
-use crate::{check, child::OnLost, duration, env};
+use crate::{check, child::OnLost, duration, env, exit::Problem};
 
 #[derive(Args, Clone, Debug)]
 #[command(after_help = RUN_AFTER_HELP)]
@@ -84,7 +84,55 @@ pub(crate) struct Holding {
     command: Vec<OsString>,
 }
 
+#[derive(Args, Debug)]
+#[command(mut_args = without_command, after_help = HOLD_AFTER_HELP)]
+pub(crate) struct Hold {
+    #[command(flatten)]
+    pub(crate) run: Run,
+}
+
+const HOLD_AFTER_HELP: &str = "\
+Exit status:
+  the one that the caller wrote; 1 if its input ended without one
+  122  the store was unavailable
+  123  the lock was lost
+  124  timed out waiting for the lock (-E changes it), or a job's run is blocked
+  125  invalid usage or configuration
+
+The manual's page \"Other languages\" has the events, and helpers for Go, Ruby, PHP and bash.";
+
+/// Adapts an argument of `run` to `hold`.
+fn without_command(arg: clap::Arg) -> clap::Arg {
+    match arg.get_id().as_str() {
+        "command" => arg
+            .required_unless_present(Resettable::<clap::Id>::Reset)
+            .hide(true),
+        "command_line" | "on_lost" | "leave_daemons" => arg.hide(true),
+        "max_hold" => arg.help("Say stop after this long, and let the lease end one TTL later"),
+        "grace" => arg.help(
+            "Say stop this long before the lease expires: at most a third of the TTL [default: a \
+             quarter of the TTL, at most 5s]",
+        ),
+        "label" => arg.help("Label shown by `status` and `list` [default: the caller's name]"),
+        _ => arg,
+    }
+}
+
 impl Holding {
+    /// Refuses the options that need a command, and makes `caller` the default label.
+    ///
+    /// # Errors
+    ///
+    /// One of them was given.
+    pub(crate) fn for_caller(&mut self, caller: String) -> Result<(), Problem> {
+        if !self.command().is_empty() || self.leave_daemons || self.on_lost != OnLost::Term {
+            let message = "hold takes no command, --on-lost or --leave-daemons";
+            return Err(Problem::usage(message).hint("to run a command, use leasehold run"));
+        }
+        self.label.get_or_insert(caller);
+        Ok(())
+    }
+
     /// The program and its arguments.
     pub(crate) fn command(&self) -> Vec<OsString> {
         match &self.command_line {

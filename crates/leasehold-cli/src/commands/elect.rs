@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::LockRequest;
 
-use super::under::Under;
+use super::under::{Under, Work};
 use crate::{
     child::Ready,
     cli::{Elect, Global},
@@ -41,7 +41,9 @@ pub(crate) async fn run(args: &Elect, global: &Global, talk: &Talk) -> Result<Ex
     let mut request = LockRequest::new(&names);
     request.leader_value = Some(args.value.clone());
     loop {
-        let outcome = under.run(&client, &request, ready, &mut signals).await?;
+        let outcome = under
+            .run(&client, &request, Work::Command(ready), &mut signals)
+            .await?;
         // A command that cannot be executed will not be the next time either.
         let in_vain = [Exit::NOT_EXECUTABLE, Exit::NOT_FOUND].contains(&outcome.exit);
         if !args.again || outcome.told_to_end || in_vain {

@@ -17,6 +17,7 @@ mod doctor;
 mod elect;
 mod eviction;
 mod first_start;
+mod hold;
 mod jobs;
 mod lease;
 mod list;
@@ -46,6 +47,7 @@ pub(crate) async fn run_async(
     match command {
         // On the heap: what waits for a lock is large, and every other command would pay for it.
         Command::Run(args) => Box::pin(run::run(&args, global, talk)).await,
+        Command::Hold(args) => Box::pin(hold::run(args.run, global, talk)).await,
         Command::Elect(args) => Box::pin(elect::run(&args, global, talk)).await,
         Command::Acquire(args) => Box::pin(acquire::run(&args, global, talk)).await,
         Command::Renew(args) => renew::run(&args, global, talk).await,

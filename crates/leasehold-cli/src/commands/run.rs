@@ -2,9 +2,12 @@
 
 use leasehold::{LockRequest, Mode, StoreAccess};
 
-use super::{periodic::Timetable, under::Under};
+use super::{
+    periodic::Timetable,
+    under::{Under, Work},
+};
 use crate::{
-    child::Ready,
+    child::{Outcome, Ready, Remote},
     cli::{Global, Run},
     exit::{Exit, Problem, Scheme},
     output::Talk,
@@ -19,15 +22,19 @@ use crate::{
 ///
 /// The command was not run.
 pub(crate) async fn run(args: &Run, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
-    run_with(args, global, talk, Signals::for_command()?).await
+    let mut signals = Signals::for_command()?;
+    let outcome = Box::pin(run_work(args, None, global, talk, &mut signals)).await?;
+    Ok(outcome.exit)
 }
 
-pub(super) async fn run_with(
+/// [`run`], with the work of a `remote` program in place of the command if there is one.
+pub(super) async fn run_work(
     args: &Run,
+    remote: Option<&mut Remote>,
     global: &Global,
     talk: &Talk,
-    mut signals: Signals,
-) -> Result<Exit, Problem> {
+    signals: &mut Signals,
+) -> Result<Outcome, Problem> {
     let mut names = vec![args.name.clone()];
     names.extend(args.also.iter().cloned());
     let under = Under {
@@ -41,24 +48,28 @@ pub(super) async fn run_with(
     under.check()?;
     let timetable = under.timetable.as_ref();
     let skip = timetable.and_then(|it| it.past_deadline(&args.name));
-    let ready = match (Ready::start(&args.holding.command()), timetable) {
+    let work = match remote {
+        Some(remote) => Ok(Work::Remote(remote)),
+        None => Ready::start(&args.holding.command()).map(Work::Command),
+    };
+    let work = match (work, timetable) {
         (Err(problem), Some(timetable)) if skip.is_none() => {
             let record = timetable.record_failure(&args.name, &problem, global, talk);
-            wait::unless_signalled(&mut signals, Box::pin(record)).await;
+            wait::unless_signalled(signals, Box::pin(record)).await;
             return Err(problem);
         }
-        (ready, _) => ready?,
+        (work, _) => work?,
     };
     let client = match skip.zip(timetable.map(Timetable::store_access)) {
         // Most calls of a job that is called every minute end here, without the store.
-        Some((skip, StoreAccess::Unneeded)) => return Ok(under.busy(skip)?.exit),
-        Some((skip, StoreAccess::Optional)) => match Box::pin(under.connect(&mut signals)).await {
+        Some((skip, StoreAccess::Unneeded)) => return under.busy(skip),
+        Some((skip, StoreAccess::Optional)) => match Box::pin(under.connect(signals)).await {
             Err(problem) if !matches!(problem.exit(Scheme::Run), Exit::Signal(_)) => {
-                return Ok(under.busy(skip)?.exit);
+                return under.busy(skip);
             }
             client => client?,
         },
-        _ => Box::pin(under.connect(&mut signals)).await?,
+        _ => Box::pin(under.connect(signals)).await?,
     };
     let mut request = LockRequest::new(&names);
     request.min_hold = args.at_least;
@@ -67,6 +78,5 @@ pub(super) async fn run_with(
         None if args.shared => Mode::Read,
         None => Mode::Exclusive,
     };
-    let outcome = under.run(&client, &request, ready, &mut signals).await?;
-    Ok(outcome.exit)
+    under.run(&client, &request, work, signals).await
 }

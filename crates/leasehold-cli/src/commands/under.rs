@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use leasehold::{Client, ErrorKind, LockRequest, MultiGuard, Ttl};
+use leasehold::{Client, ErrorKind, LockRequest, MultiGuard, Renew, Ttl};
 use nix::sys::signal::Signal;
 
 use super::periodic::{Job, Timetable};
 use crate::{
-    child::{self, Options, Outcome, Ready, plan},
+    child::{self, Options, Outcome, Ready, Remote, plan},
     cli::{Global, Holding, Waiting},
     duration, env,
     exit::{Exit, Problem, Scheme},
@@ -21,6 +21,12 @@ use crate::{
 
 /// After this long a wait is checked for a self-deadlock.
 const CONTENDED: Duration = Duration::from_millis(200);
+
+/// What is done under the lock.
+pub(super) enum Work<'a> {
+    Command(Ready),
+    Remote(&'a mut Remote),
+}
 
 /// What a command is run under.
 pub(super) struct Under<'a> {
@@ -78,11 +84,14 @@ impl Under<'_> {
         &self,
         client: &Client,
         request: &LockRequest,
-        ready: Ready,
+        work: Work<'_>,
         signals: &mut Signals,
     ) -> Result<Outcome, Problem> {
         let talk = self.talk;
         let lock = client.lock(&self.names[0]).with_label(self.holding.label());
+        let mut request = request.clone();
+        request.renew = self.renewal_limit(client, &work);
+        let (lock, request) = (lock.with_renew(request.renew.unwrap_or_default()), &request);
         let job = self.timetable.as_ref().map(|it| it.job(&lock, talk));
         let held = match Box::pin(self.acquire(client, request, job.as_ref(), signals)).await? {
             Ok(held) => held,
@@ -94,20 +103,7 @@ impl Under<'_> {
         if let Some(job) = &job {
             job.warn_of_local_store(self.global);
         }
-        let ran = async {
-            // The granted TTL may rule the grace period out, which must not leave the lock taken.
-            let options = self.options(&held)?;
-            let environment = env::for_command(&held, self.names);
-            let command = self.holding.command();
-            let (lock, command) = ((client, &held), (ready, &*command));
-            let on_exit = |exit, descendants: &str| {
-                if let Some(job) = &job {
-                    job.report_descendants(&held, exit, descendants);
-                }
-            };
-            child::run(lock, command, environment, options, signals, talk, &on_exit).await
-        };
-        match ran.await {
+        match (self.supervise((client, &held), work, job.as_ref(), signals)).await {
             Ok(outcome) => {
                 let job = job.inspect(|job| job.report(&held, outcome));
                 let released = give_back(held, outcome, signals, talk).await;
@@ -144,6 +140,40 @@ impl Under<'_> {
                 })
             }
         }
+    }
+
+    /// Has `work` done under `held`. An error means that it has not begun.
+    async fn supervise(
+        &self,
+        (client, held): (&Client, &MultiGuard),
+        work: Work<'_>,
+        job: Option<&Job<'_>>,
+        signals: &mut Signals,
+    ) -> Result<Outcome, Problem> {
+        // The granted TTL may rule the grace period out.
+        let options = self.options(held)?;
+        let ready = match work {
+            Work::Command(ready) => ready,
+            Work::Remote(remote) => {
+                let lock = (client, held, &*self.names[0]);
+                return remote.run(lock, options, signals).await;
+            }
+        };
+        let (environment, command) = (env::for_command(held, self.names), self.holding.command());
+        let (lock, command, talk) = ((client, held), (ready, &*command), self.talk);
+        let on_exit = |exit, descendants: &str| {
+            if let Some(job) = job {
+                job.report_descendants(held, exit, descendants);
+            }
+        };
+        child::run(lock, command, environment, options, signals, talk, &on_exit).await
+    }
+
+    /// Remote work cannot be killed, so its lease ends one TTL after `--max-hold`.
+    fn renewal_limit(&self, client: &Client, work: &Work<'_>) -> Option<Renew> {
+        let ttl = self.holding.ttl.unwrap_or(client.capabilities().ttl.get());
+        let max_hold = (self.holding.max_hold).filter(|_| matches!(work, Work::Remote(_)));
+        max_hold.map(|it| Renew::AtMost(it.saturating_add(ttl)))
     }
 
     /// The inner error is a conflict, whose exit status `-E` sets.

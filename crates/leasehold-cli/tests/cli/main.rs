@@ -17,6 +17,7 @@ mod doctor;
 mod fence;
 mod file;
 mod guard;
+mod hold;
 mod input;
 mod jobs;
 mod kit;

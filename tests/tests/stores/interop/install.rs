@@ -55,6 +55,13 @@ pub(crate) fn node() -> Command {
     driver
 }
 
+/// As [`python`], for PHP's libraries, which are Debian's packages.
+pub(crate) fn php() -> Command {
+    let mut driver = Command::new("php");
+    driver.arg(source("php/driver.php"));
+    driver
+}
+
 /// As [`python`], for Go's libraries.
 pub(crate) fn go() -> Command {
     // Two tests use it.

@@ -17,6 +17,7 @@ mod install;
 mod queue;
 mod redisson;
 mod string_lock;
+mod symfony;
 mod zookeeper;
 
 use ground::{run_here, say};
@@ -35,6 +36,15 @@ async fn b18_locks_of_node_exclude_us_and_we_them() {
     let libraries = ["redlock@5", "redlock@4", "@sesamecare-oss/redlock"];
     if run_here(&libraries.join(", "), &["node", "npm"]) {
         string_lock::check(&install::node, &libraries, 1).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep: it installs libraries"]
+async fn b18_locks_of_php_exclude_us_and_we_them() {
+    if run_here("laravel, symfony/lock", &["php"]) {
+        string_lock::check(&install::php, &["laravel"], 1).await;
+        symfony::check(install::php()).await;
     }
 }
 

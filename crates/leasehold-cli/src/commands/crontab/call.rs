@@ -75,7 +75,7 @@ pub(super) async fn run(args: CrontabCall, global: &Global, talk: &Talk) -> Resu
         once,
         mut run,
     } = args;
-    let signals = Signals::cancellable()?;
+    let mut signals = Signals::cancellable()?;
     run.holding.leave_daemons = true;
     // The deadline ends the wait.
     let wait = &mut run.holding.waiting.wait;
@@ -85,8 +85,9 @@ pub(super) async fn run(args: CrontabCall, global: &Global, talk: &Talk) -> Resu
             .schedule
             .cron()?
             .is_some_and(|it| is_throttled(&it, time::now()));
-    let problem = match Box::pin(commands::run::run_with(&run, global, talk, signals)).await {
-        Ok(exit) => return Ok(exit),
+    let ran = commands::run::run_work(&run, None, global, talk, &mut signals);
+    let problem = match Box::pin(ran).await {
+        Ok(outcome) => return Ok(outcome.exit),
         Err(problem) => problem,
     };
     let exit = problem.exit(Scheme::Run);
