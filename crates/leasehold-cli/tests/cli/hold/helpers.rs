@@ -188,7 +188,7 @@ impl Program {
 }
 
 #[test]
-fn bash() {
+fn the_bash_helper_holds_and_stops() {
     let program = Program::new("bash", ("", BASH));
     program.holds_and_is_busy_skipped_or_killed(&Store::new());
     let store = Store::new();
@@ -197,7 +197,7 @@ fn bash() {
 
 #[test]
 #[ignore = "deep: it needs Ruby and PHP, and waits for leases to end"]
-fn ruby_php_and_bash() {
+fn the_scripting_helpers_never_overlap_with_their_successors() {
     for (language, main) in [("ruby", RUBY), ("php", PHP), ("bash", BASH)] {
         Program::new(language, ("", main)).passes_on_the_file_store();
     }
@@ -205,7 +205,7 @@ fn ruby_php_and_bash() {
 
 #[test]
 #[ignore = "deep: it needs Go, and waits for leases to end"]
-fn go() {
+fn the_go_helper_never_overlaps_with_its_successor() {
     let (program, runtime) = (&Program::new("go", GO), &Runtime::new().unwrap());
     program.passes_on_the_file_store();
     let (redis, postgres) = (RedisServer::start(), PostgresServer::start());
