@@ -18,7 +18,7 @@ pub fn hold(effort: Effort) -> Vec<Report> {
         models.extend([
             ("timed: a renewal", variant(4, 1, 0)),
             ("timed: a restart", variant(4, 0, 1)),
-            ("timed: a restoration", restoring(variant(3, 1, 0))),
+            ("timed: a restoration", restoring(3, variant(4, 1, 0))),
         ]);
     }
     if effort >= Effort::Deep {
@@ -27,7 +27,7 @@ pub fn hold(effort: Effort) -> Vec<Report> {
             ("timed: two renewals", variant(5, 2, 0)),
             (
                 "timed: a restoration and a restart",
-                restoring(variant(4, 1, 1)),
+                restoring(4, variant(5, 1, 1)),
             ),
         ]);
     }
@@ -101,7 +101,7 @@ pub fn found_broken(effort: Effort) -> Vec<Report> {
         ),
         (
             "a restoration that renews",
-            restoring(broken(Mutant::RestorationRenews, 1, 0)),
+            restoring(2, broken(Mutant::RestorationRenews, 1, 0)),
         ),
         ("a renewal by a minority", broken(Mutant::RenewsByOne, 1, 0)),
     ];
@@ -109,9 +109,11 @@ pub fn found_broken(effort: Effort) -> Vec<Report> {
     models.into_iter().map(find).collect()
 }
 
-const fn restoring(model: Timed) -> Timed {
+/// A restoration doubles the states of each round, so these models end sooner.
+const fn restoring(horizon: u8, model: Timed) -> Timed {
     Timed {
         restores: true,
+        horizon,
         ..model
     }
 }
