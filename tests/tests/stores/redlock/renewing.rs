@@ -125,11 +125,12 @@ async fn a_rolling_restart_under_load_costs_no_lock() {
     let operator = connect_with_defaults(&url).await;
     let is_excluded = async || format!("{:?}", operator.inspect("0").await).contains("excluded");
     for at in 0..3 {
+        // The last grants may have missed a node, and need this second too.
+        tokio::time::sleep(Duration::from_secs(1)).await;
         nodes.server(at).restart(Data::Lost);
         until("it is excluded", &is_excluded).await;
         tokio::time::sleep(ttl).await;
         until("it has rejoined", async || !is_excluded().await).await;
-        tokio::time::sleep(Duration::from_secs(1)).await;
     }
     assert!(load.try_join_next().is_none(), "a client has failed");
     load.abort_all();
