@@ -239,6 +239,9 @@ fn unknown(url: &str, scheme: &str) -> Error {
     let message = match (url, scheme) {
         ("", _) => "the URL of the store is empty".into(),
         (_, "") => "the URL of the store has no scheme".into(),
+        (_, "jdbc") => {
+            "a JDBC URL must begin with jdbc:postgresql://, jdbc:mysql:// or jdbc:mariadb://".into()
+        }
         (_, "sentinel") => "Celery's sentinel:// is redis-sentinel:// here".into(),
         _ => format!("unknown URL scheme {scheme:.20}:"),
     };

@@ -26,7 +26,7 @@ pub fn without_password(url: &str) -> String {
     let rest = match (parts.rest.split_once(':'), parts.rest.rsplit_once('@')) {
         (Some((user, _)), Some((hidden, after))) if parts.is_ambiguous() => {
             // The last `@` may itself be in the value of a password option.
-            let after = if hidden.contains("password=") {
+            let after = if hidden.to_ascii_lowercase().contains("password=") {
                 ""
             } else {
                 after
@@ -264,6 +264,10 @@ mod tests {
             ("postgres://u@h", "postgres://u@h"),
             ("redis://p@h", "redis://***@h"),
             ("Server=h;Pwd=p", "Server=***"),
+            (
+                "jdbc:mariadb://h:1/d?Password=p@tail",
+                "jdbc:mariadb://h:***@",
+            ),
             ("mysql://h?prefix=x?password=p", "mysql://h?prefix=***"),
             ("redis://u:p@h:1/2", "redis://u:***@h:1/2"),
             ("redis://:p@h:1/2", "redis://:***@h:1/2"),

@@ -70,7 +70,7 @@ impl<'a> Url<'a> {
 
     /// At least one host, each with its own port or else `port`.
     pub(crate) fn hosts(&self, port: u16) -> Result<Vec<(&'a str, u16)>, Failure> {
-        let is_odd = |c: char| c.is_control() || c.is_whitespace() || "%${}<>;\"".contains(c);
+        let is_odd = |c: char| c.is_control() || c.is_whitespace() || "%${}<>;\"()=".contains(c);
         let host = |entry| match host_and_port(entry) {
             Some(("", own)) => Ok(("127.0.0.1", own.unwrap_or(port))),
             Some((host, own)) if !host.contains(is_odd) => Ok((host, own.unwrap_or(port))),
