@@ -111,8 +111,8 @@ impl Client {
         findings.extend(url.into_iter().flat_map(warnings::of));
         findings.push(leftovers(self).await);
         // Latency can be acknowledged, but not a lock that fails the trial.
-        findings
-            .extend(tried.extract_if(.., |it| it.topic == "speed" || it.topic == "job records"));
+        let optional = ["speed", "job records", "run markers"];
+        findings.extend(tried.extract_if(.., |it| optional.contains(&it.topic)));
         if let Some(activity) = self.driver().shared.backend.activities().first() {
             activity.acknowledged().mark(&mut findings);
         }
