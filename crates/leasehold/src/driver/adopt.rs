@@ -83,6 +83,7 @@ pub(crate) async fn release(driver: &Driver, lease: &Lease) -> Result<()> {
 /// would unbind the lease from the new guard.
 async fn reserve(driver: &Arc<Driver>, lease: &Lease, renew: Renew) -> Result<Caller> {
     let shared = &driver.shared;
+    shared.count_call();
     let reserved = async {
         loop {
             match begin(driver, lease, renew, Event::Reserve) {

@@ -76,3 +76,19 @@ async fn an_idle_timeout_closes_connections(mut store: Deployment) {
     assert!(cycle(&one.lock("job").with_wait(SOON * 2)).await > token);
     hand_off(&one, &other).await;
 }
+
+table!(an_expired_guard_leaves_no_lock: zookeeper_plain);
+
+/// The guard expires long before its entry, which an idle client must still remove.
+async fn an_expired_guard_leaves_no_lock(store: Deployment) {
+    let builder = crate::common::patient().drift(leasehold::Drift::new(500));
+    let url = format!("{}&idle_timeout=1s", store.url);
+    let lock = builder.connect(&url).await.unwrap().lock("job");
+    let lock = lock.with_ttl(SOON).with_renew(leasehold::Renew::Never);
+    let _guard = lock.acquire().await.unwrap();
+    let next = connect(&store.url)
+        .await
+        .lock("job")
+        .with_wait(SOON * 3 / 2);
+    next.acquire().await.unwrap().release().await.unwrap();
+}

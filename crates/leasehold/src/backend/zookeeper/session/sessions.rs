@@ -147,8 +147,11 @@ impl Sessions {
 
     /// Gives up the session at the idle timeout, in one step with checking that no call has it.
     async fn withdraw_when_idle(&self) {
-        let activity = &self.config.activity;
-        while !(self.current).send_if_modified(|it| activity.is_expired() && it.take().is_some()) {
+        let (activity, clock) = (&self.config.activity, self.clock());
+        // Only `current` and `keep` may have it. An entry that outlasts its guard still needs it.
+        let is_unused = |it: &mut Arc<Session>| activity.is_expired() && Arc::strong_count(it) == 2;
+        while !(self.current).send_if_modified(|it| it.take_if(is_unused).is_some()) {
+            clock.sleep_until(clock.now().after(hedge::DELAY)).await;
             activity.until_expired().await;
         }
     }
