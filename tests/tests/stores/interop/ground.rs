@@ -96,11 +96,12 @@ impl Ground {
         assert_eq!(self.they_let_go(), "released", "{}", self.library);
     }
 
-    /// What each server has under the lock's key, as a string or as a hash.
+    /// What each server has under the lock's key, as a string, a hash or a sorted set.
     pub(crate) fn stored(&self, name: &str) -> String {
         let key = format!("lock:{name}");
         let stored = |server: &RedisServer| match server.cli(&["TYPE", &key]).as_str() {
             "hash" => server.cli(&["HGETALL", &key]),
+            "zset" => server.cli(&["ZRANGE", &key, "0", "-1"]),
             _ => server.cli(&["GET", &key]),
         };
         let all: Vec<String> = self.servers.iter().map(stored).collect();
