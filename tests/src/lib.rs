@@ -39,9 +39,9 @@ struct ScheduledJobs;
 #[doc = include_str!("../../docs/credentials.md")]
 struct Credentials;
 
-/// The program of the getting-started page.
+/// The programs of the getting-started page.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/getting-started.md")]
+#[doc = include_str!("../../docs/getting-started/rust.md")]
 struct GettingStarted;
 
 /// The README's example.

@@ -1,4 +1,4 @@
-"""Follows docs/getting-started.md in two terminals, with a clone of the checkout's last commit."""
+"""Follows the getting-started pages in two terminals, with a clone of the last commit."""
 
 import os
 import pty
@@ -12,8 +12,11 @@ import unittest
 from pathlib import Path
 
 CHECKOUT = Path(__file__).resolve().parents[3]
-PAGE = (CHECKOUT / "docs/getting-started.md").read_text("utf-8")
-SECTIONS = dict(it.split("\n", 1) for it in re.split(r"^##+ ", PAGE, flags=re.M))
+PAGES = [CHECKOUT / "docs/getting-started.md", CHECKOUT / "docs/fencing-experiment.md"]
+PAGES += (CHECKOUT / "docs/getting-started").iterdir()
+TEXT = "".join(it.read_text("utf-8") for it in PAGES)
+HEADING = re.compile(r"^#+ (?:Getting started with )?", re.M)
+SECTIONS = dict(it.split("\n", 1) for it in HEADING.split(TEXT)[1:])
 STEP = re.compile(r"^\d\. In (A|B), (.*?)\.(?: It (.*)\.)?$", re.M)
 DAY = 24 * 3600
 PROMPT = "ready> "
@@ -81,8 +84,6 @@ class GettingStarted(unittest.TestCase):
             "CARGO_INSTALL_ROOT": str(root),
             "PATH": f"{root}/bin:{os.environ['PATH']}",
             "MAVEN_OPTS": f"-Dmaven.repo.local={CHECKOUT}/target/getting-started",
-            # This only saves time.
-            "LEASEHOLD_STORES": "postgres",
         }
 
     def shell(self, script):

@@ -7,11 +7,12 @@ use std::{
 
 use super::kit::{Running, Store, wait_until};
 
-/// The blocks of the two pages that begin so.
+/// The blocks of these pages that begin so.
 fn blocks(language: &str, with: &str) -> Vec<String> {
     let page = concat!(
         include_str!("../../../../docs/cli.md"),
-        include_str!("../../../../docs/scheduled-jobs.md")
+        include_str!("../../../../docs/scheduled-jobs.md"),
+        include_str!("../../../../docs/job-rules.md")
     );
     let fence = format!("```{language}\n");
     let blocks = page.split(&fence).skip(1);

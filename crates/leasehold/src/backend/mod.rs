@@ -1,8 +1,8 @@
 //! What a store must do to carry locks, and the stores that come with this crate.
 //!
-//! A [`Backend`] makes **one attempt per call**. Waiting, retrying, renewing and timing are the
-//! driver's; a backend that did them too would do them twice. The driver reads the clock before
-//! each call, so a backend need not.
+//! A [`Backend`] performs **one operation per call**, for which it may try another server or retry
+//! a lost compare-and-swap. The driver waits for locks, retries failed calls and renews. It reads
+//! the clock before each call, so a backend need not.
 //!
 //! What a backend must do is written at each method as a list under *Behaviour*, and
 //! `leasehold-testkit` has the list as tests: a backend of your own passes the same suite.

@@ -39,7 +39,7 @@ const COMPARED: usize = 64;
 /// A cron schedule in a time zone, for [`Lock::cron`](crate::Lock::cron).
 ///
 /// The expression means what it does in a crontab, also on the nights of daylight saving;
-/// `docs/scheduled-jobs.md` has the details.
+/// `docs/job-rules.md` has the details.
 ///
 /// ```
 /// use std::time::{Duration, UNIX_EPOCH};

@@ -21,7 +21,7 @@ use crate::{
 ///
 /// With a period, every host calls on the same schedule, by its own clock. The first gets the lock,
 /// and the name stays taken for half a period (at most a year), however short the job is. All calls
-/// for one period must arrive within half a period, less one TTL; `docs/scheduled-jobs.md` has the
+/// for one period must arrive within half a period, less one TTL; `docs/job-rules.md` has the
 /// details for each store. A TTL that leaves no tolerance is logged as a warning. For interval
 /// timers, which share no schedule, use [`unaligned`](Self::unaligned).
 ///

@@ -228,7 +228,7 @@ fn schedule(expression: &str, options: &str) -> Said {
 
 #[test]
 fn the_documented_schedule_is_printed_without_zone_files() {
-    let page = include_str!("../../../../../docs/scheduled-jobs.md");
+    let page = include_str!("../../../../../docs/job-rules.md");
     let sample = page.split_once("$ leasehold schedule '").unwrap().1;
     let (expression, sample) = sample.split_once("' ").unwrap();
     let (options, sample) = sample.split_once('\n').unwrap();
