@@ -4,7 +4,10 @@ use std::path::PathBuf;
 
 use tokio_postgres::config::ChannelBinding;
 
-use super::{Security, Server, security::default_file};
+use super::{
+    Security, Server,
+    security::{MODES, default_file},
+};
 use crate::backend::{
     Failure,
     common::{
@@ -56,14 +59,6 @@ pub(super) fn servers(url: &mut Url<'_>) -> Result<Vec<Server>, Failure> {
 }
 
 fn security(url: &mut Url<'_>) -> Result<Security, Failure> {
-    let modes = [
-        ("disable", Mode::Disable),
-        ("allow", Mode::Allow),
-        ("prefer", Mode::Prefer),
-        ("require", Mode::Require),
-        ("verify-ca", Mode::VerifyCa),
-        ("verify-full", Mode::VerifyFull),
-    ];
     let bindings = [
         ("disable", ChannelBinding::Disable),
         ("prefer", ChannelBinding::Prefer),
@@ -72,7 +67,7 @@ fn security(url: &mut Url<'_>) -> Result<Security, Failure> {
     // An empty value counts as `true`.
     let switch = [("true ", Mode::VerifyFull), ("false", Mode::Prefer)];
     let switched = url.choice("ssl", &switch)?;
-    let mut mode = (url.choice("sslmode", &modes)?.or(switched)).unwrap_or(Mode::Prefer);
+    let mut mode = (url.choice("sslmode", &MODES)?.or(switched)).unwrap_or(Mode::Prefer);
     let binding = (url.choice("channelBinding", &bindings)?).unwrap_or(ChannelBinding::Prefer);
     if binding == ChannelBinding::Require {
         mode = mode.max(Mode::Require);

@@ -182,20 +182,22 @@ fn refuse_unsupported(url: &Url<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
+/// The values of `sslmode`.
+pub(super) const MODES: [(&str, Mode); 6] = [
+    ("disable", Mode::Disable),
+    ("allow", Mode::Allow),
+    ("prefer", Mode::Prefer),
+    ("require", Mode::Require),
+    ("verify-ca", Mode::VerifyCa),
+    ("verify-full", Mode::VerifyFull),
+];
+
 fn default_mode() -> Result<Mode, Failure> {
-    let modes = [
-        ("disable", Mode::Disable),
-        ("allow", Mode::Allow),
-        ("prefer", Mode::Prefer),
-        ("require", Mode::Require),
-        ("verify-ca", Mode::VerifyCa),
-        ("verify-full", Mode::VerifyFull),
-    ];
     let default = match keyword("PGREQUIRESSL")? {
         Some(it) if it.starts_with('1') => Mode::Require,
         _ => Mode::Prefer,
     };
-    Ok(choice_in("PGSSLMODE", &modes)?.unwrap_or(default))
+    Ok(choice_in("PGSSLMODE", &MODES)?.unwrap_or(default))
 }
 
 fn channel_binding(url: &mut Url<'_>) -> Result<ChannelBinding, Failure> {
