@@ -147,8 +147,8 @@ fn prepare(url: &str, options: &Options) -> Result<Connecting> {
             Ok(erased(async { Ok(Memory::new()) }))
         }
         "s3" | "gs" | "az" => store!("bucket", bucket::Bucket),
-        "mysql" | "mariadb" => store!("mysql", mysql::Mysql),
-        "postgres" | "postgresql" => store!("postgres", postgres::Postgres),
+        "mysql" | "mariadb" => store!("mysql-store", mysql::Mysql),
+        "postgres" | "postgresql" => store!("postgres-store", postgres::Postgres),
         "redis" | "rediss" | "valkey" | "valkeys" | "unix" => store!("redis", redis::Redis, check),
         "zookeeper" | "zookeepers" => store!("zookeeper", zookeeper::ZooKeeper, check),
         "etcd" | "etcds" => store!("etcd", {
@@ -255,6 +255,8 @@ fn unknown(url: &str, scheme: &str) -> Error {
 #[allow(dead_code)] // with all stores compiled in
 fn feature_off(scheme: &str, feature: &str) -> Error {
     let message = format!("this program was built without the store for {scheme}: URLs");
+    // The shorter name is a feature too, and is the one that `LEASEHOLD_STORES` takes.
+    let feature = feature.trim_end_matches("-store");
     let hint = format!(
         "build the crate leasehold with the feature {feature:?}; for the Python, Node.js or Java \
          package, add {feature} to LEASEHOLD_STORES and install again"

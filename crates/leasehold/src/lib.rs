@@ -52,8 +52,8 @@
 //! | `file:` | `file` | |
 //! | Redis, Valkey, Sentinel and Cluster | `redis` | `redis-tls` |
 //! | Redlock | `redlock` | also `redis-tls` |
-//! | PostgreSQL | `postgres` | included; `postgres-tls` also enables it for your own `sqlx` pools |
-//! | MySQL and MariaDB | `mysql` | included; `mysql-tls` also enables it for your own `sqlx` pools |
+//! | PostgreSQL | `postgres-store` | included |
+//! | MySQL and MariaDB | `mysql-store` | included |
 //! | etcd | `etcd` | `etcd-tls` |
 //! | ZooKeeper | `zookeeper` | `zookeeper-tls` |
 //! | Kubernetes | `kubernetes` | included |
@@ -64,6 +64,8 @@
 //! | `blocking` | the same API without `.await` |
 //! | `cron` | jobs on a cron schedule, with a built-in time zone database |
 //! | `metrics` | counters and histograms through the `metrics` facade |
+//! | `postgres`, `mysql` | the store, and its `Config::from_pool` for a `sqlx` pool |
+//! | `postgres-tls`, `mysql-tls` | the same, and TLS for your own `sqlx` pools |
 //! | `serde` | serialization of `Lease` and `FencingToken` |
 //! | `fence-postgres` | fencing checks in PostgreSQL, with `tokio-postgres` |
 //! | `fence-sqlx` | fencing checks in PostgreSQL, MySQL, MariaDB and SQLite, with `sqlx` |

@@ -8,8 +8,8 @@
         feature = "etcd",
         feature = "file",
         feature = "kubernetes",
-        feature = "mysql",
-        feature = "postgres",
+        feature = "mysql-store",
+        feature = "postgres-store",
         feature = "redis-tls",
         feature = "redlock",
         feature = "zookeeper"
@@ -28,9 +28,9 @@ pub(crate) mod net;
 pub(crate) mod password;
 pub(crate) mod refusals;
 pub(crate) mod setters;
-#[cfg(any(feature = "mysql", feature = "postgres"))]
+#[cfg(any(feature = "mysql-store", feature = "postgres-store"))]
 pub(crate) mod skew;
-#[cfg(any(feature = "mysql", feature = "postgres"))]
+#[cfg(any(feature = "mysql-store", feature = "postgres-store"))]
 pub(crate) mod sql;
 pub(crate) mod ssl;
 pub(crate) mod stall;

@@ -9,7 +9,7 @@
 //! traits and client libraries.
 
 // Each store uses its own subset.
-#![cfg_attr(not(all(feature = "etcd", feature = "mysql")), allow(dead_code))]
+#![cfg_attr(not(all(feature = "etcd", feature = "mysql-store")), allow(dead_code))]
 
 use std::{
     collections::VecDeque,

@@ -58,10 +58,10 @@ pub mod kubernetes;
 #[allow(clippy::exhaustive_enums, clippy::exhaustive_structs)]
 pub mod line;
 pub mod memory;
-#[cfg(feature = "mysql")]
+#[cfg(feature = "mysql-store")]
 pub mod mysql;
 pub mod node;
-#[cfg(feature = "postgres")]
+#[cfg(feature = "postgres-store")]
 pub mod postgres;
 #[cfg(feature = "redis")]
 pub mod redis;

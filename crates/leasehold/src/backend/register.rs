@@ -29,8 +29,8 @@ pub use store::{RegisterStore, Settings};
 #[cfg(any(
     feature = "etcd",
     feature = "kubernetes",
-    feature = "mysql",
-    feature = "postgres",
+    feature = "mysql-store",
+    feature = "postgres-store",
     feature = "zookeeper"
 ))]
 pub(crate) use unwind::catch_panic;

@@ -55,7 +55,7 @@ pub(crate) async fn race_from<T, F: Future<Output = io::Result<T>> + Send>(
 
 /// Makes the kernel end `stream` about ten seconds after its peer has vanished. A stalled server's
 /// kernel still answers.
-#[cfg(any(feature = "mysql", feature = "redis"))]
+#[cfg(any(feature = "mysql-store", feature = "redis"))]
 pub(crate) fn keep_alive(stream: &tokio::net::TcpStream) -> io::Result<socket2::SockRef<'_>> {
     let keepalive = socket2::TcpKeepalive::new()
         .with_time(Duration::from_secs(5))
@@ -67,7 +67,7 @@ pub(crate) fn keep_alive(stream: &tokio::net::TcpStream) -> io::Result<socket2::
 }
 
 /// Keeps a NAT or load balancer from dropping `stream` while it carries no requests.
-#[cfg(any(feature = "etcd", feature = "postgres"))]
+#[cfg(any(feature = "etcd", feature = "postgres-store"))]
 pub(crate) fn keep_open(stream: &tokio::net::TcpStream) -> io::Result<()> {
     let keepalive = socket2::TcpKeepalive::new().with_time(Duration::from_secs(30));
     socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive)

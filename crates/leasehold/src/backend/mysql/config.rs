@@ -1,8 +1,6 @@
 //! Where the database is and how to talk to it.
 
-use std::{fmt, panic::AssertUnwindSafe, sync::Arc};
-
-use sqlx::MySqlPool;
+use std::{fmt, panic::RefUnwindSafe, sync::Arc};
 
 use super::{client_defaults, endpoint::Endpoint, jdbc, logins::Logins};
 use crate::backend::{
@@ -23,16 +21,19 @@ const IGNORED: &str = "autocommit binary_prefix charset collation connection_lim
     reconnect socket_timeout statement-cache-capacity statement_cache_size timezone use_unicode \
     write_timeout";
 
+/// Reads the current settings of an application's pool, given the TLS files that were last valid.
+type PoolSettings = Arc<dyn Fn(Tls) -> Endpoint + RefUnwindSafe + Send + Sync>;
+
 config! {
     /// Where a MySQL or MariaDB database is and how to talk to it.
     ///
-    /// Made from a URL by [`Config::from_url`], or from a pool by [`Config::from_pool`]. Never prints
+    /// Made from a URL by [`Config::from_url`], or from a pool by `Config::from_pool`. Never prints
     /// the password.
     required {
         endpoint: Endpoint,
     }
     optional {
-        pool: Option<Arc<AssertUnwindSafe<MySqlPool>>> = None,
+        pool: Option<PoolSettings> = None,
         /// About settings that are not applied.
         warnings: Vec<Finding> = Vec::new(),
         logins: Arc<Logins> = Arc::default(),
@@ -72,23 +73,6 @@ impl Config {
         })
     }
 
-    /// The database of `pool`. The store has a few connections of its own with the pool's settings,
-    /// so that locks are renewed also while the pool is exhausted.
-    ///
-    /// It keeps a handle to the pool and reads the settings for each new connection, so it follows
-    /// `set_connect_options`. The pool's `after_connect` hook does not run. The pool's CA file
-    /// is the store's only trust root.
-    #[must_use]
-    pub fn from_pool(pool: &MySqlPool) -> Self {
-        let mut config = Self::new(Endpoint::from_pool(&pool.connect_options(), Tls::default()));
-        config.pool = Some(Arc::new(AssertUnwindSafe(pool.clone())));
-        if config.endpoint.mode == Mode::VerifyCa && config.endpoint.tls.ca.is_none() {
-            let seen = "this pool's VERIFY_CA accepts any publicly trusted certificate";
-            config.warnings.push(TLS.risk(seen));
-        }
-        config
-    }
-
     setters!(prefix machine password);
 
     /// Counts a write only if a semi-synchronous replica has acknowledged it. By default the server
@@ -104,7 +88,7 @@ impl Config {
         let password =
             password::current(self.password.as_ref(), self.connect_timeout, &self.activity).await?;
         let mut endpoint = match &self.pool {
-            Some(pool) => Endpoint::from_pool(&pool.connect_options(), self.endpoint.tls.clone()),
+            Some(settings) => settings(self.endpoint.tls.clone()),
             None => self.endpoint.clone(),
         };
         if let Some(password) = password.as_deref() {

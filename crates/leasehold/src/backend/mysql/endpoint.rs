@@ -1,13 +1,8 @@
-//! Where to log in and how, from a URL or from a `sqlx` pool.
+//! Where to log in and how.
 
 use std::{
     net::IpAddr,
     path::{self, Path, PathBuf},
-};
-
-use sqlx::{
-    ConnectOptions,
-    mysql::{MySqlConnectOptions, MySqlSslMode},
 };
 
 use crate::backend::{
@@ -105,51 +100,6 @@ impl Endpoint {
         let is_local = address.map_or(self.host == "localhost", |it| it.is_loopback());
         self.allows_cleartext && self.mode < Mode::Require && self.socket.is_none() && !is_local
     }
-
-    /// `tls` has the files that were last valid.
-    pub(super) fn from_pool(options: &MySqlConnectOptions, mut tls: Tls) -> Self {
-        let mode = match options.get_ssl_mode() {
-            MySqlSslMode::Disabled => Mode::Disable,
-            MySqlSslMode::Preferred => Mode::Prefer,
-            MySqlSslMode::Required => Mode::Require,
-            MySqlSslMode::VerifyCa => Mode::VerifyCa,
-            MySqlSslMode::VerifyIdentity => Mode::VerifyFull,
-        };
-        // `to_url_lossy` panics on unusual hosts and users. Setting the mode detaches the copy from
-        // the pool's TLS cache, which could change its `Debug` output.
-        let copy = options.clone().host("h").username("u");
-        let copy = copy.ssl_mode(MySqlSslMode::Disabled);
-        let url = copy.to_url_lossy();
-        let paths = ["ssl-ca", "ssl-cert", "ssl-key"].map(|name| {
-            let (_, value) = url.query_pairs().find(|it| it.0 == name)?;
-            // Without the prefix it is the PEM text itself.
-            Some(PathBuf::from(value.trim_start_matches("file: ")))
-        });
-        let (host, shown) = (options.get_host(), format!("{copy:?}"));
-        let marked = format!("{:?}", copy.clone().tls_sni_servername(MARKER));
-        let has_cleartext = shown != format!("{:?}", copy.enable_cleartext_plugin(false));
-        let password = url.password().and_then(|it| decoded(it).ok());
-        let is_pinned = mode >= Mode::VerifyCa && paths[0].is_some();
-        // The pool may rely on the roots that `sqlx` bundles.
-        tls.fallback_roots = webpki_root_certs::TLS_SERVER_ROOT_CERTS;
-        // It may also rely on `native-tls`, which follows the vendors' clients in this.
-        tls.accepts_common_name = true;
-        Self {
-            host: host.into(),
-            port: options.get_port(),
-            socket: options.get_socket().cloned(),
-            user: options.get_username().into(),
-            password: password.unwrap_or_default(),
-            database: options.get_database().unwrap_or_default().into(),
-            mode,
-            tls: configure(tls, mode, paths),
-            server_name: server_name(&shown, &marked, host)
-                .or((mode < Mode::VerifyFull).then_some(host))
-                .map(Into::into),
-            allows_cleartext: has_cleartext || is_pinned,
-            public_key: KeySource::Unspecified,
-        }
-    }
 }
 
 impl KeySource {
@@ -162,18 +112,6 @@ impl KeySource {
             (None, Some(false)) => Self::None,
             (None, None) => Self::Unspecified,
         })
-    }
-}
-
-const MARKER: &str = "marker.invalid";
-
-/// A pool's TLS server name has no getter. `shown` is the `Debug` output of its options, and `marked`
-/// the same with [`MARKER`] as that name. Returns `None` unless they differ exactly as expected.
-fn server_name<'a>(shown: &'a str, marked: &str, host: &'a str) -> Option<&'a str> {
-    let (before, after) = marked.split_once(&format!("{:?}", Some(MARKER)))?;
-    match shown.strip_prefix(before)?.strip_suffix(after)? {
-        "None" => Some(host),
-        name => name.strip_prefix("Some(\"")?.strip_suffix("\")"),
     }
 }
 
@@ -201,7 +139,7 @@ fn assign_lone_file(mut ssl: ssl::Options) -> ssl::Options {
     ssl
 }
 
-fn configure(mut tls: Tls, mode: Mode, paths: [Option<PathBuf>; 3]) -> Tls {
+pub(super) fn configure(mut tls: Tls, mode: Mode, paths: [Option<PathBuf>; 3]) -> Tls {
     [tls.ca, tls.cert, tls.key] = paths;
     tls.verify = match mode {
         Mode::VerifyFull => Verify::Full,
@@ -214,40 +152,4 @@ fn configure(mut tls: Tls, mode: Mode, paths: [Option<PathBuf>; 3]) -> Tls {
 /// Files are read again later, perhaps in another working directory.
 fn absolute(path: PathBuf) -> PathBuf {
     path::absolute(&path).unwrap_or(path)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn settings_without_a_getter_are_those_of_the_pool() {
-        let options = MySqlConnectOptions::new().host("::1").password("p@ %41");
-        let read = |options: &MySqlConnectOptions| Endpoint::from_pool(options, Tls::default());
-        assert_eq!(read(&options).password, "p@ %41");
-        assert!(!read(&options).allows_cleartext);
-        assert!(read(&options.clone().enable_cleartext_plugin(true)).allows_cleartext);
-
-        let options = options.ssl_mode(MySqlSslMode::VerifyIdentity);
-        assert_eq!(read(&options).server_name.as_deref(), Some("::1"));
-        let named = read(
-            &options
-                .ssl_ca("/a b/ca.pem")
-                .tls_sni_servername("db.internal"),
-        );
-        assert_eq!(named.tls.ca, Some("/a b/ca.pem".into()));
-        assert_eq!(named.server_name.as_deref(), Some("db.internal"));
-    }
-
-    #[test]
-    fn an_unknown_debug_format_yields_no_server_name() {
-        for (format, expected) in [
-            ("{ renamed: Some(\"$\") }", Some("db")),
-            ("{ .. }", None),
-            ("{ tls_sni_servername: Some(Name(\"$\")) }", None),
-        ] {
-            let [shown, marked] = ["db", MARKER].map(|it| format.replace('$', it));
-            assert_eq!(server_name(&shown, &marked, "host"), expected, "{format}");
-        }
-    }
 }

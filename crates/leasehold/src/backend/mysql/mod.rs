@@ -12,6 +12,8 @@ mod connection;
 mod endpoint;
 mod epoch;
 mod failure;
+#[cfg(feature = "mysql")]
+mod from_pool;
 mod health;
 mod jdbc;
 mod link;

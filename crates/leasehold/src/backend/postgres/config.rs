@@ -1,8 +1,6 @@
 //! Where the database is and how to talk to it.
 
-use std::{fmt, panic::AssertUnwindSafe, sync::Arc};
-
-use sqlx::PgPool;
+use std::{fmt, panic::RefUnwindSafe, sync::Arc};
 
 use super::connection::{Server, environment};
 use crate::backend::{
@@ -23,17 +21,20 @@ const IGNORED: &str = "channel_binding= client_encoding connection_limit fallbac
     ssl_min_protocol_version=tlsv1.2 sslnegotiation=postgres sslsni=1 statement-cache-capacity \
     statement_cache_size supa target_session_attrs tcp_user_timeout";
 
+/// Reads the current settings of an application's pool.
+type PoolSettings = Arc<dyn Fn() -> Server + RefUnwindSafe + Send + Sync>;
+
 config! {
     /// Where a PostgreSQL database is and how to talk to it.
     ///
-    /// Made from a URL by [`Config::from_url`], or from a pool by [`Config::from_pool`]. Never prints
+    /// Made from a URL by [`Config::from_url`], or from a pool by `Config::from_pool`. Never prints
     /// the password.
     required {
         /// Of several, one takes locks: the others are standbys, or away.
         servers: Vec<Server>,
     }
     optional {
-        pool: Option<Arc<AssertUnwindSafe<PgPool>>> = None,
+        pool: Option<PoolSettings> = None,
         schema: String = Self::SCHEMA.into(),
         prefix: String = String::new(),
         machine: Option<String> = None,
@@ -80,21 +81,6 @@ impl Config {
         })
     }
 
-    /// The database of `pool`. The store opens one connection of its own with the pool's settings,
-    /// so that locks are renewed also while the pool is exhausted.
-    ///
-    /// It keeps a handle to the pool and reads the settings for each new connection, so it follows
-    /// `set_connect_options`. The pool's `after_connect` hook does not run. The schema is that of
-    /// `LEASEHOLD_SCHEMA`, if it is set.
-    #[must_use]
-    pub fn from_pool(pool: &PgPool) -> Self {
-        let mut config = Self::new(vec![Server::from_pool(&pool.connect_options())]);
-        config.pool = Some(Arc::new(AssertUnwindSafe(pool.clone())));
-        // `Postgres::connect` validates it.
-        config.schema = environment::schema().unwrap_or(config.schema);
-        config
-    }
-
     /// The same with only the URL's `options`, as libpq has them, if `PGOPTIONS` adds any.
     pub(super) fn without_inherited_options(&self) -> Option<Self> {
         let mut config = self.clone();
@@ -107,7 +93,7 @@ impl Config {
     /// The current settings for one of the servers.
     pub(super) fn server(&self, index: usize) -> Server {
         match &self.pool {
-            Some(pool) => Server::from_pool(&pool.connect_options()),
+            Some(settings) => settings(),
             None => self.servers[index].clone(),
         }
     }

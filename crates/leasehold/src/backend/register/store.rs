@@ -106,8 +106,8 @@ impl Settings {
     #[cfg(any(
         feature = "bucket",
         feature = "kubernetes",
-        feature = "mysql",
-        feature = "postgres"
+        feature = "mysql-store",
+        feature = "postgres-store"
     ))]
     pub(crate) fn on_machine(mut self, machine: Option<String>) -> Self {
         self.machine = machine;

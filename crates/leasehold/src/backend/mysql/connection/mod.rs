@@ -19,7 +19,7 @@ use crate::backend::common::graceful::Graceful;
 mod auth;
 mod login;
 mod packets;
-#[cfg(test)]
+#[cfg(all(test, feature = "mysql"))]
 mod tests;
 
 const COM_QUERY: u8 = 3;

@@ -24,6 +24,8 @@ use crate::{
 };
 
 pub(super) mod environment;
+#[cfg(feature = "postgres")]
+mod from_pool;
 pub(super) mod hosts;
 mod jdbc;
 mod pgpass;

@@ -2,7 +2,6 @@
 
 use std::{env, path::PathBuf};
 
-use sqlx::postgres::PgSslMode;
 use tokio_postgres::config::ChannelBinding;
 
 use super::environment::{invalid, keyword};
@@ -103,19 +102,6 @@ impl Security {
             is_cert_implied,
             ..this
         })
-    }
-
-    /// The settings of a `sqlx` pool, which reads no default files and does not bind channels.
-    pub(super) fn from_pool(mode: PgSslMode, files: [Option<PathBuf>; 3]) -> Self {
-        let mode = match mode {
-            PgSslMode::Disable => Mode::Disable,
-            PgSslMode::Allow => Mode::Allow,
-            PgSslMode::Prefer => Mode::Prefer,
-            PgSslMode::Require => Mode::Require,
-            PgSslMode::VerifyCa => Mode::VerifyCa,
-            PgSslMode::VerifyFull => Mode::VerifyFull,
-        };
-        Self::new(mode, files)
     }
 
     pub(super) fn new(mode: Mode, [ca, cert, key]: [Option<PathBuf>; 3]) -> Self {

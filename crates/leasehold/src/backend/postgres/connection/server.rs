@@ -1,8 +1,6 @@
-//! The address and login of each server, from a URL or a `sqlx` pool.
+//! The address and login of each server, from a URL.
 
-use std::{fmt, net::IpAddr, path::PathBuf};
-
-use sqlx::{ConnectOptions, postgres::PgConnectOptions};
+use std::{fmt, net::IpAddr};
 
 use super::{
     Security,
@@ -40,33 +38,6 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// The settings of a pool.
-    pub(crate) fn from_pool(options: &PgConnectOptions) -> Self {
-        // Several settings have no getter, and `to_url_lossy` panics on unusual hosts and users.
-        let url = options.clone().socket("/s").username("u").to_url_lossy();
-        let option = |name| Some(url.query_pairs().find(|it| it.0 == name)?.1);
-        // Without the prefix it is the PEM text itself.
-        let file = |name| option(name).map(|it| PathBuf::from(it.trim_start_matches("file: ")));
-        let files = ["sslrootcert", "sslcert", "sslkey"].map(file);
-        let socket = options.get_socket().map(|it| {
-            let absolute = std::path::absolute(it);
-            absolute.as_ref().unwrap_or(it).display().to_string()
-        });
-        Self {
-            host: socket.unwrap_or_else(|| options.get_host().into()),
-            address: option("hostaddr").and_then(|it| it.parse().ok()),
-            port: options.get_port(),
-            user: options.get_username().into(),
-            password: Some(decoded(url.password().unwrap_or("")).unwrap_or_default()),
-            files: Retained::default(),
-            database: options.get_database().map(Into::into),
-            application_name: options.get_application_name().map(Into::into),
-            options: options.get_options().map(Into::into),
-            own_options: None,
-            security: Security::from_pool(options.get_ssl_mode(), files),
-        }
-    }
-
     /// One for each host of `url`. What it leaves out comes from the environment.
     pub(crate) fn from_url(url: &mut Url<'_>) -> Result<Vec<Self>, Failure> {
         url.ignore(jdbc::IGNORED);
