@@ -193,6 +193,11 @@ pub(crate) fn decoded(text: &str) -> Result<String, Failure> {
     text.map_err(|_| Failure::invalid("the URL is not UTF-8").with_hint("write % as %25"))
 }
 
+/// [`decoded`] for a value in which `+` is a space, as in an HTML form.
+pub(crate) fn form_decoded(text: &str) -> Result<String, Failure> {
+    decoded(&text.replace('+', " "))
+}
+
 /// Writes the address of a store. What precedes an `@` in it may be a piece of a password.
 pub(crate) fn show(f: &mut fmt::Formatter<'_>, scheme: &str, address: &str) -> fmt::Result {
     match address.rsplit_once('@') {

@@ -7,7 +7,7 @@ use crate::backend::{
     common::{
         address::is_in,
         ssl::Mode,
-        url::{Url, decoded},
+        url::{Url, form_decoded},
     },
 };
 
@@ -73,7 +73,7 @@ pub(super) fn endpoint(url: &mut Url<'_>) -> Result<Endpoint, Failure> {
     // MariaDB's driver decodes nothing, and MySQL's decodes as Java's `URLDecoder` does.
     let text = |it: &str| match is_mariadb {
         true => Ok(it.to_owned()),
-        false => decoded(&it.replace('+', " ")),
+        false => form_decoded(it),
     };
     let (user, password) = (url.take_all("user").pop(), url.take_all("password").pop());
     let (own_user, own_password) = url.parts.nodes[0].credentials();

@@ -13,7 +13,7 @@ use crate::backend::{
     common::{
         files::{self, Retained},
         ssl::Mode,
-        url::{Url, decoded},
+        url::{Url, form_decoded},
     },
 };
 
@@ -101,7 +101,7 @@ fn take(url: &mut Url<'_>, name: &'static str) -> Result<Option<String>, Failure
 
 /// Decodes as Java's `URLDecoder` does. `None` if it is empty.
 fn text(encoded: &str) -> Result<Option<String>, Failure> {
-    Ok(Some(decoded(&encoded.replace('+', " "))?).filter(|it| !it.is_empty()))
+    Ok(Some(form_decoded(encoded)?).filter(|it| !it.is_empty()))
 }
 
 #[cfg(test)]

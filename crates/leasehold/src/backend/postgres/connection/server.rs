@@ -13,7 +13,7 @@ use crate::backend::{
         address::{entries, host_and_port},
         files::Retained,
         net,
-        url::{Url, decoded, invalid_host},
+        url::{Url, decoded, form_decoded, invalid_host},
     },
 };
 
@@ -49,13 +49,12 @@ impl Server {
         let (user, password) = url.login()?;
         let path = decoded(url.path().trim_start_matches('/'))?;
         let database = given(url.take("dbname")?).or(given(Some(path)));
-        let text = |it: &str| decoded(&it.replace('+', " "));
         let name = url
             .take_all("application_name ApplicationName")
             .pop()
-            .map(text);
+            .map(form_decoded);
         let options = Some(url.take_all("options")).filter(|it| !it.is_empty());
-        let own = options.map(|it| text(&it.join(" "))).transpose()?;
+        let own = options.map(|it| form_decoded(&it.join(" "))).transpose()?;
         let inherited = unless_given(None, "PGOPTIONS")?;
         let options = Vec::from_iter(inherited.iter().chain(&own).cloned()).join(" ");
         let endpoints = Endpoint::from_url(url)?;
