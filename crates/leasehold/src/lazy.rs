@@ -20,6 +20,7 @@ use crate::{
     random::Random,
     request::LockRequest,
     runtime,
+    task::spawn,
 };
 
 static CLOCK: Clock = Clock::system();
@@ -165,7 +166,7 @@ impl LazyClient {
                 let (builder, url) = (self.builder.clone(), self.url.clone());
                 let retry = Arc::clone(&self.retry);
                 let _context = runtime::fallback().map(Handle::enter);
-                tokio::spawn(async move { builder.attempt(&url, &mut *retry.lock().await).await })
+                spawn(async move { builder.attempt(&url, &mut *retry.lock().await).await })
             });
             let outcome = task
                 .await

@@ -119,6 +119,7 @@ mod runtime;
 mod rw_lock;
 mod semaphore;
 mod shared_guard;
+mod task;
 mod terms;
 
 pub use builder::ClientBuilder;

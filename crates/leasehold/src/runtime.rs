@@ -63,14 +63,17 @@ pub(crate) fn fallback() -> Option<&'static Handle> {
 pub(crate) fn boxed<'a, F: Future + Send + 'a>(
     make: impl FnOnce() -> F,
 ) -> Pin<Box<dyn Future<Output = F::Output> + Send + 'a>> {
-    match fallback() {
-        None => Box::pin(make()),
-        Some(runtime) => Box::pin(Entered::new(runtime, make)),
+    let runtime = fallback();
+    let _context = runtime.map(Handle::enter);
+    let future: Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(make());
+    match runtime {
+        None => future,
+        Some(runtime) => Box::pin(Entered(runtime, Some(future))),
     }
 }
 
 /// A future whose timers, sockets and tasks belong to a given runtime, whoever polls or drops it.
-pub(crate) struct Entered<'a, F>(&'a Handle, Option<Pin<Box<F>>>);
+pub(crate) struct Entered<'a, F: ?Sized>(&'a Handle, Option<Pin<Box<F>>>);
 
 impl<'a, F> Entered<'a, F> {
     pub(crate) fn new(runtime: &'a Handle, make: impl FnOnce() -> F) -> Self {
@@ -79,7 +82,7 @@ impl<'a, F> Entered<'a, F> {
     }
 }
 
-impl<F: Future> Future for Entered<'_, F> {
+impl<F: Future + ?Sized> Future for Entered<'_, F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
@@ -89,7 +92,7 @@ impl<F: Future> Future for Entered<'_, F> {
     }
 }
 
-impl<F> Drop for Entered<'_, F> {
+impl<F: ?Sized> Drop for Entered<'_, F> {
     fn drop(&mut self) {
         let _context = self.0.enter();
         self.1 = None;

@@ -12,7 +12,7 @@ use super::{
     Failure, FencingToken, Finding, Grant, Holder, Name, Owner, Page, Released, Renewal, Renewed,
     Request, Status,
 };
-use crate::clock::Clock;
+use crate::{clock::Clock, task::spawn_on};
 
 /// The store below, and by how much.
 #[derive(Debug)]
@@ -77,7 +77,7 @@ impl Backend for TokenBase {
         let mut below = self.below.attach(client);
         let (above, events) = mpsc::channel(EVENT_BUFFER);
         let base = self.base;
-        self.runtime.spawn(async move {
+        spawn_on(&self.runtime, async move {
             while let Some(mut event) = below.recv().await {
                 if let Event::Granted { token, .. } = &mut event {
                     *token = raised(*token, base);

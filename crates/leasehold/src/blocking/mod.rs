@@ -56,6 +56,7 @@ impl Client {
     /// # Errors
     ///
     /// As [`ClientBuilder::connect`].
+    #[inline]
     pub fn connect(url: &str) -> Result<Self> {
         Self::connect_with(crate::Client::builder(), url)
     }
@@ -65,6 +66,7 @@ impl Client {
     /// # Errors
     ///
     /// As [`ClientBuilder::connect`].
+    #[inline]
     pub fn connect_with(builder: ClientBuilder, url: &str) -> Result<Self> {
         runtime::background().map_err(no_thread)?;
         block_on(builder.connect(url)).map(Self)
@@ -90,6 +92,7 @@ impl Client {
     /// # Errors
     ///
     /// None at present: failures are reported as findings.
+    #[inline]
     pub fn diagnose(&self) -> Result<Vec<Finding>> {
         Ok(block_on(self.0.diagnose()))
     }

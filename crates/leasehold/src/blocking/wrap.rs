@@ -56,13 +56,15 @@ macro_rules! wrapper {
 }
 
 /// Declares methods that call their namesakes. An `async fn` blocks and returns a `Result`;
-/// `=> f` converts the value.
+/// `=> f` converts the value. It is `inline`, so that only a program that calls it compiles its
+/// future.
 macro_rules! forward {
     ($kind:ident: $(
         async fn $name:ident(&self $(, $arg:ident: $type:ty)*) -> $out:ty $(=> $map:expr)?;
     )+) => {$(
         #[doc = forward!(@doc $kind $name)]
         #[allow(clippy::missing_errors_doc)]
+        #[inline]
         pub fn $name(&self $(, $arg: $type)*) -> crate::Result<$out> {
             block_on(self.0.$name($($arg),*))$(.map($map))?
         }
@@ -70,6 +72,7 @@ macro_rules! forward {
     ($kind:ident: $(async fn $name:ident(self) -> $out:ty $(=> $map:expr)?;)+) => {$(
         #[doc = forward!(@doc $kind $name)]
         #[allow(clippy::missing_errors_doc)]
+        #[inline]
         pub fn $name(self) -> crate::Result<$out> {
             block_on(self.0.$name())$(.map($map))?
         }

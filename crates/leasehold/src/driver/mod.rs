@@ -20,6 +20,7 @@ use crate::{
     backend::ErasedBackend,
     error::{Error, ErrorKind, Result},
     runtime::OwnThread,
+    task::spawn_on,
 };
 
 pub(crate) mod acquire;
@@ -86,9 +87,15 @@ impl Driver {
         shared.report_demand();
         let stop = CancellationToken::new();
         let ending = || Ending(Arc::clone(&shared), stop.clone());
-        runtime.spawn(reaper::run(jobs));
-        runtime.spawn(ending().supervise(watchdog::run(Arc::clone(&shared))));
-        runtime.spawn(ending().supervise(pump::run(Arc::clone(&shared), events)));
+        spawn_on(&runtime, reaper::run(jobs));
+        spawn_on(
+            &runtime,
+            ending().supervise(watchdog::run(Arc::clone(&shared))),
+        );
+        spawn_on(
+            &runtime,
+            ending().supervise(pump::run(Arc::clone(&shared), events)),
+        );
         Arc::new(Self {
             shared,
             runtime: runtime.clone(),

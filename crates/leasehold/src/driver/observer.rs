@@ -9,6 +9,7 @@ use leasehold_core::{
 };
 
 use super::{caller::Caller, progress::InFlightGuard, shared::Shared, state::LockState};
+use crate::task::spawn_on;
 
 /// Sees a guard end. Dropping it releases nothing, and a shutdown waits until it is dropped.
 #[derive(Debug)]
@@ -24,11 +25,14 @@ impl Caller {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        self.driver.runtime.spawn(task(Observer {
-            shared: Arc::clone(&self.driver.shared),
-            state: Arc::clone(self.state()),
-            _in_flight: InFlightGuard::new(&self.driver.shared.observers),
-        }));
+        spawn_on(
+            &self.driver.runtime,
+            task(Observer {
+                shared: Arc::clone(&self.driver.shared),
+                state: Arc::clone(self.state()),
+                _in_flight: InFlightGuard::new(&self.driver.shared.observers),
+            }),
+        );
     }
 }
 

@@ -20,6 +20,7 @@ use crate::{
     backend::{Failure, Sent},
     clock::Clock,
     error::ErrorKind,
+    task::spawn,
 };
 
 /// How many connect timeouts the first call may take.
@@ -120,7 +121,7 @@ impl<T: Clone + Send + Sync + 'static> Fetcher<T> {
             shared: Arc::clone(&shared),
             outcome,
         });
-        tokio::spawn(async move {
+        spawn(async move {
             tokio::select! { biased;
                 outcome = shared.supervise(fetch, timeout) => drop(sender.send(Some(outcome))),
                 () = sender.closed() => {}

@@ -23,7 +23,10 @@ use super::{
     transport::Transport,
     wire::{TxnRequest, TxnResponse},
 };
-use crate::backend::{Failure, Sent};
+use crate::{
+    backend::{Failure, Sent},
+    task::spawn,
+};
 
 /// While this many requests are in flight, further transactions are collected.
 const IN_FLIGHT: usize = 2;
@@ -106,9 +109,9 @@ impl<T: Transport> Batcher<T> {
         let this = Arc::clone(self);
         if collected.len() == MOST {
             let parts = mem::take(&mut *collected);
-            tokio::spawn(async move { this.send(parts).await });
+            spawn(async move { this.send(parts).await });
         } else if collected.len() == 1 {
-            tokio::spawn(async move {
+            spawn(async move {
                 let _turn = timeout(LINGER, this.turns.acquire()).await;
                 let parts = mem::take(&mut *this.collected());
                 this.send(parts).await;

@@ -9,7 +9,7 @@ use tokio::{sync::watch, time::timeout};
 use tonic::Status;
 
 use super::{store::txn_of, wire::TxnResponse};
-use crate::backend;
+use crate::{backend, task::spawn};
 
 /// A try that has had no response yet. Dropping it cancels the request.
 pub(super) type Pending<T> = backend::Reply<'static, Result<T, Status>>;
@@ -25,7 +25,7 @@ pub struct LateReply<T> {
 impl<T: Send + Sync + 'static> LateReply<T> {
     pub(super) fn within(limit: Duration, pending: Pending<T>) -> Self {
         let (sender, reply) = watch::channel(None);
-        tokio::spawn(async move {
+        spawn(async move {
             tokio::select! { biased;
                 () = sender.closed() => {}
                 reply = timeout(limit, pending) => {

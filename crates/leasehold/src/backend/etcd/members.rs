@@ -36,6 +36,7 @@ use crate::{
         hedge::{Context, Latency},
     },
     clock::Clock,
+    task::spawn,
 };
 
 mod login;
@@ -103,7 +104,7 @@ impl Members {
         });
         let (weak, mut moves) = (Arc::downgrade(&members), members.moves());
         let heartbeat = heartbeat(weak, members.moves(), config.activity.clone());
-        tokio::spawn(async move {
+        spawn(async move {
             let dropped = async { while moves.changed().await.is_ok() {} };
             tokio::select! { biased; () = dropped => {} () = heartbeat => {} }
         });

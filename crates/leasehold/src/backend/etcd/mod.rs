@@ -15,6 +15,7 @@ use crate::{
         line::{self, Line},
     },
     clock::Clock,
+    task::spawn,
 };
 
 mod batch;
@@ -76,7 +77,7 @@ impl Etcd {
         let answer = tokio::time::timeout(limit, Box::pin(check)).await;
         answer.map_err(|_| Failure::unavailable("connecting timed out"))??;
         let (line, hearing) = transport::start(Arc::clone(&store), &config, Clock::system());
-        tokio::spawn(hearing.run(store, Arc::clone(&line.listeners)));
+        spawn(hearing.run(store, Arc::clone(&line.listeners)));
         Ok(Self {
             _stop: line.stop.clone().drop_guard(),
             config,

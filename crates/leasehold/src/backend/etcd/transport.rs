@@ -22,6 +22,7 @@ pub use super::{
 use crate::{
     backend::{Failure, line::Line},
     clock::Clock,
+    task::spawn,
 };
 
 /// etcd's key-value and lease services.
@@ -75,6 +76,6 @@ pub fn start<T: Transport>(
     let line = Line::new(keys, clock.clone());
     // A client that stops drops its leases, whose holders may still count on them.
     let revoker = revoker::run(transport, clock, abandoned);
-    tokio::spawn(line.stop.clone().run_until_cancelled_owned(revoker));
+    spawn(line.stop.clone().run_until_cancelled_owned(revoker));
     (line, hearing)
 }

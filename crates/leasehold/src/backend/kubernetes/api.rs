@@ -22,8 +22,9 @@ use super::{
     failure, health,
     session::{RELOAD_PAUSE, Session},
 };
-use crate::backend::{
-    Failure, Finding, Sent, common::warnings, hedge::Context, register::http::InFlight,
+use crate::{
+    backend::{Failure, Finding, Sent, common::warnings, hedge::Context, register::http::InFlight},
+    task::spawn,
 };
 
 /// Each request in flight has a connection of its own.
@@ -252,7 +253,7 @@ impl Api {
             && let Ok(reloading) = Arc::clone(&self.reloading).try_lock_owned()
             && let Some(api) = self.this.upgrade()
         {
-            tokio::spawn(async move {
+            spawn(async move {
                 if let Err(failure) = api.reload(&session).await {
                     tracing::warn!(%failure, "using the previous Kubernetes credentials");
                     let next = api.config.clock.now().after(RELOAD_PAUSE);

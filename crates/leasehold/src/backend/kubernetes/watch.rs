@@ -22,6 +22,7 @@ use crate::{
         register::{Listener, catch_panic},
     },
     error::ErrorKind,
+    task::spawn_on,
 };
 
 /// After how many seconds the server ends a watch: before a load balancer finds it idle.
@@ -65,7 +66,7 @@ impl Watch {
                 has_missed: false,
             };
             let run = watcher.run(client.clone(), self.is_wide.subscribe());
-            (client.clone(), self.runtime.spawn(run))
+            (client.clone(), spawn_on(&self.runtime, run))
         });
         if first != client {
             let widen = |it: &mut bool| !std::mem::replace(it, true);

@@ -16,7 +16,10 @@ use super::{
     update::Edit,
     wire::Form,
 };
-use crate::backend::{Failure, Sent, register::catch_panic};
+use crate::{
+    backend::{Failure, Sent, register::catch_panic},
+    task::spawn_on,
+};
 
 /// For how long a waiter's heartbeat only checks that its blocker is still there. Otherwise the
 /// heartbeats of N waiters would read N² entries.
@@ -38,7 +41,7 @@ pub async fn acquire_all<S: Steps>(
     let (sent, requests) = (line.clock.now(), requests.to_vec());
     let borrow = |it: &Request| line.call(&it.name, &it.owner, Message::Lend);
     let loans: Vec<_> = requests.iter().map(borrow).collect();
-    let transaction = line.runtime.spawn(async move {
+    let transaction = spawn_on(&line.runtime, async move {
         let mut tasks = Vec::with_capacity(loans.len());
         for loan in loans {
             tasks.push(loan.await?);

@@ -15,7 +15,10 @@ use super::{
     update::{Edit, Update},
     watch::Watch,
 };
-use crate::backend::{Event, Failure, register::catch_panic};
+use crate::{
+    backend::{Event, Failure, register::catch_panic},
+    task::spawn_on,
+};
 
 /// Serves one message at a time, each to its end. It ends when it has no entry and no message.
 pub(super) struct Task<S: Steps> {
@@ -136,7 +139,7 @@ impl<L> Holder<L> {
 
 impl<S: Steps> Task<S> {
     pub(super) fn spawn(self) {
-        self.line.runtime.clone().spawn(self.run());
+        spawn_on(&self.line.runtime.clone(), self.run());
     }
 
     async fn run(mut self) {

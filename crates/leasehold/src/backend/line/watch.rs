@@ -9,6 +9,7 @@ use super::{
     registry::Handle,
     task::{Message, Task},
 };
+use crate::task::spawn_on;
 
 /// How soon a failed read is repeated.
 pub(super) const RETRY: Duration = Duration::from_millis(200);
@@ -82,10 +83,7 @@ impl<S: Steps> Task<S> {
 
     fn watch(&self, hint: impl Future<Output = Message<S>> + Send + 'static) -> Watch {
         let (handle, hint) = (Arc::clone(&self.handle), Box::pin(hint));
-        let task = self
-            .line
-            .runtime
-            .spawn(async move { handle.send(hint.await) });
+        let task = spawn_on(&self.line.runtime, async move { handle.send(hint.await) });
         Watch(task.abort_handle())
     }
 }

@@ -19,6 +19,7 @@ use super::failure::Error;
 use crate::{
     backend::{Failure, hedge, register::catch_panic},
     clock::Clock,
+    task::spawn,
 };
 
 /// How many handshakes in a row this client may abort before it backs off, as during the rotation
@@ -123,7 +124,7 @@ impl Ticket {
         let (ticket, clock) = (Arc::new(self), clock.clone());
         let login = catch_panic(login(Arc::clone(&ticket)));
         let (mut caller, outcome) = oneshot::channel();
-        tokio::spawn(async move {
+        spawn(async move {
             let abandoned = async {
                 caller.closed().await;
                 ticket.obsolete(&clock).await;

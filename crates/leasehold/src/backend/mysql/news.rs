@@ -13,9 +13,12 @@ use leasehold_core::Instant;
 use tokio::{runtime::Handle, sync::Notify, task::JoinHandle};
 
 use super::{link::Link, statement::literal};
-use crate::backend::{
-    ClientId, Failure,
-    register::{Listener, catch_panic, wire},
+use crate::{
+    backend::{
+        ClientId, Failure,
+        register::{Listener, catch_panic, wire},
+    },
+    task::spawn_on,
 };
 
 /// Who listens, and how eagerly.
@@ -64,7 +67,7 @@ impl News {
                 Arc::clone(link),
                 Arc::clone(&self.wake),
             );
-            state.reader = Some(self.runtime.spawn(reader));
+            state.reader = Some(spawn_on(&self.runtime, reader));
         }
     }
 

@@ -22,11 +22,14 @@ use super::{
     session::{ROUND_TRIPS, Session},
     statement::{ResultSet, Row},
 };
-use crate::backend::{
-    Failure,
-    common::{stall, text::one_line},
-    hedge::{self, Context, Latency},
-    register::catch_panic,
+use crate::{
+    backend::{
+        Failure,
+        common::{stall, text::one_line},
+        hedge::{self, Context, Latency},
+        register::catch_panic,
+    },
+    task::spawn,
 };
 
 /// How many there are at most. What is committed at the same time shares one write to disk.
@@ -227,7 +230,7 @@ impl Pool {
     async fn open(self: &Arc<Self>, context: Context) -> Result<Session, Error> {
         let (caller, opened) = oneshot::channel();
         let limit = context.timeout(self.config.connect_timeout);
-        tokio::spawn(Arc::clone(self).log_in(caller));
+        spawn(Arc::clone(self).log_in(caller));
         let returned = async {
             // Not scaled by the latency: the slower the server, the more a login costs.
             self.sleep(hedge::DELAY).await;

@@ -10,6 +10,7 @@ use std::{sync::Arc, time::Duration};
 use leasehold_core::Instant;
 
 use super::{config::Config, connection::Connection, failure::Error};
+use crate::task::spawn;
 
 /// What is known of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +54,7 @@ impl Hearing {
     pub(super) fn go_on(self, config: &Arc<Config>, server: usize, channel: &str) -> Self {
         match self {
             Self::Unsure(_) => {
-                tokio::spawn(notify(Arc::clone(config), server, channel.to_owned()));
+                spawn(notify(Arc::clone(config), server, channel.to_owned()));
                 Self::Asked(config.clock.now().after(PROBE_TIMEOUT))
             }
             Self::Asked(_) => Self::Deaf,

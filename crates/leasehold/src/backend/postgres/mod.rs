@@ -8,7 +8,10 @@ use tokio::sync::mpsc;
 #[doc(hidden)]
 pub use self::connection::environment::{Influence, influence};
 pub use self::{config::Config, table::Table};
-use crate::backend::{Failure, common::warnings, register::RegisterStore};
+use crate::{
+    backend::{Failure, common::warnings, register::RegisterStore},
+    task::spawn,
+};
 
 mod backlog;
 mod batch;
@@ -67,7 +70,7 @@ impl Postgres {
         let (settings, config) = (config.settings(), Arc::new(config));
         let session = session::Session::open(Arc::clone(&config), received).await?;
         let table = Table::new(config, orders, session.bounds());
-        tokio::spawn(session.run());
+        spawn(session.run());
         Ok(Self::new(table, settings))
     }
 }

@@ -18,10 +18,13 @@ use super::{
     sequence::Bounds,
     takeover::{self, Inbox},
 };
-use crate::backend::{
-    ClientId, Failure,
-    hedge::Latency,
-    register::{Listener, catch_panic},
+use crate::{
+    backend::{
+        ClientId, Failure,
+        hedge::Latency,
+        register::{Listener, catch_panic},
+    },
+    task::spawn,
 };
 
 /// How many statements go into one transaction.
@@ -155,7 +158,7 @@ impl Session {
                 self.connection = Some(connection);
                 continue;
             }
-            tokio::spawn(takeover::drain(connection, work.take_in_doubt()));
+            spawn(takeover::drain(connection, work.take_in_doubt()));
             for statement in work.batches.into_iter().flatten().rev() {
                 self.inbox.waiting.push_front(Order::Execute(statement));
             }

@@ -12,7 +12,10 @@ use super::{
     together::Deed,
     wire,
 };
-use crate::backend::{Failure, hedge};
+use crate::{
+    backend::{Failure, hedge},
+    task::spawn,
+};
 
 /// How many locks one step takes at most: about two milliseconds of the server's time.
 const MOST: usize = 256;
@@ -118,7 +121,7 @@ impl Redis {
         if let Some(channel) = self.router.unheard(owner) {
             for connection in self.servers.current() {
                 let channel = channel.clone();
-                tokio::spawn(async move { connection.subscribe(&channel).await });
+                spawn(async move { connection.subscribe(&channel).await });
             }
         }
     }

@@ -22,6 +22,7 @@ use crate::{
         health::{Finding, Verdict},
     },
     clock::Clock,
+    task::spawn,
 };
 
 impl Redis {
@@ -38,9 +39,9 @@ impl Redis {
         let mut tasks = Vec::new();
         for connection in &connections {
             let (connection, config) = (Arc::clone(connection), self.config.clone());
-            tasks.push(tokio::spawn(async move {
-                examine(&connection, &config, false).await
-            }));
+            tasks.push(spawn(
+                async move { examine(&connection, &config, false).await },
+            ));
         }
         if let Some(sentinels) = Watch::new(&self.config) {
             findings.extend(sentinels.diagnose().await);
@@ -117,7 +118,7 @@ async fn replica_clocks(connection: &Connection, config: &Config) -> Vec<Finding
         .flat_map(redis::from_redis_value::<(String, u16, i64)>)
     {
         let replica = config.at(connection.address.with_host(&host, port));
-        tasks.push(tokio::spawn(async move {
+        tasks.push(spawn(async move {
             let finding = match replica.clock.within(limit, offset_of(&replica)).await {
                 Some(Ok((least, most))) => {
                     // Only the skew that latency cannot explain.

@@ -10,7 +10,7 @@ use super::{
     together::Deed,
     wire,
 };
-use crate::{backend::Failure, error::ErrorKind};
+use crate::{backend::Failure, error::ErrorKind, task::spawn};
 
 impl Redis {
     /// Gives up what `owner` has of `name`.
@@ -112,7 +112,7 @@ impl Redis {
         const TRIES: usize = 600;
         const PAUSE: Duration = Duration::from_millis(100);
         let (servers, clock) = (Arc::clone(&self.servers), self.config.clock.clone());
-        tokio::spawn(async move {
+        spawn(async move {
             for _ in 0..TRIES {
                 if servers.run(&call).await.is_ok() {
                     return;

@@ -33,7 +33,7 @@ use super::{
     script::{Call, DROP_FREE, TAKE_FREE},
     servers::Servers,
 };
-use crate::backend::Failure;
+use crate::{backend::Failure, task::spawn};
 
 /// How many calls are under way before more are gathered.
 const FEW: usize = 4;
@@ -81,7 +81,7 @@ type Answer = oneshot::Receiver<Result<u64, Fault>>;
 impl Together {
     pub(super) fn new(servers: &Arc<Servers>, prefix: &Prefix) -> Self {
         let (asks, asked) = mpsc::unbounded_channel();
-        tokio::spawn(gather(Arc::clone(servers), prefix.clone(), asked));
+        spawn(gather(Arc::clone(servers), prefix.clone(), asked));
         Self {
             servers: Arc::clone(servers),
             prefix: prefix.clone(),

@@ -19,7 +19,10 @@ use super::{
     round::{Limit, Round, absent},
     seat::Seat,
 };
-use crate::backend::{Failure, Sent, node::Vote};
+use crate::{
+    backend::{Failure, Sent, node::Vote},
+    task::spawn,
+};
 
 type Answer = Result<Vote, Failure>;
 
@@ -324,7 +327,7 @@ impl Loss {
                     owner: request.owner.clone(),
                     tell,
                 };
-                tokio::spawn(leave.until(async {}, at, Arc::clone(session)));
+                spawn(leave.until(async {}, at, Arc::clone(session)));
             }
         }
     }

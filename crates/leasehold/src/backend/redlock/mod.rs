@@ -15,7 +15,7 @@ use super::{
     Activity, Backend, Capabilities, Event, Events, Failure, Finding, Page,
     node::{Node, Unmarked},
 };
-use crate::clock::Clock;
+use crate::{clock::Clock, task::spawn};
 
 mod acquire;
 mod config;
@@ -64,21 +64,21 @@ impl Redlock {
             let (nodes, stop) = (Arc::clone(&nodes), stop.clone());
             let waiters = Arc::clone(&waiters);
             let supervised = Arc::clone(&nodes);
-            let task = tokio::spawn(async move {
+            let task = spawn(async move {
                 tokio::select! { biased;
                     () = stop.cancelled() => {}
                     () = nodes.attend_while_active(at, || waiters.listeners.tell(Event::Reconnected)) => {}
                     () = listening => {}
                 }
             });
-            tokio::spawn(async move {
+            spawn(async move {
                 if task.await.is_err_and(|error| error.is_panic()) {
                     supervised.abandon(at);
                 }
             });
         }
         let restoring = restore::run(Arc::clone(&nodes));
-        tokio::spawn(stop.clone().run_until_cancelled_owned(restoring));
+        spawn(stop.clone().run_until_cancelled_owned(restoring));
         let this = Self {
             nodes,
             waiters,

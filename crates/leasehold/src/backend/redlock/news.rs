@@ -13,7 +13,10 @@ use leasehold_core::{Instant, Name, Owner, quorum::pause};
 use tokio::sync::mpsc;
 
 use super::config::Settings;
-use crate::backend::{Event, common::listeners::Listeners, node::News};
+use crate::{
+    backend::{Event, common::listeners::Listeners, node::News},
+    task::spawn,
+};
 
 /// What separates those of one process who are told, so that they do not split the votes.
 const TURN: Duration = Duration::from_millis(1);
@@ -119,7 +122,7 @@ impl Waiters {
                     let waiters = self.free(&name, &by);
                     if !waiters.is_empty() {
                         let this = Arc::clone(&self);
-                        tokio::spawn(this.wake(name, by, waiters, settings.clone()));
+                        spawn(this.wake(name, by, waiters, settings.clone()));
                     }
                 }
                 News::Revoked(owner) => self.listeners.tell(Event::Revoked { owner }),

@@ -16,6 +16,7 @@ use super::{
 use crate::{
     backend::{Failure, Sent, hedge},
     error::ErrorKind,
+    task::spawn,
 };
 
 /// The answers of one node to all leases of a round.
@@ -91,7 +92,7 @@ pub(super) async fn round(nodes: &Arc<Nodes>, renewals: &[Renewal]) -> (Answers,
             None => break,
         }
     }
-    (poll.verdict(), tokio::spawn(poll.finish()))
+    (poll.verdict(), spawn(poll.finish()))
 }
 
 struct Poll {

@@ -26,6 +26,7 @@ use crate::{
     clock::Clock,
     error::ErrorKind,
     random::Random,
+    task::spawn_on,
 };
 
 /// Locks on a [`Register`].
@@ -165,7 +166,7 @@ impl<R: Register> RegisterStore<R> {
             listeners,
         });
         let (open, closed) = oneshot::channel();
-        shared.runtime.spawn(sweep(Arc::clone(&shared), closed));
+        spawn_on(&shared.runtime, sweep(Arc::clone(&shared), closed));
         Self {
             shared,
             _open: open,
@@ -400,11 +401,8 @@ impl<R: Register> Backend for RegisterStore<R> {
         let mut entries = Vec::new();
         for some in names.chunks(AT_A_TIME) {
             let names = some.iter().filter_map(|&name| Name::new(name).ok());
-            let reads = names.map(|name| {
-                self.shared
-                    .runtime
-                    .spawn(Arc::clone(&self.shared).status(name))
-            });
+            let reads = names
+                .map(|name| spawn_on(&self.shared.runtime, Arc::clone(&self.shared).status(name)));
             for read in reads.collect::<Vec<_>>() {
                 match read.await.unwrap_or_else(|_| Err(closed())) {
                     Ok(status) if status.is_free() && status.waiters.is_empty() => {}

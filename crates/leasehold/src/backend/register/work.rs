@@ -19,10 +19,13 @@ use super::{
     store::{Shared, closed},
     unwind::catch_panic,
 };
-use crate::backend::{
-    Event, Failure, Grant, Name, Request, Sent,
-    common::listeners::event,
-    hedge::{self, Context},
+use crate::{
+    backend::{
+        Event, Failure, Grant, Name, Request, Sent,
+        common::listeners::event,
+        hedge::{self, Context},
+    },
+    task::spawn_on,
 };
 
 /// How long to retry a write that others overtake. A slow store gets [`ROUND_TRIPS`] instead.
@@ -65,7 +68,7 @@ impl<R: Register> Shared<R> {
         self.line_up(calls);
         let (reply, answer) = oneshot::channel();
         let shared = Arc::clone(self);
-        self.runtime.spawn(async move {
+        spawn_on(&self.runtime, async move {
             let mut held = Vec::new();
             for (ready, done) in pauses {
                 let _ = ready.await;
@@ -83,8 +86,8 @@ impl<R: Register> Shared<R> {
     ) {
         self.names.push(calls, self.clock.now(), |name, worker| {
             match worker {
-                Worker::Calls => self.runtime.spawn(Arc::clone(self).serve(name)),
-                Worker::Repeats => self.runtime.spawn(Arc::clone(self).serve_repeats(name)),
+                Worker::Calls => spawn_on(&self.runtime, Arc::clone(self).serve(name)),
+                Worker::Repeats => spawn_on(&self.runtime, Arc::clone(self).serve_repeats(name)),
             };
         });
     }
@@ -226,8 +229,9 @@ impl<R: Register> Shared<R> {
     ) -> Result<Vec<Known<R::Version>>, Failure> {
         let look = |name| {
             let shared = Arc::clone(self);
-            self.runtime
-                .spawn(async move { catch_panic(shared.look(&name, opens)).await? })
+            spawn_on(&self.runtime, async move {
+                catch_panic(shared.look(&name, opens)).await?
+            })
         };
         let looks: Vec<_> = names.map(look).collect();
         let mut known = Vec::with_capacity(looks.len());

@@ -16,7 +16,7 @@ use super::{
     Activity, Backend, Capabilities, Event, Failure, Finding,
     line::{self, Line},
 };
-use crate::backend;
+use crate::{backend, task::spawn};
 
 mod config;
 mod failure;
@@ -61,7 +61,7 @@ impl ZooKeeper {
         let sessions = Arc::new(Sessions::open(config.clone()).await?);
         let line = transport::start(Arc::clone(&sessions), &config, config.clock.clone())?;
         let (listeners, stop) = (Arc::clone(&line.listeners), line.stop.clone());
-        tokio::spawn(async move {
+        spawn(async move {
             let tell = |change| match change {
                 Change::Over => listeners.tell(Event::SessionLost),
                 Change::Reconnected | Change::Replaced => listeners.tell(Event::Reconnected),

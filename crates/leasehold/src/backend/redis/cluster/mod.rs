@@ -17,7 +17,10 @@ use super::{
     push::Router,
     script::Call,
 };
-use crate::backend::{Failure, Sent, hedge::Context};
+use crate::{
+    backend::{Failure, Sent, hedge::Context},
+    task::spawn,
+};
 
 pub(super) mod slot;
 mod slot_map;
@@ -107,7 +110,7 @@ impl Cluster {
             Err(Failure::unavailable(message))
         })?;
         let stop = CancellationToken::new();
-        let watcher = tokio::spawn({
+        let watcher = spawn({
             let (slots, stop) = (Arc::clone(&slots), stop.clone());
             async move {
                 tokio::select! { biased; () = stop.cancelled() => {} () = slots.watch() => {} }
@@ -143,7 +146,7 @@ impl Cluster {
                     _ => Ok(connection),
                 }
             };
-            pings.push(tokio::spawn(async move { clock.within(limit, ping).await }));
+            pings.push(spawn(async move { clock.within(limit, ping).await }));
         }
         let (mut connections, mut causes, mut kind) = (Vec::new(), Vec::new(), None);
         for (node, ping) in nodes.iter().zip(pings) {

@@ -70,7 +70,7 @@ impl ConnectionManager {
             router: Arc::clone(&reconnector.router),
             _stop: stop.clone().drop_guard(),
         };
-        tokio::spawn(async move {
+        crate::task::spawn(async move {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}

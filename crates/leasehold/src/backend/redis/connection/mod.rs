@@ -42,6 +42,7 @@ use crate::{
         common::stall::{self, StallDetector},
     },
     clock::Clock,
+    task::spawn,
 };
 
 mod commands;
@@ -172,7 +173,7 @@ impl Connection {
         let stop = CancellationToken::new();
         this.listener = Some(sink.into());
         this.tasks.push(stop.clone().drop_guard());
-        tokio::spawn(read(stream, Arc::clone(router), this.broken.clone(), stop));
+        spawn(read(stream, Arc::clone(router), this.broken.clone(), stop));
         Ok(this)
     }
 

@@ -13,10 +13,13 @@ use tokio::{
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::backend::{
-    Failure,
-    common::{net, stall::StallDetector},
-    redis::{config::Config, failure, topology::Address},
+use crate::{
+    backend::{
+        Failure,
+        common::{net, stall::StallDetector},
+        redis::{config::Config, failure, topology::Address},
+    },
+    task::spawn,
 };
 
 /// A socket, or whatever stands in for one.
@@ -87,7 +90,7 @@ impl RawConnection {
             let (inner, driver) = opened.await?;
             let stop = CancellationToken::new();
             let stopped = stop.clone().cancelled_owned();
-            tokio::spawn(async move {
+            spawn(async move {
                 tokio::select! { biased; () = stopped => {} () = driver => {} }
             });
             let driver = stop.drop_guard();

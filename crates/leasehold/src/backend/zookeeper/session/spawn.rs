@@ -26,7 +26,7 @@ struct Tokio<T>(T);
 impl<T: Clone + Send + 'static> Spawn for Tokio<T> {
     fn spawn(&self, task: Task) {
         let (future, kept) = (Box::into_pin(task.future), self.0.clone());
-        tokio::spawn(async move {
+        crate::task::spawn(async move {
             future.await;
             drop(kept);
         });
