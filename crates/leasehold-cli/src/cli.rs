@@ -188,6 +188,8 @@ pub(crate) enum Command {
     Completions(Completions),
     /// Write man pages into a directory
     Man(Man),
+    /// Copy this program into a directory, as from an init container
+    Install(Install),
 }
 
 #[derive(Args, Clone, Copy, Debug)]
@@ -321,6 +323,12 @@ pub(crate) struct Man {
     pub(crate) dir: PathBuf,
 }
 
+#[derive(Args, Debug)]
+pub(crate) struct Install {
+    /// Target directory
+    pub(crate) dir: PathBuf,
+}
+
 impl Command {
     /// Whether it has data to print that could be JSON.
     pub(crate) const fn has_data(&self) -> bool {
@@ -337,6 +345,7 @@ impl Command {
                 | Self::Fence(_)
                 | Self::Completions(_)
                 | Self::Man(_)
+                | Self::Install(_)
         )
     }
 

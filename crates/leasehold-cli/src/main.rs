@@ -114,6 +114,7 @@ fn dispatch(cli: Cli, talk: &Talk) -> Result<Exit, Problem> {
         Command::Fence(args) => commands::fence::run(&args),
         Command::Completions(args) => commands::completions::run(&args),
         Command::Man(args) => commands::man::run(&args),
+        Command::Install(args) => commands::install::run(&args),
         Command::Schedule(args) => commands::schedule::run(&args, &global, talk),
         command => {
             signals::settle();

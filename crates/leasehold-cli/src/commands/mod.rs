@@ -9,6 +9,7 @@ use crate::{
 pub(crate) mod completions;
 pub(crate) mod crontab;
 pub(crate) mod fence;
+pub(crate) mod install;
 pub(crate) mod man;
 pub(crate) mod schedule;
 
@@ -68,5 +69,6 @@ pub(crate) async fn run_async(
         Command::Fence(args) => fence::run(&args),
         Command::Completions(args) => completions::run(&args),
         Command::Man(args) => man::run(&args),
+        Command::Install(args) => install::run(&args),
     }
 }

@@ -19,6 +19,7 @@ mod file;
 mod guard;
 mod hold;
 mod input;
+mod install;
 mod jobs;
 mod kit;
 mod leases;
