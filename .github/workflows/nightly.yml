@@ -46,7 +46,7 @@ jobs:
           init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - if: matrix.task == 'ci'
-        run: cargo install --locked cargo-deny cargo-semver-checks
+        run: cargo install --locked cargo-deny cargo-semver-checks && cargo install --locked cargo-about --features cli
       # The deep tier builds etcd, and runs other languages' lock libraries against ours.
       - if: matrix.task != 'ci'
         uses: actions/setup-go@v5

@@ -10,7 +10,15 @@ permissions:
   contents: read
 
 jobs:
+  check:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+      - if: github.ref_type == 'tag'
+        run: cargo xtask release --check "$GITHUB_REF_NAME"
+
   dist:
+    needs: check
     strategy:
       fail-fast: false
       matrix:
@@ -30,11 +38,6 @@ jobs:
       - uses: ./.github/actions/setup
         id: setup
       - run: cargo xtask dist --target ${{ matrix.target }} --test ${{ steps.setup.outputs.store }}
-      # Every target writes the sdist and the main npm package, and only one copy may be merged.
-      - if: matrix.target != 'x86_64-unknown-linux-gnu'
-        shell: bash
-        working-directory: target/packages/${{ matrix.target }}
-        run: rm leasehold-*[0-9].tar.gz npm/leasehold-[0-9]*.tgz
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.target }}
@@ -42,17 +45,18 @@ jobs:
           if-no-files-found: error
 
   publish:
-    if: github.ref_type == 'tag'
-    needs: dist
+    # A target that has failed withholds only its own files.
+    if: ${{ !cancelled() && github.ref_type == 'tag' && needs.check.result == 'success' }}
+    needs: [check, dist]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
     steps:
       - uses: actions/checkout@v4
+      - uses: ./.github/actions/setup
       - uses: actions/download-artifact@v4
         with:
           path: target/packages
-          merge-multiple: true
       - run: cargo xtask release "$GITHUB_REF_NAME"
         env:
           GH_TOKEN: ${{ github.token }}

@@ -1,11 +1,19 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<project xmlns="http://maven.apache.org/POM/4.0.0">
+<project xmlns="http://maven.apache.org/POM/4.0.0" child.project.url.inherit.append.path="false">
   <modelVersion>4.0.0</modelVersion>
   <groupId>dev.leasehold</groupId>
   <artifactId>leasehold-parent</artifactId>
   <version>0.1.4</version>
   <packaging>pom</packaging>
   <description>Distributed locks with fencing tokens, for Java and Kotlin</description>
+  <url>${leasehold.repository}</url>
+  <scm child.scm.url.inherit.append.path="false" child.scm.connection.inherit.append.path="false">
+    <url>${leasehold.repository}</url>
+    <connection>${leasehold.scm}</connection>
+  </scm>
+  <developers>
+    <developer><name>The Leasehold contributors</name><url>${leasehold.repository}</url></developer>
+  </developers>
 
   <licenses>
     <license><name>MIT</name></license>
@@ -24,6 +32,9 @@
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
     <!-- Where `cargo xtask` puts the native libraries, in a folder for each platform. -->
     <leasehold.natives>${maven.multiModuleProjectDirectory}/../../target/java/natives</leasehold.natives>
+    <!-- `cargo xtask` sets these from `repository` in Cargo.toml. -->
+    <leasehold.repository/>
+    <leasehold.scm/>
     <!-- JUnit tags. The deep tier passes -Dleasehold.skip=none. -->
     <leasehold.skip>deep</leasehold.skip>
     <h2.version>2.5.252</h2.version>
@@ -61,6 +72,14 @@
   </dependencies>
 
   <build>
+    <resources>
+      <resource><directory>src/main/resources</directory></resource>
+      <resource>
+        <directory>../../..</directory>
+        <includes><include>LICENSE-*</include></includes>
+        <targetPath>META-INF</targetPath>
+      </resource>
+    </resources>
     <pluginManagement>
       <plugins>
         <plugin><artifactId>maven-clean-plugin</artifactId><version>3.5.0</version></plugin>
@@ -174,7 +193,7 @@
           </plugin>
           <plugin>
             <artifactId>maven-source-plugin</artifactId>
-            <configuration><excludeResources>true</excludeResources></configuration>
+            <configuration><excludes><exclude>*/*leasehold_jvm*</exclude></excludes></configuration>
             <executions><execution><goals><goal>jar-no-fork</goal></goals></execution></executions>
           </plugin>
           <plugin>

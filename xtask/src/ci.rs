@@ -5,7 +5,7 @@ use std::{fs, process::Command};
 use anyhow::{Context, Result};
 
 use crate::{
-    bindings, dist, java, released, test,
+    bindings, dist, java, licences, released, test,
     workspace::{cargo, root, run as run_command},
 };
 
@@ -48,6 +48,7 @@ pub(crate) fn run() -> Result<()> {
     run_command(&mut documents)?;
     platforms()?;
     dependencies()?;
+    licences::write_notices(true)?;
     packages()?;
     compatibility()?;
     test::run(&[])

@@ -15,7 +15,7 @@ use anyhow::{Context, Result, bail};
 use crate::{
     bindings::{build_debug, emptied, shared_library},
     servers,
-    workspace::{cargo, root, run},
+    workspace::{cargo, repository, root, run},
 };
 
 /// Writes each module's class path to its `target/classpath`.
@@ -78,6 +78,10 @@ pub(crate) fn maven() -> Result<Command> {
     // Not `--quiet`, which hides the warnings that `-Werror` fails on.
     command.args(["--batch-mode", "--no-transfer-progress"]);
     command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
+    if let Some(url) = repository() {
+        command.arg(format!("-Dleasehold.repository={url}"));
+        command.arg(format!("-Dleasehold.scm=scm:git:{url}.git"));
+    }
     Ok(command)
 }
 
@@ -104,8 +108,8 @@ pub(crate) fn copy_library(library: &Path, folder: &Path, platform: &str) -> Res
 }
 
 fn build_optimized(stores: &str) -> Result<()> {
-    let build = ["build", "--profile=source", "--package=leasehold-jvm"];
-    run(cargo().args(build).args(features(stores)?))?;
+    let build = "build --locked --profile=source --package=leasehold-jvm";
+    run(cargo().args(build.split(' ')).args(features(stores)?))?;
     stage(&library("source"))
 }
 

@@ -21,7 +21,8 @@
 //! | `java [install\|lint]` | builds the Java package in place, installs it for Maven, or checks it |
 //! | `dist [cli] [python] [node] [java]` | the packages of this machine, in `target/packages` |
 //! | `dist --target TARGET [--test]` | the same for a given platform: see `docs/platforms.md` |
-//! | `release TAG` | drafts a GitHub release from the files in `target/packages` |
+//! | `release [--check] TAG` | drafts a GitHub release from `target/packages`, or only checks the settings |
+//! | `notices` | rewrites `THIRD-PARTY-NOTICES.txt` |
 //! | `gen [--check]` | rewrites, or checks, what documents say about the code |
 //!
 //! # Where tests find servers
@@ -44,6 +45,7 @@ mod dist;
 mod fuzz;
 mod generate;
 mod java;
+mod licences;
 mod model;
 #[cfg(test)]
 mod neighbours;
@@ -81,6 +83,8 @@ fn main() -> ExitCode {
         ["java", "install"] => java::install(),
         ["java", "lint"] => java::lint(),
         ["dist", ref rest @ ..] => dist::run(rest),
+        ["notices"] => licences::write_notices(false),
+        ["release", "--check", tag] => dist::check_release(tag),
         ["release", tag] => dist::release(tag),
         ["bench", ref rest @ ..] => bench::run(rest),
         ["gen"] => generate::run(false),
@@ -131,5 +135,6 @@ usage: cargo xtask test [--deep] [--posix] [--skip=TEXT] [STORE|cli|python|node|
        cargo xtask java [install|lint]
        cargo xtask dist [cli] [python] [node] [java]
        cargo xtask dist --target TARGET... [--url URL] [--test]
-       cargo xtask release TAG
+       cargo xtask release [--check] TAG
+       cargo xtask notices
        cargo xtask gen [--check]";

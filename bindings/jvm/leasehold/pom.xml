@@ -71,7 +71,7 @@
       </resource>
       <resource>
         <directory>../../..</directory>
-        <includes><include>LICENSE-*</include></includes>
+        <includes><include>LICENSE-*</include><include>THIRD-PARTY-NOTICES.txt</include></includes>
         <targetPath>META-INF</targetPath>
       </resource>
     </resources>

@@ -66,6 +66,9 @@ class Install(unittest.TestCase):
         said = self.shell(f"{cli} -q run other -- sh -c '{script}' || echo $?", folder="kept")
         self.assertIn("kept\n7\n", said)
 
+    def check_licences(self, folder):
+        self.shell(f"cd {folder}; ls LICENSE-APACHE LICENSE-MIT THIRD-PARTY-NOTICES.txt")
+
     def without_toolchain(self):
         """A PATH with every program but Cargo and the C compiler."""
         (folder := self.folder / "path").mkdir()
@@ -98,9 +101,12 @@ class Python(Install):
 
     def test_the_sdist_builds(self):
         self.clone()
-        self.shell("venv/bin/pip install build; venv/bin/python -m build --sdist -o . clone")
+        self.shell("venv/bin/pip install build")
+        self.shell("venv/bin/python -m build --sdist -o inner clone/bindings/python")
+        self.shell("venv/bin/python -m build --sdist -o . clone; cmp inner/* leasehold-*.tar.gz")
         self.shell("rm -rf clone; venv/bin/pip install --no-cache-dir leasehold-*.tar.gz")
         self.check("venv/bin/python job.py", "venv/bin/leasehold")
+        self.check_licences("venv/lib/*/site-packages/leasehold-*.dist-info/licenses")
 
     def test_errors_name_the_remedy(self):
         install = f"venv/bin/pip install '{GIT}#subdirectory=bindings/python'"
@@ -114,6 +120,7 @@ class Node(Install):
     def test_npm_from_git(self):
         self.shell(f"npm install '{GIT}'")
         self.check("node job.mjs", "npx leasehold")
+        self.check_licences("node_modules/leasehold")
         self.assertEqual(list(self.locked()), ["", "node_modules/leasehold"])
         script = """
             for (const name of ['index', 'fence', 'testing']) {

@@ -13,7 +13,10 @@ use std::{
 
 use anyhow::{Context, Result};
 
-pub(crate) use self::pack::{Contents, copy_files, glibc_minor_version, pack, remove_files};
+pub(crate) use self::{
+    npm::pack_for_registry,
+    pack::{Contents, copy, copy_files, glibc_minor_version, pack, remove_files},
+};
 use crate::{
     servers,
     workspace::{cargo, read, root, run},
@@ -21,6 +24,7 @@ use crate::{
 
 mod npm;
 mod pack;
+mod wheel;
 
 /// The folder of a virtual environment's programs.
 const SCRIPTS: &str = if EXE_SUFFIX.is_empty() {

@@ -14,8 +14,8 @@ use super::{
     pack::{VERSION, copy},
 };
 use crate::{
-    dist,
-    workspace::{read, root, run},
+    dist, licences,
+    workspace::{read, repository, root, run},
 };
 
 /// Writes the self-contained tarball to `output`, and returns its path. The two for a registry go
@@ -28,14 +28,31 @@ pub(super) fn pack(
 ) -> Result<PathBuf> {
     let registry = emptied(output.join("npm"))?;
     Package::for_platform(addon, cli, platform)?.pack(&registry)?;
-    Package::for_registry()?.pack(&registry)?;
+    pack_for_registry(dist::node_platforms(), &registry)?;
     let mut package = Package::javascript()?.only_on(platform)?;
     package.add(addon, &format!("dist/leasehold.{platform}.node"))?;
     if let Some(cli) = cli {
         package.add_command(cli)?;
     }
-    package.pack(output)?;
-    Ok(output.join(format!("leasehold-{VERSION}.tgz")))
+    package.pack(output)
+}
+
+/// Writes the package `leasehold` for a registry, which depends on those of `platforms`.
+pub(crate) fn pack_for_registry(
+    platforms: impl Iterator<Item = String>,
+    output: &Path,
+) -> Result<PathBuf> {
+    let mut package = Package::javascript()?;
+    package.add_command(&root().join("packaging/npm-launcher"))?;
+    for platform in platforms {
+        let name = format!("@leasehold/{platform}");
+        // Node.js tries this name when the loader asks for the addon's.
+        let shim = format!("dist/leasehold.{platform}.node.js");
+        let text = format!("module.exports = require('{name}')\n");
+        fs::write(package.tree.join(shim), text)?;
+        package.manifest["optionalDependencies"][name] = json!(VERSION);
+    }
+    package.pack(output)
 }
 
 /// An unpacked package.
@@ -45,15 +62,20 @@ struct Package {
 }
 
 impl Package {
-    /// The licences, and these fields of the source's manifest.
+    /// The licences, the links, and these fields of the source's manifest.
     fn new(fields: &str) -> Result<Self> {
         let source = manifest("bindings/node/package.json")?;
         let fields = fields.split(' ').map(|it| (it, source[it].clone()));
-        let package = Self {
+        let mut package = Self {
             tree: emptied(root().join("target/unpacked/npm"))?,
             manifest: fields.collect(),
         };
-        for name in ["LICENSE-APACHE", "LICENSE-MIT"] {
+        if let Some(url) = repository() {
+            // The registry derives the homepage and the issue tracker from it.
+            package.manifest["repository"] =
+                json!({ "type": "git", "url": format!("git+{url}.git") });
+        }
+        for name in licences::FILES {
             package.add(&root().join(name), name)?;
         }
         Ok(package)
@@ -71,26 +93,13 @@ impl Package {
         Ok(package)
     }
 
-    fn for_registry() -> Result<Self> {
-        let mut package = Self::javascript()?;
-        package.add_command(&root().join("packaging/npm-launcher"))?;
-        for platform in dist::node_platforms() {
-            let name = format!("@leasehold/{platform}");
-            // Node.js tries this name when the loader asks for the addon's.
-            let shim = format!("dist/leasehold.{platform}.node.js");
-            let text = format!("module.exports = require('{name}')\n");
-            fs::write(package.tree.join(shim), text)?;
-            package.manifest["optionalDependencies"][name] = json!(VERSION);
-        }
-        Ok(package)
-    }
-
     fn for_platform(addon: &Path, cli: Option<&Path>, platform: &str) -> Result<Self> {
         let mut package = Self::new("version license engines")?.only_on(platform)?;
         let manifest = &mut package.manifest;
         manifest["name"] = json!(format!("@leasehold/{platform}"));
         manifest["description"] = json!(format!("The native parts of leasehold for {platform}"));
         manifest["main"] = json!("leasehold.node");
+        manifest["publishConfig"] = json!({ "access": "public" });
         // pnpm and Yarn keep only the files of `bin` executable, and Yarn must not leave it zipped.
         manifest["preferUnplugged"] = json!(true);
         if cli.is_some() {
@@ -122,15 +131,14 @@ impl Package {
         self.add(program, "bin/leasehold")
     }
 
-    fn pack(self, output: &Path) -> Result<()> {
+    fn pack(self, output: &Path) -> Result<PathBuf> {
         let Self { tree, manifest } = self;
         fs::write(tree.join("package.json"), format!("{manifest:#}\n"))?;
         let mut npm = node("npm")?;
-        read(
-            npm.args(["pack", "--pack-destination"])
-                .args([output, &tree]),
-        )
-        .map(drop)
+        npm.args(["pack", "--pack-destination"]);
+        let tarball = output.join(read(npm.args([output, &tree]))?.trim());
+        licences::check(&tarball, &licences::FILES)?;
+        Ok(tarball)
     }
 }
 
@@ -148,7 +156,8 @@ mod tests {
         inner.as_object_mut().unwrap().remove("devDependencies");
         assert_eq!(inner["version"], VERSION);
         let outer = manifest("package.json").unwrap().to_string();
-        let outer = outer.replace(",\"bindings/node/source\"", "");
+        let only_outer = r#","bindings/node/source","LICENSE-*","THIRD-PARTY-NOTICES.txt""#;
+        let outer = outer.replace(only_outer, "");
         let outer = outer.replace("\"bindings/node/source", "\"dist");
         let outer = outer.replace("/bindings/node/source", "/dist");
         assert_eq!(outer.replace("bindings/node/", ""), inner.to_string());

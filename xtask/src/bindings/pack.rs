@@ -8,9 +8,8 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use serde_json::json;
 
-use super::{Language, create_environment, node, node_platform, npm, python};
+use super::{Language, create_environment, node, node_platform, npm, wheel};
 use crate::{
     servers,
     workspace::{read, root},
@@ -35,7 +34,7 @@ impl Contents {
     /// the self-contained tarball.
     pub(crate) fn pack(&self, output: &Path) -> Result<(PathBuf, PathBuf)> {
         let cli = self.cli.as_deref();
-        let wheel = wheel(&self.module, cli, &self.wheel_platform, output)?;
+        let wheel = wheel::pack(&self.module, cli, &self.wheel_platform, output)?;
         let tarball = npm::pack(&self.addon, cli, &self.node_platform, output)?;
         Ok((wheel, tarball))
     }
@@ -52,7 +51,7 @@ pub(crate) fn pack(language: Language, profile: &str, cli: &Path) -> Result<()> 
             // A static CLI refers to no glibc.
             let glibc = glibc_minor_version(&module)?.max(glibc_minor_version(cli).unwrap_or(0));
             let platform = format!("manylinux_2_{glibc}_{ARCH}");
-            wheel(&module, Some(cli), &platform, &output)?
+            wheel::pack(&module, Some(cli), &platform, &output)?
         }
         Language::Node => {
             remove_files(&output, ".tgz")?;
@@ -64,20 +63,6 @@ pub(crate) fn pack(language: Language, profile: &str, cli: &Path) -> Result<()> 
     let installed = install(language, &home, &package);
     fs::remove_dir_all(&home)?;
     installed.map(|()| println!("{}", package.display()))
-}
-
-/// Writes the wheel, and the sdist beside it.
-fn wheel(module: &Path, cli: Option<&Path>, platform: &str, output: &Path) -> Result<PathBuf> {
-    let parts = json!({ "module": module, "cli": cli, "platform": platform });
-    let mut hatchling = python();
-    hatchling.env("LEASEHOLD_PREBUILT", parts.to_string());
-    hatchling.current_dir(root());
-    read(
-        hatchling
-            .args(["-m", "hatchling", "build", "-d"])
-            .arg(output),
-    )?;
-    Ok(output.join(format!("leasehold-{VERSION}-cp311-abi3-{platform}.whl")))
 }
 
 /// The newest version of glibc 2 that `file` refers to.
@@ -139,25 +124,8 @@ pub(crate) fn copy_files(folder: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn copy(from: &Path, to: &Path) -> Result<()> {
+pub(crate) fn copy(from: &Path, to: &Path) -> Result<()> {
     fs::create_dir_all(to.parent().context("no folder")?)?;
     fs::copy(from, to).with_context(|| format!("cannot copy {}", from.display()))?;
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn both_python_manifests_describe_the_same_package() {
-        let package = |path| {
-            let text = fs::read_to_string(root().join(path)).unwrap();
-            let text = text.replace("bindings/python/", "").replace("../../", "");
-            let end = text.find("\n[tool.ruff]").unwrap_or(text.len());
-            text[text.find("[build-system]").unwrap()..end].to_owned()
-        };
-        let (outer, inner) = ("pyproject.toml", "bindings/python/pyproject.toml");
-        assert_eq!(package(outer), package(inner));
-    }
 }

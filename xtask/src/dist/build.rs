@@ -47,7 +47,7 @@ pub(super) fn prepare(target: Target) -> Result<Command> {
             command.env("LIBNODE_PATH", tools::empty_libnode()?);
         }
     }
-    command.args(["build", "--profile", "dist", "--all-features"]);
+    command.args(["build", "--locked", "--profile=dist", "--all-features"]);
     command.args(["--target", target.triple]);
     if !target.is_windows() {
         command.args(["-p", "leasehold-cli"]);

@@ -6,9 +6,13 @@ use std::{
     process::Command,
 };
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 
-use crate::workspace::{read, root, run as run_command};
+use super::target::short_arch;
+use crate::{
+    licences,
+    workspace::{read, repository, root, run as run_command},
+};
 
 /// Makes the command that runs a program of the package's architecture.
 type Launch<'a> = &'a dyn Fn(&Path) -> Command;
@@ -29,17 +33,17 @@ fn package(dist: &Path, program: &Path, arch: &str, launch: Launch<'_>) -> Resul
         Ok(fs::write(path, content)?)
     };
     let own = |name: &str| fs::read(root().join(name)).with_context(|| name.to_owned());
-    let architecture = match arch {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => bail!("Debian's name for {other} is not known here"),
-    };
+    let architecture = short_arch(arch)?;
     let version = env!("CARGO_PKG_VERSION");
     let control = String::from_utf8(own("packaging/control")?)?;
     let control = control
         .replace("VERSION", version)
         .replace("ARCHITECTURE", architecture);
-    put("DEBIAN/control", control.as_bytes())?;
+    let homepage = repository().map(|url| format!("Homepage: {url}\n"));
+    put(
+        "DEBIAN/control",
+        (control + &homepage.unwrap_or_default()).as_bytes(),
+    )?;
     put("DEBIAN/conffiles", b"/etc/default/leasehold\n")?;
     put("etc/default/leasehold", &own("packaging/default")?)?;
     let rules = own("packaging/leasehold.rules.yml")?;
@@ -69,8 +73,11 @@ fn package(dist: &Path, program: &Path, arch: &str, launch: Launch<'_>) -> Resul
     let pages = tree.join("usr/share/man/man1");
     fs::create_dir_all(&pages)?;
     run_command(launch(program).arg("man").arg(&pages))?;
-    let licences = [own("LICENSE-MIT")?, own("LICENSE-APACHE")?].join(&b'\n');
-    put("usr/share/doc/leasehold/copyright", &licences)?;
+    let texts: Vec<_> = licences::FILES
+        .map(own)
+        .into_iter()
+        .collect::<Result<_>>()?;
+    put("usr/share/doc/leasehold/copyright", &texts.join(&b'\n'))?;
     put("usr/share/doc/leasehold/changelog", &own("CHANGELOG.md")?)?;
     let package = dist.join(format!("leasehold_{version}_{architecture}.deb"));
     let mut make = Command::new("dpkg-deb");
@@ -100,6 +107,11 @@ fn check_package(dist: &Path, package: &Path, launch: Launch<'_>) -> Result<()> 
     ensure!(
         pages.join("leasehold-run.1").exists(),
         "there is no page about run"
+    );
+    let copyright = fs::read_to_string(installed.join("usr/share/doc/leasehold/copyright"))?;
+    ensure!(
+        copyright.contains("tokio"),
+        "there are no third-party notices"
     );
     fs::remove_dir_all(installed)?;
     Ok(())

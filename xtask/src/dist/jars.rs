@@ -10,13 +10,21 @@ use anyhow::{Context, Result};
 
 use super::{VERSION, tools::program};
 use crate::{
-    bindings::emptied,
+    bindings::{copy, emptied},
     java::{self, copy_library, maven},
+    licences,
     workspace::{read, root, run},
 };
 
 /// Where a jar has its native libraries.
 const NATIVES: &str = "META-INF/leasehold";
+
+/// The published modules. Only the first has native libraries.
+pub(super) const MODULES: [&str; 3] = [
+    "leasehold",
+    "leasehold-shedlock",
+    "leasehold-spring-boot-starter",
+];
 
 /// Packs and tries the library that `dist` has built for this machine.
 pub(super) fn pack_local() -> Result<()> {
@@ -29,7 +37,8 @@ pub(super) fn pack_local() -> Result<()> {
     Ok(())
 }
 
-/// Builds every module without native libraries, and copies the jars to `target/packages`.
+/// Builds every module without native libraries, and copies the jars and POMs to
+/// `target/packages`.
 pub(super) fn build() -> Result<()> {
     let (folder, output) = (emptied(folder())?, root().join("target/packages"));
     fs::create_dir_all(&output)?;
@@ -46,11 +55,15 @@ pub(super) fn build() -> Result<()> {
     ));
     maven.arg(format!("-DoutputDirectory={}", folder.display()));
     run(maven.args(["-DincludeArtifactIds=slf4j-api", "-Dmdep.stripVersion"]))?;
-    for module in fs::read_dir(root().join("bindings/jvm"))? {
-        let built = fs::read_dir(module?.path().join("target/release"));
-        for file in built.into_iter().flatten().flatten() {
-            if file.path().extension().is_some_and(|it| it == "jar") {
-                fs::copy(file.path(), output.join(file.file_name()))?;
+    for module in MODULES {
+        let built = root().join(format!("bindings/jvm/{module}/target/release"));
+        let pom = output.join(format!("{module}-{VERSION}.pom"));
+        fs::copy(built.join(".flattened-pom.xml"), pom)?;
+        for classifier in ["", "-sources", "-javadoc"] {
+            let name = format!("{module}-{VERSION}{classifier}.jar");
+            fs::copy(built.join(&name), output.join(&name))?;
+            if classifier != "-javadoc" {
+                licences::check(&output.join(name), &licences::FILES[..2])?;
             }
         }
     }
@@ -85,6 +98,21 @@ pub(super) fn combine(jars: &[PathBuf]) -> Result<String> {
     Ok(format!("{} has {megabytes:.1} MB\n", all.display()))
 }
 
+/// After [`combine`], lays out every module and the `jars` of single platforms as a Maven repository.
+pub(super) fn lay_out(jars: &[PathBuf], repository: &Path) -> Result<()> {
+    let suffixes = [".pom", ".jar", "-sources.jar", "-javadoc.jar"];
+    for module in MODULES {
+        let built =
+            suffixes.map(|it| root().join(format!("target/packages/{module}-{VERSION}{it}")));
+        let classified = jars.iter().filter(|_| module == MODULES[0]);
+        let folder = repository.join(format!("dev/leasehold/{module}/{VERSION}"));
+        for file in built.iter().chain(classified) {
+            copy(file, &folder.join(file.file_name().context("no name")?))?;
+        }
+    }
+    Ok(())
+}
+
 /// Makes `java` run the shared counter with the default jar. It takes `URL FILE ROUNDS`.
 pub(super) fn counter(mut java: Command, is_windows: bool) -> Command {
     let entries = [".", "leasehold.jar", "slf4j-api.jar"];
@@ -104,6 +132,7 @@ fn extend(base: &Path, contents: &Path, jar: PathBuf) -> Result<PathBuf> {
             .arg(&jar)
             .arg(NATIVES),
     )?;
+    licences::check(&jar, &licences::FILES)?;
     Ok(jar)
 }
 

@@ -1,4 +1,5 @@
-//! What installs without Rust: the CLI, a Debian package, a wheel, an npm tarball and jars.
+//! What installs without Rust: the CLI, a Debian package, a container image, a wheel, an npm
+//! tarball and jars.
 
 use std::{
     env::consts::ARCH,
@@ -16,16 +17,21 @@ use self::{
     runner::Runner,
     target::{System, Target},
 };
-pub(crate) use self::{release::release, target::node_platforms, tools::zigbuild};
+pub(crate) use self::{
+    release::{check_release, release},
+    target::{node_platforms, triples},
+    tools::zigbuild,
+};
 use crate::{
     bindings::{self, Contents, Language, emptied},
-    servers,
+    licences, servers,
     workspace::{cargo, root, run as run_command},
 };
 
 mod build;
 mod counter;
 mod debian;
+mod image;
 mod install;
 mod jars;
 mod prerequisites;
@@ -73,7 +79,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     }
     languages.iter().try_for_each(|it| it.install_tools())?;
     let mut build = cargo();
-    build.args(["build", "--profile", "dist", "--all-features"]);
+    build.args(["build", "--locked", "--profile=dist", "--all-features"]);
     build.args(languages.iter().flat_map(|it| ["-p", it.package()]));
     build.args(has_java.then_some("--package=leasehold-jvm"));
     // The wheel and the tarball include the CLI.
@@ -84,15 +90,21 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     has_java.then(jars::pack_local).unwrap_or(Ok(()))
 }
 
-/// Makes the static binary and the Debian package, and returns the binary's path.
+/// Makes the static binary, the Debian package and the image, and returns the binary's path.
 fn static_cli() -> Result<PathBuf> {
     let dist = root().join("target/packages");
     fs::create_dir_all(&dist)?;
     bindings::remove_files(&dist, ".deb")?;
+    bindings::remove_files(&dist, ".oci.tar")?;
     let target = format!("{ARCH}-unknown-linux-musl");
     run_command(Command::new("rustup").args(["target", "add", &target]))?;
     let mut build = cargo();
-    build.args(["build", "--profile", "dist", "--package", "leasehold-cli"]);
+    build.args([
+        "build",
+        "--locked",
+        "--profile=dist",
+        "--package=leasehold-cli",
+    ]);
     // Only the packages gain from a faster library.
     build.args(["--config", "profile.dist.package.leasehold.opt-level='s'"]);
     run_command(build.args(["--all-features", "--target", &target]))?;
@@ -105,7 +117,10 @@ fn static_cli() -> Result<PathBuf> {
     );
     build::check_static(&program)?;
     let package = debian::make(&dist, &program, ARCH, &|it| Command::new(it))?;
-    println!("{}\n{}", program.display(), package.display());
+    let image = image::make(&dist, &program, ARCH)?;
+    for file in [&program, &package, &image] {
+        println!("{}", file.display());
+    }
     Ok(program)
 }
 
@@ -196,6 +211,7 @@ impl<'a> Options<'a> {
 struct Packages {
     archive: Option<PathBuf>,
     debian: Option<PathBuf>,
+    image: Option<PathBuf>,
     wheel: PathBuf,
     tarball: PathBuf,
     jar: PathBuf,
@@ -207,6 +223,7 @@ impl Packages {
         let files = [
             (self.archive.as_ref(), runner.runs_cli()),
             (self.debian.as_ref(), runner.runs_cli()),
+            (self.image.as_ref(), false),
             (Some(&self.wheel), runner.python().is_some()),
             (Some(&self.tarball), runner.node().is_some()),
             (Some(&self.jar), runner.java().is_some()),
@@ -231,13 +248,16 @@ fn pack(runner: &Runner, contents: &Contents) -> Result<Packages> {
     fs::rename(plain, &tarball)?;
     let cli = contents.cli.as_deref();
     let archive = cli.map(|cli| archive(target, cli, &output));
+    let static_cli = cli.filter(|_| target.system == System::Musl);
+    let image = static_cli.map(|cli| image::make(&output, cli, target.arch));
     // The CLI itself writes the package's manual pages.
-    let debian = cli
-        .filter(|_| target.system == System::Musl && runner.runs_cli())
+    let debian = static_cli
+        .filter(|_| runner.runs_cli())
         .map(|cli| debian::make(&output, cli, target.arch, &|it| runner.cli(it)));
     Ok(Packages {
         archive: archive.transpose()?,
         debian: debian.transpose()?,
+        image: image.transpose()?,
         wheel,
         tarball,
         jar: jars::pack(
@@ -250,13 +270,18 @@ fn pack(runner: &Runner, contents: &Contents) -> Result<Packages> {
 
 /// The CLI and its licences.
 fn archive(target: Target, cli: &Path, output: &Path) -> Result<PathBuf> {
-    let archive = output.join(format!("leasehold-{VERSION}-{}.tar.gz", target.triple));
+    let archive = output.join(archive_name(target.triple));
     let mut tar = Command::new("tar");
     tar.arg("-czf").arg(&archive);
     tar.arg("-C").arg(cli.parent().context("no folder")?);
     tar.args(["leasehold", "-C"]).arg(root());
-    run_command(tar.args(["LICENSE-APACHE", "LICENSE-MIT"]))?;
+    run_command(tar.args(licences::FILES))?;
+    licences::check(&archive, &licences::FILES)?;
     Ok(archive)
+}
+
+fn archive_name(triple: &str) -> String {
+    format!("leasehold-{VERSION}-{triple}.tar.gz")
 }
 
 #[cfg(test)]

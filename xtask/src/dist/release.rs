@@ -1,53 +1,174 @@
 //! Drafts a GitHub release, which a maintainer then reviews and publishes.
 
-use std::{fs, process::Command};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use anyhow::{Result, ensure};
 
-use super::{VERSION, jars, target::java_platforms};
-use crate::workspace::{read, root, run};
+use super::{
+    VERSION, jars,
+    target::{self, Target},
+};
+use crate::{
+    bindings::{self, Language, copy, emptied},
+    workspace::{read, repository, root, run},
+};
 
 const CHECKSUMS: &str = "SHA256SUMS";
 
-/// Uploads the files directly in `target/packages`, with their checksums.
-pub(crate) fn release(tag: &str) -> Result<()> {
+/// Fails on what would otherwise be noticed only after the builds.
+pub(crate) fn check_release(tag: &str) -> Result<()> {
     ensure!(
         tag.strip_prefix('v') == Some(VERSION),
         "the tag is {tag}, but Cargo.toml has the version {VERSION}"
     );
-    let folder = root().join("target/packages");
-    // Each runner has built the jar of one platform.
-    let jar = |it| folder.join(format!("leasehold-{VERSION}-{it}.jar"));
-    let jars: Vec<_> = java_platforms().map(jar).filter(|it| it.exists()).collect();
-    if !jars.is_empty() {
-        jars::build()?;
-        print!("{}", jars::combine(&jars)?);
+    ensure!(
+        repository().is_some_and(|it| it.starts_with("https://")),
+        "set `repository` in Cargo.toml to this repository's https:// URL"
+    );
+    Ok(())
+}
+
+/// Collects the packages of the targets that were built in `target/assets`, and uploads them.
+pub(crate) fn release(tag: &str) -> Result<()> {
+    check_release(tag)?;
+    let (built, missing): (Vec<_>, Vec<_>) =
+        target::released().partition(|it| folder(*it).exists());
+    ensure!(
+        !built.is_empty(),
+        "there are no packages: run `cargo xtask dist --target TARGET` first"
+    );
+    let assets = emptied(root().join("target/assets"))?;
+    for &target in &built {
+        for name in files(&folder(target))? {
+            copy(&folder(target).join(&name), &assets.join(stable(&name)))?;
+        }
     }
-    let entries = fs::read_dir(&folder).into_iter().flatten().flatten();
-    let files = entries
-        .filter(|it| it.path().is_file())
-        .map(|it| it.file_name());
-    let mut files: Vec<_> = files.filter(|it| it != CHECKSUMS).collect();
-    ensure!(!files.is_empty(), "{} has no files", folder.display());
-    files.sort();
-    let checksums = read(Command::new("sha256sum").current_dir(&folder).args(&files))?;
-    fs::write(folder.join(CHECKSUMS), checksums)?;
+    add_npm(&built, &assets)?;
+    add_maven(&built, &assets)?;
+    let names = files(&assets)?;
+    let checksums = read(Command::new("sha256sum").current_dir(&assets).args(&names))?;
+    fs::write(assets.join(CHECKSUMS), checksums)?;
+
+    let mut notes = "See CHANGELOG.md for the changes.".to_owned();
+    for target in missing {
+        notes += &format!("\n\nThere are no files for {}.", target.triple);
+    }
     let mut gh = Command::new("gh");
     gh.args(["release", "create", tag, "--draft", "--verify-tag"]);
-    gh.args([
-        "--title",
-        tag,
-        "--notes",
-        "See CHANGELOG.md for the changes.",
-    ]);
-    run(gh.current_dir(folder).args(files).arg(CHECKSUMS))
+    gh.args(["--title", tag, "--notes", &notes]);
+    run(gh.current_dir(assets).args(names).arg(CHECKSUMS))
+}
+
+/// Bundles the packages for a registry. The main one names only platforms that exist, because
+/// `npm ci` refuses a lock file that lacks an optional dependency.
+fn add_npm(built: &[Target], assets: &Path) -> Result<()> {
+    let bundle = tempfile::tempdir()?;
+    for &target in built {
+        let name = format!("npm/leasehold-{}-{VERSION}.tgz", target.node_platform());
+        copy(&folder(target).join(&name), &bundle.path().join(name))?;
+    }
+    Language::Node.install_tools()?;
+    let platforms = built.iter().map(|it| it.node_platform());
+    bindings::pack_for_registry(platforms, &bundle.path().join("npm"))?;
+    archive(bundle.path(), "npm", assets)
+}
+
+/// Adds the jar for all platforms, those of the other modules, and a Maven repository.
+fn add_maven(built: &[Target], assets: &Path) -> Result<()> {
+    let jar =
+        |it: &Target| folder(*it).join(format!("leasehold-{VERSION}-{}.jar", it.java_platform()));
+    let platform_jars: Vec<_> = built.iter().map(jar).collect();
+    jars::build()?;
+    print!("{}", jars::combine(&platform_jars)?);
+    for module in jars::MODULES {
+        let name = format!("{module}-{VERSION}.jar");
+        copy(
+            &root().join("target/packages").join(&name),
+            &assets.join(stable(&name)),
+        )?;
+    }
+    let bundle = tempfile::tempdir()?;
+    jars::lay_out(&platform_jars, &bundle.path().join("maven"))?;
+    archive(bundle.path(), "maven", assets)
+}
+
+fn archive(parent: &Path, name: &str, assets: &Path) -> Result<()> {
+    let mut tar = Command::new("tar");
+    tar.current_dir(parent).arg("-czf");
+    run(tar
+        .arg(assets.join(format!("leasehold-{name}.tar.gz")))
+        .arg(name))
+}
+
+/// A file's name without the version, so that `releases/latest/download` finds it. pip needs the
+/// version in the names of wheels and the sdist.
+fn stable(name: &str) -> String {
+    if name.ends_with(".whl") || name.ends_with(&format!("-{VERSION}.tar.gz")) {
+        return name.into();
+    }
+    let name = name.replace(&format!("-{VERSION}"), "");
+    name.replace(&format!("_{VERSION}"), "")
+}
+
+fn folder(target: Target) -> PathBuf {
+    root().join("target/packages").join(target.triple)
+}
+
+/// The sorted names of the files directly in `folder`.
+fn files(folder: &Path) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        if entry.path().is_file() {
+            names.push(entry.file_name().to_string_lossy().into_owned());
+        }
+    }
+    names.sort();
+    Ok(names)
 }
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
     #[test]
     fn a_tag_of_another_version_is_refused() {
-        let error = super::release("v0.0.0").unwrap_err().to_string();
+        let error = release("v0.0.0").unwrap_err().to_string();
         assert!(error.contains("Cargo.toml has the version"), "{error}");
+    }
+
+    #[test]
+    fn only_the_files_for_pip_keep_their_version() {
+        for (built, released) in [
+            ("leasehold_V_amd64.deb", "leasehold_amd64.deb"),
+            ("leasehold-V-linux-x64.tgz", "leasehold-linux-x64.tgz"),
+            ("leasehold-V.jar", "leasehold.jar"),
+            ("a_b-V.tar.gz", "a_b-V.tar.gz"),
+            (
+                "a_b-V-cp311-abi3-win_amd64.whl",
+                "a_b-V-cp311-abi3-win_amd64.whl",
+            ),
+        ] {
+            assert_eq!(
+                stable(&built.replace('V', VERSION)),
+                released.replace('V', VERSION)
+            );
+        }
+    }
+
+    #[test]
+    fn binstall_and_the_manual_name_the_released_archive() {
+        for (path, target) in [
+            ("crates/leasehold-cli/Cargo.toml", "{ target }"),
+            ("docs/install.md", "$(uname -m)-unknown-linux-musl"),
+        ] {
+            let name = stable(&super::super::archive_name(target));
+            let text = fs::read_to_string(root().join(path)).unwrap();
+            assert!(text.contains(&name), "{path} lacks {name}");
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! The platforms that `dist` builds for, and their names in each ecosystem.
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 
 /// The oldest glibc 2 that the `gnu` targets run on.
 pub(super) const GLIBC_MINOR: u32 = 17;
@@ -19,16 +19,29 @@ const TRIPLES: [(&str, System); 8] = [
     ("x86_64-pc-windows-msvc", System::Msvc),
 ];
 
-/// The platforms that have an npm package.
-pub(crate) fn node_platforms() -> impl Iterator<Item = String> {
-    let targets = TRIPLES.into_iter().flat_map(|it| Target::parse(it.0));
-    targets.map(Target::node_platform)
+/// The triple of every target.
+pub(crate) fn triples() -> [&'static str; 8] {
+    TRIPLES.map(|it| it.0)
 }
 
-/// The platforms that have a jar.
-pub(super) fn java_platforms() -> impl Iterator<Item = String> {
-    let targets = TRIPLES.into_iter().flat_map(|it| Target::parse(it.0));
-    targets.map(Target::java_platform)
+/// The targets of a release.
+pub(super) fn released() -> impl Iterator<Item = Target> {
+    let targets = triples().into_iter().flat_map(Target::parse);
+    targets.filter(|it| it.system != System::Mingw)
+}
+
+/// The platforms that have an npm package.
+pub(crate) fn node_platforms() -> impl Iterator<Item = String> {
+    released().map(Target::node_platform)
+}
+
+/// The name of an architecture in Debian packages and container images.
+pub(super) fn short_arch(arch: &str) -> Result<&'static str> {
+    match arch {
+        "x86_64" => Ok("amd64"),
+        "aarch64" => Ok("arm64"),
+        other => bail!("there are no packages for {other}"),
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +65,7 @@ impl Target {
     pub(super) fn parse(name: &str) -> Result<Self> {
         let known = TRIPLES.into_iter().find(|it| it.0 == name);
         let (triple, system) = known.with_context(|| {
-            let triples = TRIPLES.map(|it| it.0).join("\n  ");
+            let triples = triples().join("\n  ");
             format!("unknown target {name:?}; the targets are:\n  {triples}")
         })?;
         let arch = triple.split('-').next().unwrap_or_default();
@@ -156,7 +169,7 @@ mod tests {
     fn java_tests_its_loader_with_the_names_of_the_jars() {
         let path = "bindings/jvm/leasehold/src/test/java/dev/leasehold/LoadingTest.java";
         let test = std::fs::read_to_string(crate::workspace::root().join(path)).unwrap();
-        for platform in java_platforms() {
+        for platform in released().map(Target::java_platform) {
             assert!(test.contains(&format!(", {platform}\"")), "{platform}");
         }
     }
