@@ -12,7 +12,6 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use serde_json::Value;
 
 /// Whether this task's builds keep the state for incremental compilation.
 pub(crate) static INCREMENTAL: AtomicBool = AtomicBool::new(true);
@@ -27,13 +26,6 @@ pub(crate) fn root() -> PathBuf {
 pub(crate) fn repository() -> Option<&'static str> {
     let url = env!("CARGO_PKG_REPOSITORY").trim_end_matches('/');
     Some(url.trim_end_matches(".git")).filter(|it| !it.is_empty())
-}
-
-/// The output of `cargo metadata` with these `options`.
-pub(crate) fn metadata(options: &[&str]) -> Result<Value> {
-    let mut command = cargo();
-    command.args(["metadata", "--locked", "--format-version=1"]);
-    Ok(serde_json::from_str(&read(command.args(options))?)?)
 }
 
 /// Where servers are: see the crate's documentation.

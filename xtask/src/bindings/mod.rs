@@ -16,6 +16,7 @@ use anyhow::{Context, Result};
 pub(crate) use self::{
     npm::pack_for_registry,
     pack::{Contents, copy, copy_files, glibc_minor_version, pack, remove_files},
+    wheel::pypi_name,
 };
 use crate::{
     servers,

@@ -7,13 +7,22 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{emptied, pack::VERSION, python};
 use crate::{
     licences,
-    workspace::{metadata, read, repository, root},
+    workspace::{cargo, read, repository, root},
 };
+
+/// The name of the distribution.
+pub(crate) fn pypi_name() -> Result<String> {
+    let mut metadata = cargo();
+    metadata.args(["metadata", "--no-deps", "--format-version=1"]);
+    let settings: Value = serde_json::from_str(&read(&mut metadata)?)?;
+    let name = settings["metadata"]["dist"]["pypi-name"].as_str();
+    Ok(name.context("Cargo.toml has no `pypi-name`")?.into())
+}
 
 /// Writes the wheel and the sdist to `output`, and returns the wheel's path.
 pub(super) fn pack(
@@ -22,9 +31,7 @@ pub(super) fn pack(
     platform: &str,
     output: &Path,
 ) -> Result<PathBuf> {
-    let settings = metadata(&["--no-deps"])?;
-    let name = settings["metadata"]["dist"]["pypi-name"].as_str();
-    let name = name.context("Cargo.toml has no `pypi-name`")?;
+    let name = &pypi_name()?;
     // A project's name cannot be dynamic, so it is changed in a copy of the sources.
     let tree = emptied(root().join("target/unpacked/python"))?;
     read(hatchling(&root(), &tree).arg("--target=sdist"))?;

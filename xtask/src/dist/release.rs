@@ -29,6 +29,10 @@ pub(crate) fn check_release(tag: &str) -> Result<()> {
         repository().is_some_and(|it| it.starts_with("https://")),
         "set `repository` in Cargo.toml to this repository's https:// URL"
     );
+    ensure!(
+        bindings::pypi_name()? != "leasehold",
+        "set `pypi-name` in Cargo.toml: on PyPI, `leasehold` belongs to an unrelated project"
+    );
     Ok(())
 }
 
@@ -42,7 +46,8 @@ pub(crate) fn release(tag: &str) -> Result<()> {
         "there are no packages: run `cargo xtask dist --target TARGET` first"
     );
     let assets = emptied(root().join("target/assets"))?;
-    for &target in &built {
+    // Every target has an sdist. That of Linux comes last, because Windows loses links and modes.
+    for &target in built.iter().rev() {
         for name in files(&folder(target))? {
             copy(&folder(target).join(&name), &assets.join(stable(&name)))?;
         }
