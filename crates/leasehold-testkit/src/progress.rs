@@ -160,14 +160,18 @@ const CALLS: [(&str, Call); 6] = [
     }),
 ];
 
-/// A call without a wait succeeds although its idle connection was dropped.
+/// A call without a wait succeeds although its idle connections were dropped.
 pub async fn calls_survive_a_dropped_connection(network: &impl Network) {
     let mut faults = Vec::new();
     for symptom in [Symptom::Reset, Symptom::Silence] {
         for (name, call) in CALLS {
             let client = connect(network).await;
-            let warm_up = client.lock("warm-up").acquire().await.expect("free");
-            warm_up.release().await.expect("held");
+            // Concurrent calls leave several connections in a pool.
+            let warm_up = async |name| {
+                let guard = client.lock(name).acquire().await.expect("free");
+                guard.release().await.expect("held");
+            };
+            tokio::join!(biased; warm_up("a"), warm_up("b"), warm_up("c"), warm_up("d"));
             sleep(SECOND / 2).await;
             network.set(Condition::Dropped(symptom));
             let name = format!("{name} after {symptom:?}");

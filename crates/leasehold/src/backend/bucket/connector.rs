@@ -11,7 +11,9 @@ use async_trait::async_trait;
 use chrono::DateTime;
 use object_store::{
     ClientConfigKey as Key, ClientOptions,
-    client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService},
+    client::{
+        HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+    },
 };
 use reqwest::{NoProxy, Proxy, dns, header::HeaderValue};
 use rustls::{
@@ -150,7 +152,9 @@ impl HttpService for Connections {
         }
         let checkout = self.0.checkout(&|| ());
         let answer = checkout.client.call(request).await;
-        checkout.finish();
+        let is_reset =
+            |it: &HttpError| !matches!(it.kind(), HttpErrorKind::Connect | HttpErrorKind::Timeout);
+        checkout.finish(answer.as_ref().is_err_and(is_reset));
         let mut answer = answer?;
         let date = answer.headers().get("date");
         let date = date.and_then(|it| DateTime::parse_from_rfc2822(it.to_str().ok()?).ok());

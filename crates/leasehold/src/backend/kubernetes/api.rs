@@ -308,7 +308,11 @@ impl Api {
         let Some(reply) = clock.within(limit, transmit(http, request)).await else {
             return Err(failure::timed_out(self, request, request.effect()));
         };
-        checkout.finish();
+        checkout.finish(
+            reply
+                .as_ref()
+                .is_err_and(|it| !it.is_connect() && !it.is_timeout()),
+        );
         reply.map_err(|error| failure::transport(self, request, error))
     }
 

@@ -50,8 +50,8 @@ impl InFlight {
     }
 }
 
-/// The usual connection pool, and a new one for repeats. If one idle connection has died silently,
-/// the others probably have too.
+/// The usual connection pool, and a new one for repeats. If one idle connection has died, the others
+/// probably have too.
 pub(crate) struct Pools {
     clock: Clock,
     build: Box<dyn Fn() -> Option<reqwest::Client> + Send + Sync>,
@@ -138,10 +138,20 @@ impl Pools {
 }
 
 impl Checkout<'_> {
-    /// The request has ended, with a reply or with an error.
-    pub(crate) fn finish(mut self) {
+    /// The request has ended, with a reply or with an error. `was_reset` says that its connection
+    /// broke, which retires a pool that may have more idle ones.
+    pub(crate) fn finish(mut self, was_reset: bool) {
         self.unanswered_since = None;
         let State { usual, spare } = &mut *self.pools.lock();
+        if was_reset {
+            if Arc::ptr_eq(&usual.client, &self.client)
+                && usual.answered.is_some()
+                && let Some(next) = self.pools.new_pool()
+            {
+                *usual = next;
+            }
+            return;
+        }
         // A slow spare was replaced meanwhile. It returns, or each repeat would need a handshake.
         if self.is_spare
             && !Arc::ptr_eq(&usual.client, &self.client)
