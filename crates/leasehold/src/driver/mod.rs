@@ -87,13 +87,13 @@ impl Driver {
         shared.report_demand();
         let stop = CancellationToken::new();
         let ending = || Ending(Arc::clone(&shared), stop.clone());
-        spawn_on(&runtime, reaper::run(jobs));
+        spawn_on(runtime, reaper::run(jobs));
         spawn_on(
-            &runtime,
+            runtime,
             ending().supervise(watchdog::run(Arc::clone(&shared))),
         );
         spawn_on(
-            &runtime,
+            runtime,
             ending().supervise(pump::run(Arc::clone(&shared), events)),
         );
         Arc::new(Self {

@@ -383,7 +383,7 @@ async fn play(cron: Cron, start: SystemTime, length: Duration, options: Options)
         };
         crontab.check_calls(round, &runs).unwrap_or_else(fail);
         if options.period.is_none() {
-            alerts::check(&rounds[..=index], &runs).unwrap_or_else(fail);
+            alerts::check(&rounds[..=index], &runs, options.is_register).unwrap_or_else(fail);
         }
         // A period has its own idea of when a job is overdue.
         for (at, record) in round.readings.iter().filter(|_| options.period.is_none()) {

@@ -1,9 +1,11 @@
 //! Checks that the record reports each missed occurrence, and no other.
 
+use std::time::{Duration, SystemTime};
+
 use super::{DAY, Outcome, Round, Run, SECOND, span};
 
 /// Checks the last of `rounds`, with all `runs` near it.
-pub(super) fn check(rounds: &[Round], runs: &[Run]) -> Result<(), &'static str> {
+pub(super) fn check(rounds: &[Round], runs: &[Run], is_register: bool) -> Result<(), &'static str> {
     let Some((round, earlier)) = rounds.split_last() else {
         return Ok(());
     };
@@ -18,9 +20,13 @@ pub(super) fn check(rounds: &[Round], runs: &[Run]) -> Result<(), &'static str> 
         if runs.iter().any(|it| it.occurrence.at == miss.last) {
             return Err("a run is reported as missed");
         }
-        let is_fresh = |it: &Run| it.alert.is_some() && span(it.from, *at) < SECOND * 915;
+        let limit = |it: &Run| match is_register {
+            true => SECOND * 915 + lost_age(rounds, it.from, *at),
+            false => SECOND * 915,
+        };
+        let is_fresh = |it: &Run| it.alert.is_some() && span(it.from, *at) < limit(it);
         // A job of every minute has more runs in that time than are near.
-        let is_all = runs.iter().any(|it| span(it.from, *at) > SECOND * 915);
+        let is_all = runs.iter().any(|it| span(it.from, *at) > limit(it));
         if record.has_missed() && is_all && !runs.iter().any(is_fresh) {
             return Err("an old miss still fails the check");
         }
@@ -49,4 +55,18 @@ pub(super) fn check(rounds: &[Round], runs: &[Run]) -> Result<(), &'static str> 
         }
         _ => Ok(()),
     }
+}
+
+/// A register ages its entries only as far as the writers' clocks agree with its own. So each
+/// writer between `from` and `to` can take from their age as much as its clock is behind.
+fn lost_age(rounds: &[Round], from: SystemTime, to: SystemTime) -> Duration {
+    let since = rounds.iter().rev();
+    let since = since.take_while(|it| it.occurrence.next + it.occurrence.skew > from);
+    let calls = since.flat_map(|it| &it.calls);
+    let writers = calls.filter(|(call, outcome)| match outcome {
+        Outcome::Ran { from: start, .. } => from < *start && *start < to,
+        Outcome::Died => (from..to).contains(&(call.at + call.behind)),
+        Outcome::Skipped | Outcome::Blocked => false,
+    });
+    writers.map(|(call, _)| call.behind).sum()
 }

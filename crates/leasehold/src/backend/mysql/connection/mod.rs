@@ -19,7 +19,8 @@ use crate::backend::common::graceful::Graceful;
 mod auth;
 mod login;
 mod packets;
-#[cfg(all(test, feature = "mysql"))]
+#[cfg(test)]
+#[cfg(feature = "mysql")]
 mod tests;
 
 const COM_QUERY: u8 = 3;
