@@ -43,7 +43,9 @@ pub(super) fn check(rounds: &[Round], runs: &[Run], is_register: bool) -> Result
     let count = reported.map_or(0, |it| it.count as usize);
     // The marker of a call that died passes for a run while it lasts, and a record for a week.
     let has_died = |it: &&&Round| it.calls.iter().any(|it| it.1 == Outcome::Died);
-    let unsure = gap.iter().take(2).filter(has_died).count();
+    // On a register, that marker lasts until later calls have seen it expire twice.
+    let lasting = if is_register { gap.len() } else { 2 };
+    let unsure = gap.iter().take(lasting).filter(has_died).count();
     match previous {
         None if count > 0 => Err("a first run reports a miss"),
         _ if count > gap.len() => Err("a miss is invented"),
