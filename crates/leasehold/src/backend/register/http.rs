@@ -1,7 +1,7 @@
 //! Keeps HTTP requests away from connections and addresses that may be dead.
 
 use std::{
-    io,
+    io, mem,
     net::SocketAddr,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -61,6 +61,8 @@ pub(crate) struct Pools {
 struct State {
     usual: Pool,
     spare: Option<Pool>,
+    /// A reset has retired a pool, and none of its requests has reported a stall since.
+    was_reset: bool,
 }
 
 struct Pool {
@@ -106,6 +108,7 @@ impl Pools {
             state: Mutex::new(State {
                 usual: Pool::new(first, &Clock::system()),
                 spare: None,
+                was_reset: false,
             }),
         }
     }
@@ -142,16 +145,11 @@ impl Checkout<'_> {
     /// broke, which retires a pool that may have more idle ones.
     pub(crate) fn finish(mut self, was_reset: bool) {
         self.unanswered_since = None;
-        let State { usual, spare } = &mut *self.pools.lock();
+        let mut state = self.pools.lock();
         if was_reset {
-            if Arc::ptr_eq(&usual.client, &self.client)
-                && usual.answered.is_some()
-                && let Some(next) = self.pools.new_pool()
-            {
-                *usual = next;
-            }
-            return;
+            return self.retire(&mut state);
         }
+        let State { usual, spare, .. } = &mut *state;
         // A slow spare was replaced meanwhile. It returns, or each repeat would need a handshake.
         if self.is_spare
             && !Arc::ptr_eq(&usual.client, &self.client)
@@ -165,6 +163,19 @@ impl Checkout<'_> {
             }
         }
     }
+
+    /// Replaces a pool after a reset, unless it is too new to have idle connections. The address
+    /// has responded, so it stays the first.
+    fn retire(&self, state: &mut State) {
+        let (usual, clock) = (&state.usual, &self.pools.clock);
+        if Arc::ptr_eq(&usual.client, &self.client)
+            && usual.answered.is_some()
+            && clock.now() - usual.created >= recent()
+            && let Some(client) = (self.pools.build)()
+        {
+            (state.usual, state.was_reset) = (Pool::new(client, clock), true);
+        }
+    }
 }
 
 impl Drop for Checkout<'_> {
@@ -176,6 +187,10 @@ impl Drop for Checkout<'_> {
         };
         let mut state = pools.lock();
         if !Arc::ptr_eq(&state.usual.client, &self.client) {
+            if mem::take(&mut state.was_reset) {
+                drop(state);
+                (self.on_retired)();
+            }
             return;
         }
         let proven = state.spare.take_if(|it| it.answered > Some(sent));
