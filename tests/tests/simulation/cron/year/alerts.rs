@@ -43,13 +43,17 @@ pub(super) fn check(rounds: &[Round], runs: &[Run], is_register: bool) -> Result
     let count = reported.map_or(0, |it| it.count as usize);
     // The marker of a call that died passes for a run while it lasts, and a record for a week.
     let has_died = |it: &&&Round| it.calls.iter().any(|it| it.1 == Outcome::Died);
-    // On a register, that marker lasts until later calls have seen it expire twice.
-    let lasting = if is_register { gap.len() } else { 2 };
-    let unsure = gap.iter().take(lasting).filter(has_died).count();
+    let unsure = gap.iter().take(2).filter(has_died).count();
+    // On a register, it lasts until later calls have seen it expire twice, or for six hours.
+    let lingers = |it: &&&Round| is_register && span(it.occurrence.next, run.from) < DAY / 4;
+    let lingering = gap.iter().skip(2).filter(has_died).filter(lingers).count();
     match previous {
         None if count > 0 => Err("a first run reports a miss"),
         _ if count > gap.len() => Err("a miss is invented"),
-        Some(previous) if span(previous.from, run.from) < DAY * 7 && count + unsure < gap.len() => {
+        Some(previous)
+            if span(previous.from, run.from) < DAY * 7
+                && count + unsure + lingering < gap.len() =>
+        {
             Err("a miss is not reported")
         }
         _ if unsure == 0 && reported.is_some_and(|it| it.last != gap[0].occurrence.at) => {
