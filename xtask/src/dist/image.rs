@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::{VERSION, target::short_arch};
 use crate::{
-    bindings::{copy, emptied},
+    bindings::copy,
     licences,
     workspace::{read, repository, root},
 };
@@ -72,7 +72,7 @@ pub(super) fn make(output: &Path, program: &Path, arch: &str) -> Result<PathBuf>
 
 /// Mozilla's roots come from a locked crate, because this machine may trust private authorities.
 fn file_system(work: &Path, program: &Path) -> Result<PathBuf> {
-    let tree = emptied(work.join("tree"))?;
+    let tree = work.join("tree");
     copy(program, &tree.join(PROGRAM))?;
     for name in licences::FILES {
         copy(&root().join(name), &tree.join(DOCS).join(name))?;

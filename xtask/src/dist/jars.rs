@@ -79,8 +79,16 @@ pub(super) fn build() -> Result<()> {
 pub(super) fn pack(library: &Path, platform: &str, output: &Path) -> Result<PathBuf> {
     let contents = emptied(folder().join("contents"))?;
     copy_library(library, &contents.join(NATIVES), platform)?;
-    let jar = output.join(format!("leasehold-{VERSION}-{platform}.jar"));
-    extend(&folder().join("core.jar"), &contents, jar)
+    extend(
+        &folder().join("core.jar"),
+        &contents,
+        output.join(name(platform)),
+    )
+}
+
+/// The file name of the jar for `platform`.
+pub(super) fn name(platform: &str) -> String {
+    format!("leasehold-{VERSION}-{platform}.jar")
 }
 
 /// Makes the default jar in `target/packages` from those of single platforms, and reports its size.

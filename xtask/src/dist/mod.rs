@@ -238,7 +238,7 @@ impl Packages {
 
 fn pack(runner: &Runner, contents: &Contents) -> Result<Packages> {
     let target = runner.target;
-    let output = emptied(root().join("target/packages").join(target.triple))?;
+    let output = emptied(folder(target))?;
     let (wheel, plain) = contents.pack(&output)?;
     // A release has the tarballs of all targets side by side.
     let tarball = output.join(format!(
@@ -278,6 +278,11 @@ fn archive(target: Target, cli: &Path, output: &Path) -> Result<PathBuf> {
     run_command(tar.args(licences::FILES))?;
     licences::check(&archive, &licences::FILES)?;
     Ok(archive)
+}
+
+/// Where the packages of `target` are.
+fn folder(target: Target) -> PathBuf {
+    root().join("target/packages").join(target.triple)
 }
 
 fn archive_name(triple: &str) -> String {

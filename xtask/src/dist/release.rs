@@ -1,15 +1,11 @@
 //! Drafts a GitHub release, which a maintainer then reviews and publishes.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::{fs, path::Path, process::Command};
 
 use anyhow::{Result, ensure};
 
 use super::{
-    VERSION, jars,
+    VERSION, folder, jars,
     target::{self, Target},
 };
 use crate::{
@@ -84,8 +80,7 @@ fn add_npm(built: &[Target], assets: &Path) -> Result<()> {
 
 /// Adds the jar for all platforms, those of the other modules, and a Maven repository.
 fn add_maven(built: &[Target], assets: &Path) -> Result<()> {
-    let jar =
-        |it: &Target| folder(*it).join(format!("leasehold-{VERSION}-{}.jar", it.java_platform()));
+    let jar = |it: &Target| folder(*it).join(jars::name(&it.java_platform()));
     let platform_jars: Vec<_> = built.iter().map(jar).collect();
     jars::build()?;
     print!("{}", jars::combine(&platform_jars)?);
@@ -117,10 +112,6 @@ fn stable(name: &str) -> String {
     }
     let name = name.replace(&format!("-{VERSION}"), "");
     name.replace(&format!("_{VERSION}"), "")
-}
-
-fn folder(target: Target) -> PathBuf {
-    root().join("target/packages").join(target.triple)
 }
 
 /// The sorted names of the files directly in `folder`.
