@@ -5,7 +5,8 @@ use std::{
     collections::VecDeque,
     ffi::OsString,
     fs::File,
-    io::{self, Write},
+    io,
+    net::Shutdown,
     os::{
         fd::OwnedFd,
         unix::{net::UnixStream as StdUnixStream, process::CommandExt},
@@ -19,7 +20,7 @@ use nix::{
     unistd::Pid,
 };
 use tokio::{
-    io::{AsyncBufReadExt, BufReader, Lines},
+    io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines},
     net::{
         UnixStream,
         unix::{OwnedReadHalf, OwnedWriteHalf},
@@ -43,13 +44,15 @@ use crate::{
     time::{CLOCK, Instant},
 };
 
-/// How long a process may take to come up.
+/// How long the guard process may take to confirm the start. Until then, only it watches the lease.
 const LIMIT: Duration = Duration::from_secs(10);
 
 /// A command under way.
 #[derive(Debug)]
 pub(crate) struct Command {
-    leader: Pid,
+    /// `None` until the guard process has reported it.
+    leader: Option<Pid>,
+    daemons_stay: bool,
     /// `None` once it is gone: then this process watches the command and its descendants.
     guard: Option<Guard>,
     family: Family,
@@ -142,7 +145,7 @@ impl Ready {
     ///
     /// # Errors
     ///
-    /// It was not started.
+    /// It certainly was not started, so another host may run it.
     pub(crate) async fn begin(
         mut self,
         command: &[OsString],
@@ -163,34 +166,35 @@ impl Ready {
             .chain([Order::Begin])
             .map(|it| it.to_line())
             .collect();
-        let listen = |Self {
-                          pid, way, family, ..
-                      }: Self| {
-            (&way).write_all(orders.as_bytes())?;
-            way.set_nonblocking(true)?;
-            let (reports, orders) = UnixStream::from_std(way)?.into_split();
+        let socket = self.way.try_clone().map_err(|error| cannot_start(&error))?;
+        let listen = async {
+            let deaths = unix::signal(unix::SignalKind::child())?;
+            self.way.set_nonblocking(true)?;
+            let (reports, mut sender) = UnixStream::from_std(self.way)?.into_split();
+            // No error may follow, because the command can start from here on.
+            sender.write_all(orders.as_bytes()).await?;
             let guard = Guard {
-                pid,
-                orders,
+                pid: self.pid,
+                orders: sender,
                 reports: BufReader::new(reports).lines(),
                 told: Some(plan),
                 unconfirmed: VecDeque::new(),
                 is_dead: false,
             };
-            Ok(Command {
-                leader: pid,
+            io::Result::Ok(Command {
+                leader: None,
+                daemons_stay: duty.daemons_stay,
                 guard: Some(guard),
-                family,
-                deaths: unix::signal(unix::SignalKind::child())?,
+                family: self.family,
+                deaths,
                 exit: None,
                 is_gone: false,
             })
         };
-        let mut started = listen(self).map_err(|error: io::Error| cannot_start(&error))?;
-        match timeout(LIMIT, started.first_report(duty)).await {
+        let mut started = listen.await.map_err(|error| cannot_start(&error))?;
+        match timeout(LIMIT, started.first_report()).await {
             Ok(Some(Report::Began(leader))) => {
-                started.leader = leader;
-                started.family.follow(leader, duty.daemons_stay);
+                started.follow(leader);
                 Ok(started)
             }
             Ok(Some(Report::Refused(errno))) => {
@@ -202,13 +206,11 @@ impl Ready {
                 "the lock was lost before the command was started",
             )),
             Ok(None) | Err(_) => {
-                // The command may have begun all the same.
-                if let Some(guard) = &started.guard {
-                    let _ = kill(guard.pid, Signal::SIGKILL);
-                }
-                started.family.end();
-                let error = io::Error::other("the guard process did not start");
-                Err(cannot_start(&error))
+                // The command may have begun, so it is supervised like any whose guard was killed.
+                let _ = kill(self.pid, Signal::SIGKILL);
+                // A child that hangs before `exec` would keep the socket open.
+                let _ = socket.shutdown(Shutdown::Read);
+                Ok(started)
             }
         }
     }
@@ -220,17 +222,22 @@ fn cannot_start(error: &io::Error) -> Problem {
 }
 
 impl Command {
-    async fn first_report(&mut self, duty: Duty) -> Option<Report> {
+    async fn first_report(&mut self) -> Option<Report> {
         loop {
             match self.guard.as_mut()?.next().await? {
-                Report::Forked(leader) => self.family.follow(leader, duty.daemons_stay),
+                Report::Forked(leader) => self.follow(leader),
                 report => return Some(report),
             }
         }
     }
 
-    /// Its process id.
-    pub(crate) const fn leader(&self) -> Pid {
+    fn follow(&mut self, leader: Pid) {
+        self.leader = Some(leader);
+        self.family.follow(leader, self.daemons_stay);
+    }
+
+    /// Its process id, unless the guard process was killed before it could report that.
+    pub(crate) const fn leader(&self) -> Option<Pid> {
         self.leader
     }
 
@@ -278,7 +285,11 @@ impl Command {
                 self.is_gone = true;
                 News::Other
             }
-            Some(Report::Forked(_) | Report::Began(_) | Report::Refused(_)) => News::Other,
+            Some(Report::Forked(leader) | Report::Began(leader)) => {
+                self.follow(leader);
+                News::Other
+            }
+            Some(Report::Refused(_)) => News::Other,
             None => self.take_over().await,
         }
     }
@@ -371,7 +382,7 @@ impl Command {
         for (pid, status) in self.family.changes() {
             if let Some(guard) = self.guard.as_mut().filter(|guard| guard.pid == pid) {
                 guard.is_dead |= Exit::of(status).is_some();
-            } else if pid == self.leader && self.exit.is_none() {
+            } else if Some(pid) == self.leader && self.exit.is_none() {
                 match status.stopping_signal() {
                     Some(signal) => news = stopped(signal),
                     None => self.exit = Exit::of(status),

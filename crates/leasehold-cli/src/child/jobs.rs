@@ -12,7 +12,9 @@ use crate::{duration::show, os::processes, output::Level, time::CLOCK};
 impl Supervisor<'_> {
     /// Ctrl-C or Ctrl-\ was typed.
     pub(super) fn on_key(&mut self, signal: Signal) {
-        let leader = self.command.leader();
+        let Some(leader) = self.command.leader() else {
+            return self.pass_on(signal);
+        };
         // A REPL or `psql` takes any number of Ctrl-C: only one that cannot have an effect counts
         // towards a kill.
         let is_handled = self.command.exit().is_none()
@@ -32,7 +34,8 @@ impl Supervisor<'_> {
         // TTIN and TTOU go to a whole process group anyway.
         if self.has_terminal && matches!(signal, Signal::SIGSTOP | Signal::SIGTSTP) {
             let leader = self.command.leader();
-            self.signals.stop_if(|| processes::is_stopped(leader));
+            self.signals
+                .stop_if(|| leader.is_some_and(processes::is_stopped));
         }
     }
 
@@ -54,9 +57,8 @@ impl Supervisor<'_> {
 
     /// Signals the command's own process group. It has none while it shares that of the wrapper.
     fn signal_group(&self, signal: Signal) {
-        let leader = self.command.leader();
-        let is_reused = self.command.exit().is_some() && kill(leader, None).is_ok();
-        if !is_reused {
+        let is_reused = |pid| self.command.exit().is_some() && kill(pid, None).is_ok();
+        if let Some(leader) = self.command.leader().filter(|&pid| !is_reused(pid)) {
             let _ = killpg(leader, signal);
         }
     }

@@ -96,8 +96,9 @@ pub(crate) async fn run(
     let command = ready
         .begin(command, environment, options.duty(), plan, session)
         .await?;
-    let runs = format!("the command runs as process {}", command.leader());
-    talk.say(Level::Info, runs);
+    if let Some(leader) = command.leader() {
+        talk.say(Level::Info, format!("the command runs as process {leader}"));
+    }
     let mut supervisor = Supervisor {
         client,
         lease,

@@ -136,6 +136,45 @@ fn a_guard_process_that_does_not_act_is_replaced_by_the_wrapper() {
     assert_eq!(marker.alive(), 0);
 }
 
+#[test]
+fn a_command_whose_start_is_unconfirmed_counts_as_run() {
+    let store = Store::new();
+    let first = store.start(["run", "j", "--", "sh", "-c", &store.script()]);
+    store.wait_begun();
+    let running = store.start(["run", "j", "--at-least", "1h", "--", "true"]);
+    wait_until("it waits", || store.waiters("j") == 1);
+    kill(running.guard(), Signal::SIGSTOP).unwrap();
+    store.let_end();
+    assert_eq!(first.end().code(), 0);
+    let said = running.end();
+    assert!(store.is_held("j"), "another host could repeat it: {said:?}");
+    assert_eq!(said.code(), 123, "{said:?}");
+    assert!(said.stderr.contains("guard process was killed"), "{said:?}");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+#[ignore = "deep: it needs file leases"]
+fn a_command_that_hangs_before_exec_is_killed() {
+    let store = Store::new();
+    let program = store.path().join("program");
+    // A file lease blocks `exec` as a hung mount would, until the kernel breaks it after 45 s.
+    let block = "import fcntl, os, signal, sys
+signal.signal(signal.SIGIO, signal.SIG_IGN)
+file = os.open(sys.argv[1], os.O_CREAT, 0o755)
+fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+print('leased', file=sys.stderr, flush=True)
+signal.pause()";
+    let mut python = std::process::Command::new("python3");
+    let blocker = Running::start(python.args(["-c", block]).arg(&program));
+    wait_until("it is leased", || blocker.stderr().contains("leased"));
+    let (program, begun) = (program.to_str().unwrap(), Instant::now());
+    let said = store.ask(["run", "j", "--grace", "100ms", "--", program]);
+    assert_eq!(said.code(), 123, "{said:?}");
+    assert!(said.stderr.contains("guard process was killed"), "{said:?}");
+    assert!(begun.elapsed() < Duration::from_secs(45), "{said:?}");
+}
+
 /// Either process is killed at some moment of its first milliseconds: while the store is opened,
 /// the lock acquired, the command started.
 #[test]
