@@ -198,7 +198,12 @@ pub(super) const DEEP: &[Server] = &[
     },
     Server {
         programs: &["strace"],
-        debian: Some("strace libnss-wrapper"),
+        debian: Some("strace"),
+        conda: None,
+    },
+    Server {
+        programs: &["libnss_wrapper.so"],
+        debian: Some("libnss-wrapper"),
         conda: None,
     },
     Server {

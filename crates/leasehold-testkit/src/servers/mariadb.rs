@@ -96,7 +96,7 @@ impl MariadbServer {
             fs::write(format!("{folder}/hosts"), hosts).expect("a file of ours");
             let variables = [
                 "env".into(),
-                "LD_PRELOAD=libnss_wrapper.so".into(),
+                format!("LD_PRELOAD={}", require("libnss_wrapper.so").display()),
                 format!("NSS_WRAPPER_HOSTS={folder}/hosts"),
             ];
             words.splice(..0, variables);

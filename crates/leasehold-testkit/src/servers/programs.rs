@@ -3,8 +3,8 @@
 
 use std::{env, fs, path::PathBuf};
 
-/// Finds a program or a jar: in the folder that `LEASEHOLD_SERVERS` names (or its `bin`), on the
-/// `PATH`, or where Debian keeps servers.
+/// Finds a program, jar or library: in the folder that `LEASEHOLD_SERVERS` names (or its `bin`), on
+/// the `PATH`, or where Debian keeps it.
 #[must_use]
 pub fn find(program: &str) -> Option<PathBuf> {
     let own = env::var_os("LEASEHOLD_SERVERS").map(PathBuf::from);
@@ -21,6 +21,7 @@ pub fn find(program: &str) -> Option<PathBuf> {
         .chain(postgres.filter(|it| it.join("postgres").is_file()).max())
         .chain(env::split_paths(&path))
         .chain(["/usr/sbin", "/usr/share/java"].map(PathBuf::from))
+        .chain([format!("/usr/lib/{}-linux-gnu", env::consts::ARCH).into()])
         .flat_map(|folder| {
             suffixes
                 .iter()
