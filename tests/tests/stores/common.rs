@@ -2,8 +2,8 @@
 
 use std::{
     fmt::Debug,
-    io::{self, Seek},
-    sync::Arc,
+    fs,
+    sync::LazyLock,
     time::{Duration, Instant},
 };
 
@@ -11,7 +11,7 @@ use leasehold::{Client, Error, ErrorKind, FencingToken, Guard, Lock};
 pub(crate) use leasehold_testkit::conformance::client::patient;
 use leasehold_testkit::conformance::client::waiters;
 use tokio::{task::JoinHandle, time::sleep};
-use tracing::instrument::WithSubscriber;
+use tracing::{Dispatch, instrument::WithSubscriber};
 
 pub(crate) const ACTOR: &str = env!("CARGO_BIN_EXE_actor");
 /// Where the history of a run that failed is left.
@@ -90,9 +90,18 @@ pub(crate) fn assert_error(error: &Error, kind: ErrorKind, words: &str) {
 
 /// The result of `work`, and what it logged in its own task.
 pub(crate) async fn logged<T>(work: impl Future<Output = T>) -> (T, String) {
-    let mut log = Arc::new(tempfile::tempfile().unwrap());
-    let logger = tracing_subscriber::fmt().with_writer(Arc::clone(&log));
-    let result = work.with_subscriber(logger.finish()).await;
-    log.rewind().unwrap();
-    (result, io::read_to_string(log).unwrap())
+    let (logger, log) = logger();
+    (work.with_subscriber(logger).await, log())
+}
+
+/// A subscriber, and a function that returns what it has logged.
+pub(crate) fn logger() -> (Dispatch, impl Fn() -> String) {
+    // With a single subscriber, `tracing` disables every event that another thread reaches first.
+    static SECOND: LazyLock<Dispatch> =
+        LazyLock::new(|| Dispatch::new(tracing::subscriber::NoSubscriber::new()));
+    LazyLock::force(&SECOND);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let logger = tracing_subscriber::fmt().with_ansi(false);
+    let logger = logger.with_writer(file.reopen().unwrap()).finish();
+    (logger.into(), move || fs::read_to_string(&file).unwrap())
 }

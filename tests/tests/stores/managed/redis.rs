@@ -221,9 +221,8 @@ async fn an_acknowledged_finding_is_listed_and_not_logged() {
 /// The runtime has one thread, so the log includes that of the task which reconnects.
 #[tokio::test]
 async fn the_eviction_policy_of_a_new_server_is_checked() {
-    let log = tempfile::NamedTempFile::new().unwrap();
-    let logger = tracing_subscriber::fmt().with_writer(Arc::new(log.reopen().unwrap()));
-    let _logging = tracing::subscriber::set_default(logger.finish());
+    let (logger, log) = crate::common::logger();
+    let _logging = tracing::dispatcher::set_default(&logger);
     let old = RedisServer::start();
     let new =
         RedisServer::start_with(&["--maxmemory", "99mb", "--maxmemory-policy", "allkeys-lru"]);
@@ -232,5 +231,5 @@ async fn the_eviction_policy_of_a_new_server_is_checked() {
     proxy.redirect(new.address());
     proxy.cut();
     retry("a new connection", || client.inspect("a")).await;
-    assert!(std::fs::read_to_string(&log).unwrap().contains("evicts"));
+    assert!(log().contains("evicts"));
 }

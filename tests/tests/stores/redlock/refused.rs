@@ -1,10 +1,6 @@
 //! Lists of nodes that cannot hold locks together.
 
-use std::{
-    io::{Read, Seek},
-    sync::Arc,
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use leasehold::{
     Client, ErrorKind,
@@ -81,19 +77,13 @@ async fn a_node_that_can_never_vote_is_named_in_the_log() {
         member.address()
     );
     nodes.0.0.push(member);
-    let log = Arc::new(tempfile::tempfile().unwrap());
+    let (logger, log) = crate::common::logger();
+    let _logging = tracing::dispatcher::set_default(&logger);
     until("the log names it", async || {
-        let subscriber = tracing_subscriber::fmt()
-            .with_ansi(false)
-            .with_writer(Arc::clone(&log));
-        let _listening = tracing::subscriber::set_default(subscriber.finish());
         if let Ok(client) = Client::connect(&nodes.0.url()).await {
             cycle(&client.lock("x")).await;
         }
-        let mut text = String::new();
-        (&*log).rewind().unwrap();
-        (&*log).read_to_string(&mut text).unwrap();
-        text.contains(&said)
+        log().contains(&said)
     })
     .await;
 }
