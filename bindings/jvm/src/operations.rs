@@ -2,8 +2,10 @@
 
 use std::{
     env,
+    panic::resume_unwind,
     sync::Arc,
     task::{Poll, Waker},
+    thread,
 };
 
 use leasehold_bindings::{
@@ -46,8 +48,8 @@ fn on_library(request: &[&str]) -> Reply {
     let host = Host::new(Language::Java);
     match *request {
         ["connect", options, ref url @ ..] => {
-            let client = host.connect(url.first().copied(), options, &environment())?;
-            added(Object::Client(client))
+            let connect = || host.connect(url.first().copied(), options, &environment());
+            added(Object::Client(on_own_stack(connect)?))
         }
         ["logs"] => feed(host.logs()),
         ["handles"] => Ok(Some(handles::count().to_string())),
@@ -126,7 +128,9 @@ fn describe(client: &Arc<Client>, lock: &[&str]) -> Result<Lock, Error> {
         [options, "candidate", name, value] => {
             client.candidate(name.into(), value.into(), options)?
         }
-        [options, "job", name, timing] => client.job(name.into(), timing, options)?,
+        [options, "job", name, timing] => {
+            on_own_stack(|| client.job(name.into(), timing, options))?
+        }
         _ => return Err(internal("an unknown type of lock")),
     })
 }
@@ -155,6 +159,16 @@ fn on_feed(feed: &Feed, request: &[&str]) -> Reply {
         _ => return unknown(),
     }
     Ok(None)
+}
+
+/// Runs `work` on a new thread. Native code can count on only 80 KiB of a Java thread's stack, and
+/// an overflow kills the JVM. Checking a store's URL or loading a time zone can need 300 KiB.
+fn on_own_stack<T: Send>(work: impl FnOnce() -> Result<T, Failure> + Send) -> Result<T, Error> {
+    thread::scope(|scope| {
+        let thread = thread::Builder::new().spawn_scoped(scope, work);
+        let thread = thread.map_err(|it| internal(&format!("cannot start a thread: {it}")))?;
+        Ok(thread.join().unwrap_or_else(|it| resume_unwind(it))?)
+    })
 }
 
 /// Java cannot change its environment, so this is also what the application sees.

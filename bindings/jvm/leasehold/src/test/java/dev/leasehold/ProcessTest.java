@@ -171,6 +171,10 @@ class ProcessTest extends Fixture {
           };
       work.call(); // a class whose initializer overflows stays broken
       atEachDepth(work);
+      String bucket = "s3://bucket/locks?region=eu-west-1&endpoint=https://127.0.0.1:1";
+      atEachDepth(() -> Leasehold.connect(bucket).closeAsync());
+      ZoneId notLoaded = ZoneId.of("Asia/Tokyo");
+      atEachDepth(() -> locks.cron("other", "@daily", notLoaded).run(Guard::check));
       locks.lock("a").acquire().close();
       System.out.println("survived");
     }
