@@ -30,3 +30,8 @@ fn schedules_pass_when_the_queue_overflows() {
 fn schedules_pass_under_overload() {
     passes(Scenario::Overload);
 }
+
+#[test]
+fn waiters_keep_their_order_when_a_full_queue_expires() {
+    Simulated::Batched(Scenario::Overflow).passes(81..82);
+}

@@ -5,7 +5,7 @@
 //! hand-off rewrites, shrinks again. Nothing here grants a lock: it only delays attempts.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -26,6 +26,8 @@ pub(super) struct Overflow {
 struct Queue {
     waiters: BTreeMap<u64, Waiter>,
     tickets: HashMap<Owner, u64>,
+    /// The tickets of those that found the stored queue full when they last asked.
+    refused: BTreeSet<u64>,
     /// As the store last reported it.
     holder: Option<Holder>,
 }
@@ -54,9 +56,11 @@ impl Overflow {
             // It may have a place in the stored queue.
             return None;
         }
+        let must_yield = queue.must_yield(&request.owner, now);
         let ticket = queue.park(&request.owner, now, now.after(wait.patience));
         queue.drop_silent(now);
-        if let Some(waiter) = queue.front().find(|it| it.owner == request.owner) {
+        let in_front = queue.front().find(|it| it.owner == request.owner);
+        if let Some(waiter) = in_front.filter(|_| !must_yield) {
             waiter.is_parked = false;
             wait.ticket = Some(ticket);
             return None;
@@ -75,12 +79,17 @@ impl Overflow {
             Attempt::Busy(busy) => {
                 let mut queues = self.lock();
                 let queue = queues.entry(request.name.clone()).or_default();
-                queue.park(&request.owner, now, now.after(wait.patience));
+                let ticket = queue.park(&request.owner, now, now.after(wait.patience));
+                queue.refused.insert(ticket);
                 queue.holder.clone_from(&busy.holder);
             }
             Attempt::Queued(queued) => {
                 if let Some(queue) = self.lock().get_mut(&request.name) {
                     queue.holder.clone_from(&queued.holder);
+                    let ticket = queue.tickets.get(&request.owner);
+                    if ticket.is_some_and(|it| queue.refused.remove(it)) {
+                        self.wake_front(queue);
+                    }
                 }
             }
             _ => self.leave(&request.name, &request.owner),
@@ -102,13 +111,17 @@ impl Overflow {
             return;
         };
         queue.remove(owner);
+        self.wake_front(queue);
+        if queue.waiters.is_empty() {
+            queues.remove(name);
+        }
+    }
+
+    fn wake_front(&self, queue: &mut Queue) {
         for waiter in queue.front().filter(|it| it.is_parked) {
             waiter.is_parked = false;
             let owner = waiter.owner.clone();
             self.listeners.tell(Event::Again { owner });
-        }
-        if queue.waiters.is_empty() {
-            queues.remove(name);
         }
     }
 
@@ -132,6 +145,15 @@ impl Queue {
         ticket
     }
 
+    /// Whether `owner` is parked behind a waiter that was refused. It would overtake that one if
+    /// it were the first to find that the stored queue has expired.
+    fn must_yield(&self, owner: &Owner, now: Instant) -> bool {
+        let ticket = self.tickets.get(owner).copied().unwrap_or(u64::MAX);
+        let is_alive = |it| self.waiters.get(it).is_some_and(|it| it.alive_until >= now);
+        self.waiters.get(&ticket).is_none_or(|it| it.is_parked)
+            && self.refused.range(..ticket).any(is_alive)
+    }
+
     fn front(&mut self) -> impl Iterator<Item = &mut Waiter> {
         self.waiters.values_mut().take(FRONT)
     }
@@ -141,6 +163,7 @@ impl Queue {
         while let Some(first) = self.waiters.first_entry()
             && first.get().alive_until < now
         {
+            self.refused.remove(first.key());
             self.tickets.remove(&first.remove().owner);
         }
     }
@@ -148,6 +171,7 @@ impl Queue {
     fn remove(&mut self, owner: &Owner) {
         if let Some(ticket) = self.tickets.remove(owner) {
             self.waiters.remove(&ticket);
+            self.refused.remove(&ticket);
         }
     }
 }
