@@ -10,7 +10,7 @@ use leasehold::{Loss, Renew};
 use leasehold_core::{
     Attempt, Busy, FencingToken, Grant, Instant, Queued, Renewed, Ttl,
     acquisition::{Acquisition, Next, Terms},
-    lease::{Lease, Outcome},
+    lease::{Lease, Outcome, State},
     validity::Drift,
 };
 
@@ -60,6 +60,8 @@ struct Pursuit<'a> {
     /// The renewal under way, and when it was sent.
     renewing: Option<(FencingToken, Instant)>,
     lease: Option<(FencingToken, Lease)>,
+    /// Whether the caller has its guard.
+    is_delivered: bool,
 }
 
 struct Asking<'a> {
@@ -84,6 +86,7 @@ impl<'a> Pursuit<'a> {
             pushed: Vec::new(),
             renewing: None,
             lease: None,
+            is_delivered: false,
         }
     }
 
@@ -111,6 +114,7 @@ impl<'a> Pursuit<'a> {
                 if self.lease.as_ref().map(|it| it.0.get()) != Some(*token) {
                     return Err("the client says it holds, and its state machine does not");
                 }
+                self.is_delivered = true;
                 self.holds_until(*deadline)
             }
             What::Held { deadline } | What::Release { deadline } => self.holds_until(*deadline),
@@ -252,7 +256,14 @@ impl<'a> Pursuit<'a> {
             && *held == token
         {
             let outcome = answer.map_or(Outcome::Failed, Outcome::Answered);
-            lease.renewed(now, sent, outcome, 0);
+            let state = lease.renewed(now, sent, outcome, 0);
+            // A client that handles a push late has no lease yet, and this renewal confirms the push.
+            let is_late = state == State::Lost(Loss::Expired) && !self.is_delivered;
+            let confirms = is_late && !self.pushed.is_empty();
+            if let Some(asking) = self.asking.as_ref().filter(|_| confirms) {
+                let next = (asking.machine.clone()).confirmed(now, sent, token, answer, 0);
+                self.take(now, next);
+            }
         } else if let Some(asking) = &mut self.asking {
             let next = asking.machine.confirmed(now, sent, token, answer, 0);
             asking.next = Some(next);

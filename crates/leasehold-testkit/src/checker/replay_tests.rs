@@ -63,3 +63,55 @@ fn a_client_that_leaves_its_state_machines_is_noticed() {
     assert_eq!(run(Some(7), Answer::Busy, 900 * MS), [Check::Client]);
     assert_eq!(run(None, granted, 900 * MS), [Check::Client]);
 }
+
+#[test]
+fn a_renewal_confirms_a_push_that_was_handled_late() {
+    let (token, ttl, owner) = (1, 1000, || "o".to_owned());
+    let sent = |message| What::Sent {
+        message,
+        owner: owner(),
+    };
+    let answered = |answer| What::Answered {
+        answer,
+        owner: owner(),
+    };
+    let run = |granted_at, deadline| {
+        let (name, manner, renewed) = ("x".into(), Manner::Exclusive, true);
+        let mut steps = vec![
+            (
+                0,
+                What::Asked {
+                    name,
+                    manner,
+                    renewed,
+                },
+            ),
+            (0, sent(acquire(0, None))),
+            (
+                400,
+                What::Pushed {
+                    token,
+                    seq: 0,
+                    owner: owner(),
+                },
+            ),
+            (700, answered(Answer::Failed { passing: true })),
+            (700, sent(Message::Renew { token, ttl })),
+            (1200, answered(Answer::Renewed { ttl })),
+            (
+                granted_at,
+                What::Granted {
+                    token,
+                    deadline: 900 * MS,
+                },
+            ),
+            (1300, What::Held { deadline }),
+        ];
+        steps.sort_by_key(|it| it.0);
+        failed(steps)
+    };
+    assert_eq!(run(1250, 1600 * MS), []);
+    assert_eq!(run(1250, 1700 * MS), [Check::Client]);
+    // A guard that has expired stays lost.
+    assert_eq!(run(450, 1600 * MS), [Check::Client]);
+}
