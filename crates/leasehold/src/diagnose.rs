@@ -187,6 +187,18 @@ async fn try_out(client: &Client, found: &mut Vec<Finding>) -> Result<(), Findin
     }
     found.push(RENEW.good(took(renewal)));
 
+    // Before the other steps, because latency may be why one of them fails.
+    let seen = format!(
+        "latency up to {:?}, with a TTL of {ttl:?}",
+        rounded(slowest)
+    );
+    // A renewal that is this slow leaves no time for another try.
+    found.push(if slowest > ttl / 20 {
+        SPEED.risk(seen)
+    } else {
+        SPEED.good(seen)
+    });
+
     let refused = refuses_strangers(client, &first).await;
     found.push(refused.map_err(|error| broken(STRANGER, &error))?);
 
@@ -209,17 +221,6 @@ async fn try_out(client: &Client, found: &mut Vec<Finding>) -> Result<(), Findin
         return Err(RELEASE.danger("the store confirmed a release, and still shows the holder"));
     }
     found.push(RELEASE.good(took(span)));
-
-    let seen = format!(
-        "latency up to {:?}, with a TTL of {ttl:?}",
-        rounded(slowest)
-    );
-    // A renewal that is this slow leaves no time for another try.
-    found.push(if slowest > ttl / 20 {
-        SPEED.risk(seen)
-    } else {
-        SPEED.good(seen)
-    });
     Ok(())
 }
 

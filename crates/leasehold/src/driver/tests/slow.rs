@@ -170,3 +170,15 @@ async fn a_ttl_tolerates_what_the_manual_says() {
         assert!(survives(ttl, Fate::Late(latency), 3 * ttl).await, "{ttl:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn doctor_reports_the_latency_also_if_a_later_step_fails() {
+    use crate::backend::health::Verdict::{Danger, Risk};
+    let (store, client) = connect(0);
+    store.plan(Call::Acquire, Fate::Late(2 * SECOND));
+    store.plan(Call::Release, Fate::Denied);
+    let findings = client.diagnose().await;
+    let verdicts = Vec::from_iter(findings.iter().map(|it| (it.topic, it.verdict)));
+    assert!(verdicts.contains(&("wrong owner", Danger)), "{findings:?}");
+    assert!(verdicts.contains(&("speed", Risk)), "{findings:?}");
+}
