@@ -15,7 +15,10 @@ impl Model {
         let check = |(&lock, it): (&usize, &Lock)| {
             let guard = it.guards.last().filter(|it| !it.is_moved)?;
             let (call, client) = (Call::Check, guard.client);
-            (!self.has_crashed(client)).then(|| Step {
+            // An adoption replaces the client's guard before its reply arrives here.
+            let adopts = |step: &Step| step.call == Call::Adopt && step.client == client;
+            let is_replaced = self.calls_of(lock).any(|it| adopts(&it.step));
+            (!self.has_crashed(client) && !is_replaced).then(|| Step {
                 call,
                 lock,
                 client,
