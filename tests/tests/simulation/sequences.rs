@@ -24,6 +24,13 @@ fn etcd_follows_the_model() {
 }
 
 #[test]
+fn etcd_reports_the_remaining_time_of_a_holder_that_changes_its_lease() {
+    for seed in [232, 2156] {
+        simulate("simulated-etcd", seed..seed + 1);
+    }
+}
+
+#[test]
 fn zookeeper_follows_the_model() {
     simulate("simulated-zookeeper", seeds(40, 5_000));
 }

@@ -168,11 +168,12 @@ impl Cursor {
     }
 }
 
-/// Fills in how long the entries are kept at most, by what their leases have left.
+/// Fills in how long the entries are kept at most, by what their leases have left. Returns `false`
+/// if a lease is gone: its entry has ended or moved to another lease since it was read.
 pub(super) async fn ask_what_is_left(
     store: &impl Transport,
     queues: &mut [Queue],
-) -> Result<(), Failure> {
+) -> Result<bool, Failure> {
     let entries = queues.iter().flat_map(|queue| &queue.entries);
     let leases: BTreeSet<i64> = entries
         .map(|entry| entry.session)
@@ -180,7 +181,7 @@ pub(super) async fn ask_what_is_left(
         .collect();
     let leases = Vec::from_iter(leases);
     let answers = match store.times_to_live(&leases).await {
-        Err(failure) if failure.kind() == ErrorKind::Unsupported => return Ok(()),
+        Err(failure) if failure.kind() == ErrorKind::Unsupported => return Ok(true),
         answers => answers?,
     };
     let left = answers.iter().map(|answer| {
@@ -196,7 +197,7 @@ pub(super) async fn ask_what_is_left(
             None => left,
         };
     }
-    Ok(())
+    Ok(answers.iter().all(|it| it.granted > 0))
 }
 
 #[cfg(test)]
