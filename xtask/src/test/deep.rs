@@ -60,6 +60,7 @@ const PARTS: &[(&str, Part)] = &[
     ("model", Only(&[("--test checks", "")])),
     ("conformance", Only(&[(CONFORMANCE, "")])),
     ("workloads", Only(&[(STORES, "a_mixed_workload")])),
+    ("conditions-progress", Only(&[(STORES, "conditions::progress::")])),
     ("conditions", Only(&[(STORES, "conditions::")])),
     ("fence", Only(&[(STORES, "fence::")])),
     ("interop", Only(&[(STORES, "interop:: client_go::")])),
