@@ -145,7 +145,12 @@ impl Model {
                 lock.is_undermined = true;
                 // A shutdown that overlaps it may have refused it.
                 let is_open = self.clients[step.client].shut_down.is_none();
-                return lock.releases.extend(is_open.then_some((step.client, now)));
+                // So may a client that has adopted the lease, and a cancelled call hides that.
+                let has_adopted = |it: &Guard| it.is_open && it.client == step.client;
+                let is_adopted =
+                    lock.ended.is_none() && lock.guards.last().is_some_and(has_adopted);
+                let is_due = is_open && !is_adopted;
+                return lock.releases.extend(is_due.then_some((step.client, now)));
             }
             verb if verb.converts_guard() && call.was_open => {
                 lock.guards[call.guard].invalid.get_or_insert(now);
