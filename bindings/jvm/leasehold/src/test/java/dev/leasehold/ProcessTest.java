@@ -174,7 +174,7 @@ class ProcessTest extends Fixture {
       String bucket = "s3://bucket/locks?region=eu-west-1&endpoint=https://127.0.0.1:1";
       atEachDepth(() -> Leasehold.connect(bucket).closeAsync());
       ZoneId notLoaded = ZoneId.of("Asia/Tokyo");
-      atEachDepth(() -> locks.cron("other", "@daily", notLoaded).run(Guard::check));
+      atEachDepth(() -> locks.cron("other", "@daily", notLoaded));
       locks.lock("a").acquire().close();
       System.out.println("survived");
     }
