@@ -91,7 +91,7 @@ class Runners(Project):
         self.assertEqual(self.names(REDIS), [])
 
     def test_the_pytest_recipe(self):
-        project = tomllib.loads(Path("pyproject.toml").read_text())["project"]
+        project = tomllib.loads(Path("../../pyproject.toml").read_text())["project"]
         [plugin] = project["entry-points"]["pytest11"].values()
         output = self.run_module("pytest", "-p", plugin, LEASEHOLD_PREFIX=self.id())
         self.assertIn("3 passed", output)
