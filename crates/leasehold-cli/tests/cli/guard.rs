@@ -152,10 +152,10 @@ fn a_command_whose_start_is_unconfirmed_counts_as_run() {
     assert!(said.stderr.contains("guard process was killed"), "{said:?}");
 }
 
-#[cfg(target_os = "linux")]
 #[test]
 #[ignore = "deep: it needs file leases"]
 fn a_command_that_hangs_before_exec_is_killed() {
+    leasehold_testkit::platform::require_linux();
     let store = Store::new();
     let program = store.path().join("program");
     // A file lease blocks `exec` as a hung mount would, until the kernel breaks it after 45 s.
