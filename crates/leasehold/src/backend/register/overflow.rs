@@ -5,11 +5,11 @@
 //! hand-off rewrites, shrinks again. Nothing here grants a lock: it only delays attempts.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, HashMap},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use leasehold_core::{Attempt, Holder, Instant, Name, Owner, Queued, Request};
+use leasehold_core::{Attempt, Holder, Instant, Mode, Name, Owner, Queued, Request};
 
 use crate::backend::{Event, common::listeners::Listeners};
 
@@ -26,8 +26,8 @@ pub(super) struct Overflow {
 struct Queue {
     waiters: BTreeMap<u64, Waiter>,
     tickets: HashMap<Owner, u64>,
-    /// The tickets of those that found the stored queue full when they last asked.
-    refused: BTreeSet<u64>,
+    /// The modes of those that found the stored queue full when they last asked, by ticket.
+    refused: BTreeMap<u64, Mode>,
     /// As the store last reported it.
     holder: Option<Holder>,
 }
@@ -56,7 +56,7 @@ impl Overflow {
             // It may have a place in the stored queue.
             return None;
         }
-        let must_yield = queue.must_yield(&request.owner, now);
+        let must_yield = queue.must_yield(&request.owner, request.mode, now);
         let ticket = queue.park(&request.owner, now, now.after(wait.patience));
         queue.drop_silent(now);
         let in_front = queue.front().find(|it| it.owner == request.owner);
@@ -80,14 +80,14 @@ impl Overflow {
                 let mut queues = self.lock();
                 let queue = queues.entry(request.name.clone()).or_default();
                 let ticket = queue.park(&request.owner, now, now.after(wait.patience));
-                queue.refused.insert(ticket);
+                queue.refused.insert(ticket, request.mode);
                 queue.holder.clone_from(&busy.holder);
             }
             Attempt::Queued(queued) => {
                 if let Some(queue) = self.lock().get_mut(&request.name) {
                     queue.holder.clone_from(&queued.holder);
                     let ticket = queue.tickets.get(&request.owner);
-                    if ticket.is_some_and(|it| queue.refused.remove(it)) {
+                    if ticket.and_then(|it| queue.refused.remove(it)).is_some() {
                         self.wake_front(queue);
                     }
                 }
@@ -146,12 +146,14 @@ impl Queue {
     }
 
     /// Whether `owner` is parked behind a waiter that was refused. It would overtake that one if
-    /// it were the first to find that the stored queue has expired.
-    fn must_yield(&self, owner: &Owner, now: Instant) -> bool {
+    /// it were the first to find that the stored queue has expired. A writer yields only to
+    /// writers, because a value keeps room for them that readers cannot use.
+    fn must_yield(&self, owner: &Owner, mode: Mode, now: Instant) -> bool {
         let ticket = self.tickets.get(owner).copied().unwrap_or(u64::MAX);
         let is_alive = |it| self.waiters.get(it).is_some_and(|it| it.alive_until >= now);
         self.waiters.get(&ticket).is_none_or(|it| it.is_parked)
-            && self.refused.range(..ticket).any(is_alive)
+            && (self.refused.range(..ticket))
+                .any(|(it, other)| (mode.is_shared() || !other.is_shared()) && is_alive(it))
     }
 
     fn front(&mut self) -> impl Iterator<Item = &mut Waiter> {

@@ -131,3 +131,23 @@ async fn old_tickets_enter_a_full_queue_up_to_twice_its_size() {
     sleep(Duration::from_millis(200)).await;
     assert_eq!(scene.locks[0].inspect().await.unwrap().waiting(), 2 * ROOM);
 }
+
+/// A value that has no room for readers may have some for writers.
+#[test]
+fn a_writer_asks_the_store_although_a_reader_before_it_was_refused() {
+    use leasehold_core::{Attempt, Busy, Instant, Mode};
+
+    use crate::backend::register::overflow::Overflow;
+    let (overflow, now) = (Overflow::new(Arc::default()), Instant::ORIGIN);
+    let waiter = |number, mode| {
+        let mut request = request(number);
+        request.mode = mode;
+        request.wait = Some(Wait::new(0, None, Duration::from_secs(9)));
+        request
+    };
+    let busy = Attempt::Busy(Busy::new(Duration::from_secs(1), None));
+    overflow.answered(&waiter(0, Mode::Read), &busy, now);
+    let asks = |number, mode| overflow.intercept(&mut waiter(number, mode), now).is_none();
+    assert!(!asks(1, Mode::Read));
+    assert!(asks(2, Mode::Exclusive));
+}
