@@ -49,7 +49,9 @@ impl Hold {
     }
 
     fn write(&mut self, line: &str) {
-        writeln!(self.process.stdin.as_ref().unwrap(), "{line}").unwrap();
+        // In one write, because the sentinel exits at the first byte.
+        let mut stdin = self.process.stdin.as_ref().unwrap();
+        stdin.write_all(format!("{line}\n").as_bytes()).unwrap();
     }
 
     fn signal(&self, signal: Signal) {
