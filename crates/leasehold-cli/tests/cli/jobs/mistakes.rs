@@ -3,7 +3,7 @@
 use std::fs;
 
 use leasehold_testkit::{
-    platform::IS_POSIX,
+    platform::{IS_POSIX, require_linux},
     servers::{RedisServer, refusing_address},
 };
 use serde_json::json;
@@ -140,6 +140,7 @@ fn the_first_run_on_the_implicit_store_warns_once() {
 
 #[test]
 fn a_job_shows_the_daemon_that_it_waits_for_and_keeps_its_commands_status() {
+    require_linux();
     // The portable code loses a daemon whose parent exits at once.
     if IS_POSIX {
         return;
