@@ -21,6 +21,7 @@ mod cost;
 mod credentials;
 mod filter;
 mod full;
+mod listing;
 mod nested;
 mod orphan;
 mod proxies;

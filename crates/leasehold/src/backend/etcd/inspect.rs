@@ -24,6 +24,8 @@ use crate::{
 const PAGE: i64 = 500;
 /// How many queues are read in one transaction.
 const BATCH: usize = 100;
+/// The revision that asks for the current state.
+pub(super) const LATEST: i64 = 0;
 
 /// A page of the names that begin with `prefix`.
 ///
@@ -40,18 +42,18 @@ pub(super) async fn list(
         key: cursor.as_ref().map_or_else(|| from.clone(), Cursor::start),
         range_end: to,
         limit: PAGE,
-        revision: cursor.as_ref().map_or(0, |cursor| cursor.revision),
+        revision: cursor.as_ref().map_or(LATEST, |cursor| cursor.revision),
         ..RangeRequest::default()
     };
     let answer = match keys.store.range(&range).await {
         Err(Trouble::Compacted) => {
-            range.revision = 0;
+            range.revision = LATEST;
             keys.store.range(&range).await?
         }
         answer => answer?,
     };
     let at = match range.revision {
-        0 => revision(answer.header.as_ref())?,
+        LATEST => revision(answer.header.as_ref())?,
         fixed => fixed,
     };
     let next = answer.kvs.last().filter(|_| answer.more).map(|last| {
@@ -71,7 +73,7 @@ pub(super) async fn list(
             .map(|kv| &kv.key[..]),
     };
     let mut queues = queues(keys, prefix, at, &answer.kvs, &seen).await?;
-    ask_what_is_left(&*keys.store, &mut queues).await?;
+    add_remaining_times(keys, &mut queues).await?;
     Ok((queues, next))
 }
 
@@ -115,7 +117,24 @@ async fn queues(
             partial.push(name);
         }
     }
-    for names in partial.chunks(BATCH) {
+    for queue in read_queues(keys, &partial, at).await? {
+        let first = queue.entries.iter().map(|entry| entry.key.as_bytes()).min();
+        if first.is_some_and(|first| first >= seen.from) {
+            queues.push(queue);
+        }
+    }
+    queues.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(queues)
+}
+
+/// The queues of `names` at revision `at`, which may be [`LATEST`].
+pub(super) async fn read_queues(
+    keys: &Keys<impl Transport>,
+    names: &[&str],
+    at: i64,
+) -> Result<Vec<Queue>, Failure> {
+    let mut queues = Vec::with_capacity(names.len());
+    for names in names.chunks(BATCH) {
         let range = |name: &&str| {
             let mut range = whole(keys.prefix.queue(name));
             range.revision = at;
@@ -126,16 +145,15 @@ async fn queues(
             ..TxnRequest::default()
         };
         let answer = keys.store.txn(&txn).await?.value;
+        let at = match at {
+            LATEST => revision(answer.header.as_ref())?,
+            fixed => fixed,
+        };
         for (index, name) in names.iter().enumerate() {
             let kvs = range_of(&answer.responses, index)?.kvs.clone();
-            let queue = read::queue(&keys.prefix, name, at, kvs);
-            let first = queue.entries.iter().map(|entry| entry.key.as_bytes()).min();
-            if first.is_some_and(|first| first >= seen.from) {
-                queues.push(queue);
-            }
+            queues.push(read::queue(&keys.prefix, name, at, kvs));
         }
     }
-    queues.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(queues)
 }
 
@@ -168,12 +186,32 @@ impl Cursor {
     }
 }
 
-/// Fills in how long the entries are kept at most, by what their leases have left. Returns `false`
-/// if a lease is gone: its entry has ended or moved to another lease since it was read.
-pub(super) async fn ask_what_is_left(
+/// Fills in the remaining time of each entry. If a lease is gone, its entry has ended or moved to
+/// another lease since it was read, so that queue is read once more.
+pub(super) async fn add_remaining_times(
+    keys: &Keys<impl Transport>,
+    queues: &mut [Queue],
+) -> Result<(), Failure> {
+    let gone = ask_leases(&*keys.store, queues).await?;
+    let is_stale = |queue: &&mut Queue| queue.entries.iter().any(|it| gone.contains(&it.session));
+    let stale: Vec<&mut Queue> = queues.iter_mut().filter(is_stale).collect();
+    if stale.is_empty() {
+        return Ok(());
+    }
+    let names: Vec<&str> = stale.iter().map(|queue| queue.name.as_str()).collect();
+    let mut current = read_queues(keys, &names, LATEST).await?;
+    ask_leases(&*keys.store, &mut current).await?;
+    for (stale, current) in stale.into_iter().zip(current) {
+        *stale = current;
+    }
+    Ok(())
+}
+
+/// Gives each entry the remaining time of its lease, and returns the leases that are gone.
+async fn ask_leases(
     store: &impl Transport,
     queues: &mut [Queue],
-) -> Result<bool, Failure> {
+) -> Result<BTreeSet<i64>, Failure> {
     let entries = queues.iter().flat_map(|queue| &queue.entries);
     let leases: BTreeSet<i64> = entries
         .map(|entry| entry.session)
@@ -181,7 +219,7 @@ pub(super) async fn ask_what_is_left(
         .collect();
     let leases = Vec::from_iter(leases);
     let answers = match store.times_to_live(&leases).await {
-        Err(failure) if failure.kind() == ErrorKind::Unsupported => return Ok(true),
+        Err(failure) if failure.kind() == ErrorKind::Unsupported => return Ok(BTreeSet::new()),
         answers => answers?,
     };
     let left = answers.iter().map(|answer| {
@@ -189,7 +227,7 @@ pub(super) async fn ask_what_is_left(
         let seconds = answer.ttl.saturating_add(1).min(answer.granted);
         Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
     });
-    let left: HashMap<i64, Duration> = leases.into_iter().zip(left).collect();
+    let left: HashMap<i64, Duration> = leases.iter().copied().zip(left).collect();
     for entry in queues.iter_mut().flat_map(|queue| &mut queue.entries) {
         let left = left.get(&entry.session).copied();
         entry.left = match entry.form() {
@@ -197,7 +235,11 @@ pub(super) async fn ask_what_is_left(
             None => left,
         };
     }
-    Ok(answers.iter().all(|it| it.granted > 0))
+    let gone = leases
+        .into_iter()
+        .zip(&answers)
+        .filter(|it| it.1.granted <= 0);
+    Ok(gone.map(|(lease, _)| lease).collect())
 }
 
 #[cfg(test)]

@@ -81,24 +81,12 @@ impl<T: Transport> Steps for Keys<T> {
     }
 
     async fn read(&self, names: &[Name], in_full: bool) -> Result<Vec<Queue>, Failure> {
-        let mut may_repeat = true;
-        loop {
-            let mut queues = Vec::with_capacity(names.len());
-            for names in names.chunks(BATCH) {
-                let span = |name: &Name| get(whole(self.prefix.queue(name.as_str())));
-                let txn = TxnRequest {
-                    success: names.iter().map(span).collect(),
-                    ..TxnRequest::default()
-                };
-                let answer = self.store.txn(&txn).await?.value;
-                queues.extend(self.queues(names, &answer)?);
-            }
-            let is_current =
-                !in_full || inspect::ask_what_is_left(&*self.store, &mut queues).await?;
-            if is_current || !std::mem::take(&mut may_repeat) {
-                return Ok(queues);
-            }
+        let names: Vec<&str> = names.iter().map(Name::as_str).collect();
+        let mut queues = inspect::read_queues(self, &names, inspect::LATEST).await?;
+        if in_full {
+            inspect::add_remaining_times(self, &mut queues).await?;
         }
+        Ok(queues)
     }
 
     /// One transaction creates all, on condition that nobody is there, or came since.
