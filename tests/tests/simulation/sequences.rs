@@ -31,6 +31,11 @@ fn etcd_reports_the_remaining_time_of_a_holder_that_changes_its_lease() {
 }
 
 #[test]
+fn the_model_allows_an_outage_to_delay_the_renewal_of_an_adoption() {
+    simulate("simulated-etcd", 6797..6798);
+}
+
+#[test]
 fn zookeeper_follows_the_model() {
     simulate("simulated-zookeeper", seeds(40, 5_000));
 }

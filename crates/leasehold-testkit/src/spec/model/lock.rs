@@ -7,7 +7,7 @@ use super::{
         rust::millis,
         sequence::{Call, Ms, Policy, Step},
     },
-    Checked, Model, RECOVERY,
+    Checked, Model, RECOVERY, SLOW,
 };
 
 #[derive(Debug, Default)]
@@ -229,6 +229,20 @@ impl Model {
         let end = now + self.grace() + self.at_most(ttl) + delay.unwrap_or(0);
         let lock = self.lock(id);
         lock.expires = lock.expires.max(end);
+    }
+
+    /// An adopted guard renews once in the background, whatever its policy. Faults that begin
+    /// before that renewal is answered delay it.
+    pub(super) fn delay_adoptions(&mut self, now: Ms) {
+        let pending = |(&id, lock): (&usize, &Lock)| {
+            let guard = lock.guards.get(1..)?.last().filter(|it| it.is_live())?;
+            let answered = now.min(guard.delivered + SLOW);
+            let is_delayed = self.was_always_faulty(guard.client, answered, now);
+            (is_delayed && !guard.is_downgraded).then_some((id, guard.client))
+        };
+        for (id, client) in Vec::from_iter(self.locks.iter().filter_map(pending)) {
+            self.may_renew(id, client, now, 0);
+        }
     }
 
     /// Whether `first` has a place in the queue that `second` must respect.

@@ -272,6 +272,7 @@ impl Model {
             client: step.client,
             span: now..=now + step.span + RECOVERY,
         });
+        self.delay_adoptions(now);
         if step.call == Call::Faults {
             self.blind_until = self.blind_until.max(now + step.span);
         }
