@@ -164,7 +164,7 @@ const RUN_AFTER_HELP: &str = "\
 Exit status:
   the command's own; 128+n if signal n ended it
   122  the store was unavailable
-  123  the lock was lost, or --max-hold expired, while the command ran
+  123  the lock was lost, --max-hold expired, or the guard process was killed
   124  timed out waiting for the lock (-E changes it), or a job's run is blocked
   125  invalid usage or configuration; the command was not run
   126  the command cannot be executed
