@@ -26,16 +26,18 @@ fn acquire(seq: u32, ticket: Option<u64>) -> Message {
     Message::Acquire { manner, ttl, wait }
 }
 
+fn sent(message: Message) -> What {
+    let owner = "o".into();
+    What::Sent { message, owner }
+}
+
+fn answered(answer: Answer) -> What {
+    let owner = "o".into();
+    What::Answered { answer, owner }
+}
+
 #[test]
 fn a_client_that_leaves_its_state_machines_is_noticed() {
-    let sent = |message| What::Sent {
-        message,
-        owner: "o".into(),
-    };
-    let answered = |answer| What::Answered {
-        answer,
-        owner: "o".into(),
-    };
     let run = |ticket, answer, deadline| {
         let (name, manner, renewed) = ("x".into(), Manner::Exclusive, true);
         let (place, at_once) = (0, false);
@@ -66,15 +68,7 @@ fn a_client_that_leaves_its_state_machines_is_noticed() {
 
 #[test]
 fn a_renewal_confirms_a_push_that_was_handled_late() {
-    let (token, ttl, owner) = (1, 1000, || "o".to_owned());
-    let sent = |message| What::Sent {
-        message,
-        owner: owner(),
-    };
-    let answered = |answer| What::Answered {
-        answer,
-        owner: owner(),
-    };
+    let (token, ttl) = (1, 1000);
     let run = |granted_at, deadline| {
         let (name, manner, renewed) = ("x".into(), Manner::Exclusive, true);
         let mut steps = vec![
@@ -92,7 +86,7 @@ fn a_renewal_confirms_a_push_that_was_handled_late() {
                 What::Pushed {
                     token,
                     seq: 0,
-                    owner: owner(),
+                    owner: "o".into(),
                 },
             ),
             (700, answered(Answer::Failed { passing: true })),
