@@ -231,16 +231,19 @@ impl Model {
         lock.expires = lock.expires.max(end);
     }
 
-    /// An adopted guard renews once in the background, whatever its policy. Faults that begin
-    /// before that renewal is answered delay it.
-    pub(super) fn delay_adoptions(&mut self, now: Ms) {
-        let pending = |(&id, lock): (&usize, &Lock)| {
+    /// An adopted guard renews once in the background, even under `Policy::Never`. A fault of
+    /// `client` can delay that renewal, which restarts a coarse lease in full.
+    pub(super) fn delay_adoptions(&mut self, client: usize, now: Ms) {
+        let delayed = |(&id, lock): (&usize, &Lock)| {
             let guard = lock.guards.get(1..)?.last().filter(|it| it.is_live())?;
             let answered = now.min(guard.delivered + SLOW);
-            let is_delayed = self.was_always_faulty(guard.client, answered, now);
-            (is_delayed && !guard.is_downgraded).then_some((id, guard.client))
+            (guard.policy == Policy::Never
+                && !guard.is_downgraded
+                && [0, guard.client].contains(&client)
+                && self.was_always_faulty(guard.client, answered, now))
+            .then_some((id, guard.client))
         };
-        for (id, client) in Vec::from_iter(self.locks.iter().filter_map(pending)) {
+        for (id, client) in Vec::from_iter(self.locks.iter().filter_map(delayed)) {
             self.may_renew(id, client, now, 0);
         }
     }

@@ -272,7 +272,9 @@ impl Model {
             client: step.client,
             span: now..=now + step.span + RECOVERY,
         });
-        self.delay_adoptions(now);
+        if self.differences.coarse_leases {
+            self.delay_adoptions(step.client, now);
+        }
         if step.call == Call::Faults {
             self.blind_until = self.blind_until.max(now + step.span);
         }
