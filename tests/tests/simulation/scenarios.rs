@@ -33,5 +33,8 @@ fn schedules_pass_under_overload() {
 
 #[test]
 fn waiters_keep_their_order_when_a_full_queue_expires() {
-    Simulated::Batched(Scenario::Overflow).passes(81..82);
+    // In the second, a writer waits behind a reader.
+    for seed in [81, 114] {
+        Simulated::Batched(Scenario::Overflow).passes(seed..seed + 1);
+    }
 }

@@ -56,14 +56,21 @@ impl Overflow {
             // It may have a place in the stored queue.
             return None;
         }
-        let must_yield = queue.must_yield(&request.owner, request.mode, now);
+        let refused = queue.refused_ahead(&request.owner, now);
         let ticket = queue.park(&request.owner, now, now.after(wait.patience));
         queue.drop_silent(now);
         let in_front = queue.front().find(|it| it.owner == request.owner);
-        if let Some(waiter) = in_front.filter(|_| !must_yield) {
-            waiter.is_parked = false;
-            wait.ticket = Some(ticket);
-            return None;
+        if let Some(waiter) = in_front {
+            if refused.is_empty() {
+                waiter.is_parked = false;
+                wait.ticket = Some(ticket);
+                return None;
+            }
+            // A value keeps room for writers that readers cannot use, so a writer must not wait
+            // for them to enter. It asks right after them.
+            if !request.mode.is_shared() && refused.iter().all(|it| it.is_shared()) {
+                self.wake_front(queue);
+            }
         }
         // Its exact place is unknown.
         let place = u32::try_from(queue.waiters.len()).unwrap_or(u32::MAX);
@@ -145,15 +152,15 @@ impl Queue {
         ticket
     }
 
-    /// Whether `owner` is parked behind a waiter that was refused. It would overtake that one if
-    /// it were the first to find that the stored queue has expired. A writer yields only to
-    /// writers, because a value keeps room for them that readers cannot use.
-    fn must_yield(&self, owner: &Owner, mode: Mode, now: Instant) -> bool {
+    /// The modes of the refused waiters ahead of `owner`, unless it was woken with them. It would
+    /// overtake them if it were the first to find that the stored queue has expired.
+    fn refused_ahead(&self, owner: &Owner, now: Instant) -> Vec<Mode> {
         let ticket = self.tickets.get(owner).copied().unwrap_or(u64::MAX);
+        let is_parked = self.waiters.get(&ticket).is_none_or(|it| it.is_parked);
         let is_alive = |it| self.waiters.get(it).is_some_and(|it| it.alive_until >= now);
-        self.waiters.get(&ticket).is_none_or(|it| it.is_parked)
-            && (self.refused.range(..ticket))
-                .any(|(it, other)| (mode.is_shared() || !other.is_shared()) && is_alive(it))
+        let ahead = self.refused.range(..ticket);
+        let ahead = ahead.filter(|(it, _)| is_parked && is_alive(it));
+        ahead.map(|(_, mode)| *mode).collect()
     }
 
     fn front(&mut self) -> impl Iterator<Item = &mut Waiter> {

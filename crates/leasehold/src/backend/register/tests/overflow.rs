@@ -134,11 +134,13 @@ async fn old_tickets_enter_a_full_queue_up_to_twice_its_size() {
 
 /// A value that has no room for readers may have some for writers.
 #[test]
-fn a_writer_asks_the_store_although_a_reader_before_it_was_refused() {
+fn a_writer_asks_the_store_right_after_the_refused_readers_before_it() {
     use leasehold_core::{Attempt, Busy, Instant, Mode};
 
-    use crate::backend::register::overflow::Overflow;
-    let (overflow, now) = (Overflow::new(Arc::default()), Instant::ORIGIN);
+    use crate::backend::{Event, common::listeners::Listeners, register::overflow::Overflow};
+    let listeners = Arc::new(Listeners::default());
+    let mut events = listeners.attach(&request(0).owner.client());
+    let (overflow, now) = (Overflow::new(listeners), Instant::ORIGIN);
     let waiter = |number, mode| {
         let mut request = request(number);
         request.mode = mode;
@@ -149,5 +151,11 @@ fn a_writer_asks_the_store_although_a_reader_before_it_was_refused() {
     overflow.answered(&waiter(0, Mode::Read), &busy, now);
     let asks = |number, mode| overflow.intercept(&mut waiter(number, mode), now).is_none();
     assert!(!asks(1, Mode::Read));
+    assert!(!asks(2, Mode::Exclusive));
+    let woken = Vec::from_iter(std::iter::from_fn(|| events.try_recv().ok()));
+    let again = |number| Event::Again {
+        owner: request(number).owner,
+    };
+    assert_eq!(woken, [again(0), again(1), again(2)]);
     assert!(asks(2, Mode::Exclusive));
 }
