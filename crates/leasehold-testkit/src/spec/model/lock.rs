@@ -7,7 +7,7 @@ use super::{
         rust::millis,
         sequence::{Call, Ms, Policy, Step},
     },
-    Checked, Model, RECOVERY, SLOW,
+    Checked, Model, RECOVERY,
 };
 
 #[derive(Debug, Default)]
@@ -236,7 +236,7 @@ impl Model {
     pub(super) fn delay_adoptions(&mut self, client: usize, now: Ms) {
         let delayed = |(&id, lock): (&usize, &Lock)| {
             let guard = lock.guards.get(1..)?.last().filter(|it| it.is_live())?;
-            let answered = now.min(guard.delivered + SLOW);
+            let answered = now.min(guard.delivered + self.grace());
             (guard.policy == Policy::Never
                 && !guard.is_downgraded
                 && [0, guard.client].contains(&client)
