@@ -45,6 +45,8 @@ impl Adapter {
                 let call = waiting.lock().unwrap().remove(&id);
                 let _ = call.map(|it| it.send(reply));
             }
+            // The process has exited, so no other reply will come.
+            waiting.lock().unwrap().clear();
         });
         let process = Mutex::new((child, 0));
         Self { process, calls }
@@ -70,5 +72,20 @@ impl Drop for Adapter {
             let _ = child.kill();
             let _ = child.wait();
         }
+    }
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use super::*;
+    use crate::conformance::SOON;
+
+    #[tokio::test]
+    async fn a_call_ends_when_its_adapter_exits() {
+        let mut command = Command::new("sh");
+        command.args(["-c", "read line"]);
+        let adapter = Adapter::start(command);
+        let reply = tokio::time::timeout(SOON, adapter.call(Step::default())).await;
+        assert!(matches!(reply, Ok(Reply::Cancelled)), "{reply:?}");
     }
 }
