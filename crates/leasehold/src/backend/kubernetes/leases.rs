@@ -81,11 +81,7 @@ impl Leases {
         Found {
             text: lease.text(reply.date, wall),
             age: lease.age(reply.date),
-            floor: match lease.entry().is_empty() || lease.is_restored() {
-                true => first_floor(date, wall),
-                // etcd may have been restored from a backup.
-                false => date * SECOND,
-            },
+            floor: floor(&lease, date, wall),
             version: lease,
         }
     }
@@ -145,7 +141,23 @@ impl Leases {
     }
 }
 
-/// The floor of an empty or restored Lease, which may replace one with greater tokens.
+/// Leaves room for some grants below the next second.
+const MAX_FRACTION: u64 = SECOND - 1000;
+
+/// The greatest token that an earlier state of `lease` may have granted.
+fn floor(lease: &Lease, date: u64, wall: u64) -> u64 {
+    if lease.entry().is_empty() {
+        first_floor(date, wall)
+    } else if lease.is_restored() {
+        // Without a fraction, the old Lease may have begun at any time within this second.
+        (date + MAX_SKEW + 1) * SECOND + fraction(date, wall).unwrap_or(MAX_FRACTION)
+    } else {
+        // etcd may have been restored from a backup.
+        date * SECOND
+    }
+}
+
+/// The floor of an empty Lease, which may replace one with greater tokens.
 ///
 /// Later grants follow the server's clock, so a floor that is ahead of every server is above them.
 /// The old Lease's own first floor was ahead too. The client's clock orders two of those within
@@ -154,10 +166,10 @@ fn first_floor(date: u64, wall: u64) -> u64 {
     (date + MAX_SKEW + 1) * SECOND + fraction(date, wall).unwrap_or(0)
 }
 
-/// How far the client's clock is into the second `date`, if that leaves room for some grants.
+/// How far the client's clock is into the second `date`, unless it is outside or at its very end.
 fn fraction(date: u64, wall: u64) -> Option<u64> {
     let fraction = wall.checked_sub(date * SECOND);
-    fraction.filter(|it| *it < SECOND - 1000)
+    fraction.filter(|it| *it < MAX_FRACTION)
 }
 
 impl Register for Leases {
@@ -282,6 +294,20 @@ impl Register for Leases {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_restored_lease_starts_above_the_same_second_despite_a_late_reply_or_skew() {
+        let fields = json!({ "f:metadata": { "f:annotations": { "f:leasehold/entry": {} } } });
+        let restored = Lease::new(json!({ "metadata": {
+            "annotations": { "leasehold/entry": "leasehold1" },
+            "managedFields": [{ "manager": "kubectl", "fieldsV1": fields }],
+        }}));
+        let tenth = SECOND / 10;
+        let granted = floor(&Lease::new(Lease::blank("job")), 100, 1007 * tenth) + 1000;
+        for wall in [990, 1008, 1010, 1100] {
+            assert!(floor(&restored, 100, wall * tenth) > granted, "{wall}");
+        }
+    }
 
     /// Server time in tenths of a second. The old Lease is on the fastest server.
     #[test]
