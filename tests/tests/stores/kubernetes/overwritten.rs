@@ -3,10 +3,11 @@
 use std::time::{Duration, Instant};
 
 use leasehold::{
-    ErrorKind,
+    Client, ErrorKind,
     backend::{
         Attempt, Backend, ClientId, Name, Owner, Renewal, Renewed, Request, kubernetes::Kubernetes,
     },
+    clock::Clock,
 };
 use leasehold_core::{Label, Mode, Ttl, Wait};
 use serde_json::{Value, json};
@@ -129,6 +130,22 @@ async fn a_restored_lease_passes_no_old_token_to_a_reader() {
             matches!(late, Attempt::Granted(it) if it.token > writer),
             "{late:?}"
         );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn fencing_tokens_rise_when_a_client_with_a_wrong_clock_finds_a_restored_lease() {
+    let namespace = Namespace::new();
+    // Its wall clock shows 1970.
+    let wrong = store(&namespace, |it| it.with_clock(Clock::virtual_time())).await;
+    let lock = Client::new(wrong).unwrap().lock("job");
+    cycle(&lock).await;
+    let (backup, mut last) = (namespace.lease("job"), cycle(&lock).await);
+    for force in [false, true, false] {
+        replace(&namespace, backup.clone(), force);
+        let token = cycle(&lock).await;
+        assert!(token > last, "{token} after {last}");
+        last = token;
     }
 }
 

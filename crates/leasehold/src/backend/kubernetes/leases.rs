@@ -149,15 +149,15 @@ fn floor(lease: &Lease, date: u64, wall: u64) -> u64 {
     if lease.entry().is_empty() {
         first_floor(date, wall)
     } else if lease.is_restored() {
-        // Without a fraction, the old Lease may have begun at any time within this second.
-        (date + MAX_SKEW + 1) * SECOND + fraction(date, wall).unwrap_or(MAX_FRACTION)
+        // A reply may arrive after its second has ended.
+        first_floor(date, wall.min(date * SECOND + MAX_FRACTION - 1))
     } else {
         // etcd may have been restored from a backup.
         date * SECOND
     }
 }
 
-/// The floor of an empty Lease, which may replace one with greater tokens.
+/// The floor of an empty or restored Lease, which may replace one with greater tokens.
 ///
 /// Later grants follow the server's clock, so a floor that is ahead of every server is above them.
 /// The old Lease's own first floor was ahead too. The client's clock orders two of those within
@@ -185,6 +185,7 @@ impl Register for Leases {
     }
 
     async fn open(&self, key: &str) -> Result<Option<Found<Lease>>, Failure> {
+        let mut first_date = None;
         for _ in 0..25 {
             let reply = match self.fetch(key).await? {
                 None => self.create(key).await?,
@@ -198,10 +199,15 @@ impl Register for Leases {
                 let message = "the Lease is under coordinated leader election (spec.strategy)";
                 return Err(Failure::invalid(message).with_hint("use another name"));
             }
-            // Without a fraction, only the next second is above a deleted Lease's floor.
-            let created = wire::micros(lease.metadata("creationTimestamp")).unwrap_or(0);
-            let is_early = |date| fraction(date, wall).is_none() && date * SECOND <= created;
-            if !lease.entry().is_empty() || !date.is_some_and(is_early) {
+            // Without a fraction, only the next second is above the replaced Lease's floor.
+            first_date = first_date.or(date);
+            let replaced = if lease.entry().is_empty() {
+                wire::micros(lease.metadata("creationTimestamp")).map(|it| it / SECOND)
+            } else {
+                first_date.filter(|_| lease.is_restored())
+            };
+            let is_early = |date| fraction(date, wall).is_none() && Some(date) <= replaced;
+            if !date.is_some_and(is_early) {
                 return Ok(Some(found));
             }
             self.api.pause(Duration::from_millis(100)).await;
@@ -296,7 +302,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_restored_lease_starts_above_the_same_second_despite_a_late_reply_or_skew() {
+    fn the_floor_of_a_restored_lease_never_falls_when_a_reply_is_late() {
         let fields = json!({ "f:metadata": { "f:annotations": { "f:leasehold/entry": {} } } });
         let restored = Lease::new(json!({ "metadata": {
             "annotations": { "leasehold/entry": "leasehold1" },
@@ -304,9 +310,8 @@ mod tests {
         }}));
         let tenth = SECOND / 10;
         let granted = floor(&Lease::new(Lease::blank("job")), 100, 1007 * tenth) + 1000;
-        for wall in [990, 1008, 1010, 1100] {
-            assert!(floor(&restored, 100, wall * tenth) > granted, "{wall}");
-        }
+        let floors = [999, 1005, 1008, 1010, 1100].map(|it| floor(&restored, 100, it * tenth));
+        assert!(floors.is_sorted() && floors[2] > granted, "{floors:?}");
     }
 
     /// Server time in tenths of a second. The old Lease is on the fastest server.
