@@ -186,7 +186,8 @@ impl Register for Leases {
 
     async fn open(&self, key: &str) -> Result<Option<Found<Lease>>, Failure> {
         let mut first_date = None;
-        for _ in 0..25 {
+        // Long enough for the slowest server to pass the fastest one's second.
+        for _ in 0..(MAX_SKEW + 1) * 10 + 5 {
             let reply = match self.fetch(key).await? {
                 None => self.create(key).await?,
                 reply => reply,
