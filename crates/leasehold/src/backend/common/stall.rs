@@ -140,7 +140,8 @@ impl StallDetector {
 #[derive(Default)]
 struct Silences {
     last: Duration,
-    /// When the last long one ended, and a decaying maximum of its series without the first.
+    ended: Option<Instant>,
+    /// When the last one of a series ended, and a decaying maximum of it without the first.
     series: Option<(Instant, Duration)>,
 }
 
@@ -151,9 +152,16 @@ impl Silences {
 
     fn record(&mut self, began: Instant, ended: Instant) {
         self.last = ended - began;
+        let since_reply = self.ended.replace(ended).map(|it| ended - it);
         if self.last >= THRESHOLD {
             let longest = self.series_at(began).map(|it| self.last.max(it / 4 * 3));
             self.series = Some((ended, longest.unwrap_or_default()));
+        } else if since_reply.is_some_and(|it| it >= THRESHOLD)
+            && let Some(longest) = self.series_at(began)
+        {
+            // Redlock goes on with a majority, so the last node's reply follows the next request.
+            // That can happen many times in a row, and looks like a fast server that is seldom asked.
+            self.series = Some((ended, longest / 16 * 15));
         }
     }
 
@@ -251,6 +259,26 @@ mod tests {
         assert_eq!(expected(&[2000, 2000, 100], 2), 2000, "steadily slow");
         assert_eq!(expected(&[800, 1400, 800, 800], 0), 800, "after a spike");
         assert_eq!(expected(&[2000, 2000, 100], 3), 100, "fast again");
+    }
+
+    #[test]
+    fn replies_that_follow_the_next_request_continue_a_series() {
+        // Two long silences, and then `count` short ones that end `period` apart.
+        let expected = |count: u32, period: u64| {
+            let at = |millis: u64| Instant::ORIGIN.after(Duration::from_millis(millis));
+            let mut silences = Silences::default();
+            silences.record(at(0), at(2000));
+            silences.record(at(2000), at(4000));
+            let mut now = 4000;
+            for _ in 0..count {
+                now += period;
+                silences.record(at(now - 100), at(now));
+            }
+            normal_silence(silences.expected(at(now)))
+        };
+        assert!(expected(8, 2000) > Duration::from_secs(2), "still slow");
+        assert!(expected(30, 2000) < THRESHOLD, "fast, and seldom asked");
+        assert!(expected(15, 200) < THRESHOLD, "fast and busy");
     }
 
     #[tokio::test(start_paused = true)]
