@@ -24,7 +24,7 @@ pub fn suite(store: &str, seeds: Range<u64>) -> Suite<'_> {
     let mut differences = Differences::default();
     match store.trim_start_matches("simulated-") {
         "bucket" | "s3" | "kubernetes" | "mysql" | "postgres" | "register" => {
-            differences.clients_time_expiry = true;
+            (differences.clients_time_expiry, differences.waiters_yield) = (true, true);
         }
         "etcd" => (differences.coarse_leases, differences.deletion_is_revoked) = (true, true),
         "zookeeper" => {

@@ -1,7 +1,10 @@
 //! Random sequences of every call against the reference model, in virtual time with faults.
 
 use leasehold_testkit::spec::seeds;
-use leasehold_tests::sequences::simulate;
+use leasehold_tests::{
+    registered::Archive,
+    sequences::{simulate, suite},
+};
 
 #[test]
 fn memory_follows_the_model() {
@@ -11,6 +14,21 @@ fn memory_follows_the_model() {
 #[test]
 fn register_follows_the_model() {
     simulate("simulated-register", seeds(60, 10_000));
+}
+
+/// The extended lease looks overdue, because its holder has no need to renew it yet.
+#[test]
+fn on_a_register_a_waiter_may_poll_after_another_has_given_up() {
+    let sequence = "seed 125\n\
+        acquire lock=1 client=3 name=a ttl=12000\n\
+        extend lock=1 ttl=30000\n\
+        acquire lock=6 client=3 name=a ttl=2000 wait=200000\n\
+        sleep span=12000\n\
+        abort lock=6\n\
+        acquire lock=8 client=3 name=a ttl=90000 wait=200000\n\
+        sleep span=15000";
+    let suite = suite("simulated-register", 0..0).with_sequence(sequence);
+    suite.simulate(Archive::plain);
 }
 
 #[test]

@@ -86,6 +86,7 @@ pub struct Suite<'a> {
     seeds: Range<u64>,
     differences: Differences,
     known: &'a str,
+    fixed: Option<&'a str>,
 }
 
 impl<'a> Suite<'a> {
@@ -96,6 +97,7 @@ impl<'a> Suite<'a> {
             seeds,
             differences: Differences::default(),
             known: "",
+            fixed: None,
         }
     }
 
@@ -109,6 +111,12 @@ impl<'a> Suite<'a> {
     /// failures are printed. An entry that no longer fails is a failure.
     pub const fn with_known_failures(mut self, list: &'a str) -> Self {
         self.known = list;
+        self
+    }
+
+    /// Also plays `sequence`, which has the form in which failures are printed, from `seed` on.
+    pub const fn with_sequence(mut self, sequence: &'a str) -> Self {
+        self.fixed = Some(sequence);
         self
     }
 
@@ -209,6 +217,11 @@ impl<'a> Suite<'a> {
                 None => reports.push(format!("No longer fails, so remove it: {}", entry.title)),
             }
         }
+        let fixed = self
+            .fixed
+            .map(|it| replay(&it.parse().expect("a sequence")));
+        let fixed = fixed.filter(|it| it.violation.is_some());
+        reports.extend(fixed.map(|it| it.report(self.store)));
         let failures = Mutex::new(BTreeMap::new());
         sim::each_seed(self.seeds.clone(), threads, |seed| {
             let outcome = play(Source::Random(seed));

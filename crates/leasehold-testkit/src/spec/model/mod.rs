@@ -114,6 +114,9 @@ pub struct Differences {
     pub deletion_is_revoked: bool,
     /// A leader's value expires unless its own guard renews it.
     pub values_expire: bool,
+    /// For ten seconds after a client's waiter has given up, its next one polls instead of joining
+    /// the queue, while a holder in its way has less than three fifths of its longest TTL left.
+    pub waiters_yield: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

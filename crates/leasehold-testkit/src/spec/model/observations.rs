@@ -372,7 +372,8 @@ impl Model {
             expect(is_deaf, Rule::Notified, "its guard has not noticed");
             if self.is_waiting(lock) && !self.was_faulty(lock.terms.client, now, now) {
                 let is_unseen = self.able.fair && self.shown(id).next().is_none();
-                expect(is_unseen, Rule::Progress, "it neither holds nor waits");
+                let is_missing = is_unseen && !self.may_yield(lock, now);
+                expect(is_missing, Rule::Progress, "it neither holds nor waits");
                 expect(
                     self.has_room(lock, now),
                     Rule::Progress,
@@ -381,6 +382,21 @@ impl Model {
             }
         }
         all
+    }
+
+    /// See [`Differences::waiters_yield`](super::Differences::waiters_yield).
+    fn may_yield(&self, waiter: &Lock, now: Ms) -> bool {
+        let others = || self.locks.values().filter(|it| it.meets(waiter));
+        let has_given_up = |it: &Lock| {
+            let is_recent = it.returned.is_some_and(|at| now < at + 10_000);
+            it.terms.client == waiter.terms.client && it.tokens.is_empty() && is_recent
+        };
+        let looks_overdue = |it: &Lock| {
+            let is_low = |holder: &Holder| !holder.kept && holder.remaining < it.longest * 3 / 5;
+            !waiter.terms.mode().joins(it.strongest_mode(now))
+                && self.shown(it.terms.lock).flatten().any(is_low)
+        };
+        self.differences.waiters_yield && others().any(has_given_up) && others().any(looks_overdue)
     }
 
     /// Whether nothing can be in the way of a waiter.
