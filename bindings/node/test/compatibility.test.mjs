@@ -260,3 +260,13 @@ test('drain', async (t) => {
   assert.deepEqual(await locks.lock('job').run(() => locks.drain('10ms')), ['job'])
   assert.deepEqual(await locks.drain(30_000), [])
 })
+
+// What commit d2362da7 added.
+
+test('a cron job waits or skips, and counts misses', async (t) => {
+  const locks = client(t)
+  locks.cron('other', '@yearly', { timezone: 'UTC', skipIfBusy: true })
+  await locks.cron('report', '@yearly', { timezone: 'UTC', wait: '5s', record: true }).runNow(() => 1)
+  const [{ missed, lastMiss }] = await locks.jobs()
+  assert.deepEqual([missed, lastMiss], [false, null])
+})

@@ -346,3 +346,16 @@ class Released013(unittest.TestCase):
         with self.locks.lock("job"):
             self.assertEqual(self.locks.drain(timeout="10ms"), ["job"])
         self.assertEqual(asyncio.run(self.locks.drain_async(timeout=TIMEOUT)), [])
+
+
+class Released014(unittest.TestCase):
+    """What commit d2362da7 added."""
+
+    def test_cron_waits_or_skips_and_counts_misses(self) -> None:
+        locks = self.enterContext(leasehold.connect("memory:", prefix=self.id()))
+        job = locks.cron("report", "@yearly", timezone="UTC", wait="5s", record=True)
+        locks.cron("other", "@yearly", timezone="UTC", skip_if_busy=True)
+        job.run_now(abs, -7)
+        [record] = locks.jobs()
+        self.assertEqual((record.missed, record.last_miss, len(record)), (False, None, 7))
+        self.assertEqual(leasehold.JobMiss._fields, ("occurrences", "last"))

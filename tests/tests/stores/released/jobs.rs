@@ -37,7 +37,22 @@ pub(super) async fn check(client: &Client, expected: &Value, format: &str) {
     assert!(phase <= TOLERANCE.as_millis() * 2, "{format}: {after:?}");
 }
 
-/// `report` has a final marker, and `sync` those of two failed attempts.
+/// The same for a fixture whose records have notes.
+pub(super) async fn check_notes(client: &Client, expected: &Value, format: &str) {
+    let records = client.jobs("").await.unwrap();
+    let summary = |job: &JobRecord| {
+        let run = &job.last_run;
+        json!({
+            "name": job.name, "cron": job.cron, "misses": job.last_miss.as_ref().map(|it| it.count),
+            "outcome": run.outcome.as_str(), "status": run.status, "waiting_for": run.waiting_for,
+            "fencing_token": run.fencing_token.get(),
+        })
+    };
+    assert_eq!(Value::from_iter(records.iter().map(summary)), *expected);
+    check_markers(client, &records[0], format).await;
+}
+
+/// `report` has a final marker, and `sync` those of failed attempts.
 async fn check_markers(client: &Client, report: &JobRecord, format: &str) {
     let expression = format!("{} {} * * *", *MINUTE % 60, *MINUTE / 60 % 24);
     let cron = Cron::new(&expression, "UTC").unwrap();

@@ -43,9 +43,11 @@ async fn redis() {
     let hashed = client.job(&"x".repeat(500)).await.unwrap();
     assert!(hashed.is_some(), "a long name has the same hash");
 
-    server[0].cli(&["FLUSHALL"]);
-    restore::redis(&server, "8b28fc14/redis");
-    check_locks(&server[0].url(), "8b28fc14/redis").await;
+    for format in ["8b28fc14/redis", "d2362da7/redis"] {
+        server[0].cli(&["FLUSHALL"]);
+        restore::redis(&server, format);
+        check_locks(&server[0].url(), format).await;
+    }
 }
 
 #[tokio::test]
@@ -175,6 +177,9 @@ async fn check_locks(url: &str, format: &str) {
     }
     if fixture["jobs"].is_array() {
         return jobs::check(&client, &fixture["jobs"], format).await;
+    }
+    if fixture["notes"].is_array() {
+        return jobs::check_notes(&client, &fixture["notes"], format).await;
     }
     // ZooKeeper has no leases that outlive a process.
     let Some(printed) = fixture["lease"].as_str() else {
