@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeSet, fs, path::Path, process::Command};
 
-use leasehold_testkit::conformance::CASES;
+use leasehold_testkit::{conformance::CASES, deployments::Kind};
 
 mod bucket {
     leasehold_testkit::conformance!(leasehold_tests::topology::Bucket);
@@ -115,7 +115,7 @@ fn every_case_is_registered() {
     assert_eq!(listed.len(), CASES.len(), "each once");
 }
 
-/// Every case is a test of this program for every backend that the library has.
+/// Every case is a test of this program for every backend and every deployment.
 #[test]
 fn every_case_runs_on_every_backend() {
     let program = Command::new(std::env::current_exe().unwrap())
@@ -127,7 +127,8 @@ fn every_case_runs_on_every_backend() {
         .lines()
         .filter_map(|line| line.strip_suffix(": test"))
         .collect();
-    let backends = backends();
+    let mut backends = backends();
+    backends.extend(Kind::with("any").map(|it| it.name().to_owned()));
     assert!(backends.contains("memory"), "{backends:?}");
     for backend in backends {
         for (group, case) in CASES {

@@ -13,9 +13,10 @@ use leasehold::{
     Client, ErrorKind,
     backend::{mysql, postgres},
 };
-use leasehold_testkit::servers::{
-    self, EtcdCluster, MariadbServer, PostgresServer, S3Server, ZooKeeperEnsemble,
-    redis::RedisServer,
+use leasehold_testkit::{
+    deployments::{Kind, Servers},
+    on_deployments,
+    servers::{self, MariadbServer, PostgresServer},
 };
 use tokio::runtime::Builder;
 
@@ -28,7 +29,15 @@ async fn lock_once(url: &str) {
     guard.release().await.expect(url);
 }
 
-fn lock_while_the_blocking_pool_is_full(url: &str) {
+/// With RESP2, a Redis client has a second connection, for notifications.
+fn start(kind: Kind) -> (Servers, String) {
+    let servers = kind.start();
+    let url = servers.url() + if kind == Kind::Redis { "?resp=2" } else { "" };
+    (servers, url)
+}
+
+fn lock_while_the_blocking_pool_is_full(kind: Kind) {
+    let (_servers, url) = start(kind);
     let runtime = Builder::new_current_thread()
         .max_blocking_threads(1)
         .enable_all()
@@ -52,11 +61,13 @@ fn silent(address: SocketAddr) -> (impl Sized, u16) {
 
 /// Runs the calling test again with a private `/etc/hosts`, in which `localhost` has two addresses.
 /// The first is silent, and the second leads to the server.
-async fn lock_past_a_silent_address<S>(start: fn() -> (S, String, SocketAddr)) {
+#[tokio::main(flavor = "current_thread")]
+async fn lock_past_a_silent_address(kind: Kind) {
     if let Ok(url) = env::var("RACED_URL") {
         return lock_once(&url).await;
     }
-    let (_server, url, address) = start();
+    let (servers, url) = start(kind);
+    let address = servers.addresses()[0];
     // The port is chosen on 127.0.0.1, where other tests compete for it.
     let (_silent, port) = silent(([127, 0, 0, 1], 0).into());
     let relay = tokio::net::TcpListener::bind(("127.0.0.2", port))
@@ -100,42 +111,19 @@ async fn lock_past_a_silent_address<S>(start: fn() -> (S, String, SocketAddr)) {
     );
 }
 
-macro_rules! on_stores {
-    ($($(#[$tier:meta])? $store:ident: $start:expr, |$it:ident| $url:expr, $address:expr;)+) => {$(
-        mod $store {
-            use super::*;
-
-            fn start() -> (impl Sized, String, SocketAddr) {
-                let $it = $start;
-                let (url, address) = ($url, $address);
-                ($it, url, address)
-            }
-
-            #[test]
-            $(#[$tier])?
-            fn dns_does_not_wait_for_the_blocking_pool() {
-                let (_server, url, _) = start();
-                lock_while_the_blocking_pool_is_full(&url);
-            }
-
-            #[tokio::test]
-            #[ignore = "deep: needs a mount namespace"]
-            async fn a_silent_first_address_is_passed_over() {
-                lock_past_a_silent_address(start).await;
-            }
-        }
-    )+};
+on_deployments! {
+    #[ignore = "deep: the server is slow to start"]
+    dns_does_not_wait_for_the_blocking_pool: network => lock_while_the_blocking_pool_is_full;
+    short: etcd mysql postgres redis;
+    except: kubernetes => "its host is in a kubeconfig, and not in the URL";
 }
 
-on_stores! {
-    on_redis: RedisServer::start(), |it| format!("{}?resp=2", it.url()), it.address();
-    on_postgres: PostgresServer::start(), |it| it.url(), it.address();
-    on_mysql: MariadbServer::start(), |it| it.url(), it.address();
-    on_etcd: EtcdCluster::start(1), |it| it.url(), it.address(0);
-    #[ignore = "deep: the server is slow to start"]
-    on_zookeeper: ZooKeeperEnsemble::start(1), |it| it.url(), it.address(0);
-    #[ignore = "deep: the server is slow to start"]
-    on_bucket: S3Server::start(), |it| it.url("x"), it.address();
+on_deployments! {
+    #[ignore = "deep: needs a mount namespace"]
+    a_silent_first_address_is_passed_over: proxy => lock_past_a_silent_address;
+    except:
+        kubernetes => "its host is in a kubeconfig, and not in the URL",
+        redlock => "the other nodes would hide a silent one";
 }
 
 #[tokio::test]

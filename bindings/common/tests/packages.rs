@@ -12,9 +12,10 @@ use std::{
 };
 
 use leasehold::blocking::Client;
-use leasehold_testkit::servers::{
-    EtcdCluster, KubernetesServer, MariadbServer, PostgresServer, RedisServer, S3Server,
-    ZooKeeperEnsemble, require,
+use leasehold_testkit::{
+    deployments::Kind,
+    on_deployments,
+    servers::{MariadbServer, PostgresServer, RedisServer, require},
 };
 
 use self::{
@@ -145,27 +146,10 @@ mod sequences {
     }
 }
 
-#[test]
-fn all_languages_share_a_counter_on_redis_and_in_a_file() {
-    count(&RedisServer::start().url());
-    let folder = tempfile::tempdir().unwrap();
-    count(&format!("file:{}/locks", folder.path().display()));
-}
-
-#[test]
-#[ignore = "deep: starts every kind of server"]
-fn all_languages_share_a_counter_on_the_other_stores() {
-    count(&PostgresServer::start().url());
-    count(&MariadbServer::start().url());
-    count(&EtcdCluster::start(1).url());
-    count(&ZooKeeperEnsemble::start(1).url());
-    count(&KubernetesServer::start().url());
-    count(&S3Server::start().url("packages"));
-    let nodes = [(); 3].map(|()| RedisServer::start());
-    let hosts = nodes.each_ref().map(|it| it.address().to_string());
-    let url = format!("redlock://{}", hosts.join(","));
-    leasehold::blocking::block_on(leasehold::Client::builder().first_start(&url)).unwrap();
-    count(&url);
+on_deployments! {
+    #[ignore = "deep: starts a server"]
+    all_languages_share_a_counter: any => |kind: Kind| count(&kind.start().url());
+    short: file redis;
 }
 
 /// Each package, Rust and the CLI append their fencing tokens to a file by read-modify-write.

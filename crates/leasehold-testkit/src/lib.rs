@@ -7,6 +7,7 @@
 //! - [`proxy`]: a TCP proxy that cuts, delays, swallows and stays silent
 //! - [`pushes`]: a proxy before Redis that loses pushes
 //! - [`servers`]: real servers for the time of a test
+//! - [`deployments`]: the table of those servers that scenarios run on
 //!
 //! There is no stability promise. Everything here panics when an expectation fails: that is how a
 //! test tells.
@@ -16,6 +17,7 @@
 
 pub mod checker;
 pub mod conformance;
+pub mod deployments;
 pub mod history;
 pub mod platform;
 pub mod progress;

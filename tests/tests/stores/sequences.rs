@@ -1,30 +1,27 @@
 //! Random sequences of every call against the reference model, on every real store.
 
-use leasehold_testkit::spec::seeds;
+use leasehold_testkit::{deployments::Kind, on_deployments, spec::seeds};
 use leasehold_tests::{sequences::suite, topology};
 
-macro_rules! on {
-    ($($(#[$tier:meta])? $test:ident: $store:literal, $topology:ident;)+) => {$(
-        $(#[$tier])?
-        #[test]
-        fn $test() {
-            suite($store, seeds(4, 60)).run::<topology::$topology>();
-        }
-    )+};
+on_deployments! {
+    #[ignore = "deep: the servers are those of Redis"]
+    follows_the_model: any => check;
+    short: bucket etcd file kubernetes mysql postgres redis redlock zookeeper;
 }
 
-on! {
-    bucket_follows_the_model: "s3", S3;
-    etcd_follows_the_model: "etcd", Etcd;
-    file_follows_the_model: "file", File;
-    kubernetes_follows_the_model: "kubernetes", Kubernetes;
-    mysql_follows_the_model: "mysql", Mysql;
-    postgres_follows_the_model: "postgres", Postgres;
-    redis_follows_the_model: "redis", Redis;
-    redlock_follows_the_model: "redlock", Redlock;
-    zookeeper_follows_the_model: "zookeeper", ZooKeeper;
-    #[ignore = "deep: the servers are those of Redis"]
-    redis_cluster_follows_the_model: "redis", Cluster;
-    #[ignore = "deep: the servers are those of Redis"]
-    redis_sentinel_follows_the_model: "redis", Sentinel;
+fn check(kind: Kind) {
+    let on = |store| suite(store, seeds(4, 60));
+    match kind {
+        Kind::Bucket => on("s3").run::<topology::S3>(),
+        Kind::Etcd => on("etcd").run::<topology::Etcd>(),
+        Kind::File => on("file").run::<topology::File>(),
+        Kind::Kubernetes => on("kubernetes").run::<topology::Kubernetes>(),
+        Kind::Mysql => on("mysql").run::<topology::Mysql>(),
+        Kind::Postgres => on("postgres").run::<topology::Postgres>(),
+        Kind::Redis => on("redis").run::<topology::Redis>(),
+        Kind::RedisCluster => on("redis").run::<topology::Cluster>(),
+        Kind::RedisSentinel => on("redis").run::<topology::Sentinel>(),
+        Kind::Redlock => on("redlock").run::<topology::Redlock>(),
+        Kind::ZooKeeper => on("zookeeper").run::<topology::ZooKeeper>(),
+    }
 }

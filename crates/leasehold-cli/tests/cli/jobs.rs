@@ -13,6 +13,7 @@ use crate::{
 mod alerts;
 mod clocks;
 mod cron;
+mod crontab;
 mod daemon;
 mod mistakes;
 #[cfg(feature = "serve")]

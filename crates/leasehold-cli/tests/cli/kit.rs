@@ -15,7 +15,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use leasehold_testkit::platform::{require_linux, without_proc};
+use leasehold_testkit::{
+    deployments::{Kind, Servers},
+    platform::{require_linux, without_proc},
+};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::{Pid, geteuid},
@@ -30,6 +33,7 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 pub(crate) struct Store {
     directory: TempDir,
     url: Option<String>,
+    _servers: Option<Servers>,
 }
 
 /// What a command that ended had to say.
@@ -58,6 +62,7 @@ impl Store {
         Self {
             directory: TempDir::new().unwrap(),
             url: None,
+            _servers: None,
         }
     }
 
@@ -65,6 +70,16 @@ impl Store {
     pub(crate) fn at(url: &str) -> Self {
         Self {
             url: Some(url.into()),
+            ..Self::new()
+        }
+    }
+
+    /// A new deployment of this `kind`.
+    pub(crate) fn on(kind: Kind) -> Self {
+        let servers = (kind != Kind::File).then(|| kind.start());
+        Self {
+            url: servers.as_ref().map(Servers::url),
+            _servers: servers,
             ..Self::new()
         }
     }

@@ -1,15 +1,14 @@
 //! Compatibility with the released CLIs: their interface still works, and old and new versions
 //! exclude each other on every store.
 
-use std::{collections::BTreeSet, fs, path::PathBuf, process::Command};
+use std::{collections::BTreeSet, fs, io::Write, path::PathBuf, process::Command};
 
 use leasehold::{Lease, blocking::Client};
 use leasehold_testkit::{
     conformance::client::patient,
-    servers::{
-        EtcdCluster, KubernetesServer, MariadbServer, PostgresServer, RedisCluster, RedisServer,
-        S3Server, SentinelSet, ZooKeeperEnsemble, refusing_address, require,
-    },
+    deployments::Kind,
+    on_deployments,
+    servers::{self, EtcdCluster, RedisServer, refusing_address, released_cli},
 };
 use serde_json::Value;
 
@@ -31,7 +30,7 @@ struct Release {
 }
 
 /// Oldest first.
-const RELEASES: [Release; 5] = [
+const RELEASES: [Release; servers::RELEASES.len()] = [
     Release {
         commit: "be79a49",
         calls: &CALLS,
@@ -112,6 +111,31 @@ const RELEASES: [Release; 5] = [
         snapshot: include_str!("released/8b28fc14.txt"),
         has_kubernetes: true,
     },
+    Release {
+        commit: "d2362da7",
+        calls: &[
+            "run line -c false",
+            "elect line -c true",
+            "run waits --cron @yearly --timezone UTC --deadline 365d --wait 5s --also other -c true",
+            "run skips --cron @yearly --timezone UTC --deadline 365d --skip-if-busy -c false",
+            "jobs --check skips --json",
+            "hold answered",
+            "hold answered --also second",
+            "hold yearly --cron @yearly --timezone UTC --now",
+            "hold overruns --max-hold 300ms",
+            "hold busy -n",
+            "hold backup --once-per 1d",
+            "hold free -n --url DOWN",
+            "hold free --url nonsense:",
+            "crontab check app.cron --json",
+            "crontab import app.cron",
+            "crontab run --once app.cron --log-format json",
+            "jobs --check --crontab app.cron --json",
+            "crontab check missing.cron",
+        ],
+        snapshot: include_str!("released/d2362da7.txt"),
+        has_kubernetes: true,
+    },
 ];
 
 #[test]
@@ -138,28 +162,31 @@ fn the_snapshots_describe_the_released_clis() {
     }
 }
 
-#[test]
-#[ignore = "deep: needs builds of the released CLIs"]
-fn old_and_new_versions_exclude_each_other_on_every_store() {
-    for release in &RELEASES {
-        let (old, new) = (&Cli::released(release), &Cli::current());
-        // Each version gets to be the one that initialises the store.
-        for versions in [[old, new], [new, old]] {
-            on_every_store(release, versions[0], |store| contend(store, versions));
+on_deployments! {
+    #[ignore = "deep: needs builds of the released CLIs"]
+    old_and_new_versions_exclude_each_other: any => |kind| {
+        let has_it = |it: &&Release| it.has_kubernetes || kind != Kind::Kubernetes;
+        for release in RELEASES.iter().filter(has_it) {
+            let (old, new) = (&Cli::released(release), &Cli::current());
+            // Each version gets to be the one that initialises the store.
+            for versions in [[old, new], [new, old]] {
+                on_new_store(kind, versions[0], |store| contend(store, versions));
+            }
         }
-    }
+    };
 }
 
-#[test]
-#[ignore = "deep: needs builds of the released CLIs"]
-fn leases_pass_between_the_last_release_and_this_version_on_every_store() {
+on_deployments! {
+    #[ignore = "deep: needs builds of the released CLIs"]
+    leases_pass_between_the_last_release_and_this_version: any => pass_leases;
+    except: zookeeper => "it has no leases that outlive a process";
+}
+
+fn pass_leases(kind: Kind) {
     let [.., release] = &RELEASES;
     let (old, new) = (&Cli::released(release), &Cli::current());
-    on_every_store(release, old, |store| {
+    on_new_store(kind, old, |store| {
         let client = Client::connect_with(patient(), &store.url()).unwrap();
-        if !client.capabilities().detach {
-            return assert!(store.url().starts_with("zookeeper:"));
-        }
         let expect = |code: i32, cli: &Cli, arguments: &str| {
             let said = cli.ask(store, arguments);
             assert_eq!(
@@ -215,21 +242,11 @@ fn released_versions_respect_and_adopt_a_lock_on_a_reused_etcd_key() {
     }
 }
 
-/// Runs `check` on a new server of each store that `release` has. `first` initialises Redlock.
-fn on_every_store(release: &Release, first: &Cli, check: impl Fn(&Store)) {
-    let at = |url: String| check(&Store::at(&url));
-    check(&Store::new());
-    at(RedisServer::start().url());
-    at(SentinelSet::start().url());
-    at(RedisCluster::start().url());
-    at(redlock(first).0.url());
-    at(PostgresServer::start().url());
-    at(MariadbServer::start().url());
-    at(S3Server::start().url("upgrade"));
-    at(EtcdCluster::start(1).url());
-    at(ZooKeeperEnsemble::start(1).url());
-    if release.has_kubernetes {
-        at(KubernetesServer::start().url());
+/// `first` initialises Redlock.
+fn on_new_store(kind: Kind, first: &Cli, check: impl Fn(&Store)) {
+    match kind {
+        Kind::Redlock => check(&redlock(first).0),
+        _ => check(&Store::on(kind)),
     }
 }
 
@@ -285,6 +302,8 @@ fn interface(cli: &Cli, releases: &[Release]) -> BTreeSet<String> {
     wait_until("an event", || watch.stdout().contains('\n'));
     json_lines("watch", watch.stdout().lines().next().unwrap(), &mut lines);
 
+    let crontab = "CRON_TZ=UTC\n# leasehold: line\n0 0 29 2 * true\n";
+    fs::write(store.path().join("app.cron"), crontab).unwrap();
     let (quorum, _nodes) = redlock(cli);
     for call in releases.iter().flat_map(|it| it.calls) {
         if let Some(path) = call.strip_prefix("GET ") {
@@ -295,11 +314,36 @@ fn interface(cli: &Cli, releases: &[Release]) -> BTreeSet<String> {
             .replace("DOWN", &format!("redis://{}", refusing_address()))
             .replace("REDLOCK", &quorum.url())
             .replace("LEASE", lease.trim());
-        let said = cli.ask(&store, &typed);
+        let said = match call.starts_with("hold ") {
+            true => hold(cli, &store, &typed),
+            false => cli.ask(&store, &typed),
+        };
         lines.insert(format!("exit {call}: {}", said.code()));
         json_lines(call, &(said.stdout + &said.stderr), &mut lines);
     }
     lines
+}
+
+/// Runs `hold`, whose work ends at once with status 3, or with 123 when `--max-hold` stops it.
+/// Each event's fields are returned under its name.
+fn hold(cli: &Cli, store: &Store, arguments: &str) -> Said {
+    let (input, mut answer) = std::io::pipe().unwrap();
+    let mut hold = Running::start(cli.command(store, arguments).stdin(input));
+    let (cue, status) = match arguments.contains("--max-hold") {
+        true => ("stop", "123\n"),
+        false => ("held", "3\n"),
+    };
+    wait_until("an event", || {
+        hold.stdout().contains(&format!("\"{cue}\"")) || hold.has_ended()
+    });
+    let _ = answer.write_all(status.as_bytes());
+    let mut said = hold.end();
+    let named = said.stdout.lines().map(|line| {
+        let event: Value = serde_json::from_str(line).unwrap();
+        format!("{{{}: {event}}}\n", event["event"])
+    });
+    said.stdout = named.collect();
+    said
 }
 
 /// Asks a new dashboard, because a running one shows the store as of its last poll.
@@ -416,7 +460,7 @@ impl Cli {
     }
 
     fn released(release: &Release) -> Self {
-        Self(require(&format!("leasehold-{}", release.commit)))
+        Self(released_cli(release.commit))
     }
 
     fn command(&self, store: &Store, arguments: &str) -> Command {

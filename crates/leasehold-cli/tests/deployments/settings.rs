@@ -7,12 +7,12 @@ use std::{
 };
 
 use leasehold_testkit::servers::{
-    EtcdCluster, KubernetesServer, MariadbServer, PostgresServer, RedisServer, ZooKeeperEnsemble,
-    refusing_address, require,
+    EtcdCluster, KubernetesServer, MariadbServer, PostgresServer, RELEASES, RedisServer,
+    ZooKeeperEnsemble, refusing_address, released_cli, require,
 };
 use serde_json::json;
 
-use crate::{bucket::service::Service, harness::RELEASED, kubernetes::kubeconfig::proxy};
+use crate::{bucket::service::Service, kubernetes::kubeconfig::proxy};
 
 const CURRENT: &str = env!("CARGO_BIN_EXE_leasehold");
 
@@ -192,7 +192,7 @@ macro_rules! tests {
             #[test]
             #[ignore = "deep: needs builds of the released CLIs"]
             fn released_and_new_clis_agree_on_each_row() {
-                let releases = RELEASED.map(require).into();
+                let releases = RELEASES.map(released_cli).into();
                 $store(&Table { store: stringify!($store), releases });
             }
         }

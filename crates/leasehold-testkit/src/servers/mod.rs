@@ -12,7 +12,7 @@ pub use self::{
     port::{Port, refusing_address},
     postgres::{PgBouncer, PostgresServer},
     process::pause_client,
-    programs::find,
+    programs::{RELEASES, find},
     redis::{Data, RedisServer},
     s3::S3Server,
     sentinel::SentinelSet,
@@ -53,4 +53,10 @@ mod twemproxy;
 #[must_use]
 pub fn require(program: &str) -> PathBuf {
     find(program).unwrap_or_else(|| panic!("{}", programs::missing_message(program)))
+}
+
+/// The CLI of one of the [`RELEASES`], as [`require`] finds it.
+#[must_use]
+pub fn released_cli(commit: &str) -> PathBuf {
+    require(&format!("leasehold-{commit}"))
 }

@@ -2,9 +2,10 @@
 //!
 //! Where a URL takes several hosts it has three. Except for Redlock, they lead to one server.
 
-use std::{fs, net::SocketAddr};
+use std::{fs, net::SocketAddr, pin::Pin};
 
 use leasehold_testkit::{
+    deployments::Kind,
     proxy::Proxy,
     servers::{
         Authority, Data, EtcdCluster, EtcdOptions, Identity, KubernetesServer, MariadbServer, Port,
@@ -95,12 +96,39 @@ impl Deployment {
     }
 }
 
+/// Boxed, so that the runtime is compiled once for all rows.
+type Local<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
+/// Runs `row` on a runtime and a deployment of its own.
+pub(super) fn run(store: impl Future<Output = Deployment>, row: impl AsyncFnOnce(Deployment)) {
+    let test: Local<'_, ()> = Box::pin(async { row(store.await).await });
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let runtime = runtime.worker_threads(2).enable_all().build().unwrap();
+    runtime.block_on(test);
+}
+
+pub(super) fn start(kind: Kind) -> Local<'static, Deployment> {
+    match kind {
+        Kind::Bucket => Box::pin(bucket()),
+        Kind::Etcd => Box::pin(etcd()),
+        Kind::File => panic!("the file store has no network"),
+        Kind::Kubernetes => Box::pin(kubernetes()),
+        Kind::Mysql => Box::pin(mysql()),
+        Kind::Postgres => Box::pin(postgres()),
+        Kind::Redis => Box::pin(redis()),
+        Kind::RedisCluster => Box::pin(redis_cluster()),
+        Kind::RedisSentinel => Box::pin(redis_sentinel()),
+        Kind::Redlock => Box::pin(redlock()),
+        Kind::ZooKeeper => Box::pin(zookeeper()),
+    }
+}
+
 fn redis_server(lines: &str) -> RedisServer {
     let arguments = Vec::from_iter(lines.lines().map(|it| format!("--{it}"))).join(" ");
     RedisServer::start_with(&Vec::from_iter(arguments.split(' ')))
 }
 
-pub(super) async fn redis() -> Deployment {
+async fn redis() -> Deployment {
     let mut it = Deployment::new();
     let (address, lines) = it.redis_tls();
     let mut server = redis_server(&lines);
@@ -109,7 +137,7 @@ pub(super) async fn redis() -> Deployment {
     it.ready(&url, Box::new(restart)).await
 }
 
-pub(super) async fn redis_cluster() -> Deployment {
+async fn redis_cluster() -> Deployment {
     let mut it = Deployment::new();
     let (address, lines) = it.redis_tls();
     let announced = it.primary.insert(Proxy::start(address).await).port();
@@ -126,7 +154,7 @@ pub(super) async fn redis_cluster() -> Deployment {
     it.ready(&url, Box::new(restart)).await
 }
 
-pub(super) async fn redis_sentinel() -> Deployment {
+async fn redis_sentinel() -> Deployment {
     let mut it = Deployment::new();
     let ((primary, lines), (sentinel, its_lines)) = (it.redis_tls(), it.redis_tls());
     let announced = it.primary.insert(Proxy::start(primary).await).port();
@@ -141,7 +169,7 @@ pub(super) async fn redis_sentinel() -> Deployment {
     it.ready(&url, Box::new(move || set.restart(0))).await
 }
 
-pub(super) async fn redlock() -> Deployment {
+async fn redlock() -> Deployment {
     let mut it = Deployment::new();
     let nodes = [(); 3].map(|()| it.redis_tls());
     let mut servers = nodes.each_ref().map(|(_, lines)| redis_server(lines));
@@ -153,7 +181,7 @@ pub(super) async fn redlock() -> Deployment {
     it.ready(&url, Box::new(restart)).await
 }
 
-pub(super) async fn etcd() -> Deployment {
+async fn etcd() -> Deployment {
     let mut it = Deployment::new();
     let Identity { cert, key } = it.identity.clone();
     let options = EtcdOptions {
@@ -175,7 +203,7 @@ pub(super) async fn etcd() -> Deployment {
     it.ready(&url, Box::new(restart)).await
 }
 
-pub(super) async fn zookeeper() -> Deployment {
+async fn zookeeper() -> Deployment {
     let (mut it, port) = (Deployment::new(), Port::reserve());
     let options = ZooKeeperOptions::tls(&port, &it.identity, &it.authority.ca());
     let mut server = ZooKeeperEnsemble::start_with(1, &options);
@@ -194,7 +222,7 @@ pub(super) async fn zookeeper_plain() -> Deployment {
     it.ready(&url, Box::new(move || server.restart(0))).await
 }
 
-pub(super) async fn postgres() -> Deployment {
+async fn postgres() -> Deployment {
     let mut it = Deployment::new();
     let mut server = PostgresServer::with_tls(&it.identity);
     server.set_access("hostssl all app all scram-sha-256");
@@ -208,7 +236,7 @@ pub(super) async fn postgres() -> Deployment {
     it.ready(&url, Box::new(restart)).await
 }
 
-pub(super) async fn mysql() -> Deployment {
+async fn mysql() -> Deployment {
     let mut it = Deployment::new();
     let options = it.with_paths("--ssl-cert=$CERT --ssl-key=$KEY");
     let mut server = MariadbServer::start_with(&Vec::from_iter(options.split(' ')));
@@ -219,7 +247,7 @@ pub(super) async fn mysql() -> Deployment {
     it.ready(&url, Box::new(restart)).await
 }
 
-pub(super) async fn kubernetes() -> Deployment {
+async fn kubernetes() -> Deployment {
     let (mut it, mut server) = (Deployment::new(), KubernetesServer::start());
     it.route(&[server.address()]).await;
     let namespace = server.namespace();
@@ -229,7 +257,7 @@ pub(super) async fn kubernetes() -> Deployment {
 }
 
 /// There is no login: a signature costs no round trip.
-pub(super) async fn bucket() -> Deployment {
+async fn bucket() -> Deployment {
     let (mut it, port) = (Deployment::new(), Port::reserve());
     let options = format!(
         "-s3.port.https={} -s3.cert.file=$CERT -s3.key.file=$KEY",

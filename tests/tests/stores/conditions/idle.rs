@@ -77,7 +77,7 @@ async fn an_idle_timeout_closes_connections(mut store: Deployment) {
     hand_off(&one, &other).await;
 }
 
-table!(an_expired_guard_leaves_no_lock: zookeeper_plain);
+table!(an_expired_guard_leaves_no_lock);
 
 /// The guard expires long before its entry, which an idle client must still remove.
 async fn an_expired_guard_leaves_no_lock(store: Deployment) {

@@ -26,9 +26,10 @@ use tokio::{
 use super::{deployment, deployment::Deployment, within};
 use crate::common::{SOON, assert_error, connect, cycle, patient, until};
 
-table!(slow_password: etcd kubernetes mysql postgres redis redis_cluster redis_sentinel redlock zookeeper);
-// ZooKeeper takes any password for an identity of its own.
-table!(wrong_password: etcd mysql postgres redis redis_cluster redis_sentinel redlock);
+table!(slow_password: network, except bucket => "it has no login");
+table!(wrong_password: network, except
+    bucket kubernetes => "the URL has no password",
+    zookeeper zookeeper_plain => "any password is an identity of its own");
 
 /// The callback takes longer than the connect timeout.
 async fn slow_password(store: Deployment) {
@@ -62,8 +63,9 @@ async fn wrong_password(store: Deployment) {
     }
 }
 
-// etcd and buckets count theirs in their own tests.
-table!(refused_logins_back_off: kubernetes mysql postgres redis redis_cluster redis_sentinel redlock);
+table!(refused_logins_back_off: network, except
+    bucket etcd => "a login is a request and not a connection, so their own tests count them",
+    zookeeper zookeeper_plain => "any password is an identity of its own");
 
 /// An observer and a waiter, whose source returns another wrong token each time.
 async fn refused_logins_back_off(store: Deployment) {

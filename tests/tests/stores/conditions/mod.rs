@@ -25,19 +25,28 @@ const LONG_TTL: Duration = Duration::from_secs(60);
 /// About a second, with a margin for a busy machine. It is well below the default timeouts.
 const BRIEF: Duration = Duration::from_millis(3500);
 
+/// Runs each row on the deployments that have a capability, by default on all networked ones.
 macro_rules! table {
-    ($row:ident: $($store:ident)+) => {
-        mod $row {$(
-            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            #[ignore = "deep: it waits for renewals"]
-            async fn $store() {
-                super::$row(super::deployment::$store().await).await;
-            }
-        )+}
+    ($($row:ident)+) => {$(table!($row: network);)+};
+    ($row:ident: $capability:ident $(, except $($except:tt)+)?) => {
+        table!(@$capability $row $capability $($($except)+)?);
     };
-    ($($row:ident)+) => {$(
-        table!($row: bucket etcd kubernetes mysql postgres redis redis_cluster redis_sentinel redlock zookeeper zookeeper_plain);
-    )+};
+    (@swap $($row:tt)+) => { table!(@tests [] $($row)+); };
+    (@quorum $($row:tt)+) => { table!(@tests [] $($row)+); };
+    (@tests [$($also:tt)*] $row:ident $capability:ident $($except:tt)*) => {
+        leasehold_testkit::on_deployments! {
+            #[ignore = "deep: it waits for renewals"]
+            $row: $capability => |kind| deployment::run(deployment::start(kind), $row);
+            except: $($except)*;
+            $($also)*
+        }
+    };
+    (@$with_zookeeper:ident $row:ident $($rest:tt)+) => {
+        table!(
+            @tests [also: zookeeper_plain => deployment::run(deployment::zookeeper_plain(), $row);]
+            $row $($rest)+
+        );
+    };
 }
 
 mod idle;
@@ -46,7 +55,7 @@ mod names;
 mod progress;
 
 table!(slow_replies silent_connection silent_host distant_server restarted_server);
-table!(slow_doctor: postgres redis);
+table!(slow_doctor);
 
 mod registers;
 
@@ -64,7 +73,8 @@ async fn slow_replies(store: Deployment) {
     kept.check().unwrap();
 }
 
-table!(replies_after_the_call_timeout: etcd redis redis_cluster redis_sentinel redlock zookeeper zookeeper_plain);
+table!(replies_after_the_call_timeout: network, except bucket kubernetes mysql postgres
+    => "a renewal can need two round trips, for which `replies_after_the_timeout` has a longer TTL");
 
 /// Replies take 7 s. Other calls time out, and do not take the renewals' connection with them.
 async fn replies_after_the_call_timeout(store: Deployment) {
@@ -96,7 +106,8 @@ async fn a_slow_reply_hides_no_loss(store: Deployment) {
     }
 }
 
-table!(slow_replies_confirm_releases: bucket etcd kubernetes mysql postgres redis redis_cluster redis_sentinel redlock);
+table!(slow_replies_confirm_releases: network, except zookeeper zookeeper_plain
+    => "a session has one connection, so moving it discards the pending replies");
 
 /// There are enough releases for a store to batch them.
 async fn slow_replies_confirm_releases(store: Deployment) {
@@ -207,9 +218,15 @@ async fn slow_doctor(store: Deployment) {
         Some(Verdict::Risk),
         "{findings:?}"
     );
+    let trial = ["acquire", "renew", "wrong owner", "hand over", "release"];
+    for topic in trial {
+        let step = findings.iter().find(|it| it.topic == topic);
+        let verdict = step.map(|it| it.verdict);
+        assert_eq!(verdict, Some(Verdict::Good), "{topic}: {findings:#?}");
+    }
 }
 
-table!(doctor_names_a_silent_host: redlock);
+table!(doctor_names_a_silent_host: quorum);
 
 /// The host may still answer within the connect timeout, but `doctor` has only the call timeout.
 async fn doctor_names_a_silent_host(store: Deployment) {

@@ -13,9 +13,8 @@ use super::deployment::{self, Deployment};
 table!(releases_are_confirmed holders_reconnect calls_survive_a_dropped_connection);
 table!(a_stall_causes_little_traffic a_slow_store_keeps_its_connections);
 table!(a_second_outage_costs_no_lock);
-// Sentinels and clusters announce the same primary to all clients.
-table!(a_late_release_is_no_loss: bucket etcd kubernetes mysql postgres redis redlock zookeeper);
-table!(a_full_queue_costs_no_lock: bucket etcd kubernetes mysql postgres redis redlock zookeeper);
+table!(a_late_release_is_no_loss: proxy);
+table!(a_full_queue_costs_no_lock: proxy);
 
 async fn a_second_outage_costs_no_lock(store: Deployment) {
     progress::a_second_outage_costs_no_lock(&Proxied::new(&store)).await;

@@ -2,8 +2,8 @@
 
 use super::*;
 
-table!(replies_after_the_timeout: bucket kubernetes mysql postgres);
-table!(silent_pool: bucket kubernetes mysql postgres);
+table!(replies_after_the_timeout: swap);
+table!(silent_pool: swap);
 
 /// Replies take 7 s, which is more than the default timeouts.
 async fn replies_after_the_timeout(store: Deployment) {

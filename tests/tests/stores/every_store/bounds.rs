@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{Client, ErrorKind, Renew, Result, backend::memory::Memory};
+use leasehold_testkit::deployments::Kind;
 
 use super::store::{SOON, Site, Store, connect, retry, unique};
 
@@ -163,7 +164,7 @@ fn the_blocking_api_has_the_same_limits() {
 
 #[test]
 fn no_entry_point_exceeds_the_max_ttl_of_redlock() {
-    Store::redlock().run(|site, cases| {
+    Store::of(Kind::Redlock).run(|site, cases| {
         let client = site.witness.clone();
         cases.spawn(async move {
             for entry in format!("lock try run write multi {RENEWALS}").split(' ') {
@@ -181,7 +182,7 @@ fn no_entry_point_exceeds_the_max_ttl_of_redlock() {
 
 #[test]
 fn no_entry_point_gives_validity_within_the_sync_window_of_zookeeper() {
-    Store::zookeeper().run(|site, cases| {
+    Store::of(Kind::ZooKeeper).run(|site, cases| {
         let site = site.clone();
         cases.spawn(async move {
             // Of a session of 50 s. That is less than a hand-off gives.

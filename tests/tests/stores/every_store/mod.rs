@@ -8,6 +8,7 @@
 
 use std::{num::NonZero, sync::LazyLock, thread};
 
+use leasehold_testkit::{deployments::Kind, on_deployments};
 use tokio::{runtime, sync::Semaphore, task::JoinSet};
 
 use self::store::{Site, Store};
@@ -25,60 +26,52 @@ mod workload;
 
 /// Runs one of these tests per core at a time. Each has dozens of clients with short timeouts on two
 /// threads. Starved of CPU time, they time out without a fault, and their retries count as steps.
-fn in_turn(store: fn() -> Store, spawn: fn(&Site, &mut JoinSet<()>)) {
+fn in_turn(kind: Kind, spawn: fn(&Site, &mut JoinSet<()>)) {
     static CORES: LazyLock<Semaphore> =
         LazyLock::new(|| Semaphore::new(thread::available_parallelism().map_or(1, NonZero::get)));
     let waiting = runtime::Builder::new_current_thread().build().unwrap();
     let _core = waiting.block_on(CORES.acquire());
-    store().run(spawn);
+    Store::of(kind).run(spawn);
 }
 
-macro_rules! suite {
-    ($(#[$tier:meta])? $store:ident) => {
-        mod $store {
-            use super::*;
-
-            $(#[$tier])?
-            #[test]
-            fn a_fault_at_any_step_gives_no_false_answer_and_leaves_nothing() {
-                in_turn(Store::$store, matrix::each_step);
-            }
-
-            $(#[$tier])?
-            #[test]
-            fn an_outage_confirms_nothing_and_only_a_long_one_ends_a_lock() {
-                in_turn(Store::$store, holder::outages);
-            }
-
-            $(#[$tier])?
-            #[test]
-            fn a_mixed_workload_has_no_overlap_and_no_guard_outlasts_its_lease() {
-                in_turn(Store::$store, workload::run);
-            }
-        }
-    };
-    ($($store:ident)+) => {$(suite!($store);)+};
-}
-
-suite!(bucket etcd mysql postgres redis redlock zookeeper);
-suite!(
+on_deployments! {
     #[ignore = "deep: each client needs TLS handshakes"]
-    kubernetes
-);
+    a_fault_at_any_step_gives_no_false_answer_and_leaves_nothing: proxy
+        => |kind| in_turn(kind, matrix::each_step);
+    short: bucket etcd mysql postgres redis redlock zookeeper;
+}
 
-#[test]
-fn locks_of_killed_and_stopped_processes_pass_on() {
-    thread::scope(|scope| {
-        for store in [
-            Store::etcd,
-            Store::file,
-            Store::postgres,
-            Store::redis,
-            Store::zookeeper,
-        ] {
-            scope.spawn(move || store().run(process::run));
-        }
-    });
+on_deployments! {
+    #[ignore = "deep: each client needs TLS handshakes"]
+    an_outage_confirms_nothing_and_only_a_long_one_ends_a_lock: proxy
+        => |kind| in_turn(kind, holder::outages);
+    short: bucket etcd mysql postgres redis redlock zookeeper;
+}
+
+on_deployments! {
+    #[ignore = "deep: the servers are slow to start or to connect to"]
+    a_mixed_workload_has_no_overlap_and_no_guard_outlasts_its_lease: any
+        => |kind| in_turn(kind, workload::run);
+    short: bucket etcd file mysql postgres redis redlock zookeeper;
+}
+
+on_deployments! {
+    #[ignore = "deep: it waits for leases to end"]
+    locks_of_killed_and_stopped_processes_pass_on: any
+        => |kind| Store::of(kind).run(process::run);
+    short: etcd file postgres redis zookeeper;
+}
+
+on_deployments! {
+    #[ignore = "deep: it starts a server"]
+    the_table_of_deployments_has_the_store_s_capabilities: any => |kind: Kind| {
+        Store::of(kind).run(move |site, _| {
+            let able = site.witness.capabilities();
+            assert_eq!(kind.has("jobs"), able.min_hold);
+            assert_eq!(kind.has("network"), able.networked);
+            assert_eq!(kind.has("quorum"), able.fresh_owners);
+        });
+    };
 }
 
 /// There is no connection for a proxy to break: the outage is another program's write lock.
@@ -87,11 +80,6 @@ mod file {
 
     #[test]
     fn a_locked_database_gives_no_false_answer_and_leaves_nothing() {
-        Store::file().run(matrix::locked_file);
-    }
-
-    #[test]
-    fn a_mixed_workload_has_no_overlap_and_no_guard_outlasts_its_lease() {
-        Store::file().run(workload::run);
+        Store::of(Kind::File).run(matrix::locked_file);
     }
 }

@@ -28,8 +28,15 @@ pub(super) fn run(site: &Site, cases: &mut JoinSet<()>) {
 fn start(site: &Site, name: &str, queue: usize) -> Holder {
     let url = site.url_with_session(Duration::from_secs(4));
     let process = Holder::start(env!("CARGO_BIN_EXE_holder"), &[&url, "hold", name, "4000"]);
-    Handle::current().block_on(site.until(name, |it| it.waiters.len() == queue));
+    until_queued(site, name, queue);
     process
+}
+
+/// Waiters on Redlock leave no trace.
+fn until_queued(site: &Site, name: &str, count: usize) {
+    if site.witness.capabilities().fair {
+        Handle::current().block_on(site.until(name, |it| it.waiters.len() == count));
+    }
 }
 
 fn killed(site: &Site, name: &str, mut holder: Holder, _: u64) -> Holder {
@@ -50,7 +57,7 @@ fn stopped(site: &Site, name: &str, mut holder: Holder, token: u64) -> Holder {
     waiter.signal(Signal::SIGCONT);
     holder.signal(Signal::SIGCONT);
     assert_eq!([holder.ask("check"), holder.ask("release")], ["Lost"; 2]);
-    runtime.block_on(site.until(name, |it| it.waiters.len() == 1));
+    until_queued(site, name, 1);
     assert_eq!(waiter.try_line(), None);
     runtime.block_on(guard.release()).unwrap();
     waiter

@@ -13,14 +13,8 @@ use leasehold::{
     Client, Guard, Status,
     backend::{AnyBackend, Backend, ClientId, Holder},
 };
-use leasehold_testkit::{
-    proxy::Proxy,
-    servers::{MariadbServer, RedisServer},
-};
-use leasehold_tests::{
-    is_deep,
-    topology::{Redlock, shared},
-};
+use leasehold_testkit::{deployments::Kind, proxy::Proxy};
+use leasehold_tests::{is_deep, topology::shared};
 use sqlx::{AssertSqlSafe, MySqlPool};
 use tokio::{
     runtime,
@@ -49,66 +43,48 @@ impl Store {
         Self(Vec::new(), Box::new(move |_, _| url.clone()))
     }
 
-    pub(super) fn bucket() -> Self {
-        let (server, folder) = shared::s3();
-        Self::single(server.address(), move |at| {
-            server.url_at(at, folder.trim_end_matches('/')) + "&look_every=200ms"
-        })
-    }
-
-    pub(super) fn etcd() -> Self {
-        Self::single(shared::etcd().0.address(0), |at| format!("etcd://{at}"))
-    }
-
-    pub(super) fn file() -> Self {
-        let home = tempfile::tempdir().unwrap();
-        let url = move || format!("file:{}/locks.db", home.path().display());
-        Self(Vec::new(), Box::new(move |_, _| url()))
-    }
-
-    pub(super) fn kubernetes() -> Self {
-        let (server, namespace) = shared::kubernetes();
-        Self::single(server.address(), move |at| server.url_at(at, &namespace))
-    }
-
-    /// Not shared: the pools of all cases together would exceed `max_connections`.
-    pub(super) fn mysql() -> Self {
-        let server = MariadbServer::start();
-        Self::single(server.address(), move |at| server.url_at(at))
-    }
-
-    pub(super) fn postgres() -> Self {
-        let (server, schema) = shared::postgres();
-        Self::single(server.address(), move |at| {
-            let url = server.url_at(at);
-            let separator = if url.contains('?') { '&' } else { '?' };
-            format!("{url}{separator}schema={schema}")
-        })
-    }
-
-    pub(super) fn redis() -> Self {
-        let server = RedisServer::start();
-        Self::single(server.address(), move |at| {
-            let _running = &server;
-            format!("redis://{at}")
-        })
-    }
-
-    pub(super) fn redlock() -> Self {
-        let nodes = Redlock::of(3);
-        // Faults hit a bare majority.
-        let majority = nodes.0[..2].iter().map(RedisServer::address).collect();
-        let url = move |at: &[SocketAddr], _| {
-            format!("redlock://{},{},{}", at[0], at[1], nodes.0[2].address())
-        };
-        Self(majority, Box::new(url))
-    }
-
-    pub(super) fn zookeeper() -> Self {
-        let url = |at: &[SocketAddr], session: Duration| {
-            format!("zookeeper://{}?session_timeout={session:?}", at[0])
-        };
-        Self(vec![shared::zookeeper().0.address(0)], Box::new(url))
+    /// Servers that are slow to start are shared.
+    pub(super) fn of(kind: Kind) -> Self {
+        match kind {
+            Kind::Bucket => {
+                let (server, folder) = shared::s3();
+                Self::single(server.address(), move |at| {
+                    server.url_at(at, folder.trim_end_matches('/')) + "&look_every=200ms"
+                })
+            }
+            Kind::Etcd => Self::single(shared::etcd().0.address(0), |at| format!("etcd://{at}")),
+            Kind::Kubernetes => {
+                let (server, namespace) = shared::kubernetes();
+                Self::single(server.address(), move |at| server.url_at(at, &namespace))
+            }
+            Kind::Postgres => {
+                let (server, schema) = shared::postgres();
+                Self::single(server.address(), move |at| {
+                    let url = server.url_at(at);
+                    let separator = if url.contains('?') { '&' } else { '?' };
+                    format!("{url}{separator}schema={schema}")
+                })
+            }
+            Kind::Redlock => {
+                let nodes = kind.start();
+                // Faults hit a bare majority.
+                let (majority, last) = (nodes.addresses()[..2].into(), nodes.addresses()[2]);
+                let url = move |at: &[SocketAddr], _| nodes.url_at(&[at[0], at[1], last]);
+                Self(majority, Box::new(url))
+            }
+            Kind::ZooKeeper => {
+                let url = |at: &[SocketAddr], session: Duration| {
+                    format!("zookeeper://{}?session_timeout={session:?}", at[0])
+                };
+                Self(vec![shared::zookeeper().0.address(0)], Box::new(url))
+            }
+            // On a shared MariaDB, the pools of all cases together would exceed `max_connections`.
+            _ => {
+                let servers = kind.start();
+                let addresses = servers.addresses().into();
+                Self(addresses, Box::new(move |at, _| servers.url_at(at)))
+            }
+        }
     }
 
     /// Runs the cases that `spawn` starts, each to its end, so that all failures are reported.

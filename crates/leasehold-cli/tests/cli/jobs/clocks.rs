@@ -7,12 +7,11 @@ use std::{
 };
 
 use leasehold_testkit::{
+    deployments::Kind,
+    on_deployments,
     platform::require_linux,
     proxy::Proxy,
-    servers::{
-        EtcdCluster, KubernetesServer, MariadbServer, PostgresServer, RedisServer, S3Server,
-        require,
-    },
+    servers::{PostgresServer, RELEASES, released_cli, require},
 };
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -154,32 +153,21 @@ fn a_silent_holder_is_no_run(store: &Store) {
     );
 }
 
-macro_rules! stores {
-    ($($name:ident: $server:ident = $start:expr, $url:expr, $readers:expr;)+) => {$(
-        #[test]
-        #[ignore = "deep: needs faketime, and waits for holds to end"]
-        fn $name() {
-            let $server = $start;
-            let store = &Store::at(&$url);
-            misses_are_counted(store, $readers);
-            a_wrong_clock_changes_no_verdict(store, $readers);
-            a_silent_holder_is_no_run(store);
-        }
-    )+};
-}
-
-const ANY: &[i64] = &[0, 3 * HOUR, -3 * HOUR];
-
-stores! {
-    verdicts_in_a_file: folder = Store::new(), folder.url(), ANY;
-    verdicts_on_redis: server = RedisServer::start(), server.url(), ANY;
-    verdicts_on_postgres: server = PostgresServer::start(), server.url(), ANY;
-    verdicts_on_mariadb: server = MariadbServer::start(), server.url(), ANY;
-    // etcd has no clock of its own to compare a fast one with.
-    verdicts_on_etcd: server = EtcdCluster::start(1), server.url(), &[0, -3 * HOUR];
-    verdicts_on_s3: server = S3Server::start(), server.url("cron"), ANY;
-    // For a slow clock, the server's certificate is not valid yet.
-    verdicts_on_kubernetes: server = KubernetesServer::start(), server.url(), &[0, 3 * HOUR];
+on_deployments! {
+    #[ignore = "deep: needs faketime, and waits for holds to end"]
+    verdicts: jobs => |kind| {
+        let readers: &[i64] = match kind {
+            // etcd has no clock of its own to compare a fast one with.
+            Kind::Etcd => &[0, -3 * HOUR],
+            // For a slow clock, the server's certificate is not valid yet.
+            Kind::Kubernetes => &[0, 3 * HOUR],
+            _ => &[0, 3 * HOUR, -3 * HOUR],
+        };
+        let store = &Store::on(kind);
+        misses_are_counted(store, readers);
+        a_wrong_clock_changes_no_verdict(store, readers);
+        a_silent_holder_is_no_run(store);
+    };
 }
 
 #[test]
@@ -271,42 +259,59 @@ fn a_miss_fires_its_rule_and_shows_on_the_dashboard() {
     assert_eq!(browser.run(is_whole), true);
 }
 
-#[test]
-#[ignore = "deep: needs faketime, and a build of the released CLI"]
-fn the_released_cli_shares_a_job_in_both_orders_and_ignores_its_notes() {
-    let servers = (RedisServer::start(), PostgresServer::start());
-    for url in [servers.0.url(), servers.1.url()] {
-        let (new, old) = (&Store::at(&url), &Store::at(&url));
-        symlink(require("leasehold-8b28fc14"), old.path().join("host")).unwrap();
-        let (new_host, old_host) = (Minutely::new(new), Minutely::new(old));
-        let hosts = [
-            Minutely {
-                origin: new_host.origin,
-                ..old_host
-            },
-            new_host,
-        ];
-        for (minute, first) in [(0, 0), (1, 1), (2, 0), (4, 1), (5, 0)] {
-            let said =
-                [first, 1 - first].map(|it| finish(&mut hosts[it].command(minute, "-- echo")));
-            let result = |it: &Said| {
-                // Warnings about the server's clock and settings are expected.
-                let messages = it.stderr.lines().filter(|it| !it.contains(", server "));
-                (it.code(), it.stdout.clone() + &String::from_iter(messages))
-            };
-            assert_eq!(
-                said.each_ref().map(result),
-                [(0, "\n".into()), (0, String::new())]
-            );
-            assert_eq!(read(old, 0, "job")["summary"], "succeeded");
-            let missed = if minute < 4 {
-                Value::Null
-            } else {
-                hosts[1].miss(1, 3)
-            };
-            assert_eq!(record(new)["last_miss"], missed);
+on_deployments! {
+    #[ignore = "deep: needs faketime, and builds of the released CLIs"]
+    released_and_new_clis_share_a_job_in_both_orders: jobs => |kind| {
+        // The earlier ones have no `--cron`.
+        for commit in &RELEASES[4..] {
+            share_a_job(&Store::on(kind), commit);
         }
-        let listed = finish(&mut host(old, 0, "list"));
-        assert!(!listed.stdout.contains("leasehold-"), "{listed:?}");
+    };
+}
+
+/// Nobody runs minute 3. Version 0.1.3 ignores the note of that miss.
+fn share_a_job(new: &Store, commit: &str) {
+    let old = &Store::at(&new.url());
+    symlink(released_cli(commit), old.path().join("host")).unwrap();
+    let (new_host, old_host) = (Minutely::new(new), Minutely::new(old));
+    let hosts = [
+        Minutely {
+            origin: new_host.origin,
+            ..old_host
+        },
+        new_host,
+    ];
+    let knows_notes = commit != "8b28fc14";
+    for (minute, first) in [
+        (0, 0),
+        (1, 1),
+        (2, 0),
+        (4, usize::from(!knows_notes)),
+        (5, 0),
+    ] {
+        let said = [first, 1 - first].map(|it| finish(&mut hosts[it].command(minute, "-- echo")));
+        let result = |it: &Said| {
+            // Warnings about the server's clock and settings are expected.
+            let messages = it.stderr.lines().filter(|it| !it.contains(", server "));
+            (it.code(), it.stdout.clone() + &String::from_iter(messages))
+        };
+        assert_eq!(
+            said.each_ref().map(result),
+            [(0, "\n".into()), (0, String::new())]
+        );
+        let missed = if minute < 4 {
+            Value::Null
+        } else {
+            hosts[1].miss(1, 3)
+        };
+        assert_eq!(record(new)["last_miss"], missed);
+        let seen = read(old, 0, "job");
+        if knows_notes {
+            assert_eq!(seen["last_miss"], missed);
+        } else {
+            assert_eq!(seen["summary"], "succeeded");
+        }
     }
+    let listed = finish(&mut host(old, 0, "list"));
+    assert!(!listed.stdout.contains("leasehold-"), "{listed:?}");
 }

@@ -7,9 +7,9 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use leasehold_testkit::servers::{
-    EtcdCluster, KubernetesServer, MariadbServer, PostgresServer, RedisServer, S3Server,
-    refusing_address,
+use leasehold_testkit::{
+    on_deployments,
+    servers::{EtcdCluster, RedisServer, refusing_address},
 };
 use nix::sys::signal::Signal;
 
@@ -98,20 +98,10 @@ fn each_occurrence_runs_once(store: &Store) {
     );
 }
 
-#[test]
-fn each_occurrence_runs_once_in_a_file_and_on_redis() {
-    each_occurrence_runs_once(&Store::new());
-    each_occurrence_runs_once(&Store::at(&RedisServer::start().url()));
-}
-
-#[test]
-#[ignore = "deep: starts every kind of server"]
-fn each_occurrence_runs_once_on_the_other_stores() {
-    each_occurrence_runs_once(&Store::at(&PostgresServer::start().url()));
-    each_occurrence_runs_once(&Store::at(&MariadbServer::start().url()));
-    each_occurrence_runs_once(&Store::at(&EtcdCluster::start(1).url()));
-    each_occurrence_runs_once(&Store::at(&S3Server::start().url("cron")));
-    each_occurrence_runs_once(&Store::at(&KubernetesServer::start().url()));
+on_deployments! {
+    #[ignore = "deep: starts a server"]
+    each_occurrence_runs_once: jobs => |kind| each_occurrence_runs_once(&Store::on(kind));
+    short: file redis;
 }
 
 /// A restart gives every lease its full length again, as an election does.

@@ -8,10 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use leasehold_testkit::{
-    platform,
-    servers::{PostgresServer, RedisServer, require},
-};
+use leasehold_testkit::{deployments::Kind, platform, servers::require};
 
 use super::ask;
 use crate::kit::{Running, Store, bare, finish};
@@ -33,13 +30,14 @@ fn start_daemon(store: &Store, host: &str) -> Running {
 
 #[test]
 #[ignore = "deep: takes four minutes, and needs root"]
-fn three_cron_daemons_run_each_minute_once_on_redis_and_postgres() {
+fn three_cron_daemons_run_each_minute_once_on_every_store() {
     platform::require_linux();
     if !nix::unistd::geteuid().is_root() {
         return eprintln!("skipped: the cron daemon needs root");
     }
-    let (redis, postgres) = (RedisServer::start(), PostgresServer::start());
-    let stores = [redis.url(), postgres.url()].map(|url| Store::at(&url));
+    // The file store serves one machine.
+    let kinds = Kind::with("jobs").filter(|it| it.has("network"));
+    let stores = Vec::from_iter(kinds.map(Store::on));
     let line = |store: &Store| {
         let (leasehold, folder) = (env!("CARGO_BIN_EXE_leasehold"), store.path().display());
         format!(
@@ -51,7 +49,7 @@ fn three_cron_daemons_run_each_minute_once_on_redis_and_postgres() {
     };
     fs::write(
         stores[0].path().join("crontab"),
-        stores.each_ref().map(line).concat(),
+        String::from_iter(stores.iter().map(line)),
     )
     .unwrap();
     let daemons = ["web-1", "web-2", "web-3"].map(|host| start_daemon(&stores[0], host));

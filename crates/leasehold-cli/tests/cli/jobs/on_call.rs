@@ -6,9 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use leasehold_testkit::servers::{
-    EtcdCluster, KubernetesServer, MariadbServer, PostgresServer, RedisServer, S3Server,
-};
+use leasehold_testkit::{deployments::Kind, on_deployments, servers::RedisServer};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -210,24 +208,15 @@ fn run_on(store: &Store, host: &str, line: &str, script: &str) -> Running {
     Running::start(command.current_dir(store.path()))
 }
 
-macro_rules! scenarios {
-    ($($name:ident: $url:expr, $period:literal;)+) => {$(
-        #[test]
-        #[ignore = "deep: takes four periods, and needs a browser and promtool"]
-        fn $name() {
-            Scenario::new(&$url, Duration::from_secs($period)).three_hosts_share_a_crontab();
-        }
-    )+};
-}
-
-scenarios! {
-    on_redis: RedisServer::start().url(), 32;
-    on_postgres: PostgresServer::start().url(), 32;
-    on_mariadb: MariadbServer::start().url(), 32;
-    on_etcd: EtcdCluster::start(1).url(), 32;
-    on_kubernetes: KubernetesServer::start().url(), 32;
-    // A bucket is polled only every ten seconds.
-    on_s3: S3Server::start().url("cron"), 44;
+on_deployments! {
+    #[ignore = "deep: takes four periods, and needs a browser and promtool"]
+    three_hosts_share_a_crontab: jobs => |kind: Kind| {
+        // A bucket is polled only every ten seconds.
+        let period = Duration::from_secs(if kind == Kind::Bucket { 44 } else { 32 });
+        let servers = kind.start();
+        Scenario::new(&servers.url(), period).three_hosts_share_a_crontab();
+    };
+    except: file => "it serves one machine, and each host here has a boot id of its own";
 }
 
 #[test]

@@ -8,9 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use leasehold_testkit::servers::{
-    EtcdCluster, MariadbServer, PostgresServer, RedisServer, S3Server,
-};
+use leasehold_testkit::{deployments::Kind, on_deployments};
 use nix::sys::signal::Signal;
 
 use crate::kit::{Marker, Running, Store, wait_until};
@@ -133,8 +131,8 @@ fn a_waiter_s_minimum_hold_starts_with_its_guard(store: &Store) {
     assert!(hours_left(store, "handed") >= 10);
 }
 
-fn all_scenarios(url: &str) {
-    let store = &Store::at(url);
+fn all_scenarios(kind: Kind) {
+    let store = &Store::on(kind);
     assert_eq!(runs(store, "run first", 1), 1);
     thread::scope(|scope| {
         scope.spawn(|| a_crash_costs_no_later_period(store, "early", Duration::ZERO));
@@ -209,32 +207,8 @@ fn the_options_of_run_apply_to_a_periodic_job() {
     }
 }
 
-#[test]
-#[ignore = "deep: takes three periods"]
-fn periodic_jobs_on_redis() {
-    all_scenarios(&RedisServer::start().url());
-}
-
-#[test]
-#[ignore = "deep: takes three periods"]
-fn periodic_jobs_on_postgres() {
-    all_scenarios(&PostgresServer::start().url());
-}
-
-#[test]
-#[ignore = "deep: takes three periods"]
-fn periodic_jobs_on_mariadb() {
-    all_scenarios(&MariadbServer::start().url());
-}
-
-#[test]
-#[ignore = "deep: takes three periods"]
-fn periodic_jobs_on_etcd() {
-    all_scenarios(&EtcdCluster::start(1).url());
-}
-
-#[test]
-#[ignore = "deep: takes three periods"]
-fn periodic_jobs_on_s3() {
-    all_scenarios(&S3Server::start().url("cron"));
+on_deployments! {
+    #[ignore = "deep: takes three periods"]
+    periodic_jobs: jobs => all_scenarios;
+    except: file => "it frees a crashed holder at once; see `periodic_jobs_in_a_file`";
 }

@@ -5,12 +5,13 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use leasehold_testkit::servers::{EtcdCluster, PostgresServer, RedisServer, require};
+use leasehold_testkit::{
+    on_deployments,
+    servers::{RELEASES, released_cli},
+};
 
 use super::Cli;
 use crate::kit::{Running, Store};
-
-const COMMITS: [&str; 5] = ["be79a49", "fe9baf5", "0b86c38", "0436469", "8b28fc14"];
 
 fn minute() -> u64 {
     SystemTime::now()
@@ -34,7 +35,10 @@ fn switch(store: &Store, first: u64) {
             Running::start(command.args([commit, "--ttl", "10s", "--", "echo", "ran"]))
         };
         for (is_old, output) in [(old_is_first, "ran\n"), (!old_is_first, "")] {
-            for said in COMMITS.map(|commit| call(commit, is_old)).map(Running::end) {
+            for said in RELEASES
+                .map(|commit| call(commit, is_old))
+                .map(Running::end)
+            {
                 let context = format!("{} {} {is_old}: {said:?}", store.url(), minute - first);
                 assert_eq!(
                     (said.code(), said.stdout.as_str()),
@@ -49,24 +53,16 @@ fn switch(store: &Store, first: u64) {
 }
 
 fn old(commit: &str) -> Cli {
-    Cli(require(&format!("leasehold-{commit}")))
+    Cli(released_cli(commit))
 }
 
-#[test]
-#[ignore = "deep: takes five minutes, and needs builds of the released CLIs"]
-fn hosts_switch_between_a_released_period_and_a_cron_schedule_in_both_orders() {
-    let servers = (
-        RedisServer::start(),
-        PostgresServer::start(),
-        EtcdCluster::start(1),
-    );
-    let stores = [servers.0.url(), servers.1.url(), servers.2.url()].map(|it| Store::at(&it));
-    let first = minute() + 1;
-    thread::scope(|scope| {
-        for store in &stores {
-            scope.spawn(move || switch(store, first));
-        }
-    });
+on_deployments! {
+    #[ignore = "deep: takes five minutes, and needs builds of the released CLIs"]
+    hosts_switch_between_a_released_period_and_a_cron_schedule_in_both_orders: jobs => |kind| {
+        let store = &Store::on(kind);
+        switch(store, minute() + 1);
+    };
+    except: kubernetes => "the first two releases lack it";
 }
 
 #[test]

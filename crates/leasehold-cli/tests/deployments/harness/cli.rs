@@ -167,18 +167,9 @@ pub(crate) fn on_new_machine(url: &str) -> (Command, TempDir) {
     (command, home)
 }
 
-/// The CLIs of the released versions, which the deep tier builds.
-pub(crate) const RELEASED: [&str; 5] = [
-    "leasehold-be79a49",
-    "leasehold-fe9baf5",
-    "leasehold-0b86c38",
-    "leasehold-0436469",
-    "leasehold-8b28fc14",
-];
-
-/// One of [`RELEASED`], with its working directory.
-pub(crate) fn released(program: &str, url: &str) -> (Command, TempDir) {
-    let mut command = Command::new(require(program));
+/// The CLI of a released commit, with its working directory.
+pub(crate) fn released(commit: &str, url: &str) -> (Command, TempDir) {
+    let mut command = Command::new(leasehold_testkit::servers::released_cli(commit));
     let home = tempfile::tempdir().unwrap();
     (command.env_clear().env("LEASEHOLD_URL", url)).current_dir(&home);
     command.env("PATH", env::var_os("PATH").unwrap());
