@@ -61,7 +61,7 @@ jobs:
         uses: actions/cache/restore@v4
         with:
           path: target/servers/bin/leasehold-*
-          key: released-clis-bookworm-${{ hashFiles('xtask/src/released.rs') }}
+          key: released-clis-bookworm-${{ hashFiles('crates/leasehold-testkit/src/servers/programs.rs') }}
           restore-keys: released-clis-bookworm-
       - if: steps.clis.outcome == 'success'
         run: cargo xtask test --deep --part released-clis

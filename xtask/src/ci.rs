@@ -5,7 +5,7 @@ use std::{fs, process::Command};
 use anyhow::{Context, Result};
 
 use crate::{
-    bindings, dist, java, licences, released, test,
+    bindings, dist, java, licences, servers, test,
     workspace::{cargo, root, run as run_command},
 };
 
@@ -97,7 +97,7 @@ fn packages() -> Result<()> {
 
 /// Code that builds with a released version still builds, whatever the version numbers say.
 fn compatibility() -> Result<()> {
-    for commit in released::COMMITS {
+    for commit in servers::RELEASES {
         let mut check = cargo();
         check.args(["semver-checks", "--baseline-rev", commit]);
         check.args(["--release-type", "minor", "--all-features"]);

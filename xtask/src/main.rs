@@ -3,15 +3,15 @@
 //! | command | what it does |
 //! |---|---|
 //! | `test` | servers, build, `tidy`, the short tier |
-//! | `test --deep [--resume] [--part PART...]` | the deep tier in parts, which `--list` names |
+//! | `test --slow\|--soak\|--release\|--deep [--resume] [--part PART...]` | a set of the deep tier, or all three; `--list` names their parts |
 //! | `test --quick` | the tests that need no server and answer within a minute or two |
-//! | `test [--deep] NAME...` | the tests of a store, or of `cli`, `python`, `node` or `java` |
+//! | `test [--slow\|--deep] NAME...` | the tests of a store, or of `cli`, `python`, `node` or `java` |
 //! | `test --posix [NAME...]` | the CLI, file store and package tests on the portable code that macOS uses |
 //! | `lint` | rustfmt, clippy, `bindings lint` (ruff, mypy, Biome and tsc) and `java lint` |
 //! | `ci` | `lint`, each feature alone, rustdoc, packaging, `cargo semver-checks`, `test` |
 //! | `tidy [--fix]` | refuses what breaks a rule that a machine can check |
 //! | `model [--deep]` | checks the quorum exhaustively: minutes, or hours with `--deep` |
-//! | `breaks [TEXT]` | breaks the rules in `tests/breaks.txt`, one by one: does a test notice? |
+//! | `breaks [TEXT\|--since REV]` | breaks the rules in `tests/breaks.txt`, one by one: does a test notice? |
 //! | `fuzz [MINUTES]` | feeds all that is parsed with what a fuzzer makes up |
 //! | `simulate [--minutes N] [--store NAME] [--seed N]` | plays simulated schedules |
 //! | `servers [install\|list]` | fetches, or lists, the servers that tests start |
@@ -52,6 +52,7 @@ mod neighbours;
 mod released;
 mod servers;
 mod test;
+mod test_index;
 mod tidy;
 mod tree;
 mod workspace;
@@ -68,6 +69,7 @@ fn main() -> ExitCode {
         ["model"] => model::run(false),
         ["model", "--deep"] => model::run(true),
         ["breaks"] => breaks::run(""),
+        ["breaks", "--since", revision] => breaks::since(revision),
         ["breaks", text] => breaks::run(text),
         ["fuzz"] => fuzz::run("10"),
         ["fuzz", minutes] => fuzz::run(minutes),
@@ -119,14 +121,14 @@ fn simulate(arguments: &[&str]) -> anyhow::Result<()> {
 }
 
 const USAGE: &str = "\
-usage: cargo xtask test [--deep] [--posix] [--skip=TEXT] [STORE|cli|python|node|java]...
-       cargo xtask test --deep [--list] [--resume] [--part PART...]
+usage: cargo xtask test [--slow|--deep] [--posix] [--skip=TEXT] [STORE|cli|python|node|java]...
+       cargo xtask test --slow|--soak|--release|--deep [--list] [--resume] [--part PART...]
        cargo xtask test --quick
        cargo xtask lint
        cargo xtask ci
        cargo xtask tidy [--fix]
        cargo xtask model [--deep]
-       cargo xtask breaks [TEXT]
+       cargo xtask breaks [TEXT|--since REV]
        cargo xtask fuzz [MINUTES]
        cargo xtask simulate [--minutes N] [--store NAME] [--seed N]
        cargo xtask servers [install [--deep]|list]

@@ -5,19 +5,16 @@ use std::{fs, process::Command};
 use anyhow::{Context, Result};
 
 use crate::{
-    servers::find,
+    servers::{RELEASES, find},
     workspace::{cargo, root, run, servers},
 };
-
-/// The released commits, oldest first.
-pub(crate) const COMMITS: [&str; 5] = ["be79a49", "fe9baf5", "0b86c38", "0436469", "8b28fc14"];
 
 /// Builds each released CLI with all stores, once, and puts it where tests look for programs.
 pub(crate) fn build_clis() -> Result<()> {
     let folder = root().join("target/released");
     let bin = servers().join("bin");
     fs::create_dir_all(&bin)?;
-    for commit in COMMITS {
+    for commit in RELEASES {
         let name = format!("leasehold-{commit}");
         if find(&name).is_some() {
             continue;

@@ -8,7 +8,7 @@ use std::{fmt, fs, process::Command};
 
 use anyhow::{Context, Result, ensure};
 
-pub(crate) use self::programs::find;
+pub(crate) use self::programs::{RELEASES, find};
 use self::{
     catalog::{CURRENT_ETCD, CURRENT_JAVA, DEEP, INTERPRETERS, JAVA, PACKAGING, SHORT, Server},
     programs::missing_message,

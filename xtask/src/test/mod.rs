@@ -4,7 +4,13 @@ use std::{env, process::Command, sync::atomic::Ordering, thread, time::Instant};
 
 use anyhow::{Result, anyhow, bail};
 
-use self::{build::Built, plan::plan, scope::Scope, side_by_side::run_all};
+use self::{
+    build::Built,
+    plan::plan,
+    scope::{Scope, Tier},
+    side_by_side::run_all,
+    tally::Tally,
+};
 use crate::{
     bindings, generate, java, released,
     servers::{self, Missing},
@@ -14,7 +20,10 @@ use crate::{
 
 mod build;
 mod deep;
+mod inputs;
+mod parts;
 mod plan;
+mod progress;
 mod scope;
 mod side_by_side;
 mod tally;
@@ -28,25 +37,26 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
         return on_posix(arguments);
     }
     let scope = Scope::parse(arguments)?;
-    if scope.deep && scope.is_whole() {
+    if scope.runs_ignored() && scope.is_whole() {
         return deep::run(arguments);
     }
     // The whole tier mostly runs once, in a fresh clone.
     let is_wanted = !scope.is_whole() || env::var_os("CARGO_INCREMENTAL").is_some();
     INCREMENTAL.store(is_wanted, Ordering::Relaxed);
-    run_scope(&scope)
+    run_scope(&scope).map(drop)
 }
 
 /// Ends with a line `N passed, N failed, N skipped`.
-fn run_scope(scope: &Scope) -> Result<()> {
-    let begun = Instant::now();
+fn run_scope(scope: &Scope) -> Result<Tally> {
+    let (begun, is_quick) = (Instant::now(), scope.tier == Tier::Quick);
+    let is_short_tier = scope.is_whole() && scope.tier == Tier::Short;
     // Work in progress on one store need not be tidy yet.
-    if scope.is_whole() || scope.quick {
+    if is_short_tier || is_quick {
         tidy::run(false)?;
     }
     let (built, missing) = thread::scope(|threads| {
         // Servers and tools come over the network while the build keeps the cores busy.
-        let servers = (!scope.quick).then(|| threads.spawn(|| install(scope)));
+        let servers = (!is_quick).then(|| threads.spawn(|| install(scope)));
         let built = build::all(scope)?;
         let missing = servers.map(|it| it.join()).transpose();
         let missing = missing.map_err(|_| anyhow!("the installation of servers panicked"))?;
@@ -59,9 +69,9 @@ fn run_scope(scope: &Scope) -> Result<()> {
     thread::scope(|threads| {
         // These checks mostly wait for servers to start.
         let check = || check_artifacts(&built, &missing);
-        let checks = scope.is_whole().then(|| threads.spawn(check));
+        let checks = is_short_tier.then(|| threads.spawn(check));
         if scope.needs_packages() && !missing.has_interpreter() {
-            bindings::prepare(false, scope.deep)?;
+            bindings::prepare(false, scope.runs_ignored())?;
         }
         if scope.needs_java() && !missing.has_java() {
             java::prepare()?;
@@ -73,17 +83,16 @@ fn run_scope(scope: &Scope) -> Result<()> {
     let tally = run_all(plan(&built.tests, scope)?, &missing);
     println!("{} s altogether", begun.elapsed().as_secs());
     if !missing.is_empty() {
-        let count = tally.without_server;
-        print!("{count} tests were skipped because these servers are missing:\n{missing}");
+        print!("these servers are missing:\n{missing}");
     }
-    if scope.quick {
+    if is_quick {
         println!("the summary leaves out the test programs that this tier does not build");
     }
-    println!("{tally}");
+    println!("{}\n{tally}", tally.reasons());
     if tally.failed > 0 {
         bail!("tests failed");
     }
-    Ok(())
+    Ok(tally)
 }
 
 /// Runs tests on the portable code that macOS uses: by default, all that depends on it.
@@ -104,10 +113,10 @@ fn on_posix(arguments: &[&str]) -> Result<()> {
 }
 
 fn install(scope: &Scope) -> Missing {
-    let missing = servers::install(scope.deep);
+    let missing = servers::install(scope.runs_ignored());
     if scope.needs_packages() && !missing.has_interpreter() {
         // `bindings::prepare` tries again, and reports the error.
-        let _ = bindings::install_tools(scope.deep);
+        let _ = bindings::install_tools(scope.runs_ignored());
     }
     if scope.needs_java() && !missing.has_java() {
         let _ = java::compile();
@@ -126,6 +135,19 @@ fn check_artifacts(built: &Built, missing: &Missing) -> Result<()> {
         run_command(&mut example.command())?;
     }
     Ok(())
+}
+
+/// Runs a task of `cargo xtask dist`, if its tools are installed.
+fn packaging(task: fn() -> Result<()>) -> Result<()> {
+    let missing = servers::install(true);
+    deny_in_ci(&missing)?;
+    if missing.prevents_packaging() {
+        println!(
+            "skipped: `cargo xtask dist`, which needs musl-gcc, dpkg-deb, Python, Node.js and Maven"
+        );
+        return Ok(());
+    }
+    task()
 }
 
 fn deny_in_ci(missing: &Missing) -> Result<()> {

@@ -1,12 +1,12 @@
 //! Which programs run, in which order and on which servers.
 
-use std::{env, num::NonZero, process::Command, thread};
+use std::{env, num::NonZero, process::Command, thread, time::Duration};
 
 use anyhow::{Context, Result};
 
 use super::{
     build::Program,
-    scope::{Scope, Selection},
+    scope::{Scope, Selection, Tier},
 };
 use crate::workspace::cargo;
 
@@ -15,6 +15,8 @@ pub(super) struct Plan {
     /// Those that take longest first, so that none is left alone at the end.
     pub(super) runs: Vec<Run>,
     pub(super) at_a_time: usize,
+    /// A program hangs if none of its tests ends for this long.
+    pub(super) limit: Duration,
 }
 
 /// One run of a test program.
@@ -25,8 +27,8 @@ pub(super) struct Run {
     name: String,
     /// Its name filters.
     filters: Vec<String>,
-    /// Its `--skip` options, which the name of its log leaves out.
-    skips: Vec<String>,
+    /// Its other arguments, which the name of its log leaves out.
+    options: Vec<String>,
     /// What it filters out belongs to its tier, and is not merely in another run or part.
     pub(super) leaves_out: bool,
     pub(super) command: Command,
@@ -41,39 +43,61 @@ pub(super) fn plan(tests: &[Program], scope: &Scope) -> Result<Plan> {
         runs.push(Run::new(found.name.clone(), filters, found.command()));
     }
     if scope.is_whole() {
-        runs = everything(tests, scope.deep);
+        runs = everything(tests, scope.runs_ignored());
     }
     runs.retain(|run| scope.runs(&run.name));
     let cores = thread::available_parallelism().map_or(1, NonZero::get);
     for run in &mut runs {
         if env::var_os(THREADS).is_none() {
-            // The stores' short tests wait the most, and would run on alone at the end.
-            let waits = !scope.deep && run.name.ends_with(LONGEST[0]);
-            run.command
-                .env(THREADS, (if waits { 3 } else { 2 } * cores).to_string());
+            let per_core = threads_per_core(scope.tier, &run.name);
+            run.command.env(THREADS, (per_core * cores).to_string());
         }
         if let Some((variable, value)) = scope.variable {
             run.set(variable, value);
         }
-        if scope.deep {
+        if scope.tier == Tier::Deep {
             run.command.env("LEASEHOLD_DEEP", DEEP);
         }
         if run.name != DOCUMENTS {
             let skips = scope.skipped(&run.name).map(|it| format!("--skip={it}"));
-            run.skips = skips.collect();
-            if scope.is_whole() && !scope.deep && run.name.ends_with("--test conformance") {
+            run.options = skips.collect();
+            let is_short = scope.tier == Tier::Short;
+            if scope.is_whole() && is_short && run.name.ends_with("--test conformance") {
                 let cases = SEQUENCES_COVER.map(|store| format!("--skip={store}::client_"));
-                run.skips.extend(cases);
+                run.options.extend(cases);
             }
-            run.leaves_out = scope.quick || !scope.deep && run.filters.is_empty();
-            run.command.args(&run.filters).args(&run.skips);
-            run.command.args(scope.deep.then_some("--include-ignored"));
+            if scope.runs_ignored() {
+                let also = if scope.only_ignored { "" } else { "include-" };
+                run.options.push(format!("--{also}ignored"));
+            }
+            run.leaves_out = scope.tier == Tier::Quick || is_short && run.filters.is_empty();
+            run.command.args(&run.filters).args(&run.options);
         }
     }
-    // Most tests wait for servers and leases far longer than they compute. The deep ones also
-    // measure how long something takes, so no other program runs beside them.
-    let at_a_time = if scope.deep { 1 } else { 3 };
-    Ok(Plan { runs, at_a_time })
+    // Most tests wait for servers and leases far longer than they compute. The others have more
+    // threads instead, or measure how long something takes, so no program runs beside them.
+    let (at_a_time, minutes) = match scope.tier {
+        Tier::Quick | Tier::Short => (3, 10),
+        Tier::Slow => (1, 15),
+        Tier::Deep => (1, 60),
+    };
+    let limit = Duration::from_secs(minutes * 60);
+    Ok(Plan {
+        runs,
+        at_a_time,
+        limit,
+    })
+}
+
+fn threads_per_core(tier: Tier, program: &str) -> usize {
+    let is_one_of = |programs: &[&str]| programs.iter().any(|it| program.ends_with(it));
+    match tier {
+        // The stores' short tests wait the most, and would run on alone at the end.
+        Tier::Quick | Tier::Short if is_one_of(&[LONGEST[0]]) => 3,
+        // The packages' slow tests compile and start frameworks.
+        Tier::Slow if !is_one_of(&["--test packages", "--test applications"]) => 4,
+        _ => 2,
+    }
 }
 
 /// Everything once. The short tier also runs the scripts on each other server that speaks Redis's
@@ -81,7 +105,7 @@ pub(super) fn plan(tests: &[Program], scope: &Scope) -> Result<Plan> {
 fn everything(tests: &[Program], deep: bool) -> Vec<Run> {
     let run = |it: &Program, filters: &[String]| Run::new(it.name.clone(), filters, it.command());
     let mut runs: Vec<Run> = tests.iter().map(|program| run(program, &[])).collect();
-    runs.push(documents());
+    runs.extend((!deep).then(documents));
     runs.sort_by_key(|run| {
         let place = LONGEST.iter().position(|name| run.name.ends_with(name));
         place.unwrap_or(LONGEST.len())
@@ -102,7 +126,7 @@ fn everything(tests: &[Program], deep: bool) -> Vec<Run> {
 /// The examples in the documentation, which cargo builds as it runs them.
 fn documents() -> Run {
     let mut command = cargo();
-    command.args(["test", "--quiet", "--doc", "--workspace", "--all-features"]);
+    command.args(["test", "--doc", "--workspace", "--all-features"]);
     Run::new(DOCUMENTS.into(), &[], command)
 }
 
@@ -112,7 +136,7 @@ impl Run {
             variables: String::new(),
             name,
             filters: filters.into(),
-            skips: Vec::new(),
+            options: Vec::new(),
             leaves_out: false,
             command,
         }
@@ -126,7 +150,7 @@ impl Run {
     /// What one types to run it by hand.
     pub(super) fn typed(&self) -> String {
         let typed = format!("{}cargo test --all-features {}", self.variables, self.name);
-        match [&self.filters[..], &self.skips].concat().join(" ") {
+        match [&self.filters[..], &self.options].concat().join(" ") {
             arguments if arguments.is_empty() => typed,
             arguments => format!("{typed} -- {arguments}"),
         }
@@ -136,7 +160,8 @@ impl Run {
     pub(super) fn log_name(&self) -> String {
         let values = self.variables.split(' ');
         let values = values.filter_map(|it| Some(it.split_once('=')?.1));
-        let filters = self.filters.iter().flat_map(|it| it.split(':'));
+        let filters = self.filters.iter().filter(|it| !it.starts_with("--skip="));
+        let filters = filters.flat_map(|it| it.split(':'));
         let words = self.name.split(' ').chain(filters).chain(values);
         let words = words.filter(|it| !["--package", "--test"].contains(it));
         let words = words.map(|it| it.trim_matches('-'));

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
 
+use super::parts::release_tests;
+
 /// Which tests run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Scope {
-    /// Whether the tests marked `#[ignore = "deep: …"]` run too.
-    pub(super) deep: bool,
-    /// Whether servers and interpreters are left alone, because no selected test needs one.
-    pub(super) quick: bool,
+    pub(super) tier: Tier,
+    /// Whether the tests that the short tier runs are left out.
+    pub(super) only_ignored: bool,
     /// The selected tests. Empty selects all of them.
     pub(super) selections: Vec<Selection>,
     /// Tests to leave out: the end of their program's name, and a part of theirs. Either may be
@@ -20,6 +21,19 @@ pub(super) struct Scope {
     pub(super) variable: Option<(&'static str, &'static str)>,
 }
 
+/// How much the selected tests do.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Tier {
+    /// Servers and interpreters are left alone, because no selected test needs one.
+    Quick,
+    #[default]
+    Short,
+    /// The tests marked `#[ignore = "deep: …"]` run too.
+    Slow,
+    /// In addition, tests play more seeds and rounds, and some measure time.
+    Deep,
+}
+
 /// The fields of a [`Selection`], with spaces between the filters.
 pub(super) type Tests = (&'static str, &'static str);
 
@@ -27,7 +41,7 @@ pub(super) const SIMULATION: &str = "--test simulation";
 
 /// The tests that run the CLIs of earlier releases.
 pub(super) const RELEASED: [Tests; 2] = [
-    ("--test cli", "released::"),
+    ("--test cli", "released:: released_and_new_"),
     ("--test deployments", "released_and_new_"),
 ];
 
@@ -68,12 +82,20 @@ const QUICK: [Tests; 9] = [
 impl Scope {
     /// Parses the arguments after `test`.
     pub(super) fn parse(arguments: &[&str]) -> Result<Self> {
-        let (deep, quick) = (arguments.contains(&"--deep"), arguments == ["--quick"]);
+        let tier = match arguments {
+            ["--quick"] => Tier::Quick,
+            _ if arguments.contains(&"--deep") => Tier::Deep,
+            _ if arguments.contains(&"--slow") => Tier::Slow,
+            _ => Tier::Short,
+        };
         let (mut selections, mut skips) = (Vec::new(), Vec::new());
+        if tier == Tier::Slow {
+            skips = release_tests();
+        }
         for &argument in arguments {
             match argument {
-                "--deep" => {}
-                "--quick" if quick => selections.extend(QUICK.map(Selection::new)),
+                "--deep" | "--slow" => {}
+                "--quick" if tier == Tier::Quick => selections.extend(QUICK.map(Selection::new)),
                 "--quick" => bail!("`--quick` takes no other argument"),
                 "python" | "node" | "java" => {
                     selections.extend(PACKAGES.map(|it| Selection::new((it, argument))));
@@ -90,12 +112,17 @@ impl Scope {
             }
         }
         Ok(Self {
-            deep,
-            quick,
+            tier,
+            only_ignored: false,
             selections,
             skips,
             variable: None,
         })
+    }
+
+    /// Whether the tests marked `#[ignore = "deep: …"]` run.
+    pub(super) fn runs_ignored(&self) -> bool {
+        self.tier >= Tier::Slow
     }
 
     /// Whether every test program runs.
@@ -106,7 +133,7 @@ impl Scope {
     /// Whether the Python and Node.js packages must be built.
     pub(super) fn needs_packages(&self) -> bool {
         // A Python script follows the tutorial in every language.
-        let follows_tutorial = self.deep && self.runs(PACKAGES[1]);
+        let follows_tutorial = self.tier == Tier::Deep && self.runs(PACKAGES[1]);
         follows_tutorial || PACKAGES.iter().any(|it| self.runs(it)) && !self.selects_only(&["java"])
     }
 
@@ -128,15 +155,15 @@ impl Scope {
 
     /// Whether the CLIs of earlier releases must be built.
     pub(super) fn needs_releases(&self) -> bool {
-        let runs = |&(program, filter): &Tests| {
-            self.runs(program) && self.skipped(program).all(|it| it != filter)
+        let runs = |&(program, filters): &Tests| {
+            self.runs(program) && self.skipped(program).all(|it| !filters.starts_with(it))
         };
-        self.deep && RELEASED.iter().any(runs)
+        self.runs_ignored() && RELEASED.iter().any(runs)
     }
 
     /// The deep tier's simulation is CPU-bound, so it gets an optimised build.
     pub(super) fn needs_optimised_simulation(&self) -> bool {
-        self.deep && self.runs(SIMULATION)
+        self.tier == Tier::Deep && self.runs(SIMULATION)
     }
 
     /// Whether any test of `program` may run.
@@ -158,7 +185,8 @@ impl Scope {
     /// dependency would be compiled again.
     pub(super) fn targets(&self) -> Vec<&'static str> {
         let programs = self.selections.iter().map(|it| it.program);
-        let programs = programs.filter(|it| !(self.deep && *it == SIMULATION));
+        let is_optimised = self.needs_optimised_simulation();
+        let programs = programs.filter(|it| !(is_optimised && *it == SIMULATION));
         let targets = programs.map(|it| &it[it.find("--").unwrap_or(0)..]);
         let targets: BTreeSet<&str> = targets.collect();
         targets.iter().flat_map(|it| it.split(' ')).collect()
@@ -170,11 +198,13 @@ const PACKAGES: [&str; 2] = ["--test packages", "--test applications"];
 const CLI: [&str; 2] = ["--test cli", "--bin leasehold"];
 
 /// Tests are in a module named after their store, or have its name in theirs.
-fn of_store(store: &str) -> [Selection; 4] {
+fn of_store(store: &str) -> [Selection; 6] {
     [
         ("--test stores", store),
         ("--test conformance", store),
         ("--test deployments", store),
+        ("--test cli", store),
+        ("--test connecting", store),
         ("leasehold --lib", store),
     ]
     .map(Selection::new)
@@ -194,7 +224,7 @@ mod tests {
     #[test]
     fn the_quick_tier_builds_each_target_once_and_needs_no_package() {
         let scope = Scope::parse(&["--quick"]).unwrap();
-        assert!(scope.quick && !scope.needs_packages() && !scope.needs_releases());
+        assert!(scope.tier == Tier::Quick && !scope.needs_packages() && !scope.needs_releases());
         assert_eq!(
             scope.targets().join(" "),
             "--bin leasehold --bin xtask --lib --test conformance --test simulation --test urls"
@@ -211,6 +241,7 @@ mod tests {
         assert_eq!(needs(&["etcd"]), (false, false));
         assert_eq!(needs(&["node", "--deep"]), (true, false));
         assert_eq!(needs(&["--deep", "cli"]), (false, true));
+        assert_eq!(needs(&["--slow", "cli", "postgres"]), (false, false));
         assert_eq!(needs(&["java"]), (false, false));
         assert_eq!(needs(&["java", "--deep"]), (true, false));
         let needs_java = |arguments: &[&str]| Scope::parse(arguments).unwrap().needs_java();

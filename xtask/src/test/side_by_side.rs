@@ -4,13 +4,14 @@ use std::{
     fs::{self, File},
     path::PathBuf,
     sync::Mutex,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result};
 
 use super::{
     plan::{Plan, Run},
+    progress,
     tally::Tally,
 };
 use crate::{
@@ -24,8 +25,8 @@ pub(super) fn run_all(plan: Plan, missing: &Missing) -> Tally {
     side_by_side(plan.runs, plan.at_a_time, |run| {
         let begun = Instant::now();
         let typed = run.typed();
-        let (mut tally, output) =
-            finish(run).unwrap_or_else(|error| (Tally::of("", false), format!("{error:#}")));
+        let (mut tally, output) = finish(run, plan.limit)
+            .unwrap_or_else(|error| (Tally::of("", false), format!("{error:#}")));
         let output = tally.skip_missing(&output, missing);
         println!("{:>4} s  {tally}: {typed}", begun.elapsed().as_secs());
         let Ok(mut ended) = ended.lock() else { return };
@@ -43,17 +44,18 @@ pub(super) fn run_all(plan: Plan, missing: &Missing) -> Tally {
 
 /// What came of a run, and all that it wrote. That goes to a file and not through a pipe, whose end
 /// a process that a test left behind would hold up.
-fn finish(mut run: Run) -> Result<(Tally, String)> {
+fn finish(mut run: Run, limit: Duration) -> Result<(Tally, String)> {
     let typed = run.typed();
     let path = folder()?.join(run.log_name());
     let file = File::create(&path).with_context(|| format!("cannot write {}", path.display()))?;
-    let status = run
+    let program = run
         .command
         .stdout(file.try_clone()?)
         .stderr(file)
-        .status()
+        .spawn()
         .with_context(|| format!("cannot start {typed}"))?;
-    let output = String::from_utf8_lossy(&fs::read(&path)?).into_owned();
+    let (status, hung) = progress::wait(program, &path, limit)?;
+    let output = String::from_utf8_lossy(&fs::read(&path)?).into_owned() + &hung;
     let mut tally = Tally::of(&output, status.success());
     if run.leaves_out {
         tally.skip_filtered();

@@ -11,6 +11,8 @@ pub(super) struct Tally {
     pub(super) skipped: u64,
     /// How many of the skipped tests need a missing server.
     pub(super) without_server: u64,
+    /// How many of them need something else that this machine lacks.
+    unsupported: u64,
     /// The tests that a name filter or `--skip` left out.
     filtered: u64,
 }
@@ -43,11 +45,21 @@ impl Tally {
                 self.failed -= 1;
                 self.skipped += 1;
                 self.without_server += u64::from(lacks_server);
+                self.unsupported += u64::from(!lacks_server);
             } else {
                 kept.push(report);
             }
         }
         kept.join(REPORT)
+    }
+
+    /// Why tests were skipped.
+    pub(super) fn reasons(&self) -> String {
+        let (server, machine) = (self.without_server, self.unsupported);
+        let tier = self.skipped - server - machine;
+        format!(
+            "skipped: {tier} of another tier, {server} without their server, {machine} that this machine cannot run"
+        )
     }
 
     /// Adds what a line like `test result: ok. 3 passed; 0 failed; 1 ignored; …` says.
@@ -76,6 +88,7 @@ impl AddAssign for Tally {
         self.failed += other.failed;
         self.skipped += other.skipped;
         self.without_server += other.without_server;
+        self.unsupported += other.unsupported;
     }
 }
 
@@ -116,6 +129,11 @@ mod tests {
         let mut tally = Tally::of(&output, false);
         let shown = tally.skip_missing(&output, &Missing::only("etcd"));
         assert_eq!(tally.to_string(), "1 passed, 2 failed, 1 skipped");
+        assert!(
+            tally
+                .reasons()
+                .contains(" 0 of another tier, 1 without their server")
+        );
         assert!(shown.contains("wrong") && !shown.contains("etcdctl"));
     }
 

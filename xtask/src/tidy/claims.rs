@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::Finding;
-use crate::tree::Tree;
+use crate::{test_index, tree::Tree};
 
 const PAGE: &str = "tests/README.md";
 
@@ -65,28 +65,8 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
 
 /// The names of all tests and of the conformance suite's cases: whether only deep runs have them.
 fn tests(tree: &Tree) -> BTreeMap<&str, bool> {
-    let mut names = BTreeMap::new();
-    for file in tree.ending(".rs") {
-        // A macro makes deep tests of the functions in these files.
-        let is_table = file.path.contains("/conditions/") || file.path.ends_with("/on_call.rs");
-        let all = is_table || file.path.contains("/conformance/");
-        let (mut marked, mut is_deep) = (false, false);
-        for line in file.text.lines().map(str::trim) {
-            let name = line
-                .split_once("fn ")
-                .and_then(|(_, rest)| rest.split(['(', '<']).next());
-            match name {
-                Some(name) if marked || all => {
-                    names.insert(name, is_deep || is_table && !marked);
-                }
-                _ => {}
-            }
-            let attribute = line.starts_with("#[") || line.starts_with("//");
-            marked = attribute && (marked || line.contains("test"));
-            is_deep = attribute && (is_deep || line.trim_start_matches("#[").starts_with("ignore"));
-        }
-    }
-    names
+    let tests = test_index::all(tree).into_iter();
+    tests.map(|it| (it.name, it.is_deep())).collect()
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use anyhow::{Result, bail};
 use crate::tree::Tree;
 
 mod biased;
+mod breaks;
 mod claims;
 mod copies;
 mod imports;
@@ -82,6 +83,7 @@ const RULES: &[fn(&Tree) -> Vec<Finding>] = &[
     copies::check,
     wire::check,
     claims::check,
+    breaks::check,
     words::check,
 ];
 

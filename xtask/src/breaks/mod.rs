@@ -3,24 +3,23 @@
 //! They are made in a copy of the last commit below `target/breaks`, never in the tree one works
 //! in.
 
-use std::{collections::BTreeSet, fs, path::Path, process::Stdio};
+use std::{
+    collections::BTreeSet,
+    fs,
+    path::Path,
+    process::{Command, Stdio},
+};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 
-use crate::workspace::{cargo, read, root, servers};
+use self::list::{Break, parse};
+use crate::{
+    test_index,
+    tree::{File, Tree},
+    workspace::{cargo, read, root, servers},
+};
 
-/// One rule, how it is broken, and the tests that are to fail then.
-#[derive(Debug, PartialEq, Eq)]
-struct Break {
-    rule: String,
-    file: String,
-    before: String,
-    after: String,
-    /// What `cargo test` is told, to choose the program: `--test stores`.
-    program: Vec<String>,
-    /// What that is told, to choose the tests: `redis::renew`.
-    tests: Vec<String>,
-}
+pub(crate) mod list;
 
 /// Stores whose code is run by no test of another one, by a part of their files' paths. Breaks of
 /// several are made together: building takes longer than testing.
@@ -45,6 +44,57 @@ pub(crate) fn run(filter: &str) -> Result<()> {
         !left.is_empty(),
         "nothing in tests/breaks.txt contains {filter:?}"
     );
+    apply(left)
+}
+
+/// Makes the breaks that are new since `revision`, or whose file or test has changed.
+pub(crate) fn since(revision: &str) -> Result<()> {
+    let git = |arguments: &[&str]| read(Command::new("git").current_dir(root()).args(arguments));
+    let changed = git(&["diff", "--name-only", "--no-renames", revision, "--"])?;
+    let earlier = changed.lines().map(|path| File {
+        path: path.into(),
+        // It is missing if it is new.
+        text: git(&["show", &format!("{revision}:{path}")]).unwrap_or_default(),
+    });
+    let files = earlier.collect();
+    apply(affected(&Tree::load()?, &Tree { files })?)
+}
+
+/// `earlier` has the former text of each file that has changed.
+fn affected(tree: &Tree, earlier: &Tree) -> Result<Vec<Break>> {
+    let list = tree.get(list::PATH).context("the list is missing")?;
+    let (mut all, old) = (parse(&list.text)?, earlier.get(list::PATH).unwrap_or(list));
+    let old = parse(&old.text)?;
+    let (tests, deployments) = (test_index::all(tree), test_index::deployments(tree));
+    // A test may only call a function of the same name in the test kit.
+    let has_changed = |name: &str| {
+        let now = |file: &File| tree.get(&file.path).and_then(|it| function(&it.text, name));
+        let mut files = earlier.files.iter();
+        files.any(|it| now(it).is_some_and(|now| Some(now) != function(&it.text, name)))
+    };
+    all.retain(|entry| {
+        let selected = entry.selected(&tests, &deployments).into_iter();
+        !old.contains(entry)
+            || earlier.get(&entry.file).is_some()
+            || selected.flat_map(|it| it.1).any(|it| has_changed(it.name))
+    });
+    Ok(all)
+}
+
+/// The text of a function, or of a scenario in `on_deployments!`.
+fn function<'a>(source: &'a str, name: &str) -> Option<&'a str> {
+    let start = source.find(&format!("fn {name}("));
+    let Some(start) = start else {
+        let start = source.find(&format!("\n    {name}: "))?;
+        return source[start..].split("\n}").next();
+    };
+    let line = source[..start].rsplit('\n').next()?;
+    let indent = &line[..line.len() - line.trim_start().len()];
+    source[start..].split(&format!("\n{indent}}}")).next()
+}
+
+fn apply(mut left: Vec<Break>) -> Result<()> {
+    println!("{} breaks", left.len());
     let tree = root().join("target/breaks/tree");
     check_out(&tree)?;
     // Tests that fail anyway notice nothing. All run now, so that the intact code is built once.
@@ -79,7 +129,7 @@ pub(crate) fn run(filter: &str) -> Result<()> {
 
 /// The whole list.
 fn all() -> Result<Vec<Break>> {
-    parse(&fs::read_to_string(root().join("tests/breaks.txt"))?)
+    parse(&fs::read_to_string(root().join(list::PATH))?)
 }
 
 /// The first of `left`, and those that can be made with it: in other rooms, and seen by tests of
@@ -135,19 +185,27 @@ fn passes(tree: &Path, one: &Break) -> Result<bool> {
         command.args(["test", "--workspace", "--all-features", "--quiet"]);
         command.args(&one.program).args(more);
         command.arg("--").args(&one.tests);
-        command.stdout(Stdio::null()).stderr(Stdio::null());
         command
     };
     // What does not compile breaks no rule.
-    let builds = test(Some("--no-run")).status()?.success();
+    let builds = test(Some("--no-run")).output()?.status.success();
     ensure!(builds, "the code does not build");
-    Ok(test(None).status()?.success())
+    // A file, because a process that a test leaves behind would keep a pipe open.
+    let log = tempfile::NamedTempFile::new()?;
+    let mut tests = test(None);
+    let tests = tests.stdout(log.reopen()?).stderr(Stdio::null());
+    let is_passed = tests.status()?.success();
+    let output = String::from_utf8_lossy(&fs::read(&log)?).into_owned();
+    let mut results = output.lines().filter(|it| it.starts_with("test result: "));
+    let has_run = !is_passed || results.any(|it| !it.contains(" 0 passed"));
+    ensure!(has_run, "it selects no test that runs");
+    Ok(is_passed)
 }
 
 /// Has the last commit in `tree`, and nothing else.
 pub(crate) fn check_out(tree: &Path) -> Result<()> {
     let git = || {
-        let mut git = std::process::Command::new("git");
+        let mut git = Command::new("git");
         git.current_dir(root());
         git
     };
@@ -161,54 +219,36 @@ pub(crate) fn check_out(tree: &Path) -> Result<()> {
     }
 }
 
-/// Reads blocks of five lines: `# rule`, the file, `- before`, `+ after`, `$ tests`.
-fn parse(list: &str) -> Result<Vec<Break>> {
-    let blocks = list.split("\n\n").map(str::trim);
-    let blocks = blocks.filter(|block| block.lines().any(|line| line.starts_with("$ ")));
-    blocks
-        .map(|block| {
-            let lines: Vec<&str> = block.lines().collect();
-            let [rule, file, before, after, tests] = lines[..] else {
-                bail!("not five lines:\n{block}");
-            };
-            let part = |line: &str, mark: &str| {
-                let text = line.strip_prefix(mark).map(str::to_owned);
-                text.with_context(|| format!("no {mark:?} begins {line:?}"))
-            };
-            let words = |text: &str| text.split(' ').map(str::to_owned).collect();
-            let (program, tests) = part(tests, "$ ")?
-                .split_once(" -- ")
-                .map(|(program, tests)| (words(program), words(tests)))
-                .with_context(|| format!("no \" -- \" in {tests:?}"))?;
-            Ok(Break {
-                rule: part(rule, "# ")?,
-                file: file.into(),
-                before: part(before, "- ")?,
-                after: part(after, "+ ").or_else(|_| part(after, "+"))?,
-                program,
-                tests,
-            })
-        })
-        .collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn the_list_can_be_read_and_its_places_are_there() {
-        let breaks = all().expect("it can be read");
-        assert!(!breaks.is_empty());
-        for one in breaks {
-            let text = fs::read_to_string(root().join(&one.file)).expect("its file");
-            assert_eq!(
-                text.matches(&one.before).count(),
-                1,
-                "{}: {}",
-                one.file,
-                one.before
-            );
-        }
+    fn only_new_entries_and_those_whose_file_or_test_has_changed_are_affected() {
+        let entry = |rule: &str, file: &str, test: &str| {
+            format!("# {rule}\n{file}\n- a\n+ b\n$ --test stores -- {test}\n\n")
+        };
+        let old = [
+            entry("same", "same.rs", "one"),
+            entry("file", "edited.rs", "one"),
+            entry("test", "same.rs", "two"),
+        ];
+        let new = old.concat() + &entry("new", "same.rs", "one");
+        let tests = |two: &str| {
+            format!(
+                "#[test]\nfn one() {{\n    a();\n}}\n\n#[test]\nfn two() {{\n    {two}();\n}}\n"
+            )
+        };
+        let program = "tests/tests/stores/main.rs";
+        let tree = Tree::of(&[
+            (list::PATH, &new),
+            ("edited.rs", "a"),
+            (program, &tests("b")),
+        ]);
+        let (old, tests) = (old.concat(), tests("a"));
+        let earlier = Tree::of(&[(list::PATH, &old), ("edited.rs", "a a"), (program, &tests)]);
+        let affected = affected(&tree, &earlier).unwrap();
+        let rules = Vec::from_iter(affected.iter().map(|it| &*it.rule));
+        assert_eq!(rules, ["file", "test", "new"]);
     }
 }
