@@ -4,8 +4,9 @@
 //! anew. A slow server answers the older request first, and a dead connection loses the race.
 
 use std::{
+    future::poll_fn,
     io,
-    pin::Pin,
+    pin::{Pin, pin},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -73,6 +74,8 @@ pub(crate) struct StallDetector {
     /// Odd from a write until the next read.
     phase: AtomicU64,
     is_urgent: AtomicBool,
+    /// In milliseconds, how long a request was pending whose silence may have gone unseen.
+    overlapped: AtomicU64,
     written: Notify,
 }
 
@@ -89,6 +92,24 @@ impl StallDetector {
         self.is_urgent.store(true, Relaxed);
     }
 
+    /// Times the `reply` to a request whose caller may go on without it. The reply then cuts the
+    /// next request's silence short, so a slow server would look fast.
+    #[cfg_attr(not(feature = "redis"), allow(dead_code))]
+    pub(crate) async fn time<T>(&self, clock: &Clock, reply: impl Future<Output = T>) -> T {
+        let (mut reply, sent) = (pin!(reply), clock.now());
+        // It may be polled long after it is ready, so only the time that it was pending counts.
+        let timed = poll_fn(|context| {
+            let poll = reply.as_mut().poll(context);
+            let pending = poll.is_pending().then(|| clock.now() - sent);
+            if let Some(span) = pending.filter(|it| *it >= THRESHOLD) {
+                let millis = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
+                self.overlapped.store(millis, Relaxed);
+            }
+            poll
+        });
+        timed.await
+    }
+
     /// The result of the first `probe` that succeeds while the connection stays silent.
     pub(crate) async fn overtaken<T: Send, F: Future<Output = Option<T>> + Send>(
         &self,
@@ -100,6 +121,9 @@ impl StallDetector {
         loop {
             self.written.notified().await;
             let (phase, began) = (self.phase.load(Relaxed), clock.now());
+            if let millis @ 1.. = self.overlapped.swap(0, Relaxed) {
+                silences.record(began.before(Duration::from_millis(millis)), began);
+            }
             let latency = silences.expected(began);
             let is_silent = || phase % 2 == 1 && self.phase.load(Relaxed) == phase;
             let answered = async {
@@ -140,8 +164,7 @@ impl StallDetector {
 #[derive(Default)]
 struct Silences {
     last: Duration,
-    ended: Option<Instant>,
-    /// When the last one of a series ended, and a decaying maximum of it without the first.
+    /// When the last long one ended, and a decaying maximum of its series without the first.
     series: Option<(Instant, Duration)>,
 }
 
@@ -152,16 +175,9 @@ impl Silences {
 
     fn record(&mut self, began: Instant, ended: Instant) {
         self.last = ended - began;
-        let since_reply = self.ended.replace(ended).map(|it| ended - it);
         if self.last >= THRESHOLD {
             let longest = self.series_at(began).map(|it| self.last.max(it / 4 * 3));
             self.series = Some((ended, longest.unwrap_or_default()));
-        } else if since_reply.is_some_and(|it| it >= THRESHOLD)
-            && let Some(longest) = self.series_at(began)
-        {
-            // Redlock goes on with a majority, so the last node's reply follows the next request.
-            // That can happen many times in a row, and looks like a fast server that is seldom asked.
-            self.series = Some((ended, longest / 16 * 15));
         }
     }
 
@@ -261,24 +277,42 @@ mod tests {
         assert_eq!(expected(&[2000, 2000, 100], 3), 100, "fast again");
     }
 
-    #[test]
-    fn replies_that_follow_the_next_request_continue_a_series() {
-        // Two long silences, and then `count` short ones that end `period` apart.
-        let expected = |count: u32, period: u64| {
-            let at = |millis: u64| Instant::ORIGIN.after(Duration::from_millis(millis));
-            let mut silences = Silences::default();
-            silences.record(at(0), at(2000));
-            silences.record(at(2000), at(4000));
-            let mut now = 4000;
-            for _ in 0..count {
-                now += period;
-                silences.record(at(now - 100), at(now));
+    /// As the last node of a Redlock sees it. A round trip takes 2 s, and some replies arrive just
+    /// after the next request.
+    #[tokio::test(start_paused = true)]
+    async fn replies_that_follow_the_next_request_show_a_slow_server_too() {
+        let (clock, detector) = (Clock::virtual_time(), Arc::<StallDetector>::default());
+        let sleep = |millis| clock.sleep_until(clock.now().after(Duration::from_millis(millis)));
+        let ((client, mut server), probes) = (duplex(64), AtomicU64::new(0));
+        let mut client = detector.observe(client);
+        let requests = async {
+            let mut context = Context::from_waker(std::task::Waker::noop());
+            let mut open = Vec::new();
+            client.write_u8(0).await.unwrap();
+            for is_late in [
+                false, false, true, true, true, true, false, false, true, false,
+            ] {
+                let reply = sleep(if is_late { 2010 } else { 1990 });
+                open.push(Box::pin(detector.time(&clock, reply)));
+                open.retain_mut(|it| it.as_mut().poll(&mut context).is_pending());
+                for (millis, is_request) in [(1990, is_late), (10, !is_late)] {
+                    sleep(millis).await;
+                    if is_request {
+                        open.retain_mut(|it| it.as_mut().poll(&mut context).is_pending());
+                        client.write_u8(0).await.unwrap();
+                    } else {
+                        server.write_u8(0).await.unwrap();
+                        client.read_u8().await.unwrap();
+                    }
+                }
             }
-            normal_silence(silences.expected(at(now)))
         };
-        assert!(expected(8, 2000) > Duration::from_secs(2), "still slow");
-        assert!(expected(30, 2000) < THRESHOLD, "fast, and seldom asked");
-        assert!(expected(15, 200) < THRESHOLD, "fast and busy");
+        let probe = || async {
+            probes.fetch_add(1, Relaxed);
+            std::future::pending::<Option<()>>().await
+        };
+        tokio::select! { biased; () = requests => {} () = detector.overtaken(&clock, probe) => {} }
+        assert_eq!(probes.load(Relaxed), 1, "only the first silence is unusual");
     }
 
     #[tokio::test(start_paused = true)]

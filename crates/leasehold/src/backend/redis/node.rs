@@ -143,7 +143,8 @@ impl RedisSession {
 
     /// The answer to a call, unless the data are not what they were.
     async fn run(&self, call: &Call) -> Result<Value, Failure> {
-        self.judge(self.connection.run(call).await?)
+        let reply = self.connection.run(call);
+        self.judge(self.connection.timed(reply).await?)
     }
 
     fn judge(&self, reply: Value) -> Result<Value, Failure> {
@@ -264,7 +265,8 @@ impl Session for RedisSession {
             };
             let batches = claims.chunks(BATCH);
             let calls: Vec<Call> = batches.clone().map(call).collect();
-            let replies = self.connection.run_all(&calls, Timeouts::of(claims)).await;
+            let replies = self.connection.run_all(&calls, Timeouts::of(claims));
+            let replies = self.connection.timed(replies).await;
             let read = batches.zip(replies).map(|(batch, reply)| {
                 let ttls: Vec<Ttl> = batch.iter().map(|it| it.ttl).collect();
                 let reply = reply.map_err(Failure::from).and_then(|it| self.judge(it));
@@ -297,7 +299,7 @@ impl Session for RedisSession {
     fn inspect<'a>(&'a self, name: &'a Name) -> Reply<'a, Result<Status, Failure>> {
         Box::pin(async move {
             let call = Call::new(&INSPECT, &Keys::new(&self.prefix, name).all());
-            let reply = self.connection.run(&call).await?;
+            let reply = self.connection.timed(self.connection.run(&call)).await?;
             Ok(reply::status(&reply, name.as_str())?.0)
         })
     }

@@ -236,6 +236,11 @@ impl Connection {
         self.broken.cancelled().await;
     }
 
+    /// See [`StallDetector::time`].
+    pub(super) async fn timed<T>(&self, reply: impl Future<Output = T>) -> T {
+        self.stalls.time(&self.clock, reply).await
+    }
+
     /// Runs a script, by its hash if the server knows it.
     pub(super) async fn run(&self, call: &Call) -> Result<Value, Fault> {
         let end = match call.is_release() {
