@@ -21,6 +21,9 @@ const NAME: &str = "leasehold-doctor";
 /// ten times its latency.
 const SHORTEST_TTL: Duration = Duration::from_secs(5);
 
+/// The longest one, unless the client's is longer. It lasts that long if `doctor` is killed.
+const LONGEST_TTL: Duration = Duration::from_secs(180);
+
 /// How much longer the hand-off may take: it needs several writes and polls on a throttled bucket.
 const HAND_OVER_FACTOR: u32 = 3;
 
@@ -156,12 +159,17 @@ async fn try_out(client: &Client, found: &mut Vec<Finding>) -> Result<(), Findin
     let clock = client.clock();
     let (ttl, begun) = (client.defaults().ttl.get(), clock.now());
     let latency = client.inspect(NAME).await.map(|_| clock.now() - begun);
-    // The store may refuse more than the client's own TTL.
+    // A store without minimum holds may refuse more than the client's own TTL. Elsewhere the trial
+    // needs more on a slow network, because its steps delay the renewals of its own lock.
+    let longest = match client.capabilities().min_hold {
+        true => ttl.max(LONGEST_TTL),
+        false => ttl,
+    };
     let limit = (latency.unwrap_or_default() * 10)
-        .min(ttl)
+        .min(longest)
         .max(SHORTEST_TTL);
     let long_wait = limit * HAND_OVER_FACTOR;
-    let long_ttl = long_wait.min(ttl).max(SHORTEST_TTL * HAND_OVER_FACTOR);
+    let long_ttl = long_wait.min(longest).max(SHORTEST_TTL * HAND_OVER_FACTOR);
     let lock = client.lock(NAME).with_ttl(limit).with_wait(limit);
     let lock = lock.with_label("doctor");
     let begun = clock.now();
