@@ -16,7 +16,10 @@ import net.javacrumbs.shedlock.core.LockProvider;
 import net.javacrumbs.shedlock.core.SimpleLock;
 import org.junit.jupiter.api.Test;
 
-/** A program written against 0.1.3, with each public call. Never edit it to make it pass. */
+/**
+ * A program written against 0.1.3, with each public call; 0.1.4 added none. Never edit it to make
+ * it pass.
+ */
 class CompatibilityTest {
   private static final Duration HOUR = Duration.ofHours(1);
 

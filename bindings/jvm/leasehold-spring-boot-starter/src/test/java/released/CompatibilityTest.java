@@ -2,34 +2,55 @@ package released;
 
 import static java.time.Duration.ofMinutes;
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import dev.leasehold.Guard;
 import dev.leasehold.JavaLock;
 import dev.leasehold.Leasehold;
+import dev.leasehold.LockBusyException;
+import dev.leasehold.LockLostException;
 import dev.leasehold.jdbc.ClaimOption;
 import dev.leasehold.jdbc.Fences;
 import dev.leasehold.shedlock.LeaseholdLockProvider;
+import dev.leasehold.spring.EarlyReleases;
 import dev.leasehold.spring.FencedTransactions;
 import dev.leasehold.spring.LeaseholdLockRegistry;
+import dev.leasehold.spring.LockContext;
+import dev.leasehold.spring.WithLock;
+import dev.leasehold.spring.WithLockPostProcessor;
 import dev.leasehold.spring.boot.LeaseholdAutoConfiguration;
 import dev.leasehold.spring.boot.LeaseholdCustomizer;
 import dev.leasehold.spring.boot.LeaseholdProperties;
+import java.lang.annotation.Retention;
+import java.lang.annotation.RetentionPolicy;
 import java.net.URI;
 import java.sql.Connection;
+import java.time.Duration;
 import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
 import javax.sql.DataSource;
+import org.junit.jupiter.api.Nested;
 import org.junit.jupiter.api.Test;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
+import org.springframework.context.annotation.AnnotationConfigApplicationContext;
+import org.springframework.core.annotation.AliasFor;
 import org.springframework.integration.support.locks.LockRegistry;
+import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
+import org.springframework.jdbc.datasource.embedded.EmbeddedDatabaseBuilder;
+import org.springframework.jdbc.datasource.embedded.EmbeddedDatabaseType;
 import org.springframework.jdbc.support.JdbcTransactionManager;
+import org.springframework.transaction.annotation.EnableTransactionManagement;
+import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.support.TransactionOperations;
 import org.springframework.transaction.support.TransactionTemplate;
 
 /**
- * An application written against 0.1.3, with each public call, bean and property. Never edit it to
- * make it pass.
+ * An application written against 0.1.3, with each public call, bean and property, and what 0.1.4
+ * added. Never edit it to make it pass.
  */
 class CompatibilityTest {
   private final ApplicationContextRunner runner =
@@ -161,5 +182,164 @@ class CompatibilityTest {
                 }
               }
             });
+  }
+
+  public record Order(String id) {}
+
+  @Retention(RetentionPolicy.RUNTIME)
+  @WithLock(value = "composed", ttl = "9m")
+  @interface OrderLock {
+    @AliasFor(annotation = WithLock.class, attribute = "value")
+    String value();
+  }
+
+  @EnableTransactionManagement
+  static class Service {
+    @WithLock(value = "${shop.region:eu}/#{#key}", waitFor = "0s", ttl = "7m")
+    public <T> T call(Object key, Callable<T> work) throws Exception {
+      return work.call();
+    }
+
+    @OrderLock("#{'orders/' + #order.id}/#{#p1 ?: 'none'}")
+    public Guard ship(Order order, String carrier) {
+      return LockContext.currentGuard();
+    }
+
+    @WithLock("later")
+    public CompletableFuture<String> send(CompletableFuture<String> work) {
+      return work;
+    }
+
+    @WithLock("fenced")
+    @Transactional
+    public void write() {}
+
+    @WithLock(value = "unfenced", fence = false)
+    @Transactional
+    public void writeUnfenced() {}
+  }
+
+  @Nested
+  class Since014 {
+    private final DataSource database =
+        new EmbeddedDatabaseBuilder()
+            .setType(EmbeddedDatabaseType.H2)
+            .generateUniqueName(true)
+            .build();
+    private final ApplicationContextRunner application =
+        new ApplicationContextRunner()
+            .withConfiguration(AutoConfigurations.of(LeaseholdAutoConfiguration.class))
+            .withPropertyValues("leasehold.store=datasource", "leasehold.fail-fast=true")
+            .withBean(DataSource.class, () -> database)
+            .withBean(JdbcTransactionManager.class, database)
+            .withUserConfiguration(Service.class);
+
+    /** Versions exclude each other only while they compute the same names. */
+    @Test
+    void theAnnotationsNames() {
+      application.run(
+          context -> {
+            Service service = context.getBean(Service.class);
+            for (Object key : List.of(7, "7", Optional.of(7L))) {
+              Guard guard = service.call(key, LockContext::currentGuard);
+              assertThat(guard.fencingTokens()).containsOnlyKeys("eu/7");
+              assertThat(guard.ttl()).hasMinutes(7);
+            }
+            assertThat(service.call(List.of(7, 9), LockContext::currentGuard).fencingTokens())
+                .containsOnlyKeys("eu/[7, 9]");
+            assertThat(service.call(new Order("a"), LockContext::currentGuard).fencingTokens())
+                .containsOnlyKeys("eu/Order[id=a]");
+            Guard guard = service.ship(new Order("a"), null);
+            assertThat(guard.fencingTokens()).containsOnlyKeys("orders/a/none");
+            assertThat(guard.ttl()).hasMinutes(9);
+          });
+    }
+
+    @Test
+    void theAnnotationsAttributes() throws Exception {
+      WithLock it = Service.class.getMethod("write").getAnnotation(WithLock.class);
+      String name = it.value();
+      assertThat(List.<Object>of(name, it.waitFor(), it.ttl(), it.fence()))
+          .containsExactly("fenced", "${leasehold.default-wait:30s}", "", true);
+    }
+
+    @Test
+    void theAnnotationsClaimsFuturesAndExceptions() {
+      application.run(
+          context -> {
+            Service service = context.getBean(Service.class);
+            Leasehold locks = context.getBean(Leasehold.class);
+            service.write();
+            service.writeUnfenced();
+            var jdbc = new JdbcTemplate(context.getBean(DataSource.class));
+            assertThat(jdbc.queryForList("SELECT resource FROM fences", String.class))
+                .containsExactly("fenced");
+
+            var work = new CompletableFuture<String>();
+            CompletableFuture<String> result = service.send(work);
+            assertThat(locks.lock("later").tryAcquire()).isEmpty();
+            work.complete("sent");
+            assertThat(result.get()).isEqualTo("sent");
+
+            try (Guard rival = locks.lock("eu/7").acquire()) {
+              assertThatThrownBy(() -> service.call(7, () -> 1))
+                  .isInstanceOf(LockBusyException.class);
+            }
+            Callable<Object> commitAndLose =
+                () -> {
+                  service.write();
+                  locks.simulateLoss("eu/7");
+                  return LockContext.currentGuard().awaitLoss();
+                };
+            assertThatThrownBy(() -> service.call(7, commitAndLose))
+                .isInstanceOf(LockLostException.class);
+          });
+    }
+
+    @Test
+    void theAnnotationWithoutAutoConfiguration() throws Exception {
+      try (var context = new AnnotationConfigApplicationContext()) {
+        var processor = new WithLockPostProcessor(context.getBeanFactory());
+        context.registerBean(WithLockPostProcessor.class, () -> processor);
+        context.registerBean(EarlyReleases.class, EarlyReleases::new);
+        context.registerBean(Leasehold.class, () -> Leasehold.connect("memory:"));
+        context.register(Service.class);
+        context.refresh();
+        assertThat(context.getBean(Service.class).call(7, LockContext::currentGuard)).isNotNull();
+      }
+    }
+
+    @Test
+    void storeProperties() {
+      var url = URI.create(System.getenv("LEASEHOLD_TEST_POSTGRES"));
+      String address = "jdbc:postgresql://%s:%s/postgres".formatted(url.getHost(), url.getPort());
+      runner
+          .withPropertyValues(
+              "leasehold.url=" + address + "?currentSchema=app",
+              "leasehold.username=" + url.getUserInfo(),
+              "leasehold.fail-fast=true")
+          .run(
+              context -> {
+                try (Guard guard = context.getBean(Leasehold.class).lock("released").acquire();
+                    Leasehold plain = Leasehold.connect(url.toString())) {
+                  assertThat(plain.lock("released").tryAcquire()).isEmpty();
+                }
+              });
+      runner
+          .withPropertyValues("leasehold.url=", "leasehold.store=memory")
+          .run(it -> assertThat(it.getBean(Leasehold.class).store()).isEqualTo("memory:"));
+    }
+
+    @Test
+    void theRegistrysTypedCalls() throws Exception {
+      try (Leasehold locks = Leasehold.connect("memory:")) {
+        var registry = new LeaseholdLockRegistry(locks);
+        String text = registry.executeLocked("a", () -> "text");
+        int length = registry.executeLocked("a", Duration.ZERO, () -> text.length());
+        assertThat(length).isEqualTo(4);
+        registry.executeLocked("a", () -> registry.obtain("a").guard().check());
+        registry.executeLocked("a", Duration.ZERO, () -> registry.obtain("a").guard().check());
+      }
+    }
   }
 }

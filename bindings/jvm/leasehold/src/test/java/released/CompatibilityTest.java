@@ -13,6 +13,7 @@ import dev.leasehold.Holder;
 import dev.leasehold.InvalidArgumentException;
 import dev.leasehold.JavaLock;
 import dev.leasehold.Job;
+import dev.leasehold.JobMiss;
 import dev.leasehold.JobRecord;
 import dev.leasehold.JobRun;
 import dev.leasehold.Leader;
@@ -44,6 +45,7 @@ import java.nio.file.Path;
 import java.sql.Connection;
 import java.sql.DriverManager;
 import java.time.Duration;
+import java.time.Instant;
 import java.time.ZoneId;
 import java.util.List;
 import java.util.Map;
@@ -53,10 +55,14 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Lock;
 import java.util.function.Supplier;
 import org.junit.jupiter.api.AutoClose;
+import org.junit.jupiter.api.Nested;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/** A program written against 0.1.3, with each public call. Never edit it to make it pass. */
+/**
+ * A program written against 0.1.3, with each public call, and what 0.1.4 added. Never edit it to
+ * make it pass.
+ */
 class CompatibilityTest {
   private static final Duration LONG = Duration.ofMinutes(10);
 
@@ -345,6 +351,46 @@ class CompatibilityTest {
         LockEvent.Kind.values(), "ACQUIRED NOT_ACQUIRED RELEASED EXPIRED LOST RENEWAL_FAILING");
     assertHas(Holder.Kind.values(), "HELD KEPT FOREIGN");
     assertHas(JobRun.Outcome.values(), "RUNNING SUCCEEDED FAILED TERMINATED CRASHED");
+  }
+
+  @Nested
+  class Since014 {
+    @Test
+    void storesAndJdbcUrls() {
+      String store = locks.store();
+      assertThat(store).isEqualTo("memory:");
+      for (String driver : List.of("postgresql", "mysql", "mariadb")) {
+        String url = "jdbc:" + driver + "://127.0.0.1/shop?tcpKeepAlive=true&user=app&password=";
+        try (Leasehold client = Leasehold.connect(url + "secret")) {
+          assertThat(client.store()).isEqualTo(url + "***");
+        }
+      }
+    }
+
+    @Test
+    void cronOptionsAndMisses() throws InterruptedException {
+      Job yearly = locks.cron("sweep", "@yearly", ZoneId.of("UTC"));
+      yearly.withWait(LONG).withRecord(true).runNow(Guard::check);
+      assertThat(yearly.withSkipIfBusy(true).callNow(Guard::isHeld)).isTrue();
+      List<JobMiss> misses = locks.jobMisses("sweep");
+      assertThat(misses).isEmpty();
+      assertThat(locks.jobMissesAsync("sweep").join()).isEmpty();
+      var miss = new JobMiss("sweep", 2L, Instant.EPOCH, true);
+      assertThat(List.<Object>of(miss.name(), miss.count(), miss.last(), miss.recent()))
+          .containsExactly("sweep", 2L, Instant.EPOCH, true);
+    }
+
+    @Test
+    void fencesOnH2() throws Exception {
+      try (Connection db = DriverManager.getConnection("jdbc:h2:mem:");
+          Guard guard = locks.lock("a").acquire()) {
+        Fences.createTable(db);
+        db.setAutoCommit(false);
+        Fences.claim(db, guard);
+        assertThatThrownBy(() -> Fences.claim(db, Map.of("a", 1L)))
+            .isInstanceOf(StaleTokenException.class);
+      }
+    }
   }
 
   private static void assertHas(Enum<?>[] constants, String names) {
