@@ -1,11 +1,23 @@
 package dev.leasehold.spring;
 
+import dev.leasehold.spring.EntityStates.Change;
 import jakarta.persistence.EntityManager;
+import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.Collection;
+import java.util.LinkedHashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
+import org.hibernate.Hibernate;
+import org.hibernate.LockMode;
+import org.hibernate.engine.spi.EntityEntry;
 import org.hibernate.engine.spi.EntityKey;
+import org.hibernate.engine.spi.PersistenceContext;
 import org.hibernate.engine.spi.SessionImplementor;
+import org.hibernate.event.spi.EventSource;
+import org.hibernate.persister.entity.EntityPersister;
+import org.jspecify.annotations.Nullable;
 import org.springframework.orm.jpa.EntityManagerHolder;
 import org.springframework.util.ClassUtils;
 
@@ -16,14 +28,13 @@ final class PersistenceContexts {
 
   private PersistenceContexts() {}
 
-  /** Reloads the entities of the contexts among {@code resources}, or says why it cannot. */
+  /** Reloads the stale entities of the contexts among {@code resources}, or says why it cannot. */
   static Optional<String> refresh(Collection<Object> resources) {
     for (Object resource : resources) {
       if (resource instanceof EntityManagerHolder holder) {
-        EntityManager manager = holder.getEntityManager();
         if (!HAS_HIBERNATE) {
           return Optional.of("only Hibernate's can be reloaded; set spring.jpa.open-in-view=false");
-        } else if (!Hibernate.refresh(manager)) {
+        } else if (!Managed.refresh(holder.getEntityManager())) {
           return Optional.of(
               "one was changed before the lock; make the change under the lock, or set"
                   + " spring.jpa.open-in-view=false");
@@ -33,28 +44,81 @@ final class PersistenceContexts {
     return Optional.empty();
   }
 
-  private static final class Hibernate {
+  /** One of Hibernate's entities, with the values and the version that it had before the lock. */
+  private record Managed(
+      EntityKey key, Object entity, List<@Nullable Object> values, @Nullable Object version) {
     /** Reloads in place, so that an entity that is passed as an argument is current too. */
     static boolean refresh(EntityManager manager) {
       SessionImplementor session = manager.unwrap(SessionImplementor.class);
-      List<?> keys = List.copyOf(session.getStatistics().getEntityKeys());
-      if (!keys.isEmpty() && session.isDirty()) {
+      PersistenceContext context = session.getPersistenceContext();
+      var entities = new LinkedHashMap<EntityKey, Object>();
+      for (Object key : session.getStatistics().getEntityKeys()) {
+        Object entity = context.getEntity((EntityKey) key);
+        if (entity != null && Hibernate.isInitialized(entity)) {
+          entities.put((EntityKey) key, entity);
+        }
+      }
+      if (entities.isEmpty()) {
+        return true;
+      } else if (session.isDirty()) {
         return false;
       }
-      for (Object it : keys) {
-        var key = (EntityKey) it;
-        Object entity = session.getPersistenceContext().getEntity(key);
-        if (entity == null) {
-          continue;
+      Map<EntityKey, Change> changes = EntityStates.changes(session, entities);
+      if (changes.isEmpty()) {
+        return true;
+      }
+      var all = new ArrayList<Managed>();
+      entities.forEach((key, entity) -> all.add(of(key, entity, context)));
+      all.stream()
+          .filter(it -> changes.get(it.key) == Change.DELETED)
+          .forEach(it -> manager.detach(it.entity));
+      all.removeIf(it -> context.getEntry(it.entity) == null);
+      all.stream().filter(it -> changes.containsKey(it.key)).forEach(it -> it.reload(manager));
+      for (Managed it : all) {
+        if (!changes.containsKey(it.key)) {
+          it.keepParts();
         }
-        // Refreshing a row that was deleted would doom the transaction.
-        if (key.getPersister().getDatabaseSnapshot(key.getIdentifier(), session) == null) {
-          manager.detach(entity);
-        } else {
-          manager.refresh(entity);
-        }
+        // If its id is an association, Hibernate has replaced it with another instance.
+        Optional.ofNullable(context.getEntry(it.entity)).ifPresent(it::keepExpectedVersion);
       }
       return true;
+    }
+
+    private static Managed of(EntityKey key, Object entity, PersistenceContext context) {
+      List<@Nullable Object> values = Arrays.asList(key.getPersister().getValues(entity));
+      return new Managed(key, entity, values, context.getEntry(entity).getVersion());
+    }
+
+    /** The cascade is told that every other entity has been refreshed already. */
+    @SuppressWarnings("ReferenceEquality")
+    private void reload(EntityManager manager) {
+      var session = (EventSource) manager.unwrap(SessionImplementor.class);
+      session.refresh(key.getEntityName(), entity, it -> it == entity);
+    }
+
+    /** Hibernate 7 still replaces the embedded objects of a reloaded entity's children. */
+    private void keepParts() {
+      EntityPersister persister = key.getPersister();
+      for (int i = 0; i < values.size(); i++) {
+        if (persister.getPropertyTypes()[i].isMutable()
+            && persister.getValue(entity, i) != values.get(i)) {
+          persister.setValue(entity, i, values.get(i));
+        }
+      }
+    }
+
+    /**
+     * The entity shows its new version, but an update or a delete expects the old one, and fails.
+     */
+    private void keepExpectedVersion(EntityEntry entry) {
+      EntityPersister persister = key.getPersister();
+      Object current = entry.getVersion();
+      if (persister.isVersioned() && !persister.getVersionType().isEqual(version, current)) {
+        LockMode mode = entry.getLockMode();
+        entry.postUpdate(entity, entry.getLoadedState(), version);
+        entry.setLockMode(mode);
+        persister.getVersionMapping().getVersionAttribute().setValue(entity, current);
+      }
     }
   }
 }
