@@ -5,6 +5,7 @@ import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Semaphore;
 import java.util.function.BiConsumer;
+import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
@@ -15,8 +16,14 @@ import org.jspecify.annotations.Nullable;
  *
  * @param start starts the operation, and returns the handle of its call
  * @param read converts its result
+ * @param announce receives a future that completes with the call, and whose failure ends the call
  */
-record Call<T extends @Nullable Object>(Supplier<Json> start, Function<Json, T> read) {
+record Call<T extends @Nullable Object>(
+    Supplier<Json> start, Function<Json, T> read, Consumer<CompletableFuture<?>> announce) {
+  Call(Supplier<Json> start, Function<Json, T> read) {
+    this(start, read, end -> {});
+  }
+
   static Call<@Nullable Void> withoutResult(Supplier<Json> start) {
     return new Call<@Nullable Void>(start, nothing -> null);
   }
@@ -26,22 +33,24 @@ record Call<T extends @Nullable Object>(Supplier<Json> start, Function<Json, T> 
       throw new InterruptedException();
     }
     var finished = new Semaphore(0);
-    long call = start(finished::release);
+    var call = new Started();
+    call.register(finished::release);
     try {
       finished.acquire();
     } catch (InterruptedException interrupted) {
-      cancel(call);
+      call.cancel();
       throw interrupted;
     }
-    return take(call);
+    return call.take();
   }
 
   /** Keeps the interrupt flag. */
   T awaitUninterruptibly() {
     var finished = new Semaphore(0);
-    long call = start(finished::release);
+    var call = new Started();
+    call.register(finished::release);
     finished.acquireUninterruptibly();
-    return take(call);
+    return call.take();
   }
 
   /** A future that completes on {@code executor}. */
@@ -61,29 +70,44 @@ record Call<T extends @Nullable Object>(Supplier<Json> start, Function<Json, T> 
   private <R extends @Nullable Object> CompletableFuture<R> submit(
       Executor executor, BiConsumer<CallFuture<R>, Supplier<T>> finish) {
     try {
-      long call = start.get().number();
-      var future = new CallFuture<R>(() -> cancel(call));
-      Dispatcher.register(
-          call, () -> executor.execute(() -> finish.accept(future, () -> take(call))));
+      var call = new Started();
+      var future = new CallFuture<R>(call::cancel);
+      call.register(() -> executor.execute(() -> finish.accept(future, call::take)));
       return future;
     } catch (LeaseholdException failure) {
       return CompletableFuture.failedFuture(failure);
     }
   }
 
-  private long start(Runnable onFinished) {
-    long call = start.get().number();
-    Dispatcher.register(call, onFinished);
-    return call;
-  }
+  /** One execution of the call. */
+  private final class Started {
+    private final long handle = start.get().number();
+    private final CompletableFuture<Boolean> end = new CompletableFuture<>();
 
-  private T take(long call) {
-    Dispatcher.unregister(call);
-    return read.apply(Native.call(call, "take"));
-  }
+    /** {@code onFinished} can run twice, if the call finishes while an observer ends it. */
+    void register(Runnable onFinished) {
+      Dispatcher.register(handle, onFinished);
+      var unused =
+          end.exceptionally(
+              failure -> {
+                cancel();
+                onFinished.run();
+                return false;
+              });
+      announce.accept(end);
+    }
 
-  private static void cancel(long call) {
-    Native.remove(call);
-    Dispatcher.unregister(call);
+    T take() {
+      end.complete(true);
+      Futures.join(end);
+      Dispatcher.unregister(handle);
+      return read.apply(Native.call(handle, "take"));
+    }
+
+    void cancel() {
+      end.complete(false);
+      Native.remove(handle);
+      Dispatcher.unregister(handle);
+    }
   }
 }

@@ -1,8 +1,10 @@
 package dev.leasehold;
 
+import dev.leasehold.internal.GuardObserver;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
 
 /**
  * What a lock, a candidate or a job asks the native library for.
@@ -25,7 +27,8 @@ record Request(Connection connection, List<String> subject, Options options) {
   }
 
   Call<Guard> acquire() {
-    return new Call<>(() -> perform("acquire"), grant -> new Guard(connection, grant));
+    return new Call<>(
+        () -> perform("acquire"), grant -> new Guard(connection, grant), this::announce);
   }
 
   Call<Optional<Guard>> tryAcquire() {
@@ -34,7 +37,14 @@ record Request(Connection connection, List<String> subject, Options options) {
 
   Call<Optional<Guard>> attempt(String operation) {
     return new Call<>(
-        () -> perform(operation), grant -> grant.optional(it -> new Guard(connection, it)));
+        () -> perform(operation),
+        grant -> grant.optional(it -> new Guard(connection, it)),
+        this::announce);
+  }
+
+  private void announce(CompletableFuture<?> wait) {
+    boolean isCandidate = subject.get(0).equals("candidate");
+    GuardObserver.ALL.forEach(it -> it.waiting(connection.client, isCandidate, wait));
   }
 
   private Json perform(String operation) {

@@ -8,13 +8,19 @@ import static org.assertj.core.api.Assertions.catchThrowable;
 import dev.leasehold.ClientClosedException;
 import dev.leasehold.Guard;
 import dev.leasehold.Leasehold;
+import dev.leasehold.StoreUnavailableException;
 import dev.leasehold.spring.boot.LeaseholdAutoConfiguration;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReference;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.ThrowingConsumer;
 import org.springframework.beans.factory.DisposableBean;
+import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.beans.factory.support.DefaultListableBeanFactory;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
@@ -93,10 +99,9 @@ class ShutdownTest {
 
   @Test
   void aTaskThatItsExecutorAwaitsCanStillLock() {
-    var executor = new ThreadPoolTaskExecutor();
-    executor.setWaitForTasksToCompleteOnShutdown(true);
-    executor.setAwaitTerminationSeconds(120);
+    var executor = awaitingExecutor();
     runner
+        .withPropertyValues("leasehold.shutdown-timeout=0s")
         .withBean(ThreadPoolTaskExecutor.class, () -> executor)
         .run(
             context -> {
@@ -127,6 +132,122 @@ class ShutdownTest {
           work.close();
           closing.join();
         });
+  }
+
+  /** Another process holds the locks "feed" and "busy" on Redis. */
+  private void whileAnotherHolds(String timeout, ThrowingConsumer<ApplicationContextRunner> test)
+      throws Throwable {
+    try (Leasehold other = Leasehold.connect(Application.REDIS);
+        Guard leader = other.election("feed").candidate("other").acquire();
+        Guard holder = other.lock("busy").acquire()) {
+      test.accept(
+          runner.withPropertyValues(
+              "leasehold.url=" + Application.REDIS, "leasehold.shutdown-timeout=" + timeout));
+      until(() -> other.inspect("feed").waiting() + other.inspect("busy").waiting() == 0);
+    }
+  }
+
+  @Test
+  void aCandidateStopsWaitingAtOnceWhileOthersGoOn() throws Throwable {
+    var executor = awaitingExecutor();
+    whileAnotherHolds(
+        "5m",
+        it ->
+            it.withBean(ThreadPoolTaskExecutor.class, () -> executor)
+                .run(
+                    context -> {
+                      Leasehold locks = context.getBean(Leasehold.class);
+                      var candidate = locks.election("feed").candidate("standby");
+                      Future<Guard> blocking = executor.submit(candidate::acquire);
+                      Future<Guard> async = candidate.acquireAsync();
+                      Guard work = locks.lock("a").acquire();
+                      Future<Boolean> next =
+                          executor.submit(() -> locks.lock("a").call(Guard::isHeld));
+                      until(() -> locks.inspect("feed").waiting() == 2);
+                      var closing = new Thread(context::close);
+                      closing.start();
+                      try (work) {
+                        assertEnded(blocking, async);
+                        assertEnded(locks.election("vacant").candidate("late").acquireAsync());
+                      }
+                      assertThat(next.get()).isTrue();
+                      closing.join();
+                    }));
+  }
+
+  @Test
+  void anyOtherWaitEndsAfterTheTimeout() throws Throwable {
+    var executor = awaitingExecutor();
+    whileAnotherHolds(
+        "1ms",
+        it ->
+            it.withBean(ThreadPoolTaskExecutor.class, () -> executor)
+                .run(
+                    context -> {
+                      Leasehold locks = context.getBean(Leasehold.class);
+                      Future<?> task = executor.submit(locks.lock("busy").asJavaLock()::lock);
+                      until(() -> locks.inspect("busy").waiting() == 1);
+                      context.close();
+                      assertThatThrownBy(task::get).hasMessageContaining("shutdown-timeout");
+                    }));
+  }
+
+  @Test
+  @Tag("deep")
+  void aWaitThatBeginsDuringTheShutdownEndsToo() throws Throwable {
+    var failure = new AtomicReference<Throwable>();
+    whileAnotherHolds(
+        "1ms",
+        it ->
+            it.run(
+                context -> {
+                  Leasehold locks = context.getBean(Leasehold.class);
+                  DisposableBean late =
+                      () -> failure.set(catchThrowable(locks.lock("busy")::acquire));
+                  ((DefaultListableBeanFactory) context.getBeanFactory())
+                      .registerDisposableBean("late", late);
+                }));
+    assertThat(failure.get()).hasMessageContaining("shutdown-timeout");
+  }
+
+  static class Standby implements SmartInitializingSingleton {
+    static final AtomicReference<Future<Guard>> TASK = new AtomicReference<>();
+
+    Standby(Leasehold locks, ThreadPoolTaskExecutor executor) {
+      TASK.set(executor.submit(locks.election("feed").candidate("standby")::acquire));
+    }
+
+    @Override
+    public void afterSingletonsInstantiated() {
+      throw new IllegalStateException("a failed start");
+    }
+  }
+
+  @Test
+  void aCandidateDoesNotDelayAFailedStart() throws Throwable {
+    whileAnotherHolds(
+        "5m",
+        it ->
+            it.withBean(ThreadPoolTaskExecutor.class, ShutdownTest::awaitingExecutor)
+                .withBean(Standby.class)
+                .run(context -> assertThat(context).hasFailed()));
+    assertEnded(Standby.TASK.get());
+  }
+
+  private static void assertEnded(Future<?>... candidates) {
+    for (Future<?> it : candidates) {
+      assertThatThrownBy(() -> it.get(1, TimeUnit.MINUTES))
+          .hasCauseInstanceOf(StoreUnavailableException.class)
+          .hasMessageContaining("no longer a candidate");
+    }
+  }
+
+  private static ThreadPoolTaskExecutor awaitingExecutor() {
+    var executor = new ThreadPoolTaskExecutor();
+    executor.setCorePoolSize(2);
+    executor.setWaitForTasksToCompleteOnShutdown(true);
+    executor.setAwaitTerminationSeconds(120);
+    return executor;
   }
 
   static class Failing {

@@ -9,6 +9,7 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Set;
 import java.util.WeakHashMap;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -18,19 +19,22 @@ import org.springframework.beans.factory.support.MergedBeanDefinitionPostProcess
 import org.springframework.beans.factory.support.RootBeanDefinition;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.context.ApplicationContext;
+import org.springframework.context.ApplicationContextAware;
 import org.springframework.context.ApplicationListener;
 import org.springframework.context.SmartLifecycle;
 import org.springframework.context.event.ContextClosedEvent;
 import org.springframework.core.PriorityOrdered;
 
 /**
- * Ends a context's clients in two steps. Before any bean is destroyed, it waits for the work that
- * holds a lock. It drains the clients only after the other beans, because executors finish their
- * tasks while they are destroyed. As an early post-processor it is created first and destroyed
- * last, also after a failed start.
+ * Ends a context's clients. When the context begins to close, it limits their waits for locks.
+ * Before any bean is destroyed, it waits for the work that holds a lock. It drains the clients only
+ * after the other beans, because executors finish their tasks while they are destroyed. As an early
+ * post-processor it is created first and destroyed last, also after a failed start.
  */
+@SuppressWarnings("NullAway.Init")
 final class GracefulShutdown
-    implements MergedBeanDefinitionPostProcessor,
+    implements ApplicationContextAware,
+        MergedBeanDefinitionPostProcessor,
         PriorityOrdered,
         GuardObserver,
         SmartLifecycle,
@@ -39,7 +43,7 @@ final class GracefulShutdown
   private static final Logger LOG = LoggerFactory.getLogger(GracefulShutdown.class);
   private static final Duration POLL_INTERVAL = Duration.ofMillis(10);
 
-  private final ApplicationContext context;
+  private ApplicationContext context;
   private final Set<String> beanNames = ConcurrentHashMap.newKeySet();
   private final Set<Leasehold> clients = ConcurrentHashMap.newKeySet();
 
@@ -47,17 +51,21 @@ final class GracefulShutdown
   private final Set<Guard> guards =
       Collections.synchronizedSet(Collections.newSetFromMap(new WeakHashMap<>()));
 
-  /** What is left of the timeout, which both steps share. */
+  private PendingWaits waits;
+
+  /** What is left of the timeout, which both waits for held locks share. */
   private Duration patience;
 
   private volatile boolean isClosing;
 
-  GracefulShutdown(ApplicationContext context) {
+  @Override
+  public void setApplicationContext(ApplicationContext context) {
     this.context = context;
     patience =
         Binder.get(context.getEnvironment())
             .bind("leasehold.shutdown-timeout", Duration.class)
             .orElseGet(() -> Duration.ofSeconds(30));
+    waits = new PendingWaits(patience);
     GuardObserver.ALL.add(this);
   }
 
@@ -87,6 +95,17 @@ final class GracefulShutdown
   @Override
   public Object postProcessBeforeInitialization(Object bean, String name) {
     return bean instanceof Leasehold client && beanNames.contains(name) ? adopt(client) : bean;
+  }
+
+  void limitWaits() {
+    waits.limit();
+  }
+
+  @Override
+  public void waiting(Leasehold client, boolean isCandidate, CompletableFuture<?> wait) {
+    if (clients.contains(client)) {
+      waits.add(wait, isCandidate);
+    }
   }
 
   @Override
@@ -119,6 +138,7 @@ final class GracefulShutdown
   public void onApplicationEvent(ContextClosedEvent event) {
     if (event.getApplicationContext().equals(context)) {
       isClosing = true;
+      limitWaits();
     }
   }
 
@@ -141,6 +161,7 @@ final class GracefulShutdown
     for (Leasehold client : clients) {
       patiently(() -> drain(client));
     }
+    waits.close();
   }
 
   private void drain(Leasehold client) throws InterruptedException {

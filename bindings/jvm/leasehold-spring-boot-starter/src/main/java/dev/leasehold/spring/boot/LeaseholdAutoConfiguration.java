@@ -10,6 +10,7 @@ import io.micrometer.core.instrument.MeterRegistry;
 import javax.sql.DataSource;
 import net.javacrumbs.shedlock.core.LockProvider;
 import net.javacrumbs.shedlock.spring.annotation.SchedulerLock;
+import org.springframework.beans.factory.DisposableBean;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
@@ -47,9 +48,20 @@ public final class LeaseholdAutoConfiguration {
 
   LeaseholdAutoConfiguration() {}
 
+  /**
+   * No post-processor here has a parameter. To resolve one, Spring would create the application's
+   * factory beans and their dependencies, before it can give them proxies.
+   */
   @Bean
-  static GracefulShutdown leaseholdShutdown(ApplicationContext context) {
-    return new GracefulShutdown(context);
+  static GracefulShutdown leaseholdShutdown() {
+    return new GracefulShutdown();
+  }
+
+  /** A failed start has no closing event. This is destroyed before the application's executors. */
+  @Bean
+  @Lazy(false)
+  DisposableBean leaseholdWaitLimit(GracefulShutdown shutdown) {
+    return shutdown::limitWaits;
   }
 
   @Bean

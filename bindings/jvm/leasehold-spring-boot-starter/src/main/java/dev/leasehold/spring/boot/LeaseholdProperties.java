@@ -25,7 +25,7 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param connectTimeout Time limit for connecting. The default is 5 s.
  * @param callTimeout Time limit for one request. The default is 5 s.
  * @param tokenBase Number that is added to fencing tokens, after a migration from another store.
- * @param shutdownTimeout How long a shutdown waits for work that holds a lock.
+ * @param shutdownTimeout How long a shutdown waits for work that holds or awaits a lock.
  * @param metricGroups Prefixes of lock names. The first that matches is the metrics' tag "group".
  * @param shedlock Settings of the ShedLock provider.
  */
