@@ -23,6 +23,8 @@ pub(crate) mod duration;
 pub(crate) mod fetcher;
 pub(crate) mod files;
 pub(crate) mod graceful;
+#[cfg(any(feature = "mysql-store", feature = "postgres-store"))]
+pub(crate) mod jdbc;
 pub(crate) mod listeners;
 pub(crate) mod net;
 pub(crate) mod password;

@@ -6,33 +6,16 @@ use crate::backend::{
     Failure,
     common::{
         address::is_in,
+        jdbc::MYSQL_TUNING,
         ssl::Mode,
         url::{Url, form_decoded},
     },
 };
 
-/// Options that only tune one of the drivers.
-const IGNORED: &str = "allowLoadLocalInfile allowLocalInfile allowMultiQueries \
-    allowUrlInLocalInfile alwaysSendSetIsolation autoDeserialize autoReconnect \
-    autoReconnectForPools cacheCallableStmts cachePrepStmts cacheResultSetMetadata \
-    cacheServerConfiguration characterEncoding characterSetResults connectionAttributes \
-    connectionCollation connectionTimeZone connectTimeout createDatabaseIfNotExist databaseTerm \
-    defaultFetchSize disablePipeline dumpQueriesOnException elideSetAutoCommits failOverReadOnly \
-    forceConnectionTimeZoneToSession jdbcCompliantTruncation logger logSlowQueries \
-    maintainTimeStats maxAllowedPacket maxIdleTime maxPoolSize maxQuerySizeToLog maxReconnects \
-    minPoolSize noAccessToProcedureBodies nullCatalogMeansCurrent nullDatabaseMeansCurrent \
-    permitMysqlScheme poolName prepStmtCacheSize prepStmtCacheSqlLimit preserveInstants profileSQL \
-    rewriteBatchedStatements sendFractionalSeconds serverTimezone sessionVariables \
-    slowQueryThresholdMillis socketTimeout tcpKeepAlive tcpNoDelay tinyInt1isBit \
-    transactionIsolation transformedBitIsBoolean useAffectedRows useBulkStmts \
-    useBulkStmtsForInserts useCompression useCursorFetch useInformationSchema \
-    useJDBCCompliantTimezoneShift useLegacyDatetimeCode useLocalSessionState \
-    useLocalTransactionState useMysqlMetadata useOldAliasMetadataBehavior useServerPrepStmts \
-    useTimezone useUnicode yearIsDateType zeroDateTimeBehavior";
-
 /// The other options of MariaDB's driver that are understood.
-const MARIADB: &str = "allowPublicKeyRetrieval disableSslHostnameVerification password \
-    serverRSAPublicKeyFile serverSslCert sslMode trustServerCertificate user useSSL";
+const MARIADB: &str = "allowPublicKeyRetrieval disableSslHostnameVerification \
+    fallbackToSystemTrustStore password serverRSAPublicKeyFile serverSslCert sslMode \
+    trustServerCertificate user useSSL";
 
 /// An option without a value is set.
 const SWITCH: [(&str, bool); 2] = [("true yes 1 ", true), ("false no 0", false)];
@@ -41,7 +24,7 @@ const SWITCH: [(&str, bool); 2] = [("true yes 1 ", true), ("false no 0", false)]
 /// tuning options too.
 pub(super) fn endpoint(url: &mut Url<'_>) -> Result<Endpoint, Failure> {
     if !url.parts.is_jdbc() {
-        url.ignore(IGNORED);
+        url.ignore(MYSQL_TUNING);
         return Endpoint::from_url(url);
     }
     let is_mariadb =
@@ -49,16 +32,23 @@ pub(super) fn endpoint(url: &mut Url<'_>) -> Result<Endpoint, Failure> {
     if is_mariadb {
         // Its driver matches names in any case.
         for (key, _) in &mut url.options {
-            let mut names = IGNORED.split(' ').chain(MARIADB.split(' '));
+            let mut names = MYSQL_TUNING.split(' ').chain(MARIADB.split(' '));
             *key = names.find(|it| it.eq_ignore_ascii_case(key)).unwrap_or(key);
         }
     }
-    url.ignore(IGNORED);
+    url.ignore(MYSQL_TUNING);
     let mode = match is_mariadb {
         true => mariadb_mode(url)?,
         false => mysql_mode(url)?,
     };
+    let may_use_system_roots = url.choice("fallbackToSystemTrustStore", &SWITCH)? != Some(false);
     let has = |names| url.options.iter().any(|it| is_in(names, it.0));
+    if mode >= Mode::VerifyCa && !has("ssl-ca") && !may_use_system_roots {
+        let hint = "add ssl-ca=PATH to the URL, with a PEM file; the lock store cannot use the \
+                    trust store in javax.net.ssl.trustStore";
+        let message = "this jdbc: URL verifies the server, but has no CA file";
+        return Err(Failure::invalid(message).with_hint(hint));
+    }
     let mode = match mode {
         Mode::Disable => "disabled",
         Mode::Allow | Mode::Prefer => "preferred",
@@ -201,6 +191,21 @@ mod tests {
         ] {
             let found = endpoint(driver, query).unwrap().mode;
             assert_eq!(found, mode, "{driver} {query}");
+        }
+    }
+
+    #[test]
+    fn verifying_without_the_systems_roots_needs_a_ca_file() {
+        for (driver, query, is_usable) in [
+            ("mysql", "sslMode=VERIFY_CA", false),
+            ("mysql", "sslMode=VERIFY_CA&ssl-ca=Cargo.toml", true),
+            ("mysql", "sslMode=REQUIRED&verifyServerCertificate", true),
+            ("mariadb", "useSsl", false),
+            ("mariadb", "useSsl&serverSslCert=Cargo.toml", true),
+            ("mariadb", "useSsl&trustServerCertificate", true),
+        ] {
+            let query = format!("{query}&fallbackToSystemTrustStore=false");
+            assert_eq!(endpoint(driver, &query).is_ok(), is_usable, "{query}");
         }
     }
 

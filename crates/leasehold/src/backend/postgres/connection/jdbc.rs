@@ -12,6 +12,7 @@ use crate::backend::{
     Failure,
     common::{
         files::{self, Retained},
+        jdbc::MYSQL_TUNING,
         ssl::Mode,
         url::{Url, form_decoded},
     },
@@ -32,8 +33,15 @@ pub(super) const IGNORED: &str = "adaptiveFetch adaptiveFetchMaximum adaptiveFet
     reWriteBatchedInsertsSize sendBufferSize socketTimeout sslNegotiation=postgres \
     sslResponseTimeout stringtype targetServerType tcpKeepAlive tcpNoDelay unknownLength";
 
+/// More options that pgJDBC ignores: its former ones, and MySQL's that ask for no security.
+const UNKNOWN_TO_DRIVER: &str = "allowPublicKeyRetrieval charSet compatible loglevel logLevel \
+    protocolVersion requireSSL=false useSSL=false verifyServerCertificate=false";
+
 /// One for each host of `url`.
 pub(super) fn servers(url: &mut Url<'_>) -> Result<Vec<Server>, Failure> {
+    // Pool settings are often copied from an application on MySQL.
+    url.ignore(MYSQL_TUNING);
+    url.ignore(UNKNOWN_TO_DRIVER);
     let security = security(url)?;
     let named = (take(url, "user")?, take(url, "password")?);
     let (user, password) = url.login()?;
@@ -157,6 +165,13 @@ mod tests {
     }
 
     #[test]
+    fn options_that_the_driver_ignores_are_ignored() {
+        let copied = "useUnicode=true&cachePrepStmts=true&useSSL=false&charSet=UTF8";
+        let server = server(&format!("{copied}&sslmode=require")).unwrap();
+        assert_eq!(server.security.mode, Mode::Require);
+    }
+
+    #[test]
     fn what_cannot_be_honoured_is_refused_by_name() {
         for option in [
             "socketFactory=com.example.Factory",
@@ -168,6 +183,7 @@ mod tests {
             "service=shop",
             "host=elsewhere",
             "SSLMODE=disable",
+            "useSSL=true",
         ] {
             let failure = server(option).err().expect(option).to_string();
             let name = option.split('=').next().unwrap();
