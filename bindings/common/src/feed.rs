@@ -68,7 +68,18 @@ impl Feed {
     /// Answers a request for a password with that password, or with the callback's error.
     pub fn answer(&self, succeeded: bool, text: String) {
         if let Some(requests) = self.passwords.get() {
-            requests.answer(if succeeded { Ok(text) } else { Err(text) });
+            requests.answer(if succeeded {
+                Ok((None, text))
+            } else {
+                Err(text)
+            });
+        }
+    }
+
+    /// Answers a request for a password with a whole login. An empty `user` means the URL's.
+    pub fn answer_login(&self, user: String, password: String) {
+        if let Some(requests) = self.passwords.get() {
+            requests.answer(Ok((Some(user).filter(|it| !it.is_empty()), password)));
         }
     }
 

@@ -7,7 +7,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::fork::lock;
 
-type Reply = oneshot::Sender<Result<String, String>>;
+/// The user, unless it is the URL's, and the password; or the callback's error.
+type Answer = Result<(Option<String>, String), String>;
+type Reply = oneshot::Sender<Answer>;
 
 /// The host's end of the queue of requests.
 pub(crate) struct Requests {
@@ -18,7 +20,7 @@ pub(crate) struct Requests {
 /// Makes the client of `builder` ask the host. The queue ends when that client is dropped.
 pub(crate) fn ask_host(builder: ClientBuilder) -> (ClientBuilder, Arc<Requests>) {
     let (sender, receiver) = mpsc::channel(1);
-    let builder = builder.password_callback(move || {
+    let builder = builder.login_callback(move || {
         let sender = sender.clone();
         async move {
             let (reply, answer) = oneshot::channel();
@@ -49,7 +51,7 @@ impl Requests {
     }
 
     /// Answers the latest request, even with the late result of an earlier one.
-    pub(crate) fn answer(&self, result: Result<String, String>) {
+    pub(crate) fn answer(&self, result: Answer) {
         if let Some(reply) = lock(&self.latest).take() {
             let _ = reply.send(result);
         }

@@ -154,7 +154,7 @@ fn on_guard(guard: &Guard, request: &[&str]) -> Reply {
 fn on_feed(feed: &Feed, request: &[&str]) -> Reply {
     match *request {
         ["read"] => return started(feed.read()),
-        ["answer", password] => feed.answer(true, password.into()),
+        ["answer", user, password] => feed.answer_login(user.into(), password.into()),
         ["refuse", reason] => feed.answer(false, reason.into()),
         _ => return unknown(),
     }

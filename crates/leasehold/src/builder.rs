@@ -123,6 +123,17 @@ impl ClientBuilder {
         self
     }
 
+    /// For language bindings: a [`password_callback`](Self::password_callback) that returns a user
+    /// before the password. On PostgreSQL and MySQL, that user replaces the one in the URL.
+    #[doc(hidden)]
+    pub fn login_callback<F>(mut self, callback: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = std::result::Result<(Option<String>, String), String>> + Send + 'static,
+    {
+        self.password = Some(Password::callback(callback));
+        self
+    }
+
     /// The acquire timeout of locks that set none with [`with_wait`](crate::Lock::with_wait).
     /// Default: a year. In a server, keep it shorter than the timeout of its callers.
     pub const fn wait(mut self, limit: Duration) -> Self {

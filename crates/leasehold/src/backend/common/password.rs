@@ -38,12 +38,31 @@ enum Kind {
     Dynamic(Arc<AssertUnwindSafe<Source>>),
 }
 
-type Outcome = Result<String, Failure>;
+/// A password, and the user that it belongs to if that changes with it.
+#[derive(Clone)]
+pub(crate) struct Credentials {
+    pub(crate) user: Option<String>,
+    pub(crate) password: String,
+}
+
+impl From<String> for Credentials {
+    fn from(password: String) -> Self {
+        (None, password).into()
+    }
+}
+
+impl From<(Option<String>, String)> for Credentials {
+    fn from((user, password): (Option<String>, String)) -> Self {
+        Self { user, password }
+    }
+}
+
+type Outcome = Result<Credentials, Failure>;
 type Fetch = dyn Fn() -> Pin<Box<dyn Future<Output = Outcome> + Send>> + Send + Sync;
 
 struct Source {
     fetch: Arc<Fetch>,
-    fetcher: Fetcher<String>,
+    fetcher: Fetcher<Credentials>,
 }
 
 impl Password {
@@ -70,15 +89,16 @@ impl Password {
                     if path.metadata().is_ok_and(|it| !it.is_file()) {
                         *piped = Some(password.clone());
                     }
-                    Ok(password)
+                    Ok(password.into())
                 }))
             }),
         )
     }
 
-    pub(crate) fn callback<F, E>(callback: impl Fn() -> F + Send + Sync + 'static) -> Self
+    pub(crate) fn callback<F, T, E>(callback: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
-        F: Future<Output = Result<String, E>> + Send + 'static,
+        F: Future<Output = Result<T, E>> + Send + 'static,
+        T: Into<Credentials>,
         E: Into<Box<dyn Error + Send + Sync>>,
     {
         Self::dynamic(
@@ -86,9 +106,9 @@ impl Password {
             Arc::new(move || {
                 let answer = callback();
                 Box::pin(async move {
-                    match answer.await {
-                        Ok(password) if password.is_empty() => Err(failed("the password is empty")),
-                        Ok(password) => Ok(password),
+                    match answer.await.map(T::into) {
+                        Ok(it) if it.password.is_empty() => Err(failed("the password is empty")),
+                        Ok(it) => Ok(it),
                         Err(error) => Err(failed(&error.into().to_string())),
                     }
                 })
@@ -124,15 +144,15 @@ impl Password {
     /// # Cancel safety
     ///
     /// Safe: the call runs in a task.
-    pub(crate) async fn get(&self, timeout: Duration) -> Outcome {
-        self.fetch(timeout, true).await
+    pub(crate) async fn get(&self, timeout: Duration) -> Result<String, Failure> {
+        Ok(self.fetch(timeout, true).await?.password)
     }
 
     /// [`get`](Self::get), which waits for a slow source unless it `is_urgent`: the last password
     /// may be a token that has expired.
     async fn fetch(&self, timeout: Duration, is_urgent: bool) -> Outcome {
         let source = match &self.0 {
-            Kind::Fixed(password) => return Ok(password.clone()),
+            Kind::Fixed(password) => return Ok(password.clone().into()),
             Kind::Dynamic(source) => source,
         };
         let (last, limit) = (source.fetcher.last(), share_of(timeout));
@@ -170,6 +190,16 @@ pub(crate) async fn current(
     timeout: Duration,
     activity: &Activity,
 ) -> Result<Option<String>, Failure> {
+    let credentials = current_credentials(password, timeout, activity).await?;
+    Ok(credentials.map(|it| it.password))
+}
+
+/// [`current`] for a store whose user can change.
+pub(crate) async fn current_credentials(
+    password: Option<&Password>,
+    timeout: Duration,
+    activity: &Activity,
+) -> Result<Option<Credentials>, Failure> {
     match password {
         Some(password) => password
             .fetch(timeout, activity.is_holding())

@@ -85,14 +85,15 @@ impl Config {
 
     /// The pool's settings and the password as they are now.
     pub(super) async fn current_endpoint(&self) -> Result<Endpoint, Failure> {
-        let password =
-            password::current(self.password.as_ref(), self.connect_timeout, &self.activity).await?;
+        let (source, timeout) = (self.password.as_ref(), self.connect_timeout);
+        let credentials = password::current_credentials(source, timeout, &self.activity).await?;
         let mut endpoint = match &self.pool {
             Some(settings) => settings(self.endpoint.tls.clone()),
             None => self.endpoint.clone(),
         };
-        if let Some(password) = password.as_deref() {
-            endpoint.password = password.into();
+        if let Some(it) = credentials {
+            endpoint.user = it.user.unwrap_or(endpoint.user);
+            endpoint.password = it.password;
         }
         Ok(endpoint)
     }

@@ -69,12 +69,20 @@ pub(super) struct Row(SimpleQueryRow);
 impl Connection {
     /// Logs in to one of the servers, with its current password and TLS files.
     pub(super) async fn open(config: &Config, server: usize, id: u64) -> Result<Self, Failure> {
-        let server = config.server(server);
+        let mut server = config.server(server);
         let login = async {
             let (source, activity) = (config.password.as_ref(), &config.activity);
-            let own = password::current(source, config.connect_timeout, activity).await?;
+            let own =
+                password::current_credentials(source, config.connect_timeout, activity).await?;
             let password = match own {
-                Some(password) => password,
+                Some(own) => {
+                    if let Some(user) = own.user {
+                        // The default database is the user's, and must not change with the user.
+                        let first = std::mem::replace(&mut server.user, user);
+                        server.database.get_or_insert(first);
+                    }
+                    own.password
+                }
                 None => server.password().await?,
             };
             let login = || transport::login(&server, &password);

@@ -1,5 +1,6 @@
 package dev.leasehold;
 
+import dev.leasehold.internal.LoginSource;
 import java.util.concurrent.Callable;
 import java.util.concurrent.Semaphore;
 
@@ -30,11 +31,12 @@ final class Passwords {
       return;
     }
     try {
+      String user = callback instanceof LoginSource it ? it.user().call() : "";
       String password = callback.call();
       if (password == null) {
         refuse("it returned null");
       } else {
-        Native.call(feed, "answer", password);
+        Native.call(feed, "answer", user, password);
       }
     } catch (Throwable failure) {
       // Not its causes: those of an HTTP client can include the request's credentials.
