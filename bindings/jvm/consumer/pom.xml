@@ -19,8 +19,16 @@
   <dependencies>
     <dependency>
       <groupId>dev.leasehold</groupId>
-      <artifactId>leasehold</artifactId>
+      <artifactId>leasehold-spring-boot-starter</artifactId>
       <version>${leasehold.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.boot</groupId>
+      <artifactId>spring-boot-starter-jdbc</artifactId>
+    </dependency>
+    <dependency>
+      <groupId>org.jetbrains.kotlin</groupId>
+      <artifactId>kotlin-reflect</artifactId>
     </dependency>
     <dependency>
       <groupId>org.postgresql</groupId>
@@ -40,7 +48,15 @@
         <configuration>
           <sourceDirs><sourceDir>src/main/kotlin</sourceDir></sourceDirs>
           <args><arg>-Werror</arg></args>
+          <compilerPlugins><plugin>spring</plugin></compilerPlugins>
         </configuration>
+        <dependencies>
+          <dependency>
+            <groupId>org.jetbrains.kotlin</groupId>
+            <artifactId>kotlin-maven-allopen</artifactId>
+            <version>${kotlin.version}</version>
+          </dependency>
+        </dependencies>
       </plugin>
       <plugin>
         <groupId>org.springframework.boot</groupId>

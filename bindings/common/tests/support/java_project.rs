@@ -43,12 +43,21 @@ fn makes_a_fenced_write_and_runs_the_kotlin_sample() {
     assert!(errors.contains("StaleTokenException"), "{errors}");
     assert_eq!(server.sql("TABLE invoices").trim(), "successor");
 
-    let mut kotlin = java();
-    kotlin.arg("-cp").arg(&jar).arg("-Dloader.main=ManualKt");
-    kotlin.arg("org.springframework.boot.loader.launch.PropertiesLauncher");
-    let output = kotlin.output().unwrap();
-    let text = String::from_utf8_lossy(&output.stdout);
-    assert_eq!(text.matches("charged with").count(), 3, "{output:?}");
+    let kotlin = |class: &str| {
+        let mut kotlin = java();
+        kotlin.arg("-cp").arg(&jar);
+        kotlin.arg(format!("-Dloader.main={class}"));
+        kotlin.arg("org.springframework.boot.loader.launch.PropertiesLauncher");
+        let output = kotlin.env("SPRING_DATASOURCE_URL", &database).output();
+        let output = output.unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let text = kotlin("ManualKt");
+    assert_eq!(text.matches("charged with").count(), 3, "{text}");
+    let log = kotlin("BeansKt");
+    assert_eq!(log.matches("@WithLock on").count(), 1, "{log}");
+    assert!(log.contains("a boxed Kotlin value class"), "{log}");
 }
 
 /// Installs the package into a repository of the tests' own, and builds the project in `folder`.

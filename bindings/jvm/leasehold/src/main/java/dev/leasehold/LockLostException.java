@@ -1,5 +1,7 @@
 package dev.leasehold;
 
+import dev.leasehold.internal.EarlierCommit;
+import java.util.Arrays;
 import org.jspecify.annotations.Nullable;
 
 /** The lock is no longer held, so the work may have overlapped with another holder's. */
@@ -37,5 +39,18 @@ public class LockLostException extends LeaseholdException {
   /** {@return why the lock is no longer held} */
   public Reason reason() {
     return reason;
+  }
+
+  /**
+   * {@return whether the call had committed a writing transaction, which a retry would repeat} Only
+   * the Spring starter's {@code WithLock} and {@code FencedTransactions.execute} can tell.
+   */
+  public boolean followsCommit() {
+    return Arrays.stream(getSuppressed()).anyMatch(EarlierCommit.class::isInstance);
+  }
+
+  @Override
+  public @Nullable String getMessage() {
+    return followsCommit() ? "after a commit: " + super.getMessage() : super.getMessage();
   }
 }

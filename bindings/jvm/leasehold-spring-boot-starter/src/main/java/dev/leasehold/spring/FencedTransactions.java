@@ -71,8 +71,8 @@ public final class FencedTransactions {
     TransactionCallback<T> callback =
         status -> transaction.inside(guard, status, preparation, () -> work.apply(guard));
     try {
-      return LockContext.with(
-          guard, () -> transaction.outside(guard, () -> operations.execute(callback)));
+      return new LockContext.Frame(guard, null)
+          .run(() -> transaction.outside(guard, () -> operations.execute(callback)));
     } finally {
       LockContext.releaseQuietly(guard);
     }

@@ -4,10 +4,10 @@ import dev.leasehold.Guard;
 import dev.leasehold.InvalidArgumentException;
 import dev.leasehold.Leasehold;
 import dev.leasehold.LeaseholdLock;
+import dev.leasehold.LockLostException;
 import dev.leasehold.internal.LazyTypes;
+import dev.leasehold.spring.LockContext.Frame;
 import java.lang.reflect.Method;
-import java.util.Map;
-import java.util.Objects;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
@@ -16,17 +16,15 @@ import java.util.function.Supplier;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
 import org.jspecify.annotations.Nullable;
-import org.springframework.aop.support.AopUtils;
 import org.springframework.util.ReflectionUtils;
 
-/** Holds the lock around one bean's {@link WithLock} methods. It needs no transaction classes. */
-record LockAdvice(
-    Supplier<Leasehold> locks, Class<?> type, Map<Method, LockedMethod> methods, Boundary boundary)
+/** Holds the lock around a {@link WithLock} method. It needs no transaction classes. */
+record LockAdvice(Supplier<Leasehold> locks, LockedMethod method, Boundary boundary)
     implements MethodInterceptor {
   /** What lies between the lock and the method. */
   interface Boundary {
     /** Is called before the acquisition, and throws if the call must not start. */
-    Section prepare(LockedMethod method, MethodInvocation invocation);
+    Section prepare(MethodInvocation invocation);
   }
 
   /** One call under its lock. */
@@ -48,24 +46,22 @@ record LockAdvice(
   @SuppressWarnings("NullAway") // it does not see that a Step's type can be nullable
   public @Nullable Object invoke(MethodInvocation invocation) throws Throwable {
     Method called = invocation.getMethod();
-    LockedMethod method =
-        Objects.requireNonNull(methods.get(AopUtils.getMostSpecificMethod(called, type)));
-    String name = method.name().evaluate(invocation.getArguments());
-    LeaseholdLock lock = method.describe(locks.get(), name);
+    LeaseholdLock lock = method.describe(locks.get(), method.lockNames(invocation.getArguments()));
     LockContext.requireNotHeld(lock);
-    Section section = boundary.prepare(method, invocation);
+    Section section = boundary.prepare(invocation);
     Guard guard = acquire(lock, called);
+    var frame = new Frame(guard, section);
     Object result;
     try {
-      result = LockContext.with(guard, () -> section.run(guard));
+      result = frame.run(() -> section.run(guard));
       if (result instanceof CompletionStage<?> stage
           && called.getReturnType().isAssignableFrom(CompletableFuture.class)) {
-        return releaseAfter(stage, guard, section.hasCommitted());
+        return releaseAfter(stage, frame, section.hasCommitted());
       }
       requireFinished(result);
     } catch (Throwable failure) {
       if (section.returned() instanceof CompletionStage<?> stage && !isDone(stage)) {
-        var unused = releaseAfter(stage, guard, false);
+        var unused = releaseAfter(stage, frame, false);
       } else {
         LockContext.releaseQuietly(guard);
       }
@@ -74,7 +70,12 @@ record LockAdvice(
     if (section.hasCommitted()) {
       LockContext.releaseQuietly(guard);
     } else {
-      guard.close();
+      try {
+        guard.close();
+      } catch (LockLostException lost) {
+        frame.report(lost);
+        throw lost;
+      }
     }
     return result;
   }
@@ -95,17 +96,19 @@ record LockAdvice(
 
   /** The caller gets a future of its own, because cancelling the work's would not stop the work. */
   private static CompletableFuture<@Nullable Object> releaseAfter(
-      CompletionStage<?> work, Guard guard, boolean hasCommitted) {
+      CompletionStage<?> work, Frame frame, boolean hasCommitted) {
     var result = new CompletableFuture<@Nullable Object>();
     boolean isSafe = hasCommitted && isDone(work);
     var unused =
         work.handle(
             (value, failure) ->
-                guard
+                frame
+                    .guard
                     .closeAsync()
                     .handle(
                         (nothing, loss) -> {
                           Throwable problem = failure != null || isSafe ? failure : loss;
+                          frame.report(problem);
                           return problem == null
                               ? result.complete(value)
                               : result.completeExceptionally(problem);

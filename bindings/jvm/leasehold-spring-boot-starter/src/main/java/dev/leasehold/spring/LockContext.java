@@ -3,7 +3,12 @@ package dev.leasehold.spring;
 import dev.leasehold.Guard;
 import dev.leasehold.LeaseholdException;
 import dev.leasehold.LeaseholdLock;
+import dev.leasehold.LockLostException;
+import dev.leasehold.internal.EarlierCommit;
 import java.util.Collections;
+import java.util.List;
+import java.util.Objects;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -14,7 +19,51 @@ public final class LockContext {
 
   private static final ThreadLocal<Frame> INNERMOST = new ThreadLocal<>();
 
-  private record Frame(Guard guard, @Nullable Frame outer) {}
+  /** One call under a lock. */
+  static final class Frame {
+    final Guard guard;
+
+    /** What the annotation runs; {@code execute} has none. */
+    final LockAdvice.@Nullable Section section;
+
+    /** The annotated method, if it runs without a transaction of its own. */
+    @Nullable LockedMethod withoutTransaction;
+
+    /** Whether a writing transaction has committed during the call, on its thread. */
+    volatile boolean hasCommitted;
+
+    private final @Nullable Frame outer = INNERMOST.get();
+
+    Frame(Guard guard, LockAdvice.@Nullable Section section) {
+      this.guard = guard;
+      this.section = section;
+    }
+
+    <T extends @Nullable Object, E extends Throwable> T run(Step<T, E> work) throws E {
+      INNERMOST.set(this);
+      try {
+        return work.run();
+      } catch (Throwable failure) {
+        report(failure);
+        throw failure;
+      } finally {
+        if (outer == null) {
+          INNERMOST.remove();
+        } else {
+          INNERMOST.set(outer);
+        }
+      }
+    }
+
+    /** Makes a loss among the causes of {@code failure} tell of an earlier commit. */
+    void report(@Nullable Throwable failure) {
+      for (Throwable it : causes(failure)) {
+        if (hasCommitted && it instanceof LockLostException lost && !lost.followsCommit()) {
+          lost.addSuppressed(new EarlierCommit());
+        }
+      }
+    }
+  }
 
   /** Work that may throw what its caller may. */
   interface Step<T extends @Nullable Object, E extends Throwable> {
@@ -35,32 +84,26 @@ public final class LockContext {
           "this thread holds no lock; call currentGuard() in a @WithLock method that is invoked"
               + " through its Spring proxy");
     }
-    return frame.guard();
+    return frame.guard;
+  }
+
+  /** This thread's calls, innermost first. */
+  static List<Frame> frames() {
+    return Stream.iterate(INNERMOST.get(), Objects::nonNull, it -> it.outer).toList();
+  }
+
+  /** {@code failure} and its causes. */
+  static List<Throwable> causes(@Nullable Throwable failure) {
+    return Stream.iterate(failure, Objects::nonNull, Throwable::getCause).limit(20).toList();
   }
 
   /** Refuses a lock for which this thread would wait for itself. */
   static void requireNotHeld(LeaseholdLock lock) {
-    for (Frame it = INNERMOST.get(); it != null; it = it.outer()) {
-      Guard guard = it.guard();
-      if (!Collections.disjoint(guard.fencingTokens().keySet(), lock.names())) {
+    for (Frame it : frames()) {
+      if (!Collections.disjoint(it.guard.fencingTokens().keySet(), lock.names())) {
         throw new IllegalStateException(
             "this thread already holds lock %s, which is not reentrant; lock only the outer method"
                 .formatted(lock.names()));
-      }
-    }
-  }
-
-  static <T extends @Nullable Object, E extends Throwable> T with(Guard guard, Step<T, E> work)
-      throws E {
-    Frame outer = INNERMOST.get();
-    INNERMOST.set(new Frame(guard, outer));
-    try {
-      return work.run();
-    } finally {
-      if (outer == null) {
-        INNERMOST.remove();
-      } else {
-        INNERMOST.set(outer);
       }
     }
   }

@@ -4,10 +4,13 @@ import dev.leasehold.InvalidArgumentException;
 import java.lang.reflect.Method;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Collection;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeSet;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.springframework.core.DefaultParameterNameDiscoverer;
 import org.springframework.core.ResolvableType;
@@ -33,13 +36,23 @@ import org.springframework.expression.spel.standard.SpelExpressionParser;
 import org.springframework.expression.spel.support.SimpleEvaluationContext;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.ObjectUtils;
+import org.springframework.util.ReflectionUtils;
 import org.springframework.util.StringUtils;
 
 /** The template of a lock's name. It is parsed once, so that arguments are only ever data. */
 final class LockName {
   private static final SpelExpressionParser PARSER = new SpelExpressionParser();
 
+  /** What Kotlin names the method that returns the content of a value class. */
+  private static final String UNBOX = "unbox-impl";
+
   private final String template;
+  private final Method method;
+
+  /** Whether it is one of {@link WithLock#names}. The names of {@code value} must never change. */
+  private final boolean expands;
+
+  private final AtomicBoolean hasWarned = new AtomicBoolean();
   private final List<Expression> parts = new ArrayList<>();
 
   /** The position of each parameter, by its name and as {@code p0} and {@code a0}. */
@@ -48,8 +61,10 @@ final class LockName {
   private final List<Class<?>> types = new ArrayList<>();
 
   /** Throws {@link IllegalArgumentException} or SpEL's exception for a bad template. */
-  LockName(String template, Method method, Class<?> beanClass) {
+  LockName(String template, boolean expands, Method method, Class<?> beanClass) {
     this.template = template;
+    this.expands = expands;
+    this.method = method;
     String[] names = new DefaultParameterNameDiscoverer().getParameterNames(method);
     for (int i = 0; i < method.getParameterCount(); i++) {
       types.add(ResolvableType.forMethodParameter(method, i, beanClass).toClass());
@@ -79,30 +94,72 @@ final class LockName {
     }
   }
 
-  String evaluate(@Nullable Object[] arguments) {
+  /** One name, or one for each combination of the elements of its collections. */
+  List<String> evaluate(@Nullable Object[] arguments) {
     var context = SimpleEvaluationContext.forReadOnlyDataBinding().withInstanceMethods().build();
     positions.forEach((name, position) -> context.setVariable(name, arguments[position]));
-    var name = new StringBuilder();
+    List<String> names = List.of("");
     for (Expression part : parts) {
       Object value = part.getValue(context);
       boolean isKey = part instanceof SpelExpression it && !(it.getAST() instanceof StringLiteral);
-      name.append(isKey ? key(part, ObjectUtils.unwrapOptional(value)) : value);
+      List<String> keys = isKey ? keys(part, value).toList() : List.of(String.valueOf(value));
+      names = names.stream().flatMap(name -> keys.stream().map(name::concat)).toList();
     }
-    return name.toString();
+    return names;
+  }
+
+  private Stream<String> keys(Expression part, @Nullable Object wrapped) {
+    Object value = ObjectUtils.unwrapOptional(wrapped);
+    if (expands && !ObjectUtils.isEmpty(value)) {
+      Method unbox = ClassUtils.getMethodIfAvailable(value.getClass(), UNBOX);
+      if (value instanceof Collection<?> elements) {
+        return elements.stream().flatMap(it -> keys(part, it));
+      } else if (value instanceof Object[] elements) {
+        return keys(part, Arrays.asList(elements));
+      } else if (unbox != null) {
+        ReflectionUtils.makeAccessible(unbox);
+        return keys(part, ReflectionUtils.invokeMethod(unbox, value));
+      } else if (value instanceof Map || value.getClass().isArray()) {
+        throw new InvalidArgumentException(
+            subject(part) + " is a map or an array of primitives",
+            "pass a collection or an array of objects, as in #{#amounts.keySet()}");
+      }
+    }
+    return Stream.of(key(part, value));
+  }
+
+  private String subject(Expression part) {
+    return "%s in the lock name %s".formatted(part.getExpressionString(), template);
+  }
+
+  /** At start-up if the declared type tells, and otherwise at the first such call. */
+  private void warnIfMisleading(Expression part, Class<?> type) {
+    boolean isCollection = Collection.class.isAssignableFrom(type);
+    if (!expands
+        && (isCollection || ClassUtils.hasMethod(type, UNBOX))
+        && !hasWarned.getAndSet(true)) {
+      LockContext.LOG.warn(
+          "@WithLock on {}: {} is {}; move the name from value to names",
+          ClassUtils.getQualifiedMethodName(method),
+          subject(part),
+          isCollection
+              ? "a collection, whose one lock excludes no holder of an element's lock"
+              : "a boxed Kotlin value class, which gets another lock than a non-null parameter");
+    }
   }
 
   private String key(Expression part, @Nullable Object value) {
-    String subject = "%s in the lock name %s".formatted(part.getExpressionString(), template);
     if (value == null || ObjectUtils.isEmpty(value) || value.toString().isBlank()) {
       throw new InvalidArgumentException(
-          subject + (value == null ? " is null" : " is empty"),
+          subject(part) + (value == null ? " is null" : " is empty"),
           "pass a value, or give a default as in #{#id ?: 'none'}");
     } else if (ClassUtils.getMethod(value.getClass(), "toString").getDeclaringClass()
         == Object.class) {
       throw new InvalidArgumentException(
-          subject + " has no toString(), so each instance would get a lock of its own",
+          subject(part) + " has no toString(), so each instance would get a lock of its own",
           "name its key, as in #{#account.id}");
     }
+    warnIfMisleading(part, value.getClass());
     return value.toString();
   }
 
@@ -113,6 +170,7 @@ final class LockName {
       add(PARSER.parseRaw(node.getChild(0).toStringAST()));
       add(PARSER.parseRaw(node.getChild(1).toStringAST()));
     } else {
+      warnIfMisleading(expression, check(node));
       parts.add(expression);
     }
   }

@@ -6,9 +6,12 @@ import dev.leasehold.internal.LazyTypes;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.UnaryOperator;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -16,18 +19,22 @@ import org.springframework.beans.factory.DisposableBean;
 import org.springframework.beans.factory.InitializingBean;
 import org.springframework.boot.convert.DurationStyle;
 import org.springframework.core.KotlinDetector;
+import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.core.annotation.MergedAnnotations;
 import org.springframework.core.annotation.MergedAnnotations.SearchStrategy;
+import org.springframework.scheduling.annotation.Scheduled;
+import org.springframework.scheduling.annotation.Schedules;
 import org.springframework.util.ClassUtils;
 
 /** A method's {@link WithLock}, parsed and validated. */
 record LockedMethod(
     Method method,
     Class<?> beanClass,
-    LockName name,
+    List<LockName> names,
     @Nullable Duration waitFor,
     @Nullable Duration ttl,
-    boolean fence) {
+    boolean fence,
+    AtomicBoolean hasWarnedOfCommit) {
   /** Results whose work goes on after the return, with no way to learn when it ends. */
   private static final Set<String> DEFERRED =
       Set.of(
@@ -52,13 +59,22 @@ record LockedMethod(
     try {
       requireInterceptable(method, beanClass);
       requireSupportedResult(method);
+      var names = new ArrayList<LockName>();
+      if (!annotation.value().isEmpty() || annotation.names().length == 0) {
+        names.add(new LockName(resolve.apply(annotation.value()), false, method, beanClass));
+      }
+      for (String it : annotation.names()) {
+        names.add(new LockName(resolve.apply(it), true, method, beanClass));
+      }
+      warnIfScheduled(method, resolve);
       return new LockedMethod(
           method,
           beanClass,
-          new LockName(resolve.apply(annotation.value()), method, beanClass),
+          List.copyOf(names),
           duration(resolve.apply(annotation.waitFor())),
           duration(resolve.apply(annotation.ttl())),
-          annotation.fence());
+          annotation.fence(),
+          new AtomicBoolean());
     } catch (RuntimeException failure) {
       throw invalid(method, String.valueOf(failure.getMessage()), failure);
     }
@@ -69,10 +85,40 @@ record LockedMethod(
         "@WithLock on " + ClassUtils.getQualifiedMethodName(method) + ": " + reason, cause);
   }
 
-  LeaseholdLock describe(Leasehold locks, String lockName) {
-    LeaseholdLock lock = locks.lock(lockName);
+  /** Each name once, so that a transfer within one account does not wait for itself. */
+  List<String> lockNames(@Nullable Object[] arguments) {
+    return names.stream().flatMap(it -> it.evaluate(arguments).stream()).distinct().toList();
+  }
+
+  LeaseholdLock describe(Leasehold locks, List<String> lockNames) {
+    LeaseholdLock lock =
+        lockNames.size() == 1 ? locks.lock(lockNames.get(0)) : locks.lockAll(lockNames);
+    if (lock == null) {
+      throw invalid(
+          method, "the Leasehold bean is a mock; set leasehold.store=memory in its place", null);
+    }
     lock = waitFor == null ? lock : lock.withWait(waitFor);
     return ttl == null ? lock : lock.withTtl(ttl);
+  }
+
+  private static void warnIfScheduled(Method method, UnaryOperator<String> resolve) {
+    boolean hasCron =
+        AnnotatedElementUtils.getMergedRepeatableAnnotations(
+                method, Scheduled.class, Schedules.class)
+            .stream()
+            .map(it -> resolve.apply(it.cron()))
+            .anyMatch(it -> !it.isEmpty() && !it.equals(Scheduled.CRON_DISABLED));
+    if (hasCron && !has(method, "net.javacrumbs.shedlock.spring.annotation.SchedulerLock")) {
+      LockContext.LOG.warn(
+          "@WithLock on {}: every instance will run each occurrence of its @Scheduled, one after"
+              + " the other; to run it once, replace @WithLock with a job, as in"
+              + " locks.cron(name, schedule, zone).run(work), or with @SchedulerLock",
+          ClassUtils.getQualifiedMethodName(method));
+    }
+  }
+
+  private static boolean has(Method method, String annotation) {
+    return MergedAnnotations.from(method, SearchStrategy.TYPE_HIERARCHY).isPresent(annotation);
   }
 
   private static void requireInterceptable(Method method, Class<?> beanClass) {
@@ -90,9 +136,8 @@ record LockedMethod(
   }
 
   private static boolean isCallback(Method method, Class<?> beanClass) {
-    var annotations = MergedAnnotations.from(method, SearchStrategy.TYPE_HIERARCHY);
-    return annotations.isPresent("jakarta.annotation.PostConstruct")
-        || annotations.isPresent("jakarta.annotation.PreDestroy")
+    return has(method, "jakarta.annotation.PostConstruct")
+        || has(method, "jakarta.annotation.PreDestroy")
         || Stream.of(InitializingBean.class, DisposableBean.class)
             .anyMatch(it -> it.isAssignableFrom(beanClass) && ClassUtils.hasMethod(it, method));
   }

@@ -12,9 +12,7 @@ import java.sql.SQLException;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Optional;
-import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 import org.springframework.transaction.IllegalTransactionStateException;
@@ -154,8 +152,7 @@ final class LockedTransaction {
   }
 
   private static boolean isIdleTimeout(@Nullable Throwable thrown) {
-    return Stream.iterate(thrown, Objects::nonNull, Throwable::getCause)
-        .limit(20)
+    return LockContext.causes(thrown).stream()
         .anyMatch(it -> it instanceof SQLException sql && IDLE_TIMEOUT.equals(sql.getSQLState()));
   }
 

@@ -5,20 +5,20 @@ import static org.springframework.transaction.TransactionDefinition.PROPAGATION_
 import static org.springframework.transaction.TransactionDefinition.PROPAGATION_REQUIRES_NEW;
 
 import dev.leasehold.Guard;
+import dev.leasehold.spring.LockContext.Frame;
 import java.lang.reflect.Method;
 import java.util.Collection;
+import java.util.List;
 import java.util.Objects;
-import java.util.OptionalInt;
 import javax.sql.DataSource;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
 import org.jspecify.annotations.Nullable;
-import org.springframework.aop.Advisor;
-import org.springframework.aop.ProxyMethodInvocation;
-import org.springframework.aop.framework.Advised;
 import org.springframework.beans.factory.BeanFactory;
+import org.springframework.beans.factory.HierarchicalBeanFactory;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.annotation.AnnotationTransactionAttributeSource;
+import org.springframework.transaction.config.TransactionManagementConfigUtils;
 import org.springframework.transaction.interceptor.DefaultTransactionAttribute;
 import org.springframework.transaction.interceptor.TransactionAspectSupport;
 import org.springframework.transaction.interceptor.TransactionAttribute;
@@ -28,29 +28,37 @@ import org.springframework.util.ClassUtils;
 import org.springframework.util.StringUtils;
 
 /**
- * Joins one bean's {@link WithLock} methods to Spring's transaction advice: as a boundary it runs
- * outside that advice, and as an interceptor inside.
+ * Joins a {@link WithLock} method to Spring's transaction advice: as a boundary it runs outside
+ * that advice, and as an interceptor inside.
  */
 final class TransactionAdvice implements LockAdvice.Boundary, MethodInterceptor {
-  private static final String CALL = TransactionAdvice.class.getName();
-
+  private final LockedMethod method;
   private final Class<?> type;
   private final BeanFactory beans;
-  private @Nullable TransactionInterceptor transactions;
-  private OptionalInt position = OptionalInt.empty();
 
-  TransactionAdvice(
-      Advised proxy, Class<?> type, Collection<LockedMethod> methods, BeanFactory beans) {
-    this.type = type;
+  /** The advice that begins the method's transaction, or else any of the bean's. */
+  private final @Nullable TransactionInterceptor transactions;
+
+  TransactionAdvice(AdviceChain chain, LockedMethod method, BeanFactory beans) {
+    this.method = method;
+    this.type = chain.targetClass;
     this.beans = beans;
-    Advisor[] advisors = proxy.getAdvisors();
-    for (int i = 0; i < advisors.length && transactions == null; i++) {
-      if (advisors[i].getAdvice() instanceof TransactionInterceptor found) {
-        transactions = found;
-        position = OptionalInt.of(i);
-      }
-    }
-    methods.forEach(this::validate);
+    List<Object> own = chain.adviceOf(method.method());
+    transactions =
+        chain
+            .before(it -> it instanceof TransactionInterceptor && own.contains(it))
+            .or(() -> chain.before(TransactionInterceptor.class::isInstance))
+            .map(it -> (TransactionInterceptor) it.proxy().getAdvisors()[it.index()].getAdvice())
+            .orElse(null);
+    validate();
+  }
+
+  /**
+   * Whether the method is transactional, in a context that uses proxies and not AspectJ for that.
+   */
+  static boolean needsProxy(Method method, Class<?> type, HierarchicalBeanFactory beans) {
+    return beans.containsLocalBean(TransactionManagementConfigUtils.TRANSACTION_ADVISOR_BEAN_NAME)
+        && new AnnotationTransactionAttributeSource().getTransactionAttribute(method, type) != null;
   }
 
   /** Creates the table {@code fences} if one of the methods will claim in the main database. */
@@ -71,58 +79,63 @@ final class TransactionAdvice implements LockAdvice.Boundary, MethodInterceptor 
         .getTransactionAttribute(it.method(), it.beanClass());
   }
 
-  /** Where the proxy has its transaction advice. */
-  OptionalInt position() {
-    return position;
+  /** Whether this interceptor belongs directly inside {@code advice}. */
+  boolean isTransaction(Object advice) {
+    return advice.equals(transactions);
   }
 
   @Override
-  public LockAdvice.Section prepare(LockedMethod method, MethodInvocation invocation) {
-    return new Call(method, (ProxyMethodInvocation) invocation);
+  public LockAdvice.Section prepare(MethodInvocation invocation) {
+    return new Call(invocation);
   }
 
   @Override
   public @Nullable Object invoke(MethodInvocation invocation) throws Throwable {
-    var call = (Call) ((ProxyMethodInvocation) invocation).getUserAttribute(CALL);
-    return Objects.requireNonNull(call).inside(invocation);
+    List<Frame> frames = LockContext.frames();
+    if (!frames.isEmpty() && frames.get(0).section instanceof Call call && call.isOf(this)) {
+      return call.inside(frames.get(0), invocation);
+    }
+    throw LockedMethod.invalid(
+        method.method(), "the call has bypassed its lock; call it on the injected bean", null);
   }
 
-  private void validate(LockedMethod it) {
-    TransactionAttribute attribute = attribute(it.method());
+  private void validate() {
+    TransactionAttribute attribute = attribute(method.method());
     if (attribute != null && attribute.getPropagationBehavior() == PROPAGATION_MANDATORY) {
       throw LockedMethod.invalid(
-          it.method(), "a MANDATORY transaction commits after the release; use REQUIRED", null);
-    } else if (attribute == null && it.fence() && declared(it) != null) {
+          method.method(), "a MANDATORY transaction commits after the release; use REQUIRED", null);
+    } else if (attribute == null && method.fence() && declared(method) != null) {
       LockContext.LOG.warn(
           "{} is not fenced, because no proxy applies its @Transactional; call"
               + " FencedTransactions.claim in it, and set fence = false",
-          ClassUtils.getQualifiedMethodName(it.method()));
+          ClassUtils.getQualifiedMethodName(method.method()));
     }
   }
 
-  private @Nullable TransactionAttribute attribute(Method method) {
+  private @Nullable TransactionAttribute attribute(Method called) {
     var source = transactions == null ? null : transactions.getTransactionAttributeSource();
-    return source == null ? null : source.getTransactionAttribute(method, type);
+    return source == null ? null : source.getTransactionAttribute(called, type);
   }
 
   @SuppressWarnings("NullAway") // it does not see that a Step's type can be nullable
   private final class Call implements LockAdvice.Section {
-    private final LockedMethod method;
-    private final ProxyMethodInvocation invocation;
+    private final MethodInvocation invocation;
     private final @Nullable TransactionAttribute attribute;
     private final LockedTransaction transaction;
     private boolean hasTransaction;
     private @Nullable Object returned;
 
-    Call(LockedMethod method, ProxyMethodInvocation invocation) {
-      this.method = method;
+    Call(MethodInvocation invocation) {
       this.invocation = invocation;
       attribute = attribute(invocation.getMethod());
       transaction =
           new LockedTransaction(
               ClassUtils.getQualifiedMethodName(method.method()),
               attribute != null && attribute.getPropagationBehavior() == PROPAGATION_REQUIRES_NEW);
-      invocation.setUserAttribute(CALL, this);
+    }
+
+    boolean isOf(TransactionAdvice advice) {
+      return advice.equals(TransactionAdvice.this);
     }
 
     @Override
@@ -145,15 +158,16 @@ final class TransactionAdvice implements LockAdvice.Boundary, MethodInterceptor 
       return returned;
     }
 
-    @Nullable Object inside(MethodInvocation inner) throws Throwable {
+    @Nullable Object inside(Frame frame, MethodInvocation inner) throws Throwable {
       hasTransaction =
           attribute != null && TransactionSynchronizationManager.isActualTransactionActive();
       if (!hasTransaction) {
+        frame.withoutTransaction = method;
         refresh();
         return inner.proceed();
       }
       TransactionStatus status = TransactionAspectSupport.currentTransactionStatus();
-      Guard guard = LockContext.currentGuard();
+      Guard guard = frame.guard;
       return transaction.inside(
           guard,
           status,
@@ -185,7 +199,7 @@ final class TransactionAdvice implements LockAdvice.Boundary, MethodInterceptor 
     if (transactions != null) {
       interceptor.setTransactionManager(transactions.getTransactionManager());
     }
-    interceptor.setTransactionAttributeSource((method, target) -> attribute);
+    interceptor.setTransactionAttributeSource((called, target) -> attribute);
     return interceptor;
   }
 }

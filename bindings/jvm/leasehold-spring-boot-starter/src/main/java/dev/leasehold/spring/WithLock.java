@@ -15,15 +15,17 @@ import java.lang.annotation.Target;
  * public void deposit(long id, long amount) { ... }
  * </pre>
  *
- * <p>The lock is acquired before the method's transaction begins, and released after it has ended.
- * If the method returns a {@code CompletableFuture} or a {@code CompletionStage}, the lock is held
- * until that completes. {@link LockContext#currentGuard} returns the guard. As with {@code
- * Transactional}, only calls through the bean's proxy are intercepted.
+ * <p>The lock is acquired before the method's cache is read and its transaction begins, and
+ * released after both have been written. If the method returns a {@code CompletableFuture} or a
+ * {@code CompletionStage}, the lock is held until that completes. {@link LockContext#currentGuard}
+ * returns the guard. As with {@code Transactional}, only calls through the bean's proxy are
+ * intercepted.
  *
  * <p>A call throws {@link dev.leasehold.LockBusyException} if the wait times out, and {@link
- * dev.leasehold.LockLostException} if the lock was lost; a transaction is then rolled back. It
- * throws {@code IllegalTransactionStateException} inside an open transaction, unless the method has
- * {@code REQUIRES_NEW}.
+ * dev.leasehold.LockLostException} if the lock was lost; the open transaction is then rolled back,
+ * and {@link dev.leasehold.LockLostException#followsCommit} tells whether an earlier one has
+ * committed. It throws {@code IllegalTransactionStateException} inside an open transaction, unless
+ * the method has {@code REQUIRES_NEW}.
  */
 @Documented
 @Retention(RetentionPolicy.RUNTIME)
@@ -31,9 +33,16 @@ import java.lang.annotation.Target;
 public @interface WithLock {
   /**
    * {@return the lock's name, in which each <code>#{…}</code> is an expression of the parameters}
-   * An expression whose value is null or blank fails the call.
+   * An expression whose value is null or blank fails the call. It is required unless {@link #names}
+   * is set.
    */
-  String value();
+  String value() default "";
+
+  /**
+   * {@return more names, which are acquired with {@link #value} in one multi-lock} In these, a
+   * collection or an array of objects stands for its elements, and an empty one fails the call.
+   */
+  String[] names() default {};
 
   /** {@return how long to wait for the lock, such as {@code 5s}; {@code 0s} makes one attempt} */
   String waitFor() default "${leasehold.default-wait:30s}";
@@ -43,7 +52,8 @@ public @interface WithLock {
 
   /**
    * {@return whether the method's transaction begins with a claim of the fencing token} A read-only
-   * transaction never does.
+   * transaction never does. In a method without a transaction, {@code false} turns off the warning
+   * about inner transactions that do not claim.
    */
   boolean fence() default true;
 }

@@ -1,11 +1,12 @@
 package dev.leasehold.spring;
 
 import dev.leasehold.Leasehold;
+import dev.leasehold.internal.Mocks;
+import dev.leasehold.spring.AdviceChain.Position;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.lang.reflect.Proxy;
-import java.util.Arrays;
-import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.ConcurrentHashMap;
@@ -14,43 +15,50 @@ import java.util.function.UnaryOperator;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.springframework.aop.Advisor;
 import org.springframework.aop.framework.Advised;
-import org.springframework.aop.framework.AdvisedSupport;
-import org.springframework.aop.framework.AopInfrastructureBean;
-import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.aop.framework.ProxyFactory;
-import org.springframework.aop.support.AopUtils;
 import org.springframework.aop.support.DefaultPointcutAdvisor;
 import org.springframework.aop.support.StaticMethodMatcherPointcut;
+import org.springframework.beans.factory.BeanFactory;
+import org.springframework.beans.factory.BeanFactoryAware;
 import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.beans.factory.config.BeanDefinition;
-import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
-import org.springframework.core.MethodIntrospector;
 import org.springframework.core.Ordered;
-import org.springframework.core.annotation.AnnotatedElementUtils;
-import org.springframework.core.annotation.AnnotationUtils;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.function.SingletonSupplier;
 
 /**
  * Makes {@link WithLock} work; the starter registers it. It places the lock directly outside a
- * bean's transaction advice and the claim directly inside, whatever order that advice has.
+ * method's cache and transaction advice, and the claim directly inside the latter, whatever order
+ * that advice has.
  */
-public final class WithLockPostProcessor
-    implements BeanPostProcessor, SmartInitializingSingleton, Ordered {
-  private static final boolean HAS_TRANSACTIONS =
+public final class WithLockPostProcessor extends BeanVisitor
+    implements BeanFactoryAware, SmartInitializingSingleton, Ordered {
+  static final boolean HAS_TRANSACTIONS =
       ClassUtils.isPresent(
           "org.springframework.transaction.interceptor.TransactionInterceptor",
           WithLockPostProcessor.class.getClassLoader());
 
-  private final ConfigurableListableBeanFactory beans;
-  private final Supplier<Leasehold> locks;
-  private final Map<Class<?>, Map<Method, LockedMethod>> known = new ConcurrentHashMap<>();
+  @SuppressWarnings("NullAway.Init")
+  private ConfigurableListableBeanFactory beans;
+
+  private final Supplier<Leasehold> locks =
+      SingletonSupplier.of(() -> beans.getBean(Leasehold.class))::obtain;
+  private final Map<Class<?>, List<LockedMethod>> known = new ConcurrentHashMap<>();
+
+  /** Uses the {@link Leasehold} bean of the context that it is in. */
+  public WithLockPostProcessor() {}
 
   /** Uses the {@link Leasehold} bean of {@code beans}. */
   public WithLockPostProcessor(ConfigurableListableBeanFactory beans) {
     this.beans = beans;
-    this.locks = SingletonSupplier.of(() -> beans.getBean(Leasehold.class))::obtain;
+  }
+
+  @Override
+  public void setBeanFactory(BeanFactory beans) {
+    if (this.beans == null) {
+      this.beans = (ConfigurableListableBeanFactory) beans;
+    }
   }
 
   /** After the transaction's proxy is made, and before listeners and schedulers take the bean. */
@@ -60,32 +68,23 @@ public final class WithLockPostProcessor
   }
 
   @Override
-  public Object postProcessAfterInitialization(Object bean, String beanName) {
-    Class<?> type = AopUtils.getTargetClass(bean);
-    var methods = new HashMap<>(methodsOf(type));
-    Class<?>[] interfaces = {};
-    if (Proxy.isProxyClass(bean.getClass()) && bean instanceof Advised) {
-      // The target of a Spring Data repository does not implement its interface.
-      interfaces = AopProxyUtils.proxiedUserInterfaces(bean);
-      Arrays.stream(interfaces)
-          .filter(it -> !it.isAssignableFrom(type))
-          .forEach(it -> methods.putAll(methodsOf(it)));
-    }
-    if (methods.isEmpty() || bean instanceof AopInfrastructureBean) {
+  Object visit(Object bean, String name) {
+    List<LockedMethod> methods =
+        new AdviceChain(bean)
+            .declaringTypes().stream().flatMap(it -> methodsOf(it).stream()).toList();
+    if (methods.isEmpty()) {
       return bean;
     }
-    for (Method method : methods.keySet()) {
-      requireProxied(method, type, interfaces);
-      requireNoCallback(method, beanName);
+    methods.forEach(it -> requireNoCallback(it.method(), name));
+    Object proxy = bean instanceof Advised ? bean : proxy(bean, methods.get(0));
+    var chain = new AdviceChain(proxy);
+    for (LockedMethod it : methods) {
+      // A bean can be another under a second name, and two interfaces can share a method.
+      if (chain.adviceOf(it.method()).stream().noneMatch(LockAdvice.class::isInstance)) {
+        advise(chain, it);
+      }
     }
-    if (bean instanceof Advised advised) {
-      advise(advised, type, methods);
-      return bean;
-    }
-    var proxy = new ProxyFactory(bean);
-    proxy.setProxyTargetClass(true);
-    advise(proxy, type, methods);
-    return proxy.getProxy(beans.getBeanClassLoader());
+    return proxy;
   }
 
   /**
@@ -96,14 +95,16 @@ public final class WithLockPostProcessor
     for (String name : beans.getBeanDefinitionNames()) {
       Class<?> type =
           beans.getBeanDefinition(name).isAbstract() ? null : beans.getType(name, false);
-      if (type != null && !Proxy.isProxyClass(type)) {
+      if (type != null && !Proxy.isProxyClass(type) && !ClassUtils.isLambdaClass(type)) {
         methodsOf(ClassUtils.getUserClass(type));
       }
     }
-    var all = known.values().stream().flatMap(it -> it.values().stream()).toList();
+    var all = known.values().stream().flatMap(List::stream).toList();
     for (LockedMethod it : all) {
       try {
-        it.describe(locks.get(), "sample");
+        if (!Mocks.isMock(locks.get())) {
+          it.describe(locks.get(), List.of("sample"));
+        }
       } catch (RuntimeException failure) {
         throw LockedMethod.invalid(it.method(), String.valueOf(failure.getMessage()), failure);
       }
@@ -113,41 +114,48 @@ public final class WithLockPostProcessor
     }
   }
 
-  private void advise(Advised proxy, Class<?> type, Map<Method, LockedMethod> methods) {
-    // Without a target, the last advice does the work.
-    boolean hasTarget = !AdvisedSupport.EMPTY_TARGET_SOURCE.equals(proxy.getTargetSource());
-    int position = proxy.getAdvisorCount() - (hasTarget ? 0 : 1);
-    LockAdvice.Boundary boundary = (method, invocation) -> guard -> invocation.proceed();
-    if (HAS_TRANSACTIONS) {
-      var inner = new TransactionAdvice(proxy, type, methods.values(), beans);
-      position = inner.position().orElse(position);
-      proxy.addAdvisor(position + (inner.position().isPresent() ? 1 : 0), advisor(inner, methods));
-      boundary = inner;
+  /** It has no advice yet, so that all instances of a prototype share one proxy class. */
+  private Object proxy(Object bean, LockedMethod method) {
+    if (!method.beanClass().isInterface() && Modifier.isFinal(bean.getClass().getModifiers())) {
+      throw LockedMethod.invalid(
+          method.method(), "a proxy cannot extend its class, which is final", null);
     }
-    proxy.addAdvisor(position, advisor(new LockAdvice(locks, type, methods, boundary), methods));
+    var factory = new ProxyFactory(bean);
+    factory.setProxyTargetClass(true);
+    return factory.getProxy(beans.getBeanClassLoader());
   }
 
-  private static Advisor advisor(MethodInterceptor advice, Map<Method, LockedMethod> methods) {
+  private void advise(AdviceChain chain, LockedMethod method) {
+    LockAdvice.Boundary boundary = invocation -> guard -> invocation.proceed();
+    if (HAS_TRANSACTIONS) {
+      var inner = new TransactionAdvice(chain, method, beans);
+      chain
+          .before(inner::isTransaction)
+          .map(Position::next)
+          .orElseGet(() -> chain.end(method.method()))
+          .insert(advisor(inner, method));
+      boundary = inner;
+    }
+    List<Object> advice = chain.adviceOf(method.method());
+    chain
+        .before(
+            it ->
+                AdviceChain.isTransaction(it)
+                    || (advice.contains(it)
+                        && (AdviceChain.isCache(it) || it instanceof LockAdvice.Boundary)))
+        .orElseGet(() -> chain.end(method.method()))
+        .insert(advisor(new LockAdvice(locks, method, boundary), method));
+  }
+
+  private static Advisor advisor(MethodInterceptor advice, LockedMethod locked) {
     var pointcut =
         new StaticMethodMatcherPointcut() {
           @Override
-          public boolean matches(Method method, Class<?> type) {
-            return methods.containsKey(AopUtils.getMostSpecificMethod(method, type));
+          public boolean matches(Method called, Class<?> type) {
+            return AnnotatedMethods.leadsTo(called, locked.method(), locked.beanClass());
           }
         };
     return new DefaultPointcutAdvisor(pointcut, advice);
-  }
-
-  private static void requireProxied(Method method, Class<?> type, Class<?>[] interfaces) {
-    if (interfaces.length == 0 && Modifier.isFinal(type.getModifiers())) {
-      throw LockedMethod.invalid(method, "a proxy cannot extend its class, which is final", null);
-    } else if (interfaces.length > 0
-        && Arrays.stream(interfaces)
-            .flatMap(it -> Arrays.stream(it.getMethods()))
-            .noneMatch(it -> AopUtils.getMostSpecificMethod(it, type).equals(method))) {
-      throw LockedMethod.invalid(
-          method, "the bean's proxy has only its interfaces; declare the method in one", null);
-    }
   }
 
   private void requireNoCallback(Method method, String beanName) {
@@ -160,28 +168,14 @@ public final class WithLockPostProcessor
     }
   }
 
-  private Map<Method, LockedMethod> methodsOf(Class<?> type) {
+  private List<LockedMethod> methodsOf(Class<?> type) {
     return known.computeIfAbsent(type, this::inspect);
   }
 
-  private Map<Method, LockedMethod> inspect(Class<?> type) {
+  private List<LockedMethod> inspect(Class<?> type) {
     UnaryOperator<String> resolve = it -> Objects.requireNonNull(beans.resolveEmbeddedValue(it));
-    var methods = new HashMap<Method, LockedMethod>();
-    annotations(type)
-        .forEach((it, lock) -> methods.put(it, LockedMethod.of(it, type, lock, resolve)));
-    return Map.copyOf(methods);
-  }
-
-  private static Map<Method, WithLock> annotations(Class<?> type) {
-    MethodIntrospector.MetadataLookup<WithLock> lookup =
-        method -> AnnotatedElementUtils.findMergedAnnotation(method, WithLock.class);
-    try {
-      return AnnotationUtils.isCandidateClass(type, WithLock.class)
-          ? MethodIntrospector.selectMethods(type, lookup)
-          : Map.of();
-    } catch (IllegalStateException | LinkageError absentLibrary) {
-      // A method's signature needs a missing class, so Spring could make no proxy either.
-      return Map.of();
-    }
+    return AnnotatedMethods.of(type).entrySet().stream()
+        .map(it -> LockedMethod.of(it.getKey(), type, it.getValue(), resolve))
+        .toList();
   }
 }

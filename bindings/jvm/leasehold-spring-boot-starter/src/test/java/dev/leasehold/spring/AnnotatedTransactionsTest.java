@@ -5,6 +5,7 @@ import static dev.leasehold.spring.TransactionsTest.afterCommit;
 import static java.util.concurrent.CompletableFuture.supplyAsync;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.assertj.core.api.Assertions.catchThrowableOfType;
 import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.springframework.transaction.TransactionDefinition.PROPAGATION_REQUIRES_NEW;
 
@@ -86,6 +87,16 @@ class AnnotatedTransactionsTest {
 
     @WithLock("a")
     public void withoutTransaction(Executable work) throws Throwable {
+      work.execute();
+    }
+
+    @WithLock("a")
+    public void batch(Executable work) throws Throwable {
+      work.execute();
+    }
+
+    @WithLock(value = "a", fence = false)
+    public void unfencedBatch(Executable work) throws Throwable {
       work.execute();
     }
 
@@ -250,6 +261,85 @@ class AnnotatedTransactionsTest {
       assertThatThrownBy(() -> service.writeBriefly(work))
           .isInstanceOfAny(TransactionTimedOutException.class, LockLostException.class);
     }
+  }
+
+  @Test
+  void anInnerTransactionChecksTheLockAndALossTellsOfEarlierCommits() {
+    Executable commit = () -> service.withoutLock(this::deposit);
+    Executable read = () -> readOnly().executeWithoutResult(status -> balance());
+    Executable stale =
+        () -> {
+          jdbc.update("INSERT INTO fences VALUES ('a', ?)", 1L << 53);
+          service.withoutLock(() -> fenced.claim(LockContext.currentGuard()));
+        };
+    assertThat(lossOf(read, this::lose, read, commit).followsCommit()).isFalse();
+    assertThat(lossOf(this::lose, () -> service.writeApart(this::deposit)).followsCommit())
+        .isFalse();
+    assertThat(balance()).isZero();
+    assertThat(lossOf(commit, this::lose, commit).followsCommit()).isTrue();
+    assertThat(lossOf(commit, this::lose)).hasMessageStartingWith("after a commit: ");
+    assertThat(lossOf(commit, stale))
+        .isInstanceOf(StaleTokenException.class)
+        .matches(LockLostException::followsCommit);
+    assertThat(balance()).isEqualTo(3);
+  }
+
+  @Test
+  void aLossInATransactionTellsOfACommitWithRequiresNew() {
+    Executable work =
+        () -> {
+          service.writeApart(this::deposit);
+          lose();
+        };
+    var lost = catchThrowableOfType(LockLostException.class, () -> service.write(work));
+    assertThat(lost.followsCommit()).isTrue();
+    lost = catchThrowableOfType(LockLostException.class, () -> service.write(this::lose));
+    assertThat(lost.followsCommit()).isFalse();
+  }
+
+  @Test
+  void anInnerTransactionWithoutAClaimGetsOneWarning(CapturedOutput log) throws Throwable {
+    Executable claim = () -> fenced.claim(LockContext.currentGuard());
+    service.batch(() -> service.withoutLock(claim));
+    service.batch(() -> readOnly().executeWithoutResult(status -> balance()));
+    service.unfencedBatch(() -> service.withoutLock(this::deposit));
+    service.batch(
+        () -> {
+          LockContext.currentGuard().close();
+          service.withoutLock(this::deposit);
+        });
+    assertThat(log).doesNotContain("without a claim");
+    Executable claimAndWriteApart =
+        () -> {
+          claim.execute();
+          service.writeApart(this::deposit);
+        };
+    service.batch(() -> service.withoutLock(claimAndWriteApart));
+    assertThat(log).contains("Service.batch: a transaction commits without a claim");
+    service.batch(() -> service.withoutLock(this::deposit));
+    assertThat(log).containsOnlyOnce("without a claim");
+    assertThat(balance()).isEqualTo(4);
+  }
+
+  private LockLostException lossOf(Executable... steps) {
+    Executable all =
+        () -> {
+          for (Executable it : steps) {
+            it.execute();
+          }
+        };
+    return catchThrowableOfType(LockLostException.class, () -> service.withoutTransaction(all));
+  }
+
+  private void lose() throws InterruptedException {
+    locks.simulateLoss("a");
+    LockContext.currentGuard().awaitLoss();
+  }
+
+  private TransactionTemplate readOnly() {
+    var template = new TransactionTemplate(transactions.getTransactionManager());
+    template.setReadOnly(true);
+    return template;
   }
 
   private void deposit() {

@@ -179,7 +179,7 @@ class WithLockTest {
           """)
   void aBadTemplateIsRefusedWhenItIsParsed(String template, String reason) throws Exception {
     Method method = Service.class.getMethod("ship", Order.class);
-    assertThatThrownBy(() -> new LockName(template, method, Service.class))
+    assertThatThrownBy(() -> new LockName(template, false, method, Service.class))
         .hasMessageContaining(reason);
   }
 

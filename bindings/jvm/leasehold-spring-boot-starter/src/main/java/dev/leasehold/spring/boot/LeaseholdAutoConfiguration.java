@@ -2,10 +2,12 @@ package dev.leasehold.spring.boot;
 
 import dev.leasehold.Leasehold;
 import dev.leasehold.shedlock.LeaseholdLockProvider;
+import dev.leasehold.spring.CommitChecks;
 import dev.leasehold.spring.EarlyReleases;
 import dev.leasehold.spring.FencedTransactions;
 import dev.leasehold.spring.LeaseholdLockRegistry;
 import dev.leasehold.spring.WithLockPostProcessor;
+import dev.leasehold.spring.WithLockVerifier;
 import io.micrometer.core.instrument.MeterRegistry;
 import javax.sql.DataSource;
 import net.javacrumbs.shedlock.core.LockProvider;
@@ -91,8 +93,13 @@ public final class LeaseholdAutoConfiguration {
   static class Annotation {
     @Bean
     @ConditionalOnMissingBean(search = SearchStrategy.CURRENT)
-    static WithLockPostProcessor leaseholdWithLock(ConfigurableListableBeanFactory beans) {
-      return new WithLockPostProcessor(beans);
+    static WithLockPostProcessor leaseholdWithLock() {
+      return new WithLockPostProcessor();
+    }
+
+    @Bean
+    static WithLockVerifier leaseholdWithLockVerifier() {
+      return new WithLockVerifier();
     }
 
     @Configuration(proxyBeanMethods = false)
@@ -102,6 +109,11 @@ public final class LeaseholdAutoConfiguration {
       @Lazy(false)
       EarlyReleases leaseholdEarlyReleases() {
         return new EarlyReleases();
+      }
+
+      @Bean
+      static CommitChecks leaseholdCommitChecks() {
+        return new CommitChecks();
       }
     }
   }

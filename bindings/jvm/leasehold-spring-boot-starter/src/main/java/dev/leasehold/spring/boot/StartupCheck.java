@@ -3,6 +3,7 @@ package dev.leasehold.spring.boot;
 import dev.leasehold.ClientClosedException;
 import dev.leasehold.Leasehold;
 import dev.leasehold.LeaseholdException;
+import dev.leasehold.internal.Mocks;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.slf4j.event.Level;
@@ -19,7 +20,7 @@ record StartupCheck(ObjectProvider<Leasehold> clients, boolean failFast)
 
   @Override
   public void afterSingletonsInstantiated() {
-    for (Leasehold client : clients) {
+    for (Leasehold client : clients.stream().filter(it -> !Mocks.isMock(it)).toList()) {
       announce(String.valueOf(client.store()));
       if (failFast) {
         ping(client);

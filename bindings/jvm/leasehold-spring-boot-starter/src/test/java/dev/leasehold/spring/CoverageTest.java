@@ -1,0 +1,209 @@
+package dev.leasehold.spring;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+
+import dev.leasehold.Guard;
+import dev.leasehold.InvalidArgumentException;
+import dev.leasehold.Leasehold;
+import dev.leasehold.LockBusyException;
+import dev.leasehold.spring.boot.LeaseholdAutoConfiguration;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import javax.sql.DataSource;
+import net.javacrumbs.shedlock.spring.annotation.SchedulerLock;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtendWith;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+import org.springframework.boot.autoconfigure.AutoConfigurations;
+import org.springframework.boot.test.context.runner.ApplicationContextRunner;
+import org.springframework.boot.test.system.CapturedOutput;
+import org.springframework.boot.test.system.OutputCaptureExtension;
+import org.springframework.cache.annotation.CacheEvict;
+import org.springframework.cache.annotation.Cacheable;
+import org.springframework.cache.annotation.EnableCaching;
+import org.springframework.cache.concurrent.ConcurrentMapCache;
+import org.springframework.cache.support.SimpleCacheManager;
+import org.springframework.jdbc.datasource.DriverManagerDataSource;
+import org.springframework.jdbc.support.JdbcTransactionManager;
+import org.springframework.scheduling.annotation.Scheduled;
+import org.springframework.transaction.annotation.EnableTransactionManagement;
+import org.springframework.transaction.annotation.Transactional;
+
+/** The lock covers the names and the cache that a reader expects, or the log says otherwise. */
+@ExtendWith(OutputCaptureExtension.class)
+class CoverageTest {
+  private final ApplicationContextRunner runner =
+      new ApplicationContextRunner()
+          .withConfiguration(AutoConfigurations.of(LeaseholdAutoConfiguration.class))
+          .withPropertyValues("leasehold.url=memory:");
+
+  public record Order(long id) {}
+
+  static class Bank {
+    @WithLock(names = "accounts/#{#ids}", waitFor = "0s")
+    public Set<String> settle(Object ids) {
+      return held();
+    }
+
+    @WithLock(value = "accounts/#{#from}", names = "accounts/#{#to}")
+    public Set<String> transfer(long from, long to) {
+      return held();
+    }
+
+    @WithLock(names = {"#{#regions}/#{'orders/' + #orders.![id]}", "stock"})
+    public Set<String> ship(List<Order> orders, String... regions) {
+      return held();
+    }
+
+    private static Set<String> held() {
+      return LockContext.currentGuard().fencingTokens().keySet();
+    }
+  }
+
+  @Test
+  void namesAreOneMultiLockOfTheirElements(CapturedOutput log) {
+    runner
+        .withBean(Bank.class)
+        .run(
+            context -> {
+              Bank bank = context.getBean(Bank.class);
+              for (Object ids :
+                  List.of(List.of(9, 7, 9), Set.of(7L, 9L), new String[] {"7", "9"})) {
+                assertThat(bank.settle(ids)).containsOnly("accounts/7", "accounts/9");
+              }
+              assertThat(bank.transfer(9, 7)).containsOnly("accounts/7", "accounts/9");
+              assertThat(bank.transfer(7, 7)).containsOnly("accounts/7");
+              assertThat(bank.ship(List.of(new Order(1), new Order(2)), "eu", "us"))
+                  .containsOnly(
+                      "eu/orders/1", "eu/orders/2", "us/orders/1", "us/orders/2", "stock");
+              try (Guard rival = context.getBean(Leasehold.class).lock("accounts/7").acquire()) {
+                assertThatThrownBy(() -> bank.settle(List.of(9, 7)))
+                    .isInstanceOf(LockBusyException.class);
+                assertThat(bank.settle(9)).containsOnly("accounts/9");
+              }
+              for (Object ids :
+                  Arrays.asList(
+                      null,
+                      List.of(),
+                      new Long[0],
+                      Arrays.asList(7, null),
+                      List.of(new Object()),
+                      new long[] {7},
+                      Map.of(7, 9))) {
+                assertThatThrownBy(() -> bank.settle(ids))
+                    .isInstanceOf(InvalidArgumentException.class)
+                    .hasMessageContaining("#ids");
+              }
+            });
+    assertThat(log).doesNotContain("WARN");
+  }
+
+  static class Misleading {
+    @WithLock("accounts/#{#ids}")
+    public void declared(List<Long> ids) {}
+
+    @WithLock("accounts/#{#ids}")
+    public void hidden(Object ids) {}
+
+    @WithLock("fees")
+    @Scheduled(cron = "0 0 3 * * *")
+    public void nightly() {}
+
+    @WithLock("fees")
+    @Scheduled(cron = "${fees.cron:-}")
+    @Scheduled(fixedDelay = 1000)
+    public void poll() {}
+
+    @WithLock("fees")
+    @Scheduled(cron = "0 0 3 * * *")
+    @SchedulerLock(name = "once")
+    public void once() {}
+  }
+
+  @Test
+  void aCollectionInValueAndACronScheduleGetOneWarning(CapturedOutput log) {
+    runner
+        .withBean(Misleading.class)
+        .run(
+            context -> {
+              assertThat(log)
+                  .containsPattern("Misleading.declared: #ids .* is a collection")
+                  .containsPattern("Misleading.nightly: every instance .*locks.cron")
+                  .doesNotContain("Misleading.hidden", "Misleading.poll", "Misleading.once");
+              for (int i = 0; i < 2; i++) {
+                context.getBean(Misleading.class).declared(List.of(7L));
+                context.getBean(Misleading.class).hidden(List.of(7L));
+              }
+            });
+    assertThat(log).containsOnlyOnce("Misleading.declared").containsOnlyOnce("Misleading.hidden");
+  }
+
+  static class Cached {
+    @WithLock("a")
+    @Cacheable("balances")
+    public String read(long id) {
+      return "a balance";
+    }
+
+    @WithLock("a")
+    @Transactional
+    @CacheEvict("balances")
+    public void write(long id) {}
+  }
+
+  @EnableCaching(order = 1)
+  @EnableTransactionManagement(order = 2)
+  static class CacheOutside {}
+
+  @EnableCaching(order = 2)
+  @EnableTransactionManagement(order = 1)
+  static class CacheInside {}
+
+  @EnableCaching
+  static class CacheAlone {}
+
+  @ParameterizedTest
+  @ValueSource(classes = {CacheOutside.class, CacheInside.class, CacheAlone.class})
+  void theCacheIsReadFilledAndEvictedUnderTheLock(Class<?> order) {
+    var steps = new ArrayList<String>();
+    var cache =
+        new ConcurrentMapCache("balances") {
+          @Override
+          protected Object lookup(Object key) {
+            steps.add("get " + LockContext.currentGuard().isHeld());
+            return super.lookup(key);
+          }
+
+          @Override
+          public void put(Object key, Object value) {
+            steps.add("put " + LockContext.currentGuard().isHeld());
+            super.put(key, value);
+          }
+
+          @Override
+          public void evict(Object key) {
+            steps.add("evict " + LockContext.currentGuard().isHeld());
+          }
+        };
+    var caches = new SimpleCacheManager();
+    caches.setCaches(List.of(cache));
+    var database = new DriverManagerDataSource("jdbc:h2:mem:cached;DB_CLOSE_DELAY=-1");
+    runner
+        .withUserConfiguration(order, Cached.class)
+        .withBean(SimpleCacheManager.class, () -> caches)
+        .withBean(DataSource.class, () -> database)
+        .withBean(JdbcTransactionManager.class, database)
+        .run(
+            context -> {
+              context.getBean(Cached.class).read(7);
+              context.getBean(Cached.class).read(7);
+              context.getBean(Cached.class).write(7);
+            });
+    assertThat(steps).containsExactly("get true", "put true", "get true", "evict true");
+  }
+}
