@@ -45,6 +45,9 @@ final class Claims {
     } catch (SQLException | UnsupportedFeatureException failure) {
       // Another instance may have won the race. If not, each claim says what to do.
       LockContext.LOG.warn("the table fences was not created: {}", failure.getMessage());
+    } catch (RuntimeException failure) {
+      // A DataSource that routes by tenant has no connection outside a request.
+      LockContext.LOG.info("the table fences is left to the migrations: {}", failure.getMessage());
     }
   }
 

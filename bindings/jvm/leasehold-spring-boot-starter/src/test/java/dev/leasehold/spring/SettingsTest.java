@@ -1,26 +1,41 @@
 package dev.leasehold.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.catchThrowable;
+import static org.junit.jupiter.api.Assumptions.assumeTrue;
 
+import com.zaxxer.hikari.HikariDataSource;
 import dev.leasehold.Guard;
 import dev.leasehold.InvalidArgumentException;
 import dev.leasehold.Leasehold;
 import dev.leasehold.spring.boot.LeaseholdAutoConfiguration;
 import java.net.URI;
+import java.time.Duration;
+import java.util.Map;
+import java.util.function.Consumer;
 import java.util.stream.Stream;
+import javax.sql.DataSource;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
+import org.springframework.boot.test.system.CapturedOutput;
+import org.springframework.boot.test.system.OutputCaptureExtension;
+import org.springframework.data.redis.connection.RedisConnectionFactory;
 import org.springframework.data.redis.connection.RedisStandaloneConfiguration;
 import org.springframework.data.redis.connection.lettuce.LettuceClientConfiguration;
 import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.DriverManagerDataSource;
+import org.springframework.jdbc.datasource.lookup.AbstractRoutingDataSource;
 import org.springframework.util.ClassUtils;
 
 /** The store from the application's own settings. */
+@ExtendWith(OutputCaptureExtension.class)
 class SettingsTest {
   private static final URI POSTGRES = URI.create(Application.POSTGRES);
   private static final URI REDIS = URI.create(Application.REDIS);
@@ -60,6 +75,7 @@ class SettingsTest {
           leasehold.store=datasource $DS.url=jdbc:postgresql://$SQL?currentSchema=shop $DS.username=postgres | postgres://postgres@$SQL
           leasehold.store=datasource $DS.url=jdbc:postgresql://$SQL?user=postgres $DS.username=other $DS.type=org.springframework.jdbc.datasource.SimpleDriverDataSource | postgres://postgres@$SQL
           leasehold.url=jdbc:postgresql://$SQL leasehold.username=postgres leasehold.password-file= | postgres://postgres@$SQL
+          leasehold.store=datasource $DS.url=jdbc:postgresql://$SQL?useUnicode=true $DS.username=postgres $DS.hikari.data-source-properties.cachePrepStmts=true | postgres://postgres@$SQL
           leasehold.url=postgres://$SQL leasehold.username=postgres | postgres://postgres@$SQL
           leasehold.store=redis $R.host=127.0.0.1 $R.port=$PORT $R.database=3 | redis://$REDIS/3
           """)
@@ -171,6 +187,109 @@ class SettingsTest {
           .withSystemProperties("javax.net.ssl.trustStore=private.jks")
           .run(it -> assertRefused(it.getStartupFailure(), "javax.net.ssl.trustStore"));
     }
+  }
+
+  @Test
+  void aTrustStoreOfTheJvmIsNoObstacleIfNothingIsVerified() {
+    runner("leasehold.url=jdbc:mariadb://$SQL?useSsl=true&trustServerCertificate=true")
+        .withSystemProperties("javax.net.ssl.trustStore=private.jks")
+        .run(it -> assertThat(it).hasNotFailed());
+  }
+
+  @ParameterizedTest
+  @CsvSource(
+      delimiter = '|',
+      textBlock =
+          """
+          ?currentSchema=billing | true
+          ? $DS.hikari.schema=billing | true
+          ?currentSchema=public | false
+          ?currentSchema=billing&prefix=billing/ | false
+          ?currentSchema=billing leasehold.prefix= | false
+          """)
+  void aSchemaOfItsOwnGetsAWarningUnlessThereIsAPrefix(
+      String settings, boolean warns, CapturedOutput log) {
+    runner(
+            "leasehold.store=datasource $DS.username=postgres $DS.url=jdbc:postgresql://$SQL"
+                + settings)
+        .run(it -> assertThat(it).hasNotFailed());
+    assertThat(log.getAll().contains("does not apply to locks")).isEqualTo(warns);
+  }
+
+  @Test
+  void aRedisFactoryThatHidesItsServerGetsAWarning(CapturedOutput log) {
+    var settings = runner("leasehold.store=redis $R.host=127.0.0.1 $R.port=$PORT");
+    settings.run(it -> assertThat(log).doesNotContain("RedisConnectionFactory"));
+    var hidden = new ProxyFactory(new Object());
+    hidden.addInterface(RedisConnectionFactory.class);
+    settings
+        .withBean(
+            "redisConnectionFactory",
+            RedisConnectionFactory.class,
+            () -> (RedisConnectionFactory) hidden.getProxy())
+        .run(it -> assertThat(it).hasNotFailed());
+    assertThat(log).containsPattern("WARN .*RedisConnectionFactory");
+  }
+
+  @Test
+  void aDataSourceThatRoutesByTenantCanHaveItsLocksElsewhere() {
+    var tenants =
+        new AbstractRoutingDataSource() {
+          @Override
+          protected Object determineCurrentLookupKey() {
+            return null;
+          }
+        };
+    tenants.setTargetDataSources(Map.of("acme", new DriverManagerDataSource("jdbc:h2:mem:")));
+    runner("leasehold.store=memory")
+        .withBean(DataSource.class, () -> tenants)
+        .withUserConfiguration(WithLockTest.Writer.class)
+        .run(it -> assertThat(it).hasNotFailed());
+    runner("leasehold.store=datasource")
+        .withBean(DataSource.class, () -> tenants)
+        .run(it -> assertRefused(it.getStartupFailure(), "needs one database"));
+  }
+
+  @ParameterizedTest
+  @CsvSource(
+      delimiter = '|',
+      quoteCharacter = '"',
+      textBlock =
+          """
+          postgresql | LEASEHOLD_TEST_POSTGRES | CREATE ROLE $ LOGIN SUPERUSER; CREATE DATABASE $ | ALTER ROLE first NOLOGIN; SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'first'
+          mariadb | LEASEHOLD_TEST_MYSQL | FLUSH PRIVILEGES; CREATE USER $@'127.0.0.1' IDENTIFIED BY '$'; GRANT ALL ON *.* TO $@'127.0.0.1' | DROP USER first@'127.0.0.1'
+          """)
+  void aHolderFollowsThePoolToANewUser(
+      String driver, String variable, String create, String revoke) {
+    assumeTrue(System.getenv(variable) != null, variable);
+    var server = URI.create(System.getenv(variable));
+    // PostgreSQL's default database is the user's, and must stay that of the first.
+    String path = driver.equals("postgresql") ? "/" : server.getPath();
+    String url = "jdbc:%s://127.0.0.1:%s%s".formatted(driver, server.getPort(), path);
+    var admin = new JdbcTemplate(new DriverManagerDataSource(url, server.getUserInfo(), ""));
+    Consumer<String> execute = script -> Stream.of(script.split(";")).forEach(admin::execute);
+    Stream.of("first", "second").forEach(it -> execute.accept(create.replace("$", it)));
+    runner("leasehold.store=datasource $DS.username=first $DS.password=first $DS.url=" + url)
+        .run(
+            context -> {
+              Leasehold locks = context.getBean(Leasehold.class);
+              try (Guard guard = locks.lock("rotation").acquire()) {
+                var pool = context.getBean(HikariDataSource.class);
+                pool.setUsername("second");
+                pool.setPassword("second");
+                execute.accept(revoke);
+                if (driver.equals("mariadb")) {
+                  String sessions =
+                      "SELECT id FROM information_schema.processlist WHERE user = 'first'";
+                  admin
+                      .queryForList(sessions, Long.class)
+                      .forEach(it -> admin.execute("KILL " + it));
+                }
+                Application.until(
+                    () -> catchThrowable(() -> guard.extend(Duration.ofMinutes(1))) == null);
+                locks.lock("after the rotation").run(Guard::check);
+              }
+            });
   }
 
   private static void assertRefused(Throwable failure, String reason) {

@@ -2,13 +2,13 @@ package dev.leasehold.spring.boot;
 
 import com.zaxxer.hikari.HikariDataSource;
 import dev.leasehold.InvalidArgumentException;
+import dev.leasehold.internal.LoginSource;
 import dev.leasehold.spring.boot.StoreAddress.Details;
 import java.sql.SQLException;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
-import java.util.Properties;
-import java.util.StringJoiner;
+import java.util.concurrent.Callable;
 import javax.sql.DataSource;
 import org.springframework.boot.context.properties.bind.Bindable;
 import org.springframework.boot.context.properties.bind.Binder;
@@ -38,41 +38,39 @@ final class DataSourceAddress {
       return StoreAddress.MEMORY;
     }
     // Spring Boot has copied its connection details to the pool, whose own settings come on top.
-    Optional<StoreAddress> pool =
+    Optional<Details> pool =
         source != null && ClassUtils.isPresent("com.zaxxer.hikari.HikariDataSource", loader)
-            ? Hikari.address(source)
+            ? Hikari.unwrap(source)
             : Optional.empty();
-    StoreAddress address = pool.orElseGet(() -> ofDetails(context));
-    String url = address.url();
-    if (url.startsWith("jdbc:h2:mem:")) {
+    Details settings = pool.orElseGet(() -> connectionDetails(context));
+    String text = settings.text("getJdbcUrl");
+    if (text.startsWith("jdbc:h2:mem:")) {
       return StoreAddress.MEMORY;
-    } else if (!url.matches("jdbc:(postgresql|mysql|mariadb)://.*")) {
-      throw new InvalidArgumentException(
-          "leasehold.store=datasource needs a URL that begins with jdbc:postgresql://,"
-              + " jdbc:mysql:// or jdbc:mariadb://",
-          USE_URL + "; with Testcontainers, use @ServiceConnection");
     }
-    // MySQL's driver prefers the pool's login to that in the URL, and the others do the reverse.
-    boolean prefersUrl = !url.startsWith("jdbc:mysql:");
+    JdbcUrl url =
+        JdbcUrl.of(text)
+            .orElseThrow(
+                () ->
+                    new InvalidArgumentException(
+                        "leasehold.store=datasource needs a URL that begins with jdbc:postgresql://,"
+                            + " jdbc:mysql:// or jdbc:mariadb://",
+                        USE_URL + "; with Testcontainers, use @ServiceConnection"))
+            .withProperties(
+                pool.flatMap(it -> it.get("getDataSourceProperties"))
+                    .<Map<?, ?>>map(it -> (Map<?, ?>) it.value())
+                    .orElse(Map.of()));
+    boolean followsUser = !url.overrides("user");
+    Callable<String> password = url.overrides("password") ? null : settings.at(text).password();
     return new StoreAddress(
-        url,
-        prefersUrl && url.matches(".*[?&]user=.*") ? null : address.username(),
-        prefersUrl && url.matches(".*[?&]password=.*") ? null : address.password());
+        url.text(),
+        followsUser ? settings.text("getUsername") : null,
+        followsUser && password != null
+            ? new LoginSource(() -> settings.text("getUsername"), password)
+            : password,
+        pool.flatMap(it -> it.get("getSchema")).map(it -> it.value().toString()).orElse(null));
   }
 
-  /** MySQL's and MariaDB's drivers verify with the JVM's trust store. */
-  static void checkTrust(String url) {
-    if (url.matches(
-            "(?i)jdbc:m.*[?&](sslMode=(verify|1|true)|verifyServerCertificate=(true|yes)).*")
-        || url.matches(
-            "(?i)jdbc:(mariadb|(?=.*[?&]permitMysqlScheme)).*[?&]useSsl(=true|=1|=)?(&.*)?")) {
-      if (!url.matches("(?i).*[?&](ssl-ca|serverSslCert)=.*")) {
-        StoreAddress.requireDefaultTrustStore("add ssl-ca=PATH to the URL, with a PEM file");
-      }
-    }
-  }
-
-  private static StoreAddress ofDetails(ApplicationContext context) {
+  private static Details connectionDetails(ApplicationContext context) {
     Binder binder = Binder.get(context.getEnvironment());
     for (String name : UNMAPPED) {
       if (context.getEnvironment().containsProperty(name)
@@ -85,7 +83,6 @@ final class DataSourceAddress {
             context,
             "org.springframework.boot.jdbc.autoconfigure.JdbcConnectionDetails",
             "org.springframework.boot.autoconfigure.jdbc.JdbcConnectionDetails")
-        .map(it -> it.at(it.text("getJdbcUrl")))
         .orElseThrow(
             () ->
                 new InvalidArgumentException(
@@ -93,39 +90,21 @@ final class DataSourceAddress {
                     "set spring.datasource.url, or " + USE_URL));
   }
 
-  /** Puts the pool's driver properties into the URL, where the client maps or refuses each. */
-  private static String withProperties(String url, Properties properties) {
-    if (properties.isEmpty()) {
-      return url;
-    }
-    var added = new StringJoiner("&");
-    for (Map.Entry<Object, Object> it : properties.entrySet()) {
-      String value = it.getValue().toString();
-      boolean isLiteral = url.startsWith("jdbc:mariadb:") && !value.contains("&");
-      added.add(it.getKey() + "=" + (isLiteral ? value : StoreAddress.encode(value)));
-    }
-    // The last value of an option counts.
-    if (!url.contains("?")) {
-      return url + "?" + added;
-    }
-    int query = url.indexOf('?') + 1;
-    return url.startsWith("jdbc:mysql:")
-        ? url + "&" + added
-        : url.substring(0, query) + added + "&" + url.substring(query);
-  }
-
   private static final class Hikari {
-    static Optional<StoreAddress> address(DataSource source) {
+    static Optional<Details> unwrap(DataSource source) {
       try {
-        if (!source.isWrapperFor(HikariDataSource.class)) {
-          return Optional.empty();
-        }
-        HikariDataSource pool = source.unwrap(HikariDataSource.class);
-        String url = String.valueOf(pool.getJdbcUrl());
-        return Optional.of(
-            new Details(pool).at(withProperties(url, pool.getDataSourceProperties())));
+        return source.isWrapperFor(HikariDataSource.class)
+            ? Optional.of(new Details(source.unwrap(HikariDataSource.class)))
+            : Optional.empty();
       } catch (SQLException notHikari) {
         return Optional.empty();
+      } catch (IllegalStateException noTarget) {
+        var refusal =
+            new InvalidArgumentException(
+                "leasehold.store=datasource needs one database, and the DataSource has no default",
+                USE_URL);
+        refusal.addSuppressed(noTarget);
+        throw refusal;
       }
     }
   }

@@ -61,13 +61,18 @@ final class RedisAddress {
   private static void requireFactory(ApplicationContext context, Predicate<Details> agrees) {
     String name = "org.springframework.data.redis.connection.RedisConnectionFactory";
     Class<?> type = ClassUtils.resolveClassName(name, context.getClassLoader());
-    List<Details> factories =
-        context.getBeanProvider(type).stream()
-            .map(Details::new)
-            // Only Lettuce's and Jedis's expose their settings.
-            .filter(it -> it.get("isUseSsl").isPresent())
-            .toList();
-    if (!factories.isEmpty() && factories.stream().noneMatch(agrees)) {
+    List<Details> factories = context.getBeanProvider(type).stream().map(Details::new).toList();
+    // Only Lettuce's and Jedis's expose their settings.
+    List<Details> readable =
+        factories.stream().filter(it -> it.get("isUseSsl").isPresent()).toList();
+    if (readable.isEmpty() && !factories.isEmpty()) {
+      StartupCheck.LOG.warn(
+          "leasehold.store=redis uses spring.data.redis, whose default host is localhost, and"
+              + " cannot tell whether the application's RedisConnectionFactory {} has the same"
+              + " server; {}",
+          factories.get(0).value().getClass().getName(),
+          USE_URL);
+    } else if (!readable.isEmpty() && readable.stream().noneMatch(agrees)) {
       throw new InvalidArgumentException(
           "the application's RedisConnectionFactory has another server, database or TLS setting"
               + " than spring.data.redis",
@@ -105,8 +110,9 @@ final class RedisAddress {
     // The connection details omit the URL's scheme.
     String url = context.getEnvironment().getProperty("spring.data.redis.url", "");
     boolean hasTls = bundle.isPresent() || url.startsWith("rediss:");
-    if (hasTls) {
-      StoreAddress.requireDefaultTrustStore(hint);
+    if (hasTls && StoreAddress.hasOwnTrustStore()) {
+      throw new InvalidArgumentException(
+          "the lock store cannot use the trust store in javax.net.ssl.trustStore", hint);
     }
     return hasTls;
   }

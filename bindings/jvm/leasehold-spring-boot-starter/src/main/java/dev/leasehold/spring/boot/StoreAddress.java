@@ -4,21 +4,33 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import dev.leasehold.InvalidArgumentException;
 import dev.leasehold.Leasehold;
+import dev.leasehold.internal.LoginSource;
 import java.lang.reflect.Method;
 import java.net.URLEncoder;
 import java.nio.file.Path;
 import java.util.Arrays;
+import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.Callable;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.springframework.context.ApplicationContext;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils;
 import org.springframework.util.StringUtils;
 
-/** The store's URL and login, from the starter's properties or from the application's settings. */
-record StoreAddress(String url, @Nullable String username, @Nullable Callable<String> password) {
-  static final StoreAddress MEMORY = new StoreAddress("memory:", null, null);
+/**
+ * The store's URL and login, from the starter's properties or from the application's settings.
+ *
+ * @param schema the schema that the application's pool sets, if any
+ */
+record StoreAddress(
+    String url,
+    @Nullable String username,
+    @Nullable Callable<String> password,
+    @Nullable String schema) {
+  static final StoreAddress MEMORY = new StoreAddress("memory:", null, null, null);
 
   static Leasehold.Builder builder(
       LeaseholdProperties properties, StoreProperties more, ApplicationContext context) {
@@ -27,9 +39,12 @@ record StoreAddress(String url, @Nullable String username, @Nullable Callable<St
       // A test overrides the store, and inherits the login of the real one.
       return Leasehold.builder(MEMORY.url());
     }
-    DataSourceAddress.checkTrust(address.url());
     String username = StringUtils.hasText(more.username()) ? more.username() : address.username();
-    Leasehold.Builder builder = Leasehold.builder(withUser(address.url(), username));
+    JdbcUrl.of(address.url())
+        .filter(it -> properties.prefix() == null)
+        .ifPresent(it -> warnOfSharedLocks(it, address.schema()));
+    Leasehold.Builder builder =
+        Leasehold.builder(complete(address.url(), Objects.requireNonNullElse(username, "")));
     String password = properties.password();
     if (StringUtils.hasText(properties.passwordFile())) {
       builder.passwordFile(Path.of(properties.passwordFile()));
@@ -38,7 +53,11 @@ record StoreAddress(String url, @Nullable String username, @Nullable Callable<St
     } else if (password != null && (more.store() == null || !password.isEmpty())) {
       return builder.password(password);
     }
-    return address.password() == null ? builder : builder.password(address.password());
+    Callable<String> source = address.password();
+    if (source instanceof LoginSource login && StringUtils.hasText(more.username())) {
+      return builder.password(login.password());
+    }
+    return source == null ? builder : builder.password(source);
   }
 
   /** Omits the values, which can include a password. */
@@ -56,7 +75,7 @@ record StoreAddress(String url, @Nullable String username, @Nullable Callable<St
             "set leasehold.store to datasource or redis, or set leasehold.url or LEASEHOLD_URL to"
                 + " the store that all instances share; tests can use memory:");
       }
-      return new StoreAddress(url.strip(), null, null);
+      return new StoreAddress(url.strip(), null, null, null);
     } else if (StringUtils.hasText(url)) {
       throw new InvalidArgumentException(
           "both leasehold.store and leasehold.url are set",
@@ -69,13 +88,31 @@ record StoreAddress(String url, @Nullable String username, @Nullable Callable<St
     };
   }
 
-  private static String withUser(String url, @Nullable String username) {
-    if (username == null || username.isEmpty()) {
-      return url;
-    } else if (url.matches("jdbc:\\w+://[^/?@]*([/?].*)?")) {
-      // Not as an option, which each driver decodes in its own way.
-      return url.replaceFirst("://", "://" + encode(username) + "@");
-    } else if (url.matches("(?i)(file|kubernetes|s3|gs|az):.*")) {
+  /** With ShedLock's own table, such applications did not share their locks. */
+  private static void warnOfSharedLocks(JdbcUrl url, @Nullable String poolSchema) {
+    String schema = poolSchema == null ? url.option("currentSchema").orElse("") : poolSchema;
+    if (url.isPostgres()
+        && !schema.matches("(public)?")
+        && System.getenv("LEASEHOLD_SCHEMA") == null
+        && Stream.of("prefix", "leasehold_schema", "schema")
+            .allMatch(it -> url.option(it).isEmpty())) {
+      StartupCheck.LOG.warn(
+          "currentSchema {} does not apply to locks, so applications in this database skip each"
+              + " other's tasks of the same name; set leasehold.prefix, to an empty string if these"
+              + " are the locks that you want",
+          schema);
+    }
+  }
+
+  private static String complete(String url, String username) {
+    JdbcUrl jdbc = JdbcUrl.of(url).orElse(null);
+    if (jdbc != null) {
+      // MySQL's and MariaDB's drivers verify with the JVM's trust store.
+      if (!jdbc.isPostgres() && hasOwnTrustStore()) {
+        jdbc = jdbc.withProperties(Map.of("fallbackToSystemTrustStore", false));
+      }
+      return (username.isEmpty() ? jdbc : jdbc.withUser(username)).text();
+    } else if (username.isEmpty() || url.matches("(?i)(file|kubernetes|s3|gs|az):.*")) {
       return url;
     }
     return url + (url.contains("?") ? "&" : "?") + "user=" + encode(username);
@@ -88,11 +125,8 @@ record StoreAddress(String url, @Nullable String username, @Nullable Callable<St
   /**
    * The native client cannot read the JVM's trust store, which may have fewer roots than its own.
    */
-  static void requireDefaultTrustStore(String hint) {
-    if (System.getProperty("javax.net.ssl.trustStore") != null) {
-      throw new InvalidArgumentException(
-          "the lock store cannot use the trust store in javax.net.ssl.trustStore", hint);
-    }
+  static boolean hasOwnTrustStore() {
+    return System.getProperty("javax.net.ssl.trustStore") != null;
   }
 
   /** Spring Boot's connection details, whose types are in other packages in versions 3 and 4. */
@@ -123,7 +157,7 @@ record StoreAddress(String url, @Nullable String username, @Nullable Callable<St
     StoreAddress at(String url) {
       Callable<String> password = () -> text("getPassword");
       return new StoreAddress(
-          url, text("getUsername"), text("getPassword").isEmpty() ? null : password);
+          url, text("getUsername"), text("getPassword").isEmpty() ? null : password, null);
     }
   }
 }
