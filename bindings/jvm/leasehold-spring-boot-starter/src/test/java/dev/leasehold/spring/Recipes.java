@@ -20,6 +20,7 @@ import org.springframework.integration.leader.event.OnGrantedEvent;
 import org.springframework.integration.support.leader.LockRegistryLeaderInitiator;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.scheduling.annotation.Scheduled;
+import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.support.TransactionTemplate;
 
 /** The samples of {@code docs/recipes-java.md}. A test compares them with the page. */
@@ -34,6 +35,13 @@ final class Recipes {
   }
 
   static class Accounts extends Beans {
+    @WithLock(names = {"accounts/#{#from}", "accounts/#{#to}"})
+    @Transactional
+    public void transfer(long from, long to, long amount) {
+      jdbc.update("UPDATE accounts SET balance = balance - ? WHERE id = ?", amount, from);
+      jdbc.update("UPDATE accounts SET balance = balance + ? WHERE id = ?", amount, to);
+    }
+
     public void deposit(long id, long amount) throws InterruptedException {
       fenced.executeWithoutResult(
           locks.lock("accounts/" + id),

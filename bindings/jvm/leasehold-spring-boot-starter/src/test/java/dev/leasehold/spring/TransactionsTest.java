@@ -53,7 +53,7 @@ class TransactionsTest {
     String page = Files.readString(Path.of("../../../docs/recipes-java.md"));
     var samples = Pattern.compile("```java\n(.*?)```", Pattern.DOTALL).matcher(page).results();
     assertThat(samples.map(it -> it.group(1)))
-        .hasSize(6)
+        .hasSize(7)
         .allSatisfy(it -> assertThat(tested + bank).containsIgnoringWhitespaces(it));
   }
 
@@ -70,6 +70,16 @@ class TransactionsTest {
     }
     threads.shutdown();
     assertThat(balance()).isEqualTo(20);
+  }
+
+  @Test
+  void aTransferClaimsBothAccounts() {
+    jdbc.update("INSERT INTO accounts VALUES (9, 5)");
+    accounts.transfer(9, 7, 3);
+    assertThat(jdbc.queryForList("SELECT balance FROM accounts ORDER BY id", Long.class))
+        .containsExactly(3L, 2L);
+    assertThat(jdbc.queryForList("SELECT resource FROM fences", String.class))
+        .containsOnly("accounts/7", "accounts/9");
   }
 
   @Test
