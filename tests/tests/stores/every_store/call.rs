@@ -125,7 +125,8 @@ impl Item {
 
     pub(super) fn names(&self) -> Vec<Name> {
         let name = self.lease.name.clone();
-        let free = (self.call == TakeAll).then(|| Name::new(format!("+{name}")).unwrap());
+        // The hash tag puts both into one slot of a Redis cluster.
+        let free = (self.call == TakeAll).then(|| Name::new(format!("+{{lock:{name}}}")).unwrap());
         free.into_iter().chain([name]).collect()
     }
 
