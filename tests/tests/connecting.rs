@@ -83,13 +83,8 @@ async fn lock_past_a_silent_address(kind: Kind) {
     });
     let hosts = tempfile::NamedTempFile::new().expect("a file");
     fs::write(&hosts, "127.0.0.1 localhost\n127.0.0.2 localhost\n").expect("written");
-    let output = tokio::process::Command::new(servers::require("unshare"))
-        .args([
-            "-Urm",
-            "sh",
-            "-c",
-            "mount --bind \"$0\" /etc/hosts && exec \"$@\"",
-        ])
+    let output = tokio::process::Command::from(leasehold_testkit::platform::unshare("--mount"))
+        .args(["sh", "-c", "mount --bind \"$0\" /etc/hosts && exec \"$@\""])
         .arg(hosts.path())
         .arg(env::current_exe().expect("this test"))
         .args([

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { cli, exec, redis, testOn, unixOnly, until } from './support.mjs'
 
@@ -62,9 +63,13 @@ test('Ctrl-C terminates a run, unless the program handles it', unixOnly, async (
   assert.deepEqual(await interrupted('b', handled), [undefined, 'succeeded'])
 })
 
-const linuxOnly = { skip: process.platform !== 'linux' }
+const user = process.getuid?.() === 0 ? [] : ['--user', '--map-root-user']
+const unshare = [...user, '--pid', '--fork', '--kill-child']
+const namespaces = {
+  skip: spawnSync('unshare', [...unshare, 'true']).status !== 0 && 'it needs a PID namespace',
+}
 
-test('process 1 survives Ctrl-C, so its run keeps the lock', linuxOnly, async (locks, script) => {
+test('process 1 survives Ctrl-C, so its run keeps the lock', namespaces, async (locks, script) => {
   const code = script(`await locks.oncePer('job', '1h', { record: true }).run(async (guard) => {
     // Signals are handled in their order.
     const handled = events.once(process, 'SIGUSR2')
@@ -73,8 +78,7 @@ test('process 1 survives Ctrl-C, so its run keeps the lock', linuxOnly, async (l
     await handled
     console.log(process.pid, guard.held)
   })`)
-  const user = process.getuid() === 0 ? [] : ['--user', '--map-root-user']
-  const init = [...user, '--pid', '--fork', '--kill-child', process.execPath, '-e', code]
+  const init = [...unshare, process.execPath, '-e', code]
   assert.match((await exec('unshare', init)).stdout, /^1 true/)
   assert.equal((await locks.jobs())[0].lastRun.outcome, 'succeeded')
 })

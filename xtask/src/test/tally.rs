@@ -33,7 +33,7 @@ impl Tally {
         self.skipped += self.filtered;
     }
 
-    /// Counts the tests that stopped for lack of a server or of Linux as skipped, and returns
+    /// Counts the tests that stopped for lack of a server, Linux, root or namespaces as skipped, and returns
     /// `output` without their reports.
     pub(super) fn skip_missing(&mut self, output: &str, missing: &Missing) -> String {
         const REPORT: &str = "\n---- ";
@@ -41,7 +41,7 @@ impl Tally {
         let mut kept: Vec<&str> = reports.next().into_iter().collect();
         for report in reports {
             let lacks_server = missing.explains(report);
-            if self.failed > 0 && (lacks_server || report.contains("this test needs Linux")) {
+            if self.failed > 0 && (lacks_server || report.contains("this test needs ")) {
                 self.failed -= 1;
                 self.skipped += 1;
                 self.without_server += u64::from(lacks_server);

@@ -1,6 +1,6 @@
 //! `doctor`: faults that are planted, each found with its mend; good stores have no complaint.
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use leasehold_testkit::{
     platform::IS_POSIX,
@@ -209,22 +209,17 @@ fn a_store_that_is_away_is_a_finding() {
     );
 }
 
-/// Where the system lets us mount a disk.
 #[test]
 fn a_disk_that_is_nearly_full_and_one_that_cannot_be_written_are_found() {
     let store = Store::new();
     let on_disk = |options: &str| {
-        let mut command = Command::new("unshare");
+        let mut command = leasehold_testkit::platform::unshare("--mount");
         let mount = "mount -t tmpfs -o \"$1\" none \"$2\" && shift 2 && exec \"$@\"";
-        command.args(["-m", "sh", "-c", mount, "sh", options]);
+        command.args(["sh", "-c", mount, "sh", options]);
         command.arg(store.path()).env("LEASEHOLD_URL", store.url());
         command.stdin(Stdio::null());
         command
     };
-    let can_mount = on_disk("ro").arg("true").status();
-    if !can_mount.is_ok_and(|it| it.success()) {
-        return;
-    }
     let found = |options: &str| {
         let mut doctor = on_disk(options);
         doctor.arg(env!("CARGO_BIN_EXE_leasehold"));

@@ -17,11 +17,11 @@ use std::{
 
 use leasehold_testkit::{
     deployments::{Kind, Servers},
-    platform::{require_linux, without_proc},
+    platform::{unshare, without_proc},
 };
 use nix::{
     sys::signal::{Signal, kill},
-    unistd::{Pid, geteuid},
+    unistd::Pid,
 };
 use serde_json::Value;
 use tempfile::TempDir;
@@ -109,12 +109,8 @@ impl Store {
 
     /// `program` as process 1 of a PID namespace; `/proc` stays that of the one around it.
     pub(crate) fn in_pid_namespace(&self, program: &str) -> Command {
-        require_linux();
-        let mut command = Command::new("unshare");
-        if !geteuid().is_root() {
-            command.args(["--user", "--map-root-user"]);
-        }
-        command.args(["--pid", "--fork", program]);
+        let mut command = unshare("--pid --fork");
+        command.arg(program);
         command.env("LEASEHOLD_URL", self.url());
         command
     }

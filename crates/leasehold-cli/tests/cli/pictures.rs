@@ -1,6 +1,6 @@
 //! The page in a real browser, and pictures of page and terminal for the documents, from real runs.
 
-use std::{fs, path::PathBuf, process::Command};
+use std::{fs, path::PathBuf};
 
 use leasehold_testkit::servers::{Data, RedisServer};
 use nix::sys::signal::Signal;
@@ -23,10 +23,9 @@ pub(crate) fn pictures() -> PathBuf {
 
 /// Runs a command under the lock `name` on a machine that is called `host`.
 fn run(store: &Store, host: &str, name: &str, label: &str) -> Running {
-    leasehold_testkit::platform::require_linux();
-    let mut command = Command::new("unshare");
+    let mut command = leasehold_testkit::platform::unshare("--uts");
     let script = "hostname \"$0\" && exec \"$@\"";
-    command.args(["--uts", "sh", "-c", script, host]);
+    command.args(["sh", "-c", script, host]);
     command.arg(env!("CARGO_BIN_EXE_leasehold"));
     command.env("LEASEHOLD_URL", store.url());
     command.args(["run", name, "--ttl", "6s", "--label", label]);

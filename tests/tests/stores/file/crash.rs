@@ -126,21 +126,18 @@ fn a_file_that_cannot_grow_loses_nothing_that_was_answered() {
 }
 
 /// Thousands of locks are taken and released on a disk without a free byte, and by somebody who
-/// comes only then. Where the system lets us mount a small disk.
+/// comes only then.
 #[test]
 fn a_disk_that_is_full_ends_nothing_while_the_store_is_young() {
     let home = tempdir().unwrap();
     let url = file_url(home.path());
     let start = |program: &str, arguments: &[&str]| {
-        let mut command = Command::new("unshare");
+        let mut command = leasehold_testkit::platform::unshare("--mount");
         let mount = "mount -t tmpfs -o size=16m none \"$1\" && shift && exec \"$@\"";
-        command.args(["-m", "sh", "-c", mount, "sh"]);
+        command.args(["sh", "-c", mount, "sh"]);
         command.arg(home.path()).arg(program).args(arguments);
         command
     };
-    if !start("true", &[]).status().is_ok_and(|it| it.success()) {
-        return;
-    }
     // By then the log has been filled and begun anew, also on a slow machine.
     let hammer = [&url, "hammer", "1", "3000", "50"];
     let mut busy = Holder::spawn(&mut start(PROGRAM, &hammer));

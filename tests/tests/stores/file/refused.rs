@@ -10,6 +10,7 @@ use std::{
 };
 
 use leasehold::{Client, Error, ErrorKind};
+use leasehold_testkit::platform::unshare;
 use leasehold_tests::holder::{Holder, file_url};
 use nix::unistd::Uid;
 use tempfile::tempdir;
@@ -154,15 +155,12 @@ fn a_file_that_is_mounted_without_its_directory_is_refused() {
     }
     Holder::start(PROGRAM, &[&file_url(&outside), "try", "x"]).expect("granted");
     let start = |script| {
-        let mut command = Command::new("unshare");
-        command.args(["-m", "sh", "-c", script, PROGRAM]);
+        let mut command = unshare("--mount");
+        command.args(["sh", "-c", script, PROGRAM]);
         command.args([&outside, &inside].map(|it| it.join("locks.db")));
         command
     };
     let mount = "mount --bind \"$1\" \"$2\"";
-    if !start(mount).status().is_ok_and(|status| status.success()) {
-        return;
-    }
     let script = format!("{mount} && exec \"$0\" \"file:$2\" try x");
     let said = Holder::spawn(&mut start(&script)).expect("error");
     assert!(said.starts_with("Invalid|"), "{said}");
@@ -170,20 +168,12 @@ fn a_file_that_is_mounted_without_its_directory_is_refused() {
     assert_eq!(fs::read_dir(&inside).unwrap().count(), 1);
 }
 
-/// Where the system lets us make a time namespace.
 #[test]
 fn a_time_namespace_with_another_boot_time_is_refused() {
     let home = tempdir().unwrap();
     let url = file_url(home.path());
-    let unshare = ["-T", "--boottime", "1000", PROGRAM, &url, "try", "x"];
-    let allowed = Command::new("unshare")
-        .args(&unshare[..3])
-        .arg("true")
-        .status();
-    if !allowed.is_ok_and(|status| status.success()) {
-        return;
-    }
-    let said = Holder::start("unshare", &unshare).expect("error");
+    let mut command = unshare("--time --boottime 1000");
+    let said = Holder::spawn(command.args([PROGRAM, &url, "try", "x"])).expect("error");
     assert!(said.starts_with("Invalid|"), "{said}");
     assert!(said.contains("time namespace"), "{said}");
     assert_eq!(fs::read_dir(home.path()).unwrap().count(), 0);

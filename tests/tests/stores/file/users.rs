@@ -9,7 +9,6 @@ use std::{
 
 use leasehold_testkit::platform::{IS_POSIX, require_linux};
 use leasehold_tests::holder::{Holder, file_url};
-use nix::unistd::Uid;
 use tempfile::{TempDir, tempdir};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_holder");
@@ -19,15 +18,13 @@ const BOB: u32 = 50_002;
 const TEAM: u32 = 50_010;
 
 /// A directory that everybody finds, with the program in it.
-fn home() -> Option<TempDir> {
-    if !Uid::effective().is_root() {
-        return None;
-    }
+fn home() -> TempDir {
+    leasehold_testkit::platform::require_root();
     require_linux();
     let home = tempdir().unwrap();
     set_mode(home.path(), 0o755);
     fs::copy(PROGRAM, home.path().join("holder")).unwrap();
-    Some(home)
+    home
 }
 
 fn set_mode(path: &Path, mode: u32) {
@@ -53,7 +50,7 @@ fn files(store: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn who_cannot_write_the_store_cannot_even_lock_its_files() {
-    let Some(home) = home() else { return };
+    let home = home();
     let store = home.path().join("store");
     fs::create_dir(&store).unwrap();
     let holder = Holder::start(PROGRAM, &[&file_url(&store), "hold", "x", "60000"]);
@@ -69,7 +66,7 @@ fn who_cannot_write_the_store_cannot_even_lock_its_files() {
 
 #[test]
 fn users_of_the_directory_s_group_share_a_store_whatever_their_masks_are() {
-    let Some(home) = home() else { return };
+    let home = home();
     let program = home.path().join("holder");
     for (number, (mode, mask)) in [(0o2775, "002"), (0o2770, "022"), (0o775, "077")]
         .into_iter()
@@ -107,7 +104,7 @@ fn users_of_the_directory_s_group_share_a_store_whatever_their_masks_are() {
 
 #[test]
 fn root_gives_its_files_to_the_directory_s_owner() {
-    let Some(home) = home() else { return };
+    let home = home();
     let store = home.path().join("store");
     fs::create_dir(&store).unwrap();
     chown(&store, Some(ALICE), Some(ALICE)).unwrap();
@@ -120,7 +117,7 @@ fn root_gives_its_files_to_the_directory_s_owner() {
 
 #[test]
 fn an_open_store_is_closed_to_others_by_its_owner() {
-    let Some(home) = home() else { return };
+    let home = home();
     let store = home.path().join("store");
     fs::create_dir(&store).unwrap();
     let open = || Holder::start(PROGRAM, &[&file_url(&store), "try", "x"]).expect("granted");
@@ -137,7 +134,7 @@ fn an_open_store_is_closed_to_others_by_its_owner() {
 
 #[test]
 fn what_root_creates_in_a_user_s_home_belongs_to_the_user() {
-    let Some(home) = home() else { return };
+    let home = home();
     let alice = home.path().join("alice");
     fs::create_dir(&alice).unwrap();
     chown(&alice, Some(ALICE), Some(ALICE)).unwrap();

@@ -3,7 +3,6 @@
 use std::{
     fs,
     path::Path,
-    process::Command,
     sync::atomic::{AtomicBool, Ordering},
     thread::sleep,
     time::Duration,
@@ -62,22 +61,18 @@ pub(super) async fn until_copied(primary: &RedisServer) {
     until(async || primary.cli(&["INFO", "replication"]), copied).await;
 }
 
-/// As with managed servers: a replica at another address gets the name of its primary. Where the
-/// system lets us say what names mean.
+/// As with managed servers: a replica at another address gets the name of its primary.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn b20_a_lock_follows_the_name_of_its_server() {
     let names = NamedTempFile::new().unwrap();
     let leads_to = |address| fs::write(names.path(), format!("{address} locks.test\n")).unwrap();
     let start = |words: &[&str]| {
-        let mut command = Command::new("unshare");
-        command.args(["--user", "--map-root-user", "--mount", "sh", "-c"]);
+        let mut command = leasehold_testkit::platform::unshare("--mount");
+        command.args(["sh", "-c"]);
         command.arg("mount --bind \"$0\" /etc/hosts && exec \"$@\"");
         command.arg(names.path()).args(words);
         command
     };
-    if !start(&["true"]).status().is_ok_and(|it| it.success()) {
-        return;
-    }
     let at_once = ["--repl-diskless-sync-delay", "0"];
     let (mut old, new) = (RedisServer::start_with(&at_once), RedisServer::start());
     let (port, elsewhere) = (old.address().port(), new.address());

@@ -18,8 +18,8 @@ fn start_daemon(store: &Store, host: &str) -> Running {
     let boot = "set -e; r=/proc/sys/kernel/random; cat $r/uuid > $0.id; mount --bind $0.id $r/boot_id
         for it in /run /etc/cron.d /var/spool/cron/crontabs; do mount -t tmpfs -o mode=755 none $it; done
         mount --bind crontab /etc/crontab; hostname $0; exec \"$@\"";
-    let mut command = Command::new(require("unshare"));
-    command.args(["--mount", "--uts", "sh", "-c", boot, host]);
+    let mut command = platform::unshare("--mount --uts");
+    command.args(["sh", "-c", boot, host]);
     Running::start(
         command
             .arg(require("cron"))
@@ -31,10 +31,7 @@ fn start_daemon(store: &Store, host: &str) -> Running {
 #[test]
 #[ignore = "deep: takes four minutes, and needs root"]
 fn three_cron_daemons_run_each_minute_once_on_every_store() {
-    platform::require_linux();
-    if !nix::unistd::geteuid().is_root() {
-        return eprintln!("skipped: the cron daemon needs root");
-    }
+    platform::require_root();
     // The file store serves one machine.
     let kinds = Kind::with("jobs").filter(|it| it.has("network"));
     let stores = Vec::from_iter(kinds.map(Store::on));

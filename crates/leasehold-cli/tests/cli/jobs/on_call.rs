@@ -1,7 +1,6 @@
 //! Three hosts share a crontab. After each event, `jobs`, the page and the alerts must agree.
 
 use std::{
-    process::Command,
     thread,
     time::{Duration, Instant},
 };
@@ -188,17 +187,8 @@ impl Scenario {
 fn run_on(store: &Store, host: &str, line: &str, script: &str) -> Running {
     let boot = "r=/proc/sys/kernel/random; cat $r/uuid > $$.id; \
                 mount --bind $$.id $r/boot_id && hostname \"$0\" && exec \"$@\"";
-    let mut command = Command::new("unshare");
-    command.args([
-        "--user",
-        "--map-root-user",
-        "--mount",
-        "--uts",
-        "sh",
-        "-c",
-        boot,
-        host,
-    ]);
+    let mut command = leasehold_testkit::platform::unshare("--mount --uts");
+    command.args(["sh", "-c", boot, host]);
     command
         .arg(env!("CARGO_BIN_EXE_leasehold"))
         .args(line.split_whitespace());

@@ -3,7 +3,6 @@
 use std::{
     fs,
     os::unix::fs::PermissionsExt,
-    process::Command,
     thread,
     time::{Duration, Instant},
 };
@@ -18,11 +17,10 @@ fn start(store: &Store, arguments: &str) -> Running {
     if store.url().starts_with("file:") {
         return store.start(arguments.split(' '));
     }
-    leasehold_testkit::platform::require_linux();
     let script = "r=/proc/sys/kernel/random; cat $r/uuid > $$.id; \
                   mount --bind $$.id $r/boot_id && exec \"$0\" \"$@\"";
-    let mut command = Command::new("unshare");
-    command.args(["--user", "--map-root-user", "--mount", "sh", "-c", script]);
+    let mut command = leasehold_testkit::platform::unshare("--mount");
+    command.args(["sh", "-c", script]);
     command
         .arg(env!("CARGO_BIN_EXE_leasehold"))
         .args(arguments.split(' '));

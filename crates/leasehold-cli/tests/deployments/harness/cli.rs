@@ -8,8 +8,6 @@ use std::{
     thread::sleep,
 };
 
-use leasehold_testkit::servers::require;
-use nix::unistd::geteuid;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -151,12 +149,9 @@ pub(crate) fn on_new_machine(url: &str) -> (Command, TempDir) {
         Some(path) => fs::canonicalize(path).expect("LEASEHOLD_CLI names a file"),
         None => env!("CARGO_BIN_EXE_leasehold").into(),
     };
-    let mut command = Command::new(require("unshare"));
-    if !geteuid().is_root() {
-        command.args(["--user", "--map-root-user"]);
-    }
+    let mut command = leasehold_testkit::platform::unshare("--mount --uts");
     command
-        .args(["--mount", "--uts", "sh", "-c", BOOT])
+        .args(["sh", "-c", BOOT])
         .arg(format!("machine-{machine}"))
         .arg(program)
         .env_clear()
