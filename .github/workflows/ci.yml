@@ -8,13 +8,17 @@ on:
 permissions:
   contents: read
 
+env:
+  # The oldest Rust that Leasehold supports. Only the nightly workflow tries the newest.
+  RUSTUP_TOOLCHAIN: 1.95.0
+
 jobs:
   test:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 60
     container:
       # The tested server versions are Debian 12's. Some tests create PID, mount and time namespaces.
-      image: rust:1-bookworm
+      image: rust:1.95.0-bookworm
       options: --init --privileged
     steps:
       - uses: actions/checkout@v4
@@ -23,8 +27,10 @@ jobs:
           node-version: 20
       - uses: mamba-org/setup-micromamba@v2
         with:
+          micromamba-version: 2.9.0-0
           init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: rustup component add clippy rustfmt
       - run: rustc --version > .git/rustc-version
       # Dependencies are over half of the build.
       - uses: actions/cache@v4

@@ -8,17 +8,37 @@ on:
 permissions:
   contents: read
 
+env:
+  # The oldest Rust that Leasehold supports. Only the job `newest` tries the newest.
+  RUSTUP_TOOLCHAIN: 1.95.0
+
 jobs:
   plan:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     outputs:
       tasks: ${{ steps.list.outputs.tasks }}
     steps:
       - uses: actions/checkout@v4
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - id: list
         run: |
           cargo xtask test --deep --list > parts
           echo "tasks=$(jq -Rnc '["ci", "breaks", "test --deep --part " + inputs]' parts)" >> "$GITHUB_OUTPUT"
+
+  # What changes without a commit: the compiler's lints, and the advisories for dependencies.
+  newest:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    env:
+      RUSTUP_TOOLCHAIN: stable
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install stable --component clippy
+      - run: cargo install --locked cargo-deny && cargo deny check advisories
+      - if: ${{ !cancelled() }}
+        run: cargo clippy --workspace --all-targets --all-features -- -D warnings
+      - if: ${{ !cancelled() }}
+        run: cargo xtask test --quick
 
   check:
     needs: plan
@@ -27,11 +47,11 @@ jobs:
       fail-fast: false
       matrix:
         task: ${{ fromJSON(needs.plan.outputs.tasks) }}
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 300
     container:
       # The tested server versions are Debian 12's. Some tests create PID, mount and time namespaces.
-      image: rust:1-bookworm
+      image: rust:1.95.0-bookworm
       options: --init --privileged
     steps:
       - uses: actions/checkout@v4
@@ -43,10 +63,14 @@ jobs:
           node-version: 20
       - uses: mamba-org/setup-micromamba@v2
         with:
+          micromamba-version: 2.9.0-0
           init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - if: matrix.task == 'ci'
-        run: cargo install --locked cargo-deny cargo-semver-checks && cargo install --locked cargo-about --features cli
+        run: |
+          rustup component add clippy rustfmt
+          cargo install --locked cargo-deny@0.19.0 cargo-semver-checks@0.51.0
+          cargo install --locked cargo-about@0.9.3 --features cli
       # The deep tier builds etcd, and runs other languages' lock libraries against ours.
       - if: matrix.task != 'ci'
         uses: actions/setup-go@v5

@@ -3,17 +3,22 @@ name: Release
 on:
   push:
     tags: ["v*"]
-  # Builds everything and publishes nothing.
+  # Builds and assembles everything, and uploads no release.
   workflow_dispatch:
 
 permissions:
   contents: read
+
+env:
+  # The oldest Rust that Leasehold supports. Only the nightly workflow tries the newest.
+  RUSTUP_TOOLCHAIN: 1.95.0
 
 jobs:
   check:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v4
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - if: github.ref_type == 'tag'
         run: cargo xtask release --check "$GITHUB_REF_NAME"
 
@@ -44,9 +49,9 @@ jobs:
           path: target/packages/${{ matrix.target }}/
           if-no-files-found: error
 
-  publish:
-    # A target that has failed withholds only its own files.
-    if: ${{ !cancelled() && github.ref_type == 'tag' && needs.check.result == 'success' }}
+  assemble:
+    # A target that has failed withholds only its own files. The upload insists on x86-64 Linux.
+    if: ${{ !cancelled() && needs.check.result == 'success' }}
     needs: [check, dist]
     runs-on: ubuntu-24.04
     permissions:
@@ -57,6 +62,14 @@ jobs:
       - uses: actions/download-artifact@v4
         with:
           path: target/packages
-      - run: cargo xtask release "$GITHUB_REF_NAME"
+          pattern: "*-*"
+      - run: cargo xtask release
+      - uses: actions/upload-artifact@v4
+        with:
+          name: assets
+          path: target/assets/
+          overwrite: true
+      - if: github.ref_type == 'tag'
+        run: cargo xtask release --upload "$GITHUB_REF_NAME"
         env:
           GH_TOKEN: ${{ github.token }}

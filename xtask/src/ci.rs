@@ -145,6 +145,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_workflows_are_pinned_to_the_oldest_supported_rust() {
+        let version = format!("{}.0", env!("CARGO_PKG_RUST_VERSION"));
+        for name in ["ci", "nightly", "release"] {
+            let path = root().join(format!(".github/workflows/{name}.yml"));
+            let text = fs::read_to_string(path).unwrap();
+            assert!(
+                text.contains(&format!("\n  RUSTUP_TOOLCHAIN: {version}\n")),
+                "{name}"
+            );
+            let mut images = text.lines().filter(|it| it.contains("image: rust:"));
+            assert!(images.all(|it| it.contains(&version)), "{name}");
+            assert!(!text.contains("-latest"), "{name}");
+        }
+    }
+
+    #[test]
     fn features_are_read_from_the_manifest() {
         let manifest = "[package]\nname = \"a\"\n\n[features]\ndefault = [\"b\"]\n## Words = two.\n\
                         b = []\nc = [\"b\"]\n\n[dependencies]\nd = \"1\"\n";

@@ -21,7 +21,8 @@
 //! | `java [install\|lint]` | builds the Java package in place, installs it for Maven, or checks it |
 //! | `dist [cli] [python] [node] [java]` | the packages of this machine, in `target/packages` |
 //! | `dist --target TARGET [--test]` | the same for a given platform: see `docs/platforms.md` |
-//! | `release [--check] TAG` | drafts a GitHub release from `target/packages`, or only checks the settings |
+//! | `release` | assembles a release in `target/assets`, from `target/packages` |
+//! | `release --check\|--upload TAG` | checks the settings, or also drafts a GitHub release with those files |
 //! | `notices` | rewrites `THIRD-PARTY-NOTICES.txt` |
 //! | `gen [--check]` | rewrites, or checks, what documents say about the code |
 //!
@@ -87,7 +88,8 @@ fn main() -> ExitCode {
         ["dist", ref rest @ ..] => dist::run(rest),
         ["notices"] => licences::write_notices(false),
         ["release", "--check", tag] => dist::check_release(tag),
-        ["release", tag] => dist::release(tag),
+        ["release", "--upload", tag] => dist::upload(tag),
+        ["release"] => dist::assemble(),
         ["bench", ref rest @ ..] => bench::run(rest),
         ["gen"] => generate::run(false),
         ["gen", "--check"] => generate::run(true),
@@ -137,6 +139,6 @@ usage: cargo xtask test [--slow|--deep] [--posix] [--skip=TEXT] [STORE|cli|pytho
        cargo xtask java [install|lint]
        cargo xtask dist [cli] [python] [node] [java]
        cargo xtask dist --target TARGET... [--url URL] [--test]
-       cargo xtask release [--check] TAG
+       cargo xtask release [--check|--upload TAG]
        cargo xtask notices
        cargo xtask gen [--check]";

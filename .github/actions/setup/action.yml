@@ -1,5 +1,5 @@
 name: Set up a native runner
-description: Installs Python, Node.js, Java, micromamba and Redis, which xtask needs.
+description: Installs Rust, Python, Node.js, Java, micromamba and Redis, which xtask needs.
 
 outputs:
   store:
@@ -9,6 +9,8 @@ outputs:
 runs:
   using: composite
   steps:
+    - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      shell: bash
     - uses: actions/setup-python@v5
       with:
         python-version: "3.11"
@@ -22,6 +24,7 @@ runs:
     - if: runner.os != 'Windows'
       uses: mamba-org/setup-micromamba@v2
       with:
+        micromamba-version: 2.9.0-0
         init-shell: none
     - if: runner.os == 'Linux'
       run: sudo apt-get update && sudo apt-get install -y redis-server

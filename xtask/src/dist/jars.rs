@@ -115,7 +115,14 @@ pub(super) fn lay_out(jars: &[PathBuf], repository: &Path) -> Result<()> {
         let classified = jars.iter().filter(|_| module == MODULES[0]);
         let folder = repository.join(format!("dev/leasehold/{module}/{VERSION}"));
         for file in built.iter().chain(classified) {
-            copy(file, &folder.join(file.file_name().context("no name")?))?;
+            let (built, file) = (file, folder.join(file.file_name().context("no name")?));
+            copy(built, &file)?;
+            // Maven 4 and Maven Central refuse a file without them.
+            for algorithm in ["md5", "sha1"] {
+                let line = read(Command::new(format!("{algorithm}sum")).arg(&file))?;
+                let sum = line.split(' ').next().unwrap_or_default();
+                fs::write(file.with_added_extension(algorithm), sum)?;
+            }
         }
     }
     Ok(())

@@ -18,7 +18,7 @@ use self::{
     target::{System, Target},
 };
 pub(crate) use self::{
-    release::{check_release, release},
+    release::{assemble, check_release, upload},
     target::{node_platforms, triples},
     tools::zigbuild,
 };

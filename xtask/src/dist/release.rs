@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, process::Command};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 use super::{
     VERSION, folder, jars,
@@ -13,7 +13,11 @@ use crate::{
     workspace::{read, repository, root, run},
 };
 
+const ASSETS: &str = "target/assets";
 const CHECKSUMS: &str = "SHA256SUMS";
+
+/// A release is permanent, and most users need one of these.
+const REQUIRED: [&str; 2] = ["x86_64-unknown-linux-gnu", "x86_64-unknown-linux-musl"];
 
 /// Fails on what would otherwise be noticed only after the builds.
 pub(crate) fn check_release(tag: &str) -> Result<()> {
@@ -29,19 +33,32 @@ pub(crate) fn check_release(tag: &str) -> Result<()> {
         bindings::pypi_name()? != "leasehold",
         "set `pypi-name` in Cargo.toml: on PyPI, `leasehold` belongs to an unrelated project"
     );
+    let text = |path: &str| fs::read_to_string(root().join(path));
+    check_texts(&text("packaging/control")?, &text("CHANGELOG.md")?)
+}
+
+fn check_texts(control: &str, changelog: &str) -> Result<()> {
+    ensure!(
+        !control.contains("@localhost>"),
+        "put a real address into `Maintainer` in packaging/control"
+    );
+    let heading = changelog.lines().find(|it| it.starts_with("## "));
+    let date = heading.and_then(|it| it.strip_prefix(&format!("## {VERSION} (")));
+    ensure!(
+        date.is_some_and(|it| it.starts_with(|it: char| it.is_ascii_digit())),
+        "begin CHANGELOG.md with the heading `## {VERSION} (YYYY-MM-DD)`"
+    );
     Ok(())
 }
 
-/// Collects the packages of the targets that were built in `target/assets`, and uploads them.
-pub(crate) fn release(tag: &str) -> Result<()> {
-    check_release(tag)?;
-    let (built, missing): (Vec<_>, Vec<_>) =
-        target::released().partition(|it| folder(*it).exists());
+/// Collects the packages of the targets that were built in `target/assets`.
+pub(crate) fn assemble() -> Result<()> {
+    let built = Vec::from_iter(target::released().filter(|it| folder(*it).exists()));
     ensure!(
         !built.is_empty(),
         "there are no packages: run `cargo xtask dist --target TARGET` first"
     );
-    let assets = emptied(root().join("target/assets"))?;
+    let assets = emptied(root().join(ASSETS))?;
     // Every target has an sdist. That of Linux comes last, because Windows loses links and modes.
     for &target in built.iter().rev() {
         for name in files(&folder(target))? {
@@ -52,16 +69,38 @@ pub(crate) fn release(tag: &str) -> Result<()> {
     add_maven(&built, &assets)?;
     let names = files(&assets)?;
     let checksums = read(Command::new("sha256sum").current_dir(&assets).args(&names))?;
-    fs::write(assets.join(CHECKSUMS), checksums)?;
+    print!("{}:\n{checksums}", assets.display());
+    Ok(fs::write(assets.join(CHECKSUMS), checksums)?)
+}
 
-    let mut notes = "See CHANGELOG.md for the changes.".to_owned();
-    for target in missing {
-        notes += &format!("\n\nThere are no files for {}.", target.triple);
-    }
+/// Drafts the release of `tag` with what [`assemble`] has collected.
+pub(crate) fn upload(tag: &str) -> Result<()> {
+    check_release(tag)?;
+    let assets = root().join(ASSETS);
+    let names = files(&assets).context("run `cargo xtask release` first")?;
+    let notes = notes(&names)?;
     let mut gh = Command::new("gh");
     gh.args(["release", "create", tag, "--draft", "--verify-tag"]);
     gh.args(["--title", tag, "--notes", &notes]);
-    run(gh.current_dir(assets).args(names).arg(CHECKSUMS))
+    run(gh.current_dir(assets).args(names))
+}
+
+/// The text of a release with the files `names`. It fails if those must not be released.
+fn notes(names: &[String]) -> Result<String> {
+    ensure!(
+        names.iter().any(|it| it == CHECKSUMS),
+        "the files are incomplete: run `cargo xtask release` again"
+    );
+    let mut notes = "See CHANGELOG.md for the changes.".to_owned();
+    let tarball = |it: &Target| format!("leasehold-{}.tgz", it.node_platform());
+    for Target { triple, .. } in target::released().filter(|it| !names.contains(&tarball(it))) {
+        ensure!(
+            !REQUIRED.contains(&triple),
+            "a release needs the files for {triple}: repair that build, and run the workflow again"
+        );
+        notes += &format!("\n\nThere are no files for {triple}.");
+    }
+    Ok(notes)
 }
 
 /// Bundles the packages for a registry. The main one names only platforms that exist, because
@@ -133,8 +172,28 @@ mod tests {
 
     #[test]
     fn a_tag_of_another_version_is_refused() {
-        let error = release("v0.0.0").unwrap_err().to_string();
+        let error = upload("v0.0.0").unwrap_err().to_string();
         assert!(error.contains("Cargo.toml has the version"), "{error}");
+    }
+
+    #[test]
+    fn the_placeholder_address_and_an_undated_changelog_are_refused() {
+        let (dated, address) = (format!("# A\n## {VERSION} (2027-01-04)"), "<a@example.com>");
+        assert!(check_texts(address, &dated).is_ok());
+        assert!(check_texts("<leasehold@localhost>", &dated).is_err());
+        assert!(check_texts(address, &format!("## {VERSION} (unreleased)")).is_err());
+        assert!(check_texts(address, "## 0.0.1 (2027-01-04)").is_err());
+    }
+
+    #[test]
+    fn an_upload_needs_both_targets_for_x86_64_linux() {
+        let [glibc, musl] = ["leasehold-linux-x64.tgz", "leasehold-linux-x64-musl.tgz"];
+        let with = |names: &[&str]| notes(&Vec::from_iter(names.iter().map(|it| (*it).into())));
+        let text = with(&[glibc, musl, CHECKSUMS]).unwrap();
+        assert!(text.contains("no files for aarch64-apple-darwin"), "{text}");
+        for names in [[glibc, CHECKSUMS], [musl, CHECKSUMS], [glibc, musl]] {
+            assert!(with(&names).is_err(), "{names:?}");
+        }
     }
 
     #[test]

@@ -67,7 +67,7 @@ pub(super) fn encode(name: &str) -> String {
     node
 }
 
-/// The name of a node, if it is one that [`encode`] writes.
+/// The name of a node, if it is one that `encode` writes.
 #[must_use]
 pub fn decode(node: &str) -> Option<String> {
     let name = percent_decode_str(node).decode_utf8().ok()?.into_owned();
