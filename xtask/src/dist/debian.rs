@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::target::short_arch;
 use crate::{
-    licences,
+    licences, servers,
     workspace::{read, repository, root, run as run_command},
 };
 
@@ -21,6 +21,7 @@ type Launch<'a> = &'a dyn Fn(&Path) -> Command;
 pub(super) fn make(dist: &Path, program: &Path, arch: &str, launch: Launch<'_>) -> Result<PathBuf> {
     let package = package(dist, program, arch, launch)?;
     check_package(dist, &package, launch)?;
+    lint(&package)?;
     Ok(package)
 }
 
@@ -42,18 +43,13 @@ fn package(dist: &Path, program: &Path, arch: &str, launch: Launch<'_>) -> Resul
     let homepage = repository().map(|url| format!("Homepage: {url}\n"));
     put(
         "DEBIAN/control",
-        (control + &homepage.unwrap_or_default()).as_bytes(),
+        (control.clone() + &homepage.unwrap_or_default()).as_bytes(),
     )?;
     put("DEBIAN/conffiles", b"/etc/default/leasehold\n")?;
     put("etc/default/leasehold", &own("packaging/default")?)?;
     let rules = own("packaging/leasehold.rules.yml")?;
     put("usr/share/leasehold/leasehold.rules.yml", &rules)?;
     put("usr/bin/leasehold", &fs::read(program)?)?;
-    run_command(
-        Command::new("chmod")
-            .arg("755")
-            .arg(tree.join("usr/bin/leasehold")),
-    )?;
     for unit in [
         "leasehold@.service",
         "leasehold@.timer",
@@ -73,18 +69,58 @@ fn package(dist: &Path, program: &Path, arch: &str, launch: Launch<'_>) -> Resul
     let pages = tree.join("usr/share/man/man1");
     fs::create_dir_all(&pages)?;
     run_command(launch(program).arg("man").arg(&pages))?;
-    let texts: Vec<_> = licences::FILES
-        .map(own)
-        .into_iter()
-        .collect::<Result<_>>()?;
-    put("usr/share/doc/leasehold/copyright", &texts.join(&b'\n'))?;
-    put("usr/share/doc/leasehold/changelog", &own("CHANGELOG.md")?)?;
+    let docs = "usr/share/doc/leasehold";
+    put(&format!("{docs}/copyright"), &own("packaging/copyright")?)?;
+    for name in ["LICENSE-MIT", licences::FILES[2]] {
+        put(&format!("{docs}/{name}"), &own(name)?)?;
+    }
+    put(&format!("{docs}/NEWS.md"), &own("CHANGELOG.md")?)?;
+    put(
+        &format!("{docs}/changelog"),
+        changelog(&control)?.as_bytes(),
+    )?;
+    let overrides = own("packaging/lintian-overrides")?;
+    put("usr/share/lintian/overrides/leasehold", &overrides)?;
+    // The modes must not depend on the umask. Only systemd reads the store's URL and password.
+    let finish = format!(
+        "gzip -9n usr/share/man/man1/* {docs}/NEWS.md {docs}/changelog && chmod -R u=rwX,go=rX . && \
+         chmod 755 usr/bin/leasehold && chmod 600 etc/default/leasehold && \
+         find usr -type f -exec md5sum {{}} + > DEBIAN/md5sums && chmod 644 DEBIAN/md5sums"
+    );
+    read(Command::new("sh").current_dir(&tree).args(["-c", &finish]))?;
     let package = dist.join(format!("leasehold_{version}_{architecture}.deb"));
     let mut make = Command::new("dpkg-deb");
     make.args(["--root-owner-group", "-Zxz", "--build"]);
     run_command(make.arg(&tree).arg(&package))?;
     fs::remove_dir_all(tree)?;
     Ok(package)
+}
+
+/// Debian's own format, with one entry for this version.
+fn changelog(control: &str) -> Result<String> {
+    let maintainer = control
+        .lines()
+        .find_map(|it| it.strip_prefix("Maintainer: "));
+    let maintainer = maintainer.context("packaging/control names no maintainer")?;
+    let date = read(Command::new("date").args(["--utc", "--rfc-email"]))?;
+    Ok(format!(
+        "leasehold ({}) stable; urgency=medium\n\n  * See NEWS.md for the changes.\n\n -- {maintainer}  {date}",
+        env!("CARGO_PKG_VERSION")
+    ))
+}
+
+/// Fails on lintian's errors, if it is installed. The placeholder address is refused at the release.
+fn lint(package: &Path) -> Result<()> {
+    let Some(lintian) = servers::find("lintian") else {
+        println!("skipped: lintian, which is not installed");
+        return Ok(());
+    };
+    let placeholder = "--suppress-tags=bogus-mail-host,bogus-mail-host-in-debian-changelog";
+    run_command(
+        Command::new(lintian)
+            .args(["--allow-root", placeholder])
+            .arg(package),
+    )
 }
 
 /// Unpacks the package and runs what is in it.
@@ -105,13 +141,19 @@ fn check_package(dist: &Path, package: &Path, launch: Launch<'_>) -> Result<()> 
     ensure!(said == "demo\n", "the installed program says {said:?}");
     let pages = installed.join("usr/share/man/man1");
     ensure!(
-        pages.join("leasehold-run.1").exists(),
+        pages.join("leasehold-run.1.gz").exists(),
         "there is no page about run"
     );
-    let copyright = fs::read_to_string(installed.join("usr/share/doc/leasehold/copyright"))?;
+    let docs = installed.join("usr/share/doc/leasehold");
     ensure!(
-        copyright.contains("tokio"),
+        fs::read_to_string(docs.join(licences::FILES[2]))?.contains("tokio"),
         "there are no third-party notices"
+    );
+    let listing = read(Command::new("dpkg-deb").arg("--contents").arg(package))?;
+    let is_private = |it: &str| it.starts_with("-rw-------") && it.ends_with("default/leasehold");
+    ensure!(
+        listing.lines().any(is_private),
+        "everybody can read the file with the store's URL"
     );
     fs::remove_dir_all(installed)?;
     Ok(())

@@ -145,6 +145,21 @@ pub(super) const DEEP: &[Server] = &[
     CURRENT_ETCD,
     CURRENT_JAVA,
     Server {
+        programs: &["node-26"],
+        debian: None,
+        conda: Some("nodejs=26"),
+    },
+    Server {
+        programs: &["python3.14t"],
+        debian: None,
+        conda: Some("python-freethreading=3.14"),
+    },
+    Server {
+        programs: &["lintian"],
+        debian: Some("lintian"),
+        conda: None,
+    },
+    Server {
         programs: &["mysql-8.4"],
         debian: None,
         conda: Some("mysql-client=8.4"),
