@@ -34,6 +34,7 @@ class NativeParts(BuildHookInterface[Any]):
 
 
 def compile_parts() -> dict[str, Any]:
+    check_interpreter()
     packages, features = ["leasehold-python"], [f"leasehold-bindings/{it}" for it in stores()]
     if sys.platform != "win32":
         packages += ["leasehold-cli"]
@@ -67,6 +68,14 @@ def stores() -> list[str]:
     for store in set(wanted) - set(known):
         sys.exit(f'leasehold: LEASEHOLD_STORES has "{store}", but takes {", ".join(known)}')
     return [it for it in OPTIONAL_STORES if it in wanted]
+
+
+def check_interpreter() -> None:
+    """The module uses CPython's stable ABI, which these interpreters cannot load."""
+    name = "free-threaded Python" if sysconfig.get_config_var("Py_GIL_DISABLED") else None
+    if name or sys.implementation.name != "cpython":
+        name = name or sys.implementation.name
+        sys.exit(f"leasehold: {name} is not supported: use a standard build of CPython")
 
 
 def check_toolchain() -> None:

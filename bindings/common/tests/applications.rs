@@ -145,6 +145,12 @@ fn install_node() {
 }
 
 #[test]
+#[ignore = "deep: the newest npm and pnpm build from source"]
+fn install_node_with_the_newest_tools() {
+    install("NewestNode");
+}
+
+#[test]
 #[ignore = "deep: Cargo builds from source"]
 fn install_cli() {
     install("Cargo");
@@ -160,6 +166,8 @@ fn install(class: &str) {
     let redis = RedisServer::start();
     run(python()
         .args(["-m", "unittest", &format!("installs.{class}")])
+        .env("LEASEHOLD_TEST_NODE", require("node-26"))
+        .env("LEASEHOLD_TEST_FREE_THREADED", require("python3.14t"))
         .env("LEASEHOLD_TEST_URL", redis.url()));
 }
 

@@ -4,8 +4,12 @@
 try {
   require.resolve('../dist/index.js')
 } catch {
+  const clone = require('node:path').resolve(__dirname, '../../..')
+  // Only an install from a path has the sources.
+  const remedy = require('node:fs').existsSync(`${clone}/Cargo.toml`)
+    ? `Run \`npm run --prefix "${clone}" prepare\`, and install leasehold again.`
+    : 'Allow that script as docs/install.md describes, and install leasehold again.'
   throw new Error(
-    'leasehold is not built, because the package manager skipped its `prepare` script. Allow that ' +
-      'script and install leasehold again, or install a prebuilt tarball: see docs/node.md.',
+    `leasehold is not built, because the package manager skipped its \`prepare\` script. ${remedy}`,
   )
 }

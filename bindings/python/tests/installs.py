@@ -37,6 +37,13 @@ await job.runNow(() => console.log('ran'))
 }
 
 
+def documented(words):
+    """The command of the manual that has `words`, without its choice of stores."""
+    lines = (CLONE / "docs/install.md").read_text().splitlines()
+    [line] = [it for it in lines if it.startswith("$ ") and words in it]
+    return line.removeprefix("$ LEASEHOLD_STORES=postgres ")
+
+
 class Install(unittest.TestCase):
     def setUp(self):
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
@@ -77,6 +84,13 @@ class Install(unittest.TestCase):
             (folder / name).symlink_to(programs[name])
         return str(folder)
 
+    def use_newest_node(self):
+        """Puts the newest Node.js, npm, pnpm and Yarn on the PATH."""
+        node = Path(os.environ["LEASEHOLD_TEST_NODE"]).resolve().parent
+        tools = self.folder / "tools"
+        self.environment["PATH"] = f"{tools}/node_modules/.bin:{node}:{self.environment['PATH']}"
+        self.shell("npm install --prefix tools npm@12 pnpm@12 @yarnpkg/cli-dist@4")
+
     def clone(self):
         self.shell(f"git clone -q '{CLONE}' clone")
 
@@ -115,10 +129,19 @@ class Python(Install):
         said = self.shell(install, fails=True, LEASEHOLD_STORES="postgresql")
         self.assertRegex(said, 'has "postgresql", but takes .* postgres,')
 
+    def test_free_threaded_python_is_refused_before_the_build_and_at_import(self):
+        self.shell(f"'{os.environ['LEASEHOLD_TEST_FREE_THREADED']}' -m venv threads")
+        install = f"threads/bin/pip install '{GIT}'"
+        said = self.shell(install, fails=True, PATH=self.without_toolchain())
+        self.assertIn("free-threaded Python is not supported", said)
+        package = str(CLONE / "bindings/python/python")
+        said = self.shell("threads/bin/python -c 'import leasehold'", True, PYTHONPATH=package)
+        self.assertRegex(said, "ImportError: .*free-threaded")
+
 
 class Node(Install):
     def test_npm_from_git(self):
-        self.shell(f"npm install '{GIT}'")
+        self.shell(documented("npm install --allow-git").replace("git+CLONE_URL", GIT))
         self.check("node job.mjs", "npx leasehold")
         self.check_licences("node_modules/leasehold")
         self.assertEqual(list(self.locked()), ["", "node_modules/leasehold"])
@@ -155,6 +178,31 @@ class Node(Install):
 
     def locked(self):
         return json.loads((self.folder / "package-lock.json").read_text())["packages"]
+
+
+class NewestNode(Install):
+    def setUp(self):
+        super().setUp()
+        self.use_newest_node()
+
+    def test_npm_from_git(self):
+        self.shell(documented("npm install --allow-git").replace("git+CLONE_URL", GIT))
+        self.check("node job.mjs", "npx leasehold")
+
+    def test_npm_from_a_path(self):
+        self.clone()
+        self.shell("npm install ./clone")
+        remedy = f'npm run --prefix "{self.folder.resolve()}/clone" prepare'
+        self.assertIn(remedy, self.shell("node job.mjs", fails=True))
+        self.shell(documented("npm run --prefix").replace("CLONE", "./clone"))
+        self.check("node job.mjs", "npx leasehold")
+
+    def test_pnpm(self):
+        add = f"pnpm add --store-dir=store '{GIT}'"
+        [entry] = re.findall(r"allowBuilds:\n.*", self.shell(add, fails=True))
+        (self.folder / "pnpm-workspace.yaml").write_text(entry)
+        self.shell(add)
+        self.check("node job.mjs", "node_modules/.bin/leasehold")
 
 
 class Cargo(Install):
@@ -216,3 +264,22 @@ class Registry(Install):
     def test_pnpm(self):
         self.shell(f"{PNPM} add --store-dir=store --registry={self.url} leasehold")
         self.check("node job.mjs", "node_modules/.bin/leasehold")
+
+    def test_the_newest_npm_and_pnpm(self):
+        self.use_newest_node()
+        for add in ("npm install --cache=cache", "pnpm add --store-dir=store"):
+            self.shell(f"rm -rf node_modules; {add} --registry={self.url} leasehold")
+            self.check("node job.mjs", "node_modules/.bin/leasehold")
+
+    def test_yarn_with_the_oldest_and_the_newest_node(self):
+        oldest = self.environment["PATH"]
+        self.use_newest_node()
+        settings = {"npmRegistryServer": self.url, "unsafeHttpWhitelist": ["127.0.0.1"]}
+        settings |= {"globalFolder": "yarn", "enableTelemetry": False, "npmMinimalAgeGate": 0}
+        self.environment["YARN_ENABLE_IMMUTABLE_INSTALLS"] = "0"
+        for linker in ("node-modules", "pnp"):
+            (self.folder / ".yarnrc.yml").write_text(json.dumps(settings | {"nodeLinker": linker}))
+            self.shell("touch yarn.lock; yarn add leasehold")
+            self.check("yarn node job.mjs", "yarn leasehold")
+        self.environment["PATH"] = f"{oldest}:{self.folder}/tools/node_modules/.bin"
+        self.check("yarn node job.mjs", "yarn leasehold")

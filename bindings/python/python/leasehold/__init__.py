@@ -6,6 +6,7 @@
 True
 """
 
+from . import _interpreter  # noqa: F401
 from ._client import Client, connect
 from ._decorator import Job, current_guard
 from ._election import Election
