@@ -266,7 +266,9 @@ test('drain', async (t) => {
 test('a cron job waits or skips, and counts misses', async (t) => {
   const locks = client(t)
   locks.cron('other', '@yearly', { timezone: 'UTC', skipIfBusy: true })
-  await locks.cron('report', '@yearly', { timezone: 'UTC', wait: '5s', record: true }).runNow(() => 1)
+  await locks
+    .cron('report', '@yearly', { timezone: 'UTC', wait: '5s', record: true })
+    .runNow(() => 1)
   const [{ missed, lastMiss }] = await locks.jobs()
   assert.deepEqual([missed, lastMiss], [false, null])
 })
