@@ -55,7 +55,9 @@ final class PersistenceContexts {
       for (Object key : session.getStatistics().getEntityKeys()) {
         Object entity = context.getEntity((EntityKey) key);
         if (entity != null && Hibernate.isInitialized(entity)) {
-          entities.put((EntityKey) key, entity);
+          // The session's key can be that of a proxy, which has the type of a superclass.
+          EntityEntry entry = context.getEntry(entity);
+          entities.put(new EntityKey(entry.getId(), entry.getPersister()), entity);
         }
       }
       if (entities.isEmpty()) {
