@@ -50,6 +50,9 @@ final class EntityStates {
   /** The paths of each entity's loaded collections. */
   private final Map<EntityKey, Set<String>> collections = new HashMap<>();
 
+  /** The copy of each entity that still has a row. */
+  private final Map<EntityKey, Object> found = new HashMap<>();
+
   private boolean comparesSortOrder;
 
   private EntityStates(SessionImplementor copies) {
@@ -65,7 +68,13 @@ final class EntityStates {
       copies.setDefaultReadOnly(true);
       copies.setFetchBatchSize(BATCH_SIZE);
       copies.setHibernateFlushMode(FlushMode.MANUAL);
-      return new EntityStates(copies.unwrap(SessionImplementor.class)).compare(entities);
+      var own = copies.unwrap(SessionImplementor.class);
+      for (String it : List.copyOf(own.getLoadQueryInfluencers().getEnabledFilterNames())) {
+        if (session.getEnabledFilter(it) == null) {
+          copies.disableFilter(it);
+        }
+      }
+      return new EntityStates(own).compare(entities);
     }
   }
 
@@ -86,6 +95,7 @@ final class EntityStates {
       }
       owners.forEach((path, keys) -> load(type.getKey(), List.of(path), keys));
     }
+    entities.keySet().forEach(key -> found.computeIfAbsent(key, this::find));
     Map<EntityKey, Change> changes = differences(entities);
     // Only a changed element can have moved. Without one, another order is that of a tie.
     comparesSortOrder = true;
@@ -96,7 +106,7 @@ final class EntityStates {
     var changes = new LinkedHashMap<EntityKey, Change>();
     entities.forEach(
         (key, entity) -> {
-          Object copy = copies.getPersistenceContext().getEntity(key);
+          Object copy = found.get(key);
           Selection loaded = (path, it) -> collections.getOrDefault(key, Set.of()).contains(path);
           if (copy == null || !key.getPersister().isInstance(copy)) {
             changes.put(key, Change.DELETED);
@@ -105,6 +115,14 @@ final class EntityStates {
           }
         });
     return changes;
+  }
+
+  /** The queries miss a row that a filter hides, and one whose id differs in case or padding. */
+  private @Nullable Object find(EntityKey key) {
+    Object copy = copies.getPersistenceContext().getEntity(key);
+    return copy != null
+        ? copy
+        : Hibernate.unproxy(copies.find(key.getPersister().getMappedClass(), key.getIdentifier()));
   }
 
   private void load(EntityPersister type, List<String> joins, List<EntityKey> keys) {

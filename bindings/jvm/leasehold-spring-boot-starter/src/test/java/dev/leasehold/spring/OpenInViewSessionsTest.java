@@ -27,6 +27,7 @@ import java.util.Map;
 import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.hibernate.Hibernate;
+import org.hibernate.Session;
 import org.hibernate.SessionFactory;
 import org.hibernate.annotations.Filter;
 import org.hibernate.annotations.FilterDef;
@@ -209,6 +210,32 @@ class OpenInViewSessionsTest {
     jdbc.update("UPDATE cart SET ribbons = 10");
     service.locked(() -> gift.ribbons++);
     assertThat(select("ribbons FROM cart")).isEqualTo("11");
+  }
+
+  @Test
+  void anEntityThatAFilterHidesIsNotDetached() {
+    jdbc.update("UPDATE cart SET total = -1");
+    entities.unwrap(Session.class).disableFilter("active");
+    Cart cart = entities.find(Cart.class, 1L);
+    service.locked(() -> cart.total = 5);
+    assertThat(select("total FROM cart")).isEqualTo("5");
+  }
+
+  @Test
+  void aSoftlyDeletedEntityIsDetached() {
+    jdbc.update("INSERT INTO stock (id, version, total) VALUES (1, 0, 0)");
+    Stock stock = entities.find(Stock.class, 1L);
+    jdbc.update("UPDATE stock SET total = -1");
+    service.locked(() -> assertThat(entities.contains(stock)).isFalse());
+  }
+
+  @Test
+  void anEntityWhoseIdHasAnotherCaseIsNotDetached() {
+    jdbc.update("INSERT INTO customer (name, total) VALUES ('ann', 0)");
+    Customer customer = entities.find(Customer.class, "Ann");
+    jdbc.update("UPDATE customer SET total = 10");
+    service.locked(() -> customer.total++);
+    assertThat(select("total FROM customer")).isEqualTo("11");
   }
 
   @Test
