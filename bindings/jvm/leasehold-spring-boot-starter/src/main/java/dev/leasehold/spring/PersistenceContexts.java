@@ -9,6 +9,7 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.stream.IntStream;
 import org.hibernate.Hibernate;
 import org.hibernate.LockMode;
 import org.hibernate.engine.spi.EntityEntry;
@@ -73,7 +74,7 @@ final class PersistenceContexts {
       entities.forEach((key, entity) -> all.add(of(key, entity, context)));
       all.stream()
           .filter(it -> changes.get(it.key) == Change.DELETED)
-          .forEach(it -> manager.detach(it.entity));
+          .forEach(it -> it.detach(manager));
       all.removeIf(it -> context.getEntry(it.entity) == null);
       all.stream().filter(it -> changes.containsKey(it.key)).forEach(it -> it.reload(manager));
       for (Managed it : all) {
@@ -89,6 +90,18 @@ final class PersistenceContexts {
     private static Managed of(EntityKey key, Object entity, PersistenceContext context) {
       List<@Nullable Object> values = Arrays.asList(key.getPersister().getValues(entity));
       return new Managed(key, entity, values, context.getEntry(entity).getVersion());
+    }
+
+    /** The cascade must not reach its parent, whose changes would then be dropped. */
+    private void detach(EntityManager manager) {
+      EntityPersister persister = key.getPersister();
+      int[] references =
+          IntStream.range(0, values.size())
+              .filter(i -> persister.getPropertyTypes()[i].isEntityType())
+              .toArray();
+      IntStream.of(references).forEach(i -> persister.setValue(entity, i, null));
+      manager.detach(entity);
+      IntStream.of(references).forEach(i -> persister.setValue(entity, i, values.get(i)));
     }
 
     /** The cascade is told that every other entity has been refreshed already. */

@@ -239,6 +239,18 @@ class OpenInViewSessionsTest {
   }
 
   @Test
+  void aDeletedChildDoesNotDetachItsParent() {
+    jdbc.update("INSERT INTO line (id, cart_id) VALUES (1, 1)");
+    Line line = entities.find(Line.class, 1L);
+    Cart cart = line.cart;
+    jdbc.execute("DELETE FROM line; UPDATE cart SET total = 10");
+    service.locked(() -> cart.total++);
+    assertThat(select("total FROM cart")).isEqualTo("11");
+    assertThat(entities.contains(line)).isFalse();
+    assertThat(line.cart).isSameAs(cart);
+  }
+
+  @Test
   void anEntityThatSharesItsParentsIdIsReloadedInPlace() {
     jdbc.execute("INSERT INTO invoice (cart_id, total) VALUES (1, 0)");
     jdbc.execute("INSERT INTO parcel (cart_id, number, total) VALUES (1, 1, 0)");
