@@ -182,11 +182,14 @@ final class EntityStates {
       Type type, @Nullable Object value, String path, Selection selection) {
     if (type instanceof CollectionType it) {
       return selection.test(path, value) ? contents(it, value) : null;
-    } else if (value == null || LazyPropertyInitializer.UNFETCHED_PROPERTY.equals(value)) {
+    } else if (LazyPropertyInitializer.UNFETCHED_PROPERTY.equals(value)) {
       return value;
     } else if (type instanceof ComponentType it) {
+      // A null has the state of an object whose fields are all null, as in the database.
       Object[] values = it.getPropertyValues(value);
       return states(it.getPropertyNames(), it.getSubtypes(), values, path, selection);
+    } else if (value == null) {
+      return null;
     } else if (type instanceof EntityType it) {
       Object id = factory.getPersistenceUnitUtil().getIdentifier(value);
       return new EntityKey(id, it.getAssociatedEntityPersister(factory));

@@ -251,6 +251,15 @@ class OpenInViewSessionsTest {
   }
 
   @Test
+  void aNewEntityKeepsItsEmptyEmbeddedObject() {
+    var cart = new Cart();
+    cart.note = new Note();
+    service.locked(() -> entities.persist(cart));
+    service.locked(() -> cart.note.text = "fragile");
+    assertThat(select("text FROM cart WHERE id = 0")).isEqualTo("fragile");
+  }
+
+  @Test
   void anEntityThatSharesItsParentsIdIsReloadedInPlace() {
     jdbc.execute("INSERT INTO invoice (cart_id, total) VALUES (1, 0)");
     jdbc.execute("INSERT INTO parcel (cart_id, number, total) VALUES (1, 1, 0)");
