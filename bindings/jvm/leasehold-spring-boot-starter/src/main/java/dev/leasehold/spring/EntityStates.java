@@ -4,6 +4,9 @@ import static java.util.stream.Collectors.counting;
 import static java.util.stream.Collectors.groupingBy;
 
 import jakarta.persistence.EntityManager;
+import java.time.Duration;
+import java.time.temporal.ChronoUnit;
+import java.time.temporal.Temporal;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collections;
@@ -194,7 +197,9 @@ final class EntityStates {
       Object id = factory.getPersistenceUnitUtil().getIdentifier(value);
       return new EntityKey(id, it.getAssociatedEntityPersister(factory));
     }
-    return new Value(type, value);
+    return value instanceof Temporal it && it.isSupported(ChronoUnit.NANOS)
+        ? new Time(it)
+        : new Value(type, value);
   }
 
   @SuppressWarnings({"deprecation", "removal"}) // only the persister knows the type of a map's keys
@@ -218,6 +223,20 @@ final class EntityStates {
     boolean isOrdered =
         type instanceof ListType || type.isArrayType() || (isSorted && comparesSortOrder);
     return isOrdered ? entries : entries.stream().collect(groupingBy(it -> it, counting()));
+  }
+
+  /** The JVM's clock has nanoseconds, which a database rounds or cuts off. */
+  private record Time(Temporal value) {
+    @Override
+    public boolean equals(Object other) {
+      return other instanceof Time it
+          && Duration.between(value, it.value).truncatedTo(ChronoUnit.MICROS).isZero();
+    }
+
+    @Override
+    public int hashCode() {
+      return 0;
+    }
   }
 
   /** A basic value, compared as Hibernate does. */

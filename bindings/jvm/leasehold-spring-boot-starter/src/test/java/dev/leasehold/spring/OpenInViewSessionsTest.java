@@ -260,6 +260,22 @@ class OpenInViewSessionsTest {
   }
 
   @Test
+  void aNewEntityKeepsItsObjectsAlthoughTheDatabaseHasRoundedItsTimes() {
+    var cart = new Cart();
+    cart.created = Instant.parse("2030-01-01T00:00:00.123456789Z");
+    cart.updated = LocalDateTime.parse("2030-01-01T00:00:00.123456289");
+    cart.due = OffsetDateTime.parse("2030-01-01T00:00:00.999999999+01:00");
+    var note = new Note();
+    note.text = "first";
+    cart.note = note;
+    service.locked(() -> entities.persist(cart));
+    service.locked(() -> note.text = "second");
+    assertThat(select("text FROM cart WHERE id = 0")).isEqualTo("second");
+    jdbc.update("UPDATE cart SET updated = DATEADD(MICROSECOND, 2, updated)");
+    service.locked(() -> assertThat(cart.updated.getNano()).isEqualTo(123_458_000));
+  }
+
+  @Test
   void anEntityThatSharesItsParentsIdIsReloadedInPlace() {
     jdbc.execute("INSERT INTO invoice (cart_id, total) VALUES (1, 0)");
     jdbc.execute("INSERT INTO parcel (cart_id, number, total) VALUES (1, 1, 0)");
