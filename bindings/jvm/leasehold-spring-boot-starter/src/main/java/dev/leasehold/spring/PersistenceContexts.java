@@ -128,7 +128,9 @@ final class PersistenceContexts {
     private void keepExpectedVersion(EntityEntry entry) {
       EntityPersister persister = key.getPersister();
       Object current = entry.getVersion();
-      if (persister.isVersioned() && !persister.getVersionType().isEqual(version, current)) {
+      if (persister.isVersioned()
+          && persister.isMutable()
+          && !persister.getVersionType().isEqual(version, current)) {
         LockMode mode = entry.getLockMode();
         entry.postUpdate(entity, entry.getLoadedState(), version);
         entry.setLockMode(mode);

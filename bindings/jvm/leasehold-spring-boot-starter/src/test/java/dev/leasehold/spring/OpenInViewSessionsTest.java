@@ -295,6 +295,14 @@ class OpenInViewSessionsTest {
     service.locked(() -> assertThat(stock.total).isEqualTo(10));
   }
 
+  @Test
+  void anImmutableEntityWithANewVersionIsReloaded() {
+    jdbc.update("INSERT INTO rate (id, version, total) VALUES (1, 0, 0)");
+    Rate rate = entities.find(Rate.class, 1L);
+    jdbc.update("UPDATE rate SET version = 1, total = 10");
+    service.locked(() -> assertThat(rate.total).isEqualTo(10));
+  }
+
   private String select(String rest) {
     return jdbc.queryForObject("SELECT " + rest, String.class);
   }
