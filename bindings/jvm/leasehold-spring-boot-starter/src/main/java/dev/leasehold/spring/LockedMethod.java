@@ -106,14 +106,22 @@ record LockedMethod(
         AnnotatedElementUtils.getMergedRepeatableAnnotations(
                 method, Scheduled.class, Schedules.class)
             .stream()
-            .map(it -> resolve.apply(it.cron()))
-            .anyMatch(it -> !it.isEmpty() && !it.equals(Scheduled.CRON_DISABLED));
+            .anyMatch(it -> hasCron(it, resolve));
     if (hasCron && !has(method, "net.javacrumbs.shedlock.spring.annotation.SchedulerLock")) {
       LockContext.LOG.warn(
           "@WithLock on {}: every instance will run each occurrence of its @Scheduled, one after"
               + " the other; to run it once, replace @WithLock with a job, as in"
               + " locks.cron(name, schedule, zone).run(work), or with @SchedulerLock",
           ClassUtils.getQualifiedMethodName(method));
+    }
+  }
+
+  private static boolean hasCron(Scheduled schedule, UnaryOperator<String> resolve) {
+    try {
+      return !List.of("", Scheduled.CRON_DISABLED).contains(resolve.apply(schedule.cron()));
+    } catch (IllegalArgumentException undefined) {
+      // A context without scheduling does not need the property.
+      return false;
     }
   }
 

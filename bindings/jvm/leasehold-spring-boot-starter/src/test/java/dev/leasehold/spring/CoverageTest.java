@@ -28,6 +28,7 @@ import org.springframework.cache.annotation.Cacheable;
 import org.springframework.cache.annotation.EnableCaching;
 import org.springframework.cache.concurrent.ConcurrentMapCache;
 import org.springframework.cache.support.SimpleCacheManager;
+import org.springframework.context.support.PropertySourcesPlaceholderConfigurer;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.scheduling.annotation.Scheduled;
@@ -141,6 +142,21 @@ class CoverageTest {
               }
             });
     assertThat(log).containsOnlyOnce("Misleading.declared").containsOnlyOnce("Misleading.hidden");
+  }
+
+  static class Unscheduled {
+    @WithLock("fees")
+    @Scheduled(cron = "${fees.cron}")
+    public void nightly() {}
+  }
+
+  @Test
+  void aContextWithoutSchedulingNeedsNoCronProperty(CapturedOutput log) {
+    runner
+        .withBean(PropertySourcesPlaceholderConfigurer.class)
+        .withBean(Unscheduled.class)
+        .run(context -> assertThat(context).hasNotFailed());
+    assertThat(log).doesNotContain("WARN");
   }
 
   static class Cached {
