@@ -16,6 +16,7 @@ import java.util.function.Supplier;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
 import org.jspecify.annotations.Nullable;
+import org.springframework.aop.ProxyMethodInvocation;
 import org.springframework.util.ReflectionUtils;
 
 /** Holds the lock around a {@link WithLock} method. It needs no transaction classes. */
@@ -51,6 +52,7 @@ record LockAdvice(Supplier<Leasehold> locks, LockedMethod method, Boundary bound
     Section section = boundary.prepare(invocation);
     Guard guard = acquire(lock, called);
     var frame = new Frame(guard, section);
+    ((ProxyMethodInvocation) invocation).setUserAttribute(Frame.class.getName(), frame);
     Object result;
     try {
       result = frame.run(() -> section.run(guard));
@@ -78,6 +80,13 @@ record LockAdvice(Supplier<Leasehold> locks, LockedMethod method, Boundary bound
       }
     }
     return result;
+  }
+
+  /** Goes inside a cache's advice, which can call a method for a future on another thread. */
+  @SuppressWarnings("NullAway") // it does not see that a Step's type can be nullable
+  static @Nullable Object resume(MethodInvocation invocation) throws Throwable {
+    Object frame = ((ProxyMethodInvocation) invocation).getUserAttribute(Frame.class.getName());
+    return frame instanceof Frame it ? it.run(invocation::proceed) : invocation.proceed();
   }
 
   private static Guard acquire(LeaseholdLock lock, Method method) throws InterruptedException {

@@ -40,6 +40,7 @@ public final class LockContext {
     }
 
     <T extends @Nullable Object, E extends Throwable> T run(Step<T, E> work) throws E {
+      Frame previous = INNERMOST.get();
       INNERMOST.set(this);
       try {
         return work.run();
@@ -47,10 +48,10 @@ public final class LockContext {
         report(failure);
         throw failure;
       } finally {
-        if (outer == null) {
+        if (previous == null) {
           INNERMOST.remove();
         } else {
-          INNERMOST.set(outer);
+          INNERMOST.set(previous);
         }
       }
     }

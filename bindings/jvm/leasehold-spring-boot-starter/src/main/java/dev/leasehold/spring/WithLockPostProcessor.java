@@ -138,6 +138,9 @@ public final class WithLockPostProcessor extends BeanVisitor
     }
     List<Object> advice = chain.adviceOf(method.method());
     chain
+        .before(it -> AdviceChain.isCache(it) && advice.contains(it))
+        .ifPresent(it -> it.next().insert(advisor(LockAdvice::resume, method)));
+    chain
         .before(
             it ->
                 AdviceChain.isTransaction(it)

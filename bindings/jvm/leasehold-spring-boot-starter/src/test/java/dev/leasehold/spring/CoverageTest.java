@@ -13,6 +13,7 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
 import javax.sql.DataSource;
 import net.javacrumbs.shedlock.spring.annotation.SchedulerLock;
 import org.junit.jupiter.api.Test;
@@ -27,6 +28,7 @@ import org.springframework.cache.annotation.CacheEvict;
 import org.springframework.cache.annotation.Cacheable;
 import org.springframework.cache.annotation.EnableCaching;
 import org.springframework.cache.concurrent.ConcurrentMapCache;
+import org.springframework.cache.concurrent.ConcurrentMapCacheManager;
 import org.springframework.cache.support.SimpleCacheManager;
 import org.springframework.context.support.PropertySourcesPlaceholderConfigurer;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
@@ -221,5 +223,22 @@ class CoverageTest {
               context.getBean(Cached.class).write(7);
             });
     assertThat(steps).containsExactly("get true", "put true", "get true", "evict true");
+  }
+
+  static class CachedLater {
+    @WithLock("a")
+    @Cacheable(value = "balances", sync = true)
+    public CompletableFuture<Boolean> read(long id) {
+      return CompletableFuture.completedFuture(LockContext.currentGuard().isHeld());
+    }
+  }
+
+  /** So does Redis's, even without {@code sync}. */
+  @Test
+  void aCacheCanCallTheMethodOnAnotherThread() {
+    runner
+        .withUserConfiguration(CacheAlone.class, CachedLater.class)
+        .withBean(ConcurrentMapCacheManager.class)
+        .run(context -> assertThat(context.getBean(CachedLater.class).read(7).get()).isTrue());
   }
 }
