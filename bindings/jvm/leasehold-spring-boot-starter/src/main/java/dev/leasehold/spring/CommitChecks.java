@@ -58,7 +58,9 @@ public final class CommitChecks implements BeanPostProcessor, PriorityOrdered, D
   private static final class Listener implements TransactionExecutionListener, GuardObserver {
     @Override
     public void claimed(Guard guard) {
-      if (isSynchronizationActive() && !LockContext.frames().isEmpty()) {
+      if (isSynchronizationActive()
+          && LockContext.frames().stream()
+              .anyMatch(it -> it.withoutTransaction != null && it.guard.equals(guard))) {
         registerSynchronization(new Claim(guard));
       }
     }

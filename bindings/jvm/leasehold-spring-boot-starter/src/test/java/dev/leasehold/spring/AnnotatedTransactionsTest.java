@@ -8,6 +8,7 @@ import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.assertj.core.api.Assertions.catchThrowableOfType;
 import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.springframework.transaction.TransactionDefinition.PROPAGATION_REQUIRES_NEW;
+import static org.springframework.transaction.support.TransactionSynchronizationManager.getSynchronizations;
 
 import dev.leasehold.Guard;
 import dev.leasehold.Leasehold;
@@ -319,6 +320,17 @@ class AnnotatedTransactionsTest {
     service.batch(() -> service.withoutLock(this::deposit));
     assertThat(log).containsOnlyOnce("without a claim");
     assertThat(balance()).isEqualTo(4);
+  }
+
+  @Test
+  void aLongTransactionKeepsNothingOfTheLockedCallsInIt() throws Throwable {
+    service.withoutLock(
+        () -> {
+          service.writeApart(this::deposit);
+          int afterOne = getSynchronizations().size();
+          service.writeApart(this::deposit);
+          assertThat(getSynchronizations()).hasSize(afterOne);
+        });
   }
 
   private LockLostException lossOf(Executable... steps) {
