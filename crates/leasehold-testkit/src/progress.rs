@@ -4,16 +4,17 @@
 //! Each rule crosses every kind of call with every [`Condition`] that it is about, and panics with
 //! all violations. A [`Network`] is a real server behind proxies, or a [`Simulated`] store.
 
-use std::{pin::Pin, time::Duration};
+use std::time::Duration;
 
-use leasehold::{Client, ClientBuilder, ErrorKind, Guard, Result};
+use leasehold::{Client, ClientBuilder, ErrorKind, Guard};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep},
 };
 
-pub use self::{holders::*, simulated::Simulated};
+pub use self::{calls::*, holders::*, simulated::Simulated};
 
+mod calls;
 mod holders;
 mod simulated;
 
@@ -126,58 +127,6 @@ pub async fn holders_reconnect(network: &impl Network, symptoms: &[Symptom]) {
         let took = meter.begun.elapsed();
         if took > SECOND * 7 / 2 || !guard.is_held() {
             faults.push(format!("{symptom:?}: {:?} after {took:?}", guard.check()));
-        }
-    }
-    assert!(faults.is_empty(), "{faults:#?}");
-}
-
-/// Whether a call had the result that it has on a healthy network.
-type Call = fn(Client, String) -> Pin<Box<dyn Future<Output = Result<bool>> + Send>>;
-
-/// Every call without a wait.
-const CALLS: [(&str, Call); 6] = [
-    ("try_acquire", |client, name| {
-        Box::pin(async move { Ok(client.lock(name).try_acquire().await?.is_some()) })
-    }),
-    ("lock_all", |client, name| {
-        let lock = client.lock_all([format!("{name} 1"), format!("{name} 2")]);
-        Box::pin(async move { Ok(lock.try_acquire().await?.is_some()) })
-    }),
-    ("once_per", |client, name| {
-        Box::pin(async move {
-            let job = client.lock(name).once_per(3600 * SECOND);
-            Ok(!client.capabilities().min_hold || job.acquire().await?.is_some())
-        })
-    }),
-    ("inspect", |client, name| {
-        Box::pin(async move { Ok(client.inspect(&name).await?.is_free()) })
-    }),
-    ("list", |client, name| {
-        Box::pin(async move { Ok(client.list(&name).await?.is_empty()) })
-    }),
-    ("ping", |client, _| {
-        Box::pin(async move { client.ping().await.map(|()| true) })
-    }),
-];
-
-/// A call without a wait succeeds although its idle connections were dropped.
-pub async fn calls_survive_a_dropped_connection(network: &impl Network) {
-    let mut faults = Vec::new();
-    for symptom in [Symptom::Reset, Symptom::Silence] {
-        for (name, call) in CALLS {
-            let client = connect(network).await;
-            // Concurrent calls leave several connections in a pool.
-            let warm_up = async |name| {
-                let guard = client.lock(name).acquire().await.expect("free");
-                guard.release().await.expect("held");
-            };
-            tokio::join!(biased; warm_up("a"), warm_up("b"), warm_up("c"), warm_up("d"));
-            sleep(SECOND / 2).await;
-            network.set(Condition::Dropped(symptom));
-            let name = format!("{name} after {symptom:?}");
-            let outcome = call(client, name.clone()).await;
-            faults.extend((!matches!(outcome, Ok(true))).then(|| format!("{name}: {outcome:?}")));
-            network.set(Condition::Healthy);
         }
     }
     assert!(faults.is_empty(), "{faults:#?}");

@@ -57,6 +57,10 @@ enum Rule {
     SwallowReplies,
     /// The same for each connection on which a request with this text has passed.
     SwallowRepliesTo(&'static str),
+    /// The reply to each request with this text passes this much later.
+    LagRepliesTo(&'static str, Duration),
+    /// A new connection is closed at once while so many are open.
+    Limit(u64),
     /// Connections are closed as soon as they are accepted.
     Refuse,
     /// New connections are accepted and never answered.
@@ -156,6 +160,16 @@ impl Proxy {
     /// Lets the replies on existing connections arrive `late`. New connections are fast.
     pub fn lag_replies(&self, late: Duration) {
         self.set(Rule::Lag(late, Instant::now()));
+    }
+
+    /// Lets the reply to each request that has `text` in it arrive `late`.
+    pub fn lag_replies_to(&self, text: &'static str, late: Duration) {
+        self.set(Rule::LagRepliesTo(text, late));
+    }
+
+    /// Allows no more connections than are open now, as a server at its limit does.
+    pub fn limit_connections(&self) {
+        self.set(Rule::Limit(self.open_connections()));
     }
 
     /// As [`Proxy::delay`] by half of `round_trip`, and the TCP handshake takes a round trip too.
@@ -284,6 +298,9 @@ async fn accept(listener: TcpListener, state: watch::Receiver<State>, trap: Arc<
             unanswered.push(client);
             continue;
         }
+        if matches!(rule, Rule::Limit(most) if trap.open.load(Ordering::Relaxed) >= most) {
+            continue;
+        }
         let (state, trap) = (state.clone(), Arc::clone(&trap));
         trap.open.fetch_add(1, Ordering::Relaxed);
         tokio::spawn(async move {
@@ -361,7 +378,7 @@ struct Pipe {
     state: watch::Receiver<State>,
     /// Bytes that were read, with when they are to be written.
     held: VecDeque<(Instant, Vec<u8>)>,
-    /// Whether a request had the text whose replies are to be thrown away.
+    /// Whether a request had the text that the rule names.
     named: Arc<AtomicBool>,
     swallowed: bool,
     opened: Instant,
@@ -392,7 +409,7 @@ impl Pipe {
         match (rule, self.direction) {
             (Rule::SwallowReplies, Direction::Replies) => true,
             (Rule::SwallowRepliesTo(_), Direction::Replies) => self.named.load(Ordering::SeqCst),
-            (Rule::SwallowRepliesTo(text), Direction::Requests) => {
+            (Rule::SwallowRepliesTo(text) | Rule::LagRepliesTo(text, _), Direction::Requests) => {
                 if bytes.windows(text.len()).any(|it| it == text.as_bytes()) {
                     self.named.store(true, Ordering::SeqCst);
                 }
@@ -406,6 +423,9 @@ impl Pipe {
         match (rule, self.direction) {
             (Rule::Delay(late), _) => late,
             (Rule::Lag(late, since), Direction::Replies) if self.opened < since => late,
+            (Rule::LagRepliesTo(_, late), Direction::Replies) => {
+                late * u32::from(self.named.swap(false, Ordering::SeqCst))
+            }
             _ => Duration::ZERO,
         }
     }

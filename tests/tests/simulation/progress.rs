@@ -71,3 +71,17 @@ async fn waiters_cost_no_lock_on_a_register() {
         Box::pin(progress::waiters_cost_no_lock(&network, TTL, waiters)).await;
     }
 }
+
+/// The simulated etcd and ZooKeeper replace no connection, so they cannot repeat a lost release.
+#[tokio::test(start_paused = true)]
+async fn every_call_survives_a_dropped_connection_in_virtual_time() {
+    let (redis, register) = (
+        Simulated::new(0, Shore::plain),
+        Simulated::new(0, Archive::plain),
+    );
+    Box::pin(progress::every_call_survives_a_dropped_connection(&redis)).await;
+    Box::pin(progress::every_call_survives_a_dropped_connection(
+        &register,
+    ))
+    .await;
+}

@@ -124,6 +124,28 @@ pub async fn a_name_costs_no_other_its_lock(
     assert_eq!(lost, ["afflicted"]);
 }
 
+/// `client` holds 24 locks of different ages, so that every renewal of the name `tardy` shares a batch
+/// with some. `delay` makes its replies take a quarter of the TTL, which costs no lock.
+pub async fn a_late_name_keeps_its_lock(
+    client: &Client,
+    ttl: Duration,
+    delay: impl Future<Output = ()> + Send,
+) {
+    let mut guards = Vec::new();
+    // In a cluster, the braces put the others on one shard.
+    let others = (0..24).map(|it| format!("{{punctual}} {it}"));
+    for name in others.chain(["tardy".into()]) {
+        let lock = client.lock(name).with_ttl(ttl);
+        let (guard, ()) = tokio::join!(biased; lock.acquire(), sleep(ttl / 3 / 24));
+        guards.push(guard.expect("free"));
+    }
+    delay.await;
+    sleep(ttl * 3 / 2).await;
+    guards.retain(|it| !it.is_held());
+    let lost = Vec::from_iter(guards.iter().map(|it| it.name().as_str()));
+    assert!(lost.is_empty(), "{lost:?}");
+}
+
 fn patient() -> ClientBuilder {
     let builder = Client::builder().connect_timeout(CONNECT_TIMEOUT);
     builder.call_timeout(20 * SECOND)

@@ -2,7 +2,7 @@
 //!
 //! Where a URL takes several hosts it has three. Except for Redlock, they lead to one server.
 
-use std::{fs, net::SocketAddr, pin::Pin};
+use std::{cell::RefCell, fs, net::SocketAddr, pin::Pin, rc::Rc};
 
 use leasehold_testkit::{
     deployments::Kind,
@@ -21,14 +21,18 @@ pub(super) struct Deployment {
     pub(super) hosts: Vec<Proxy>,
     /// Further proxies in front of the same servers, and the URL that leads through them.
     pub(super) apart: (Vec<Proxy>, String),
-    /// Kills a server and starts it again. It owns the servers.
+    /// Kills a server and starts it again, on Redlock each node in turn. It owns the servers.
     pub(super) restart: Box<dyn FnMut()>,
+    /// Replaces the first password by the second, on servers that check one.
+    pub(super) change_password: Box<ChangePassword>,
     /// In front of the primary that the hosts announce.
     primary: Option<Proxy>,
     authority: Authority,
     identity: Identity,
     ports: Vec<Port>,
 }
+
+type ChangePassword = dyn Fn(&str, &str);
 
 impl Deployment {
     pub(super) fn each_proxy(&self, action: impl FnMut(&Proxy)) {
@@ -46,6 +50,7 @@ impl Deployment {
             hosts: Vec::new(),
             apart: Default::default(),
             restart: Box::new(|| ()),
+            change_password: Box::new(|_, _| ()),
             primary: None,
             identity: authority.server(),
             authority,
@@ -75,6 +80,18 @@ impl Deployment {
         self
     }
 
+    /// Shares `servers` between the caller and `change_password`.
+    fn with_passwords<S: 'static>(
+        &mut self,
+        servers: S,
+        change: fn(&S, &str, &str),
+    ) -> Rc<RefCell<S>> {
+        let servers = Rc::new(RefCell::new(servers));
+        let shared = Rc::clone(&servers);
+        self.change_password = Box::new(move |old, new| change(&shared.borrow(), old, new));
+        servers
+    }
+
     /// Replaces `$CA`, `$CERT` and `$KEY`.
     fn with_paths(&self, text: &str) -> String {
         text.replace("$CA", self.authority.ca().to_str().unwrap())
@@ -101,7 +118,10 @@ type Local<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// Runs `row` on a runtime and a deployment of its own.
 pub(super) fn run(store: impl Future<Output = Deployment>, row: impl AsyncFnOnce(Deployment)) {
-    let test: Local<'_, ()> = Box::pin(async { row(store.await).await });
+    block_on(Box::pin(async { row(store.await).await }));
+}
+
+pub(super) fn block_on(test: Local<'_, ()>) {
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime = runtime.worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(test);
@@ -128,12 +148,16 @@ fn redis_server(lines: &str) -> RedisServer {
     RedisServer::start_with(&Vec::from_iter(arguments.split(' ')))
 }
 
+fn change_redis_password(server: &RedisServer, _: &str, new: &str) {
+    server.cli(&["ACL", "SETUSER", "app", "resetpass", &format!(">{new}")]);
+}
+
 async fn redis() -> Deployment {
     let mut it = Deployment::new();
     let (address, lines) = it.redis_tls();
-    let mut server = redis_server(&lines);
+    let server = it.with_passwords(redis_server(&lines), change_redis_password);
     let url = format!("rediss://app:secret@{}?ca=$CA", it.route(&[address]).await);
-    let restart = move || server.restart(Data::Kept);
+    let restart = move || server.borrow_mut().restart(Data::Kept);
     it.ready(&url, Box::new(restart)).await
 }
 
@@ -141,16 +165,17 @@ async fn redis_cluster() -> Deployment {
     let mut it = Deployment::new();
     let (address, lines) = it.redis_tls();
     let announced = it.primary.insert(Proxy::start(address).await).port();
-    let mut server = redis_server(&format!(
+    let server = redis_server(&format!(
         "{lines}cluster-enabled yes\ntls-cluster yes\n\
          cluster-announce-ip 127.0.0.1\ncluster-announce-tls-port {announced}"
     ));
     server.cli(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
     let is_up = async || server.cli(&["CLUSTER", "INFO"]).contains("state:ok");
     until("the cluster is up", is_up).await;
+    let server = it.with_passwords(server, change_redis_password);
     let hosts = it.route(&[address; 3]).await;
     let url = format!("rediss-cluster://app:secret@{hosts}?ca=$CA");
-    let restart = move || server.restart(Data::Kept);
+    let restart = move || server.borrow_mut().restart(Data::Kept);
     it.ready(&url, Box::new(restart)).await
 }
 
@@ -158,26 +183,38 @@ async fn redis_sentinel() -> Deployment {
     let mut it = Deployment::new();
     let ((primary, lines), (sentinel, its_lines)) = (it.redis_tls(), it.redis_tls());
     let announced = it.primary.insert(Proxy::start(primary).await).port();
-    let mut set = SentinelSet::over(redis_server(&lines), "127.0.0.1", announced, &its_lines);
+    let set = SentinelSet::over(redis_server(&lines), "127.0.0.1", announced, &its_lines);
     // The Sentinel's own connections pass the proxy too.
     let setting = "SENTINEL SET main down-after-milliseconds 300000";
     set.tell(&Vec::from_iter(setting.split(' ')));
+    let set = it.with_passwords(set, |set, old, new| {
+        change_redis_password(set.server(0), old, new)
+    });
     let url = format!(
         "rediss-sentinel://app:secret@{}/main?ca=$CA&sentinel_user=app&sentinel_password=secret",
         it.route(&[sentinel; 3]).await
     );
-    it.ready(&url, Box::new(move || set.restart(0))).await
+    it.ready(&url, Box::new(move || set.borrow_mut().restart(0)))
+        .await
 }
 
 async fn redlock() -> Deployment {
     let mut it = Deployment::new();
     let nodes = [(); 3].map(|()| it.redis_tls());
-    let mut servers = nodes.each_ref().map(|(_, lines)| redis_server(lines));
+    let servers = nodes.each_ref().map(|(_, lines)| redis_server(lines));
+    let servers = it.with_passwords(servers, |all, old, new| {
+        all.iter()
+            .for_each(|it| change_redis_password(it, old, new));
+    });
     let hosts = it.route(&nodes.map(|(address, _)| address)).await;
     let hosts = hosts.replace(',', ",app:secret@");
     let url = it.with_paths(&format!("redlocks://app:secret@{hosts}?ca=$CA"));
     patient().first_start(&url).await.unwrap();
-    let restart = move || servers[0].restart(Data::Kept);
+    let restart = move || {
+        let mut servers = servers.borrow_mut();
+        servers[0].restart(Data::Kept);
+        servers.rotate_left(1);
+    };
     it.ready(&url, Box::new(restart)).await
 }
 
@@ -189,14 +226,25 @@ async fn etcd() -> Deployment {
         arguments: vec!["--bcrypt-cost=4".into()],
         ..EtcdOptions::default()
     };
-    let mut server = EtcdCluster::start_with(1, &options);
+    let server = EtcdCluster::start_with(1, &options);
     server.ctl(&["user", "add", "root:secret"]);
     server.ctl(&["user", "grant-role", "root", "root"]);
     server.ctl(&["auth", "enable"]);
     let hosts = it.route(&[server.address(0); 3]).await;
     let url = format!("etcds://root:secret@{hosts}?ca=$CA");
+    let server = it.with_passwords(server, |server, old, new| {
+        let mut command = server.ctl_command();
+        let change = format!("--user root:{old} user passwd root --interactive=false");
+        let input = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&input, format!("{new}\n")).unwrap();
+        command
+            .args(change.split(' '))
+            .stdin(input.reopen().unwrap());
+        assert!(command.output().unwrap().status.success());
+    });
     // Not `restart`, whose health check has no login.
     let restart = move || {
+        let mut server = server.borrow_mut();
         server.kill(0);
         server.start_again(0);
     };
@@ -224,12 +272,16 @@ pub(super) async fn zookeeper_plain() -> Deployment {
 
 async fn postgres() -> Deployment {
     let mut it = Deployment::new();
-    let mut server = PostgresServer::with_tls(&it.identity);
+    let server = PostgresServer::with_tls(&it.identity);
     server.set_access("hostssl all app all scram-sha-256");
     server.sql("CREATE ROLE app LOGIN PASSWORD 'secret'; GRANT CREATE ON DATABASE postgres TO app");
     let hosts = it.route(&[server.address(); 3]).await;
     let url = format!("postgres://app:secret@{hosts}/postgres?sslmode=verify-full&sslrootcert=$CA");
+    let server = it.with_passwords(server, |server, _, new| {
+        server.sql(&format!("ALTER ROLE app PASSWORD '{new}'"));
+    });
     let restart = move || {
+        let mut server = server.borrow_mut();
         server.kill();
         server.restart();
     };
@@ -239,11 +291,14 @@ async fn postgres() -> Deployment {
 async fn mysql() -> Deployment {
     let mut it = Deployment::new();
     let options = it.with_paths("--ssl-cert=$CERT --ssl-key=$KEY");
-    let mut server = MariadbServer::start_with(&Vec::from_iter(options.split(' ')));
+    let server = MariadbServer::start_with(&Vec::from_iter(options.split(' ')));
     server.sql("CREATE USER app IDENTIFIED BY 'secret' REQUIRE SSL; GRANT ALL ON test.* TO app");
     let host = it.route(&[server.address()]).await;
     let url = format!("mysql://app:secret@{host}/test?ssl-mode=VERIFY_IDENTITY&ssl-ca=$CA");
-    let restart = move || server.crash_and_restart();
+    let server = it.with_passwords(server, |server, _, new| {
+        server.sql(&format!("ALTER USER app IDENTIFIED BY '{new}'"));
+    });
+    let restart = move || server.borrow_mut().crash_and_restart();
     it.ready(&url, Box::new(restart)).await
 }
 

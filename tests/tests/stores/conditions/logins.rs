@@ -23,8 +23,8 @@ use tokio::{
     time::sleep,
 };
 
-use super::{deployment, deployment::Deployment, within};
-use crate::common::{SOON, assert_error, connect, cycle, patient, until};
+use super::{LONG_TTL, deployment, deployment::Deployment, hold, within};
+use crate::common::{SOON, assert_error, connect, cycle, enqueue, patient, until};
 
 table!(slow_password: network, except bucket => "it has no login");
 table!(wrong_password: network, except
@@ -110,6 +110,28 @@ async fn refused_logins_back_off(store: Deployment) {
     is_wrong.store(false, Ordering::SeqCst);
     assert!(client.lock("other").try_acquire().await.unwrap().is_some());
     observer.abort();
+}
+
+table!(a_waiter_outlasts_a_short_refusal: network, except
+    bucket kubernetes => "the URL has no password",
+    zookeeper zookeeper_plain => "any password is an identity of its own");
+
+/// Other calls of its client use up the attempts that the backoff allows.
+async fn a_waiter_outlasts_a_short_refusal(store: Deployment) {
+    let holder = connect(&store.apart.1).await;
+    let guard = hold(&holder, "job", LONG_TTL).await;
+    let client = connect(&store.url).await;
+    let waiter = enqueue(&holder, client.lock("job").with_wait(LONG_TTL)).await;
+    (store.change_password)("secret", "other");
+    store.each_proxy(Proxy::cut);
+    for _ in 0..10 {
+        let is_denied = |it: Error| it.kind() == ErrorKind::Denied;
+        let attempt = async || client.inspect("other").await.is_err_and(is_denied);
+        until("a call is refused", attempt).await;
+    }
+    (store.change_password)("other", "secret");
+    drop(guard);
+    waiter.await.unwrap().release().await.unwrap();
 }
 
 /// The error of a client that would wait out an outage.

@@ -53,6 +53,7 @@ mod idle;
 mod logins;
 mod names;
 mod progress;
+mod reconnects;
 
 table!(slow_replies silent_connection silent_host distant_server restarted_server);
 table!(slow_doctor);

@@ -1,15 +1,18 @@
-//! Trouble with one name costs no other its lock.
+//! Trouble with one name costs no other its lock, and other names do not cost a slow one its own.
 
 use std::time::Duration;
 
 use leasehold_testkit::{
-    progress::a_name_costs_no_other_its_lock,
+    deployments::Kind,
+    on_deployments,
+    progress::{self, a_name_costs_no_other_its_lock},
     proxy::Proxy,
-    servers::{EtcdCluster, RedisServer, S3Server},
+    servers::{EtcdCluster, RedisCluster, RedisServer, S3Server},
 };
 use leasehold_tests::topology::Redlock;
 
-use crate::common::connect;
+use super::deployment::block_on;
+use crate::common::{connect, until};
 
 const TTL: Duration = Duration::from_secs(9);
 
@@ -66,4 +69,60 @@ async fn etcd_key_is_denied() {
     };
     let url = format!("etcd://app:secret@{}?prefix=p/", server.address(0));
     check(&url, deny).await;
+}
+
+const LATE: Duration = Duration::from_millis(1500);
+
+on_deployments! {
+    #[ignore = "deep: it waits for renewals"]
+    a_late_name_keeps_its_lock: network => |kind| block_on(Box::pin(late_name(kind)));
+    except: kubernetes => "TLS hides the names from a proxy",
+        etcd postgres redis redis_sentinel zookeeper
+            => "one connection answers all names in order, which `slow_replies` covers";
+}
+
+async fn late_name(kind: Kind) {
+    if kind == Kind::RedisCluster {
+        return late_shard().await;
+    }
+    let (servers, mut proxies) = (kind.start(), Vec::new());
+    for address in servers.addresses() {
+        proxies.push(Proxy::start(*address).await);
+    }
+    let client =
+        connect(&servers.url_at(&Vec::from_iter(proxies.iter().map(Proxy::address)))).await;
+    let delay = async {
+        if kind == Kind::Redlock {
+            // Only this lease needs the slow node for its majority.
+            let node = redis::Client::open(format!("redis://{}", servers.addresses()[1]));
+            redis::cmd("SET")
+                .arg(&["lock:tardy", "a rival's vote"])
+                .exec(&mut node.unwrap())
+                .unwrap();
+            proxies[0].delay(LATE / 2);
+        } else {
+            proxies[0].lag_replies_to("tardy", LATE);
+        }
+    };
+    progress::a_late_name_keeps_its_lock(&client, LATE * 4, delay).await;
+}
+
+async fn late_shard() {
+    let cluster = RedisCluster::of(2, 0);
+    let slow = 1 - cluster.primary("lock:{punctual}");
+    assert_eq!(cluster.primary("lock:tardy"), slow);
+    let proxy = Proxy::start(cluster.server(slow).address()).await;
+    let port = proxy.port().to_string();
+    (cluster.server(slow)).cli(&["CONFIG", "SET", "cluster-announce-port", &port]);
+    let knows = |at| {
+        cluster
+            .server(at)
+            .cli(&["CLUSTER", "SLOTS"])
+            .contains(&port)
+    };
+    until("both announce the proxy", async || (0..2).all(knows)).await;
+    let (client, delay) = (connect(&cluster.url()).await, async {
+        proxy.delay(LATE / 2)
+    });
+    progress::a_late_name_keeps_its_lock(&client, LATE * 4, delay).await;
 }

@@ -12,7 +12,7 @@ use super::deployment::{self, Deployment};
 
 table!(releases_are_confirmed holders_reconnect calls_survive_a_dropped_connection);
 table!(a_stall_causes_little_traffic a_slow_store_keeps_its_connections);
-table!(a_second_outage_costs_no_lock);
+table!(a_second_outage_costs_no_lock every_call_survives_a_dropped_connection);
 table!(a_late_release_is_no_loss: proxy);
 table!(a_full_queue_costs_no_lock: proxy);
 
@@ -42,6 +42,10 @@ async fn holders_reconnect(store: Deployment) {
 
 async fn calls_survive_a_dropped_connection(store: Deployment) {
     progress::calls_survive_a_dropped_connection(&Proxied::new(&store)).await;
+}
+
+async fn every_call_survives_a_dropped_connection(store: Deployment) {
+    progress::every_call_survives_a_dropped_connection(&Proxied::new(&store)).await;
 }
 
 async fn a_stall_causes_little_traffic(store: Deployment) {

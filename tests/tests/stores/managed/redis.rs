@@ -4,11 +4,11 @@ use std::{
     io,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::SeqCst},
+        atomic::{AtomicBool, AtomicU32, Ordering::SeqCst},
     },
 };
 
-use leasehold::{ErrorKind, backend::health::Verdict};
+use leasehold::{ErrorKind, Guard, backend::health::Verdict};
 use leasehold_testkit::{proxy::Proxy, servers::RedisServer};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
@@ -152,6 +152,59 @@ async fn permissions_are_checked_where_every_script_needs_a_key() {
     });
     let rights = finding(&connect(&url.await).await, "rights").await;
     assert_eq!(rights.verdict, Verdict::Good, "{rights:?}");
+}
+
+/// As with Azure's Enterprise cluster policy. The runtime has one thread, so the log is complete.
+#[tokio::test]
+async fn renewals_warn_of_nothing_where_one_endpoint_hides_shards() {
+    let (logger, log) = crate::common::logger();
+    let _logging = tracing::dispatcher::set_default(&logger);
+    let server = RedisServer::start();
+    let refusals = Arc::new(AtomicU32::new(0));
+    for code in ["CROSSSLOT", "ERR CROSSSLOT"] {
+        let counter = Arc::clone(&refusals);
+        let url = speaking(&server, move |command| {
+            let has = |name| command.iter().any(|it| it == name);
+            if has("lock:a") && has("lock:b") {
+                counter.fetch_add(1, SeqCst);
+                refuse(
+                    command,
+                    &format!("{code} Keys in request don't hash to the same slot"),
+                );
+            }
+        });
+        let proxy = Proxy::start(url.await["redis://".len()..].parse().unwrap()).await;
+        let url = format!("redis://{}", proxy.address());
+        let (client, other) = (connect(&url).await, connect(&url).await);
+        other
+            .lock_all(["a", "b"])
+            .acquire()
+            .await
+            .unwrap()
+            .release()
+            .await
+            .unwrap();
+        let (a, b) = (client.lock("a"), client.lock("b"));
+        let guards = [a.acquire().await.unwrap(), b.acquire().await.unwrap()];
+        refusals.store(0, SeqCst);
+        for _ in 0..2 {
+            // A new connection renews all locks at once.
+            let deadlines = guards.each_ref().map(Guard::deadline);
+            proxy.cut();
+            let are_renewed = async || {
+                guards
+                    .iter()
+                    .zip(deadlines)
+                    .all(|it| it.0.deadline() > it.1)
+            };
+            until("both are renewed", are_renewed).await;
+        }
+        assert!(!log().contains("renewal failing"), "{}", log());
+        assert_eq!(refusals.load(SeqCst), 1);
+        for guard in guards {
+            guard.release().await.unwrap();
+        }
+    }
 }
 
 #[tokio::test]

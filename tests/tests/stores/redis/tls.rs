@@ -46,10 +46,13 @@ impl Tls {
     }
 
     fn present(&self, identity: &Identity) {
-        let [cert, key] = [&identity.cert, &identity.key].map(|it| it.to_str().unwrap());
-        self.server
-            .cli(&["CONFIG", "SET", "tls-cert-file", cert, "tls-key-file", key]);
+        present(&self.server, identity);
     }
+}
+
+fn present(server: &RedisServer, identity: &Identity) {
+    let [cert, key] = [&identity.cert, &identity.key].map(|it| it.to_str().unwrap());
+    server.cli(&["CONFIG", "SET", "tls-cert-file", cert, "tls-key-file", key]);
 }
 
 fn options(authority: &Authority, identity: &Identity, port: &Port) -> String {
@@ -101,6 +104,36 @@ async fn tls_reaches_the_members_of_a_cluster() {
     cycle(&lock).await;
     let anonymous = refused(&cluster(tls.url(""))).await;
     assert_error(&anonymous, ErrorKind::Denied, "client certificate");
+}
+
+/// As with Azure's OSS cluster policy, the certificate has only the URL's host name.
+#[tokio::test]
+async fn a_node_that_is_announced_by_address_may_show_the_name_in_the_url() {
+    let cluster = "--cluster-enabled yes --tls-cluster yes --cluster-announce-ip 127.0.0.1";
+    let settings = Vec::from_iter(cluster.split(' '));
+    let (Some(member), Some(primary)) = (Tls::start(&settings), Tls::start(&[])) else {
+        return;
+    };
+    member
+        .server
+        .cli(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
+    member.present(&member.authority.issue("server", "DNS:localhost", 2));
+    let url = (member.url_for(&member.authority.client("app"))).replace("s://", "s-cluster://");
+    connect(&url).await.ping().await.unwrap();
+    let by_address = refused(&url.replace("localhost", "127.0.0.1")).await;
+    assert_error(&by_address, ErrorKind::Denied, "another host");
+
+    let port = Port::reserve();
+    let lines = options(&primary.authority, &primary.identity, &port) + "tls-replication yes";
+    let query = primary.authority.query(&primary.authority.client("app"));
+    let url = format!("rediss-sentinel://localhost:{}/main?{query}", port.number());
+    let [right, wrong] = ["DNS:localhost", "DNS:elsewhere.example"];
+    let [right, wrong] = [right, wrong].map(|it| primary.authority.issue("server", it, 2));
+    let set = SentinelSet::over(primary.server, "127.0.0.1", primary.port.number(), &lines);
+    present(set.server(0), &right);
+    cycle(&connect(&url).await.lock("job")).await;
+    present(set.server(0), &wrong);
+    assert_error(&refused(&url).await, ErrorKind::Denied, "another host");
 }
 
 #[tokio::test]

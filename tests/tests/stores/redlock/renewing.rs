@@ -96,6 +96,23 @@ async fn a_lease_is_on_every_free_node_when_it_is_handed_over() {
     assert!(nodes.values("out")[2].starts_with(&owner));
 }
 
+/// A node that owes a reply is skipped as silent, but not by a lease whose majority includes it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: it waits for a slow node"]
+async fn a_lease_that_needs_a_slow_node_is_renewed_there() {
+    let nodes = Nodes::start(3);
+    let (proxies, url) = nodes.behind_proxies().await;
+    let client = crate::common::connect(&url).await;
+    nodes.0.0[1].cli(&["SET", "lock:needy", "a rival's vote"]);
+    let hold = async |name| client.lock(name).with_ttl(SOON).acquire().await.unwrap();
+    let (needy, other) = (hold("needy").await, hold("other").await);
+    nodes.all_have("other", other.owner().as_str()).await;
+    proxies[0].delay(Duration::from_secs(1));
+    other.extend(SOON).await.unwrap();
+    tokio::time::sleep(Duration::from_millis(400)).await;
+    needy.extend(SOON).await.unwrap();
+}
+
 /// The procedure of the store's page: each node is restarted a second after the last has rejoined.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "deep: each restarted node is excluded for 26 s"]
