@@ -2,7 +2,6 @@
 
 use std::{
     pin::pin,
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
     task::{Context, Waker},
     time::Duration,
 };
@@ -42,10 +41,8 @@ mod window;
 pub(super) struct Session {
     pub(super) client: Client,
     pub(super) id: i64,
-    /// For how many milliseconds a partitioned server may keep answering. Unset while it seems
-    /// standalone.
-    window: OnceCell<AtomicU64>,
-    is_window_configured: bool,
+    /// Set once the sync window is known, so that concurrent calls share its first estimate.
+    has_window: OnceCell<()>,
     /// Sees every disconnect since the servers' settings were last checked.
     checked: Mutex<Option<StateWatcher>>,
     /// It has no validity left. Its timeout never rises again, so only a new session can help.
@@ -63,7 +60,7 @@ impl Session {
 
     /// For how long a partitioned server may keep answering; `None` while it seems standalone.
     pub(super) fn window(&self) -> Option<Duration> {
-        Some(Duration::from_millis(self.window.get()?.load(Relaxed)))
+        self.dialer.timeout.window.get()
     }
 
     /// The TTL that a lease has which asks for `ttl`: no longer than the session is surely kept.
@@ -108,12 +105,13 @@ impl Session {
     }
 
     async fn assume_ensemble(&self) -> Result<(), Failure> {
-        let estimate = async || self.estimate_window().await.map(AtomicU64::new);
-        self.window.get_or_try_init(estimate).await.map(drop)
-    }
-
-    async fn estimate_window(&self) -> Result<u64, Failure> {
-        Box::pin(window::estimate(&self.dialer)).await.map(millis)
+        let window = &self.dialer.timeout.window;
+        let estimate = async || {
+            window.begin_estimating();
+            window.init(self.dialer.estimate_window().await?);
+            Ok(())
+        };
+        self.has_window.get_or_try_init(estimate).await.copied()
     }
 
     /// Makes the timeout and the window valid for the responses so far. A session survives a
@@ -125,12 +123,9 @@ impl Session {
             return Ok(());
         }
         let states = self.client.state_watcher();
-        Box::pin(self.dialer.recheck_timeout()).await?;
-        match self.window.get() {
-            Some(_) if self.is_window_configured => {}
-            Some(window) => window.store(self.estimate_window().await?, Relaxed),
-            None if self.recheck_standalone(tree).await? => {}
-            None => return Ok(()),
+        Box::pin(self.dialer.recheck()).await?;
+        if self.window().is_none() && !self.recheck_standalone(tree).await? {
+            return Ok(());
         }
         *checked = Some(states);
         drop(checked);
@@ -239,34 +234,45 @@ impl Session {
 
     /// Whether [`refresh_login`](Self::refresh_login) finds a new password.
     async fn adds_login(&self) -> bool {
-        let before = self.digest().await;
-        self.refresh_login().await && self.digest().await != before
+        let before = self.identities().await;
+        self.refresh_login().await && self.identities().await != before
     }
 
-    async fn digest(&self) -> Option<String> {
-        Some(self.login.as_ref()?.digest().await)
+    /// The digests that this session has shown.
+    async fn identities(&self) -> Vec<String> {
+        match &self.login {
+            Some(login) => login.identities().await,
+            None => Vec::new(),
+        }
     }
 
-    async fn open(config: &Config, refusals: &Refusals) -> Result<Self, Failure> {
-        let login = Login::of(config).await?;
-        let digest = match &login {
-            Some(login) => Some(login.digest().await),
-            None => None,
+    /// Opens a session with the identities of its predecessor, or else with the current password.
+    async fn open(
+        config: &Config,
+        refusals: &Refusals,
+        inherited: &[String],
+    ) -> Result<Self, Failure> {
+        let login = Login::of(config, inherited).await?;
+        let identities = match &login {
+            Some(login) => login.identities().await,
+            None => Vec::new(),
         };
         let dialer = Dialer::new(config, &config.servers, refusals.clone())?;
-        let connector = login::with_digest(dialer.connector(), digest.as_deref())
+        let connector = login::with_identities(dialer.connector(), &identities)
             .with_session_timeout(config.session_timeout)
             .with_connection_timeout(dialer::silence_timeout(config));
         let client = dialer.connect(connector).await?;
         let (id, timeout) = (client.session_id().0, client.session_timeout());
         dialer.timeout.opened(id, timeout);
+        if let Some(window) = config.sync_window {
+            dialer.timeout.window.set(window);
+        }
         let session = Self {
             id,
             checked: Mutex::new(Some(client.state_watcher())),
             client,
-            window: OnceCell::new_with(config.sync_window.map(|it| millis(it).into())),
+            has_window: OnceCell::new_with(config.sync_window.map(drop)),
             unusable: CancellationToken::new(),
-            is_window_configured: config.sync_window.is_some(),
             dialer,
             login,
             creator_only: config.creator_only,
@@ -286,10 +292,6 @@ impl Session {
         tracing::debug!(target: "leasehold", %id, ?timeout, ?usable, "session");
         Ok(session)
     }
-}
-
-fn millis(span: Duration) -> u64 {
-    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn has_changed(states: &mut StateWatcher) -> bool {

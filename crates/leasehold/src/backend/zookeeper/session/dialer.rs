@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::broadcast;
 use zookeeper_client::{Client, Connector, Error};
 
-use super::{relay::Relay, spawn, timeout::SessionTimeout};
+use super::{relay::Relay, spawn, timeout::SessionTimeout, window};
 use crate::backend::{
     Failure,
     common::warnings,
@@ -55,15 +55,38 @@ impl Dialer {
         })
     }
 
-    /// Learns the timeout after a reconnect from an extra session, unless the relay has seen it. The
-    /// client library reports only the first.
-    pub(super) async fn recheck_timeout(&self) -> Result<(), Failure> {
+    /// Learns the timeout and the sync window after a reconnect from extra sessions, unless the relay
+    /// has done that before it. The client library reports only the first timeout.
+    pub(super) async fn recheck(&self) -> Result<(), Failure> {
         if self.relay.is_none() {
             let connector = self.connector().with_session_timeout(self.timeout.get());
-            let probe = self.connect(connector).await?;
-            self.timeout.applied(probe.session_timeout());
+            let granted = self.connect(connector).await?.session_timeout();
+            self.timeout.applied(granted);
+            if self.timeout.window.is_estimated() {
+                self.timeout.window.set(self.estimate_window().await?);
+            }
         }
         Ok(())
+    }
+
+    /// Uses a connection beside that of the session.
+    pub(super) async fn estimate_window(&self) -> Result<Duration, Failure> {
+        if let Some(relay) = &self.relay {
+            return relay.estimate_window().await;
+        }
+        let connect = |timeout: Duration| async move {
+            let connector = self.connector().with_session_timeout(timeout);
+            // The longest that the client library allows for a response.
+            let connector = connector.with_connection_timeout(timeout * 3 / 5);
+            Ok::<_, Failure>(self.connect(connector).await?.session_timeout())
+        };
+        let negotiate = |timeout| async move {
+            match connect(timeout).await {
+                Ok(granted) => Ok(granted),
+                Err(_) => connect(timeout).await,
+            }
+        };
+        Box::pin(window::estimate(negotiate)).await
     }
 
     /// The settings of a session, to be completed and passed to this dialer.

@@ -64,13 +64,13 @@ impl Session {
         limit: Duration,
         prepare: impl Future<Output = T> + Send,
     ) -> (T, Vec<(String, Result<bool, Failure>)>) {
-        let (digest, mut tasks) = (self.digest().await, JoinSet::new());
+        let (identities, mut tasks) = (self.identities().await, JoinSet::new());
         let ready = CancellationToken::new();
         for server in config.servers.split(',').map(str::to_owned) {
-            let (config, digest, node) = (config.clone(), digest.clone(), node.to_owned());
+            let (config, identities, node) = (config.clone(), identities.clone(), node.to_owned());
             let ready = ready.clone();
             tasks.spawn(async move {
-                let asked = Box::pin(has_node(&config, &server, digest.as_deref(), &node, &ready));
+                let asked = Box::pin(has_node(&config, &server, &identities, &node, &ready));
                 let deadline = async {
                     ready.cancelled().await;
                     config
@@ -99,13 +99,14 @@ impl Session {
 async fn has_node(
     config: &Config,
     server: &str,
-    digest: Option<&str>,
+    identities: &[String],
     node: &str,
     ready: &CancellationToken,
 ) -> Result<bool, Failure> {
     let dialer = Dialer::new(config, server, Refusals::new(1))?;
     let connector = || {
-        login::with_digest(dialer.connector(), digest).with_session_timeout(config.session_timeout)
+        login::with_identities(dialer.connector(), identities)
+            .with_session_timeout(config.session_timeout)
     };
     let opened = dialer.try_connect(connector()).await;
     let is_early = !ready.is_cancelled();

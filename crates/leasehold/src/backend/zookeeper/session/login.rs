@@ -1,7 +1,8 @@
 //! The digest login of a session.
 //!
 //! Servers check no password: each one is an identity of its own, which ACLs name. So the old one
-//! still reconnects after a rotation, and the new one is added when a request is denied.
+//! still reconnects after a rotation, and the new one is added when a request is denied. A new
+//! session inherits both, because nodes may still be restricted to the old one.
 
 use std::{fmt, time::Duration};
 
@@ -18,28 +19,31 @@ pub(super) struct Login {
     user: String,
     source: Password,
     timeout: Duration,
-    /// The last password that the session has shown.
-    password: Mutex<String>,
+    /// Each `user:password` that the session has shown.
+    identities: Mutex<Vec<String>>,
 }
 
 impl Login {
-    /// With the current password; `None` without a user.
-    pub(super) async fn of(config: &Config) -> Result<Option<Self>, Failure> {
+    /// With the `inherited` identities, or else with the current password; `None` without a user.
+    pub(super) async fn of(config: &Config, inherited: &[String]) -> Result<Option<Self>, Failure> {
         let (Some(user), Some(source)) = (&config.username, &config.password) else {
             return Ok(None);
         };
-        let current = password::current(Some(source), config.connect_timeout, &config.activity);
+        let mut identities = inherited.to_vec();
+        if identities.is_empty() {
+            let current = password::current(Some(source), config.connect_timeout, &config.activity);
+            identities.push(format!("{user}:{}", current.await?.unwrap_or_default()));
+        }
         Ok(Some(Self {
             user: user.clone(),
             source: source.clone(),
             timeout: config.connect_timeout,
-            password: Mutex::new(current.await?.unwrap_or_default()),
+            identities: Mutex::new(identities),
         }))
     }
 
-    /// `user:password`
-    pub(super) async fn digest(&self) -> String {
-        format!("{}:{}", self.user, self.password.lock().await)
+    pub(super) async fn identities(&self) -> Vec<String> {
+        self.identities.lock().await.clone()
     }
 
     /// Adds the current password to the session. Returns whether it can have changed.
@@ -48,24 +52,23 @@ impl Login {
         let (None, Ok(current)) = (self.source.as_fixed(), current) else {
             return false;
         };
-        let mut password = self.password.lock().await;
-        if *password != current {
-            let digest = format!("{}:{current}", self.user);
+        let digest = format!("{}:{current}", self.user);
+        let mut identities = self.identities.lock().await;
+        if !identities.contains(&digest) {
             if client.auth("digest", digest.as_bytes()).await.is_err() {
                 return false;
             }
-            *password = current;
+            identities.push(digest);
         }
         true
     }
 }
 
-/// `connector` with a [`Login::digest`], if there is one.
-pub(super) fn with_digest(connector: Connector, digest: Option<&str>) -> Connector {
-    match digest {
-        Some(digest) => connector.with_auth("digest", digest.as_bytes()),
-        None => connector,
-    }
+/// `connector` with some [`Login::identities`].
+pub(super) fn with_identities(connector: Connector, identities: &[String]) -> Connector {
+    (identities.iter()).fold(connector, |it, digest| {
+        it.with_auth("digest", digest.as_bytes())
+    })
 }
 
 /// Without the password.

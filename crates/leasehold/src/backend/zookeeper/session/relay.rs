@@ -3,7 +3,7 @@
 //! The library takes no custom transport. It waits for one server at a time, cannot tell a slow
 //! server from a dead connection, and its TLS would add a second crypto provider, aws-lc. The relay
 //! races the servers, closes a dead connection, reads the certificate files for each new one, and
-//! checks the [timeout](super::timeout) before a session is resumed.
+//! checks the [timeout](super::timeout) and the [sync window](super::window) before a session is resumed.
 //!
 //! Any local user can reach the relay's port. So it dials a server only for a connection that shows
 //! a random secret, which the library sends as its first `auth` request, without awaiting a reply.
@@ -21,7 +21,7 @@ use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
     runtime,
-    sync::oneshot,
+    sync::{mpsc, oneshot},
     task::JoinSet,
     time::sleep,
 };
@@ -49,9 +49,12 @@ const PENDING: usize = 32;
 pub(super) struct Relay {
     pub(super) address: SocketAddr,
     secret: u128,
-    /// Ends its thread.
-    _stop: oneshot::Sender<()>,
+    /// Dropping it ends the thread.
+    estimates: mpsc::UnboundedSender<Estimate>,
 }
+
+/// Who waits for an estimate of the sync window.
+type Estimate = oneshot::Sender<Option<Duration>>;
 
 impl Relay {
     /// It has its own thread, because the caller's runtime need not have an I/O driver.
@@ -70,10 +73,10 @@ impl Relay {
         let upstream = Arc::new(Upstream::new(config, servers, refusals, session_timeout));
         // Never the configured source, which may be seeded.
         let secret = Random::system().wide();
-        let (stop, stopped) = oneshot::channel();
+        let (estimates, wanted) = mpsc::unbounded_channel();
         let relay = async move {
             let listener = TcpListener::from_std(listener)?;
-            tokio::select! { biased; _ = stopped => {} () = serve(listener, secret, upstream) => {} }
+            serve(listener, secret, upstream, wanted).await;
             io::Result::Ok(())
         };
         let run = || {
@@ -89,8 +92,16 @@ impl Relay {
         Ok(Self {
             address,
             secret,
-            _stop: stop,
+            estimates,
         })
+    }
+
+    /// The client library would allow a probe with a short session too little time for a response.
+    pub(super) async fn estimate_window(&self) -> Result<Duration, Failure> {
+        let (sender, estimate) = oneshot::channel();
+        let _ = self.estimates.send(sender);
+        let failed = || Failure::unavailable("cannot open a session to estimate the sync window");
+        estimate.await.ok().flatten().ok_or_else(failed)
     }
 
     /// Makes a new `connector` show the secret.
@@ -106,11 +117,23 @@ impl fmt::Debug for Relay {
     }
 }
 
-async fn serve(listener: TcpListener, secret: u128, upstream: Arc<Upstream>) {
+async fn serve(
+    listener: TcpListener,
+    secret: u128,
+    upstream: Arc<Upstream>,
+    mut wanted: mpsc::UnboundedReceiver<Estimate>,
+) {
     let (mut pending, mut open) = (JoinSet::new(), JoinSet::new());
     let mut oldest_first = VecDeque::new();
     loop {
         tokio::select! { biased;
+            estimate = wanted.recv() => {
+                let (Some(estimate), upstream) = (estimate, Arc::clone(&upstream)) else { return };
+                open.spawn(async move {
+                    let _ = estimate.send(upstream.estimate_window().await);
+                    Ok(())
+                });
+            }
             Some(done) = pending.join_next() => if let Ok(Some((mut client, hello))) = done {
                 let upstream = Arc::clone(&upstream);
                 open.spawn(async move {

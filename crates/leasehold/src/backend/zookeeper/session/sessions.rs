@@ -41,7 +41,7 @@ impl Sessions {
         let limit = config.clock.now().after(config.connect_timeout);
         let refusals = Refusals::new(16);
         let session = tokio::select! { biased;
-            session = Box::pin(Session::open(&config, &refusals)) => session?,
+            session = Box::pin(Session::open(&config, &refusals, &[])) => session?,
             () = config.clock.sleep_until(limit) => {
                 let limit = config.connect_timeout;
                 return Err(Failure::unavailable(format!("connecting timed out after {limit:?}")));
@@ -122,6 +122,7 @@ impl Sessions {
     /// Follows the session and replaces it when it is over, for ever. `tell` hears what happens.
     pub(in crate::backend::zookeeper) async fn keep(&self, tell: impl Fn(Change) + Sync) {
         let _running = self.unattended.clone().drop_guard();
+        let mut identities = Vec::new();
         loop {
             let session = self.current.borrow().clone();
             if let Some(session) = session {
@@ -139,8 +140,9 @@ impl Sessions {
                 if self.current.send_replace(None).is_some() {
                     tell(Change::Over);
                 }
+                identities = session.identities().await;
             }
-            self.replace().await;
+            self.replace(&identities).await;
             tell(Change::Replaced);
         }
     }
@@ -157,19 +159,19 @@ impl Sessions {
     }
 
     /// Opens a session once the client is active, unless logins are backing off.
-    async fn reopen(&self) -> Result<Session, Failure> {
+    async fn reopen(&self, identities: &[String]) -> Result<Session, Failure> {
         let activity = &self.config.activity;
         activity.until_active().await;
         let attempt = activity.admit_login("zookeeper", async { None }).await?;
-        let opened = Box::pin(Session::open(&self.config, &self.refusals)).await;
+        let opened = Box::pin(Session::open(&self.config, &self.refusals, identities)).await;
         attempt.finish("", opened.as_ref().err());
         opened
     }
 
-    async fn replace(&self) {
+    async fn replace(&self, identities: &[String]) {
         let mut pauses = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
         loop {
-            match self.reopen().await {
+            match self.reopen(identities).await {
                 Ok(session) => {
                     self.current.send_replace(Some(Arc::new(session)));
                     return;

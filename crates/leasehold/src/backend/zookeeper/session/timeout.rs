@@ -12,6 +12,7 @@ use std::{
 use leasehold_core::{Instant, Ttl};
 use tokio::sync::Notify;
 
+use super::window::SyncWindow;
 use crate::clock::Clock;
 
 /// A session's timeout, and the deadlines that rely on it.
@@ -21,6 +22,8 @@ pub(super) struct SessionTimeout {
     state: Mutex<State>,
     /// A server has applied a timeout that ends before a guard's deadline.
     pub(super) undercut: Notify,
+    /// The part of the timeout that no guard may rely on.
+    pub(super) window: SyncWindow,
 }
 
 #[derive(Debug)]
@@ -44,6 +47,7 @@ impl SessionTimeout {
             clock,
             state,
             undercut: Notify::new(),
+            window: SyncWindow::default(),
         }
     }
 

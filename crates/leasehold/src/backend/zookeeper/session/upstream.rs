@@ -19,6 +19,7 @@ use super::{
     dialer::{Refusals, silence_timeout},
     relay::{frame, read_frame},
     timeout::SessionTimeout,
+    window,
 };
 use crate::{
     backend::{
@@ -26,7 +27,7 @@ use crate::{
         common::{
             address::host_and_port,
             net,
-            stall::{self, StallDetector},
+            stall::{self, Observed, StallDetector},
             tls,
         },
         hedge,
@@ -42,9 +43,15 @@ const CLOSE: i32 = -11;
 /// How long a connection waits to resume its session. After longer, the library may have given up.
 const LONGEST_HOLD: Duration = Duration::from_secs(2);
 
+/// The pauses in milliseconds before a connection is tried again that a server has closed at once.
+const REDIALS: [u64; 3] = [20, 80, 250];
+
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+/// A connection, and the response to its connect request.
+type Opened = (Observed<Box<dyn Stream>>, Vec<u8>);
 
 /// The servers behind a relay.
 pub(super) struct Upstream {
@@ -93,6 +100,18 @@ impl Upstream {
         Ok(())
     }
 
+    /// Estimates the sync window at whichever server responds.
+    pub(super) async fn estimate_window(&self) -> Option<Duration> {
+        let negotiate = |asked| async move {
+            let attempt = |at| async move { try_session(&mut self.dial(at).await?, asked).await };
+            let first = || self.race(self.next.load(Ordering::Relaxed), attempt);
+            let clock = Clock::system();
+            let found = timeout(self.connect_timeout, stall::replacement(&clock, first));
+            found.await.map(|(_, granted)| granted)
+        };
+        window::estimate(negotiate).await.ok()
+    }
+
     /// Joins `client` to a server, until either closes or a probe overtakes the connection. If the
     /// server would shorten the session below a guard's deadline, returns how long to wait instead.
     async fn try_forward(
@@ -115,29 +134,20 @@ impl Upstream {
         let resumed = session_of(hello, 16).filter(|it| self.session_timeout.is_resumed_by(it.1));
         let joined = async {
             let mut server = stalls.observe(server);
-            if let Some((millis, _)) = resumed {
-                let offered = self.greet(at, try_session(&mut server, millis)).await?;
-                let wait = self.session_timeout.lower(offered);
-                if !wait.is_zero() {
-                    // Another server may still grant the old timeout.
-                    self.next.store(at + 1, Ordering::Relaxed);
-                    return Ok(Some(wait));
-                }
-                // Servers limit the connections from one address.
-                drop(server);
-                let next = timeout(self.connect_timeout, dial(at)).await??;
-                server = stalls.observe(next);
-            }
-            let request = async {
-                server.write_all(hello).await?;
-                server.flush().await?;
-                read_frame(&mut server).await
+            let Some((asked, _)) = resumed else {
+                let response = self.greet(at, exchange(&mut server, hello)).await?;
+                return join(client, server, &response).await.map(|()| None);
             };
-            let response = self.greet(at, request).await?;
-            // Behind a load balancer, another server may have answered the probe.
-            if let Some(granted) = resumed.and(granted(&response)) {
-                self.session_timeout.applied(granted);
+            let offered = self.greet(at, try_session(&mut server, asked)).await?;
+            let wait = self.session_timeout.lower(offered);
+            if !wait.is_zero() {
+                // Another server may still grant the old timeout.
+                self.next.store(at + 1, Ordering::Relaxed);
+                return Ok(Some(wait));
             }
+            // Servers limit the connections from one address.
+            drop(server);
+            let (server, response) = self.resume(at, &stalls, hello).await?;
             join(client, server, &response).await.map(|()| None)
         };
         tokio::select! { biased;
@@ -147,6 +157,57 @@ impl Upstream {
                 Ok(None)
             }
         }
+    }
+
+    /// Sends `hello` to the server `at` once the sync window is current, so that every later response
+    /// is covered by it.
+    async fn resume(
+        &self,
+        at: usize,
+        stalls: &Arc<StallDetector>,
+        hello: &[u8],
+    ) -> io::Result<Opened> {
+        let negotiate = |asked| async move {
+            let (mut server, response) = self.reconnect(at, stalls, &new_session(asked)).await?;
+            close_session(&mut server, &response).await
+        };
+        let sync_window = &self.session_timeout.window;
+        if sync_window.is_estimated() {
+            sync_window.set(window::estimate(negotiate).await?);
+        }
+        let (clock, limit) = (Clock::system(), self.connect_timeout + self.silence_timeout);
+        let estimated = clock.now();
+        let (server, response) = self.reconnect(at, stalls, hello).await?;
+        // Behind a load balancer, another server may have answered the probe.
+        if let Some(granted) = granted(&response) {
+            self.session_timeout.applied(granted);
+        }
+        // The servers may have been reconfigured while this process was paused.
+        if clock.now() - estimated > limit {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        Ok((server, response))
+    }
+
+    /// Sends a connect `request` to the server `at`, which may still count the connection before.
+    async fn reconnect(
+        &self,
+        at: usize,
+        stalls: &Arc<StallDetector>,
+        request: &[u8],
+    ) -> io::Result<Opened> {
+        let attempt = || async {
+            let mut server = stalls.observe(timeout(self.connect_timeout, self.dial(at)).await??);
+            let response = self.greet(at, exchange(&mut server, request)).await?;
+            io::Result::Ok((server, response))
+        };
+        for pause in REDIALS.map(Duration::from_millis) {
+            match attempt().await {
+                Err(error) if error.kind() != io::ErrorKind::TimedOut => sleep(pause).await,
+                opened => return opened,
+            }
+        }
+        attempt().await
     }
 
     /// The first server at which `attempt` succeeds, beginning with `first`.
@@ -179,7 +240,7 @@ impl Upstream {
     /// Opens and closes a session. Unlike a handshake, that queues behind a slow server's writes.
     async fn probe(&self, at: usize) -> io::Result<()> {
         let mut server = self.dial(at).await?;
-        try_session(&mut server, 0).await?;
+        try_session(&mut server, Duration::ZERO).await?;
         // A server may disconnect instead.
         let _ = read_frame(&mut server).await;
         Ok(())
@@ -229,31 +290,47 @@ async fn join(client: &mut TcpStream, server: impl Stream, response: &[u8]) -> i
 }
 
 /// The timeout and the session ID of a connect request or response, which begin at `offset`.
-fn session_of(frame: &[u8], offset: usize) -> Option<(u32, i64)> {
+fn session_of(frame: &[u8], offset: usize) -> Option<(Duration, i64)> {
     let (millis, rest) = frame.get(offset..)?.split_first_chunk()?;
     let session = i64::from_be_bytes(*rest.first_chunk()?);
-    Some((u32::from_be_bytes(*millis), session))
+    Some((
+        Duration::from_millis(u32::from_be_bytes(*millis).into()),
+        session,
+    ))
 }
 
 /// The timeout that a connect `response` grants; `None` if the session has expired.
 fn granted(response: &[u8]) -> Option<Duration> {
     // It follows the protocol version.
-    let (millis, _) = session_of(response, 4).filter(|it| it.1 != 0)?;
-    Some(Duration::from_millis(millis.into()))
+    Some(session_of(response, 4).filter(|it| it.1 != 0)?.0)
 }
 
-/// Opens a session of `millis`, asks to close it, and returns the timeout that it was granted.
-async fn try_session(server: &mut impl Stream, millis: u32) -> io::Result<Duration> {
+/// Opens a session, asks to close it, and returns the timeout that it was granted.
+async fn try_session(server: &mut impl Stream, asked: Duration) -> io::Result<Duration> {
+    let response = exchange(server, &new_session(asked)).await?;
+    close_session(server, &response).await
+}
+
+/// The connect request for a new session.
+fn new_session(asked: Duration) -> Vec<u8> {
+    let millis = i32::try_from(asked.as_millis()).unwrap_or(i32::MAX);
     // Protocol version, last zxid and session ID are zero; so are password and flag.
     let (timeout, password) = (millis.to_be_bytes(), frame(&[0; 16]));
-    let connect = [&[0; 12][..], &timeout, &[0; 8], &password, &[0]].concat();
+    frame(&[&[0; 12][..], &timeout, &[0; 8], &password, &[0]].concat())
+}
+
+/// Asks to close the session of a connect `response`, and returns its timeout.
+async fn close_session(server: &mut impl Stream, response: &[u8]) -> io::Result<Duration> {
     let close = [1_i32.to_be_bytes(), CLOSE.to_be_bytes()].concat();
-    server.write_all(&frame(&connect)).await?;
-    server.flush().await?;
-    let response = read_frame(server).await?;
     server.write_all(&frame(&close)).await?;
     server.flush().await?;
-    Ok(granted(&response).ok_or(io::ErrorKind::InvalidData)?)
+    Ok(granted(response).ok_or(io::ErrorKind::InvalidData)?)
+}
+
+async fn exchange(server: &mut impl Stream, request: &[u8]) -> io::Result<Vec<u8>> {
+    server.write_all(request).await?;
+    server.flush().await?;
+    read_frame(server).await
 }
 
 /// Starts at a random address, because a frozen server of an ensemble still accepts connections.

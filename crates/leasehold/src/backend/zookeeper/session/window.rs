@@ -3,38 +3,67 @@
 //! Clients can read neither setting. But session timeouts are limited to between 2 and 20 ticks by
 //! default, so the limits reveal the tick. `syncLimit` is assumed to be 5, as in `zoo_sample.cfg`.
 
-use std::time::Duration;
-
-use super::dialer::Dialer;
-use crate::backend::Failure;
+use std::{
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
+    },
+    time::Duration,
+};
 
 /// The tick of `zoo_sample.cfg`, and the shortest that is ever assumed.
 const SAMPLE_TICK: Duration = Duration::from_secs(2);
 /// The tick of a server without `tickTime`.
 const DEFAULT_TICK: Duration = Duration::from_secs(3);
 
-/// The sync window of the servers. Opens one or two sessions, and closes them at once.
-pub(super) async fn estimate(dialer: &Dialer) -> Result<Duration, Failure> {
-    let negotiate = |timeout| async move {
-        let connect = || async move {
-            let connector = dialer.connector().with_session_timeout(timeout);
-            // The longest that the client library allows for a response.
-            let connector = connector.with_connection_timeout(timeout * 3 / 5);
-            let client = dialer.connect(connector).await?;
-            Ok::<_, Failure>(client.session_timeout())
-        };
-        match connect().await {
-            Ok(granted) => Ok(granted),
-            Err(_) => connect().await,
-        }
-    };
+/// For how long a partitioned server may keep answering.
+#[derive(Debug, Default)]
+pub(super) struct SyncWindow {
+    /// Unset while the server seems standalone.
+    millis: OnceLock<AtomicU64>,
+    is_estimated: AtomicBool,
+}
+
+impl SyncWindow {
+    pub(super) fn get(&self) -> Option<Duration> {
+        Some(Duration::from_millis(self.millis.get()?.load(SeqCst)))
+    }
+
+    /// Sets the first value, unless a reconnect has set a newer one.
+    pub(super) fn init(&self, window: Duration) -> &AtomicU64 {
+        self.millis.get_or_init(|| millis(window).into())
+    }
+
+    pub(super) fn set(&self, window: Duration) {
+        self.init(window).store(millis(window), SeqCst);
+    }
+
+    /// From now on each reconnect needs a new estimate.
+    pub(super) fn begin_estimating(&self) {
+        self.is_estimated.store(true, SeqCst);
+    }
+
+    pub(super) fn is_estimated(&self) -> bool {
+        self.is_estimated.load(SeqCst)
+    }
+}
+
+fn millis(span: Duration) -> u64 {
+    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// The sync window of the servers. `negotiate` is called once or twice: it opens a session with the
+/// given timeout, closes it, and returns the timeout that was granted.
+pub(super) async fn estimate<E, F: Future<Output = Result<Duration, E>> + Send>(
+    negotiate: impl Fn(Duration) -> F + Send,
+) -> Result<Duration, E> {
     Ok(tick(negotiate).await?.unwrap_or(DEFAULT_TICK) * 11)
 }
 
 /// `None` if the timeouts that the servers grant do not reveal it.
-async fn tick<F: Future<Output = Result<Duration, Failure>> + Send>(
+async fn tick<E, F: Future<Output = Result<Duration, E>> + Send>(
     negotiate: impl Fn(Duration) -> F + Send,
-) -> Result<Option<Duration>, Failure> {
+) -> Result<Option<Duration>, E> {
     // No shorter: it is also the time that the client library allows for connecting. No longer:
     // it must be below the servers' minimum to reveal that.
     let min = negotiate(Duration::from_secs(3)).await?;
@@ -51,7 +80,10 @@ async fn tick<F: Future<Output = Result<Duration, Failure>> + Send>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backend::zookeeper::{Config, session::dialer::Refusals};
+    use crate::backend::zookeeper::{
+        Config,
+        session::dialer::{Dialer, Refusals},
+    };
 
     #[tokio::test]
     async fn a_failed_probe_gives_no_estimate() {
@@ -59,7 +91,7 @@ mod tests {
         let servers = silent.local_addr().unwrap().to_string();
         let config = Config::new(servers.clone());
         let dialer = Dialer::new(&config, &servers, Refusals::new(1)).unwrap();
-        let window = Box::pin(estimate(&dialer)).await;
+        let window = Box::pin(dialer.estimate_window()).await;
         assert!(window.unwrap_err().is_passing());
     }
 
@@ -77,7 +109,8 @@ mod tests {
             (1, 60, None),
             (10, 600, None),
         ] {
-            let negotiate = |asked: Duration| async move { Ok(asked.clamp(secs(min), secs(max))) };
+            let negotiate =
+                |asked: Duration| async move { Ok::<_, ()>(asked.clamp(secs(min), secs(max))) };
             assert_eq!(
                 tick(negotiate).await.unwrap(),
                 expected.map(secs),
