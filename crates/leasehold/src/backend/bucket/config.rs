@@ -62,7 +62,7 @@ impl Config {
             let look_every = url.span("look_every", 0)?.unwrap_or(LOOK_EVERY);
             if let Some(&(_, timeout)) = url.options.iter().rfind(|it| it.0 == "idle_timeout") {
                 // Validated first, so that an error names this option.
-                url.clone().span("idle_timeout", 1000)?;
+                url.clone().idle_timeout()?;
                 url.options.push(("pool_idle_timeout", timeout));
             }
             let mut fallback = provider::open_in_default_region(url, bucket)?;

@@ -22,7 +22,12 @@ use rustls::{
 };
 
 use crate::backend::{
-    common::{address::is_in, duration::parse_duration, tls::provider, warnings},
+    common::{
+        address::is_in,
+        duration::{parse_duration, parse_seconds},
+        tls::provider,
+        warnings,
+    },
     register::http::{self, Pools},
 };
 
@@ -120,8 +125,8 @@ fn client(
     if let Some(limit) = span(Key::Timeout)?.or(span(Key::ReadTimeout)?) {
         client = client.timeout(limit);
     }
-    if let Some(limit) = span(Key::PoolIdleTimeout)? {
-        client = client.pool_idle_timeout(limit);
+    if let Some(limit) = get(Key::PoolIdleTimeout) {
+        client = client.pool_idle_timeout(parse_seconds(&limit)?);
     }
     if let Some(count) = get(Key::PoolMaxIdlePerHost) {
         client = client.pool_max_idle_per_host(count.parse()?);

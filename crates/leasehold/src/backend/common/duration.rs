@@ -47,6 +47,15 @@ pub fn parse_duration(text: &str) -> Result<Duration> {
         .map_err(|_| invalid(format!("duration {text:?} is too large")))
 }
 
+/// [`parse_duration`], and a bare number is seconds.
+#[allow(dead_code)] // only the networked stores need it
+pub(crate) fn parse_seconds(text: &str) -> Result<Duration> {
+    match text.trim().parse::<f64>() {
+        Ok(_) => parse_duration(&format!("{text}s")),
+        Err(_) => parse_duration(text),
+    }
+}
+
 /// A measured duration for a message: two significant digits, and whole seconds from 10 s on.
 pub(crate) fn rounded(span: Duration) -> Duration {
     let nanos = span.as_nanos();

@@ -55,7 +55,7 @@ macro_rules! config {
             /// Takes the URL options that all stores have.
             fn with_common(mut self, url: &mut Url<'_>) -> Result<Self, Failure> {
                 self.connect_timeout = url.connect_timeout()?.unwrap_or(self.connect_timeout);
-                self.idle_timeout = url.span("idle_timeout", 1000)?;
+                self.idle_timeout = url.idle_timeout()?;
                 self.acknowledged = $crate::backend::common::warnings::Acknowledged::from_url(url)?;
                 url.take("prefix")?.iter().try_fold(self, |it, prefix| it.with_prefix(prefix))
             }

@@ -8,7 +8,7 @@ use percent_encoding::percent_decode_str;
 
 use super::{
     address::{self, Parts, entries, host_and_port, is_in, is_secret},
-    duration::parse_duration,
+    duration::{parse_duration, parse_seconds},
     password::Password,
 };
 use crate::backend::Failure;
@@ -144,6 +144,15 @@ impl<'a> Url<'a> {
         let fits = |span: &Duration| (least..=86_400_000).contains(&span.as_millis());
         let expected = format!("a duration from {least}ms to 24h, such as 30s");
         self.parsed(name, &expected, |it| parse_duration(it).ok().filter(fits))
+    }
+
+    /// Takes `idle_timeout`, where a bare number is seconds.
+    pub(crate) fn idle_timeout(&mut self) -> Result<Option<Duration>, Failure> {
+        let fits = |span: &Duration| (1000..=86_400_000).contains(&span.as_millis());
+        let expected = "seconds or a duration, from 1s to 24h";
+        self.parsed("idle_timeout", expected, |it| {
+            parse_seconds(it).ok().filter(fits)
+        })
     }
 
     /// Takes `connect_timeout`. As in libpq, a bare number is seconds and zero sets nothing.

@@ -1,6 +1,6 @@
 //! Where the server is and how to talk to it.
 
-use std::{fmt, time::Duration};
+use std::{fmt, slice, time::Duration};
 
 use super::{
     connection::{Dialed, Dialer},
@@ -79,7 +79,7 @@ impl Config {
     /// the version of the protocol, 2 or 3, and for TLS the PEM files `ca`, `cert` and `key`. For
     /// Sentinels there are also `sentinel_user`, and `sentinel_password` or
     /// `sentinel_password_file`, since user and password of the URL are for the server. A
-    /// certificate is always verified, against the host as the URL or a Sentinel has it.
+    /// certificate is always verified. That of a discovered server may name a host of the URL.
     /// `replicas=prefer:1` or `replicas=require:1` is [`Config::with_replicas`].
     ///
     /// # Errors
@@ -212,15 +212,26 @@ impl Config {
         password::current(self.password.as_ref(), self.connect_timeout, &self.activity).await
     }
 
-    /// The same for the one server at `address`.
+    /// The same for the one server at `address`. A discovered one may show the certificate of a host in
+    /// the URL, whose owner could send the client anywhere in any case.
     pub(super) fn at(&self, address: Address) -> Self {
         let topology = match self.topology {
             Topology::Cluster(_) | Topology::Member => Topology::Member,
             Topology::Sentinel(_) | Topology::Alone => Topology::Alone,
         };
+        let listed = match &self.topology {
+            Topology::Cluster(seeds) => seeds,
+            Topology::Sentinel(sentinels) => &sentinels.addresses,
+            Topology::Alone | Topology::Member => slice::from_ref(&self.address),
+        };
+        let mut tls = self.tls.clone();
+        if tls.aliases.is_empty() && !listed.contains(&address) {
+            tls.aliases = listed.iter().filter_map(Address::host).collect();
+        }
         Self {
             address,
             topology,
+            tls,
             ..self.clone()
         }
     }
@@ -281,6 +292,20 @@ mod tests {
         assert_eq!(config.replicas, Replicas::Prefer(2));
         assert_eq!(config.prefix.as_str(), "app:");
         assert_eq!(config.protocol, Protocol::Resp3);
+    }
+
+    #[test]
+    fn an_idle_timeout_is_seconds_or_a_duration() {
+        let read = |text| Config::from_url(&format!("redis://h?idle_timeout={text}"));
+        for text in ["90", "90.0", "90s", "1m30s"] {
+            assert_eq!(
+                read(text).unwrap().idle_timeout,
+                Some(Duration::from_secs(90))
+            );
+        }
+        for text in ["0", "0.5", "1m30", "90000", "-1"] {
+            assert_eq!(read(text).unwrap_err().kind(), ErrorKind::Invalid, "{text}");
+        }
     }
 
     #[test]

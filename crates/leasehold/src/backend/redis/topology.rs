@@ -52,6 +52,13 @@ impl Address {
         }
     }
 
+    pub(super) fn host(&self) -> Option<String> {
+        match self {
+            Self::Tcp { host, .. } => Some(host.clone()),
+            Self::Unix(_) => None,
+        }
+    }
+
     pub(super) const fn scheme(&self) -> &'static str {
         match self {
             Self::Tcp { tls: false, .. } => "redis",

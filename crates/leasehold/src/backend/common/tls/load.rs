@@ -98,6 +98,9 @@ impl Tls {
         let verifier: Arc<dyn ServerCertVerifier> = Arc::new(Verifier {
             level: self.verify,
             accepts_common_name: self.accepts_common_name,
+            aliases: (self.aliases.iter())
+                .filter_map(|it| it.clone().try_into().ok())
+                .collect(),
             roots,
             pinned: authorities,
             algorithms: provider.signature_verification_algorithms,

@@ -22,6 +22,7 @@ const NAME_CONSTRAINTS: [u8; 5] = [6, 3, 0x55, 0x1d, 0x1e];
 pub(super) struct Verifier {
     pub(super) level: Verify,
     pub(super) accepts_common_name: bool,
+    pub(super) aliases: Vec<ServerName<'static>>,
     pub(super) roots: RootCertStore,
     /// The certificates of the CA file.
     pub(super) pinned: Vec<CertificateDer<'static>>,
@@ -42,7 +43,9 @@ impl ServerCertVerifier for Verifier {
         }
         let parsed = ParsedCertificate::try_from(certificate)?;
         let (roots, all) = (&self.roots, self.algorithms.all);
+        let has_alias = (self.aliases.iter()).any(|it| verify_server_name(&parsed, it).is_ok());
         let host = match self.level {
+            Verify::Full if has_alias => Ok(()),
             Verify::Full => verify_server_name(&parsed, name).or_else(|error| {
                 // Name constraints are checked only against the `subjectAltName`.
                 let mut issuers = self.pinned.iter().chain(intermediates);
