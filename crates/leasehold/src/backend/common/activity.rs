@@ -55,6 +55,8 @@ struct State {
     in_flight: AtomicUsize,
     /// When the last request ended, in nanoseconds.
     last_used: AtomicU64,
+    /// Until when background work goes on without a request, in nanoseconds.
+    awake_until: AtomicU64,
     calls: AtomicU64,
     /// Spares a busy client the lock in `resumed`.
     has_sleepers: AtomicBool,
@@ -78,6 +80,7 @@ impl Activity {
             refusals: Refusals::default(),
             clients: Mutex::default(),
             in_flight: AtomicUsize::new(0),
+            awake_until: AtomicU64::new(0),
             calls: AtomicU64::new(0),
             has_sleepers: AtomicBool::new(false),
             resumed: Notify::new(),
@@ -111,7 +114,20 @@ impl Activity {
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.time_to_idle(self.idle_after()).is_zero()
+        self.time_to_rest().is_zero()
+    }
+
+    /// Resumes the background work for as long as a request would, but does not postpone the idle
+    /// timeout, and has no effect after it.
+    #[cfg(feature = "redlock")]
+    pub(crate) fn wake(&self) {
+        let left = self
+            .0
+            .idle_timeout
+            .map_or(IDLE_AFTER, |it| self.time_to_idle(it));
+        let until = self.now().after(left.min(IDLE_AFTER));
+        self.0.awake_until.store(until.as_nanos(), SeqCst);
+        self.0.resumed.notify_waiters();
     }
 
     /// Whether the clients have been idle for their idle timeout.
@@ -120,13 +136,13 @@ impl Activity {
     }
 
     pub(crate) async fn until_idle(&self) {
-        self.until_idle_for(self.idle_after()).await;
+        self.count_down(|| self.time_to_rest()).await;
     }
 
     /// Never returns without an idle timeout.
     pub(crate) async fn until_expired(&self) {
         match self.0.idle_timeout {
-            Some(timeout) => self.until_idle_for(timeout).await,
+            Some(timeout) => self.count_down(|| self.time_to_idle(timeout)).await,
             None => pending().await,
         }
     }
@@ -169,9 +185,14 @@ impl Activity {
         IDLE_AFTER.min(self.0.idle_timeout.unwrap_or(IDLE_AFTER))
     }
 
-    async fn until_idle_for(&self, span: Duration) {
+    fn time_to_rest(&self) -> Duration {
+        let awake = Instant::from_nanos(self.0.awake_until.load(SeqCst)) - self.now();
+        awake.max(self.time_to_idle(self.idle_after()))
+    }
+
+    async fn count_down(&self, left: impl Fn() -> Duration + Send) {
         loop {
-            match self.time_to_idle(span) {
+            match left() {
                 Duration::ZERO => return,
                 left => self.0.clock.sleep_until(self.now().after(left)).await,
             }
@@ -262,6 +283,20 @@ pub(super) mod tests {
         tokio::time::sleep(Duration::from_secs(3600)).await;
         assert_eq!(activity.is_idle(), activity.is_expired());
         activity.is_idle()
+    }
+
+    #[cfg(feature = "redlock")]
+    #[tokio::test(start_paused = true)]
+    async fn waking_does_not_postpone_the_idle_timeout() {
+        let (activity, _demand) = reporting(Demand::Nothing);
+        let began = activity.now();
+        for _ in 0..20 {
+            activity.until_idle().await;
+            activity.wake();
+            assert_eq!(activity.is_idle(), activity.is_expired());
+        }
+        assert_eq!((activity.now() - began).as_secs(), 60);
+        assert!(activity.is_expired());
     }
 
     #[tokio::test(start_paused = true)]
