@@ -285,10 +285,10 @@ impl Client {
     /// Not safe: the holder may have been told.
     pub async fn ask_to_release(&self, name: &str, owner: &str) -> Result<bool> {
         let checked = Name::new(name)?;
+        self.driver.check_connection(&checked).await?;
         let call = self.driver.shared.backend.ask(&checked, owner);
-        self.bounded(call, "the request")
-            .await
-            .map_err(|error| error.with_lock_name(name))
+        let answer = self.bounded(call, "the request").await;
+        answer.map_err(|error| error.with_lock_name(name))
     }
 
     /// Renews a lease that another process gave out with [`Guard::into_lease`], without taking it
@@ -355,10 +355,10 @@ impl Client {
     /// Not safe: the lease may have been ended.
     pub async fn force_release(&self, name: &str, owner: &str) -> Result<bool> {
         let checked = Name::new(name)?;
+        self.driver.check_connection(&checked).await?;
         let call = self.driver.shared.backend.force(&checked, owner);
-        self.bounded(call, "force")
-            .await
-            .map_err(|error| error.with_lock_name(name))
+        let answer = self.bounded(call, "force").await;
+        answer.map_err(|error| error.with_lock_name(name))
     }
 
     /// What the store can do.

@@ -12,7 +12,7 @@ use std::{
 use leasehold::{
     backend::{
         Activity, Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, Event, Events, Failure,
-        FencingToken, Grant, Name, Owner, Released, Renewal, Renewed, Request, Ttl,
+        FencingToken, Grant, Name, Owner, Released, Renewal, Renewed, Replies, Request, Ttl,
     },
     clock::Clock,
 };
@@ -150,6 +150,10 @@ impl<B: Backend> Backend for Mutated<B> {
             }
         }
         answers
+    }
+
+    async fn renew_in_parts(&self, renewals: &[Renewal]) -> Replies<'_> {
+        self.renew(renewals).await.into()
     }
 
     async fn release(

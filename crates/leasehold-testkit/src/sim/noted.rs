@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use leasehold::{
     backend::{
         Activity, Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, Event, Events, Failure,
-        Grant, Name, Owner, Released, Renewal, Renewed, Request,
+        Grant, Name, Owner, Released, Renewal, Renewed, Replies, Request,
     },
     clock::Clock,
 };
@@ -140,6 +140,10 @@ impl<B: Backend> Backend for Noted<B> {
             self.hears(&renewal.owner, answer.into());
         }
         answers
+    }
+
+    async fn renew_in_parts(&self, renewals: &[Renewal]) -> Replies<'_> {
+        self.renew(renewals).await.into()
     }
 
     async fn release(

@@ -12,7 +12,7 @@ use std::{
 use leasehold::{
     backend::{
         Activity, Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, Event, Events, Failure,
-        Grant, Name, Owner, Released, Renewal, Renewed, Request, memory::Memory,
+        Grant, Name, Owner, Released, Renewal, Renewed, Replies, Request, memory::Memory,
     },
     clock::Clock,
 };
@@ -181,6 +181,10 @@ impl Backend for Wire {
             Ok(answers) => answers,
             Err(failure) => vec![Err(failure); renewals.len()],
         }
+    }
+
+    async fn renew_in_parts(&self, renewals: &[Renewal]) -> Replies<'_> {
+        self.renew(renewals).await.into()
     }
 
     async fn release(

@@ -5,7 +5,7 @@ use std::{fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use super::{
     Activity, Attempt, Backend, Capabilities, ClientId, Events, Failure, Finding, Grant, Name,
-    Owner, Page, Released, Renewal, Renewed, Request, Status, common::activity::InUse,
+    Owner, Page, Released, Renewal, Renewed, Replies, Request, Status, common::activity::InUse,
 };
 use crate::{clock::Clock, runtime::boxed};
 
@@ -16,6 +16,7 @@ pub(crate) trait ErasedBackend: fmt::Debug + Send + Sync + 'static {
     fn attach(&self, client: &ClientId) -> Events;
     fn acquire<'a>(&'a self, request: &'a Request) -> Reply<'a, Result<Attempt, Failure>>;
     fn renew<'a>(&'a self, renewals: &'a [Renewal]) -> Reply<'a, Vec<Result<Renewed, Failure>>>;
+    fn renew_in_parts<'a: 'b, 'b>(&'a self, renewals: &'b [Renewal]) -> Reply<'b, Replies<'a>>;
     fn release<'a>(
         &'a self,
         name: &'a Name,
@@ -63,6 +64,9 @@ impl<B: Backend> ErasedBackend for B {
     }
     fn renew<'a>(&'a self, renewals: &'a [Renewal]) -> Reply<'a, Vec<Result<Renewed, Failure>>> {
         tracked(self, move || Backend::renew(self, renewals))
+    }
+    fn renew_in_parts<'a: 'b, 'b>(&'a self, renewals: &'b [Renewal]) -> Reply<'b, Replies<'a>> {
+        tracked(self, move || Backend::renew_in_parts(self, renewals))
     }
     fn release<'a>(
         &'a self,
@@ -165,6 +169,9 @@ impl Backend for AnyBackend {
     }
     async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
         self.0.renew(renewals).await
+    }
+    async fn renew_in_parts(&self, renewals: &[Renewal]) -> Replies<'_> {
+        self.0.renew_in_parts(renewals).await
     }
     async fn release(
         &self,

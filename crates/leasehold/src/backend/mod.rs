@@ -21,14 +21,14 @@ pub use leasehold_core::{
 };
 use tokio::sync::mpsc;
 
-#[doc(hidden)]
-pub use self::common::activity::Activity;
 pub use self::{
     capabilities::Capabilities,
     common::{address::without_password, duration::parse_duration},
     erased::AnyBackend,
     health::Finding,
 };
+#[doc(hidden)]
+pub use self::{common::activity::Activity, replies::Replies};
 pub(crate) use self::{
     common::address::with_password,
     erased::{ErasedBackend, Reply},
@@ -68,6 +68,7 @@ pub mod redis;
 #[cfg(feature = "redlock")]
 pub mod redlock;
 pub mod register;
+pub(crate) mod replies;
 mod token_base;
 #[cfg(feature = "zookeeper")]
 pub mod zookeeper;
@@ -124,6 +125,13 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         &self,
         renewals: &[Renewal],
     ) -> impl Future<Output = Vec<Result<Renewed, Failure>>> + Send;
+
+    /// [`renew`](Self::renew), with the replies that it has stopped waiting for. They do not pass a
+    /// wrapper that leaves this out, so they cannot bypass its checks.
+    #[doc(hidden)]
+    fn renew_in_parts(&self, renewals: &[Renewal]) -> impl Future<Output = Replies<'_>> + Send {
+        async { self.renew(renewals).await.into() }
+    }
 
     /// Gives up whatever `owner` has of `name`: the lock, a place in the queue, or both.
     ///

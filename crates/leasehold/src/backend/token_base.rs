@@ -10,7 +10,7 @@ use tokio::{runtime::Handle, sync::mpsc};
 use super::{
     Activity, Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, ErasedBackend, Event, Events,
     Failure, FencingToken, Finding, Grant, Holder, Name, Owner, Page, Released, Renewal, Renewed,
-    Request, Status,
+    Replies, Request, Status,
 };
 use crate::{clock::Clock, task::spawn_on};
 
@@ -68,6 +68,7 @@ fn raised(token: FencingToken, base: u64) -> FencingToken {
     FencingToken::new(token.get().saturating_add(base)).unwrap_or(FencingToken::MAX)
 }
 
+#[deny(clippy::missing_trait_methods)] // a new method must reach the store
 impl Backend for TokenBase {
     fn capabilities(&self) -> Capabilities {
         self.below.capabilities()
@@ -104,8 +105,12 @@ impl Backend for TokenBase {
     }
 
     async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
+        Backend::renew_in_parts(self, renewals).await.answers
+    }
+
+    async fn renew_in_parts(&self, renewals: &[Renewal]) -> Replies<'_> {
         let lowered: Vec<Renewal> = renewals.iter().map(|one| self.lowered(one)).collect();
-        self.below.renew(&lowered).await
+        self.below.renew_in_parts(&lowered).await
     }
 
     async fn release(

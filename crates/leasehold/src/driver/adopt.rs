@@ -80,7 +80,7 @@ pub(crate) async fn release(driver: &Driver, lease: &Lease) -> Result<()> {
 }
 
 /// Waits until no other call of this client adopts or renews `lease`. A renewal beside an adoption
-/// would unbind the lease from the new guard.
+/// would unbind the lease from the new guard. Then checks the connection.
 async fn reserve(driver: &Arc<Driver>, lease: &Lease, renew: Renew) -> Result<Caller> {
     let shared = &driver.shared;
     shared.count_call();
@@ -101,7 +101,9 @@ async fn reserve(driver: &Arc<Driver>, lease: &Lease, renew: Renew) -> Result<Ca
         .clock
         .within(shared.settings.call_limit, reserved)
         .await;
-    reserved.unwrap_or_else(|| Err(shared.error(Failure::unavailable(reason))))
+    let caller = reserved.unwrap_or_else(|| Err(shared.error(Failure::unavailable(reason))))?;
+    let checked = shared.check_connection(&lease.name, Instant::MAX).await;
+    checked.map(|()| caller).map_err(|it| shared.error(it))
 }
 
 fn begin(driver: &Driver, lease: &Lease, renew: Renew, event: Event) -> Result<Arc<LockState>> {
@@ -123,7 +125,9 @@ async fn detach(driver: &Driver, lease: &Lease, now: Instant, what: &str) -> Res
     let until = now.after(shared.settings.call_limit);
     let send = || shared.backend.detach(&renewal);
     let answer = shared.timeout(until, what, shared.retried(send));
-    match answer.await.map_err(|it| shared.error(it))? {
+    let answer = answer.await.map_err(|it| shared.error(it))?;
+    shared.latencies.heard(shared.clock.now());
+    match answer {
         Renewed::Renewed(ttl) => Ok(ttl),
         Renewed::NotOurs => Err(lost(&lease.name, Loss::Taken)),
         Renewed::Missing => Err(lost(&lease.name, Loss::Missing)),

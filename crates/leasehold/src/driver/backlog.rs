@@ -20,6 +20,7 @@ use super::{
 };
 
 /// A renewal to be sent.
+#[derive(Clone)]
 pub(super) struct Due {
     pub(super) held: Arc<LockState>,
     pub(super) renewal: Renewal,

@@ -35,6 +35,7 @@ pub(crate) async fn downgrade(guard: Caller) -> Result<Caller> {
 
 async fn send(call: &Caller, conversion: Conversion) -> Result<()> {
     let shared = &call.driver.shared;
+    let checked = shared.check_connection(&call.name, call.deadline()).await;
     let sent = shared.clock.now();
     let renewal = match conversion {
         // The maximum hold is this guard's, and does not go with the lease.
@@ -48,7 +49,10 @@ async fn send(call: &Caller, conversion: Conversion) -> Result<()> {
         Conversion::HandOver => (shared.backend.detach(&renewal), "the hand-over"),
         Conversion::Downgrade => (shared.backend.downgrade(&renewal), "the downgrade"),
     };
-    let answer = shared.timeout(until, what, request).await;
+    let answer = match checked {
+        Ok(()) => shared.timeout(until, what, request).await,
+        Err(failure) => Err(failure),
+    };
     call.apply(Event::Converted {
         sent,
         outcome: (answer.as_ref()).map_or(Outcome::Failed, |it| Outcome::Answered(*it)),

@@ -12,8 +12,10 @@ pub(crate) async fn extend(guard: &Caller, ttl: Ttl) -> Result<Instant> {
     let shared = &guard.driver.shared;
     let renewal = guard.capped_renewal(ttl, shared.clock.now());
     guard.apply(Event::Extend(renewal.ttl))?;
-    let request = shared.hedged(Instant::MAX, "the extension", || {
-        Box::pin(if_held(guard, shared.renew(&renewal)))
+    let request = shared.retried(|| {
+        shared.hedged(Instant::MAX, "the extension", || {
+            Box::pin(if_held(guard, shared.renew(&renewal)))
+        })
     });
     send(guard, "the extension", request).await?;
     Ok(guard.deadline())
@@ -24,8 +26,13 @@ pub(crate) async fn publish(guard: &Caller, note: String) -> Result<()> {
     guard.apply(Event::Check)?;
     guard.lock().note = Some(note.clone());
     let shared = &guard.driver.shared;
+    let check = shared.check_connection(&guard.name, guard.deadline());
+    let checked = while_held(guard, check).await?;
     let renewal = guard.capped_renewal(guard.ttl(), shared.clock.now());
-    let request = if_held(guard, shared.backend.annotate(&renewal, Some(&note)));
+    let request = async {
+        checked?;
+        if_held(guard, shared.backend.annotate(&renewal, Some(&note))).await
+    };
     send(guard, "the note", request).await
 }
 
@@ -50,15 +57,19 @@ async fn send(
     let shared = &guard.driver.shared;
     let sent = shared.clock.now();
     let until = sent.after(shared.settings.call_limit);
-    let answer = tokio::select! { biased;
-        answer = shared.timeout(until, what, request) => answer,
-        // Also by a shutdown: a caller that waits here goes on as if it held the lock.
-        error = guard.ended() => return Err(error),
-    };
+    let answer = while_held(guard, shared.timeout(until, what, request)).await?;
     if let Ok(answer) = answer {
         guard.report(Event::Extended { sent, answer });
     }
     guard.apply(Event::Check)?;
     answer.map_err(|it| shared.error(it).with_lock_name(guard.name.as_str()))?;
     Ok(())
+}
+
+/// A shutdown ends `work` too: a caller that waits for it goes on as if it held the lock.
+async fn while_held<T>(guard: &Caller, work: impl Future<Output = T>) -> Result<T> {
+    tokio::select! { biased;
+        done = work => Ok(done),
+        error = guard.ended() => Err(error),
+    }
 }

@@ -34,6 +34,8 @@ pub(super) struct Latencies(Mutex<Observed>);
 struct Observed {
     lowest: Option<Duration>,
     last: Duration,
+    /// When the store last responded, or was connected to.
+    heard: Option<Instant>,
     /// The latency of the last response was not low.
     is_loaded: bool,
     /// Slow requests since the last response.
@@ -63,7 +65,7 @@ impl Latencies {
         let (mut seen, took) = (self.observed(), now - sent);
         seen.lowest = Some(seen.lowest.unwrap_or(took).min(took));
         let latency = seen.classify(took, ttl);
-        (seen.hung, seen.last) = (0, took);
+        (seen.hung, seen.last, seen.heard) = (0, took, Some(now));
         seen.is_loaded = latency != Load::Low;
         if !seen.is_loaded {
             // It overtook the earlier requests that are still in flight.
@@ -83,6 +85,16 @@ impl Latencies {
             Load::High if Some(sent) < seen.excused_until => Load::Fair,
             latency => latency,
         }
+    }
+
+    /// Records a response whose latency says nothing about the load.
+    pub(super) fn heard(&self, now: Instant) {
+        self.observed().heard = Some(now);
+    }
+
+    /// The time since the last response.
+    pub(super) fn silence(&self, now: Instant) -> Duration {
+        self.observed().heard.map_or(Duration::MAX, |it| now - it)
     }
 
     /// The latency of the last response.

@@ -11,7 +11,10 @@ use std::{
     time::Duration,
 };
 
-use leasehold_core::lifecycle::{Event, Notification};
+use leasehold_core::{
+    Instant, Name,
+    lifecycle::{Event, Notification},
+};
 use tokio::{runtime::Handle, sync::mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -42,6 +45,7 @@ mod pump;
 mod reaper;
 mod registry;
 pub(crate) mod release;
+mod renewal;
 mod schedule;
 mod shared;
 pub(crate) mod spec;
@@ -112,6 +116,13 @@ impl Driver {
             return Err(Error::new(ErrorKind::Unavailable, refused));
         }
         self.check_open()
+    }
+
+    /// [`Shared::check_connection`] for an operator's request.
+    pub(crate) async fn check_connection(&self, name: &Name) -> Result<()> {
+        self.check_usable()?;
+        let checked = self.shared.check_connection(name, Instant::MAX).await;
+        checked.map_err(|it| self.shared.error(it).with_lock_name(name.as_str()))
     }
 
     fn check_open(&self) -> Result<()> {

@@ -67,6 +67,8 @@ pub(crate) struct Shared {
     pub(super) observers: Arc<Progress>,
     /// How many releases were given up, over all time, and why the last one was.
     unconfirmed: Mutex<(usize, String)>,
+    /// When a waiter last insisted on a login.
+    pub(super) insisted: Mutex<Option<Instant>>,
     /// Ends the backoff of releases.
     pub(super) reconnected: Notify,
     /// Renewals that were decided on and that the store has not been given yet.
@@ -92,8 +94,13 @@ impl Shared {
     ) -> Self {
         let random = settings.random.clone();
         let client = ClientId::new(random.bits());
+        let (clock, latencies) = (
+            backend.clock().unwrap_or_else(Clock::system),
+            Latencies::default(),
+        );
+        latencies.heard(clock.now());
         Self {
-            clock: backend.clock().unwrap_or_else(Clock::system),
+            clock,
             keys: backend.capabilities().reuses_keys.then(Keys::default),
             backend,
             random,
@@ -102,7 +109,7 @@ impl Shared {
             registry: Registry::default(),
             schedule: Schedule::default(),
             admission: Admission::default(),
-            latencies: Latencies::default(),
+            latencies,
             queue_warnings: Throttle::default(),
             outage_warnings: Throttle::default(),
             read_latency: Latency::default(),
@@ -110,6 +117,7 @@ impl Shared {
             pending: Arc::default(),
             observers: Arc::default(),
             unconfirmed: Mutex::default(),
+            insisted: Mutex::default(),
             reconnected: Notify::new(),
             renewing: Arc::default(),
             host: crate::os::host_name(),
@@ -163,9 +171,12 @@ impl Shared {
             // With a lifetime, the backend leaves the repeats to this layer.
             let found = Context::lasting(Duration::ZERO).scope(send()).await?;
             self.read_latency.record(self.clock.now() - sent);
+            self.latencies.heard(self.clock.now());
             Ok(found)
         };
-        let latency = self.latencies.last().max(self.read_latency.last());
+        // Only slow reads may put the repeat beyond the timeout. A write can be slow on its own.
+        let latest = self.latencies.last().max(self.read_latency.last());
+        let latency = (self.read_latency.get()).max(latest.min(self.settings.call_limit / 4));
         let attempt = || Box::pin(hedge::backed_up(&self.clock, latency, read(), read));
         self.retried(attempt).await
     }
@@ -186,6 +197,33 @@ impl Shared {
 
     pub(crate) async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
         self.read(|| self.backend.inspect(name)).await
+    }
+
+    /// Precedes a request for `name` that must not be repeated, and must be answered by `deadline`.
+    /// After a pause, a read finds a dropped connection in its place, and gets it replaced. That is
+    /// skipped where the time is too short for both.
+    pub(super) async fn check_connection(
+        &self,
+        name: &Name,
+        deadline: Instant,
+    ) -> Result<(), Failure> {
+        let now = self.clock.now();
+        let (spare, call_limit) = ((deadline - now) / 2, self.settings.call_limit);
+        // A read can take several round trips.
+        let expected = 4 * self.latencies.last();
+        if self.latencies.silence(now) < hedge::DELAY
+            || spare < expected.max(hedge::DELAY)
+            || !self.backend.capabilities().networked
+        {
+            return Ok(());
+        }
+        let limit = spare.min(call_limit);
+        match self.clock.within(limit, Box::pin(self.inspect(name))).await {
+            Some(Err(failure)) if failure.is_passing() => Err(failure),
+            None if limit == call_limit && expected < limit => Err(self.no_answer("the request")),
+            // The request has its own errors, and may be in time where the read was not.
+            _ => Ok(()),
+        }
     }
 
     /// Waits for `span`, but not beyond a reconnect.

@@ -264,6 +264,10 @@ impl Register for Objects {
         Ok(found)
     }
 
+    fn max_in_flight(&self) -> usize {
+        AT_ONCE
+    }
+
     fn keeps_free_values(&self) -> bool {
         true
     }

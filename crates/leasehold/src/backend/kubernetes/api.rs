@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// Each request in flight has a connection of its own.
-const IN_FLIGHT: usize = 32;
+pub(super) const IN_FLIGHT: usize = 32;
 
 /// How often a throttled request is repeated, a second apart at most.
 const THROTTLE_RETRIES: u32 = 3;

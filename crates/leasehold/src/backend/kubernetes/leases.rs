@@ -273,6 +273,10 @@ impl Register for Leases {
         health::diagnose(&self.api).await
     }
 
+    fn max_in_flight(&self) -> usize {
+        super::api::IN_FLIGHT
+    }
+
     fn keeps_free_values(&self) -> bool {
         true
     }

@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// How many there are at most. What is committed at the same time shares one write to disk.
-const MOST: usize = 8;
+pub(super) const MOST: usize = 8;
 
 /// How many more serve repeats, which must not wait for the requests that they repeat.
 const REPEATS: usize = 4;

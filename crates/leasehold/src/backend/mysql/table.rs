@@ -252,6 +252,10 @@ impl Register for Table {
         self.epoch.base()
     }
 
+    fn max_in_flight(&self) -> usize {
+        super::pool::MOST
+    }
+
     fn writes_several(&self) -> bool {
         true
     }

@@ -133,7 +133,7 @@ fn from_server(code: &str, detail: Option<&str>) -> Failure {
             return unavailable(message);
         }
     }
-    if matches!(code, "MOVED" | "ASK" | "CROSSSLOT") {
+    if matches!(code, "MOVED" | "ASK") || says("CROSSSLOT") {
         return Failure::unsupported(format!("the server is part of a cluster: {text}"));
     }
     // The second is Upstash's.
@@ -146,6 +146,11 @@ fn from_server(code: &str, detail: Option<&str>) -> Failure {
         Sent::Maybe,
         format!("the server returned an error: {text}"),
     )
+}
+
+/// Whether a call was refused because its keys are in different slots.
+pub(super) fn spans_slots(failure: &Failure) -> bool {
+    failure.message().contains("CROSSSLOT")
 }
 
 /// The server answered a request with what no Redis answers.

@@ -20,7 +20,7 @@ pub use self::{
     script::{Script, scripts},
 };
 use self::{contended::Contended, push::Router, servers::Servers, together::Together};
-use super::{Activity, Backend, Capabilities, Events, Failure, Finding, Page};
+use super::{Activity, Backend, Capabilities, Events, Failure, Finding, Page, Replies};
 use crate::clock::Clock;
 
 mod acquire;
@@ -53,6 +53,8 @@ pub struct Redis {
     router: Arc<Router>,
     /// Whether it was said that the clocks differ; once is enough.
     clocks_differ: AtomicBool,
+    /// The server is a proxy in front of shards, and has refused keys of several slots.
+    hides_shards: AtomicBool,
     contended: Contended,
     together: Together,
 }
@@ -85,6 +87,7 @@ impl Redis {
             servers,
             router,
             clocks_differ: AtomicBool::new(false),
+            hides_shards: AtomicBool::new(false),
             contended: Contended::default(),
         })
     }
@@ -125,7 +128,11 @@ impl Backend for Redis {
     }
 
     async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
-        self.renew_in_batches(renewals).await
+        self.renew_in_parts(renewals).await.answers
+    }
+
+    async fn renew_in_parts(&self, renewals: &[Renewal]) -> Replies<'_> {
+        self.renew_by_shard(renewals).await
     }
 
     async fn release(

@@ -1,36 +1,65 @@
 //! Renewing thousands of leases in a few commands.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use leasehold_core::{Renewal, Renewed, Ttl};
 use redis::Value;
 
 use super::{
     Redis,
     connection::Timeouts,
+    failure,
     keys::Keys,
     reply,
     script::{ANNOTATE, Call, DOWNGRADE, RENEW, RENEW_SHARED},
+    servers::Servers,
     wire,
 };
-use crate::backend::Failure;
+use crate::backend::{Failure, Replies};
 
 /// How many leases one command renews: half a millisecond of the server's time.
 const BATCH: usize = 256;
 
 impl Redis {
+    /// Renews the leases of each shard independently.
+    pub(super) async fn renew_by_shard(&self, renewals: &[Renewal]) -> Replies<'_> {
+        let Servers::Cluster(cluster) = &*self.servers else {
+            return self.renew_in_batches(renewals).await.into();
+        };
+        let keys = Vec::from_iter(renewals.iter().map(|it| self.prefix().lock(&it.name)));
+        let renew = |group: &[usize]| {
+            let some = Vec::from_iter(group.iter().map(|&at| renewals[at].clone()));
+            async move { self.renew_in_batches(&some).await }
+        };
+        Box::pin(cluster.by_shard(&keys, Timeouts::of(renewals).grace, renew)).await
+    }
+
     /// One answer for each renewal, in their order; all commands are sent in one go.
-    pub(super) async fn renew_in_batches(
-        &self,
-        renewals: &[Renewal],
-    ) -> Vec<Result<Renewed, Failure>> {
+    async fn renew_in_batches(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
         self.replicated(renewals, || self.renew_on_primaries(renewals))
             .await
     }
 
     async fn renew_on_primaries(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
+        // In a cluster the keys of a call must be in one slot, and while that moves in one place.
+        if !self.servers.are_apart() && !self.hides_shards.load(Relaxed) {
+            let answers = self.renew_in_calls_of(BATCH, renewals).await;
+            let spans_slots = |it: &Result<_, _>| it.as_ref().is_err_and(failure::spans_slots);
+            if !answers.iter().any(spans_slots) {
+                return answers;
+            }
+            self.hides_shards.store(true, Relaxed);
+        }
+        self.renew_in_calls_of(1, renewals).await
+    }
+
+    async fn renew_in_calls_of(
+        &self,
+        size: usize,
+        renewals: &[Renewal],
+    ) -> Vec<Result<Renewed, Failure>> {
         let (shared, exclusive): (Vec<usize>, Vec<usize>) =
             (0..renewals.len()).partition(|&index| renewals[index].mode.is_shared());
-        // In a cluster the keys of a call must be in one slot, and while that moves in one place.
-        let size = if self.servers.are_apart() { 1 } else { BATCH };
         let batches: Vec<&[usize]> = exclusive.chunks(size).chain(shared.chunks(size)).collect();
         let call = |batch: &&[usize]| {
             let items: Vec<&Renewal> = batch.iter().map(|&index| &renewals[index]).collect();

@@ -12,7 +12,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 pub use self::config::{Config, Settings};
 use self::{news::Waiters, nodes::Nodes, release::Leave};
 use super::{
-    Activity, Backend, Capabilities, Event, Events, Failure, Finding, Page,
+    Activity, Backend, Capabilities, Event, Events, Failure, Finding, Page, Replies,
     node::{Node, Unmarked},
 };
 use crate::{clock::Clock, task::spawn};
@@ -152,7 +152,11 @@ impl Backend for Redlock {
     }
 
     async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
-        self.nodes.resume(self.nodes.round_timeout).await;
+        self.renew_in_parts(renewals).await.answers
+    }
+
+    async fn renew_in_parts(&self, renewals: &[Renewal]) -> Replies<'_> {
+        self.nodes.voters(self.nodes.round_timeout).await;
         renew::many(&self.nodes, renewals).await
     }
 
@@ -173,7 +177,7 @@ impl Backend for Redlock {
     }
 
     async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        self.nodes.resume(self.nodes.round_timeout).await;
+        self.nodes.voters(self.nodes.round_timeout).await;
         // No lease hangs on a connection, so there is nothing else to do.
         renew::one(&self.nodes, renewal).await
     }

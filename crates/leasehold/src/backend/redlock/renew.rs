@@ -1,12 +1,12 @@
 //! Rounds of renewal, many leases at a time.
 
-use std::{slice, sync::Arc};
+use std::{collections::BTreeMap, slice, sync::Arc};
 
 use leasehold_core::{
     Instant, Renewal, Renewed,
     quorum::{Extension, Nodes as Set, Reply, Verdict},
 };
-use tokio::task::JoinHandle;
+use tokio::{sync::oneshot, task::JoinHandle};
 
 use super::{
     nodes::Nodes,
@@ -14,13 +14,10 @@ use super::{
     seat::Seat,
 };
 use crate::{
-    backend::{Failure, Sent, hedge},
+    backend::{Failure, Replies, Sent, hedge, replies::Answers},
     error::ErrorKind,
     task::spawn,
 };
-
-/// The answers of one node to all leases of a round.
-type Answers = Vec<Result<Renewed, Failure>>;
 
 /// Notes `renewals`, which may be of adopted leases, unless one is too long.
 fn admit(nodes: &Nodes, renewals: &[Renewal]) -> Result<(), Failure> {
@@ -44,20 +41,23 @@ pub(super) async fn one(nodes: &Arc<Nodes>, renewal: &Renewal) -> Result<Renewed
     let (mut renewed, restored) = round(nodes, slice::from_ref(renewal)).await;
     let limit = hedge::DELAY / 4 + (clock.now() - began) * 2;
     clock.within(limit, restored).await;
-    renewed.pop().unwrap_or(Ok(Renewed::Missing))
+    renewed.answers.pop().unwrap_or(Ok(Renewed::Missing))
 }
 
-pub(super) async fn many(nodes: &Arc<Nodes>, renewals: &[Renewal]) -> Answers {
+pub(super) async fn many(nodes: &Arc<Nodes>, renewals: &[Renewal]) -> Replies<'static> {
     match admit(nodes, renewals) {
         Ok(()) => round(nodes, renewals).await.0,
-        Err(failure) => vec![Err(failure); renewals.len()],
+        Err(failure) => vec![Err(failure); renewals.len()].into(),
     }
 }
 
 /// Renews on every node that has a vote, and answers as soon as every lease has its verdict. A task
-/// hears the slow nodes and restores the leases.
-pub(super) async fn round(nodes: &Arc<Nodes>, renewals: &[Renewal]) -> (Answers, JoinHandle<()>) {
-    let seats = nodes.without_silent(nodes.seats());
+/// hears the slow nodes, passes on the late verdicts and restores the leases.
+pub(super) async fn round(
+    nodes: &Arc<Nodes>,
+    renewals: &[Renewal],
+) -> (Replies<'static>, JoinHandle<()>) {
+    let seats = seats_for(nodes, renewals);
     let claims: Arc<[Renewal]> = renewals.into();
     let extension = Extension::new(nodes.size, absent(&seats));
     let mut poll = Poll {
@@ -65,6 +65,7 @@ pub(super) async fn round(nodes: &Arc<Nodes>, renewals: &[Renewal]) -> (Answers,
         sent: nodes.settings.clock.now(),
         extensions: vec![extension; claims.len()],
         verdicts: vec![None; claims.len()],
+        late: BTreeMap::new(),
         denied: Set::NONE,
         causes: seats
             .iter()
@@ -92,7 +93,21 @@ pub(super) async fn round(nodes: &Arc<Nodes>, renewals: &[Renewal]) -> (Answers,
             None => break,
         }
     }
-    (poll.verdict(), spawn(poll.finish()))
+    (poll.replies(), spawn(poll.finish()))
+}
+
+/// Skips the silent nodes, unless a lease needs them for its majority: they may only be slow.
+fn seats_for(nodes: &Nodes, renewals: &[Renewal]) -> Vec<Seat> {
+    let all = nodes.seats();
+    let responsive = nodes.without_silent(all.clone());
+    let skipped = absent(&responsive);
+    let needs_them = |it: &Renewal| {
+        nodes.leases.nodes_of(&it.owner).without(skipped).len() < nodes.size.majority()
+    };
+    if skipped != absent(&all) && renewals.iter().any(needs_them) {
+        return all;
+    }
+    responsive
 }
 
 struct Poll {
@@ -102,6 +117,8 @@ struct Poll {
     claims: Arc<[Renewal]>,
     extensions: Vec<Extension>,
     verdicts: Vec<Option<Verdict>>,
+    /// Who waits for the leases that had no verdict in time.
+    late: BTreeMap<usize, oneshot::Sender<Result<Renewed, Failure>>>,
     /// Why a node did not renew.
     causes: Vec<Option<String>>,
     /// The nodes that have denied a request, perhaps because of one name.
@@ -133,17 +150,32 @@ impl Poll {
                 Some(Verdict::Missed) | None => {}
             }
             self.verdicts[index] = self.verdicts[index].or(verdict);
+            if let Some(late) = verdict.and_then(|_| self.late.remove(&index)) {
+                let _ = late.send(self.answer(index));
+            }
         }
     }
 
-    fn verdict(&self) -> Answers {
-        let verdicts = self.claims.iter().zip(&self.verdicts);
-        let answer = |(claim, verdict): (&Renewal, &Option<Verdict>)| match verdict {
-            Some(Verdict::Kept) => Ok(Renewed::Renewed(claim.ttl)),
-            Some(Verdict::Lost(answer)) => Ok(*answer),
+    fn replies(&mut self) -> Replies<'static> {
+        let mut replies = Replies::default();
+        for index in 0..self.claims.len() {
+            replies.answers.push(self.answer(index));
+            if self.verdicts[index].is_none() {
+                let (sender, late) = oneshot::channel();
+                self.late.insert(index, sender);
+                let late = async move { Vec::from_iter(late.await) };
+                replies.late.push((vec![index], Box::pin(late)));
+            }
+        }
+        replies
+    }
+
+    fn answer(&self, index: usize) -> Result<Renewed, Failure> {
+        match self.verdicts[index] {
+            Some(Verdict::Kept) => Ok(Renewed::Renewed(self.claims[index].ttl)),
+            Some(Verdict::Lost(answer)) => Ok(answer),
             Some(Verdict::Missed) | None => Err(self.failure()),
-        };
-        verdicts.map(answer).collect()
+        }
     }
 
     /// What was sent to a node that does not answer may still be carried out.

@@ -92,6 +92,13 @@ impl Leases {
         lock(&self.known).contains_key(owner)
     }
 
+    /// The nodes that are known to have the lease of `owner`.
+    pub(super) fn nodes_of(&self, owner: &Owner) -> Set {
+        lock(&self.known)
+            .get(owner)
+            .map_or(Set::NONE, |it| it.nodes)
+    }
+
     /// A majority has confirmed a `renewal` that was `sent` then, but not to the `absent` nodes.
     pub(super) fn prolong(&self, renewal: &Renewal, sent: Instant, absent: Set) {
         if let Some(lease) = lock(&self.known).get_mut(&renewal.owner) {

@@ -112,6 +112,7 @@ impl<R: Register> Shared<R> {
                 false => self.register.read(key).await?,
             };
             self.latency.record(self.clock.now() - sent);
+            self.read_latency.record(self.clock.now() - sent);
             Ok(found)
         };
         let (context, first) = (Context::current(), Box::pin(read()));
@@ -123,7 +124,12 @@ impl<R: Register> Shared<R> {
         if context.is_repeat || context.lifetime.is_some() {
             return first.await;
         }
-        hedge::backed_up(&self.clock, self.latency.get(), first, read).await
+        // A server that delays writes may still answer reads at once.
+        let latency = match self.read_latency.last() {
+            Duration::ZERO => self.latency.get(),
+            last => last.min(self.latency.get()),
+        };
+        hedge::backed_up(&self.clock, latency, first, read).await
     }
 
     /// The patience of waiters on a store so slow that their heartbeats, if all were written, would

@@ -93,6 +93,12 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
         4 << 20
     }
 
+    /// How many requests can be in flight before the next has to wait for one of them.
+    #[doc(hidden)]
+    fn max_in_flight(&self) -> usize {
+        1 << 20
+    }
+
     /// Whether [`write`](Self::write) takes more than one change.
     fn writes_several(&self) -> bool {
         false

@@ -10,15 +10,12 @@ use super::{
     queue::Caller,
     store::{Shared, closed},
 };
-use crate::backend::{Failure, Renewal, Renewed, hedge};
+use crate::backend::{Failure, Renewal, Renewed, Replies, hedge};
 
 impl<R: Register> Shared<R> {
     /// Waits for all names until one is renewed, and from then on only while replies keep arriving.
-    /// The driver retries the rest.
-    pub(super) async fn renew_all(
-        self: &Arc<Self>,
-        renewals: &[Renewal],
-    ) -> Vec<Result<Renewed, Failure>> {
+    /// The rest is late.
+    pub(super) async fn renew_all(self: &Arc<Self>, renewals: &[Renewal]) -> Replies<'_> {
         let call = |it: &Renewal| {
             let (reply, answer) = oneshot::channel();
             let command = Command::Renew(it.clone());
@@ -28,8 +25,8 @@ impl<R: Register> Shared<R> {
         self.line_up(calls);
         let mut slots = Vec::from_iter(replies.into_iter().map(|it| (it, None)));
         let shortest_ttl = renewals.iter().map(|it| it.ttl.get()).min();
-        let mut pending = slots.len();
-        while pending > 0 {
+        let mut left = slots.len();
+        while left > 0 {
             let was_renewed = slots.iter().any(|it| matches!(it.1, Some(Ok(_))));
             let all = async {
                 for (reply, answer) in slots.iter_mut().filter(|it| it.1.is_none()) {
@@ -44,24 +41,40 @@ impl<R: Register> Shared<R> {
                     arrived => Some(arrived.unwrap_or_else(|_| Err(closed()))),
                 };
             }
-            let before = pending;
-            pending = slots.iter().filter(|it| it.1.is_none()).count();
-            if was_renewed && pending == before {
+            let before = left;
+            left = slots.iter().filter(|it| it.1.is_none()).count();
+            if was_renewed && left == before {
                 break;
             }
         }
-        let renewed = |(_, answer)| match answer {
-            Some(Ok(Answer::Renewed(it))) => Ok(it),
-            Some(Ok(_)) => Err(closed()),
-            Some(Err(failure)) => Err(failure),
-            None => Err(Failure::no_answer("only other names were renewed in time")),
-        };
-        slots.into_iter().map(renewed).collect()
+        let mut replies = Replies::default();
+        for (at, (reply, answer)) in slots.into_iter().enumerate() {
+            // Without a permit the request is given up, and the driver retries it.
+            if answer.is_none()
+                && let Ok(permit) = self.late_replies.try_acquire()
+            {
+                let late = async move {
+                    let _permit = permit;
+                    vec![renewed(reply.await.unwrap_or_else(|_| Err(closed())))]
+                };
+                replies.late.push((vec![at], Box::pin(late)));
+            }
+            let late = || Err(Failure::no_answer("only other names were renewed in time"));
+            replies.answers.push(answer.map_or_else(late, renewed));
+        }
+        replies
     }
 
-    /// The silence after which a name is left behind. It may need a write, a read and a write.
+    /// The silence after which a name is late. It may need a write, a read and a write.
     fn grace(&self, ttl: Duration) -> Duration {
         let round_trips = 3 * self.latency.last();
         round_trips.max(hedge::DELAY / 2).min(ttl / 8)
+    }
+}
+
+fn renewed(answer: Result<Answer, Failure>) -> Result<Renewed, Failure> {
+    match answer? {
+        Answer::Renewed(it) => Ok(it),
+        _ => Err(closed()),
     }
 }

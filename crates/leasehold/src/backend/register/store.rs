@@ -6,7 +6,10 @@ use leasehold_core::{
     Instant,
     register::{Answer, Command, Desk, Everyone},
 };
-use tokio::{runtime::Handle, sync::oneshot};
+use tokio::{
+    runtime::Handle,
+    sync::{Semaphore, oneshot},
+};
 
 use super::{
     interface::Register,
@@ -19,7 +22,7 @@ use super::{
 use crate::{
     backend::{
         Activity, Attempt, Backend, Capabilities, ClientId, Events, Failure, Finding, Grant, Name,
-        Owner, Page, Released, Renewal, Renewed, Request, Status,
+        Owner, Page, Released, Renewal, Renewed, Replies, Request, Status,
         common::{listeners::Listeners, setters::setters},
         hedge::Latency,
     },
@@ -61,7 +64,10 @@ pub(super) struct Shared<R: Register> {
     pub(super) names: Names<R::Version>,
     pub(super) history: History,
     pub(super) latency: Latency,
+    pub(super) read_latency: Latency,
     pub(super) probe_turn: tokio::sync::Mutex<()>,
+    /// A permit for each late reply that is awaited.
+    pub(super) late_replies: Semaphore,
     pub(super) listeners: Arc<Listeners>,
     pub(super) overflow: Arc<Overflow>,
     pub(super) silence: Arc<Silence>,
@@ -151,6 +157,8 @@ impl<R: Register> RegisterStore<R> {
                 acknowledged.unwrap_or_default(),
             )),
             activity,
+            // Each occupies a connection, and other names need some too.
+            late_replies: Semaphore::new(register.max_in_flight() / 2),
             register,
             prefix,
             opened: (clock.now(), wall),
@@ -161,6 +169,7 @@ impl<R: Register> RegisterStore<R> {
             names: Names::default(),
             history: History::default(),
             latency: Latency::default(),
+            read_latency: Latency::default(),
             probe_turn: tokio::sync::Mutex::default(),
             overflow: Arc::new(Overflow::new(Arc::clone(&listeners))),
             listeners,
@@ -324,6 +333,10 @@ impl<R: Register> Backend for RegisterStore<R> {
     }
 
     async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
+        self.renew_in_parts(renewals).await.answers
+    }
+
+    async fn renew_in_parts(&self, renewals: &[Renewal]) -> Replies<'_> {
         for adopted in renewals
             .iter()
             .filter(|it| !self.shared.listeners.knows(&it.owner))
@@ -331,7 +344,7 @@ impl<R: Register> Backend for RegisterStore<R> {
             self.shared.listen(&adopted.owner.client());
         }
         match renewals {
-            [only] => vec![self.change(only, Command::Renew(only.clone())).await],
+            [only] => vec![self.change(only, Command::Renew(only.clone())).await].into(),
             _ => self.shared.renew_all(renewals).await,
         }
     }

@@ -199,7 +199,7 @@ async fn a_release_is_tried_for_as_long_as_an_unanswered_extension_may_last() {
     let shaky = Shaky::new(&Memory::new());
     let client = Client::new(shaky.clone()).expect("a runtime is there");
     let guard = client.lock("job").acquire().await.expect("free");
-    shaky.plan(Call::Renew, Fate::Cut);
+    (0..2).for_each(|_| shaky.plan(Call::Renew, Fate::Cut));
     let extension = guard.extend(Duration::from_secs(3600)).await;
     extension.expect_err("unanswered");
     shaky.memory.unavailable(true);

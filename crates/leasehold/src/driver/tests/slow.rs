@@ -161,7 +161,7 @@ async fn a_ttl_tolerates_what_the_manual_says() {
             .ok()
     };
     let rows: Vec<[Duration; 3]> = page.lines().filter_map(row).collect();
-    assert_eq!(rows.len(), 3);
+    assert_eq!(rows.len(), 4);
     for [ttl, outage, latency] in rows {
         for fate in [Fate::Unsent, Fate::Swallowed] {
             assert!(survives(ttl, fate, outage).await, "{ttl:?} {fate:?}");

@@ -22,6 +22,7 @@ use crate::{
     task::spawn,
 };
 
+mod shards;
 pub(super) mod slot;
 mod slot_map;
 mod view;
@@ -283,8 +284,7 @@ impl Cluster {
         answers.map(|answer| answer.map_err(unsettled)).collect()
     }
 
-    /// The answers to those of `calls` that are `chosen`, with their nodes. Once a shard has responded, the others
-    /// have a grace period.
+    /// The answers to those of `calls` that are `chosen`, with their nodes.
     async fn run_some(
         &self,
         calls: &Arc<[Call]>,
@@ -314,13 +314,8 @@ impl Cluster {
                 (node, Vec::from_iter(group.into_iter().zip(answers)))
             });
         }
-        let clock = &self.slots.config().clock;
-        let (began, mut limit) = (clock.now(), Duration::MAX);
-        while let Some(Some(done)) = clock.within(limit, asked.join_next()).await {
+        while let Some(done) = asked.join_next().await {
             let Ok((node, group)) = done else { continue };
-            if group.iter().any(|(_, answer)| answer.is_ok()) {
-                limit = limit.min(timeouts.grace.max(clock.now() - began));
-            }
             let group = group.into_iter();
             answers.extend(group.map(|(at, it)| (at, Some(Arc::clone(&node)), it)));
         }

@@ -83,7 +83,7 @@ impl Redis {
             return renew().await;
         };
         let clock = &self.config.clock;
-        let Timeouts { response, grace } = Timeouts::of(renewals);
+        let response = Timeouts::of(renewals).response;
         // Only a connection that was up from start to end is known to have carried the renewal.
         let mut connections = self.servers.current();
         let mut answers = renew().await;
@@ -116,12 +116,9 @@ impl Redis {
                 waits.spawn(async move { (group, confirmed.await) });
             }
         }
-        let (began, mut limit) = (clock.now(), response);
-        while let Some(Some(Ok((group, confirmed)))) = clock.within(limit, waits.join_next()).await
+        while let Some(Some(Ok((group, confirmed)))) =
+            clock.within(response, waits.join_next()).await
         {
-            if confirmed.is_ok() {
-                limit = limit.min(grace.max(clock.now() - began));
-            }
             for (index, renewed) in group {
                 answers[index] = confirmed.clone().map(|()| renewed);
             }

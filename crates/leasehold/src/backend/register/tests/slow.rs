@@ -2,7 +2,10 @@
 
 use std::future::pending;
 
-use tokio::time::{sleep, timeout};
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    time::{sleep, timeout},
+};
 
 use super::*;
 use crate::{Client, backend::hedge::Context};
@@ -11,7 +14,10 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// One process's connections to the cells.
 #[derive(Clone, Debug, Default)]
-struct Remote(Cells, Arc<Mutex<Network>>);
+struct Remote(Cells, Arc<Mutex<Network>>, Option<Arc<[Semaphore; 2]>>);
+
+/// The connections of a pool for first requests, and for repeats.
+const POOL: [usize; 2] = [8, 4];
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Network {
@@ -20,8 +26,10 @@ struct Network {
     commit: Duration,
     /// What happens to all requests but repeats.
     loss: Option<Loss>,
-    /// Requests for this key get no reply, and repeats neither.
+    /// Requests for keys that begin so get no reply, and repeats neither.
     silent_key: Option<&'static str>,
+    /// What the replies for keys that begin with `tardy` take.
+    tardiness: Duration,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -54,10 +62,27 @@ impl Remote {
             .unwrap()
     }
 
-    async fn hang_if_silent(&self, key: &str) {
-        if self.1.lock().unwrap().silent_key == Some(key) {
+    async fn connection(&self, key: &str) -> Option<SemaphorePermit<'_>> {
+        let connection = match &self.2 {
+            Some(pool) => pool[usize::from(Context::current().is_repeat)]
+                .acquire()
+                .await
+                .ok(),
+            None => None,
+        };
+        if (self.1.lock().unwrap().silent_key).is_some_and(|it| key.starts_with(it)) {
             pending::<()>().await;
         }
+        connection
+    }
+
+    async fn lagging<T: Send>(&self, key: &str, request: impl Future<Output = T> + Send) -> T {
+        let tardiness = self.1.lock().unwrap().tardiness;
+        let reply = request.await;
+        if key.starts_with("tardy") {
+            sleep(tardiness).await;
+        }
+        reply
     }
 
     async fn send<T: Send>(
@@ -95,15 +120,17 @@ impl Register for Remote {
     }
 
     async fn read(&self, key: &str) -> Result<Option<Found<u64>>, Failure> {
-        self.hang_if_silent(key).await;
-        self.send(false, self.0.read(key)).await
+        let _connection = self.connection(key).await;
+        self.send(false, self.lagging(key, self.0.read(key))).await
     }
 
     async fn write(&self, changes: &[Change<'_, u64>]) -> Result<Written<u64>, Failure> {
-        self.hang_if_silent(changes[0].key).await;
+        let _connection = self.connection(changes[0].key).await;
         let (cells, commit, change) = (self.0.clone(), self.1.lock().unwrap().commit, &changes[0]);
         if commit.is_zero() {
-            return self.send(true, cells.write(changes)).await;
+            return self
+                .send(true, self.lagging(change.key, cells.write(changes)))
+                .await;
         }
         let write = (
             change.key.into(),
@@ -120,6 +147,10 @@ impl Register for Remote {
 
     async fn keys(&self, _: &str, _: Option<&str>) -> Result<Vec<String>, Failure> {
         Ok(Vec::new())
+    }
+
+    fn max_in_flight(&self) -> usize {
+        self.2.as_ref().map_or(1000, |_| POOL[0])
     }
 
     fn tells(&self) -> bool {
@@ -254,4 +285,149 @@ async fn a_silent_name_costs_no_other_its_lock() {
     guards.retain(|it| !it.is_held());
     let lost = Vec::from_iter(guards.iter().map(|it| it.name().as_str()));
     assert_eq!(lost, ["5"]);
+}
+
+/// Locks of different ages, so that each renewal shares its batch with others.
+async fn staggered(remote: &Remote) -> Vec<crate::Guard> {
+    // A token base puts a wrapper around the store.
+    let builder = Client::builder().random(Random::seeded(1)).token_base(7);
+    let (client, mut guards) = (builder.build(remote.store(1)).unwrap(), Vec::new());
+    let names = (0..20).map(|it| it.to_string());
+    for name in names.chain(["tardy".into(), "silent".into()]) {
+        guards.push(client.lock(name).acquire().await.unwrap());
+        sleep(SECOND / 2).await;
+    }
+    guards
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_name_keeps_its_lock_beside_fast_and_silent_ones() {
+    for millis in [700, 1500, 4000, 9000] {
+        let remote = Remote::default();
+        let mut guards = staggered(&remote).await;
+        remote.1.lock().unwrap().tardiness = Duration::from_millis(millis);
+        remote.1.lock().unwrap().silent_key = Some("silent");
+        sleep(90 * SECOND).await;
+        guards.retain(|it| !it.is_held());
+        let lost = Vec::from_iter(guards.iter().map(|it| it.name().as_str()));
+        assert_eq!(lost, ["silent"], "{millis} ms");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_name_counts_from_its_own_request_and_a_silent_one_recovers() {
+    let remote = Remote::default();
+    let guards = staggered(&remote).await;
+    let (tardy, silent) = (&guards[20], &guards[21]);
+    remote.1.lock().unwrap().tardiness = 4 * SECOND;
+    remote.1.lock().unwrap().silent_key = Some("silent");
+    for tick in 0..600 {
+        sleep(SECOND / 10).await;
+        assert!(tick < 50 || tardy.remaining() <= 26 * SECOND, "{tick}");
+        assert!(guards[..20].iter().all(|it| it.remaining() > 17 * SECOND));
+        if tick == 240 {
+            remote.1.lock().unwrap().silent_key = None;
+        }
+    }
+    assert!(tardy.is_held() && silent.is_held());
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_late_or_silent_names_leave_connections_to_the_others() {
+    for afflicted in ["tardy", "silent"] {
+        let pool = Some(Arc::new(POOL.map(Semaphore::new)));
+        let remote = Remote(Cells::default(), Arc::default(), pool);
+        let (client, mut guards) = (remote.client(1), Vec::new());
+        for number in 0..100 {
+            let kind = if number % 12 == 0 { afflicted } else { "fast" };
+            guards.push(
+                client
+                    .lock(format!("{kind} {number}"))
+                    .acquire()
+                    .await
+                    .unwrap(),
+            );
+            sleep(SECOND / 10).await;
+        }
+        remote.1.lock().unwrap().tardiness = SECOND * 3 / 2;
+        remote.1.lock().unwrap().silent_key = Some("silent");
+        sleep(90 * SECOND).await;
+        for guard in guards {
+            let name = guard.name().as_str();
+            assert_eq!(guard.is_held(), !name.starts_with("silent"), "{name}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hand_over_checks_its_connection_only_after_a_pause_and_if_there_is_time() {
+    for (pause, ttl, round_trips) in [(0, 60, 1), (2, 60, 2), (2, 9, 1)] {
+        let remote = Remote::default();
+        remote.delay(SECOND);
+        let client = remote.client(1);
+        let lock = client.lock("x").with_renew(crate::Renew::Never);
+        let guard = lock.with_ttl(ttl * SECOND).acquire().await.unwrap();
+        sleep(pause * SECOND).await;
+        let begun = client.clock().now();
+        guard.into_lease().await.unwrap();
+        assert_eq!((client.clock().now() - begun).as_secs(), round_trips);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_replies_occupy_at_most_half_of_a_pool() {
+    let pool = Some(Arc::new(POOL.map(Semaphore::new)));
+    let remote = Remote(Cells::default(), Arc::default(), pool);
+    remote.1.lock().unwrap().silent_key = Some("silent");
+    let names = (0..7)
+        .map(|it| format!("silent {it}"))
+        .chain(["fast".into()]);
+    let renewal = |name: String| {
+        let (name, token) = (Name::new(&name).unwrap(), crate::FencingToken::MAX);
+        crate::backend::Renewal::new(name, owner(1), Mode::Exclusive, token, Ttl::DEFAULT)
+    };
+    let store = remote.store(1);
+    let _replies = store
+        .renew_in_parts(&Vec::from_iter(names.map(renewal)))
+        .await;
+    sleep(2 * SECOND).await;
+    assert_eq!(remote.2.unwrap()[0].available_permits(), POOL[0] / 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_writes_do_not_keep_a_read_from_being_repeated_in_time() {
+    let remote = Remote::default();
+    let (store, client) = (remote.store(1), Client::new(remote.store(2)).unwrap());
+    remote.delay(SECOND / 100);
+    remote.1.lock().unwrap().commit = 3 * SECOND;
+    let _guard = client.lock("y").acquire().await.unwrap();
+    let (one, mut other) = (request(1), request(2));
+    other.name = Name::new("z").unwrap();
+    let (one, other) = tokio::join!(store.acquire(&one), store.acquire(&other));
+    assert!(one.is_ok() && other.is_ok());
+    remote.lose(Some(Loss::Requests));
+    // The driver repeats the first read, and the store that with which an acquire begins.
+    client.inspect("y").await.unwrap();
+    store.inspect(&name()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_request_that_a_repeat_has_passed_blocks_no_hand_over() {
+    let remote = Remote::default();
+    let (store, mut guards) = (remote.store(1), Vec::new());
+    let client = Client::builder()
+        .random(Random::seeded(1))
+        .build(store)
+        .unwrap();
+    for name in ["fast", "silent always", "silent once"] {
+        guards.push(client.lock(name).acquire().await.unwrap());
+    }
+    remote.1.lock().unwrap().silent_key = Some("silent");
+    let (first, last) = (guards[0].deadline(), guards.remove(2));
+    while guards[0].deadline() == first {
+        sleep(SECOND / 10).await;
+    }
+    remote.1.lock().unwrap().silent_key = Some("silent always");
+    assert!(last.remaining() < 21 * SECOND, "it shares the batch");
+    last.into_lease().await.unwrap();
 }
