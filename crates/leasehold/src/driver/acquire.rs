@@ -111,6 +111,8 @@ struct Acquiring<'a> {
     was_answered: bool,
     /// The first denial since the last answer.
     denied_at: Option<Instant>,
+    /// The grace period since then is over, and the next denial is final.
+    has_insisted: bool,
     failure: Option<Failure>,
     holder: Option<Holder>,
     /// When to say next that this takes long.
@@ -154,6 +156,7 @@ impl<'a> Acquiring<'a> {
             withdrawn: None,
             was_answered: false,
             denied_at: None,
+            has_insisted: false,
             failure: None,
             holder: None,
             says_so_at: began.after(LONG),
@@ -265,7 +268,7 @@ impl<'a> Acquiring<'a> {
         }
         match answer {
             Ok(answer) => {
-                (self.was_answered, self.denied_at) = (true, None);
+                (self.was_answered, self.denied_at, self.has_insisted) = (true, None, false);
                 self.holder = match &answer {
                     Attempt::Queued(queued) => queued.holder.clone(),
                     Attempt::Busy(held) => held.holder.clone(),
@@ -290,10 +293,16 @@ impl<'a> Acquiring<'a> {
         }
     }
 
+    /// While logins back off, a denial only repeats an earlier one. So the last attempt is a login.
     fn may_be_rotation(&mut self, failure: &Failure, now: Instant) -> bool {
-        self.was_answered
-            && failure.kind() == ErrorKind::Denied
-            && now - *self.denied_at.get_or_insert(now) < ROTATION_GRACE
+        if !self.was_answered || failure.kind() != ErrorKind::Denied || self.has_insisted {
+            return false;
+        }
+        if now - *self.denied_at.get_or_insert(now) >= ROTATION_GRACE {
+            self.has_insisted = true;
+            self.driver.shared.insist_on_login();
+        }
+        true
     }
 
     async fn rest(&self, until: Instant) -> Next {

@@ -1,6 +1,9 @@
 //! Tells the store what this client needs from it, so that it can rest and back off.
 
-use std::sync::Arc;
+use std::{
+    sync::{Arc, PoisonError},
+    time::Duration,
+};
 
 use leasehold_core::{FencingToken, lifecycle::Phase};
 
@@ -17,6 +20,18 @@ impl Shared {
     /// Notes a call by the application. It gets a login attempt even if logins are backing off.
     pub(crate) fn count_call(&self) {
         (self.backend.activities().iter()).for_each(|it| it.count_call());
+    }
+
+    /// Gets a waiter that is about to give up one more login. Those that were denied in the same
+    /// incident get there within a heartbeat and a retry of each other, and share it.
+    pub(super) fn insist_on_login(&self) {
+        const SHARED_FOR: Duration = Duration::from_secs(10);
+        let mut last = self.insisted.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = self.clock.now();
+        if last.is_none_or(|it| now - it > SHARED_FOR) {
+            *last = Some(now);
+            self.count_call();
+        }
     }
 }
 

@@ -16,13 +16,13 @@ use tokio::sync::OwnedMutexGuard;
 use super::activity::Activity;
 use crate::{backend::Failure, error::ErrorKind};
 
-/// The pauses in seconds after refusals in a row. The fifth attempt is just within the 30 s for
-/// which a waiter outlasts a rotation.
-const PAUSES: [u64; 6] = [1, 3, 7, 14, 45, 60];
+/// The pauses in seconds after refusals in a row. Waiters insist on a last attempt after 30 s, which
+/// is then the fifth.
+const PAUSES: [u64; 6] = [1, 3, 7, 25, 45, 60];
 
-/// At most this many refusals fall into a [`WINDOW`], and one more for a changed password. The
-/// pauses alone would allow more after concurrent logins.
-const LIMIT: usize = 8;
+/// At most this many refusals fall into a [`WINDOW`], one more for a changed password, and one for
+/// the last attempt of the waiters. The pauses alone would allow more after concurrent logins.
+const LIMIT: usize = 7;
 const WINDOW: Duration = Duration::from_secs(181);
 
 /// The servers that have refused the last login, by address.
@@ -32,6 +32,8 @@ pub(super) struct Refusals(Mutex<BTreeMap<String, Streak>>);
 /// The refusals since the last successful login.
 struct Streak {
     failure: Failure,
+    /// How many have lengthened the pause. The attempts that new calls get do not.
+    steps: usize,
     /// When the last [`LIMIT`] ones happened.
     times: VecDeque<Instant>,
     /// The [`digest`] of the last password.
@@ -115,6 +117,7 @@ impl Login<'_> {
         }
         let streak = streaks.entry(self.server.into()).or_insert_with(|| Streak {
             failure: failure.clone(),
+            steps: 0,
             times: VecDeque::new(),
             password: 0,
             has_skipped: false,
@@ -124,6 +127,7 @@ impl Login<'_> {
         streak.times.truncate(LIMIT - 1);
         streak.times.push_front(self.activity.now());
         (streak.failure, streak.password) = (failure.clone(), digest(password));
+        streak.steps += usize::from(!self.is_retry() || self.calls <= streak.calls);
         streak.has_skipped |= self.skips;
         streak.calls = streak.calls.max(self.calls);
         drop(streaks);
@@ -132,7 +136,7 @@ impl Login<'_> {
 
 impl Streak {
     fn next_attempt(&self) -> Instant {
-        let pause = PAUSES[self.times.len().min(PAUSES.len()) - 1];
+        let pause = PAUSES[self.steps.clamp(1, PAUSES.len()) - 1];
         let next = self.times[0].after(Duration::from_secs(pause));
         let oldest = self.times.get(LIMIT - 1);
         oldest.map_or(next, |it| next.max(it.after(WINDOW)))
@@ -199,6 +203,27 @@ mod tests {
             assert!(seconds.len() > 15, "it gave up: {seconds:?}");
             let is_sparse = seconds.windows(10).all(|it| it[9] - it[0] > 180);
             assert!(is_sparse, "{seconds:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_last_attempt_of_the_waiters_keeps_that_bound() {
+        for concurrent in 1..=LIMIT {
+            for changes_at in [0, 28, 100] {
+                let (activity, _demand) = reporting(Demand::Pending);
+                let (mut first, mut refused) = (Vec::new(), concurrent);
+                for _ in 0..concurrent {
+                    first.push(admit(&activity, "old").await.unwrap());
+                }
+                (first.into_iter()).for_each(|it| it.finish("old", Some(&refusal())));
+                for second in 1..=180 {
+                    sleep(Duration::from_secs(1)).await;
+                    (second == 30).then(|| activity.count_call());
+                    let password = if second > changes_at { "new" } else { "old" };
+                    refused += usize::from(is_sent(&activity, password).await);
+                }
+                assert!(refused < 10, "{refused} after {concurrent} at once");
+            }
         }
     }
 

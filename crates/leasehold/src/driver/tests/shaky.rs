@@ -15,8 +15,9 @@ use tokio::sync::mpsc;
 
 use crate::{
     backend::{
-        Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, Event, Events, Failure, Name,
-        Owner, Page, Released, Renewal, Renewed, Request, Sent, Status, memory::Memory,
+        Activity, Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, Event, Events, Failure,
+        Name, Owner, Page, Released, Renewal, Renewed, Request, Sent, Status,
+        common::warnings::Acknowledged, memory::Memory,
     },
     clock::Clock,
     error::ErrorKind,
@@ -59,6 +60,8 @@ pub(super) enum Fate {
 pub(super) struct Shaky {
     pub(super) memory: Memory,
     line: Arc<Mutex<Line>>,
+    /// With one, each acquire is a login.
+    activity: Option<Activity>,
 }
 
 struct BoxedWork(Pin<Box<dyn Future<Output = ()> + Send>>);
@@ -79,6 +82,8 @@ struct Line {
     /// A batch of renewals with such a name is refused as a whole.
     denied: Option<&'static str>,
     renewal_calls: usize,
+    refuses_logins: bool,
+    refused_logins: usize,
     /// What another thread does just before the next renewal is sent.
     between: Option<BoxedWork>,
     /// How long the store works on each lock of a call.
@@ -89,9 +94,36 @@ struct Line {
 
 impl Shaky {
     pub(super) fn new(memory: &Memory) -> Self {
-        let memory = memory.clone();
-        let line = Arc::default();
-        Self { memory, line }
+        Self {
+            memory: memory.clone(),
+            line: Arc::default(),
+            activity: None,
+        }
+    }
+
+    pub(super) fn with_logins(mut self) -> Self {
+        let clock = Backend::clock(&self.memory).expect("it has one");
+        self.activity = Some(Activity::new(clock, None, Acknowledged::default()));
+        self
+    }
+
+    /// Returns how many it has refused so far.
+    pub(super) fn refuse_logins(&self, refuses: bool) -> usize {
+        let mut line = self.line();
+        line.refuses_logins = refuses;
+        line.refused_logins
+    }
+
+    async fn log_in(&self) -> Result<(), Failure> {
+        let Some(activity) = &self.activity else {
+            return Ok(());
+        };
+        let login = activity.admit_login("server", async { None }).await?;
+        let refuses = self.line().refuses_logins;
+        self.line().refused_logins += usize::from(refuses);
+        let refusal = refuses.then(|| Failure::new(ErrorKind::Denied, Sent::No, "wrong password"));
+        login.finish("", refusal.as_ref());
+        refusal.map_or(Ok(()), Err)
     }
 
     /// The next call of this kind that nothing is planned for ends so.
@@ -222,6 +254,7 @@ impl Backend for Shaky {
     }
 
     async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
+        self.log_in().await?;
         self.pass(Call::Acquire, Backend::acquire(&self.memory, request))
             .await?
     }
@@ -311,6 +344,10 @@ impl Backend for Shaky {
 
     fn clock(&self) -> Option<Clock> {
         Backend::clock(&self.memory)
+    }
+
+    fn activities(&self) -> &[Activity] {
+        self.activity.as_slice()
     }
 
     #[cfg(unix)]
