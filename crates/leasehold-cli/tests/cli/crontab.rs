@@ -13,6 +13,7 @@ use super::kit::{Said, Store, bare, finish};
 
 mod late;
 mod manual;
+mod released;
 mod runner;
 
 const FILE: &str = "app.cron";

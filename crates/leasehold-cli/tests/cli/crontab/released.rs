@@ -1,0 +1,80 @@
+//! What 0.1.4 has promised about crontabs. A file of that release keeps its meaning, and `import`
+//! keeps its names: a crontab that is generated at each deploy would otherwise run twice.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use super::{FILE, ask, due_now, import, write};
+use crate::kit::Store;
+
+const IMPORTED: &str = include_str!("released/d2362da7.cron");
+
+#[test]
+fn import_proposes_the_released_names_and_leaves_a_released_file_as_it_is() {
+    let store = &Store::new();
+    let is_added = |it: &&str| it.starts_with("# leasehold:") || it.starts_with("CRON_TZ=");
+    let original = IMPORTED.split_inclusive('\n').filter(|it| !is_added(it));
+    let said = import(store, &original.collect::<String>(), "");
+    // The only option that a later release adds.
+    let names = said.stdout.replace(" --allow-overlap\n", "\n");
+    assert_eq!((said.code(), &*names), (0, IMPORTED), "{}", said.stderr);
+    let said = import(store, IMPORTED, "");
+    assert_eq!((said.code(), &*said.stdout), (0, IMPORTED), "{said:?}");
+}
+
+#[test]
+fn check_passes_a_released_file_and_keeps_its_json() {
+    let store = &Store::new();
+    // The shell rejects this command under cron too.
+    let file = IMPORTED.replace("+%F", "+\\%F");
+    fs::write(store.path().join(FILE), &file).unwrap();
+    let said = ask(store, "crontab check --json");
+    let report = said.json();
+    assert_eq!(
+        (said.code(), &report["errors"]),
+        (0, &json!([])),
+        "{said:?}"
+    );
+    let jobs = report["jobs"].as_array().unwrap();
+    assert_eq!(jobs.len(), 33);
+    let first = ["line", "name", "cron"].map(|it| jobs[0][it].clone());
+    let expected = json!([6, "artisan-schedule-run", "* * * * * UTC"]);
+    assert_eq!(Value::from(first), expected);
+    assert!(jobs[0]["next"].as_str().unwrap().ends_with(":00Z"));
+}
+
+#[test]
+fn a_released_file_runs_with_each_of_its_options_and_settings() {
+    let (store, due) = (&Store::new(), due_now());
+    let options = [
+        "",
+        "--ttl 7s --grace 2s",
+        "--grace 10s",
+        "--max-hold 1h --on-lost warn --leave-daemons",
+        "--deadline 5m --overdue-after 2h --wait 1m",
+        "--retry-failed --label 'a b'",
+        "--skip-if-busy --also first",
+        "--skip-if-busy --wait 1m --also=second --also third",
+        "--no-record --timezone=UTC",
+    ];
+    let lines = options.iter().enumerate().map(|(index, options)| {
+        format!("#LEASEHOLD: 'job {index}' {options}\n{due} echo $LEASEHOLD_NAME $A $(cat)%input\n")
+    });
+    let settings = "LEASEHOLD_PREFIX=p/\nLEASEHOLD_TOKEN_BASE=7\nLEASEHOLD_TTL=5m\nMAILTO=ops\n";
+    write(
+        store,
+        &format!("{settings}A = 'b c'\n{}", lines.collect::<String>()),
+    );
+    assert_eq!(ask(store, "crontab check").code(), 0);
+    let said = ask(store, "crontab run --once");
+    assert_eq!((said.code(), &*said.stderr), (0, ""));
+    let mut output = Vec::from_iter(said.stdout.lines());
+    output.sort_unstable();
+    let expected = (0..options.len()).map(|it| format!("job {it} b c input"));
+    assert_eq!(output, Vec::from_iter(expected));
+    let said = ask(store, "jobs --check --json --crontab");
+    let jobs = said.json()["jobs"].as_array().unwrap().clone();
+    assert_eq!((said.code(), jobs.len()), (0, options.len() - 1));
+    assert!(jobs.iter().all(|it| it["summary"] == "succeeded"));
+}
