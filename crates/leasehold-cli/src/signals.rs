@@ -14,7 +14,7 @@ use crate::{
     os::{self, Receiver, Stops},
 };
 
-const TERMINATING: [Signal; 4] = [
+pub(crate) const TERMINATING: [Signal; 4] = [
     Signal::SIGINT,
     Signal::SIGTERM,
     Signal::SIGHUP,

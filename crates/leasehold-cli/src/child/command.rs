@@ -272,7 +272,10 @@ impl Command {
                 self.exit = Some(exit);
                 News::Other
             }
-            Some(Report::Terminating) => News::Terminating,
+            Some(Report::Terminating) => {
+                self.family.expect_signal(Signal::SIGTERM);
+                News::Terminating
+            }
             Some(Report::Left(descendants)) => News::Left(descendants),
             Some(Report::OutOfReach(errno)) => {
                 News::OutOfReach(io::Error::from_raw_os_error(errno))
@@ -302,6 +305,8 @@ impl Command {
     pub(crate) fn signal(&mut self, signal: Signal) -> io::Result<()> {
         match &mut self.guard {
             Some(guard) => {
+                // In case this process has to take over.
+                self.family.expect_signal(signal);
                 guard.say(&Order::Signal(signal as i32));
                 guard.unconfirmed.push_back((CLOCK.now(), signal));
                 Ok(())

@@ -7,6 +7,7 @@ use rustix::process::WaitStatus;
 
 use crate::{
     os::Descendants,
+    signals::TERMINATING,
     time::{CLOCK, Instant},
 };
 
@@ -51,6 +52,15 @@ impl Family {
         self.urging = Urging::No;
     }
 
+    /// Decides which daemons may stay, if `signal` asks the command to end. That must precede the
+    /// signal: `su` and `sudo` run their work in a session of its own, which looks like a daemon
+    /// once they have exited.
+    pub(crate) fn expect_signal(&mut self, signal: Signal) {
+        if signal == Signal::SIGKILL || TERMINATING.contains(&signal) {
+            self.descendants.freeze_daemons();
+        }
+    }
+
     /// Keeps the search for descendants from delaying a kill that is due `at` this moment.
     pub(crate) const fn expect_kill(&mut self, at: Instant) {
         self.descendants.expect_kill(at);
@@ -78,6 +88,7 @@ impl Family {
     ///
     /// Somebody may not be signalled: it runs as another user.
     pub(crate) fn signal(&mut self, signal: Signal) -> io::Result<()> {
+        self.expect_signal(signal);
         match (signal, &self.urging) {
             (Signal::SIGKILL, Urging::Kill(_)) => {}
             (Signal::SIGKILL, _) => self.urging = Urging::Kill(CLOCK.now()),

@@ -312,3 +312,65 @@ fn daemons_may_stay_when_they_are_meant_to() {
     assert_eq!(marker.alive(), 1);
     marker.kill();
 }
+
+/// `launcher` runs work that ignores TERM in a session of its own, and exits on a signal. A daemon
+/// was orphaned before.
+fn work_in_another_session_ends_and_a_daemon_stays(launcher: &str, end: fn(&Store, &Running)) {
+    require_linux();
+    let (store, work, daemon) = (Store::new(), Marker::new(), Marker::new());
+    let script = format!(
+        "(setsid sleep {} >&- 2>&- &); {launcher} 'trap \"\" TERM; (sleep {1} &); sleep {1}; true'",
+        daemon.text(),
+        work.text()
+    );
+    let options = "run j --leave-daemons --ttl 30s --grace 300ms -c".split(' ');
+    let running = Running::start(store.command(options.chain([&*script])).current_dir("/"));
+    daemon.wait_alive(1);
+    work.wait_alive(2);
+    end(&store, &running);
+    assert_eq!(store.ask(["run", "j", "--", "true"]).code(), 0);
+    let alive = (work.alive(), daemon.alive());
+    work.kill();
+    daemon.kill();
+    assert_eq!(alive, (0, 1), "{launcher}");
+}
+
+fn force(store: &Store, _: &Running) {
+    assert_eq!(store.ask("release --force j --yes".split(' ')).code(), 0);
+}
+
+#[test]
+fn terminating_a_command_ends_its_work_in_another_session_but_no_earlier_daemon() {
+    let launcher = "setsid --fork --wait sh -c";
+    work_in_another_session_ends_and_a_daemon_stays(launcher, force);
+    work_in_another_session_ends_and_a_daemon_stays(launcher, |_, it| it.signal(Signal::SIGKILL));
+}
+
+#[test]
+#[ignore = "deep: needs root, and su takes seconds to exit"]
+fn terminating_a_command_ends_its_work_under_su_and_runuser() {
+    // Other users are asked for a password.
+    if !nix::unistd::geteuid().is_root() {
+        return;
+    }
+    for launcher in ["su", "/usr/sbin/runuser"].map(|it| format!("{it} -s /bin/sh nobody -c")) {
+        work_in_another_session_ends_and_a_daemon_stays(&launcher, force);
+    }
+}
+
+#[test]
+fn work_that_a_forwarded_signal_has_orphaned_keeps_the_lock() {
+    require_linux();
+    let (store, work) = (Store::new(), Marker::new());
+    let script = format!("exec setsid --fork --wait sleep {}", work.text());
+    let mut running = store.start(["run", "j", "--leave-daemons", "-c", &script]);
+    work.wait_alive(1);
+    running.signal(Signal::SIGHUP);
+    wait_until("it ends or waits", || {
+        running.has_ended() || running.stderr().contains("holding the lock")
+    });
+    let is_held = store.is_held("j");
+    work.kill();
+    assert!(is_held);
+    assert_eq!(running.end().code(), 129);
+}

@@ -45,6 +45,8 @@ pub(crate) struct Descendants {
     strangers: HashSet<Pid>,
     /// Whether processes that made a session of their own may stay.
     daemons_stay: bool,
+    /// Once the command is told to stop, the only sessions that may.
+    daemon_sessions: Option<Box<[Pid]>>,
     /// The caller's session, which the guard process may leave.
     session: Pid,
     /// What happened to children and nobody has asked for yet.
@@ -66,6 +68,7 @@ impl Descendants {
             group: None,
             strangers: HashSet::new(),
             daemons_stay: false,
+            daemon_sessions: None,
             session: getsid(None)?,
             changes: Vec::new(),
             tried: process::id().cast_signed(),
@@ -80,6 +83,21 @@ impl Descendants {
         self.leader = Some(leader);
         self.group = Some(leader);
         self.daemons_stay = daemons_stay;
+    }
+
+    /// From now on, only the sessions that are orphaned already may stay: those whose leader is
+    /// gone, or has become a child of this process.
+    pub(crate) fn freeze_daemons(&mut self) {
+        if !self.daemons_stay || self.daemon_sessions.is_some() {
+            return;
+        }
+        self.bury();
+        let is_orphaned = |&session: &Pid| {
+            kill(session, None) == Err(nix::Error::ESRCH)
+                || is_child(session) && Some(session) != self.leader
+        };
+        let sessions = listed().into_iter().filter_map(|it| getsid(Some(it)).ok());
+        self.daemon_sessions = Some(sessions.filter(is_orphaned).collect());
     }
 
     /// What happened to children since the last call.
@@ -182,7 +200,12 @@ impl Descendants {
     }
 
     fn may_stay(&self, pid: Pid) -> bool {
-        let is_daemon = || getsid(Some(pid)).is_ok_and(|session| session != self.session);
+        let is_daemon = || {
+            let frozen = self.daemon_sessions.as_ref();
+            getsid(Some(pid)).is_ok_and(|session| {
+                session != self.session && frozen.is_none_or(|it| it.contains(&session))
+            })
+        };
         let is_exempt = self.strangers.contains(&pid) || self.daemons_stay && is_daemon();
         is_exempt && Some(pid) != self.leader
     }

@@ -96,6 +96,12 @@ impl Descendants {
         self.job = Some(self.first_group).filter(|&group| shares_job && group == self.wrapper);
     }
 
+    /// From now on, other sessions are followed too. No scan reaches those that are orphaned already.
+    pub(crate) fn freeze_daemons(&mut self) {
+        self.forget_dead();
+        self.session = None;
+    }
+
     /// A kill is due `at` this moment, and no scan may delay it.
     pub(crate) const fn expect_kill(&mut self, at: Instant) {
         if !self.is_killed {
