@@ -11,6 +11,8 @@ export interface JobRun {
   fencingToken: number
   /** Whether it was started by hand, with `runNow` or `leasehold run --now`. */
   manual: boolean
+  /** Whether only its start is known, as with `--allow-overlap`. It then counts as succeeded. */
+  detached?: boolean
 }
 
 /** Consecutive occurrences of a `cron` job that no host ran. */

@@ -33,3 +33,10 @@ test('a record reports missed occurrences', async (locks) => {
   const [{ missed, lastMiss }] = await locks.jobs()
   assert.deepEqual([missed, lastMiss], [true, { count: 2, last: new Date(at.getTime() - HOUR) }])
 })
+
+test('a run without the lock is a success with a flag', async (locks) => {
+  const label = 'job1,succeeded,token=1,start=0,elapsed=0,period=60000,detached'
+  await (await locks.lock('leasehold-job.job', { shared: true, label }).acquire()).intoLease()
+  const [{ lastRun }] = await locks.jobs()
+  assert.deepEqual([lastRun.outcome, lastRun.duration, lastRun.detached], ['succeeded', 0, true])
+})

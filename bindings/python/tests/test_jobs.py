@@ -59,6 +59,14 @@ class Cron(Case):
         self.assertEqual((record.missed, record.last_miss), (True, (2, at - timedelta(hours=1))))
         self.assertEqual(len(record), 7)
 
+    def test_a_run_without_the_lock_is_a_success_with_a_flag(self) -> None:
+        label = "job1,succeeded,token=1,start=0,elapsed=0,period=60000,detached"
+        self.locks.lock("leasehold-job.a", shared=True, label=label).acquire().into_lease()
+        self.locks.cron("b", daily(0)[0], timezone="UTC", record=True).run(occurrence)
+        started, other = (it.last_run for it in self.locks.jobs())
+        self.assertEqual((started.outcome, started.duration, len(started)), ("succeeded", 0, 8))
+        self.assertEqual((started.detached, other.detached), (True, False))
+
     def test_a_wrong_schedule_is_refused_at_once(self) -> None:
         for expression, zone in (("0 0 6 * * *", "UTC"), ("0 0 30 2 *", "UTC"), ("@daily", "Oz")):
             self.assertRaises(leasehold.Invalid, self.locks.cron, "job", expression, timezone=zone)

@@ -28,9 +28,9 @@ impl State {
     pub(crate) fn of(holder: &Holder, job: Option<&JobRecord>) -> Self {
         let is_kept = holder.kind == HolderKind::Kept;
         match (run_of(holder, job).map(|run| run.outcome), is_kept) {
-            (None, true) => Self::Kept,
+            (None | Some(JobOutcome::Started), true) => Self::Kept,
             // A terminated command may take a while to exit.
-            (None | Some(JobOutcome::Terminated), false) => Self::Held,
+            (None | Some(JobOutcome::Terminated | JobOutcome::Started), false) => Self::Held,
             (Some(JobOutcome::Crashed), _) => Self::Crashed,
             (Some(JobOutcome::Running), false) => Self::Running,
             (Some(_), _) => Self::Finished,
@@ -75,7 +75,7 @@ pub(crate) fn is_healthy(job: &JobRecord) -> bool {
 pub(crate) fn outcome(run: &JobRun) -> String {
     match run.status {
         Some(status) if run.outcome == JobOutcome::Running => format!(
-            "exited (status {status}), waiting for {} without --leave-daemons",
+            "exited (status {status}), waiting for {} (see --leave-daemons and --allow-overlap)",
             escape(run.waiting_for.as_deref().unwrap_or("descendants"))
         ),
         Some(status) if run.outcome == JobOutcome::Terminated => {
@@ -142,11 +142,15 @@ pub(crate) fn describe(job: &JobRecord, run: &JobRun) -> String {
     } else {
         "after"
     };
+    let started = match run.outcome {
+        JobOutcome::Started => "",
+        _ => "started ",
+    };
     let took = run
         .duration
         .map(|it| format!(" {link} {}", duration::show(it)));
     format!(
-        "{}{} on {}, started {}{} at {}",
+        "{}{} on {}, {started}{}{} at {}",
         outcome(run),
         took.unwrap_or_default(),
         escape(&run.host),
@@ -159,7 +163,7 @@ pub(crate) fn describe(job: &JobRecord, run: &JobRun) -> String {
 /// The lines that `status` adds for a job.
 pub(crate) fn text(job: &JobRecord) -> String {
     let mut text = format!("  last run: {}\n", describe(job, &job.last_run));
-    if job.last_run.outcome != JobOutcome::Succeeded {
+    if !job.last_run.outcome.is_success() {
         let success = job.last_success.as_ref().map(|run| describe(job, run));
         text += &format!(
             "  last success: {}\n",

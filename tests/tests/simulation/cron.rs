@@ -16,6 +16,7 @@ mod expiry;
 mod fleet;
 mod misses;
 mod obstacles;
+mod overlap;
 mod verdicts;
 mod year;
 

@@ -5,9 +5,7 @@ from datetime import UTC, datetime
 from typing import Any, Literal, NamedTuple
 
 
-class JobRun(NamedTuple):
-    """One run of a periodic job."""
-
+class _RunTuple(NamedTuple):
     outcome: Literal["running", "succeeded", "failed", "terminated", "crashed"]
     status: int | None
     """The exit status of a CLI command that failed, or that has left descendants running."""
@@ -19,6 +17,16 @@ class JobRun(NamedTuple):
     fencing_token: int
     manual: bool
     """Whether it was started by hand, with `run_now` or `leasehold run --now`."""
+
+
+class JobRun(_RunTuple):
+    """One run of a periodic job.
+
+    `detached` is an attribute only, so the tuple keeps its eight items.
+    """
+
+    detached: bool = False
+    """Whether only its start is known, as with `--allow-overlap`. It then counts as succeeded."""
 
 
 class JobMiss(NamedTuple):
@@ -60,7 +68,9 @@ def _convert(fields: dict[str, Any]) -> JobRecord | JobRun | JobMiss:
     for key in fields.keys() & {"started_at", "due_at", "last"}:
         fields[key] = datetime.fromtimestamp(fields[key], UTC)
     if "outcome" in fields:
-        return JobRun(**fields)
+        run = JobRun(*(fields[key] for key in JobRun._fields))
+        run.detached = fields["detached"]
+        return run
     if "last" in fields:
         return JobMiss(fields["count"], fields["last"])
     record = JobRecord(*(fields[key] for key in JobRecord._fields))

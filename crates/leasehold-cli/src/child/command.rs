@@ -52,7 +52,7 @@ const LIMIT: Duration = Duration::from_secs(10);
 pub(crate) struct Command {
     /// `None` until the guard process has reported it.
     leader: Option<Pid>,
-    daemons_stay: bool,
+    duty: Duty,
     /// `None` once it is gone: then this process watches the command and its descendants.
     guard: Option<Guard>,
     family: Family,
@@ -183,7 +183,7 @@ impl Ready {
             };
             io::Result::Ok(Command {
                 leader: None,
-                daemons_stay: duty.daemons_stay,
+                duty,
                 guard: Some(guard),
                 family: self.family,
                 deaths,
@@ -233,7 +233,7 @@ impl Command {
 
     fn follow(&mut self, leader: Pid) {
         self.leader = Some(leader);
-        self.family.follow(leader, self.daemons_stay);
+        self.family.follow(leader, self.duty.daemons_stay);
     }
 
     /// Its process id, unless the guard process was killed before it could report that.
@@ -331,7 +331,8 @@ impl Command {
     pub(crate) fn urge(&mut self) {
         if self.guard.is_none() && !self.is_gone {
             let _ = self.family.urge();
-            self.is_gone = self.family.is_gone();
+            let may_stay = self.duty.is_detached && !self.family.is_terminating();
+            self.is_gone = may_stay && self.exit.is_some() || self.family.is_gone();
             if self.is_gone {
                 // Both calls reap children, so the command's status may still be unread.
                 self.look();

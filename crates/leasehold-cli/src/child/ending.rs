@@ -41,8 +41,9 @@ impl Supervisor<'_> {
                 self.end(match self.own_exit {
                     Some(exit) => format!(
                         "--max-hold expired: terminating what the command left running when it \
-                         exited with {} (--leave-daemons does not wait for daemons)",
-                        exit.get()
+                         exited with {} ({})",
+                        exit.get(),
+                        self.hint_for_descendants()
                     ),
                     None => "--max-hold expired: terminating the command".into(),
                 });
@@ -152,9 +153,18 @@ impl Supervisor<'_> {
             Level::Note,
             format!(
                 "the command ended and left {names} running: holding the lock until that ends \
-                 (--leave-daemons does not wait for daemons)"
+                 ({})",
+                self.hint_for_descendants()
             ),
         );
+    }
+
+    const fn hint_for_descendants(&self) -> &'static str {
+        if self.options.daemons_stay {
+            "start a daemon with setsid; a cron job can also use --allow-overlap"
+        } else {
+            "--leave-daemons does not wait for daemons"
+        }
     }
 
     /// Whether there is nothing more to be done: the lock is lost, and killing does not help

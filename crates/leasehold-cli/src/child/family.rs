@@ -76,6 +76,11 @@ impl Family {
         self.descendants.is_gone()
     }
 
+    /// Whether they were told to end.
+    pub(crate) const fn is_terminating(&self) -> bool {
+        !matches!(self.urging, Urging::No)
+    }
+
     /// Some of those that are alive and have to end.
     pub(crate) fn living(&mut self) -> Vec<Pid> {
         self.descendants.living()

@@ -235,7 +235,8 @@ impl Guard {
         let wakeups = Wakeups::open()?;
         loop {
             self.look();
-            if self.ended.is_some() && self.family.is_gone() {
+            let may_stay = self.duty.is_detached && !self.family.is_terminating();
+            if self.ended.is_some() && (may_stay || self.family.is_gone()) {
                 return self.leave();
             }
             self.act();

@@ -17,6 +17,8 @@ pub(crate) struct Duty {
     pub(crate) grace: Option<Duration>,
     /// Whether descendants with a session of their own may stay.
     pub(crate) daemons_stay: bool,
+    /// Whether all descendants may stay if the command ends by itself.
+    pub(crate) is_detached: bool,
     /// How the guard process writes; `None` for not at all.
     pub(crate) format: Option<Format>,
 }
@@ -68,7 +70,8 @@ impl Order {
                 let grace = duty.grace.map(|grace| grace.as_nanos().to_string());
                 let grace = grace.unwrap_or_else(|| "none".into());
                 let format = duty.format.map_or("none", Format::word);
-                format!("duty {grace} {} {format}\n", duty.daemons_stay)
+                let (daemons_stay, is_detached) = (duty.daemons_stay, duty.is_detached);
+                format!("duty {grace} {daemons_stay} {is_detached} {format}\n")
             }
             Self::Set(name, value) => format!("set {name} {value}\n"),
             Self::Begin => "begin\n".into(),
@@ -86,9 +89,10 @@ impl Order {
         }
         let words: Vec<&str> = line.split_whitespace().collect();
         Some(match words[..] {
-            ["duty", grace, daemons_stay, format] => Self::Duty(Duty {
+            ["duty", grace, daemons_stay, is_detached, format] => Self::Duty(Duty {
                 grace: grace.parse().ok().map(Duration::from_nanos),
                 daemons_stay: daemons_stay.parse().ok()?,
+                is_detached: is_detached.parse().ok()?,
                 format: Format::named(format),
             }),
             ["begin"] => Self::Begin,
@@ -160,6 +164,7 @@ mod tests {
         let duty = Duty {
             grace: Some(Duration::from_millis(250)),
             daemons_stay: true,
+            is_detached: false,
             format: Some(Format::Json),
         };
         let nothing = Duty {

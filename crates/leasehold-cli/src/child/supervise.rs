@@ -37,6 +37,8 @@ pub(crate) struct Options {
     pub(crate) max_hold: Option<Duration>,
     /// Whether descendants with a session of their own may outlive the lock.
     pub(crate) daemons_stay: bool,
+    /// The lock is released already, and what the command leaves behind is not waited for.
+    pub(crate) is_detached: bool,
     /// How lines on stderr look.
     pub(crate) format: Format,
     /// Whether the guard process keeps silent.
@@ -90,9 +92,11 @@ pub(crate) async fn run(
 ) -> Result<Outcome, Problem> {
     let has_terminal = ready.terminal.is_some();
     let saved = ready.terminal.take().and_then(Saved::take);
-    lease.check()?;
+    if !options.is_detached {
+        lease.check()?;
+    }
     let plan = options.plan(lease.deadline());
-    let session = client.session();
+    let session = client.session().filter(|_| !options.is_detached);
     let command = ready
         .begin(command, environment, options.duty(), plan, session)
         .await?;
@@ -138,6 +142,7 @@ impl Options {
         Duty {
             grace: (self.on_lost == OnLost::Term).then_some(self.grace),
             daemons_stay: self.daemons_stay,
+            is_detached: self.is_detached,
             format: (!self.quiet).then_some(self.format),
         }
     }
@@ -215,12 +220,13 @@ impl Supervisor<'_> {
             command,
             signals,
             lost,
+            options,
             ..
         } = self;
         tokio::select! {
             biased;
             signal = signals.next_for_command() => Event::Signal(signal),
-            (_, loss) = lease.lost(), if lost.is_none() => Event::Lost(loss),
+            (_, loss) = lease.lost(), if lost.is_none() && !options.is_detached => Event::Lost(loss),
             news = command.news() => Event::Command(news),
             () = clock.sleep_until(wake) => Event::Look,
         }

@@ -31,10 +31,15 @@ pub(crate) struct Schedule {
     #[arg(long, value_name = "DUR", value_parser = duration::parse)]
     #[arg(requires = "cron", conflicts_with = "once_per")]
     deadline: Option<Duration>,
-    /// With --cron: skip the call like a host that came second, if an earlier run or the holder of
-    /// an --also lock is still at work; the skip is no miss
+    /// With --cron: exit with 0 if an earlier run or the holder of an --also lock is still at work;
+    /// this does not count as a missed run
     #[arg(long, requires = "cron", conflicts_with_all = ["once_per", "now"])]
     pub(crate) skip_if_busy: bool,
+    /// With --cron: release the lock before the command starts, so that runs can overlap; each
+    /// occurrence still starts at most once, but a crash goes unnoticed
+    #[arg(long, requires = "cron")]
+    #[arg(conflicts_with_all = ["once_per", "also", "retry_failed", "skip_if_busy", "on_lost"])]
+    pub(crate) allow_overlap: bool,
     /// Like --cron, for a fixed period such as 1h or 7d
     #[arg(long, value_name = "PERIOD", value_parser = check::period, group = "job")]
     #[arg(conflicts_with_all = ["also", "wait"])]

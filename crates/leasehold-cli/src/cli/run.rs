@@ -107,7 +107,7 @@ fn without_command(arg: clap::Arg) -> clap::Arg {
         "command" => arg
             .required_unless_present(Resettable::<clap::Id>::Reset)
             .hide(true),
-        "command_line" | "on_lost" | "leave_daemons" => arg.hide(true),
+        "command_line" | "on_lost" | "leave_daemons" | "allow_overlap" => arg.hide(true),
         "max_hold" => arg.help("Say stop after this long, and let the lease end one TTL later"),
         "grace" => arg.help(
             "Say stop this long before the lease expires: at most a third of the TTL [default: a \

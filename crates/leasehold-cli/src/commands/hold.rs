@@ -20,6 +20,10 @@ use crate::{
 pub(crate) async fn run(mut args: Run, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
     let held = async {
         args.holding.for_caller(Caller::find().program)?;
+        if args.schedule.allow_overlap {
+            let message = "hold takes no --allow-overlap, because it would hold nothing";
+            return Err(Problem::usage(message).hint("to run a command, use leasehold run"));
+        }
         let mut signals = Signals::for_command()?;
         let mut remote = Remote::start(talk)?;
         let outcome = run_work(&args, Some(&mut remote), global, talk, &mut signals).await?;

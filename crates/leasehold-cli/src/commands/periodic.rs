@@ -15,6 +15,8 @@ use crate::{
     time::{self, CLOCK, Instant},
 };
 
+const OVERLAP_HINT: &str = "; if its runs may overlap, as under cron, add --allow-overlap";
+
 /// A job's validated options.
 pub(super) struct Timetable<'a> {
     options: &'a Schedule,
@@ -22,6 +24,8 @@ pub(super) struct Timetable<'a> {
     also: &'a [String],
     /// When `--wait` ends.
     give_up: Instant,
+    /// Whether `--allow-overlap` could be added to the options.
+    could_overlap: bool,
 }
 
 pub(super) struct Job<'a> {
@@ -36,12 +40,17 @@ impl<'a> Timetable<'a> {
     pub(super) fn of(args: &'a Run) -> Result<Option<Self>, Problem> {
         let (options, cron) = (&args.schedule, args.schedule.cron()?);
         let wait = args.holding.waiting.wait.unwrap_or_default();
+        let could_overlap = cron.is_some()
+            && args.also.is_empty()
+            && !args.holding.command().is_empty()
+            && !(options.allow_overlap || options.retry_failed || options.skip_if_busy);
         Ok(
             (cron.is_some() || options.once_per.is_some()).then_some(Self {
                 options,
                 cron,
                 also: &args.also,
                 give_up: CLOCK.now().after(wait),
+                could_overlap,
             }),
         )
     }
@@ -143,6 +152,11 @@ impl Job<'_> {
         !self.timetable.options.now
     }
 
+    /// Whether its command runs without the lock.
+    pub(super) const fn is_detached(&self) -> bool {
+        self.timetable.options.allow_overlap
+    }
+
     /// The inner error says why this call is skipped.
     pub(super) async fn acquire(
         &self,
@@ -158,7 +172,9 @@ impl Job<'_> {
                 let name = word(error.lock_name().unwrap_or(&self.name));
                 let mut problem = Problem::from(error);
                 if problem.is_busy() {
-                    problem.hint = problem.hint.map(|it| it.replace("NAME", &name));
+                    let suggests = self.timetable.could_overlap && self.is_scheduled();
+                    let overlap = if suggests { OVERLAP_HINT } else { "" };
+                    problem.hint = problem.hint.map(|it| it.replace("NAME", &name) + overlap);
                 }
                 Err(problem)
             }
@@ -190,6 +206,24 @@ impl Job<'_> {
         let hint = "set LEASEHOLD_URL in the crontab or the unit, which reads no shell profile; \
                     file: confirms the local store";
         self.talk.say_hinted(Level::Warning, &message, Some(hint));
+    }
+
+    /// Records the start, and releases the lock.
+    pub(super) async fn detach(&self, held: &MultiGuard) {
+        if let Some(guard) = held.guard(&self.name) {
+            self.once_per.detach(guard).await;
+        }
+    }
+
+    /// Records how a [detached](Self::detach) command ended, unless it has succeeded.
+    pub(super) async fn report_detached(&self, held: &MultiGuard, outcome: Outcome) {
+        let is_stopped = outcome.terminated || outcome.told_to_end;
+        if let Some(guard) = held.guard(&self.name)
+            && (is_stopped || outcome.exit != Exit::YES)
+        {
+            let status = (!is_stopped).then(|| outcome.exit.get().into());
+            self.once_per.fail_detached(guard, status).await;
+        }
     }
 
     /// Reports that the command has exited, and that `descendants` keep its run alive.

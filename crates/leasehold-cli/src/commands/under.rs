@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 
 use super::periodic::{Job, Timetable};
 use crate::{
-    child::{self, Options, Outcome, Ready, Remote, plan},
+    child::{self, OnLost, Options, Outcome, Ready, Remote, plan},
     cli::{Global, Holding, Waiting},
     duration, env,
     exit::{Exit, Problem, Scheme},
@@ -103,6 +103,9 @@ impl Under<'_> {
         if let Some(job) = &job {
             job.warn_of_local_store(self.global);
         }
+        if let Some(job) = job.as_ref().filter(|it| it.is_detached()) {
+            return Box::pin(self.run_detached((client, &held), work, job, signals)).await;
+        }
         match (self.supervise((client, &held), work, job.as_ref(), signals)).await {
             Ok(outcome) => {
                 let job = job.inspect(|job| job.report(&held, outcome));
@@ -142,6 +145,24 @@ impl Under<'_> {
         }
     }
 
+    /// Releases `held`, and then has `work` done.
+    async fn run_detached(
+        &self,
+        (client, held): (&Client, &MultiGuard),
+        work: Work<'_>,
+        job: &Job<'_>,
+        signals: &mut Signals,
+    ) -> Result<Outcome, Problem> {
+        // The occurrence is used up, so a signal waits for the command.
+        job.detach(held).await;
+        let ran = self.supervise((client, held), work, Some(job), signals);
+        let ran = ran.await;
+        let unstarted = |it: &Problem| Outcome::of(it.exit(Scheme::Run));
+        let outcome = ran.as_ref().map_or_else(unstarted, |it| *it);
+        wait::unless_signalled(signals, job.report_detached(held, outcome)).await;
+        ran
+    }
+
     /// Has `work` done under `held`. An error means that it has not begun.
     async fn supervise(
         &self,
@@ -151,7 +172,7 @@ impl Under<'_> {
         signals: &mut Signals,
     ) -> Result<Outcome, Problem> {
         // The granted TTL may rule the grace period out.
-        let options = self.options(held)?;
+        let options = self.options(held, job.is_some_and(Job::is_detached))?;
         let ready = match work {
             Work::Command(ready) => ready,
             Work::Remote(remote) => {
@@ -159,7 +180,9 @@ impl Under<'_> {
                 return remote.run(lock, options, signals).await;
             }
         };
-        let (environment, command) = (env::for_command(held, self.names), self.holding.command());
+        let (mut environment, command) =
+            (env::for_command(held, self.names), self.holding.command());
+        environment.retain(|it| !(options.is_detached && it.0 == env::HELD));
         let (lock, command, talk) = ((client, held), (ready, &*command), self.talk);
         let on_exit = |exit, descendants: &str| {
             if let Some(job) = job {
@@ -231,11 +254,15 @@ impl Under<'_> {
             .map_or(self.holding.waiting, Timetable::waiting)
     }
 
-    fn options(&self, held: &MultiGuard) -> Result<Options, Problem> {
+    fn options(&self, held: &MultiGuard, is_detached: bool) -> Result<Options, Problem> {
         Ok(Options {
             // A store may have rounded the TTL up.
             grace: self.grace(held.ttl().get())?,
-            on_lost: self.holding.on_lost,
+            on_lost: match is_detached {
+                true => OnLost::Warn,
+                false => self.holding.on_lost,
+            },
+            is_detached,
             max_hold: self.holding.max_hold,
             format: self.global.log_format,
             quiet: self.global.quiet,

@@ -13,6 +13,7 @@ use super::kit::{Said, Store, bare, finish};
 
 mod late;
 mod manual;
+mod overlap;
 mod released;
 mod runner;
 
@@ -35,6 +36,10 @@ fn command(store: &Store, arguments: &str) -> Command {
 
 fn ask(store: &Store, arguments: &str) -> Said {
     finish(&mut command(store, arguments))
+}
+
+fn job(annotation: &str, schedule: &str, command: &str) -> String {
+    format!("# leasehold: {annotation}\n{schedule} {command}\n")
 }
 
 fn seconds() -> u64 {

@@ -6,9 +6,10 @@ use leasehold_core::{Holder, HolderKind, lifecycle::Event};
 
 #[cfg(feature = "cron")]
 use super::occurrence;
-use super::{JobOutcome, period, wire::Plan};
+use super::{JobOutcome, Recording, period, wire::Plan};
 use crate::{
     client::Client,
+    driver::release,
     error::{Error, ErrorKind, Result},
     guard::Guard,
     run::RunError,
@@ -351,6 +352,23 @@ impl OncePer {
     #[doc(hidden)]
     pub fn abort_descendants(&self, guard: &Guard, status: i32) {
         set_result(guard, JobOutcome::Terminated, Some(status));
+    }
+
+    /// For the CLI: records the run under `guard` as [started](JobOutcome::Started), and releases
+    /// its lock. Its marker has used up the occurrence, so the work may begin whatever the store says.
+    #[doc(hidden)]
+    pub async fn detach(&self, guard: &Guard) {
+        set_result(guard, JobOutcome::Started, None);
+        let _ = release::release(&guard.caller).await;
+        if let Some(recording) = &guard.recording {
+            recording.flushed.cancelled().await;
+        }
+    }
+
+    /// For the CLI: a [detached](Self::detach) run has failed with `status`, or was terminated.
+    #[doc(hidden)]
+    pub async fn fail_detached(&self, guard: &Guard, status: Option<i32>) {
+        Recording::replace_start(guard, status).await;
     }
 
     /// For the CLI and language bindings: the work under `guard` never started, so its release

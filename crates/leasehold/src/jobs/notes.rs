@@ -1,5 +1,6 @@
-//! What a record's notes say: misses, skipped occurrences, other schedules, and descendants that
-//! keep a run alive. Notes are entries of their own, because a run's label has no room for them.
+//! What a record's notes say: misses, skipped occurrences, other schedules, failures of overlapping
+//! runs, and descendants that keep a run alive. Notes are entries of their own, because a run's
+//! label has no room for them.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -45,6 +46,12 @@ impl<'a> Entries<'a> {
             .max_by_key(|it| it.1)
     }
 
+    /// The latest recent failure of a run without the lock, which later starts may have replaced.
+    pub(super) fn recent_failure(&self, now: Duration) -> Option<&Stored<'a>> {
+        let recent = self.noted(Note::Failed).filter(|it| it.is_recent(now));
+        recent.max_by_key(|it| it.end())
+    }
+
     /// The latest occurrence that was skipped on purpose since `run`, which then sets the due time.
     pub(super) fn skip_after(&self, run: &Stored<'_>) -> Option<&Stored<'a>> {
         self.noted(Note::Skipped).find(|it| {
@@ -85,6 +92,9 @@ impl<'a> Entries<'a> {
                 Kind::Note(Note::Skipped) => {
                     newer.count() == 0 && run.is_some_and(|it| it.entry.token <= entry.token)
                 }
+                Kind::Note(Note::Failed) => {
+                    note.is_recent(now) && newer.all(|it| it.end() < note.end())
+                }
                 Kind::Note(Note::Exited) => run.is_some_and(|it| {
                     it.entry.token == entry.token && self.outcome(it, now) == JobOutcome::Running
                 }),
@@ -111,6 +121,11 @@ impl Stored<'_> {
             return None;
         };
         Some(self.entry.plan.start.saturating_sub(first))
+    }
+
+    /// By the writer's clock, so that all hosts agree on the order of two notes.
+    fn end(&self) -> Duration {
+        self.entry.plan.start + self.entry.elapsed
     }
 
     fn is_recent(&self, now: Duration) -> bool {

@@ -32,9 +32,10 @@ pub struct JobRecord {
     pub cron: Option<String>,
     /// The latest run, which may still be running.
     pub last_run: JobRun,
-    /// The latest run that is over.
+    /// The latest run that is over. A [started](JobOutcome::Started) run counts as over, but one
+    /// that has failed in the last 15 minutes takes its place.
     pub last_finished: Option<JobRun>,
-    /// The latest successful run, for at least ten periods after it.
+    /// The latest successful or [started](JobOutcome::Started) run, for at least ten periods after it.
     pub last_success: Option<JobRun>,
     /// When the next run should start: at the next occurrence, or one period after the last run, or
     /// two for an unaligned job. A manual run does not shift an aligned schedule.
@@ -73,7 +74,8 @@ pub struct JobRun {
     pub pid: u32,
     /// When it started. If its host's clock was wrong, the age of its entry in the store corrects that.
     pub started_at: SystemTime,
-    /// How long it ran, or has been running. It is unknown after a crash.
+    /// How long it ran, or has been running. It is unknown after a crash, and for a
+    /// [started](JobOutcome::Started) run.
     pub duration: Option<Duration>,
     /// The fencing token of its lock.
     pub fencing_token: FencingToken,
@@ -102,6 +104,9 @@ pub enum JobOutcome {
     Terminated,
     /// Its heartbeats stopped without a result. The process may only be paused or partitioned.
     Crashed,
+    /// It runs without the lock, as with `leasehold run --allow-overlap`, and has reported no
+    /// failure. It may be running, have succeeded or have crashed.
+    Started,
 }
 
 impl JobRecord {
@@ -109,7 +114,7 @@ impl JobRecord {
     #[must_use]
     pub fn has_failed(&self) -> bool {
         let last = self.last_finished.as_ref();
-        last.is_some_and(|run| run.outcome != JobOutcome::Succeeded)
+        last.is_some_and(|run| !run.outcome.is_success())
     }
 
     /// Whether the next run was more than [`grace`](Self::grace) late when the record was read.
@@ -140,6 +145,12 @@ impl JobRecord {
 }
 
 impl JobOutcome {
+    /// Whether the run has succeeded, or is [started](Self::Started) and so counts as a success.
+    #[must_use]
+    pub const fn is_success(self) -> bool {
+        matches!(self, Self::Succeeded | Self::Started)
+    }
+
     /// The variant's name in lower case.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
@@ -149,6 +160,7 @@ impl JobOutcome {
             Self::Failed => "failed",
             Self::Terminated => "terminated",
             Self::Crashed => "crashed",
+            Self::Started => "started",
         }
     }
 }
@@ -215,6 +227,9 @@ impl<'a> Entries<'a> {
         let (period, least_grace) = (plan.period, (plan.period / 2).min(Duration::from_secs(60)));
         let last_call = self.skip_after(scheduled).unwrap_or(scheduled);
         let gap = self.recent_gap(now);
+        let has_failed = |it: &&Stored<'_>| !it.entry.kind.is_success();
+        let failure = finished.filter(has_failed);
+        let finished = failure.or(self.recent_failure(now)).or(finished);
         Some(JobRecord {
             name: self.job()?.into(),
             period,
@@ -251,8 +266,7 @@ impl<'a> Entries<'a> {
     /// How long `entry` must stay, so that no earlier success outlasts it. That of a longer period
     /// or gap could.
     pub(super) fn retention_for(&self, entry: &Entry) -> Duration {
-        let success = Kind::Ended(JobOutcome::Succeeded);
-        let is_hidden = |it: &&Stored<'_>| it.entry.kind == success && entry.kind != success;
+        let is_hidden = |it: &&Stored<'_>| it.entry.kind.is_success() && !entry.kind.is_success();
         let left = self
             .all
             .iter()
@@ -271,16 +285,21 @@ impl<'a> Entries<'a> {
 
     /// The entries that no longer matter once `written` is stored. Later runs remove their own.
     pub(super) fn obsolete(&self, written: &Entry, now: Duration) -> Vec<&Owner> {
-        let relevant = self.relevant(now);
+        let mut relevant = Vec::from_iter(self.relevant(now).into_iter().flatten());
+        // A started run can still fail, and the success before it is then the latest.
+        if let Some(latest) = self.runs().next()
+            && latest.entry.kind == Kind::Ended(JobOutcome::Started)
+        {
+            let mut successes = self.runs().filter(|it| it.entry.kind.is_success());
+            relevant.extend(successes.find(|it| it.entry.token < latest.entry.token));
+        }
         let is_obsolete = |it: &&Stored<'_>| {
             let key = |it: &Entry| (it.token, it.elapsed, it.lag);
             let is_older = key(&it.entry) < key(written);
             let is_over = it.entry.token == written.token && written.kind != Kind::Started;
             // A call without the lock shares its token with a run that may still be alive.
             let is_own = written.kind != Kind::Unstarted || it.entry.kind == Kind::Unstarted;
-            (is_older || is_over)
-                && is_own
-                && relevant.iter().flatten().all(|kept| kept.owner != it.owner)
+            (is_older || is_over) && is_own && relevant.iter().all(|kept| kept.owner != it.owner)
         };
         self.all
             .iter()
@@ -298,7 +317,7 @@ impl<'a> Entries<'a> {
         [
             runs().next(),
             runs().find(|it| self.outcome(it, now) != JobOutcome::Running),
-            runs().find(|it| self.outcome(it, now) == JobOutcome::Succeeded),
+            runs().find(|it| it.entry.kind.is_success()),
             runs().find(|it| !it.entry.plan.manual || it.entry.plan.cron.is_some()),
         ]
     }
@@ -327,7 +346,8 @@ impl<'a> Entries<'a> {
         };
         match run.entry.kind {
             Kind::Ended(outcome) => outcome,
-            Kind::Unstarted => JobOutcome::Failed,
+            Kind::Note(Note::Failed) if run.entry.status.is_none() => JobOutcome::Terminated,
+            Kind::Unstarted | Kind::Note(Note::Failed) => JobOutcome::Failed,
             _ if is_latest && self.all.iter().any(is_alive) => JobOutcome::Running,
             _ => JobOutcome::Crashed,
         }
@@ -345,7 +365,7 @@ impl<'a> Entries<'a> {
             started_at: UNIX_EPOCH + stored.start(now),
             duration: match outcome {
                 JobOutcome::Running => Some(now.saturating_sub(stored.start(now))),
-                JobOutcome::Crashed => None,
+                JobOutcome::Crashed | JobOutcome::Started => None,
                 _ => Some(entry.elapsed),
             },
             fencing_token: entry.token,

@@ -40,6 +40,8 @@ pub(crate) struct Recording {
     pub(crate) flushed: CancellationToken,
     /// The status of a command that has exited, and the descendants that keep its run alive.
     pub(crate) exited: SetOnce<(i32, String)>,
+    /// The first entry of a recorded run, and when that began.
+    run: OnceLock<(Entry, Instant)>,
     /// What a cron job's call knew, and when its run started.
     #[cfg(feature = "cron")]
     pub(super) cron: OnceLock<(super::review::Review, Instant)>,
@@ -69,20 +71,44 @@ impl Recording {
         if !shared.settings.defers_delivery {
             recording.delivered.cancel();
         }
-        if let (Some(plan), Ok(name)) = (plan, wire::companion(wire::PREFIX, guard.name())) {
-            let recorder = Recorder {
-                writer: Writer::new(shared, name, guard.ttl()),
-                run: Entry::new(Kind::Started, guard.fencing_token(), plan),
-                began: shared.clock.now(),
-                heartbeat: Mutex::default(),
-                is_reviewed: AtomicBool::new(false),
-                recording: Arc::clone(&recording),
-            };
+        if let Some(plan) = plan {
+            let run = Entry::new(Kind::Started, guard.fencing_token(), plan);
+            let _ = recording.run.set((run, shared.clock.now()));
+        }
+        guard.recording = Some(recording);
+        if let Some(recorder) = Recorder::of(guard) {
             guard
                 .caller
                 .observe(|observer| recorder.record(observer, flush));
         }
-        guard.recording = Some(recording);
+    }
+
+    /// Replaces the [start](JobOutcome::Started) of the run under `guard` with its failure.
+    pub(super) async fn replace_start(guard: &Guard, status: Option<i32>) {
+        let Some(recorder) = Recorder::of(guard) else {
+            return;
+        };
+        // The start has done that.
+        recorder.is_reviewed.store(true, Ordering::Relaxed);
+        let outcome = status.map_or(JobOutcome::Terminated, |_| JobOutcome::Failed);
+        let mut ended = recorder.entry(Kind::Ended(outcome));
+        // Of two results with one token, readers take the later.
+        (ended.status, ended.elapsed) = (status, ended.elapsed.max(Duration::from_millis(1)));
+        let note = Entry {
+            kind: Kind::Note(Note::Failed),
+            ..ended.clone()
+        };
+        let (writer, is_stored) = (&recorder.writer, CancellationToken::new());
+        let write = async {
+            let (owner, retention) = (writer.owner(&note.label()), note.plan.retention());
+            writer.retry(|| writer.store(&owner, retention)).await?;
+            recorder.show_ended(&ended, &is_stored).await
+        };
+        let shared = &writer.shared;
+        let limit = shared.settings.call_limit * 2;
+        if shared.clock.within(limit, write).await.is_none() && !is_stored.is_cancelled() {
+            recorder.warn_of_missing_result(&ended, "not show that");
+        }
     }
 }
 
@@ -98,6 +124,21 @@ struct Recorder {
 }
 
 impl Recorder {
+    /// `None` if the run under `guard` keeps no record.
+    fn of(guard: &Guard) -> Option<Self> {
+        let recording = Arc::clone(guard.recording.as_ref()?);
+        let (run, began) = recording.run.get()?.clone();
+        let name = wire::companion(wire::PREFIX, guard.name()).ok()?;
+        Some(Self {
+            writer: Writer::new(&guard.caller.driver.shared, name, guard.ttl()),
+            run,
+            began,
+            heartbeat: Mutex::default(),
+            is_reviewed: AtomicBool::new(false),
+            recording,
+        })
+    }
+
     async fn record(self, observer: Observer, flush: Flush) {
         tokio::select! { biased;
             () = self.recording.delivered.cancelled() => {}
@@ -128,7 +169,10 @@ impl Recorder {
             None => clock.within(limit, observer.released()).await.flatten(),
             loss => loss,
         };
-        if let Some(loss) = loss {
+        if outcome == JobOutcome::Started {
+            // Its work needs no lock, and begins only now.
+            ended.elapsed = Duration::ZERO;
+        } else if let Some(loss) = loss {
             (ended.kind, ended.status) = (Kind::Ended(JobOutcome::Terminated), None);
             ended.revoked = loss == Loss::Revoked;
         }
@@ -138,7 +182,7 @@ impl Recorder {
         let left = (until - clock.now()).max(limit / 2);
         let written = clock.within(left, &mut write).await;
         if written.is_none() && !is_stored.is_cancelled() {
-            self.warn_of_missing_result(&ended);
+            self.warn_of_missing_result(&ended, "show the run as crashed or missed");
         }
         drop((observer, flush));
         if written.is_none() {
@@ -148,13 +192,13 @@ impl Recorder {
     }
 
     /// Otherwise an operator would believe the record, and run a successful job again.
-    fn warn_of_missing_result(&self, ended: &Entry) {
+    fn warn_of_missing_result(&self, ended: &Entry, effect: &str) {
         let job = &self.writer.name.as_str()[wire::PREFIX.len()..];
         if let Kind::Ended(outcome) = ended.kind {
             tracing::warn!(
                 target: "leasehold",
                 "the run of job {job:?} {outcome}, but the store is unavailable: its record may \
-                 show the run as crashed or missed"
+                 {effect}"
             );
         }
     }

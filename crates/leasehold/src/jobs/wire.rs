@@ -60,6 +60,8 @@ pub(super) enum Note {
     Conflict,
     /// The command has exited, and the run waits for its descendants.
     Exited,
+    /// A run without the lock has failed, or was terminated if it has no status.
+    Failed,
 }
 
 /// A cron schedule in a label.
@@ -101,6 +103,12 @@ pub(super) struct Entry {
     pub(super) hold: Option<Duration>,
     /// What an [exited](Note::Exited) command has left running.
     pub(super) descendants: Option<String>,
+}
+
+impl Kind {
+    pub(super) const fn is_success(self) -> bool {
+        matches!(self, Self::Ended(outcome) if outcome.is_success())
+    }
 }
 
 impl ScheduleId {
@@ -193,6 +201,8 @@ impl Entry {
         let kind = match self.kind {
             Kind::Heartbeat => "alive",
             Kind::Started => "started",
+            // With a flag, which versions before 0.1.5 ignore.
+            Kind::Ended(JobOutcome::Started) => "succeeded",
             Kind::Ended(outcome) => outcome.as_str(),
             Kind::Unstarted => "unstarted",
             Kind::Note(Note::Missed { .. }) => "missed",
@@ -200,6 +210,7 @@ impl Entry {
             Kind::Note(Note::Displaced) => "displaced",
             Kind::Note(Note::Conflict) => "conflict",
             Kind::Note(Note::Exited) => "exited",
+            Kind::Note(Note::Failed) => "failure",
         };
         let (plan, token) = (&self.plan, self.token.get());
         let time = |span| millis(span).min(MAX_MILLIS);
@@ -220,6 +231,7 @@ impl Entry {
         let manual = plan.cron.as_ref().map_or(",manual", |_| ",now");
         text.extend(plan.manual.then_some(manual));
         text.extend(self.revoked.then_some(",revoked"));
+        text.extend((self.kind == Kind::Ended(JobOutcome::Started)).then_some(",detached"));
         if let Some(cron) = &plan.cron {
             cron.write(&mut text);
         }
@@ -239,6 +251,9 @@ impl Entry {
         let kind = match fields[..] {
             [VERSION, "alive", ..] => Kind::Heartbeat,
             [VERSION, "started", ..] => Kind::Started,
+            [VERSION, "succeeded", ..] if fields.contains(&"detached") => {
+                Kind::Ended(JobOutcome::Started)
+            }
             [VERSION, "succeeded", ..] => Kind::Ended(JobOutcome::Succeeded),
             [VERSION, "failed", ..] => Kind::Ended(JobOutcome::Failed),
             [VERSION, "terminated", ..] => Kind::Ended(JobOutcome::Terminated),
@@ -252,6 +267,7 @@ impl Entry {
             [VERSION, "displaced", ..] => Kind::Note(Note::Displaced),
             [VERSION, "conflict", ..] => Kind::Note(Note::Conflict),
             [VERSION, "exited", ..] => Kind::Note(Note::Exited),
+            [VERSION, "failure", ..] => Kind::Note(Note::Failed),
             _ => return None,
         };
         Some(Self {

@@ -11,12 +11,13 @@ use crate::records;
 /// Programs may record any number of jobs, and each is a dozen series.
 const MAX_JOBS: usize = 500;
 
-const OUTCOMES: [JobOutcome; 5] = [
+const OUTCOMES: [JobOutcome; 6] = [
     JobOutcome::Running,
     JobOutcome::Succeeded,
     JobOutcome::Failed,
     JobOutcome::Terminated,
     JobOutcome::Crashed,
+    JobOutcome::Started,
 ];
 
 /// A name, its help text, and its value if that is known.

@@ -6,12 +6,8 @@ use leasehold_testkit::{platform::require_linux, servers::refusing_address};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use super::{FILE, ask, command, due_now, write};
+use super::{FILE, ask, command, due_now, job, write};
 use crate::kit::{Marker, Running, Store, finish, wait_until};
-
-fn job(annotation: &str, schedule: &str, command: &str) -> String {
-    format!("# leasehold: {annotation}\n{schedule} {command}\n")
-}
 
 #[test]
 fn three_hosts_run_each_line_once_with_its_input_and_variables() {

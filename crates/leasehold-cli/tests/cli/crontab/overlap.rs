@@ -1,0 +1,137 @@
+//! `--allow-overlap`, for `run --cron` and for a line.
+
+use leasehold_testkit::{platform::require_linux, servers::RedisServer};
+use nix::sys::signal::Signal;
+use serde_json::{Value, json};
+
+use super::{ask, due_now, job, minutes_ago, write};
+use crate::kit::{Marker, Running, Store, wait_until};
+
+fn start(store: &Store, schedule: &str, options: &str, script: &str) -> Running {
+    let line = format!("run job --timezone UTC --allow-overlap {options}");
+    store.start((line.split_whitespace()).chain(["--cron", schedule, "-c", script]))
+}
+
+/// The status of the check, and the job's summary.
+fn check(store: &Store) -> Value {
+    let said = store.ask("jobs --check --json job".split(' '));
+    json!([said.code(), said.json()["jobs"][0]["summary"]])
+}
+
+/// Each new schedule has a later occurrence, which stands for the passing of time.
+pub(super) fn runs_overlap_and_a_late_failure_fails_the_check(store: &Store) {
+    let [first, second] = [30, 20].map(minutes_ago);
+    let slow = start(store, &first, "", &format!("{}; exit 3", store.script()));
+    store.wait_begun();
+    assert_eq!(check(store), json!([0, "started"]));
+    let race = [(); 2].map(|()| start(store, &second, "", "echo ran$LEASEHOLD_HELD"));
+    let race = race.map(Running::end);
+    assert!(race.iter().all(|it| it.code() == 0), "{race:?}");
+    assert_eq!(race.map(|it| it.stdout).concat(), "ran\n");
+    store.let_end();
+    assert_eq!(slow.end().code(), 3);
+    assert_eq!(
+        check(store),
+        json!([1, "started, previously failed (status 3)"])
+    );
+}
+
+#[test]
+fn runs_overlap_in_a_file_and_on_redis() {
+    runs_overlap_and_a_late_failure_fails_the_check(&Store::new());
+    runs_overlap_and_a_late_failure_fails_the_check(&Store::at(&RedisServer::start().url()));
+}
+
+#[test]
+fn a_line_leaves_its_background_processes_but_max_hold_ends_them_with_the_command() {
+    require_linux();
+    let (store, due) = (&Store::new(), &due_now());
+    let (worker, stubborn) = (Marker::new(), Marker::new());
+    let lines = [
+        job(
+            "quick --allow-overlap --max-hold 1h",
+            due,
+            &format!("sleep {} >&- 2>&- &", worker.text()),
+        ),
+        job(
+            "job --allow-overlap --max-hold 500ms --grace 200ms",
+            due,
+            &format!("(trap '' TERM; sleep {}) & wait", stubborn.text()),
+        ),
+    ];
+    write(store, &lines.concat());
+    let said = ask(store, "crontab run --once");
+    let alive = (worker.alive(), stubborn.alive());
+    worker.kill();
+    assert_eq!((said.code(), alive), (1, (1, 0)), "{said:?}");
+    assert!(
+        said.stderr.ends_with("job: failed (status 123)\n"),
+        "{said:?}"
+    );
+    assert_eq!(check(store), json!([1, "terminated"]));
+}
+
+#[test]
+fn neither_an_outage_nor_a_force_release_nor_a_killed_wrapper_ends_the_command() {
+    let mut server = RedisServer::start();
+    let store = &Store::at(&server.url());
+    // It outlasts the TTL.
+    let script = format!("{}; sleep 2.5; echo done", store.script());
+    let runs = [30, 20].map(|minutes| {
+        let run = start(store, &minutes_ago(minutes), "--ttl 2s", &script);
+        store.wait_begun();
+        std::fs::remove_file(store.path().join("begun")).unwrap();
+        run
+    });
+    store.ask("release --force job --yes".split(' '));
+    server.kill();
+    runs[0].signal(Signal::SIGKILL);
+    store.let_end();
+    let [killed, said] = runs.map(Running::end);
+    assert_eq!(killed.stdout, "done\n");
+    assert_eq!(
+        (said.code(), &*said.stdout, &*said.stderr),
+        (0, "done\n", "")
+    );
+}
+
+#[test]
+fn options_that_need_the_lock_are_refused() {
+    let store = &Store::new();
+    for line in [
+        "run job --cron @daily --timezone UTC --also other -c true",
+        "run job --cron @daily --timezone UTC --retry-failed -c true",
+        "run job --cron @daily --timezone UTC --skip-if-busy -c true",
+        "run job --cron @daily --timezone UTC --on-lost term -c true",
+        "hold job --cron @daily --timezone UTC",
+        "run job --once-per 1h -c true",
+        "run job -c true",
+    ] {
+        let said = store.ask(line.split(' ').chain(["--allow-overlap"]));
+        let is_named = said.stderr.contains("--allow-overlap") || said.stderr.contains("--cron");
+        assert!(said.code() == 125 && is_named, "{line}: {said:?}");
+    }
+}
+
+#[test]
+fn a_blocked_line_and_one_that_waits_for_its_background_process_name_the_option() {
+    require_linux();
+    let (store, due, worker) = (&Store::new(), &due_now(), Marker::new());
+    let line = "run blocked --ttl 1h --timezone UTC --now -c";
+    let script = store.script();
+    let earlier = store.start(line.split(' ').chain([&*script, "--cron", "@yearly"]));
+    store.wait_begun();
+    let lines = [
+        job("blocked --wait 0s", due, "true"),
+        job("waits", due, &format!("sleep {} &", worker.text())),
+    ];
+    write(store, &lines.concat());
+    let runner = Running::start(&mut super::command(store, "crontab run --once"));
+    wait_until("both name it", || {
+        runner.stderr().matches("--allow-overlap").count() == 2
+    });
+    worker.kill();
+    store.let_end();
+    assert!(!runner.end().stderr.contains("--leave-daemons"));
+    assert_eq!(earlier.end().code(), 0);
+}

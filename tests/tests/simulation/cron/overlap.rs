@@ -1,0 +1,103 @@
+//! Runs that release the lock before their work begins, as with `--allow-overlap`.
+
+use leasehold::Guard;
+
+use super::*;
+
+impl Fleet {
+    /// A call of a job that is due every minute.
+    async fn start(&self, minute: u32) -> Option<(OncePer, Guard)> {
+        let job = job(&self.at(MINUTE * minute).await, "* * * * *");
+        let guard = job.acquire().await.unwrap()?;
+        job.detach(&guard).await;
+        Some((job, guard))
+    }
+
+    async fn entry_count(&self) -> usize {
+        let status = self.client().inspect("leasehold-job.job").await;
+        status.unwrap().holders.len()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_occurrence_starts_once_beside_the_earlier_runs_and_a_gap_is_a_miss() {
+    for fleet in fleets() {
+        let mut running = Vec::new();
+        for minute in [0, 1, 2, 5] {
+            running.push(fleet.start(minute).await.unwrap());
+            assert!(fleet.start(minute).await.is_none());
+            let record = fleet.record().await;
+            let run = &record.last_run;
+            assert_eq!((run.outcome, run.duration), (JobOutcome::Started, None));
+            assert_eq!(record.last_success.as_ref(), Some(run));
+            assert!(!record.has_failed() && !record.is_overdue());
+            assert_eq!(
+                record.last_miss.map(|it| it.count),
+                (minute == 5).then_some(2)
+            );
+        }
+        assert_eq!(fleet.entry_count().await, 3);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_replaces_its_own_start_and_keeps_the_success_before_it() {
+    for (has_status, fleet) in both_ways() {
+        let (_, first) = fleet.start(0).await.unwrap();
+        let (job, guard) = fleet.start(1).await.unwrap();
+        job.fail_detached(&guard, has_status.then_some(3)).await;
+        let record = fleet.record().await;
+        let expected = match has_status {
+            true => (JobOutcome::Failed, Some(3)),
+            false => (JobOutcome::Terminated, None),
+        };
+        assert_eq!((record.last_run.outcome, record.last_run.status), expected);
+        let success = record.last_success.unwrap();
+        assert_eq!(success.fencing_token, first.fencing_token());
+        assert!(fleet.start(2).await.is_some());
+        let failure = fleet.record().await.last_finished.unwrap();
+        assert_eq!((failure.outcome, failure.status), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_failure_of_an_overtaken_run_alerts_for_fifteen_minutes_after_its_end() {
+    for fleet in fleets() {
+        let (slow, slow_guard) = fleet.start(0).await.unwrap();
+        let mut alerts = Vec::new();
+        for minute in 1..40 {
+            let (job, guard) = fleet.start(minute).await.unwrap();
+            match minute {
+                3..6 => job.fail_detached(&guard, Some(1)).await,
+                10 => slow.fail_detached(&slow_guard, Some(2)).await,
+                _ => {}
+            }
+            let record = fleet.record().await;
+            assert_eq!(record.last_run.fencing_token, guard.fencing_token());
+            let status = record.last_finished.as_ref().unwrap().status;
+            alerts.extend(record.has_failed().then_some((minute, status.unwrap())));
+            assert!(fleet.entry_count().await <= 4, "{minute}");
+        }
+        let expected = (3..=25).map(|it| (it, if it < 10 { 1 } else { 2 }));
+        assert_eq!(alerts, Vec::from_iter(expected));
+        assert_eq!(fleet.entry_count().await, 2);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_at_any_step_starts_no_occurrence_twice_and_delays_the_work_briefly() {
+    for (requests, fleet) in (0..12).flat_map(|it| fleets().map(move |fleet| (it, fleet))) {
+        let process = fleet.process(fleet.now());
+        let first = job(&process.client, "@daily");
+        let start = async {
+            let guard = first.acquire().await.ok()??;
+            let began = fleet.now();
+            first.detach(&guard).await;
+            assert!(fleet.now() < began + SECOND * 15, "{requests}");
+            Some(guard)
+        };
+        let ((), started) = tokio::join!(biased; process.disconnect_after(requests, MINUTE), start);
+        let again = call(&job(&fleet.at(MINUTE * 10).await, "@daily")).await;
+        assert_eq!(started.is_some(), again.is_none(), "{requests}");
+    }
+}
