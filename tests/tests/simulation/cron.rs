@@ -12,6 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use self::fleet::{Fleet, new_year};
 
+mod crontab;
 mod expiry;
 mod fleet;
 mod misses;

@@ -63,6 +63,9 @@ pub(crate) struct Schedule {
     #[arg(long, value_name = "DUR", value_parser = duration::parse)]
     #[arg(requires = "job", conflicts_with = "no_record")]
     pub(crate) overdue_after: Option<Duration>,
+    /// For a crontab's line: its command, and whether it skips without waiting.
+    #[arg(skip)]
+    pub(crate) line: Option<(String, bool)>,
 }
 
 impl Schedule {

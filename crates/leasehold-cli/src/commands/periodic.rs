@@ -85,6 +85,10 @@ impl<'a> Timetable<'a> {
             .with_wait(self.give_up - CLOCK.now())
             .with_skip_if_busy(options.skip_if_busy)
             .unaligned(options.unaligned);
+        let once_per = match &options.line {
+            Some((command, skips_at_once)) => once_per.for_crontab(command, *skips_at_once),
+            None => once_per,
+        };
         Job {
             timetable: self,
             once_per: options

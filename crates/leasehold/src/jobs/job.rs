@@ -6,7 +6,10 @@ use leasehold_core::{Holder, HolderKind, lifecycle::Event};
 
 #[cfg(feature = "cron")]
 use super::occurrence;
-use super::{JobOutcome, Recording, period, wire::Plan};
+use super::{
+    JobOutcome, Recording, period,
+    wire::{self, Plan},
+};
 use crate::{
     client::Client,
     driver::release,
@@ -50,6 +53,11 @@ pub struct OncePer {
     pub(super) overdue_after: Option<Duration>,
     pub(super) wait: Duration,
     pub(super) skip_if_busy: bool,
+    #[cfg(feature = "cron")]
+    pub(super) skips_at_once: bool,
+    /// The digest of a crontab line's command.
+    #[cfg(feature = "cron")]
+    pub(super) command: Option<u16>,
 }
 
 /// When a job is due.
@@ -71,6 +79,10 @@ impl OncePer {
             overdue_after: None,
             wait: Duration::ZERO,
             skip_if_busy: false,
+            #[cfg(feature = "cron")]
+            skips_at_once: false,
+            #[cfg(feature = "cron")]
+            command: None,
         }
     }
 
@@ -139,6 +151,24 @@ impl OncePer {
     pub const fn with_skip_if_busy(mut self, skip: bool) -> Self {
         self.skip_if_busy = skip;
         self
+    }
+
+    /// For the CLI's crontab: the markers of this job name its `command`, and a call that another
+    /// command's marker skips warns. With `skips_at_once`, the [wait](Self::with_wait) does not
+    /// delay a [skip](Self::with_skip_if_busy).
+    #[doc(hidden)]
+    #[cfg(feature = "cron")]
+    pub fn for_crontab(mut self, command: &str, skips_at_once: bool) -> Self {
+        let [.., high, low] = Self::digest(command).to_be_bytes();
+        (self.command, self.skips_at_once) = (Some(u16::from_be_bytes([high, low])), skips_at_once);
+        self
+    }
+
+    /// For the CLI's crontab: 24 bits that stand for `text` in every version.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn digest(text: &str) -> u32 {
+        wire::digest(text)
     }
 
     /// Runs `work` unless another host does in this period; `None` then. `Ok` counts as success.
@@ -303,18 +333,16 @@ impl OncePer {
         client.record_unstarted(name, plan, Some(status)).await
     }
 
-    /// For the CLI's crontab: whether the current occurrence of a cron job is within its deadline
-    /// and has not been used up. It takes no lock.
+    /// For the CLI's crontab: whether the current occurrence of a cron job may start after its own
+    /// minute. It takes no lock.
     #[doc(hidden)]
     #[cfg(feature = "cron")]
     pub async fn is_due(&self) -> Result<bool> {
         let Timing::Cron(cron) = &self.timing else {
             return Ok(false);
         };
-        Ok(occurrence::Call::new(self, cron, &[])?
-            .plan_if_due()
-            .await?
-            .is_some())
+        let call = occurrence::Call::new(self, cron, &[])?;
+        call.may_start_late().await
     }
 
     /// Marks the run under `guard` as successful, so that its release uses up the period. Only

@@ -24,6 +24,10 @@ use crate::{
     error::{Error, ErrorKind, Result},
 };
 
+/// The label of an entry that is no marker: a call has warned of another command.
+const WARNED: &str = "run1,warned";
+const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
+
 /// What a run says about its occurrence.
 #[derive(Clone, Debug)]
 pub(crate) struct Marker {
@@ -36,6 +40,8 @@ pub(crate) struct Marker {
     pub(crate) started: SystemTime,
     /// Unknown in a marker of an earlier version.
     pub(crate) schedule: Option<ScheduleId>,
+    /// The digest of the command, if it is a crontab's line.
+    pub(crate) command: Option<u16>,
 }
 
 impl Marker {
@@ -47,6 +53,7 @@ impl Marker {
         let mut text = format!(
             "{MARKER_VERSION},{kind},occurrence={occurrence},token={token},started={started}"
         );
+        text.extend(self.command.map(|it| format!(",command={it:04x}")));
         if let Some(schedule) = &self.schedule {
             schedule.write(&mut text);
         }
@@ -65,6 +72,8 @@ impl Marker {
             is_final: !fields.contains(&"attempt"),
             started: time("started=").unwrap_or(UNIX_EPOCH),
             schedule: ScheduleId::parse(&fields),
+            command: wire::field(&fields, "command=")
+                .and_then(|it| u16::from_str_radix(it, 16).ok()),
         })
     }
 }
@@ -90,6 +99,18 @@ impl Markers {
     pub(crate) async fn read(&self) -> Result<Vec<Marker>> {
         let status = self.0.read().await.map_err(|it| self.error(it))?;
         Ok(status.holders.iter().filter_map(Marker::of).collect())
+    }
+
+    /// Whether no call has warned of another command in the last hour. If so, this one now has.
+    pub(crate) async fn claim_warning(&self) -> Result<bool, Failure> {
+        let is_claim = |it: &Holder| it.owner().is_some_and(|it| it.label() == WARNED);
+        let holders = self.0.read().await?.holders;
+        if holders.iter().any(|it| is_claim(it) && !it.seems_expired) {
+            return Ok(false);
+        }
+        let owner = self.0.owner(&Label::new(WARNED).unwrap_or_default());
+        self.0.store(&owner, WARNING_INTERVAL).await?;
+        Ok(true)
     }
 
     /// Prepares `marker` for the run under `caller`. From here on, a background task removes it

@@ -6,6 +6,7 @@
 //! | Which call runs it? | `job`, and from there `occurrence`, `period` or `manual` |
 //! | What does a busy lock mean for an occurrence? | `attempt` polls it, and `verdict` decides |
 //! | Has an occurrence started? | `markers` |
+//! | May a crontab's runner still start it? | `late` |
 //! | How did its runs end? | `recorder` writes a `record`, and `query` reads it |
 //! | Was one missed, or does the name have two schedules? | `review` finds out, and adds `notes` |
 //! | How is that stored? | `wire` and `writer`, as read locks with minimum holds |
@@ -30,6 +31,8 @@ mod attempt;
 #[cfg(feature = "cron")]
 mod cron;
 mod job;
+#[cfg(feature = "cron")]
+mod late;
 mod manual;
 #[cfg(feature = "cron")]
 mod markers;

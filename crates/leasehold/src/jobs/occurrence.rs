@@ -111,6 +111,7 @@ impl<'a> Call<'a> {
             let error = match (attempt, obstacle) {
                 (Ok(Attempt::Started(guards)), _) => return Ok(Some(guards)),
                 (Ok(Attempt::Skipped(markers)), _) => {
+                    self.check_command(&occurrence, &markers).await;
                     self.report_skip(occurrence, markers).await;
                     return Ok(None);
                 }
@@ -120,7 +121,8 @@ impl<'a> Call<'a> {
                 (Err(error), _) => error,
             };
             let is_closing = client.driver().check_accepting().is_err();
-            if !error.is_retryable() || clock.now() >= give_up || is_closing {
+            let skips = self.job.skips_at_once && self.is_live_overrun(&error) == Some(true);
+            if !error.is_retryable() || clock.now() >= give_up || is_closing || skips {
                 break error;
             }
             let pause = backoff.next(client.driver().shared.random.dice());
@@ -129,24 +131,26 @@ impl<'a> Call<'a> {
                 .await;
             (obstacle, self.is_repeated) = (Some(error), true);
         };
-        let Some(holder) = error
-            .holder()
-            .filter(|it| self.job.skip_if_busy && it.kind == HolderKind::Held && !it.seems_expired)
-        else {
-            return Err(error);
-        };
-        if self
-            .live_holder
-            .as_ref()
-            .is_some_and(|it| it.value == holder.value)
-        {
-            self.note_skip(occurrence).await;
-            return Ok(None);
+        match self.is_live_overrun(&error) {
+            None => return Err(error),
+            Some(true) => {
+                self.note_skip(occurrence).await;
+                return Ok(None);
+            }
+            Some(false) => {}
         }
         Err(error.with_hint(
             "the holder was not seen to renew, so it may have crashed: check its host; if it is \
              healthy, keep its TTL below the deadline, and call earlier",
         ))
+    }
+
+    /// If `error` is a lease for which this job skips its call, whether the holder is known to live.
+    fn is_live_overrun(&self, error: &Error) -> Option<bool> {
+        let is_lease = |it: &&Holder| it.kind == HolderKind::Held && !it.seems_expired;
+        let holder = error.holder().filter(is_lease)?;
+        let live = self.live_holder.as_ref();
+        (self.job.skip_if_busy).then(|| live.is_some_and(|it| it.value == holder.value))
     }
 
     /// A manual run belongs to the latest occurrence, whatever its deadline and markers say.
@@ -312,6 +316,23 @@ impl<'a> Call<'a> {
         }
     }
 
+    /// Warns if only the markers of another crontab line's command have skipped this call.
+    async fn check_command(&self, occurrence: &Occurrence, markers: &[Marker]) {
+        let covering = markers.iter().filter(|it| it.occurrence >= occurrence.at);
+        let commands = Vec::from_iter(covering.filter_map(|it| it.command));
+        let is_foreign = |own| !commands.is_empty() && !commands.contains(&own);
+        if self.job.command.is_some_and(is_foreign)
+            && self.markers.claim_warning().await.unwrap_or(true)
+        {
+            let name = self.job.terms.name();
+            warnings::log_once(format!(
+                "the job {name:?} is skipped, because another command has run under its name: \
+                 unless you have just edited the line, two crontabs share the name; rename the \
+                 job in one, or import each with its own --namespace"
+            ));
+        }
+    }
+
     async fn report_skip(&self, occurrence: Occurrence, markers: Vec<Marker>) {
         let (client, name) = (&self.job.terms.client, self.job.terms.name());
         let record = client.record_writer(name).ok().filter(|_| self.job.record);
@@ -367,6 +388,7 @@ impl<'a> Call<'a> {
             is_final,
             started: self.job.terms.client.clock().wall(),
             schedule: Some(ScheduleId::new(&self.cron.to_string())),
+            command: self.job.command,
         }
     }
 }

@@ -328,7 +328,7 @@ impl<'a> Entries<'a> {
     }
 
     /// Any later run replaces a call that did not start, because it may be of the same period.
-    fn runs(&self) -> impl Iterator<Item = &Stored<'a>> {
+    pub(super) fn runs(&self) -> impl Iterator<Item = &Stored<'a>> {
         let latest = self.all.first().map(|it| it.entry.token);
         self.all.iter().filter(move |it| match it.entry.kind {
             Kind::Heartbeat | Kind::Note(_) => false,

@@ -77,8 +77,10 @@ pub(super) async fn run(args: CrontabCall, global: &Global, talk: &Talk) -> Resu
     } = args;
     let mut signals = Signals::cancellable()?;
     run.holding.leave_daemons = true;
-    // The deadline ends the wait.
+    let command = run.holding.command().pop().unwrap_or_default();
     let wait = &mut run.holding.waiting.wait;
+    run.schedule.line = Some((command.to_string_lossy().into(), wait.is_none()));
+    // The deadline ends the wait.
     *wait = wait.or(Some(Duration::MAX)).filter(|_| !late);
     let is_repetitive = once
         && run

@@ -2,8 +2,8 @@
 
 use leasehold_testkit::servers::{RedisServer, refusing_address};
 
-use super::{ask, minutes_ago, write};
-use crate::kit::{Store, finish};
+use super::{ask, command, due_now, job, minutes_ago, write};
+use crate::kit::{Running, Store, finish, wait_until};
 
 fn run_by_hand(store: &Store, name: &str, schedule: &str) {
     let mut run = store.command(["run", name, "--cron", schedule]);
@@ -63,6 +63,47 @@ fn an_outage_is_silent_after_the_occurrences_own_minute() {
     write(store, &format!("# leasehold: a\n{} true", minutes_ago(2)));
     let said = ask(store, "crontab run --once");
     assert_eq!((said.code(), &*said.stdout, &*said.stderr), (0, "", ""));
+}
+
+#[test]
+fn a_late_call_reports_no_outage_that_begins_after_the_question() {
+    let mut server = RedisServer::start();
+    let (store, schedule) = (&Store::at(&server.url()), minutes_ago(2));
+    add_history(&server, store, "a", &schedule);
+    // The call waits for this lease to be renewed or to expire.
+    assert_eq!(store.ask("acquire other --ttl 5m".split(' ')).code(), 0);
+    write(store, &job("a --also other", &schedule, "true"));
+    let runner = Running::start(&mut command(store, "crontab run --once -v"));
+    wait_until("the call has begun", || {
+        runner.stderr().contains("using redis")
+    });
+    server.kill();
+    let said = runner.end();
+    assert!(
+        said.code() == 0 && !said.stderr.contains("error"),
+        "{said:?}"
+    );
+}
+
+#[test]
+fn a_line_skips_a_live_holder_at_once_and_never_starts_that_occurrence_late() {
+    let server = &RedisServer::start();
+    let (store, late, due) = (&Store::at(&server.url()), minutes_ago(2), due_now());
+    add_history(server, store, "late", &late);
+    let lease = store.ask("acquire disk --ttl 1h".split(' ')).stdout;
+    let line = |name, schedule| {
+        job(
+            &format!("{name} --also disk --skip-if-busy"),
+            schedule,
+            "echo ran",
+        )
+    };
+    write(store, &(line("late", &late) + &line("due", &due)));
+    let said = ask(store, "crontab run --once");
+    assert_eq!((said.code(), &*said.stdout, &*said.stderr), (0, "", ""));
+    store.ask(["release", lease.trim()]);
+    write(store, &line("late", &late));
+    assert_eq!(ask(store, "crontab run --once").stdout, "");
 }
 
 #[test]

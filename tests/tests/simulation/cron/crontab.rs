@@ -1,0 +1,138 @@
+//! The rules that only a crontab's lines have: late starts, prompt skips, and their commands.
+
+use leasehold::Guard;
+
+use super::*;
+
+impl Fleet {
+    async fn hourly(&self, at: Duration) -> OncePer {
+        job(&self.at(at).await, "@hourly")
+    }
+
+    async fn starts_late(&self, at: Duration, retry_failed: bool) -> bool {
+        let job = self.hourly(at).await.with_retry_failed(retry_failed);
+        job.is_due().await.unwrap()
+    }
+
+    async fn remove(&self, lock: &str) {
+        let client = self.client();
+        for holder in client.inspect(lock).await.unwrap().holders {
+            client.force_release(lock, &holder.value).await.unwrap();
+        }
+    }
+
+    /// Starts the run of midnight, which renews its lease every 10 s.
+    async fn overrun(&self) -> (OncePer, Guard) {
+        let job = self.hourly(Duration::ZERO).await;
+        let guard = job.acquire().await.unwrap().unwrap();
+        (job, guard)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_start_needs_an_earlier_run_on_the_same_schedule_and_ends_with_the_deadline() {
+    for fleet in fleets() {
+        assert!(!fleet.starts_late(MINUTE, false).await);
+        call(&job(&fleet.client(), "0 */2 * * *")).await.unwrap();
+        assert!(!fleet.starts_late(HOUR + MINUTE, false).await);
+        call(&fleet.hourly(HOUR * 2).await).await.unwrap();
+        for (minute, is_due) in [(121, false), (181, true), (209, true), (211, false)] {
+            assert_eq!(
+                fleet.starts_late(MINUTE * minute, false).await,
+                is_due,
+                "{minute}"
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_start_retries_a_failure_but_no_success_whose_marker_is_lost() {
+    for (succeeds, fleet) in both_ways() {
+        let job = fleet.hourly(Duration::ZERO).await.with_retry_failed(true);
+        let work = job.run(async |_| succeeds.then_some(()).ok_or(()));
+        assert!(work.await.unwrap().is_some());
+        fleet.remove("leasehold-run.job").await;
+        assert!(!fleet.starts_late(MINUTE * 2, false).await);
+        assert_eq!(fleet.starts_late(MINUTE * 3, true).await, !succeeds);
+    }
+}
+
+/// Cron may have run the occurrence, on a host that has the command.
+#[tokio::test(start_paused = true)]
+async fn a_call_that_did_not_start_is_no_history_for_a_late_start() {
+    for (retry_failed, fleet) in both_ways() {
+        let job = fleet.hourly(Duration::ZERO).await;
+        job.fail_to_start(127).await.unwrap();
+        assert!(fleet.record().await.last_run.unstarted);
+        assert!(!fleet.starts_late(HOUR + MINUTE, retry_failed).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_skipped_occurrence_never_starts_late_but_a_blocked_one_does() {
+    for (skips, fleet) in both_ways() {
+        let (first, guard) = fleet.overrun().await;
+        let blocked = fleet.hourly(HOUR).await.with_skip_if_busy(skips);
+        assert_eq!(blocked.acquire().await.is_ok(), skips);
+        first.complete(&guard);
+        guard.release().await.unwrap();
+        assert_eq!(fleet.starts_late(HOUR + MINUTE * 2, false).await, !skips);
+        assert!(fleet.starts_late(HOUR * 2 + MINUTE, false).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_line_waits_through_an_outage_and_then_skips_at_the_first_renewal_unless_it_has_a_wait() {
+    for (at_once, fleet) in both_ways() {
+        let _overrun = fleet.overrun().await;
+        fleet.at(HOUR).await;
+        let process = fleet.process(fleet.now());
+        let line = job(&process.client, "@hourly").for_crontab("true", at_once);
+        let line = line.with_skip_if_busy(true).with_wait(MINUTE * 10);
+        let ((), ran) = tokio::join!(biased; process.disconnect_after(0, MINUTE * 2), call(&line));
+        let minutes = fleet
+            .now()
+            .duration_since(new_year() + HOUR)
+            .unwrap()
+            .as_secs()
+            / 60;
+        assert_eq!((ran, minutes), (None, if at_once { 2 } else { 10 }));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_line_that_another_command_skips_warns_once_an_hour_and_fails_no_check() {
+    for (is_other, fleet) in both_ways() {
+        let mut warnings = Vec::new();
+        for minute in (0..140).step_by(5) {
+            let line = async |command| {
+                job(&fleet.at(MINUTE * minute).await, "*/5 * * * *").for_crontab(command, true)
+            };
+            assert!(call(&line("shop").await).await.is_some());
+            assert!(
+                call(&line(if is_other { "blog" } else { "shop" }).await)
+                    .await
+                    .is_none()
+            );
+            let status = fleet.client().inspect("leasehold-run.job").await.unwrap();
+            let claims = status
+                .holders
+                .into_iter()
+                .filter(|it| it.value.contains("warned"));
+            for claim in claims {
+                if warnings.iter().all(|(_, it)| *it != claim.value) {
+                    warnings.push((minute, claim.value));
+                }
+            }
+        }
+        let minutes = Vec::from_iter(warnings.iter().map(|it| it.0));
+        assert_eq!(minutes.len(), if is_other { 3 } else { 0 }, "{minutes:?}");
+        assert!(
+            minutes.windows(2).all(|it| it[1] - it[0] >= 60),
+            "{minutes:?}"
+        );
+        let record = fleet.record().await;
+        assert!(!record.has_failed() && record.conflicting_schedules.is_empty());
+    }
+}
