@@ -5,7 +5,9 @@ use std::{ffi::OsString, net::SocketAddr, path::PathBuf, time::Duration};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
 pub(crate) use self::{
-    crontab::{Crontab, CrontabAction, CrontabCall, CrontabChild, CrontabImport, Internal},
+    crontab::{
+        Crontab, CrontabAction, CrontabCall, CrontabChild, CrontabImport, CrontabRun, Internal,
+    },
     fence::{Database, Fence, Fenced},
     jobs::{Jobs, Overdue, Preview, Schedule},
     run::{Elect, Hold, Holding, Run},

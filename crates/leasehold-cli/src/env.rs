@@ -35,6 +35,12 @@ pub(crate) const OCCURRENCE: &str = "LEASEHOLD_OCCURRENCE";
 pub(crate) const HELD: &str = "LEASEHOLD_HELD";
 /// Read from a crontab: the only user who may run it.
 pub(crate) const USER: &str = "LEASEHOLD_USER";
+/// Read from a crontab: the command that is told of each failure.
+pub(crate) const ON_FAILURE: &str = "LEASEHOLD_ON_FAILURE";
+/// Set for that command: the exit status of the run or the call.
+pub(crate) const STATUS: &str = "LEASEHOLD_STATUS";
+/// Set and read: the limit on open files that a crontab's runner had at its start.
+pub(crate) const OPEN_FILES: &str = "LEASEHOLD_OPEN_FILES";
 /// Set and read: precedes the name of a crontab's variable on its way to the command.
 const WRAPPER: &str = "LEASEHOLD_CRONTAB_";
 /// Read: where the command's program is looked for, as the system does.

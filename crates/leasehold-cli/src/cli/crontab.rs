@@ -40,15 +40,22 @@ pub(crate) enum CrontabAction {
     /// It stays in the foreground, logs each job's start, output and end, and rereads the file when
     /// that changes. TERM lets running jobs finish, and a second signal terminates them.
     ///
-    /// Exit status: 0, with --once 1 if a job failed or an invalid line was reported; 2 error.
-    Run {
-        /// The crontab
-        file: PathBuf,
-        /// Run what is due in this minute, print only the jobs' output, and exit; for cron to call
-        /// every minute
-        #[arg(long)]
-        once: bool,
-    },
+    /// Exit status: 0, with --once 1 if a job failed or an invalid line was reported; 2 error; with
+    /// --now, that of `leasehold run --now`.
+    Run(CrontabRun),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct CrontabRun {
+    /// The crontab
+    pub(crate) file: PathBuf,
+    /// Run what is due in this minute, print only the jobs' output and failures, and exit; for cron
+    /// to call every minute
+    #[arg(long)]
+    pub(crate) once: bool,
+    /// Run this job by hand, with its line's options and variables, and exit
+    #[arg(long, value_name = "NAME", conflicts_with = "once")]
+    pub(crate) now: Option<String>,
 }
 
 #[derive(Args, Debug)]
@@ -92,6 +99,9 @@ pub(crate) struct CrontabCall {
     /// The occurrence's own minute is over.
     #[arg(long)]
     pub(crate) late: bool,
+    /// A manual run, which the line's options for waiting and skipping do not apply to.
+    #[arg(long)]
+    pub(crate) by_hand: bool,
     /// Cron mails what it prints.
     #[arg(long)]
     pub(crate) once: bool,

@@ -84,6 +84,16 @@ pub(crate) enum Stream {
     Stderr,
 }
 
+impl Stream {
+    /// Writes `bytes` as they are to the same stream of this process. It blocks.
+    pub(crate) fn write(self, bytes: &[u8]) {
+        let _ = match self {
+            Self::Stdout => super::print_bytes(bytes).map(drop),
+            Self::Stderr => io::stderr().lock().write_all(bytes),
+        };
+    }
+}
+
 /// The way to stderr.
 ///
 /// A thread of its own writes, so that a terminal that was stopped with Ctrl-S, or a pipe that
@@ -169,9 +179,9 @@ impl Talk {
     /// Prints a line of a job's output to the same stream, with the job's name. Unlike a message,
     /// it is never dropped, so this blocks.
     pub(crate) fn relay(&self, job: &str, stream: Stream, line: &[u8]) {
-        let (name, mut sink): (_, Box<dyn Write>) = match stream {
-            Stream::Stdout => ("stdout", Box::new(io::stdout().lock())),
-            Stream::Stderr => ("stderr", Box::new(io::stderr().lock())),
+        let name = match stream {
+            Stream::Stdout => "stdout",
+            Stream::Stderr => "stderr",
         };
         let line = match self.format {
             Format::Text => [super::word(job).as_bytes(), b": ", line, b"\n"].concat(),
@@ -185,7 +195,7 @@ impl Talk {
                 .into()
             }
         };
-        let _ = sink.write_all(&line);
+        stream.write(&line);
     }
 
     /// Waits until everything said so far is written, or a second is over.

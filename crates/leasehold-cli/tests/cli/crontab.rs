@@ -11,6 +11,8 @@ use serde_json::json;
 
 use super::kit::{Said, Store, bare, finish};
 
+mod edits;
+mod failures;
 mod late;
 mod manual;
 mod overlap;

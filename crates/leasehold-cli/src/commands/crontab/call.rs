@@ -1,13 +1,9 @@
 //! One call of one job: `leasehold run --cron` in a process of its own.
-//!
-//! The file's variables must reach only the command, and must not show in `ps`. So they pass through
-//! the call under other names, and its command is this program once more: [`exec`] restores them
-//! and becomes the shell.
 
 use std::{
-    ffi::{OsStr, OsString},
+    ffi::OsStr,
     io::{self, Write},
-    os::unix::{ffi::OsStrExt, process::CommandExt},
+    os::unix::ffi::OsStrExt,
     path::Path,
     process::Command,
     time::{Duration, SystemTime},
@@ -16,19 +12,24 @@ use std::{
 use leasehold::{Cron, ErrorKind};
 use rustix::fs::{Access, access};
 
-use super::file::{Crontab, Job, has_option};
+use super::{
+    exec::{self, EXEC},
+    file::{Crontab, Job, has_option},
+};
 use crate::{
     cli::{CrontabCall, Global},
-    commands, env,
+    commands,
     exit::{Exit, Problem, Scheme},
     os,
-    output::{self, Format, Level, Talk, escape},
+    output::{self, Level, Talk},
     signals::{CANCEL, Signals},
     time,
 };
 
-/// The first argument that makes this program become a job's shell.
-pub(crate) const EXEC: &str = "__exec";
+/// How a call ends that was cancelled before its command started, and no other call.
+pub(super) const CANCELLED: Exit = Exit::Signal(CANCEL as i32);
+
+pub(super) const MINUTE: Duration = Duration::from_secs(60);
 
 /// Under cron, a job that is due every minute reports an outage once in this many seconds.
 const REPORT_INTERVAL: u64 = 300;
@@ -41,14 +42,8 @@ pub(super) fn prepare(
     job: &Job,
     announces: bool,
 ) -> io::Result<()> {
-    let mut shell = OsStr::new("/bin/sh");
-    command.env(env::wrapped(env::SHELL.as_ref()), shell);
-    for variable in crontab.variables_of(job) {
-        command.env(env::wrapped(&variable.name), &variable.value);
-        if variable.name == env::SHELL {
-            shell = &variable.value;
-        }
-    }
+    let shell = crontab.shell_of(job);
+    exec::pass_variables(command, crontab, job);
     command.args(&job.arguments);
     if !has_option(&job.arguments, "--label") {
         command.arg("--label=crontab");
@@ -72,23 +67,24 @@ pub(super) fn prepare(
 pub(super) async fn run(args: CrontabCall, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
     let CrontabCall {
         late,
+        by_hand,
         once,
         mut run,
     } = args;
     let mut signals = Signals::cancellable()?;
     run.holding.leave_daemons = true;
+    run.schedule.now = by_hand;
     let command = run.holding.command().pop().unwrap_or_default();
     let wait = &mut run.holding.waiting.wait;
     run.schedule.line = Some((command.to_string_lossy().into(), wait.is_none()));
     // The deadline ends the wait.
-    *wait = wait.or(Some(Duration::MAX)).filter(|_| !late);
-    let is_repetitive = once
-        && run
-            .schedule
-            .cron()?
-            .is_some_and(|it| is_throttled(&it, time::now()));
+    *wait = wait.or(Some(Duration::MAX)).filter(|_| !late && !by_hand);
+    let (cron, began) = (run.schedule.cron()?.filter(|_| !by_hand), time::now());
+    let is_repetitive = once && cron.as_ref().is_some_and(|it| is_throttled(it, began));
     let ran = commands::run::run_work(&run, None, global, talk, &mut signals);
-    let problem = match Box::pin(ran).await {
+    let mut problem = match Box::pin(ran).await {
+        // The command's own alarm.
+        Ok(outcome) if outcome.exit == CANCELLED => return Ok(Exit::Code(CANCELLED.get())),
         Ok(outcome) => return Ok(outcome.exit),
         Err(problem) => problem,
     };
@@ -97,23 +93,35 @@ pub(super) async fn run(args: CrontabCall, global: &Global, talk: &Talk) -> Resu
         problem.kind(),
         ErrorKind::Unavailable | ErrorKind::Ambiguous
     );
+    let has_given_up = is_outage || problem.is_busy();
     // The call in the occurrence's own minute reports its loss.
-    let exit = if exit == Exit::Signal(CANCEL as i32) || late && (is_outage || problem.is_busy()) {
-        Exit::YES
-    } else if is_outage && is_repetitive {
-        exit
-    } else if is_outage {
-        let message = format!("the job {} was not run: {problem}", output::word(&run.name));
-        return Err(Problem::with_exit(exit, message).hint(
-            problem
-                .hint
-                .unwrap_or_else(|| "another host may have run it; see leasehold jobs".into()),
-        ));
-    } else {
-        return Err(problem);
-    };
-    talk.say(Level::Info, &problem.message);
-    Ok(exit)
+    let is_late_loss = late && has_given_up;
+    if is_late_loss || exit == CANCELLED || is_outage && is_repetitive {
+        talk.say(Level::Info, &problem.message);
+        return Ok(if is_late_loss { Exit::YES } else { exit });
+    }
+    if is_outage {
+        problem.message = format!("the job {} was not run: {problem}", output::word(&run.name));
+        let hint = || "another host may have run it; see leasehold jobs".into();
+        problem.hint.get_or_insert_with(hint);
+    }
+    if let Some(cron) = cron.filter(|_| has_given_up && !run.schedule.no_record)
+        && let Ok(occurrence) = cron.occurrence_of_call(began)
+        && !occurrence.is_past_deadline(time::now() + minute_of(time::now()).1)
+    {
+        let deadline = cron.local_time(occurrence.deadline);
+        problem.message += &format!("; a late start may follow until {deadline}");
+    }
+    Err(problem)
+}
+
+/// The minute since 1970, and the time to its end.
+pub(super) fn minute_of(time: SystemTime) -> (u64, Duration) {
+    let since = time
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .unwrap_or_default();
+    let minute = since.as_secs() / 60;
+    (minute, Duration::from_secs((minute + 1) * 60) - since)
 }
 
 /// Whether the job is due again in a minute, and was already due in this reporting interval.
@@ -127,28 +135,8 @@ pub(super) fn is_throttled(cron: &Cron, now: SystemTime) -> bool {
         .unwrap_or_default()
         .as_secs();
     let before_interval = current.at - Duration::from_secs(seconds % REPORT_INTERVAL + 1);
-    current.next <= current.at + Duration::from_secs(60)
+    current.next <= current.at + MINUTE
         && cron
             .next_after(before_interval)
             .is_ok_and(|first| first.at < current.at)
-}
-
-/// Becomes `shell` with the file's variables. Like cron, it changes to the file's `HOME`.
-pub(crate) fn exec(announcement: &OsStr, shell: &OsStr, arguments: &[OsString]) -> Exit {
-    let mut command = Command::new(shell);
-    for (wrapped, name, value) in env::unwrapped() {
-        if name == "HOME" && Path::new(&value).is_dir() {
-            command.current_dir(&value);
-        }
-        command.env_remove(wrapped).env(name, value);
-    }
-    let _ = output::bytes(announcement.as_bytes());
-    let error = command.args(arguments).exec();
-    let talk = Talk::new(Level::Error, Format::Text, None);
-    talk.say(
-        Level::Error,
-        escape(&format!("cannot run {}: {error}", shell.display())),
-    );
-    talk.flush();
-    Exit::NOT_FOUND
 }

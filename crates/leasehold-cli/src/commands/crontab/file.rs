@@ -17,6 +17,7 @@ use serde_json::{Map, json};
 use super::syntax::{self, Entry, Kind};
 use crate::{
     cli::Run,
+    env,
     exit::{Problem, Scheme},
     output::{Level, Talk, escape, word},
     usage,
@@ -174,6 +175,31 @@ impl Crontab {
     pub(super) fn variables_of(&self, job: &Job) -> impl Iterator<Item = &Variable> {
         let line = job.line;
         self.variables.iter().take_while(move |it| it.line < line)
+    }
+
+    /// The value that `job` has for the variable `name`.
+    pub(super) fn value_of(&self, job: &Job, name: &str) -> Option<&OsStr> {
+        let settings = self.variables_of(job).filter(|it| it.name == name);
+        settings.last().map(|it| &*it.value)
+    }
+
+    pub(super) fn shell_of(&self, job: &Job) -> &OsStr {
+        self.value_of(job, env::SHELL).unwrap_or("/bin/sh".as_ref())
+    }
+
+    pub(super) fn job(&self, name: &str) -> Option<&Job> {
+        self.jobs.iter().find(|it| it.run.name == name)
+    }
+
+    /// Whether `other` has the job `name` with the same options, command and variables.
+    pub(super) fn agrees_on(&self, other: &Self, name: &str) -> bool {
+        let [own, other] = [self, other].map(|crontab| {
+            let job = crontab.job(name)?;
+            let variables = crontab.variables_of(job).map(|it| (&it.name, &it.value));
+            let variables = BTreeMap::from_iter(variables);
+            Some((&job.arguments, &job.command, &job.input, variables))
+        });
+        own == other
     }
 
     pub(super) fn report_errors(&self, source: &str, talk: &Talk) {

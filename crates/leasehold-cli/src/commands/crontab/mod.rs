@@ -5,7 +5,7 @@
 //! occurrences that may still start [`late`], it starts one process that asks the store.
 
 pub(crate) use self::{
-    call::{EXEC, exec},
+    exec::{EXEC, exec},
     monitor::Monitored,
 };
 use crate::{
@@ -16,10 +16,14 @@ use crate::{
 
 mod call;
 mod check;
+mod children;
+mod exec;
 mod file;
+mod hook;
 mod import;
 mod late;
 mod monitor;
+mod queue;
 mod relay;
 mod runner;
 mod settings;
@@ -27,12 +31,13 @@ mod shell;
 mod syntax;
 #[cfg(test)]
 mod tests;
+mod ttl;
 
 pub(super) async fn run(args: &Crontab, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
     match &args.action {
         CrontabAction::Import(args) => import::run(args, talk),
         CrontabAction::Check { file } => check::run(file, global, talk),
-        CrontabAction::Run { file, once } => runner::run(file, *once, global, talk).await,
+        CrontabAction::Run(args) => runner::run(args, global, talk).await,
     }
 }
 

@@ -1,12 +1,13 @@
-//! The foreground runner's log: each start, end and line of output, with the job's name.
+//! Passes a child's output on, and keeps its end. In the foreground, that makes the runner's log:
+//! each start, end and line of output, with the job's name.
 //!
-//! Each call has a thread, so that a slow reader of the log never delays the runner's clock.
+//! Each child has a thread, so that a slow reader of the log never delays the runner's clock.
 
 use std::{
-    io::{self, PipeReader, PipeWriter, Read},
+    io::{self, PipeReader, PipeWriter, Read, Write},
     os::fd::AsFd,
     process::Command,
-    sync::{Arc, OnceLock},
+    sync::mpsc::{self, Receiver},
     thread,
 };
 
@@ -14,10 +15,12 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde_json::{Map, Value, json};
 use tokio::sync::mpsc::Sender;
 
+use super::exec::EXEC;
 use crate::{
     commands::show::millis,
     duration,
     exit::Exit,
+    os,
     output::{Level, Stream, Talk, word},
     time::{CLOCK, Instant},
 };
@@ -25,74 +28,147 @@ use crate::{
 /// A longer line is split. It is also what a pipe holds, so one read empties that.
 const MAX_LINE: usize = 64 * 1024;
 
-/// The runner's handle to a call's thread.
+/// How much of the output's end is kept. It fits into any pipe.
+const MAX_TAIL: usize = 4096;
+
+/// What becomes of the output.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Style {
+    /// Its lines are logged, and so are the start and the end of the job.
+    Job,
+    /// Only its lines are logged.
+    Lines,
+    /// It is passed on unchanged.
+    Raw,
+}
+
+/// How a call has ended.
+pub(super) struct End {
+    pub(super) exit: Exit,
+    /// It is a failure that mail should not repeat.
+    pub(super) is_throttled: bool,
+    /// Gets the end of the output.
+    pub(super) tail: Option<PipeWriter>,
+}
+
+/// The runner's handle to a child's thread. Dropping it says that the child has ended.
 pub(super) struct Relay {
-    exit: Arc<OnceLock<Exit>>,
+    end: mpsc::Sender<End>,
     /// Closing it wakes the thread.
     _running: PipeWriter,
 }
 
+impl End {
+    /// Names the job after its output, where there is no log.
+    pub(super) fn report_failure(&self, job: &str, talk: &Talk) {
+        if self.exit != Exit::YES && !self.is_throttled {
+            let status = self.exit.get();
+            let facts = Map::from_iter([("status".into(), json!(status))]);
+            let message = format!("failed (status {status})");
+            report(talk, job, Level::Error, "failed", &message, facts);
+        }
+    }
+}
+
 impl Relay {
-    /// Takes over the output of `command`. `pending` is dropped when the call's end is logged.
+    /// Takes over the output of `command`. `pending` is dropped when the child's end is logged.
     pub(super) fn start(
         command: &mut Command,
         job: &str,
+        style: Style,
         talk: &Talk,
         pending: Sender<()>,
     ) -> io::Result<Self> {
         let [stdout, stderr, running] = [io::pipe()?, io::pipe()?, io::pipe()?];
         command.stdout(stdout.1).stderr(stderr.1);
-        let exit = Arc::new(OnceLock::new());
         let log = Log {
             job: job.into(),
+            style,
             talk: talk.clone(),
             started: None,
             pipes: [Some(stdout.0), Some(stderr.0), Some(running.0)],
             partial: Default::default(),
+            tail: Vec::new(),
         };
-        let status = Arc::clone(&exit);
-        thread::Builder::new().spawn(move || log.relay(&status, pending))?;
+        let (end, ended) = mpsc::channel();
+        thread::Builder::new().spawn(move || log.relay(&ended, pending))?;
         Ok(Self {
-            exit,
+            end,
             _running: running.1,
         })
     }
 
-    pub(super) fn end(self, exit: Exit) {
-        let _ = self.exit.set(exit);
+    pub(super) fn end(self, end: End) {
+        let _ = self.end.send(end);
     }
 }
 
 struct Log {
     job: String,
+    style: Style,
     talk: Talk,
     started: Option<Instant>,
-    /// Stdout, stderr, and the one that the runner closes at the call's end.
+    /// Stdout, stderr, and the one that the runner closes at the child's end.
     pipes: [Option<PipeReader>; 3],
     /// The incomplete last line of each stream.
     partial: [Vec<u8>; 2],
+    /// The end of both streams.
+    tail: Vec<u8>,
 }
 
 impl Log {
     const STREAMS: [Stream; 2] = [Stream::Stdout, Stream::Stderr];
 
-    /// A daemon can keep the streams open after the call's end.
-    fn relay(mut self, exit: &OnceLock<Exit>, pending: Sender<()>) {
+    /// A daemon can keep the streams open after the child's end.
+    fn relay(mut self, ended: &Receiver<End>, pending: Sender<()>) {
         let mut pending = Some(pending);
         while self.pipes.iter().any(Option::is_some) {
             let has_ended = self.ready(PollTimeout::NONE)[2];
             // Asked again, because the first answer may have missed what came just before the end.
-            let ready = self.ready(PollTimeout::ZERO);
-            for index in (0..2).filter(|&it| ready[it]) {
-                self.read(index);
-            }
+            self.read_ready();
             if has_ended {
                 self.pipes[2] = None;
                 (0..2).for_each(|it| self.flush(it));
-                exit.get().inspect(|&&it| self.report_end(it));
+                ended.try_iter().for_each(|it| self.finish(it));
                 pending.take();
             }
         }
+    }
+
+    fn read_ready(&mut self) {
+        let ready = self.ready(PollTimeout::ZERO);
+        for index in (0..2).filter(|&it| ready[it]) {
+            self.read(index);
+        }
+    }
+
+    fn finish(&mut self, mut end: End) {
+        if let Some(mut pipe) = end.tail.take() {
+            // Not within a UTF-8 character.
+            let partial = self.tail.iter().take_while(|&it| it & 0xc0 == 0x80).count();
+            let _ = pipe.write_all(&self.tail[partial..]);
+        }
+        if self.style == Style::Raw {
+            self.read_ready();
+            end.report_failure(&self.job, &self.talk);
+            (0..2).for_each(|it| drop(self.hand_over(it)));
+        } else {
+            self.report_end(end.exit);
+        }
+    }
+
+    /// Leaves a stream that is still open to `cat`. The runner is about to exit, and a background
+    /// process would then get SIGPIPE, which it does not under cron.
+    fn hand_over(&mut self, index: usize) -> io::Result<()> {
+        let Some(pipe) = self.pipes[index].take() else {
+            return Ok(());
+        };
+        let mut cat = Command::new(os::program()?);
+        cat.args([EXEC, "", "cat"]).stdin(pipe);
+        if matches!(Self::STREAMS[index], Stream::Stderr) {
+            cat.stdout(io::stderr());
+        }
+        cat.spawn().map(drop)
     }
 
     fn ready(&self, timeout: PollTimeout) -> [bool; 3] {
@@ -113,10 +189,15 @@ impl Log {
                 return self.flush(index);
             }
         };
-        if index == 0 && self.started.is_none() {
+        if self.style == Style::Job && index == 0 && self.started.is_none() {
             self.started = Some(CLOCK.now());
             self.report(Level::Note, "started", "started", Map::new());
             bytes = &bytes[1..];
+        }
+        self.tail.extend(bytes);
+        self.tail.drain(..self.tail.len().saturating_sub(MAX_TAIL));
+        if self.style == Style::Raw {
+            return Self::STREAMS[index].write(bytes);
         }
         for &byte in bytes {
             let line = &mut self.partial[index];
@@ -166,13 +247,21 @@ impl Log {
         }
     }
 
-    fn report(&self, level: Level, event: &str, message: &str, mut facts: Map<String, Value>) {
-        facts.extend([
-            ("job".into(), json!(self.job)),
-            ("event".into(), json!(event)),
-        ]);
-        self.talk
-            .say_with(level, &format!("{}: {message}", word(&self.job)), facts);
+    fn report(&self, level: Level, event: &str, message: &str, facts: Map<String, Value>) {
+        report(&self.talk, &self.job, level, event, message, facts);
         self.talk.flush();
     }
+}
+
+/// Logs an `event` of `job`.
+pub(super) fn report(
+    talk: &Talk,
+    job: &str,
+    level: Level,
+    event: &str,
+    message: &str,
+    mut facts: Map<String, Value>,
+) {
+    facts.extend([("job".into(), json!(job)), ("event".into(), json!(event))]);
+    talk.say_with(level, &format!("{}: {message}", word(job)), facts);
 }

@@ -1,125 +1,104 @@
-//! `leasehold crontab run`: starts the calls of each minute, and waits for them.
+//! `leasehold crontab run`: decides on the calls of each minute, and follows changes of the file.
 
 use std::{
-    collections::BTreeMap,
-    io::{self, Read},
     path::Path,
-    process::{ChildStdout, Stdio},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
-use leasehold::Occurrence;
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
-use rustix::process::{WaitOptions, wait};
+use nix::sys::signal::Signal;
 use tokio::{
     signal::unix::{SignalKind, signal},
-    sync::mpsc::{self, Sender},
+    sync::mpsc,
     time::{sleep, timeout},
 };
 
 use super::{
-    call,
+    call::{MINUTE, minute_of},
+    children::{Children, Loaded, Mode},
     file::{self, Crontab, Job},
-    late,
-    relay::Relay,
+    queue::{Call, Queue},
     settings::Settings,
 };
 use crate::{
-    child::pid_of,
-    cli::Global,
+    cli::{CrontabRun, Global},
     exit::{Exit, Problem},
-    output::{Format, Level, Talk, escape, word},
+    output::{Level, Talk, escape, word},
     signals::{CANCEL, Signals},
     store::Store,
-    time,
+    time::{self, CLOCK},
 };
 
-const MINUTE: Duration = Duration::from_secs(60);
-/// How often the foreground runner reads the file and the wall clock, which can jump.
+/// How often the runner reads the file and the wall clock, which can jump.
 const POLL: Duration = Duration::from_secs(2);
 /// How long a stopping runner waits for the reader of its log.
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) async fn run(
-    path: &Path,
-    once: bool,
-    global: &Global,
-    talk: &Talk,
-) -> Result<Exit, Problem> {
+pub(super) async fn run(args: &CrontabRun, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
     let mut signals = Signals::install()?;
     let mut deaths = signal(SignalKind::child())
         .map_err(|error| Problem::usage(format!("cannot handle signals: {error}")))?;
+    let mode = match args.now {
+        Some(_) => Mode::ByHand,
+        None if args.once => Mode::Once,
+        None => Mode::Foreground,
+    };
     let (pending, mut logged) = mpsc::channel(1);
-    let mut runner = Runner::new(path, (!once).then_some(pending), global, talk)?;
-    let mut minute = runner.tick();
-    while !runner.children.is_empty() || !(once || runner.is_stopping) {
-        let pause = POLL.min(minute_of(time::now()).1);
+    let children = Children::new(mode, pending, global, talk);
+    let mut runner = Runner::new(&args.file, mode, children, global, talk)?;
+    match &args.now {
+        Some(name) => runner.start_by_hand(name)?,
+        None => runner.tick(),
+    }
+    while runner.has_work() {
         tokio::select! {
             biased;
             _ = signals.next_for_command() => runner.stop(),
             _ = deaths.recv() => runner.reap(),
-            () = sleep(pause), if !once && !runner.is_stopping => runner.reload(),
+            () = sleep(runner.pause()) => {}
         }
-        if !once && !runner.is_stopping && minute_of(time::now()).0 != minute {
-            runner.reload();
-            minute = runner.tick();
-        }
+        runner.advance();
     }
-    let has_failed = once && runner.has_failed;
+    let exit = runner.exit();
     drop(runner);
-    let _ = timeout(LOG_TIMEOUT, logged.recv()).await;
-    Ok(if has_failed { Exit::NO } else { Exit::YES })
-}
-
-/// The minute since 1970, and the time to its end.
-fn minute_of(time: SystemTime) -> (u64, Duration) {
-    let since = time
-        .duration_since(SystemTime::UNIX_EPOCH)
-        .unwrap_or_default();
-    let minute = since.as_secs() / 60;
-    (minute, Duration::from_secs((minute + 1) * 60) - since)
+    if mode == Mode::Foreground {
+        let _ = timeout(LOG_TIMEOUT, logged.recv()).await;
+    } else {
+        tokio::select! { biased; _ = logged.recv() => {} _ = signals.next_for_command() => {} }
+    }
+    Ok(exit)
 }
 
 struct Runner<'a> {
     path: &'a Path,
+    mode: Mode,
     global: &'a Global,
     talk: &'a Talk,
     /// What the last read of the file gave, which may not be the crontab in use.
     seen: Result<Vec<u8>, String>,
-    crontab: Crontab,
-    settings: Settings,
-    children: BTreeMap<Pid, Child>,
-    /// Only in the foreground. Each relay has a clone until it has logged its call's end.
-    log: Option<Sender<()>>,
+    loaded: Arc<Loaded>,
+    /// That of the last tick.
+    minute: u64,
+    queue: Queue,
+    children: Children<'a>,
+    /// It starts no more scheduled calls, and the next signal terminates the jobs.
     is_stopping: bool,
-    has_failed: bool,
-}
-
-enum Child {
-    Call {
-        name: String,
-        occurrence: SystemTime,
-        relay: Option<Relay>,
-    },
-    /// The question about these jobs, by their index. A reload clears them.
-    Late(Vec<usize>, Option<ChildStdout>),
+    has_reported_errors: bool,
 }
 
 impl<'a> Runner<'a> {
     fn new(
         path: &'a Path,
-        log: Option<Sender<()>>,
+        mode: Mode,
+        children: Children<'a>,
         global: &'a Global,
         talk: &'a Talk,
     ) -> Result<Self, Problem> {
-        if log.is_some() {
+        if mode == Mode::Foreground {
             file::require_regular(path)?;
         }
         let (text, modified) = file::read(path)?;
-        let (crontab, settings) = load(&text, global)?;
+        let loaded = load(&text, global)?;
         // Each call reads it.
         global
             .password_file
@@ -129,53 +108,102 @@ impl<'a> Runner<'a> {
         Store::find(global, talk)?;
         let mut runner = Self {
             path,
+            mode,
             global,
             talk,
             seen: Ok(text),
-            crontab,
-            settings,
-            children: BTreeMap::new(),
-            log,
-            is_stopping: false,
-            has_failed: false,
+            loaded,
+            minute: 0,
+            queue: Queue::default(),
+            children,
+            is_stopping: mode == Mode::ByHand,
+            has_reported_errors: false,
         };
-        if runner.log.is_some() {
+        if mode == Mode::Foreground {
             runner.report_load();
-        } else if talk.is_watched() || should_report_errors(modified, time::now()) {
-            runner.crontab.report_errors(&path.to_string_lossy(), talk);
-            runner.has_failed = !runner.crontab.errors.is_empty();
+        } else if mode == Mode::ByHand
+            || talk.is_watched()
+            || should_report_errors(modified, time::now())
+        {
+            let crontab = &runner.loaded.crontab;
+            crontab.report_errors(&path.to_string_lossy(), talk);
+            runner.has_reported_errors = !crontab.errors.is_empty();
         }
         Ok(runner)
     }
 
-    /// A file that cannot be used at all leaves the previous jobs in place.
+    fn has_work(&self) -> bool {
+        let is_clock = self.mode == Mode::Foreground && !self.is_stopping;
+        is_clock || !self.children.is_empty() || self.queue.next_start().is_some()
+    }
+
+    fn exit(&self) -> Exit {
+        match (self.mode, self.children.last_failure()) {
+            (Mode::ByHand, Some(exit)) => exit,
+            (Mode::Once, failure) if failure.is_some() || self.has_reported_errors => Exit::NO,
+            _ => Exit::YES,
+        }
+    }
+
+    /// The time until [`advance`](Self::advance) may have something to do.
+    fn pause(&self) -> Duration {
+        let queued = self.queue.next_start().map(|it| it - CLOCK.now());
+        POLL.min(minute_of(time::now()).1)
+            .min(queued.unwrap_or(POLL))
+    }
+
+    fn advance(&mut self) {
+        self.children.enforce_limits();
+        if self.is_stopping {
+            return;
+        }
+        self.reload();
+        if self.mode == Mode::Foreground && minute_of(time::now()).0 != self.minute {
+            self.tick();
+        }
+        for call in self.queue.take_due(CLOCK.now()) {
+            // The file may have changed since.
+            let job = self.loaded.crontab.job(&call.name);
+            let current = job.and_then(|it| self.call_of(it, time::now(), call.is_late));
+            if let Some(current) = current.filter(|it| it.occurrence.at == call.occurrence.at) {
+                self.children.start_call(current, &self.loaded);
+            }
+        }
+    }
+
+    /// A file that cannot be used at all leaves the previous jobs in place. Under cron, the next
+    /// minute's runner reports what is wrong with it.
     fn reload(&mut self) {
+        if self.mode == Mode::Once && file::require_regular(self.path).is_err() {
+            return;
+        }
         let read = file::read(self.path).map(|it| it.0);
         let seen = read.clone().map_err(|it| it.message);
         if seen == self.seen {
             return;
         }
         self.seen = seen;
+        let is_logged = self.mode == Mode::Foreground;
         match read.and_then(|it| load(&it, self.global)) {
             Ok(loaded) => {
-                (self.crontab, self.settings) = loaded;
-                for child in self.children.values_mut() {
-                    if let Child::Late(jobs, _) = child {
-                        jobs.clear();
-                    }
+                if !loaded.settings.has_store_of(&self.loaded.settings) {
+                    self.queue = Queue::default();
                 }
-                self.report_load();
+                self.loaded = loaded;
+                self.children.cancel_outdated(&self.loaded);
+                is_logged.then(|| self.report_load());
             }
             Err(mut problem) => {
                 problem.message += "; the previous jobs stay in use";
-                self.talk.problem(&problem);
+                is_logged.then(|| self.talk.problem(&problem));
             }
         }
     }
 
     fn report_load(&self) {
-        let (source, count) = (self.path.to_string_lossy(), self.crontab.jobs.len());
-        self.crontab.report_errors(&source, self.talk);
+        let (source, crontab) = (self.path.to_string_lossy(), &self.loaded.crontab);
+        crontab.report_errors(&source, self.talk);
+        let count = crontab.jobs.len();
         let jobs = if count == 1 { "job" } else { "jobs" };
         (self.talk).say(
             Level::Note,
@@ -183,157 +211,81 @@ impl<'a> Runner<'a> {
         );
     }
 
-    /// Starts what is due now, and returns the minute.
-    fn tick(&mut self) -> u64 {
-        let (now, mut late) = (time::now(), Vec::new());
-        for index in 0..self.crontab.jobs.len() {
-            let job = &self.crontab.jobs[index];
-            match self.open_occurrence(job, now) {
-                Some(it) if now < it.at + MINUTE => self.call(index, it, false),
-                Some(_) if !job.run.schedule.no_record => late.push(index),
+    /// Queues what is due now, and asks the store about the occurrences of earlier minutes.
+    fn tick(&mut self) {
+        let (now, mut due, mut late) = (time::now(), Vec::new(), Vec::new());
+        self.minute = minute_of(now).0;
+        for job in &self.loaded.crontab.jobs {
+            match self.call_of(job, now, false) {
+                Some(call) if now < call.occurrence.at + MINUTE => due.push(call),
+                Some(call) if !job.run.schedule.no_record => late.push(Call {
+                    is_late: true,
+                    ..call
+                }),
                 _ => {}
             }
         }
-        let is_asking = self
-            .children
-            .values()
-            .any(|it| matches!(it, Child::Late(..)));
-        if !late.is_empty()
-            && !is_asking
-            && let Err(error) = self.ask(late)
-        {
-            (self.talk).say(
-                Level::Warning,
-                format!("cannot look for late occurrences: {error}"),
-            );
-        }
-        minute_of(now).0
+        self.queue.add(due, (CLOCK.now(), now));
+        self.children.ask(late, &self.loaded);
     }
 
-    /// The occurrence that a call would belong to, unless it is too late or has a call already.
-    fn open_occurrence(&self, job: &Job, now: SystemTime) -> Option<Occurrence> {
-        let open = job.cron.occurrence_of_call(now).ok()?;
-        let has_call = self.children.values().any(|child| {
-            matches!(child, Child::Call { name, occurrence, .. } if *occurrence == open.at && *name == job.run.name)
-        });
-        (!has_call && !open.is_past_deadline(now)).then_some(open)
+    /// The call that `job` would get, unless its occurrence is past the deadline or has one already.
+    fn call_of(&self, job: &Job, now: SystemTime, is_late: bool) -> Option<Call> {
+        let (name, occurrence) = (&job.run.name, job.cron.occurrence_of_call(now).ok()?);
+        let mut calls = self.children.calls().chain(self.queue.calls());
+        let has_call = calls.any(|it| it.occurrence.at == occurrence.at && it.name == *name);
+        (!has_call && !occurrence.is_past_deadline(now)).then(|| Call {
+            name: name.clone(),
+            occurrence,
+            is_late,
+        })
     }
 
-    fn call(&mut self, index: usize, occurrence: Occurrence, is_late: bool) {
-        let job = &self.crontab.jobs[index];
-        let name = job.run.name.clone();
-        let start = || {
-            // A relay puts each line into the log's format.
-            let format = self
-                .log
-                .as_ref()
-                .map_or(self.global.log_format, |_| Format::Text);
-            let mut command = self.settings.child("call", self.global, format)?;
-            command.args(is_late.then_some("--late"));
-            command.args(self.log.is_none().then_some("--once"));
-            call::prepare(&mut command, &self.crontab, job, self.log.is_some())?;
-            let relay =
-                (self.log.clone()).map(|it| Relay::start(&mut command, &name, self.talk, it));
-            let relay = relay.transpose()?;
-            io::Result::Ok((pid_of(&command.spawn()?), relay))
+    fn start_by_hand(&mut self, name: &str) -> Result<(), Problem> {
+        let job = self.loaded.crontab.job(name).ok_or_else(|| {
+            let source = escape(&self.path.to_string_lossy());
+            Problem::usage(format!("{source} has no valid job {}", word(name)))
+                .hint("leasehold crontab check lists the jobs of a file")
+        })?;
+        let call = Call {
+            name: name.into(),
+            occurrence: job.cron.occurrence_of_call(time::now())?,
+            is_late: false,
         };
-        match start() {
-            Ok((pid, relay)) => {
-                let occurrence = occurrence.at;
-                self.children.insert(
-                    pid,
-                    Child::Call {
-                        name,
-                        occurrence,
-                        relay,
-                    },
-                );
-            }
-            Err(error) => {
-                self.has_failed = true;
-                (self.talk).say(
-                    Level::Error,
-                    format!("{}: cannot start a process: {error}", word(&name)),
-                );
-            }
-        }
-    }
-
-    fn ask(&mut self, jobs: Vec<usize>) -> io::Result<()> {
-        let mut command = (self.settings).child("late", self.global, self.global.log_format)?;
-        late::prepare(&mut command, jobs.iter().map(|&it| &self.crontab.jobs[it]));
-        let mut child = command
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .spawn()?;
-        self.children
-            .insert(pid_of(&child), Child::Late(jobs, child.stdout.take()));
+        self.children.start_call(call, &self.loaded);
         Ok(())
     }
 
-    /// As process 1, it also reaps the orphans of others.
     fn reap(&mut self) {
-        while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
-            let child = self
-                .children
-                .remove(&Pid::from_raw(pid.as_raw_nonzero().get()));
-            match child {
-                Some(Child::Call { relay, .. }) => {
-                    // A call that was cancelled before it could handle the signal has done nothing.
-                    let exit = Exit::of(status)
-                        .filter(|&it| !self.is_stopping || it != Exit::Signal(CANCEL as i32));
-                    let exit = exit.unwrap_or(Exit::YES);
-                    self.has_failed |= exit != Exit::YES;
-                    relay.into_iter().for_each(|it| it.end(exit));
-                }
-                Some(Child::Late(jobs, Some(mut stdout))) if !self.is_stopping => {
-                    let mut answers = Vec::new();
-                    let _ = stdout.read_to_end(&mut answers);
-                    for (index, _) in jobs.into_iter().zip(answers).filter(|it| it.1 == late::DUE) {
-                        if let Some(open) =
-                            self.open_occurrence(&self.crontab.jobs[index], time::now())
-                        {
-                            self.call(index, open, true);
-                        }
-                    }
-                }
-                _ => {}
-            }
+        let calls = self.children.reap(&self.loaded);
+        if !self.is_stopping {
+            self.queue.add(calls, (CLOCK.now(), time::now()));
         }
     }
 
     /// The first signal cancels the calls that wait, and another terminates the jobs.
     fn stop(&mut self) {
-        let signal = if self.is_stopping {
-            Signal::SIGTERM
-        } else {
-            CANCEL
-        };
-        if self.log.is_some() && !self.children.is_empty() {
-            self.talk.say(
-                Level::Note,
-                match self.is_stopping {
-                    true => "terminating the running jobs",
-                    false => {
-                        "stopping when the running jobs have ended; another signal terminates them"
-                    }
-                },
-            );
+        let terminates = self.is_stopping;
+        if self.mode == Mode::Foreground && !self.children.is_empty() {
+            let message = match terminates {
+                true => "terminating the running jobs",
+                false => {
+                    "stopping when the running jobs have ended; another signal terminates them"
+                }
+            };
+            self.talk.say(Level::Note, message);
         }
-        self.is_stopping = true;
-        // A child that is not reaped still owns its process ID.
-        for &pid in self.children.keys() {
-            let _ = kill(pid, signal);
-        }
+        (self.is_stopping, self.queue) = (true, Queue::default());
+        (self.children).signal(if terminates { Signal::SIGTERM } else { CANCEL });
     }
 }
 
-fn load(text: &[u8], global: &Global) -> Result<(Crontab, Settings), Problem> {
+fn load(text: &[u8], global: &Global) -> Result<Arc<Loaded>, Problem> {
     let crontab = Crontab::parse(text)?;
     let settings = Settings::of(&crontab, global)?;
     settings.require_store()?;
     settings.require_user()?;
-    Ok((crontab, settings))
+    Ok(Arc::new(Loaded { crontab, settings }))
 }
 
 /// Cron mails what `--once` prints: in the first call after a change, and then every hour.

@@ -2,9 +2,10 @@
 
 use std::{
     collections::BTreeMap, ffi::OsString, io, os::unix::process::CommandExt, process::Command,
+    time::Duration,
 };
 
-use leasehold::Client;
+use leasehold::{Client, Ttl};
 use nix::unistd::{User, geteuid};
 
 use super::file::Crontab;
@@ -81,6 +82,25 @@ impl Settings {
         }
         let message = format!("the crontab is for the user {}", escape(&name));
         Err(Problem::usage(message).hint(format!("run it as that user, or change {}", env::USER)))
+    }
+
+    /// Whether they can differ only in the command for failures.
+    pub(super) fn has_store_of(&self, other: &Self) -> bool {
+        let [own, other] = [self, other].map(|it| it.0.iter().filter(|it| it.0 != env::ON_FAILURE));
+        own.eq(other)
+    }
+
+    /// The TTL that the store gives a lock by default.
+    pub(super) fn default_ttl(&self) -> Duration {
+        match &*store::scheme(&self.get(env::URL).unwrap_or_default()) {
+            "s3" | "gs" | "az" => Duration::from_secs(60),
+            _ => Ttl::DEFAULT.get(),
+        }
+    }
+
+    /// The command to run for each failure.
+    pub(super) fn on_failure(&self) -> Option<String> {
+        self.get(env::ON_FAILURE).filter(|it| !it.is_empty())
     }
 
     /// Whether this process has them in its own environment.

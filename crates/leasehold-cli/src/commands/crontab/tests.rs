@@ -6,11 +6,12 @@ use super::{
     call::is_throttled,
     file::Crontab,
     import::convert,
+    queue::{Call, Queue},
     runner::should_report_errors,
     shell,
     syntax::{self, Kind},
 };
-use crate::cli::CrontabImport;
+use crate::{cli::CrontabImport, time::Instant};
 
 fn parse(text: &str) -> Crontab {
     Crontab::parse(text.as_bytes()).unwrap()
@@ -212,6 +213,37 @@ fn under_cron_only_a_job_of_every_minute_leaves_lost_occurrences_unreported() {
     };
     assert_eq!(reported("* * * * *", &Vec::from_iter(0..=10)), [0, 5, 10]);
     assert_eq!(reported("1,3 * * * *", &[1, 3]), [1, 3]);
+}
+
+#[test]
+fn a_busy_minute_is_spread_over_five_seconds_and_a_short_deadline_comes_first() {
+    let midnight = UNIX_EPOCH + Duration::from_secs(1_800_057_600);
+    let starts = |count: usize, deadline: u64| {
+        let daily = Cron::new("@daily", "UTC").unwrap();
+        let urgent = daily
+            .clone()
+            .with_deadline(Duration::from_secs(deadline))
+            .unwrap();
+        let calls = (0..count).map(|index| Call {
+            name: index.to_string(),
+            occurrence: [&daily, &urgent][index % 2]
+                .occurrence_of_call(midnight)
+                .unwrap(),
+            is_late: false,
+        });
+        let (mut queue, mut starts) = (Queue::default(), vec![0; count]);
+        queue.add(calls.collect(), (Instant::ORIGIN, midnight));
+        while let Some(now) = queue.next_start() {
+            for call in queue.take_due(now) {
+                starts[call.name.parse::<usize>().unwrap()] = now.as_millis();
+            }
+        }
+        starts
+    };
+    assert_eq!(starts(4, 3600), [0; 4]);
+    assert_eq!(starts(6, 3600), [0, 0, 0, 0, 200, 400]);
+    assert_eq!(starts(6, 60), [0, 0, 200, 0, 400, 0]);
+    assert_eq!(starts(500, 1)[498..], [4960, 250]);
 }
 
 /// Importing twice changes nothing, and the input's lines all remain, in their order.

@@ -1,8 +1,11 @@
 //! Calls in an occurrence's own minute: what the command gets, the log, and signals.
 
-use std::{fs, os::unix::ffi::OsStrExt};
+use std::{fs, os::unix::ffi::OsStrExt, process::Command, thread, time::Duration};
 
-use leasehold_testkit::{platform::require_linux, servers::refusing_address};
+use leasehold_testkit::{
+    platform::require_linux,
+    servers::{RedisServer, refusing_address},
+};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
@@ -87,7 +90,8 @@ fn once_prints_the_output_and_fails_for_a_job_or_an_invalid_line() {
         assert_eq!(said.code(), 1, "{said:?}");
         said
     });
-    assert_eq!((&*failed.stdout, &*failed.stderr), ("out\n", "err\n"));
+    let mail = ("out\n", "err\nerror: a: failed (status 3)\n");
+    assert_eq!((&*failed.stdout, &*failed.stderr), mail);
     assert!(
         invalid.stdout == "named\n" && invalid.stderr.contains("app.cron:3: the job has no name")
     );
@@ -114,6 +118,7 @@ fn the_first_call_waits_for_an_obstacle_and_delays_no_other_job() {
     wait_until("one has run and one has given up", || {
         runner.stdout() == "free\n" && runner.stderr().contains("blocked")
     });
+    assert!(runner.stderr().contains("a late start may follow until"));
     store.ask(["release", lease.trim()]);
     let said = runner.end();
     assert_eq!(
@@ -237,4 +242,121 @@ fn a_second_signal_terminates_the_jobs_and_a_killed_runner_leaves_them_under_the
         }
         marker.wait_alive(0);
     }
+}
+
+#[test]
+fn a_line_gets_the_ttl_that_its_schedule_and_its_partners_allow() {
+    let (store, due) = (&Store::new(), &due_now());
+    let lines = [
+        ("daily", "300000"),
+        ("explicit --ttl 7s", "7000"),
+        ("urgent --deadline 3m", "90000"),
+        ("very-urgent --deadline 50s", "30000"),
+        ("partner --also disk", "150000"),
+    ];
+    let print = "echo $LEASEHOLD_NAME $LEASEHOLD_TTL_MS";
+    let text = lines.map(|it| job(it.0, due, print)).concat();
+    let others = [
+        job("frequent --also disk", "*/10 0 29 2 *", "true"),
+        job("irregular", "0,2 0 29 2 *", "true"),
+        job("free --allow-overlap", "0 0 29 2 *", "true"),
+    ];
+    write(store, &(text + &others.concat()));
+    let said = ask(store, "crontab run --once");
+    for (options, ttl) in lines {
+        let expected = format!("{} {ttl}", options.split(' ').next().unwrap());
+        assert!(
+            said.stdout.lines().any(|it| it == expected),
+            "{expected}: {said:?}"
+        );
+    }
+    let report = ask(store, "crontab check --json").json();
+    let outages = report["jobs"].as_array().unwrap().iter();
+    let outages: Value = outages.map(|it| it["survives_outage_ms"].clone()).collect();
+    let expected = json!([167_000, 0, 45_000, 10_000, 80_000, 80_000, 10_000, null]);
+    assert_eq!(outages, expected);
+    assert!(ask(store, "crontab check").stdout.contains("  2 m 47 s\n"));
+}
+
+#[test]
+#[ignore = "deep: takes five minutes"]
+fn a_daily_job_survives_the_outage_that_check_prints_at_the_worst_moment() {
+    let server = RedisServer::start();
+    let store = &Store::at(&server.url());
+    write(
+        store,
+        &job(
+            "daily",
+            &due_now(),
+            &format!("{}; echo done", store.script()),
+        ),
+    );
+    let outage = ask(store, "crontab check --json").json()["jobs"][0]["survives_outage_ms"].take();
+    let runner = Running::start(&mut command(store, "crontab run --once"));
+    store.wait_begun();
+    // The first renewal comes after 90 to 110 s.
+    thread::sleep(Duration::from_secs(88));
+    server.pause();
+    thread::sleep(Duration::from_millis(outage.as_u64().unwrap()) + Duration::from_secs(22));
+    server.resume();
+    wait_until("it is renewed", || {
+        store.status("daily")["holders"][0]["remaining_ms"].as_u64() > Some(200_000)
+    });
+    store.let_end();
+    let said = runner.end();
+    assert_eq!((said.code(), &*said.stdout), (0, "done\n"), "{said:?}");
+}
+
+#[test]
+fn a_line_is_run_by_hand_with_its_locks_variables_and_status() {
+    let store = &Store::new();
+    let lines = [
+        "A=b\n".into(),
+        job(
+            "a --also index --skip-if-busy --wait 1h",
+            "0 0 29 2 *",
+            "echo $A $(cat); exit 3%c",
+        ),
+        job("due", "* * * * *", "echo never"),
+    ];
+    write(store, &lines.concat());
+    let lease = store.ask("acquire index --ttl 1h".split(' ')).stdout;
+    let said = ask(store, "crontab run --now a");
+    assert_eq!((said.code(), &*said.stdout), (124, ""), "{said:?}");
+    store.ask(["release", lease.trim()]);
+    for _ in 0..2 {
+        let said = ask(store, "crontab run --now a");
+        assert_eq!((said.code(), &*said.stdout), (3, "b c\n"), "{said:?}");
+    }
+    assert_eq!(store.status("a")["job"]["last_run"]["manual"], true);
+    let said = ask(store, "crontab run --now b");
+    assert!(
+        said.code() == 2 && said.stderr.contains("no valid job b"),
+        "{said:?}"
+    );
+
+    write(store, &job("a", "0 0 29 2 *", &store.script()));
+    let running = Running::start(&mut command(store, "crontab run --now a"));
+    store.wait_begun();
+    running.signal(Signal::SIGINT);
+    assert_eq!(running.end().code(), 143);
+}
+
+#[test]
+fn more_jobs_run_than_the_soft_limit_on_files_allows_and_each_gets_that_limit() {
+    let (store, due) = (&Store::new(), &due_now());
+    let script = format!("ulimit -n; {}", store.script());
+    let lines = (0..10).map(|it| job(&format!("job-{it} --no-record"), due, &script));
+    write(store, &lines.collect::<String>());
+    let mut runner = Command::new("sh");
+    let line = format!("ulimit -S -n 40; exec \"$0\" crontab run {FILE}");
+    runner.args(["-c", &line, env!("CARGO_BIN_EXE_leasehold")]);
+    let runner = Running::start(runner.current_dir(store.path()).env_remove("LEASEHOLD_URL"));
+    wait_until("all have started, or one cannot", || {
+        runner.stdout().lines().count() == 10 || runner.stderr().contains("error")
+    });
+    store.let_end();
+    runner.signal(Signal::SIGTERM);
+    let said = runner.end();
+    assert_eq!(said.stdout.matches(": 40\n").count(), 10, "{said:?}");
 }

@@ -248,8 +248,9 @@ fn a_miss_fires_its_rule_and_shows_on_the_dashboard() {
     let _running = store.start(["run", name, "--once-per", "1h", "--", "sleep", "300"]);
     let mut browser = crate::browser::Browser::start(1280, 800);
     browser.open(&format!("http://{}/", page.address));
-    browser
-        .wait_for("by('jobs').querySelector('.unhealthy')?.textContent.includes('1 missed, last')");
+    browser.wait_for(
+        "by('jobs').querySelector('.unhealthy')?.textContent.includes('\\n1 missed, last')",
+    );
     browser.wait_for(
         "by('sums').textContent.includes('Locks: 1 held') && by('jobs').rows.length === 2",
     );

@@ -50,7 +50,7 @@ function fillJob(row, job) {
   const took = run.duration_ms;
   const cells = [
     [job.display_name, job.display_name],
-    [job.summary + (miss ? `\n${miss.count} missed, last ${time(miss.last)[0]}` : '')],
+    [miss ? [job.summary, `${miss.count} missed, last ${time(miss.last)[0]}`] : job.summary],
     time(run.started_at),
     [took === null ? 'unknown' : took < 1000 ? `${took} ms` : span(took)],
     [run.host + (run.manual ? ' (by hand)' : ''), `process ${run.pid}, fencing token ${run.fencing_token}`],

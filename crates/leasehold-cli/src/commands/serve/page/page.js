@@ -316,7 +316,8 @@ by('sure').querySelector('form').onsubmit = async submit => {
 // A text that is set anew is read out anew, and moves what the reader has selected.
 function set(element, text) {
   // Labels and values are untrusted: invisible and bidirectional characters are spelled out.
-  const visible = String(text).replace(/[\p{Cc}\p{Cf}]/gu, it => `\\u{${it.codePointAt(0).toString(16)}}`);
+  const spell = line => String(line).replace(/[\p{Cc}\p{Cf}]/gu, it => `\\u{${it.codePointAt(0).toString(16)}}`);
+  const visible = [text].flat().map(spell).join('\n'); // an array has one item per line
   if (element.textContent !== visible) element.textContent = visible;
 }
 

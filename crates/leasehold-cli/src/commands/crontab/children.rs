@@ -1,0 +1,317 @@
+//! The runner's child processes: calls, the question about late starts, and failure hooks.
+
+use std::{
+    collections::BTreeMap,
+    io::{self, PipeWriter, Read},
+    process::{ChildStdout, Command, Stdio},
+    sync::Arc,
+};
+
+use nix::{
+    sys::signal::{Signal, kill, killpg},
+    unistd::Pid,
+};
+use rustix::process::{WaitOptions, wait};
+use serde_json::Map;
+use tokio::sync::mpsc::Sender;
+
+use super::{
+    call::{self, CANCELLED},
+    exec,
+    file::{Crontab, Job},
+    hook::{self, Hook},
+    late,
+    queue::Call,
+    relay::{self, End, Relay, Style},
+    settings::Settings,
+    ttl,
+};
+use crate::{
+    child::pid_of,
+    cli::Global,
+    env,
+    exit::Exit,
+    output::{Format, Level, Talk, word},
+    signals::CANCEL,
+    time,
+};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// The runner is the clock, and keeps a log.
+    Foreground,
+    /// Cron calls it every minute, and mails its output.
+    Once,
+    /// It runs one job.
+    ByHand,
+}
+
+/// One version of the file.
+pub(super) struct Loaded {
+    pub(super) crontab: Crontab,
+    pub(super) settings: Settings,
+}
+
+pub(super) struct Children<'a> {
+    /// Each with the version of the file that it was started from.
+    running: BTreeMap<Pid, (Child, Arc<Loaded>)>,
+    mode: Mode,
+    /// Each relay has a clone until it has logged its child's end.
+    pending: Sender<()>,
+    /// The limit that commands get, if the runner has raised its own for the relays.
+    open_files: Option<u64>,
+    last_failure: Option<Exit>,
+    global: &'a Global,
+    talk: &'a Talk,
+}
+
+enum Child {
+    Call(Call, Option<Relay>),
+    /// The question whether these calls may start.
+    Late(Vec<Call>, Option<ChildStdout>),
+    Hook(Hook),
+}
+
+impl Loaded {
+    /// Whether a call of the job `name` would do the same under `other`.
+    fn agrees_on(&self, other: &Self, name: &str) -> bool {
+        self.settings.has_store_of(&other.settings) && self.crontab.agrees_on(&other.crontab, name)
+    }
+}
+
+impl<'a> Children<'a> {
+    pub(super) fn new(mode: Mode, pending: Sender<()>, global: &'a Global, talk: &'a Talk) -> Self {
+        Self {
+            running: BTreeMap::new(),
+            mode,
+            pending,
+            open_files: exec::raise_open_files(),
+            last_failure: None,
+            global,
+            talk,
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.running.is_empty()
+    }
+
+    pub(super) const fn last_failure(&self) -> Option<Exit> {
+        self.last_failure
+    }
+
+    pub(super) fn calls(&self) -> impl Iterator<Item = &Call> {
+        self.running.values().filter_map(|it| match &it.0 {
+            Child::Call(call, _) => Some(call),
+            _ => None,
+        })
+    }
+
+    pub(super) fn start_call(&mut self, call: Call, loaded: &Arc<Loaded>) {
+        let Some(job) = loaded.crontab.job(&call.name) else {
+            return;
+        };
+        match self.spawn_call(&call, job, loaded) {
+            Ok((pid, relay)) => self.add(pid, Child::Call(call, relay), loaded),
+            Err(error) => {
+                let message = format!("{}: cannot start a process: {error}", word(&call.name));
+                self.talk.say(Level::Error, message);
+                self.end_call(&call, None, Exit::USAGE, loaded);
+            }
+        }
+    }
+
+    fn spawn_call(
+        &self,
+        call: &Call,
+        job: &Job,
+        Loaded { crontab, settings }: &Loaded,
+    ) -> io::Result<(Pid, Option<Relay>)> {
+        let (format, style) = match self.mode {
+            // The relay puts each line into the log's format.
+            Mode::Foreground => (Format::Text, Some(Style::Job)),
+            _ => (
+                self.global.log_format,
+                settings.on_failure().map(|_| Style::Raw),
+            ),
+        };
+        let mut command = settings.child("call", self.global, format)?;
+        command.args(call.is_late.then_some("--late"));
+        command.args((self.mode == Mode::Once).then_some("--once"));
+        command.args((self.mode == Mode::ByHand).then_some("--by-hand"));
+        let least = settings.default_ttl();
+        let ttl = ttl::of(job, crontab, least, time::now());
+        if job.run.holding.ttl.is_none() && ttl > least {
+            command.arg(format!("--ttl={}ms", ttl.as_millis()));
+        }
+        call::prepare(&mut command, crontab, job, style == Some(Style::Job))?;
+        self.spawn(command, &call.name, style)
+    }
+
+    /// Asks the store which of `calls` may start, unless the last question is still open.
+    pub(super) fn ask(&mut self, calls: Vec<Call>, loaded: &Arc<Loaded>) {
+        let is_asking = |it: &(Child, _)| matches!(it.0, Child::Late(..));
+        if calls.is_empty() || self.running.values().any(is_asking) {
+            return;
+        }
+        let spawn = || {
+            let mut command =
+                (loaded.settings).child("late", self.global, self.global.log_format)?;
+            let jobs = calls.iter().filter_map(|it| loaded.crontab.job(&it.name));
+            late::prepare(&mut command, jobs);
+            command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()
+        };
+        match spawn() {
+            Ok(mut child) => {
+                let question = Child::Late(calls, child.stdout.take());
+                self.add(pid_of(&child), question, loaded);
+            }
+            Err(error) => {
+                let message = format!("cannot look for late occurrences: {error}");
+                self.talk.say(Level::Warning, message);
+            }
+        }
+    }
+
+    /// Cancels the waiting calls whose lines are removed or changed in `current`.
+    pub(super) fn cancel_outdated(&self, current: &Loaded) {
+        for (&pid, (child, loaded)) in &self.running {
+            if matches!(child, Child::Call(call, _) if !loaded.agrees_on(current, &call.name)) {
+                let _ = kill(pid, CANCEL);
+            }
+        }
+    }
+
+    /// A child that is not reaped still owns its process ID.
+    pub(super) fn signal(&self, signal: Signal) {
+        for (&pid, (child, _)) in &self.running {
+            let _ = match child {
+                Child::Hook(_) if signal == CANCEL => Ok(()),
+                Child::Hook(_) => killpg(pid, signal),
+                _ => kill(pid, signal),
+            };
+        }
+    }
+
+    pub(super) fn enforce_limits(&mut self) {
+        for (&pid, (child, _)) in &mut self.running {
+            if let Child::Hook(hook) = child {
+                hook.enforce_limit(pid);
+            }
+        }
+    }
+
+    /// Returns the calls that follow: late starts, and replacements of cancelled calls. As process 1,
+    /// it also reaps the orphans of others.
+    pub(super) fn reap(&mut self, current: &Loaded) -> Vec<Call> {
+        let mut next = Vec::new();
+        while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
+            let pid = Pid::from_raw(pid.as_raw_nonzero().get());
+            let (Some((child, loaded)), Some(exit)) = (self.running.remove(&pid), Exit::of(status))
+            else {
+                continue;
+            };
+            match child {
+                Child::Call(call, _) if exit == CANCELLED => {
+                    if self.mode == Mode::Foreground && !loaded.agrees_on(current, &call.name) {
+                        let (name, message) =
+                            (&call.name, "cancelled, because its line has changed");
+                        relay::report(
+                            self.talk,
+                            name,
+                            Level::Note,
+                            "cancelled",
+                            message,
+                            Map::new(),
+                        );
+                    }
+                    // Another store does not know whether the occurrence has run.
+                    let has_store = loaded.settings.has_store_of(&current.settings);
+                    next.extend(has_store.then_some(call));
+                }
+                Child::Call(call, relay) => self.end_call(&call, relay, exit, &loaded),
+                Child::Late(calls, stdout) => {
+                    let mut answers = Vec::new();
+                    let _ = stdout.map(|mut it| it.read_to_end(&mut answers));
+                    let due = calls
+                        .into_iter()
+                        .zip(answers)
+                        .filter(|it| it.1 == late::DUE);
+                    next.extend(
+                        due.map(|it| it.0)
+                            .filter(|it| loaded.agrees_on(current, &it.name)),
+                    );
+                }
+                Child::Hook(hook) => hook.report_end(exit, self.talk),
+            }
+        }
+        next
+    }
+
+    fn end_call(&mut self, call: &Call, relay: Option<Relay>, exit: Exit, loaded: &Arc<Loaded>) {
+        let Some(job) = loaded.crontab.job(&call.name) else {
+            return;
+        };
+        let mut end = End {
+            exit,
+            is_throttled: (self.mode, exit) == (Mode::Once, Exit::UNREACHABLE)
+                && call::is_throttled(&job.cron, call.occurrence.at),
+            tail: None,
+        };
+        if exit != Exit::YES {
+            self.last_failure = Some(exit);
+            end.tail = self
+                .start_hook(call, job, exit, loaded)
+                .unwrap_or_else(|error| {
+                    let (name, hook) = (word(&call.name), env::ON_FAILURE);
+                    (self.talk).say(
+                        Level::Warning,
+                        format!("{name}: cannot start {hook}: {error}"),
+                    );
+                    None
+                });
+        }
+        match relay {
+            Some(relay) => relay.end(end),
+            None => end.report_failure(&call.name, self.talk),
+        }
+    }
+
+    /// Returns the pipe for the hook's input, if the file has a hook.
+    fn start_hook(
+        &mut self,
+        call: &Call,
+        job: &Job,
+        exit: Exit,
+        loaded: &Arc<Loaded>,
+    ) -> io::Result<Option<PipeWriter>> {
+        let Some(script) = loaded.settings.on_failure() else {
+            return Ok(None);
+        };
+        let mut command = loaded.settings.program()?;
+        exec::pass_variables(&mut command, &loaded.crontab, job);
+        let input = hook::prepare(&mut command, &script, call, exit)?;
+        let style = (self.mode == Mode::Foreground).then_some(Style::Lines);
+        let (pid, relay) = self.spawn(command, &call.name, style)?;
+        self.add(pid, Child::Hook(Hook::new(&call.name, relay)), loaded);
+        Ok(Some(input))
+    }
+
+    /// Without a `style`, the child inherits the runner's output.
+    fn spawn(
+        &self,
+        mut command: Command,
+        job: &str,
+        style: Option<Style>,
+    ) -> io::Result<(Pid, Option<Relay>)> {
+        command.envs(self.open_files.map(|it| (env::OPEN_FILES, it.to_string())));
+        let relay =
+            style.map(|it| Relay::start(&mut command, job, it, self.talk, self.pending.clone()));
+        let relay = relay.transpose()?;
+        Ok((pid_of(&command.spawn()?), relay))
+    }
+
+    fn add(&mut self, pid: Pid, child: Child, loaded: &Arc<Loaded>) {
+        self.running.insert(pid, (child, Arc::clone(loaded)));
+    }
+}
