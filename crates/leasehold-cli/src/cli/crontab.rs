@@ -28,7 +28,7 @@ pub(crate) enum CrontabAction {
     ///
     /// Exit status: 0, 1 if a line is invalid, 2 error.
     Import(CrontabImport),
-    /// Report invalid lines, and print each job's next run; needs no store
+    /// Report invalid and doubtful lines, and print each job's next run; needs no store
     ///
     /// Exit status: 0, 1 if a line is invalid, 2 error.
     Check {
@@ -63,12 +63,32 @@ pub(crate) struct CrontabImport {
     /// The crontab, or - for stdin
     #[arg(default_value = "-")]
     pub(crate) file: PathBuf,
+    /// Begin each new name with APP and a dot, so that several crontabs can share a store
+    #[arg(long, value_name = "APP", value_parser = namespace)]
+    pub(crate) namespace: Option<String>,
     /// The time zone of its schedules, such as Europe/Berlin or UTC [default: this host's]
     #[arg(long, value_name = "ZONE")]
     pub(crate) timezone: Option<String>,
     /// For a system crontab: keep this user's lines, and drop the column of users
     #[arg(long, value_name = "USER")]
     pub(crate) user: Option<String>,
+}
+
+/// It needs no quotes in a crontab, and leads to no name that Leasehold uses itself.
+fn namespace(text: &str) -> Result<String, String> {
+    let is_plain = |it: char| it.is_alphanumeric() || "._-".contains(it);
+    if !text.starts_with(char::is_alphanumeric) || !text.chars().all(is_plain) || text.len() > 100 {
+        Err("invalid namespace\nhint: give the application's name, in at most 100 letters, digits, dots, \
+             hyphens and underscores"
+            .into())
+    } else if text.starts_with("leasehold-") {
+        Err(
+            "names that begin with leasehold- are reserved\nhint: give the application's name"
+                .into(),
+        )
+    } else {
+        Ok(text.into())
+    }
 }
 
 /// The command line of the runner's child processes, which help and completions do not show.

@@ -11,10 +11,12 @@ use serde_json::json;
 
 use super::kit::{Said, Store, bare, finish};
 
+mod advice;
 mod edits;
 mod failures;
 mod late;
 mod manual;
+mod namespaces;
 mod overlap;
 mod released;
 mod runner;
@@ -162,6 +164,12 @@ fn the_store_is_required_and_has_one_value_and_its_password_is_never_printed() {
         (&format!("{url}?typo=1"), "", None, "typo"),
         (&format!("export {url}"), "", None, "line 1"),
         ("LEASEHOLD_URL=memory:", "", None, "memory:"),
+        (
+            "LEASEHOLD_URL=redlock://:secret@127.0.0.1:1,127.0.0.1:2,127.0.0.1:3",
+            "",
+            None,
+            "does not support",
+        ),
         ("\0", "", None, "UTF-16"),
         (&"#".repeat(256 * 1024 + 1), "", None, "larger than 256 KiB"),
     ] {

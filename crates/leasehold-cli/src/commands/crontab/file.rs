@@ -58,6 +58,8 @@ pub(super) struct Job {
     pub(super) cron: Cron,
     pub(super) command: Vec<u8>,
     pub(super) input: Vec<u8>,
+    /// An unescaped `%` has ended the command.
+    pub(super) is_cut: bool,
 }
 
 /// An error or advice about one line.
@@ -289,6 +291,8 @@ impl Options {
             );
         }
         let (command, input) = syntax::split_input(entry.command);
+        let percents = |text: &[u8]| text.iter().filter(|&&it| it == b'%').count();
+        let is_cut = percents(&command) < percents(entry.command);
         if input.len() > MAX_INPUT {
             let hint = "read it from a file, or write \\% for a literal %";
             return refuse("the input after % is longer than 4 KiB", hint);
@@ -300,6 +304,7 @@ impl Options {
             cron,
             command,
             input,
+            is_cut,
         })
     }
 }

@@ -1,19 +1,20 @@
 //! `leasehold crontab import`: adds names and the time zone, and keeps all other bytes.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     fs,
     io::{self, IsTerminal},
     path::Path,
 };
 
 use leasehold::Cron;
-use nix::unistd::User;
 
 use super::{
-    file::{self, Crontab, Finding, Job, TIMEZONE},
+    advice::{self, Advice},
+    file::{self, Crontab, Finding, TIMEZONE},
+    names::Names,
     shell,
-    syntax::{self, ANNOTATION, BOM, Entry, Kind, Line},
+    syntax::{self, ANNOTATION, BOM, Entry, Kind, Line, entries},
 };
 use crate::{
     cli::CrontabImport,
@@ -22,6 +23,8 @@ use crate::{
     output::{self, Level, Talk, word},
 };
 
+const NO_NAMESPACE: &str = "another crontab in the same store can get the same names, and would then \
+                            skip these jobs; for a first import, add --namespace APP";
 const CLOSING_NOTES: [&str; 2] = [
     "each line will run on one host, and not always the same; move work on local files, such as \
      log rotation, back to each host's own crontab",
@@ -37,16 +40,19 @@ pub(super) fn run(args: &CrontabImport, talk: &Talk) -> Result<Exit, Problem> {
     let (converted, mut notes) = convert(&text, args)?;
     output::bytes(&converted)?;
     let crontab = Crontab::parse(&converted)?;
-    notes.extend(crontab.jobs.iter().flat_map(advise));
-    notes.extend(unknown_programs(&crontab.jobs));
+    let advice = Advice::about(&crontab, &args.file);
+    notes.extend(
+        [advice.errors, advice.warnings, advice.notes]
+            .into_iter()
+            .flatten(),
+    );
     notes.sort_by_key(|it| it.line);
     // The line numbers are those of the output, which is the file that the user will edit.
     (notes.iter()).for_each(|it| it.report(Level::Note, "output", talk));
     crontab.report_errors("output", talk);
     if converted != text {
-        CLOSING_NOTES
-            .iter()
-            .for_each(|it| talk.say(Level::Note, it));
+        let namespace = args.namespace.is_none().then_some(NO_NAMESPACE);
+        (namespace.into_iter().chain(CLOSING_NOTES)).for_each(|it| talk.say(Level::Note, it));
     }
     Ok(if crontab.errors.is_empty() {
         Exit::YES
@@ -84,7 +90,7 @@ pub(super) fn convert(
         output.note(message, "start the runner as that user");
         output.add(&format!("{}={user}", env::USER));
     }
-    let mut names = Names::new(&lines);
+    let mut names = Names::new(&lines, user.is_some(), args.namespace.as_deref());
     for line in &lines {
         match &line.kind {
             Kind::Job(entry) => output.job(line, entry, user.as_deref(), &mut names),
@@ -103,7 +109,13 @@ struct Output {
 }
 
 impl Output {
-    fn job(&mut self, line: &Line<'_>, entry: &Entry<'_>, user: Option<&str>, names: &mut Names) {
+    fn job(
+        &mut self,
+        line: &Line<'_>,
+        entry: &Entry<'_>,
+        user: Option<&str>,
+        names: &mut Names<'_>,
+    ) {
         let (first, rest) = syntax::split_word(entry.command);
         if user.is_some_and(|it| it.as_bytes() != first) {
             let hint = "import it into a file of its own, with --user";
@@ -117,15 +129,25 @@ impl Output {
         }
         let command = if user.is_some() { rest } else { entry.command };
         if entry.annotation.is_none() {
-            let name = names.claim(&shell::name(&shell_text(command)));
-            let also = names
-                .locks
-                .get(&line.number)
-                .map(|it| format!(" --also {it}"));
-            self.add(&format!(
-                "# {ANNOTATION} {name}{}",
-                also.unwrap_or_default()
-            ));
+            let (name, text) = (names.claim_for(entry), syntax::shell_text(command));
+            let lock = names.locks.get(&line.number);
+            let wrapper = shell::lock_wrapper(&text);
+            let dispatcher = shell::dispatcher(&text).filter(|_| wrapper.is_none());
+            let options = match (lock, dispatcher) {
+                (Some(lock), _) => format!(" --also {lock}"),
+                (None, Some(_)) => " --allow-overlap".into(),
+                (None, None) => String::new(),
+            };
+            self.add(&format!("# {ANNOTATION} {name}{options}"));
+            if let Some((lock, wrapper)) = lock.zip(wrapper) {
+                let hint = format!("the lines that share its file now share the lock {lock}");
+                self.note(format!("{wrapper} excludes only on its own host"), &hint);
+            } else if let Some(framework) = dispatcher {
+                let message = format!(
+                    "{framework}'s scheduler must start every minute, so it gets --allow-overlap"
+                );
+                self.note(message, advice::OVERLAP_STEPS);
+            }
         }
         let ending = line
             .raw
@@ -152,50 +174,6 @@ impl Output {
     fn note(&mut self, message: impl Into<String>, hint: &str) {
         self.notes.push(Finding::new(self.lines + 1, message, hint));
     }
-}
-
-/// The names of jobs and locks that are in use.
-struct Names {
-    taken: BTreeSet<String>,
-    /// For each line that shares a lock file with another, the lock that replaces the file.
-    locks: BTreeMap<usize, String>,
-}
-
-impl Names {
-    fn new(lines: &[Line<'_>]) -> Self {
-        let annotations = entries(lines).filter_map(|(_, it)| file::words(it.annotation?));
-        let mut names = Self {
-            taken: annotations.flatten().collect(),
-            locks: BTreeMap::new(),
-        };
-        let commands = entries(lines).map(|(line, it)| (line, shell_text(it.command)));
-        let commands = Vec::from_iter(commands);
-        for (file, lines) in shell::shared_lock_files(commands.iter().map(|it| (it.0, &*it.1))) {
-            let lock = names.claim(&shell::lock_name(file));
-            (names.locks).extend(lines.into_iter().map(|it| (it, lock.clone())));
-        }
-        names
-    }
-
-    fn claim(&mut self, name: &str) -> String {
-        let (mut unique, mut number) = (name.to_owned(), 1);
-        while !self.taken.insert(unique.clone()) {
-            number += 1;
-            unique = format!("{name}-{number}");
-        }
-        unique
-    }
-}
-
-fn entries<'a>(lines: &'a [Line<'a>]) -> impl Iterator<Item = (usize, &'a Entry<'a>)> {
-    lines.iter().filter_map(|line| match &line.kind {
-        Kind::Job(entry) => Some((line.number, entry)),
-        _ => None,
-    })
-}
-
-fn shell_text(command: &[u8]) -> String {
-    String::from_utf8_lossy(&syntax::split_input(command).0).into()
 }
 
 fn sets(line: &Line<'_>, variable: &str) -> bool {
@@ -239,8 +217,8 @@ fn user_column(lines: &[Line<'_>], args: &CrontabImport) -> Result<Option<String
         }
         return Ok(Some(user.clone()));
     }
-    let is_user =
-        |it: &&String| User::from_name(it).is_ok_and(|it| it.is_some()) && !is_program(it);
+    let path = env::search_path();
+    let is_user = |it: &&String| advice::is_user(it) && !advice::is_program(it, &path);
     match Vec::from_iter(words.iter().filter(is_user).map(String::as_str))[..] {
         [] => Ok(None),
         ["root"] if words.len() == 1 => Ok(Some("root".into())),
@@ -252,49 +230,4 @@ fn user_column(lines: &[Line<'_>], args: &CrontabImport) -> Result<Option<String
             "import one file per user, with --user USER; if that word is a command, give its path",
         )),
     }
-}
-
-fn is_program(name: &str) -> bool {
-    (env::search_path().iter()).any(|it| it.join(name).is_file())
-}
-
-/// What the user has to decide about a job.
-fn advise(job: &Job) -> Vec<Finding> {
-    let command = String::from_utf8_lossy(&job.command);
-    let mut notes = Vec::new();
-    let mut note = |message: &str, hint: &str| notes.push(Finding::new(job.line, message, hint));
-    if let Some(wrapper) = shell::lock_wrapper(&command) {
-        note(
-            &format!("{wrapper} excludes other processes only on its own host"),
-            "a job never overlaps itself, and lines that must exclude each other need the same --also",
-        );
-    }
-    if shell::calls_leasehold(&command) {
-        note(
-            "the command calls leasehold",
-            "if that schedules the job, move its name and options into the comment, and keep only the command",
-        );
-    }
-    if shell::ends_in_background(&command) {
-        note(
-            "the job lasts until its background process has ended",
-            "remove the &, or start a daemon with setsid",
-        );
-    }
-    notes
-}
-
-/// A user whom this host does not know looks like a command that it does not have.
-fn unknown_programs(jobs: &[Job]) -> impl Iterator<Item = Finding> {
-    let mut seen = BTreeSet::new();
-    jobs.iter().filter_map(move |job| {
-        let (first, rest) = syntax::split_word(&job.command);
-        let is_plain = |it: &u8| it.is_ascii_alphanumeric() || b"_-".contains(it);
-        let name = str::from_utf8(first).ok()?;
-        let is_new = first.iter().all(is_plain) && !rest.is_empty() && seen.insert(name);
-        (is_new && !shell::is_builtin(name) && !is_program(name)).then(|| {
-            let hint = "if it is a user, import the original again with --user";
-            Finding::new(job.line, format!("{name} is not in this host's PATH"), hint)
-        })
-    })
 }

@@ -14,6 +14,7 @@ use crate::{
     output::Talk,
 };
 
+mod advice;
 mod call;
 mod check;
 mod children;
@@ -23,6 +24,7 @@ mod hook;
 mod import;
 mod late;
 mod monitor;
+mod names;
 mod queue;
 mod relay;
 mod runner;

@@ -58,6 +58,13 @@ impl Settings {
         if let Some(url) = settings.get(env::URL) {
             store::check_url(&url)?;
             Client::builder().connect_lazy(&url)?;
+            if let store @ ("redlock" | "redlocks" | "zookeeper" | "zookeepers") =
+                &*store::scheme(&url)
+            {
+                let message = format!("a {store}: store does not support scheduled jobs");
+                return Err(Problem::usage(message)
+                    .hint("use another store, such as Redis, PostgreSQL or etcd"));
+            }
         }
         Ok(settings)
     }

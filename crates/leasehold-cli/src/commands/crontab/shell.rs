@@ -28,6 +28,21 @@ const LOCK_WRAPPERS: [&str; 8] = [
     "with-lock-ex",
 ];
 
+/// With the preliminaries, what can begin a command without being a program.
+const BUILTINS: [&str; 10] = [
+    "case", "eval", "exec", "exit", "time", "trap", "ulimit", "unset", "until", "while",
+];
+/// The frameworks whose one line starts all their tasks, each with its program and argument.
+const DISPATCHERS: [[&str; 3]; 2] = [
+    ["Laravel", "artisan", "schedule:run"],
+    ["Magento", "magento", "cron:run"],
+];
+/// Programs that crontabs commonly give the input after a `%`.
+const INPUT_READERS: [&str; 12] = [
+    "cat", "mail", "mailx", "mutt", "mysql", "psql", "read", "sendmail", "sqlite3", "tee", "tr",
+    "wall",
+];
+
 /// A readable name for the job that runs `command`.
 pub(super) fn name(command: &str) -> String {
     let command = &without_assignments(command);
@@ -77,26 +92,105 @@ pub(super) fn calls_leasehold(command: &str) -> bool {
 }
 
 pub(super) fn is_builtin(word: &str) -> bool {
-    PRELIMINARIES.contains(&word) || word == "exec"
+    PRELIMINARIES.contains(&word) || BUILTINS.contains(&word)
+}
+
+/// The framework whose scheduler `command` runs.
+pub(super) fn dispatcher(command: &str) -> Option<&'static str> {
+    let runs = |[_, program, task]: &[&str; 3]| {
+        let mut rest = words(command).skip_while(|it| basename(it) != *program);
+        rest.any(|it| it.split('>').next() == Some(task))
+    };
+    DISPATCHERS.into_iter().find(runs).map(|it| it[0])
+}
+
+/// Whether the `%` that has ended `command` was probably meant to begin its input.
+pub(super) fn expects_input(command: &str) -> bool {
+    let last = command.rsplit(' ').next().unwrap_or_default();
+    let is_format_or_url = last.ends_with(['+', '=']) || last.contains("://");
+    !is_format_or_url && words(command).any(|it| INPUT_READERS.contains(&basename(it)))
+}
+
+/// Whether the status of `command` is that of a `grep` which filters its output.
+pub(super) fn ends_in_filter(command: &str) -> bool {
+    let command = without_quoted(command)
+        .replace(">&", ">")
+        .replace("&>", ">");
+    let command = command.replace("||", ";").replace("|&", "|");
+    let last = command
+        .trim_end_matches([' ', ';'])
+        .rsplit([';', '&'])
+        .next();
+    let Some((_, filter)) = last.and_then(|it| it.rsplit_once('|')) else {
+        return false;
+    };
+    let is_quiet = |it: &str| {
+        it == "--quiet" || it.starts_with('-') && !it.starts_with("--") && it.contains('q')
+    };
+    let program = words(filter).next().map(basename);
+    matches!(program, Some("grep" | "egrep" | "fgrep")) && !words(filter).any(is_quiet)
+}
+
+/// Whether `command` does its work only on a host with a certain name.
+pub(super) fn tests_hostname(command: &str) -> bool {
+    command.replace("||", ";").split([';', '&']).any(|part| {
+        let words = || part.split(|it: char| it.is_whitespace() || "\"'`$(){}|".contains(it));
+        let is_name = |it: &str| matches!(basename(it), "hostname" | "HOSTNAME");
+        let is_test = |it: &str| matches!(it, "[" | "[[" | "test" | "case");
+        let is_piped = |it: (&str, &str)| {
+            it.0.split_whitespace().any(is_name) && it.1.trim_start().starts_with("grep ")
+        };
+        (words().any(is_name) || part.contains("uname -n")) && words().any(is_test)
+            || part.split_once('|').is_some_and(is_piped)
+    })
+}
+
+/// The first argument that looks like a lock file, as for a wrapper that is not known.
+pub(super) fn apparent_lock_file(command: &str) -> Option<&str> {
+    let is_lock = |it: &&str| {
+        [".lock", ".lck"].iter().any(|end| it.ends_with(end))
+            || ["/run/lock/", "/var/lock/"]
+                .iter()
+                .any(|folder| it.starts_with(folder))
+    };
+    let mut values = words(command).filter_map(|it| it.rsplit('=').next());
+    values
+        .find(is_lock)
+        .filter(|_| lock_file(command).is_none())
 }
 
 pub(super) fn ends_in_background(command: &str) -> bool {
     let rest = command.trim_end().strip_suffix('&');
-    rest.is_some_and(|it| !it.ends_with('\\'))
+    rest.is_some_and(|it| !it.ends_with('\\')) && !words(command).any(|it| basename(it) == "setsid")
 }
 
-/// The lock files that several of `commands` use, each with the keys of these commands.
+/// The lock files that `find` sees in several of `commands`, each with the keys of these commands.
 pub(super) fn shared_lock_files<'a, K>(
     commands: impl Iterator<Item = (K, &'a str)>,
+    find: fn(&str) -> Option<&str>,
 ) -> BTreeMap<&'a str, Vec<K>> {
     let mut files = BTreeMap::<_, Vec<K>>::new();
     for (key, command) in commands {
-        if let Some(file) = lock_file(command) {
+        if let Some(file) = find(command) {
             files.entry(file).or_default().push(key);
         }
     }
     files.retain(|_, users| users.len() > 1);
     files
+}
+
+/// Leaves out what is in quotes or escaped, where an operator means nothing.
+fn without_quoted(command: &str) -> String {
+    let (mut kept, mut quote, mut chars) = (String::new(), None, command.chars());
+    while let Some(char) = chars.next() {
+        match (quote, char) {
+            (None | Some('"'), '\\') => drop(chars.next()),
+            (None, '"' | '\'') => quote = Some(char),
+            (None, _) => kept.push(char),
+            (Some(_), _) => quote = quote.filter(|&it| it != char),
+        }
+    }
+    kept
 }
 
 /// Their values may be secrets.
@@ -107,7 +201,8 @@ fn without_assignments(command: &str) -> String {
     Vec::from_iter(words.into_iter().filter(is_kept)).join(" ")
 }
 
-fn lock_file(command: &str) -> Option<&str> {
+/// The file that a known wrapper locks.
+pub(super) fn lock_file(command: &str) -> Option<&str> {
     let wrapper = lock_wrapper(command).filter(|it| !["run-one", "solo"].contains(it))?;
     let arguments = words(command)
         .skip_while(|it| basename(it) != wrapper)

@@ -69,6 +69,19 @@ pub(super) fn lines(text: &[u8]) -> Vec<Line<'_>> {
     lines
 }
 
+/// The jobs among `lines`, each with its line number.
+pub(super) fn entries<'a>(lines: &'a [Line<'a>]) -> impl Iterator<Item = (usize, &'a Entry<'a>)> {
+    lines.iter().filter_map(|line| match &line.kind {
+        Kind::Job(entry) => Some((line.number, entry)),
+        _ => None,
+    })
+}
+
+/// What the shell gets of `command`, for guesses about it.
+pub(super) fn shell_text(command: &[u8]) -> String {
+    String::from_utf8_lossy(&split_input(command).0).into()
+}
+
 /// The command for the shell, and its input: what follows the first unescaped `%`.
 pub(super) fn split_input(text: &[u8]) -> (Vec<u8>, Vec<u8>) {
     let (mut command, mut input, mut bytes) = (Vec::new(), Vec::new(), text.iter().copied());

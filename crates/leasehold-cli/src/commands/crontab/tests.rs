@@ -22,6 +22,7 @@ fn import(text: &[u8]) -> Option<Vec<u8>> {
         file: "-".into(),
         timezone: Some("UTC".into()),
         user: None,
+        namespace: None,
     };
     convert(text, &args).ok().map(|it| it.0)
 }

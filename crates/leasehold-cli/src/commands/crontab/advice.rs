@@ -1,0 +1,264 @@
+//! What `import` and `check` say about lines that are valid, but will not do what their author
+//! expects. No finding quotes a command, which may contain a password.
+
+use std::{
+    collections::BTreeSet,
+    env::split_paths,
+    ffi::OsStr,
+    os::unix::ffi::OsStrExt,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+};
+
+use nix::unistd::User;
+
+use super::{
+    file::{Crontab, Finding, Job},
+    shell, syntax,
+};
+use crate::{env, exit::Problem, output::escape};
+
+pub(super) const OVERLAP_STEPS: &str = "upgrade every host to 0.1.5 or later first, and keep the \
+    application's own locks, such as those of withoutOverlapping, in a store that the hosts share";
+
+const PERCENT_HINT: &str = "write \\% for a literal %";
+
+/// The `LEASEHOLD_*` variables that a crontab can set.
+const SETTINGS: [&str; 6] = [
+    env::URL,
+    env::PREFIX,
+    "LEASEHOLD_SCHEMA",
+    env::TOKEN_BASE,
+    env::USER,
+    env::ON_FAILURE,
+];
+
+/// A shell is asked only in these folders, so that a file cannot make `check` run its own program.
+const SHELL_FOLDERS: [&str; 4] = ["/bin", "/usr/bin", "/usr/local/bin", "/opt/homebrew/bin"];
+
+#[derive(Default)]
+pub(super) struct Advice {
+    /// What cannot work.
+    pub(super) errors: Vec<Finding>,
+    /// What has no effect.
+    pub(super) warnings: Vec<Finding>,
+    /// What may be intended.
+    pub(super) notes: Vec<Finding>,
+}
+
+impl Advice {
+    pub(super) fn about(crontab: &Crontab, source: &Path) -> Self {
+        let mut advice = Self::default();
+        advice.variables(crontab);
+        advice.lock_files(&crontab.jobs);
+        advice.programs(crontab, source);
+        for job in &crontab.jobs {
+            advice.syntax(crontab, job);
+            advice.meaning(job);
+        }
+        advice.notes.sort_by_key(|it| it.line);
+        advice
+    }
+
+    fn note(&mut self, job: &Job, message: impl Into<String>, hint: impl Into<String>) {
+        self.notes.push(Finding::new(job.line, message, hint));
+    }
+
+    fn variables(&mut self, crontab: &Crontab) {
+        for variable in crontab.variables.iter().filter(|it| it.name == "MAILTO") {
+            let hint = "set it in the crontab that calls leasehold crontab run --once, or use \
+                        LEASEHOLD_ON_FAILURE";
+            let note = Finding::new(variable.line, "MAILTO is not followed", hint);
+            self.notes
+                .extend((!variable.value.is_empty()).then_some(note));
+        }
+        let is_known = |name: &OsStr| SETTINGS.iter().any(|it| name == *it);
+        for setting in crontab.settings.iter().filter(|it| !is_known(&it.name)) {
+            let message = format!(
+                "{} is no setting of a crontab",
+                escape(&setting.name.to_string_lossy())
+            );
+            let hint = format!(
+                "the settings are {}; options such as --ttl follow a job's name",
+                SETTINGS.join(", ")
+            );
+            self.warnings
+                .push(Finding::new(setting.line, message, hint));
+        }
+    }
+
+    /// Lines that share a lock file would overlap on different hosts.
+    fn lock_files(&mut self, jobs: &[Job]) {
+        let commands = Vec::from_iter(jobs.iter().map(|it| String::from_utf8_lossy(&it.command)));
+        let lines = || jobs.iter().zip(commands.iter().map(|it| &**it));
+        let unshared = |find, verb: &str| {
+            let mut findings = Vec::new();
+            for (file, jobs) in shell::shared_lock_files(lines(), find) {
+                let (first, hint) = (
+                    jobs[0],
+                    format!("give both lines --also {}", shell::lock_name(file)),
+                );
+                let message = format!(
+                    "line {} {verb} the same lock file, which excludes only on one host",
+                    first.line
+                );
+                let is_apart =
+                    |job: &&&Job| !job.run.also.iter().any(|it| first.run.also.contains(it));
+                let apart = jobs[1..].iter().filter(is_apart);
+                findings.extend(apart.map(|it| Finding::new(it.line, &message, &hint)));
+            }
+            findings
+        };
+        self.errors.extend(unshared(shell::lock_file, "uses"));
+        self.notes
+            .extend(unshared(shell::apparent_lock_file, "seems to use"));
+        // Once for the file, because it is mostly harmless.
+        let mut alone = lines().filter(|it| it.0.run.also.is_empty());
+        if let Some((job, wrapper)) = alone.find_map(|it| Some((it.0, shell::lock_wrapper(it.1)?)))
+        {
+            let hint = match job.run.schedule.allow_overlap {
+                true => "remove either that or --allow-overlap",
+                false => {
+                    "a job never overlaps itself, so remove it unless something else uses its lock"
+                }
+            };
+            self.note(
+                job,
+                format!("{wrapper} excludes other processes only on its own host"),
+                hint,
+            );
+        }
+    }
+
+    /// A user whom this host does not know looks like a missing program, and some users have the
+    /// name of a program.
+    fn programs(&mut self, crontab: &Crontab, source: &Path) {
+        const HINT: &str = "if it is a user, import the original again with --user";
+        let had_users = crontab.settings.iter().any(|it| it.name == env::USER);
+        let is_system = source.parent().is_some_and(|it| it.ends_with("cron.d"))
+            || source == Path::new("/etc/crontab");
+        let mut seen = BTreeSet::new();
+        for job in &crontab.jobs {
+            let (first, rest) = syntax::split_word(&job.command);
+            let is_plain = |it: &u8| it.is_ascii_alphanumeric() || b"_-".contains(it);
+            let [name, second] = [first, syntax::split_word(rest).0].map(String::from_utf8_lossy);
+            if !first.iter().all(is_plain) || rest.is_empty() || shell::is_builtin(&name) {
+                continue;
+            }
+            let path = crontab
+                .value_of(job, "PATH")
+                .map(|it| split_paths(it).collect());
+            let path: Vec<_> = path.unwrap_or_else(env::search_path);
+            let has_command =
+                shell::is_builtin(&second) || second.contains('/') && !Path::new(&*second).is_dir();
+            let message = if !is_program(&name, &path) {
+                format!("{name} is not in this host's PATH")
+            } else if !had_users && (is_system || has_command && is_user(&name)) {
+                format!("{name} is run as a program, but may be a user")
+            } else {
+                continue;
+            };
+            if seen.insert(name) {
+                self.note(job, message, HINT);
+            }
+        }
+    }
+
+    fn syntax(&mut self, crontab: &Crontab, job: &Job) {
+        let shell = Path::new(crontab.shell_of(job));
+        // Its start-up file can change what bash accepts.
+        let is_configured = ["BASH_ENV", "BASHOPTS"]
+            .iter()
+            .any(|it| crontab.value_of(job, it).is_some());
+        let hint = match job.is_cut {
+            true => format!("an unescaped % ends the command, so {PERCENT_HINT}"),
+            false => "check its quotes and brackets, and set SHELL if it needs bash".into(),
+        };
+        if !is_configured && rejects(shell, &job.command) {
+            // The hosts' sh may be bash.
+            let is_certain =
+                !shell.ends_with("sh") || rejects(Path::new("/bin/bash"), &job.command);
+            let findings = if is_certain {
+                &mut self.errors
+            } else {
+                &mut self.notes
+            };
+            let message = format!("{} finds a syntax error in the command", shell.display());
+            findings.push(Finding::new(job.line, message, hint));
+        } else if job.is_cut && !shell::expects_input(&String::from_utf8_lossy(&job.command)) {
+            let message = "an unescaped % ends the command, and the rest is its input";
+            self.note(job, message, PERCENT_HINT);
+        }
+    }
+
+    fn meaning(&mut self, job: &Job) {
+        let command = &String::from_utf8_lossy(&job.command);
+        let (line, overlaps) = (job.line, job.run.schedule.allow_overlap);
+        let schedule = job.cron.advice().map(Problem::usage);
+        self.notes
+            .extend(schedule.map(|problem| Finding { line, problem }));
+        if shell::calls_leasehold(command) {
+            let hint = "if that schedules the job, move its name and options into the comment, and \
+                        keep only the command";
+            self.note(job, "the command calls leasehold", hint);
+        }
+        if !overlaps && shell::ends_in_background(command) {
+            let hint = "remove the &, start a daemon with setsid, or add --allow-overlap";
+            self.note(
+                job,
+                "the job lasts until its background process has ended",
+                hint,
+            );
+        }
+        if let Some(framework) = shell::dispatcher(command)
+            && !overlaps
+            && shell::lock_wrapper(command).is_none()
+        {
+            let message =
+                format!("one long task of {framework} makes it lose the tasks of the next minutes");
+            self.note(
+                job,
+                message,
+                format!("add --allow-overlap; {OVERLAP_STEPS}"),
+            );
+        }
+        if shell::ends_in_filter(command) {
+            let message = "the command ends in grep, so the job fails whenever that prints nothing";
+            self.note(job, message, "remove the filter, or append || true");
+        }
+        if shell::tests_hostname(command) {
+            let message =
+                "the command tests the host's name, so it does nothing when another host runs it";
+            self.note(
+                job,
+                message,
+                "remove the test, or move the line to that host's own crontab",
+            );
+        }
+    }
+}
+
+pub(super) fn is_user(name: &str) -> bool {
+    User::from_name(name).is_ok_and(|it| it.is_some())
+}
+
+pub(super) fn is_program(name: &str, path: &[PathBuf]) -> bool {
+    path.iter().any(|it| it.join(name).is_file())
+}
+
+/// Whether `shell` is the system's sh, dash or bash, and finds a syntax error. It runs nothing.
+fn rejects(shell: &Path, command: &[u8]) -> bool {
+    let is_known = ["sh", "dash", "bash"].iter().any(|name| {
+        SHELL_FOLDERS
+            .iter()
+            .any(|it| shell == Path::new(it).join(name))
+    });
+    let ask = || {
+        let mut parser = Command::new(shell);
+        parser
+            .args(["-n", "-c", "--"])
+            .arg(OsStr::from_bytes(command));
+        parser.env_clear().stdin(Stdio::null()).output()
+    };
+    is_known && ask().is_ok_and(|it| it.status.code().is_some_and(|it| it != 0))
+}

@@ -1,0 +1,201 @@
+//! What `import` and `check` say about valid lines.
+
+use std::{fs, os::unix::fs::PermissionsExt};
+
+use super::{FILE, ask, import, write};
+use crate::kit::{Said, Store, finish};
+
+/// Each is a crontab, the status of `check`, and a part of the only finding.
+const DOUBTFUL: [(&str, i32, &str); 20] = [
+    (
+        "@daily /bin/tar czf secret-$(date +%F).tgz .",
+        1,
+        "unescaped % ends",
+    ),
+    ("@daily echo 'secret", 1, "syntax error"),
+    ("SHELL=/bin/bash\n@daily if secret; then", 1, "syntax error"),
+    (
+        "@daily echo http://app/?secret%20x > /dev/null",
+        0,
+        "the rest is its input",
+    ),
+    (
+        "@daily /bin/secret | cat > log; date +%F",
+        0,
+        "the rest is its input",
+    ),
+    ("@daily /bin/df secret 90%", 0, "the rest is its input"),
+    (
+        "@daily /bin/a 2>&1 | grep -v \"secret|b;\" >> log 2>&1",
+        0,
+        "ends in grep",
+    ),
+    (
+        "@daily if [ \"$(hostname)\" = secret ]; then /bin/a; fi",
+        0,
+        "host's name",
+    ),
+    (
+        "@daily test `uname -n` = secret && /bin/a",
+        0,
+        "host's name",
+    ),
+    (
+        "@daily /bin/hostname | grep -q secret && /bin/a",
+        0,
+        "host's name",
+    ),
+    (
+        "@daily /bin/with -n /srv/a.lock secret\n@hourly /bin/with --lock=/srv/a.lock b",
+        0,
+        "--also a-lock",
+    ),
+    (
+        "@daily /bin/flock /a secret\n@hourly /bin/flock /b b",
+        0,
+        "only on its own host",
+    ),
+    ("@daily /bin/a secret &", 0, "background process"),
+    (
+        "@daily /bin/leasehold run a -- secret",
+        0,
+        "calls leasehold",
+    ),
+    (
+        "@daily deploy-user /bin/secret",
+        0,
+        "not in this host's PATH",
+    ),
+    ("PATH=bin\n@daily daemon /bin/secret", 0, "may be a user"),
+    (
+        "# leasehold: a\n* * * * * /bin/php /secret/artisan schedule:run",
+        0,
+        "add --allow-overlap",
+    ),
+    ("LEASEHOLD_TTL=secret", 0, "LEASEHOLD_TTL is no setting"),
+    ("MAILTO=secret", 0, "LEASEHOLD_ON_FAILURE"),
+    (
+        "# leasehold: a\n@daily /bin/flock /a secret\n# leasehold: b --also b-lock\n@daily /bin/flock /a b",
+        1,
+        "--also a-lock",
+    ),
+];
+
+const HEALTHY: &str = r#"LEASEHOLD_ON_FAILURE=true
+LEASEHOLD_PREFIX=a/
+MAILTO=""
+@daily cd /srv && ./dump | gzip > "app-$(hostname)-$(date +\%F).gz"
+@daily /usr/bin/mail -s reminder ops%Check the backups.%
+@daily /bin/a | grep -v noise || true
+@daily /bin/a | grep -q healthy
+@daily /bin/a | grep error | /usr/bin/mail ops
+@daily /bin/a --match 'b | grep c'
+@daily test -x /bin/a && /bin/a --host $(hostname)
+@daily while read -r it; do /bin/a "$it"; done < list
+@daily /usr/bin/setsid /bin/agent &
+@daily /bin/a /srv/only.lock
+# leasehold: first --also index
+@daily /bin/flock /index /bin/a
+# leasehold: second --also index
+@daily /bin/flock /index /bin/b
+# leasehold: dispatcher --allow-overlap
+* * * * * /bin/php artisan schedule:run &
+PATH=bin
+@daily daemon --name a /bin/a
+SHELL=/bin/bash
+@daily /bin/diff <(/bin/a) <(/bin/b)
+"#;
+
+/// What `import` and then `check` say. The folder `bin` has a program with the name of a user.
+fn review(text: &str) -> [Said; 2] {
+    let store = &Store::new();
+    fs::create_dir(store.path().join("bin")).unwrap();
+    fs::write(store.path().join("bin/daemon"), "").unwrap();
+    fs::write(store.path().join(FILE), text).unwrap();
+    let mut import = super::command(store, "crontab import --timezone UTC");
+    let imported = finish(import.env("PATH", "bin"));
+    write(store, &imported.stdout);
+    [imported, ask(store, "crontab check")]
+}
+
+fn findings(said: &Said) -> Vec<&str> {
+    let is_finding = |it: &&str| it.contains(" output:") || it.contains(" app.cron:");
+    said.stderr.lines().filter(is_finding).collect()
+}
+
+#[test]
+fn import_and_check_both_report_each_doubtful_line_without_quoting_it() {
+    for (text, status, expected) in DOUBTFUL {
+        let [imported, checked] = review(text);
+        assert_eq!(
+            (imported.code(), checked.code()),
+            (0, status),
+            "{text}: {checked:?}"
+        );
+        for said in [imported, checked] {
+            let is_reported = findings(&said).iter().any(|it| it.contains(expected));
+            assert!(
+                is_reported && !said.stderr.contains("secret"),
+                "{text}: {said:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_healthy_file_gets_no_advice() {
+    let [imported, checked] = review(HEALTHY);
+    assert_eq!((imported.code(), findings(&imported)), (0, vec![]));
+    assert_eq!((checked.code(), &*checked.stderr), (0, ""));
+}
+
+#[test]
+fn check_runs_no_command_and_no_other_shell_and_fails_only_if_no_sh_could_parse_a_line() {
+    let store = &Store::new();
+    let shell = store.path().join("bash");
+    fs::write(&shell, "#!/bin/sh\ntouch ran").unwrap();
+    fs::set_permissions(&shell, fs::Permissions::from_mode(0o755)).unwrap();
+    let text = format!(
+        "@daily touch ran $(touch ran)\n@daily cat <(true)\nSHELL={}\n@daily echo '",
+        shell.display()
+    );
+    write(store, &import(store, &text, "").stdout);
+    let said = ask(store, "crontab check");
+    assert!(
+        said.code() == 0 && !store.path().join("ran").exists(),
+        "{said:?}"
+    );
+}
+
+#[test]
+fn import_allows_overlap_for_laravel_and_magento_unless_they_are_under_flock() {
+    for (command, framework) in [
+        (
+            "cd /srv && php artisan schedule:run >> /dev/null 2>&1",
+            Some("Laravel"),
+        ),
+        (
+            "php /srv/artisan --env=live schedule:run>/dev/null",
+            Some("Laravel"),
+        ),
+        (
+            "php /srv/bin/magento cron:run --group=index",
+            Some("Magento"),
+        ),
+        ("flock -n /tmp/a php artisan schedule:run", None),
+        ("php artisan queue:work", None),
+    ] {
+        let said = import(&Store::new(), &format!("* * * * * {command}\n"), "");
+        assert_eq!(
+            said.stdout.contains(" --allow-overlap\n"),
+            framework.is_some(),
+            "{said:?}"
+        );
+        for note in framework
+            .into_iter()
+            .flat_map(|it| [it, "upgrade every host", "own locks"])
+        {
+            assert!(said.stderr.contains(note), "{said:?}");
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Several crontabs in one store.
+
+use std::collections::BTreeSet;
+
+use super::{ask, due_now, import, write};
+use crate::kit::Store;
+
+fn annotations(lines: &[&str]) -> Vec<String> {
+    let said = import(&Store::new(), &lines.join("\n"), " --namespace shop");
+    let names = said
+        .stdout
+        .lines()
+        .filter_map(|it| it.strip_prefix("# leasehold: "));
+    names.map(Into::into).collect()
+}
+
+#[test]
+fn names_in_a_namespace_depend_neither_on_the_order_of_the_lines_nor_show_an_argument() {
+    let mut lines = vec![
+        "@daily backup",
+        "@daily rails runner A secret",
+        "@daily rails runner B secret",
+        "@hourly rails runner A secret",
+        "@daily flock /run/a/index.lock update",
+        "@daily flock /run/a/index.lock compact",
+        "@daily flock /run/b/index.lock verify",
+        "@daily flock /run/b/index.lock repair",
+    ];
+    let names = annotations(&lines);
+    // A later release must propose the same.
+    let expected = [
+        "shop.backup",
+        "shop.rails-runner-3032a6",
+        "shop.rails-runner-79c6c1",
+        "shop.rails-runner-dbf560",
+        "shop.update --also shop.index-lock-c156f5",
+        "shop.compact --also shop.index-lock-c156f5",
+        "shop.verify --also shop.index-lock-5607da",
+        "shop.repair --also shop.index-lock-5607da",
+    ];
+    assert_eq!(names, expected);
+    lines.reverse();
+    lines.insert(0, "@weekly rails runner C");
+    let mut after = annotations(&lines).split_off(1);
+    after.reverse();
+    assert_eq!(after, names);
+
+    let equal = annotations(&[
+        "# leasehold: shop.a",
+        "@daily b",
+        "@daily a",
+        "@daily c",
+        "@daily c",
+    ]);
+    assert_eq!(BTreeSet::from_iter(&equal).len(), 4, "{equal:?}");
+    for namespace in ["", "a'b", ".a", "leasehold-job"] {
+        let said = import(
+            &Store::new(),
+            "@daily a",
+            &format!(" --namespace={namespace}"),
+        );
+        assert_eq!((said.code(), &*said.stdout), (2, ""), "{namespace}");
+    }
+}
+
+#[test]
+fn two_files_with_one_name_warn_once_and_fail_no_check_and_namespaces_keep_them_apart() {
+    let (store, due) = (&Store::new(), due_now());
+    let run = |app: &str, options: &str| {
+        let line = format!("{due} echo {app} && sh -c : artisan");
+        write(store, &import(store, &line, options).stdout);
+        let said = ask(store, "crontab run --once");
+        assert_eq!(
+            (said.code(), ask(store, "jobs --check --crontab").code()),
+            (0, 0)
+        );
+        (said.stdout, said.stderr.contains("another command"))
+    };
+    assert_eq!(run("shop", ""), ("shop\n".into(), false));
+    assert_eq!(run("shop", ""), (String::new(), false));
+    assert_eq!(run("blog", ""), (String::new(), true));
+    assert_eq!(run("blog", ""), (String::new(), false));
+    for app in ["shop", "blog"] {
+        assert_eq!(
+            run(app, &format!(" --namespace {app}")),
+            (format!("{app}\n"), false)
+        );
+    }
+}
