@@ -75,7 +75,7 @@ async fn the_failure_of_an_overtaken_run_alerts_for_fifteen_minutes_after_its_en
             let record = fleet.record().await;
             assert_eq!(record.last_run.fencing_token, guard.fencing_token());
             let status = record.last_finished.as_ref().unwrap().status;
-            alerts.extend(record.has_failed().then_some((minute, status.unwrap())));
+            alerts.extend(record.has_failed().then(|| (minute, status.unwrap())));
             assert!(fleet.entry_count().await <= 4, "{minute}");
         }
         let expected = (3..=25).map(|it| (it, if it < 10 { 1 } else { 2 }));

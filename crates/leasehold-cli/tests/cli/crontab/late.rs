@@ -2,7 +2,7 @@
 
 use leasehold_testkit::servers::{RedisServer, refusing_address};
 
-use super::{ask, command, due_now, job, minutes_ago, write};
+use super::{ask, command, due_now, job, minutes_ago, seconds, write};
 use crate::kit::{Running, Store, finish, wait_until};
 
 fn run_by_hand(store: &Store, name: &str, schedule: &str) {
@@ -87,9 +87,14 @@ fn a_late_call_reports_no_outage_that_begins_after_the_question() {
 
 #[test]
 fn a_line_skips_a_live_holder_at_once_and_never_starts_that_occurrence_late() {
-    let server = &RedisServer::start();
-    let (store, late, due) = (&Store::at(&server.url()), minutes_ago(2), due_now());
-    add_history(server, store, "late", &late);
+    let (store, due, late) = (&Store::new(), due_now(), minutes_ago(2));
+    // The entry of yesterday's run, for as long as this process holds it.
+    let start = (seconds() / 60 - 24 * 60 - 3) * 60_000;
+    let entry =
+        format!("job1,succeeded,token=1,start={start},elapsed=0,period=86400000,cron={late} UTC");
+    let history = "run leasehold-job.late --shared --label".split(' ');
+    let _history = store.start(history.chain([&*entry, "-c", &store.script()]));
+    store.wait_begun();
     let lease = store.ask("acquire disk --ttl 1h".split(' ')).stdout;
     let line = |name, schedule| {
         job(

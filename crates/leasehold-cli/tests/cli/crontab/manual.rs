@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::{FILE, ask};
+use super::{FILE, ask, job, write};
 use crate::kit::{Store, finish};
 
 const PAGE: &str = include_str!("../../../../../docs/crontab.md");
@@ -14,11 +14,14 @@ fn the_sample_crontab_is_valid_and_each_documented_call_is_accepted() {
     let sample = sample
         .unwrap()
         .replace("redis://locks.internal", &store.url());
+    // `check` looks for the programs.
+    let sample = sample.replace("\nPATH=", "\nPATH=.:");
+    fs::write(store.path().join("pg_dump"), "").unwrap();
     fs::write(store.path().join(FILE), &sample).unwrap();
     let said = ask(store, "crontab check");
     assert_eq!(
         (said.code(), said.stdout.lines().count(), &*said.stderr),
-        (0, 4, "")
+        (0, 5, "")
     );
     assert_eq!(ask(store, "crontab import").stdout, sample);
     assert_eq!(ask(store, "jobs --check --crontab").code(), 0);
@@ -31,7 +34,7 @@ fn the_sample_crontab_is_valid_and_each_documented_call_is_accepted() {
         .map(|it| it.replace([',', ']'], ""));
     let calls = lines.filter_map(|it| Some(it.split_once("leasehold crontab run ")?.1.to_owned()));
     let calls = Vec::from_iter(calls);
-    assert_eq!(calls.len(), 4, "{calls:?}");
+    assert_eq!(calls.len(), 5, "{calls:?}");
     for call in calls {
         let options = call.split(' ').take_while(|it| !it.ends_with(".cron"));
         let said = finish(
@@ -41,5 +44,43 @@ fn the_sample_crontab_is_valid_and_each_documented_call_is_accepted() {
                 .arg("missing.cron"),
         );
         assert!(said.stderr.contains("cannot read missing.cron"), "{said:?}");
+    }
+}
+
+#[test]
+fn the_json_reference_has_every_field_of_a_job_and_of_check() {
+    let store = &Store::new();
+    write(store, &(job("a", "@daily", "true &") + "@daily unnamed"));
+    ask(store, "crontab run --now a");
+    let (check, jobs) = (
+        ask(store, "crontab check --json").json(),
+        ask(store, "jobs --json --crontab").json(),
+    );
+    let reference = include_str!("../../../../../docs/cli.md");
+    for (row, objects) in [
+        (
+            "`crontab check`",
+            vec![
+                &check,
+                &check["jobs"][0],
+                &check["errors"][0],
+                &check["advice"][0],
+            ],
+        ),
+        ("`jobs`", vec![&jobs]),
+        ("a job", vec![&jobs["jobs"][0]]),
+        ("a run", vec![&jobs["jobs"][0]["last_run"]]),
+    ] {
+        let row = reference
+            .lines()
+            .find(|it| it.starts_with(&format!("| {row} |")))
+            .unwrap();
+        let fields = objects.iter().flat_map(|it| it.as_object().unwrap().keys());
+        for field in fields.filter(|it| *it != "version") {
+            assert!(
+                row.split([' ', '`']).any(|it| it == field),
+                "{field}: {row}"
+            );
+        }
     }
 }

@@ -17,7 +17,7 @@ fn annotations(lines: &[&str]) -> Vec<String> {
 #[test]
 fn names_in_a_namespace_depend_neither_on_the_order_of_the_lines_nor_show_an_argument() {
     let mut lines = vec![
-        "@daily backup",
+        "@daily /srv/backup",
         "@daily rails runner A secret",
         "@daily rails runner B secret",
         "@hourly rails runner A secret",

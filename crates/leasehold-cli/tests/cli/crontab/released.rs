@@ -1,12 +1,13 @@
 //! What 0.1.4 has promised about crontabs. A file of that release keeps its meaning, and `import`
 //! keeps its names: a crontab that is generated at each deploy would otherwise run twice.
 
-use std::fs;
+use std::{fs, process::Command};
 
+use leasehold_testkit::servers::require;
 use serde_json::{Value, json};
 
-use super::{FILE, ask, due_now, import, write};
-use crate::kit::Store;
+use super::{FILE, ask, due_now, import, job, write};
+use crate::kit::{Said, Store, finish};
 
 const IMPORTED: &str = include_str!("released/d2362da7.cron");
 
@@ -77,4 +78,62 @@ fn a_released_file_runs_with_each_of_its_options_and_settings() {
     let jobs = said.json()["jobs"].as_array().unwrap().clone();
     assert_eq!((said.code(), jobs.len()), (0, options.len() - 1));
     assert!(jobs.iter().all(|it| it["summary"] == "succeeded"));
+}
+
+/// `leasehold ARGUMENTS app.cron` on a host that has 0.1.4.
+fn ask_released(store: &Store, arguments: &str) -> Said {
+    let mut command = Command::new(require("leasehold-d2362da7"));
+    let command = command
+        .current_dir(store.path())
+        .env_remove("LEASEHOLD_URL");
+    finish(command.args(arguments.split(' ')).arg(FILE))
+}
+
+#[test]
+#[ignore = "deep: needs a build of the released CLI"]
+fn released_and_current_hosts_share_a_file_in_both_orders() {
+    let (store, due) = (&Store::new(), &due_now());
+    let hosts = [ask, ask_released];
+    for (first, name) in ["a", "b"].into_iter().enumerate() {
+        write(store, &job(&format!("{name} --also disk"), due, "echo ran"));
+        for (host, output) in [(first, "ran\n"), (1 - first, "")] {
+            let said = hosts[host](store, "crontab run --once");
+            assert_eq!((said.code(), &*said.stdout, &*said.stderr), (0, output, ""));
+            assert_eq!(hosts[host](store, "jobs --check --crontab").code(), 0);
+        }
+    }
+    // The entry that limits the warning about another command is no marker.
+    write(store, &job("a", due, "echo other"));
+    assert!(
+        ask(store, "crontab run --once")
+            .stderr
+            .contains("another command")
+    );
+    let said = ask_released(store, "crontab run --once");
+    assert_eq!((said.code(), &*said.stdout, &*said.stderr), (0, "", ""));
+}
+
+#[test]
+#[ignore = "deep: needs a build of the released CLI"]
+fn a_released_host_takes_a_start_for_a_success_sees_its_failure_and_does_not_repeat_it() {
+    let (store, due) = (&Store::new(), &due_now());
+    let released = |command| {
+        write(store, &job("a", due, command));
+        assert_eq!(ask_released(store, "crontab run --once").stdout, "");
+        let said = ask_released(store, "jobs --check --json --crontab");
+        json!([said.code(), said.json()["jobs"][0]["summary"]])
+    };
+    for (mode, command, expected) in [
+        ("--once", "echo ran", json!([0, "succeeded"])),
+        (
+            "--now a",
+            "echo ran; exit 3",
+            json!([1, "failed (status 3)"]),
+        ),
+        ("--now a", "echo ran", json!([0, "succeeded"])),
+    ] {
+        write(store, &job("a --allow-overlap", due, command));
+        assert_eq!(ask(store, &format!("crontab run {mode}")).stdout, "ran\n");
+        assert_eq!(released(command), expected);
+    }
 }
