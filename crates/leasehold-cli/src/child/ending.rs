@@ -41,7 +41,7 @@ impl Supervisor<'_> {
                 self.end(match self.own_exit {
                     Some(exit) => format!(
                         "--max-hold expired: terminating what the command left running when it \
-                         exited with {} ({})",
+                         exited with {}{}",
                         exit.get(),
                         self.hint_for_descendants()
                     ),
@@ -152,18 +152,19 @@ impl Supervisor<'_> {
         self.talk.say(
             Level::Note,
             format!(
-                "the command ended and left {names} running: holding the lock until that ends \
-                 ({})",
+                "the command ended and left {names} running: holding the lock until that ends{}",
                 self.hint_for_descendants()
             ),
         );
     }
 
     const fn hint_for_descendants(&self) -> &'static str {
-        if self.options.daemons_stay {
-            "start a daemon with setsid; a cron job can also use --allow-overlap"
+        if !self.options.daemons_stay {
+            " (--leave-daemons does not wait for daemons)"
+        } else if self.ending.is_none() && !self.told_to_end {
+            " (start a daemon with setsid; a cron job can also use --allow-overlap)"
         } else {
-            "--leave-daemons does not wait for daemons"
+            ""
         }
     }
 

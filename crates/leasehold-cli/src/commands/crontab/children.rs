@@ -132,7 +132,7 @@ impl<'a> Children<'a> {
             Mode::Foreground => (Format::Text, Some(Style::Job)),
             _ => (
                 self.global.log_format,
-                settings.on_failure().map(|_| Style::Raw),
+                settings.on_failure.as_ref().map(|_| Style::Raw),
             ),
         };
         let mut command = settings.child("call", self.global, format)?;
@@ -285,12 +285,12 @@ impl<'a> Children<'a> {
         exit: Exit,
         loaded: &Arc<Loaded>,
     ) -> io::Result<Option<PipeWriter>> {
-        let Some(script) = loaded.settings.on_failure() else {
+        let Some(script) = &loaded.settings.on_failure else {
             return Ok(None);
         };
         let mut command = loaded.settings.program()?;
         exec::pass_variables(&mut command, &loaded.crontab, job);
-        let input = hook::prepare(&mut command, &script, call, exit)?;
+        let input = hook::prepare(&mut command, script, call, exit)?;
         let style = (self.mode == Mode::Foreground).then_some(Style::Lines);
         let (pid, relay) = self.spawn(command, &call.name, style)?;
         self.add(pid, Child::Hook(Hook::new(&call.name, relay)), loaded);

@@ -7,7 +7,8 @@ use std::{
     io::{self, Read},
     os::unix::ffi::OsStrExt,
     path::Path,
-    time::SystemTime,
+    sync::OnceLock,
+    time::{Duration, SystemTime},
 };
 
 use clap::{Args, FromArgMatches};
@@ -60,6 +61,8 @@ pub(super) struct Job {
     pub(super) input: Vec<u8>,
     /// An unescaped `%` has ended the command.
     pub(super) is_cut: bool,
+    /// Caches the longest TTL that its schedule tolerates.
+    pub(super) tolerated_ttl: OnceLock<Option<Duration>>,
 }
 
 /// An error or advice about one line.
@@ -305,6 +308,7 @@ impl Options {
             command,
             input,
             is_cut,
+            tolerated_ttl: OnceLock::new(),
         })
     }
 }

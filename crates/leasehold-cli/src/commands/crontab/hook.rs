@@ -1,6 +1,7 @@
 //! `LEASEHOLD_ON_FAILURE`: a command that is told of each failed run, and each call that gives up.
 
 use std::{
+    ffi::OsStr,
     io::{self, PipeWriter},
     os::unix::process::CommandExt,
     process::Command,
@@ -33,13 +34,14 @@ pub(super) struct Hook {
 /// Completes `command` to `script`, and returns the pipe for its input.
 pub(super) fn prepare(
     command: &mut Command,
-    script: &str,
+    script: &OsStr,
     call: &Call,
     exit: Exit,
 ) -> io::Result<PipeWriter> {
     let (reader, writer) = io::pipe()?;
     command
-        .args([EXEC, "", "/bin/sh", "-c", script])
+        .args([EXEC, "", "/bin/sh", "-c"])
+        .arg(script)
         .env(env::NAME, &call.name)
         .env(env::STATUS, exit.get().to_string())
         .env(env::OCCURRENCE, Wall::from(call.occurrence.at).to_seconds())

@@ -1,7 +1,11 @@
 //! Which store a crontab uses. Options, the environment and the file must agree on it.
 
 use std::{
-    collections::BTreeMap, ffi::OsString, io, os::unix::process::CommandExt, process::Command,
+    collections::BTreeMap,
+    ffi::{OsStr, OsString},
+    io,
+    os::unix::process::CommandExt,
+    process::Command,
     time::Duration,
 };
 
@@ -18,8 +22,13 @@ use crate::{
     store,
 };
 
-/// The `LEASEHOLD_*` variables of the runner's child processes.
-pub(super) struct Settings(BTreeMap<OsString, OsString>);
+/// The `LEASEHOLD_*` variables of a crontab.
+pub(super) struct Settings {
+    /// Those that the runner's child processes get.
+    variables: BTreeMap<OsString, OsString>,
+    /// The command to run for each failure. No child gets it, because it may contain a secret.
+    pub(super) on_failure: Option<OsString>,
+}
 
 impl Settings {
     pub(super) fn of(crontab: &Crontab, global: &Global) -> Result<Self, Problem> {
@@ -49,12 +58,14 @@ impl Settings {
             }
             settings.insert(name, (value, source));
         }
-        let settings = Self(
-            settings
-                .into_iter()
-                .map(|(name, it)| (name, it.0))
-                .collect(),
-        );
+        let mut variables =
+            BTreeMap::from_iter(settings.into_iter().map(|(name, it)| (name, it.0)));
+        let on_failure = variables.remove(OsStr::new(env::ON_FAILURE));
+        let on_failure = on_failure.or_else(|| env::get(env::ON_FAILURE));
+        let settings = Self {
+            variables,
+            on_failure: on_failure.filter(|it| !it.is_empty()),
+        };
         if let Some(url) = settings.get(env::URL) {
             store::check_url(&url)?;
             Client::builder().connect_lazy(&url)?;
@@ -91,10 +102,8 @@ impl Settings {
         Err(Problem::usage(message).hint(format!("run it as that user, or change {}", env::USER)))
     }
 
-    /// Whether they can differ only in the command for failures.
     pub(super) fn has_store_of(&self, other: &Self) -> bool {
-        let [own, other] = [self, other].map(|it| it.0.iter().filter(|it| it.0 != env::ON_FAILURE));
-        own.eq(other)
+        self.variables == other.variables
     }
 
     /// The TTL that the store gives a lock by default.
@@ -105,20 +114,15 @@ impl Settings {
         }
     }
 
-    /// The command to run for each failure.
-    pub(super) fn on_failure(&self) -> Option<String> {
-        self.get(env::ON_FAILURE).filter(|it| !it.is_empty())
-    }
-
     /// Whether this process has them in its own environment.
     pub(super) fn are_inherited(&self) -> bool {
-        self.0.keys().all(|it| env::get(it).is_some())
+        self.variables.keys().all(|it| env::get(it).is_some())
     }
 
     /// This program, with the settings.
     pub(super) fn program(&self) -> io::Result<Command> {
         let mut command = Command::new(os::program()?);
-        command.arg0("leasehold").envs(&self.0);
+        command.arg0("leasehold").envs(&self.variables);
         Ok(command)
     }
 
@@ -157,7 +161,7 @@ impl Settings {
     }
 
     fn get(&self, name: &str) -> Option<String> {
-        let value = self.0.get(&OsString::from(name)).cloned();
+        let value = self.variables.get(&OsString::from(name)).cloned();
         Some(value.or_else(|| env::get(name))?.to_string_lossy().into())
     }
 }

@@ -28,8 +28,8 @@ pub(super) fn of(job: &Job, crontab: &Crontab, least: Duration, now: SystemTime)
     let shares_lock = |other: &&Job| other.run.also.iter().any(|it| job.run.also.contains(it));
     let partners = crontab.jobs.iter().filter(shares_lock);
     let limits = partners.chain([job]).flat_map(|it| {
-        let explicit = it.run.holding.ttl;
-        [explicit, tolerated_by(&it.cron, now)]
+        let tolerated = it.tolerated_ttl.get_or_init(|| tolerated_by(&it.cron, now));
+        [it.run.holding.ttl, *tolerated]
     });
     limits.flatten().min().unwrap_or(least).max(least)
 }
