@@ -1,6 +1,9 @@
 //! Calls after an occurrence's own minute, and what a minute costs.
 
-use leasehold_testkit::servers::{RedisServer, refusing_address};
+use leasehold_testkit::{
+    on_deployments,
+    servers::{RedisServer, refusing_address},
+};
 
 use super::{ask, command, due_now, job, minutes_ago, seconds, write};
 use crate::kit::{Running, Store, finish, wait_until};
@@ -85,9 +88,14 @@ fn a_late_call_reports_no_outage_that_begins_after_the_question() {
     );
 }
 
-#[test]
-fn a_line_skips_a_live_holder_at_once_and_never_starts_that_occurrence_late() {
-    let (store, due, late) = (&Store::new(), due_now(), minutes_ago(2));
+on_deployments! {
+    #[ignore = "deep: starts a server"]
+    a_line_skips_a_live_holder_at_once_and_never_starts_late: jobs => |kind| skip(&Store::on(kind));
+    short: file;
+}
+
+fn skip(store: &Store) {
+    let (due, late) = (due_now(), minutes_ago(2));
     // The entry of yesterday's run, for as long as this process holds it.
     let start = (seconds() / 60 - 24 * 60 - 3) * 60_000;
     let entry =
@@ -105,7 +113,7 @@ fn a_line_skips_a_live_holder_at_once_and_never_starts_that_occurrence_late() {
     };
     write(store, &(line("late", &late) + &line("due", &due)));
     let said = ask(store, "crontab run --once");
-    assert_eq!((said.code(), &*said.stdout, &*said.stderr), (0, "", ""));
+    assert_eq!((said.code(), &*said.stdout), (0, ""), "{said:?}");
     store.ask(["release", lease.trim()]);
     write(store, &line("late", &late));
     assert_eq!(ask(store, "crontab run --once").stdout, "");

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use leasehold_testkit::on_deployments;
+
 use super::{ask, due_now, import, write};
 use crate::kit::Store;
 
@@ -63,11 +65,17 @@ fn names_in_a_namespace_depend_neither_on_the_order_of_the_lines_nor_show_an_arg
     }
 }
 
-#[test]
-fn two_files_with_one_name_warn_once_and_fail_no_check_and_namespaces_keep_them_apart() {
-    let (store, due) = (&Store::new(), due_now());
+on_deployments! {
+    #[ignore = "deep: starts a server"]
+    two_files_with_one_name_warn_once_unless_namespaces_keep_them_apart: jobs => |kind| two_files(&Store::on(kind));
+    short: file;
+}
+
+/// The two commands differ, and get the same name.
+fn two_files(store: &Store) {
+    let due = due_now();
     let run = |app: &str, options: &str| {
-        let line = format!("{due} echo {app} && sh -c : artisan");
+        let line = format!("{due} echo {app} && true");
         write(store, &import(store, &line, options).stdout);
         let said = ask(store, "crontab run --once");
         assert_eq!(

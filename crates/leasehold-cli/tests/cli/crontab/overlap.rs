@@ -1,6 +1,6 @@
 //! `--allow-overlap`, for `run --cron` and for a line.
 
-use leasehold_testkit::{platform::require_linux, servers::RedisServer};
+use leasehold_testkit::{on_deployments, platform::require_linux, servers::RedisServer};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
@@ -19,7 +19,7 @@ fn check(store: &Store) -> Value {
 }
 
 /// Each new schedule has a later occurrence, which stands for the passing of time.
-pub(super) fn runs_overlap_and_a_late_failure_fails_the_check(store: &Store) {
+fn overlap(store: &Store) {
     let [first, second] = [30, 20].map(minutes_ago);
     let slow = start(store, &first, "", &format!("{}; exit 3", store.script()));
     store.wait_begun();
@@ -36,10 +36,10 @@ pub(super) fn runs_overlap_and_a_late_failure_fails_the_check(store: &Store) {
     );
 }
 
-#[test]
-fn runs_overlap_in_a_file_and_on_redis() {
-    runs_overlap_and_a_late_failure_fails_the_check(&Store::new());
-    runs_overlap_and_a_late_failure_fails_the_check(&Store::at(&RedisServer::start().url()));
+on_deployments! {
+    #[ignore = "deep: starts a server"]
+    runs_overlap_and_a_late_failure_fails_the_check: jobs => |kind| overlap(&Store::on(kind));
+    short: file redis;
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::{fs, os::unix::ffi::OsStrExt, process::Command, thread, time::Duration};
 
 use leasehold_testkit::{
+    on_deployments,
     platform::require_linux,
     servers::{RedisServer, refusing_address},
 };
@@ -10,7 +11,7 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use super::{FILE, ask, command, due_now, job, write};
-use crate::kit::{Marker, Running, Store, finish, wait_until};
+use crate::kit::{Marker, Running, Said, Store, finish, wait_until};
 
 #[test]
 fn three_hosts_run_each_line_once_with_its_input_and_variables() {
@@ -276,6 +277,29 @@ fn a_line_gets_the_ttl_that_its_schedule_and_its_partners_allow() {
     let expected = json!([167_000, 0, 45_000, 10_000, 80_000, 80_000, 10_000, null]);
     assert_eq!(outages, expected);
     assert!(ask(store, "crontab check").stdout.contains("  2 m 47 s\n"));
+}
+
+on_deployments! {
+    #[ignore = "deep: starts a server"]
+    a_lines_ttl_is_never_below_the_stores_default: jobs => |kind| least_ttl(&Store::on(kind));
+}
+
+fn least_ttl(store: &Store) {
+    let print = "echo $LEASEHOLD_TTL_MS";
+    let ttl = |said: Said| said.stdout.trim().parse::<u32>().unwrap();
+    let default = ttl(store.ask(["run", "plain", "-c", print]));
+    for (deadline, own) in [("20s", 10_000), ("90s", 45_000), ("1h", 300_000)] {
+        write(
+            store,
+            &job(
+                &format!("{deadline} --deadline {deadline}"),
+                "@daily",
+                print,
+            ),
+        );
+        let said = ask(store, &format!("crontab run --now {deadline}"));
+        assert_eq!(ttl(said), default.max(own), "{deadline}");
+    }
 }
 
 #[test]
