@@ -64,6 +64,11 @@ pub(crate) struct Outcome {
 pub(crate) type OnExit<'a> = &'a (dyn Fn(Exit, &str) + Sync);
 
 impl Outcome {
+    /// Whether the command was told to end, whatever its status is.
+    pub(crate) const fn is_stopped(self) -> bool {
+        self.terminated || self.told_to_end
+    }
+
     /// The wrapper ends with `exit`, of its own accord.
     pub(crate) const fn of(exit: Exit) -> Self {
         Self {

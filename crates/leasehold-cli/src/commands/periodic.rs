@@ -221,7 +221,7 @@ impl Job<'_> {
 
     /// Records how a [detached](Self::detach) command ended, unless it has succeeded.
     pub(super) async fn report_detached(&self, held: &MultiGuard, outcome: Outcome) {
-        let is_stopped = outcome.terminated || outcome.told_to_end;
+        let is_stopped = outcome.is_stopped();
         if let Some(guard) = held.guard(&self.name)
             && (is_stopped || outcome.exit != Exit::YES)
         {
@@ -240,7 +240,7 @@ impl Job<'_> {
 
     /// Reports how the command ended, before the release.
     pub(super) fn report(&self, held: &MultiGuard, outcome: Outcome) {
-        let is_stopped = outcome.terminated || outcome.told_to_end;
+        let is_stopped = outcome.is_stopped();
         if is_stopped && outcome.exit == Exit::YES && self.timetable.options.retry_failed {
             let message = format!(
                 "{}: the command was told to stop but exited with 0, which uses up the {}, so it \
