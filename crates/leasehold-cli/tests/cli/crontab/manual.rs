@@ -1,6 +1,6 @@
 //! The samples of the manual's page.
 
-use std::fs;
+use std::{fs, os::unix::fs::PermissionsExt};
 
 use super::{FILE, ask, job, write};
 use crate::kit::{Store, finish};
@@ -83,4 +83,19 @@ fn the_json_reference_has_every_field_of_a_job_and_of_check() {
             );
         }
     }
+}
+
+#[test]
+fn the_sample_command_for_failures_sends_the_name_the_status_and_the_output() {
+    let store = &Store::new();
+    let curl = store.path().join("curl");
+    fs::write(&curl, "#!/bin/sh\necho \"$3\"; /bin/cat").unwrap();
+    fs::set_permissions(curl, fs::Permissions::from_mode(0o755)).unwrap();
+    let sample = PAGE
+        .lines()
+        .find(|it| it.starts_with("LEASEHOLD_ON_FAILURE="));
+    let line = job("a", "@daily", "echo reason >&2; exit 3");
+    write(store, &format!("{}\nPATH=.\n{line}", sample.unwrap()));
+    let said = ask(store, "crontab run --now a");
+    assert_eq!(said.stdout, "Title: a failed with 3\nreason\n", "{said:?}");
 }
