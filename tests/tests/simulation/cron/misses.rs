@@ -14,7 +14,7 @@ impl Fleet {
         assert!(call(&job(&self.at(at).await, expression)).await.is_some());
     }
 
-    async fn entries(&self) -> usize {
+    pub(super) async fn entries(&self) -> usize {
         let status = self.client().inspect("leasehold-job.job").await;
         status.unwrap().holders.len()
     }

@@ -12,11 +12,6 @@ impl Fleet {
         job.detach(&guard).await;
         Some((job, guard))
     }
-
-    async fn entry_count(&self) -> usize {
-        let status = self.client().inspect("leasehold-job.job").await;
-        status.unwrap().holders.len()
-    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -36,7 +31,7 @@ async fn each_occurrence_starts_once_beside_the_earlier_runs_and_a_gap_is_a_miss
                 (minute == 5).then_some(2)
             );
         }
-        assert_eq!(fleet.entry_count().await, 3);
+        assert_eq!(fleet.entries().await, 3);
     }
 }
 
@@ -76,11 +71,11 @@ async fn the_failure_of_an_overtaken_run_alerts_for_fifteen_minutes_after_its_en
             assert_eq!(record.last_run.fencing_token, guard.fencing_token());
             let status = record.last_finished.as_ref().unwrap().status;
             alerts.extend(record.has_failed().then(|| (minute, status.unwrap())));
-            assert!(fleet.entry_count().await <= 4, "{minute}");
+            assert!(fleet.entries().await <= 4, "{minute}");
         }
         let expected = (3..=25).map(|it| (it, if it < 10 { 1 } else { 2 }));
         assert_eq!(alerts, Vec::from_iter(expected));
-        assert_eq!(fleet.entry_count().await, 2);
+        assert_eq!(fleet.entries().await, 2);
     }
 }
 
