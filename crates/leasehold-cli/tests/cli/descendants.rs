@@ -8,7 +8,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use leasehold_testkit::platform::{IS_POSIX, require_linux};
+use leasehold_testkit::platform::{IS_POSIX, require_linux, require_root};
 use nix::sys::signal::{Signal, kill};
 
 use super::kit::{Marker, Running, Store, wait_until};
@@ -350,9 +350,7 @@ fn terminating_a_command_ends_its_work_in_another_session_but_no_earlier_daemon(
 #[ignore = "deep: needs root, and su takes seconds to exit"]
 fn terminating_a_command_ends_its_work_under_su_and_runuser() {
     // Other users are asked for a password.
-    if !nix::unistd::geteuid().is_root() {
-        return;
-    }
+    require_root();
     for launcher in ["su", "/usr/sbin/runuser"].map(|it| format!("{it} -s /bin/sh nobody -c")) {
         work_in_another_session_ends_and_a_daemon_stays(&launcher, force);
     }
