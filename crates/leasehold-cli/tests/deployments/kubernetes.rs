@@ -3,17 +3,13 @@
 use std::{
     fs,
     path::Path,
-    process::{Child, Command, Stdio},
+    process::{Child, Stdio},
     sync::atomic::{AtomicU32, Ordering},
     thread::sleep,
     time::{Duration, Instant},
 };
 
-use leasehold_testkit::{
-    platform,
-    servers::{KubernetesServer, require},
-};
-use nix::unistd::geteuid;
+use leasehold_testkit::{platform, servers::KubernetesServer};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -48,10 +44,18 @@ impl Cluster {
         let schedule = format!("{} {} * * *", &now[14..16], &now[11..13]);
         let text = blocks.join("---\n").replace("0 6 * * 1-5", &schedule);
         fs::write(&manifests, text).unwrap();
+        // A workload that this level would refuse gets a warning.
+        let level = "pod-security.kubernetes.io/warn=restricted";
+        let labelled = server
+            .kubectl()
+            .args(["label", "namespace", &namespace, level])
+            .output();
+        assert!(labelled.unwrap().status.success());
         let mut kubectl = server.kubectl();
         kubectl.args(["apply", "--validate=strict", "-n", &namespace, "-f"]);
         let output = kubectl.arg(manifests).output().unwrap();
         assert!(output.status.success(), "{output:?}");
+        assert_eq!(String::from_utf8_lossy(&output.stderr), "");
         let this = Self {
             server,
             namespace,
@@ -116,12 +120,9 @@ impl Cluster {
         let arguments = list("command").map(text).skip(1);
         let machine = format!("machine-{}", MACHINES.fetch_add(1, Ordering::Relaxed));
         fs::write(self.run.path().join(&machine), &machine).unwrap();
-        let mut command = Command::new(require("unshare"));
-        if !geteuid().is_root() {
-            command.args(["--user", "--map-root-user"]);
-        }
+        let mut command = platform::unshare("--mount");
         command
-            .args(["--mount", "sh", "-c", BOOT, &machine])
+            .args(["sh", "-c", BOOT, &machine])
             .arg(env!("CARGO_BIN_EXE_leasehold"))
             .args(arguments.take_while(|it| it != "--"))
             .args(["--ttl", "4s", "--", "sh", "-c", script])
