@@ -60,6 +60,7 @@ fn run(arguments: &[OsString]) -> Exit {
                 }
             };
             talk.flush();
+            child::reaper::reap();
             exit
         }
         Err(error) if usage::is_answer(&error) => {
@@ -72,7 +73,11 @@ fn run(arguments: &[OsString]) -> Exit {
             let format = usage::choice(arguments, "--log-format").unwrap_or(Format::Text);
             let colour = usage::choice(arguments, "--color").and_then(colour);
             let talk = Talk::new(Level::Error, format, colour);
-            talk.problem(&usage::problem(&error, scheme));
+            let problem = usage::problem(&error, scheme);
+            if usage::subcommand(arguments).as_deref() == Some("hold") {
+                commands::hold::report_problem(&problem);
+            }
+            talk.problem(&problem);
             talk.flush();
             scheme.usage()
         }

@@ -18,6 +18,9 @@ use crate::{
     time::CLOCK,
 };
 
+/// The store where none is named.
+pub(crate) const DEFAULT: &str = "file:";
+
 /// How long a store that is down is waited for where nobody says for how long to wait.
 const LONGEST_OUTAGE: Duration = Duration::from_secs(600);
 
@@ -43,17 +46,14 @@ impl Store {
     ///
     /// They cannot be used.
     pub(crate) fn find(global: &Global, talk: &Talk) -> Result<Self, Problem> {
-        let named = match &global.url {
-            Some(url) => Some(url.clone()),
-            None => env::url()?,
-        };
+        let named = named(global)?;
         if global.url.as_deref().is_some_and(has_password) {
             let warning = "the password in --url can be seen by all users of this machine; \
                 use LEASEHOLD_URL or --password-file";
             talk.say(Level::Warning, warning);
         }
         let by_default = named.is_none();
-        let url = named.unwrap_or_else(|| "file:".into());
+        let url = named.unwrap_or_else(|| DEFAULT.into());
         check_url(&url)?;
         let prefix = match &global.prefix {
             Some(prefix) => Some(prefix.clone()),
@@ -190,23 +190,33 @@ impl Store {
     /// Where was asked, for programs.
     pub(crate) fn object(&self) -> Map<String, Value> {
         Map::from_iter([
-            ("store".into(), json!(self.address())),
+            ("store".into(), json!(address(&self.url))),
             ("prefix".into(), json!(self.prefix)),
         ])
     }
+}
 
-    /// The URL without passwords, and with the absolute path of a file store.
-    fn address(&self) -> String {
-        match file::Config::from_url(&self.url) {
-            Ok(config) => {
-                let path = std::path::absolute(config.path());
-                format!(
-                    "file:{}",
-                    path.as_deref().unwrap_or(config.path()).display()
-                )
-            }
-            Err(_) => without_password(&self.url),
+/// The URL that the options or the environment name.
+///
+/// # Errors
+///
+/// The variable cannot be used.
+pub(crate) fn named(global: &Global) -> Result<Option<String>, Problem> {
+    match &global.url {
+        Some(url) => Ok(Some(url.clone())),
+        None => env::url(),
+    }
+}
+
+/// `url` without passwords, and with the absolute path of a file store.
+pub(crate) fn address(url: &str) -> String {
+    match file::Config::from_url(url) {
+        Ok(config) => {
+            let path = std::path::absolute(config.path());
+            let path = path.as_deref().unwrap_or(config.path());
+            format!("file:{}", path.display())
         }
+        Err(_) => without_password(url),
     }
 }
 
@@ -245,7 +255,7 @@ fn has_password(url: &str) -> bool {
 /// For people: where it is, and under which prefix names are looked for.
 impl fmt::Display for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&escape(&self.address()))?;
+        f.write_str(&escape(&address(&self.url)))?;
         match &self.prefix {
             Some(prefix) => write!(f, " (prefix {:?})", escape(prefix)),
             None => Ok(()),

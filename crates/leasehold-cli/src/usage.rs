@@ -12,14 +12,18 @@ use crate::{
 /// Whose exit statuses apply to a command line that could not be read: those of `run` if it was
 /// to be one.
 pub(crate) fn scheme(arguments: &[OsString]) -> Scheme {
-    let definition = definition();
-    let mut words = arguments.iter().skip(1).take_while(|word| *word != "--");
-    match words.find_map(|word| definition.find_subcommand(word)) {
-        Some(subcommand) if ["run", "hold", "elect"].contains(&subcommand.get_name()) => {
-            Scheme::Run
-        }
+    match subcommand(arguments).as_deref() {
+        Some("run" | "hold" | "elect") => Scheme::Run,
         _ => Scheme::Ask,
     }
+}
+
+/// The subcommand of a command line that could not be parsed.
+pub(crate) fn subcommand(arguments: &[OsString]) -> Option<String> {
+    let definition = definition();
+    let mut words = arguments.iter().skip(1).take_while(|word| *word != "--");
+    let subcommand = words.find_map(|word| definition.find_subcommand(word));
+    subcommand.map(|it| it.get_name().into())
 }
 
 /// The value of `option` in a command line that could not be parsed.

@@ -34,9 +34,8 @@ use super::{
     family::Family,
     guard, handover,
     messages::{Duty, Order, Report},
-    pid_of,
     plan::Plan,
-    terminal,
+    reaper, terminal,
 };
 use crate::{
     exit::{Exit, Problem},
@@ -119,13 +118,8 @@ impl Ready {
                 // A KILL for the caller's group must not end both.
                 guard.process_group(0);
             }
-            let child = guard
-                .arg0("leasehold")
-                .arg(guard::ARGUMENT)
-                .args(command)
-                .stdin(OwnedFd::from(theirs))
-                .spawn()?;
-            let pid = pid_of(&child);
+            guard.arg0("leasehold").arg(guard::ARGUMENT).args(command);
+            let pid = reaper::spawn(guard.stdin(OwnedFd::from(theirs)))?;
             Ok(Self {
                 pid,
                 way,

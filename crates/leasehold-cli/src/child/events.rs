@@ -5,10 +5,44 @@ use std::time::Duration;
 use leasehold::MultiGuard;
 use serde_json::{Map, Value, json};
 
-use crate::{exit::Exit, output, time::Wall};
+use crate::{
+    exit::{Exit, Problem},
+    output,
+    time::Wall,
+};
 
-/// The lock is held. Its fencing token is that of the `name` that was given first.
-pub(super) fn held(lease: &MultiGuard, name: &str) {
+/// Why the caller must stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    Signal,
+    Expiring,
+    MaxHold,
+    ForceReleased,
+    Lost,
+    Unresponsive,
+    Killed,
+}
+
+impl Cause {
+    /// Its name in the protocol, and its message.
+    pub(super) const fn texts(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Signal => ("signal", "leasehold hold got a signal to terminate"),
+            Self::Expiring => (
+                "expiring",
+                "the lease is not renewed and is about to expire",
+            ),
+            Self::MaxHold => ("max_hold", "--max-hold has expired"),
+            Self::ForceReleased => ("force_released", "the lock was force-released"),
+            Self::Lost => ("lost", "the store no longer has the lock"),
+            Self::Unresponsive => ("unresponsive", "leasehold hold is unresponsive"),
+            Self::Killed => ("killed", "leasehold hold was killed"),
+        }
+    }
+}
+
+/// The lock is held in `store`. Its fencing token is that of the `name` that was given first.
+pub(super) fn held(lease: &MultiGuard, name: &str, store: &str) {
     let guards = lease.guards();
     let first = guards.iter().find(|it| it.name().as_str() == name);
     let tokens = (guards.iter()).map(|it| (it.name().to_string(), it.fencing_token().get().into()));
@@ -18,17 +52,30 @@ pub(super) fn held(lease: &MultiGuard, name: &str) {
         "fencing_token": first.map(|it| it.fencing_token().get()),
         "fencing_tokens": tokens.collect::<Map<_, _>>(),
         "occurrence": occurrence.map(|it| Wall::from(it).to_seconds()),
+        "store": store,
     }));
 }
 
 /// The work must end, and is protected for at least `left` more.
-pub(super) fn stop(cause: &str, left: Duration) {
-    print(&json!({ "event": "stop", "cause": cause, "remaining_ms": left.as_millis() }));
+pub(super) fn stop(cause: Cause, left: Duration) {
+    let (cause, message) = cause.texts();
+    print(&json!({
+        "event": "stop",
+        "cause": cause,
+        "message": message,
+        "remaining_ms": left.as_millis(),
+    }));
 }
 
-/// Nothing follows this `event`.
-pub(crate) fn last(event: &str, exit: Exit, message: Option<&str>) {
-    print(&json!({ "event": event, "status": exit.get(), "message": message }));
+/// Nothing follows this `event`. `cause` is that of the first `stop`, if there was one.
+pub(crate) fn last(event: &str, exit: Exit, cause: Option<Cause>, problem: Option<&Problem>) {
+    print(&json!({
+        "event": event,
+        "status": exit.get(),
+        "cause": cause.map(|it| it.texts().0),
+        "message": problem.map(|it| &it.message),
+        "hint": problem.and_then(|it| it.hint.as_ref()),
+    }));
 }
 
 fn print(event: &Value) {

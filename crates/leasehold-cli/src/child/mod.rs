@@ -23,6 +23,7 @@ pub(crate) use self::{
 pub(crate) mod events;
 pub(crate) mod guard;
 pub(crate) mod plan;
+pub(crate) mod reaper;
 pub(crate) mod sentinel;
 
 mod command;

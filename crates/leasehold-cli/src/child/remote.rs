@@ -3,6 +3,7 @@
 
 use std::{
     io::{self, BufRead},
+    os::fd::AsFd,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -13,12 +14,19 @@ use std::{
 
 use leasehold::{Client, Loss, MultiGuard};
 use nix::{
+    errno::Errno,
+    poll::{PollFd, PollFlags, PollTimeout, poll},
     sys::signal::{Signal, kill},
     unistd::getpid,
 };
 use tokio::sync::oneshot;
 
-use super::{Options, Outcome, events, plan::Plan, sentinel::Sentinel};
+use super::{
+    Options, Outcome,
+    events::{self, Cause},
+    plan::Plan,
+    sentinel::Sentinel,
+};
 use crate::{
     exit::{Exit, Problem},
     output::{Level, Talk, word},
@@ -36,34 +44,33 @@ pub(crate) struct Remote {
     answer: oneshot::Receiver<Exit>,
     was_granted: Arc<AtomicBool>,
     /// The causes that it was told to stop for.
-    told: Vec<&'static str>,
+    told: Vec<Cause>,
+    loss: Option<Problem>,
+    /// The store's URL, without its password.
+    store: String,
 }
 
 impl Remote {
-    /// Begins to read the input. If that ends before the grant, this process gets TERM, and so
-    /// leaves the queue. The `Signals` must exist already.
+    /// Begins to read the input. If the caller is gone before the grant, this process gets TERM,
+    /// and so leaves the queue. The `Signals` must exist already.
     ///
     /// # Errors
     ///
     /// The system is out of processes or descriptors.
-    pub(crate) fn start(talk: &Talk) -> Result<Self, Problem> {
+    pub(crate) fn start(store: String, talk: &Talk) -> Result<Self, Problem> {
         let sentinel = Sentinel::start().map_err(cannot_start)?;
         let (sender, answer) = oneshot::channel();
         let was_granted = Arc::<AtomicBool>::default();
         let (talk, is_holding) = (talk.clone(), Arc::clone(&was_granted));
-        let read = move || {
-            let status = read_status(&talk);
-            if status.is_none() && !is_holding.load(Relaxed) {
-                let _ = kill(getpid(), Signal::SIGTERM);
-            }
-            let _ = sender.send(status.unwrap_or(FAILED));
-        };
+        let read = move || read_answer(sender, &is_holding, &talk);
         thread::Builder::new().spawn(read).map_err(cannot_start)?;
         Ok(Self {
             sentinel,
             answer,
             was_granted,
             told: Vec::new(),
+            loss: None,
+            store,
         })
     }
 
@@ -93,7 +100,7 @@ impl Remote {
         lease.check()?;
         (self.sentinel.plan(plan(), session.as_ref())).map_err(cannot_start)?;
         self.was_granted.store(true, Relaxed);
-        events::held(lease, name);
+        events::held(lease, name, &self.store);
         let mut max_hold = options.max_hold.map(|span| clock.now().after(span));
         let mut is_lost = false;
         let answer = loop {
@@ -102,10 +109,10 @@ impl Remote {
                 break None;
             }
             if now >= plan.term && !is_lost {
-                self.stop("expiring", plan.kill);
+                self.stop(Cause::Expiring, plan.kill);
             }
             if max_hold.take_if(|limit| now >= *limit).is_some() {
-                self.stop("max_hold", plan.kill);
+                self.stop(Cause::MaxHold, plan.kill);
             }
             // Once the caller knows of the deadline, the sentinel has nothing to add before the end.
             let is_told = is_lost || now >= plan.term;
@@ -118,18 +125,21 @@ impl Remote {
                 (_, loss) = lease.lost(), if !is_lost => {
                     is_lost = true;
                     // A force-release usually waits for the answer, but may not have.
-                    self.stop(if loss == Loss::Revoked { "force_released" } else { "lost" }, now);
+                    let is_forced = loss == Loss::Revoked;
+                    self.stop(if is_forced { Cause::ForceReleased } else { Cause::Lost }, now);
                 }
                 answer = &mut self.answer => break Some(answer.unwrap_or(FAILED)),
                 received = signals.next_for_command() => match received {
                     Received::Stop => signals.suspend(),
                     Received::Sent(Signal::SIGUSR1 | Signal::SIGUSR2) => {}
-                    Received::Sent(_) | Received::Typed(_) => self.stop("signal", plan.kill),
+                    Received::Sent(_) | Received::Typed(_) => self.stop(Cause::Signal, plan.kill),
                 },
+                () = self.sentinel.exited() => {}
                 () = clock.sleep_until(wake) => {}
             }
         };
         let _ = self.sentinel.plan(Plan::NEVER, None);
+        self.loss = lease.check().err().map(Problem::from);
         let exit = answer.filter(|_| !is_lost);
         Ok(Outcome {
             lost: is_lost,
@@ -139,12 +149,59 @@ impl Remote {
         })
     }
 
-    fn stop(&mut self, cause: &'static str, until: Instant) {
+    /// Prints the last `event`, and returns its status.
+    pub(crate) fn finish(self, event: &str, outcome: Outcome) -> Exit {
+        // A job has got the caller's own answer, so work that did finish is not retried.
+        let has_overrun = self.told.contains(&Cause::MaxHold);
+        let exit = if has_overrun {
+            Exit::LOST
+        } else {
+            outcome.exit
+        };
+        let unknown = || Problem::with_exit(Exit::LOST, "the lock was lost");
+        let loss = outcome.lost.then(|| self.loss.unwrap_or_else(unknown));
+        events::last(event, exit, self.told.first().copied(), loss.as_ref());
+        exit
+    }
+
+    fn stop(&mut self, cause: Cause, until: Instant) {
         if !self.told.contains(&cause) {
             self.told.push(cause);
             events::stop(cause, until - CLOCK.now());
         }
     }
+}
+
+fn read_answer(answer: oneshot::Sender<Exit>, was_granted: &AtomicBool, talk: &Talk) {
+    let cancel = || {
+        if !was_granted.load(Relaxed) {
+            let _ = kill(getpid(), Signal::SIGTERM);
+        }
+    };
+    let Some(status) = read_status(talk) else {
+        // Dropping `answer` then reports the failure.
+        return cancel();
+    };
+    let is_early = !was_granted.load(Relaxed);
+    if is_early {
+        let message = "a status came before the lock was held, so it will be released at once";
+        let hint = "wait for the event \"held\", do the work, and then write its status";
+        talk.say_hinted(Level::Warning, message, Some(hint));
+    }
+    let _ = answer.send(status);
+    // The input may end now, so only the output tells whether the caller is still there.
+    if is_early && wait_for_closed_output() {
+        cancel();
+    }
+}
+
+/// Blocks until nobody reads stdout any more; `false` if the system cannot tell.
+fn wait_for_closed_output() -> bool {
+    let stdout = io::stdout();
+    let mut polled = [PollFd::new(stdout.as_fd(), PollFlags::empty())];
+    while poll(&mut polled, PollTimeout::NONE) == Err(Errno::EINTR) {}
+    let closed = PollFlags::POLLERR | PollFlags::POLLHUP;
+    polled[0].revents().is_some_and(|it| it.intersects(closed))
 }
 
 /// The first exit status in the input. Any other line must not release the lock under the work.

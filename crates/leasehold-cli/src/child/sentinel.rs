@@ -2,7 +2,7 @@
 //! is killed or stopped, and keeps the store's session open while the caller winds down.
 
 use std::{
-    io::{self, ErrorKind, Write},
+    io::{self, ErrorKind, Read, Write},
     os::{
         fd::{AsFd, OwnedFd},
         unix::{net::UnixStream, process::CommandExt},
@@ -12,16 +12,18 @@ use std::{
 };
 
 use nix::errno::Errno;
+use tokio::signal::unix::{self, SignalKind};
 
 use super::{
-    events,
+    events::{self, Cause},
     guard::{Orders, disregard_signals},
     handover,
     messages::Order,
     plan::Plan,
+    reaper,
 };
 use crate::{
-    exit::Exit,
+    exit::{Exit, Problem},
     os::{self, Wakeups},
     time::{CLOCK, Instant},
 };
@@ -32,12 +34,16 @@ pub(crate) const ARGUMENT: &str = "__sentinel";
 /// How long the wrapper has to say `stop` itself, and then `lost`.
 const LAG: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
 
+/// Keeps a sentinel that fails at its start from being replaced in a busy loop.
+const RESTART_DELAY: Duration = Duration::from_millis(100);
+
 /// The sentinel as the wrapper has it.
 #[derive(Debug)]
 pub(super) struct Sentinel {
     orders: UnixStream,
     /// The plan that it knows; `None` before it has the descriptors.
     told: Option<Plan>,
+    deaths: unix::Signal,
 }
 
 impl Sentinel {
@@ -48,8 +54,19 @@ impl Sentinel {
         let mut command = Command::new(os::program()?);
         // A KILL or STOP for the caller's group must not reach both.
         command.process_group(0).arg0("leasehold").arg(ARGUMENT);
-        command.stdin(OwnedFd::from(theirs)).spawn()?;
-        Ok(Self { orders, told: None })
+        let deaths = unix::signal(SignalKind::child())?;
+        reaper::spawn(command.stdin(OwnedFd::from(theirs)))?;
+        Ok(Self {
+            orders,
+            told: None,
+            deaths,
+        })
+    }
+
+    /// Returns when it may have exited, so that [`Sentinel::plan`] replaces it.
+    pub(super) async fn exited(&mut self) {
+        self.deaths.recv().await;
+        CLOCK.sleep_until(CLOCK.now().after(RESTART_DELAY)).await;
     }
 
     /// Says when the caller must stop if this process does not act. Replaces a killed sentinel.
@@ -65,6 +82,10 @@ impl Sentinel {
     }
 
     fn tell(&mut self, plan: Plan, session: Option<&OwnedFd>) -> io::Result<()> {
+        // It writes nothing, so only its exit ends a read.
+        if self.orders.read(&mut [0]).err().map(|it| it.kind()) != Some(ErrorKind::WouldBlock) {
+            return Err(ErrorKind::BrokenPipe.into());
+        }
         if self.told.is_none() {
             handover::send(&self.orders, session)?;
         }
@@ -108,18 +129,23 @@ fn watch() -> io::Result<()> {
                 plan = next;
             }
         } else if plan.term != Instant::MAX {
-            events::stop("unresponsive", plan.kill - CLOCK.now());
+            events::stop(Cause::Unresponsive, plan.kill - CLOCK.now());
             plan.term = Instant::MAX;
         } else {
-            events::last("lost", Exit::LOST, Some("leasehold hold is unresponsive"));
+            report_loss(Cause::Unresponsive);
             return Ok(());
         }
     }
     if plan != Plan::NEVER {
-        events::stop("killed", plan.kill - CLOCK.now());
+        events::stop(Cause::Killed, plan.kill - CLOCK.now());
         is_readable(plan.kill, stdin.as_fd())?;
-        events::last("lost", Exit::LOST, Some("leasehold hold was killed"));
+        report_loss(Cause::Killed);
     }
     drop(session);
     Ok(())
+}
+
+fn report_loss(cause: Cause) {
+    let problem = Problem::with_exit(Exit::LOST, cause.texts().1);
+    events::last("lost", Exit::LOST, Some(cause), Some(&problem));
 }

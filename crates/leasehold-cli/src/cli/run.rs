@@ -11,7 +11,7 @@ use clap::{
 };
 
 use super::{Schedule, Waiting};
-use crate::{check, child::OnLost, duration, env, exit::Problem};
+use crate::{caller::Caller, check, child::OnLost, duration, env, exit::Problem};
 
 #[derive(Args, Clone, Debug)]
 #[command(after_help = RUN_AFTER_HELP)]
@@ -67,6 +67,9 @@ pub(crate) struct Holding {
     /// Label shown by `status` and `list` [default: the command's name]
     #[arg(long, value_name = "TEXT", value_parser = check::label)]
     label: Option<String>,
+    /// The process that is shown as the holder, if it is not this one.
+    #[arg(skip)]
+    pub(crate) process: Option<u32>,
     /// Run this command line with $SHELL -c instead of CMD, so that its pipes and redirections
     /// happen under the lock
     #[arg(
@@ -89,17 +92,20 @@ pub(crate) struct Holding {
 pub(crate) struct Hold {
     #[command(flatten)]
     pub(crate) run: Run,
+    /// Fail unless --url or LEASEHOLD_URL names the store, instead of using this user's local one
+    #[arg(long)]
+    pub(crate) require_url: bool,
 }
 
 const HOLD_AFTER_HELP: &str = "\
 Exit status:
   the one that the caller wrote; 1 if its input ended without one
   122  the store was unavailable
-  123  the lock was lost
+  123  the lock was lost, or --max-hold expired
   124  timed out waiting for the lock (-E changes it), or a job's run is blocked
   125  invalid usage or configuration
 
-The manual's page \"Other languages\" has the events, and helpers for Go, Ruby, PHP and bash.";
+The manual's page \"Other languages\" has the events, and helpers for Go, Ruby and PHP.";
 
 /// Adapts an argument of `run` to `hold`.
 fn without_command(arg: clap::Arg) -> clap::Arg {
@@ -119,17 +125,18 @@ fn without_command(arg: clap::Arg) -> clap::Arg {
 }
 
 impl Holding {
-    /// Refuses the options that need a command, and makes `caller` the default label.
+    /// Refuses the options that need a command, and makes `caller` the holder.
     ///
     /// # Errors
     ///
     /// One of them was given.
-    pub(crate) fn for_caller(&mut self, caller: String) -> Result<(), Problem> {
+    pub(crate) fn for_caller(&mut self, caller: Caller) -> Result<(), Problem> {
         if !self.command().is_empty() || self.leave_daemons || self.on_lost != OnLost::Term {
             let message = "hold takes no command, --on-lost or --leave-daemons";
             return Err(Problem::usage(message).hint("to run a command, use leasehold run"));
         }
-        self.label.get_or_insert(caller);
+        self.label.get_or_insert(caller.program);
+        self.process = Some(caller.pid);
         Ok(())
     }
 

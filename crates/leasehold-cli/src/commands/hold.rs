@@ -6,10 +6,11 @@ use super::{periodic::Timetable, run::run_work};
 use crate::{
     caller::Caller,
     child::{Remote, events},
-    cli::{Global, Run},
+    cli::{Global, Hold},
     exit::{Exit, Problem, Scheme},
     output::Talk,
     signals::Signals,
+    store,
 };
 
 /// Holds a lock for the program that has started this process.
@@ -17,37 +18,48 @@ use crate::{
 /// # Errors
 ///
 /// The lock was not acquired.
-pub(crate) async fn run(mut args: Run, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
-    let held = async {
-        args.holding.for_caller(Caller::find().program)?;
-        if args.schedule.allow_overlap {
-            let message = "hold takes no --allow-overlap, because it would hold nothing";
-            return Err(Problem::usage(message).hint("to run a command, use leasehold run"));
-        }
-        let mut signals = Signals::for_command()?;
-        let mut remote = Remote::start(talk)?;
-        let outcome = run_work(&args, Some(&mut remote), global, talk, &mut signals).await?;
-        let event = match (remote.was_granted(), Timetable::of(&args)?) {
-            _ if outcome.lost => "lost",
-            (true, _) => "released",
-            (false, Some(_)) => "skipped",
-            (false, None) => "busy",
-        };
-        Ok::<_, Problem>((event, outcome.exit))
+pub(crate) async fn run(args: Hold, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
+    let held = Box::pin(hold(args, global, talk)).await;
+    held.inspect_err(report_problem)
+}
+
+/// Prints the last event of a call that has not acquired the lock.
+pub(crate) fn report_problem(problem: &Problem) {
+    let exit = problem.exit(Scheme::Run);
+    let event = match (exit, problem.kind()) {
+        (Exit::Signal(_), _) => "cancelled",
+        (_, ErrorKind::Busy) => "busy",
+        (_, ErrorKind::Unavailable | ErrorKind::Ambiguous) => "unavailable",
+        _ => "error",
     };
-    let held = Box::pin(held).await;
-    match &held {
-        Ok((event, exit)) => events::last(event, *exit, None),
-        Err(problem) => {
-            let exit = problem.exit(Scheme::Run);
-            let event = match (exit, problem.kind()) {
-                (Exit::Signal(_), _) => "cancelled",
-                (_, ErrorKind::Busy) => "busy",
-                (_, ErrorKind::Unavailable | ErrorKind::Ambiguous) => "unavailable",
-                _ => "error",
-            };
-            events::last(event, exit, Some(&problem.message));
-        }
+    events::last(event, exit, None, Some(problem));
+}
+
+async fn hold(args: Hold, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
+    let Hold {
+        mut run,
+        require_url,
+    } = args;
+    run.holding.for_caller(Caller::parent())?;
+    if run.schedule.allow_overlap {
+        let message = "hold takes no --allow-overlap, because it would hold nothing";
+        return Err(Problem::usage(message).hint("to run a command, use leasehold run"));
     }
-    held.map(|(_, exit)| exit)
+    let url = store::named(global)?;
+    if require_url && url.is_none() {
+        let hint = "set LEASEHOLD_URL or pass --url; PHP-FPM clears the environment, so add \
+                    env[LEASEHOLD_URL] to its pool";
+        return Err(Problem::usage("no store is configured").hint(hint));
+    }
+    let address = store::address(url.as_deref().unwrap_or(store::DEFAULT));
+    let mut signals = Signals::for_command()?;
+    let mut remote = Remote::start(address, talk)?;
+    let outcome = run_work(&run, Some(&mut remote), global, talk, &mut signals).await?;
+    let event = match (remote.was_granted(), Timetable::of(&run)?) {
+        _ if outcome.lost => "lost",
+        (true, _) => "released",
+        (false, Some(_)) => "skipped",
+        (false, None) => "busy",
+    };
+    Ok(remote.finish(event, outcome))
 }

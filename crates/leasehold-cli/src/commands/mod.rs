@@ -9,6 +9,7 @@ use crate::{
 pub(crate) mod completions;
 pub(crate) mod crontab;
 pub(crate) mod fence;
+pub(crate) mod hold;
 pub(crate) mod install;
 pub(crate) mod man;
 pub(crate) mod schedule;
@@ -18,7 +19,6 @@ mod doctor;
 mod elect;
 mod eviction;
 mod first_start;
-mod hold;
 mod jobs;
 mod lease;
 mod list;
@@ -48,7 +48,7 @@ pub(crate) async fn run_async(
     match command {
         // On the heap: what waits for a lock is large, and every other command would pay for it.
         Command::Run(args) => Box::pin(run::run(&args, global, talk)).await,
-        Command::Hold(args) => Box::pin(hold::run(args.run, global, talk)).await,
+        Command::Hold(args) => Box::pin(hold::run(args, global, talk)).await,
         Command::Elect(args) => Box::pin(elect::run(&args, global, talk)).await,
         Command::Acquire(args) => Box::pin(acquire::run(&args, global, talk)).await,
         Command::Renew(args) => renew::run(&args, global, talk).await,

@@ -59,7 +59,10 @@ impl Under<'_> {
     ///
     /// The store cannot be reached, a signal came, or a run around this one holds the lock.
     pub(super) async fn connect(&self, signals: &mut Signals) -> Result<Client, Problem> {
-        let store = Store::find(self.global, self.talk)?.with_ttl(self.holding.ttl);
+        let mut store = Store::find(self.global, self.talk)?.with_ttl(self.holding.ttl);
+        if let Some(process) = self.holding.process {
+            store = store.held_by(process);
+        }
         store.note(self.talk);
         // On the heap: what connects, over TLS too, is large.
         let ready = Box::pin(async {

@@ -21,9 +21,11 @@ use std::{
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     thread,
+    time::Duration,
 };
 
 use nix::{
+    poll::poll,
     sys::signal::{SigSet, Signal, killpg},
     unistd::{Pid, getppid, setsid},
 };
@@ -36,13 +38,17 @@ use tokio::{
 
 use super::LONGEST;
 use crate::{
-    child::{Family, pid_of},
+    child::{Family, pid_of, reaper},
     exit::{Exit, Problem},
     os,
+    time::CLOCK,
 };
 
 /// The first argument that makes this program the helper.
 pub(crate) const ARGUMENT: &str = "__password";
+
+/// How long the helper waits at its exit for killed commands, which would otherwise become zombies.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The wrapper's handle to the helper, which ends with the last clone.
 #[derive(Clone, Debug)]
@@ -76,12 +82,13 @@ impl Runner {
     pub(crate) fn start(command: &OsStr) -> Result<Self, Problem> {
         let start = || {
             let (ours, theirs) = StdUnixStream::pair()?;
-            Command::new(os::program()?)
-                .arg0("leasehold")
-                .args([ARGUMENT.as_ref(), command])
-                .stdin(OwnedFd::from(theirs))
-                .stdout(Stdio::null())
-                .spawn()?;
+            reaper::spawn(
+                Command::new(os::program()?)
+                    .arg0("leasehold")
+                    .args([ARGUMENT.as_ref(), command])
+                    .stdin(OwnedFd::from(theirs))
+                    .stdout(Stdio::null()),
+            )?;
             ours.set_nonblocking(true)?;
             let (replies, requests) = UnixStream::from_std(ours)?.into_split();
             let mut lines = BufReader::new(replies).lines();
@@ -141,25 +148,36 @@ fn answer_requests(command: &OsStr) -> io::Result<()> {
     let wrapper = Arc::new(StdUnixStream::from(
         io::stdin().as_fd().try_clone_to_owned()?,
     ));
-    let mut running = BTreeMap::new();
-    for line in io::BufReader::new(&*wrapper).lines() {
-        if let Ok(number) = line?.parse()
-            && running.remove(&number).is_none()
-        {
-            // This reaps every child, so it would take the exit status of an open run.
-            if running.is_empty() {
-                orphans.changes();
-            }
-            running.insert(
-                number,
-                Running::start(command, number, Arc::clone(&wrapper)),
-            );
+    let (mut running, mut killed) = (BTreeMap::new(), Vec::new());
+    let is_left = |group: &Pid| killpg(*group, None).is_ok();
+    // A wrapper that exits with a reply unread causes an error.
+    for line in io::BufReader::new(&*wrapper).lines().map_while(Result::ok) {
+        let Ok(number) = line.parse() else { continue };
+        if let Some(run) = running.remove(&number) {
+            killed.extend(Option::and_then(run, Running::kill));
+            continue;
         }
+        // This reaps every child, so it would take the exit status of an open run.
+        if running.is_empty() {
+            orphans.changes();
+            killed.retain(is_left);
+        }
+        let run = Running::start(command, number, Arc::clone(&wrapper));
+        running.insert(number, run);
     }
-    Ok(())
+    killed.extend(running.into_values().flatten().filter_map(Running::kill));
+    let deadline = CLOCK.now().after(EXIT_TIMEOUT);
+    loop {
+        orphans.changes();
+        if !killed.iter().any(is_left) || CLOCK.now() >= deadline {
+            return Ok(());
+        }
+        // Without descriptors it only passes time.
+        let _ = poll(&mut [], 1u8);
+    }
 }
 
-/// One run of the command, which is killed when this is dropped unless it has ended.
+/// One run of the command.
 struct Running {
     group: Pid,
     has_ended: Arc<AtomicBool>,
@@ -190,13 +208,11 @@ impl Running {
         });
         Some(Self { group, has_ended })
     }
-}
 
-impl Drop for Running {
-    fn drop(&mut self) {
-        if !self.has_ended.load(Ordering::SeqCst) {
-            let _ = killpg(self.group, Signal::SIGKILL);
-        }
+    /// Kills it unless it has ended, and then returns its process group.
+    fn kill(self) -> Option<Pid> {
+        let is_running = !self.has_ended.load(Ordering::SeqCst);
+        (is_running && killpg(self.group, Signal::SIGKILL).is_ok()).then_some(self.group)
     }
 }
 

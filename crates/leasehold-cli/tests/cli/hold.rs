@@ -1,19 +1,25 @@
 //! `hold`: the protocol, as a caller sees it.
 
 use std::{
-    io::{BufRead, BufReader, Lines, Write},
-    process::{Child, ChildStdout, Stdio},
+    fs::{self, File},
+    io::{self, BufRead, BufReader, Lines, Write},
+    process::{self, Child, ChildStdout, Command, Stdio},
 };
 
+use leasehold_testkit::{platform::require_linux, servers::RedisServer};
 use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
+    sys::{
+        signal::{Signal, kill},
+        stat::Mode,
+    },
+    unistd::{Pid, mkfifo},
 };
 use serde_json::Value;
 
-use super::kit::{Store, wait_until};
+use super::kit::{Running, Store, wait_until};
 
 mod helpers;
+mod programs;
 
 struct Hold {
     process: Child,
@@ -22,7 +28,10 @@ struct Hold {
 
 impl Hold {
     fn start(store: &Store, arguments: &str) -> Self {
-        let mut command = store.command(["hold"].into_iter().chain(arguments.split(' ')));
+        Self::spawn(&mut command(store, arguments))
+    }
+
+    fn spawn(command: &mut Command) -> Self {
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = command.spawn().unwrap();
         let events = BufReader::new(process.stdout.take().unwrap()).lines();
@@ -54,15 +63,21 @@ impl Hold {
         stdin.write_all(format!("{line}\n").as_bytes()).unwrap();
     }
 
+    fn pid(&self) -> Pid {
+        Pid::from_raw(self.process.id().cast_signed())
+    }
+
     fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(self.process.id().cast_signed()), signal).unwrap();
+        kill(self.pid(), signal).unwrap();
     }
 
     #[track_caller]
-    fn ends(mut self, event: &str, status: i32) {
-        assert_eq!(self.expect(event)["status"], status);
+    fn ends(mut self, event: &str, status: i32) -> Value {
+        let last = self.expect(event);
+        assert_eq!(last["status"], status);
         assert!(self.events.next().is_none());
         assert_eq!(self.process.wait().unwrap().code(), Some(status));
+        last
     }
 }
 
@@ -70,6 +85,29 @@ impl Drop for Hold {
     fn drop(&mut self) {
         let _ = self.process.kill().and(self.process.wait());
     }
+}
+
+fn command(store: &Store, arguments: &str) -> Command {
+    store.command(["hold"].into_iter().chain(arguments.split(' ')))
+}
+
+/// `hold` without a URL, for which the default store is in the folder of `store`.
+fn without_url(store: &Store, arguments: &str) -> Command {
+    let mut command = command(store, arguments);
+    command.env_remove("LEASEHOLD_URL");
+    command.env("XDG_STATE_HOME", store.path());
+    command
+}
+
+/// The youngest child of any of its threads.
+fn child_of(parent: Pid) -> Option<Pid> {
+    require_linux();
+    let threads = fs::read_dir(format!("/proc/{parent}/task")).unwrap();
+    threads.flatten().find_map(|thread| {
+        let children = fs::read_to_string(thread.path().join("children")).ok()?;
+        let youngest = children.split_whitespace().last()?;
+        Some(Pid::from_raw(youngest.parse().unwrap()))
+    })
 }
 
 fn outcome(store: &Store) -> Value {
@@ -86,7 +124,7 @@ fn only_a_status_releases_the_lock() {
     assert_eq!(held["fencing_tokens"]["other"], token("other"));
     hold.write("done");
     hold.write("7");
-    hold.ends("released", 7);
+    assert_eq!(hold.ends("released", 7)["cause"], Value::Null);
     assert!(!store.is_held("job") && !store.is_held("other"));
 }
 
@@ -98,6 +136,8 @@ fn the_last_event_says_why_there_is_no_lock() {
     Hold::start(&store, "job -n -E 0").ends("busy", 0);
     Hold::start(&store, "job --leave-daemons").ends("error", 125);
     Hold::start(&store, "job -- true").ends("error", 125);
+    let unparsed = Hold::start(&store, "job --tll 1s").ends("error", 125);
+    assert!(unparsed["hint"].as_str().unwrap().contains("--ttl"));
     let down = format!("redis://{}", leasehold_testkit::servers::refusing_address());
     Hold::start(&Store::at(&down), "job -n").ends("unavailable", 122);
 }
@@ -148,7 +188,7 @@ fn no_signal_releases_the_lock() {
         std::mem::replace(&mut before, left()) < before
     });
     hold.write("143");
-    hold.ends("released", 143);
+    assert_eq!(hold.ends("released", 143)["cause"], "signal");
 }
 
 #[test]
@@ -172,7 +212,9 @@ fn a_force_release_waits_for_the_answer() {
     assert_eq!(stop["cause"], "force_released");
     assert!(store.is_held("job"));
     hold.write("0");
-    hold.ends("lost", 123);
+    let lost = hold.ends("lost", 123);
+    assert_eq!(lost["cause"], "force_released");
+    assert!(lost["message"].as_str().unwrap().contains("by force"));
     assert_eq!(force.end().code(), 0);
     assert!(!store.is_held("job"));
 }
@@ -185,7 +227,7 @@ fn a_killed_hold_keeps_the_lock_until_the_answer() {
     assert_eq!(hold.expect("stop")["cause"], "killed");
     assert!(store.is_held("job"));
     hold.write("0");
-    hold.expect("lost");
+    assert_eq!(hold.expect("lost")["cause"], "killed");
     wait_until("it is free", || !store.is_held("job"));
 }
 
@@ -196,4 +238,117 @@ fn a_stopped_hold_still_says_stop() {
     hold.signal(Signal::SIGSTOP);
     assert_eq!(hold.expect("stop")["cause"], "unresponsive");
     hold.expect("lost");
+}
+
+#[test]
+fn after_the_maximum_hold_the_status_is_123_and_the_answer_decides_a_retry() {
+    let store = Store::new();
+    let job = "job --once-per 1w --retry-failed --max-hold 50ms";
+    for answer in ["1", "0"] {
+        let mut hold = Hold::held(&store, job);
+        assert_eq!(hold.expect("stop")["message"], "--max-hold has expired");
+        hold.write(answer);
+        assert_eq!(hold.ends("released", 123)["cause"], "max_hold");
+        assert_eq!(outcome(&store), "terminated");
+    }
+    Hold::start(&store, job).ends("skipped", 0);
+}
+
+#[test]
+fn stop_comes_a_grace_period_before_the_deadline() {
+    let store = Store::new();
+    let mut hold = Hold::held(&store, "job --ttl 6s --grace 2s");
+    let _gate = store.close_gate();
+    // On a busy machine the guard process is first.
+    let mut stops = std::iter::repeat_with(|| hold.expect("stop"));
+    let stop = stops.find(|it| it["cause"] != "unresponsive").unwrap();
+    assert_eq!(stop["cause"], "expiring");
+    let left = stop["remaining_ms"].as_u64().unwrap();
+    assert!((500..=2000).contains(&left), "{stop}");
+}
+
+#[test]
+fn a_lease_that_is_lost_before_its_event_is_never_held() {
+    // Between the grant and the event, a job reads the list of those that were warned of the
+    // default store. As a FIFO, that list blocks the process until its lease has expired.
+    let store = Store::new();
+    let mut first = Hold::spawn(&mut without_url(&store, "first"));
+    let url = first.expect("held")["store"].as_str().unwrap().to_owned();
+    let list = format!("{}.jobs", url.strip_prefix("file:").unwrap());
+    mkfifo(list.as_str(), Mode::S_IRWXU).unwrap();
+    let job = "job --once-per 1w --retry-failed --ttl 1s";
+    let hold = Hold::spawn(&mut without_url(&store, job));
+    let mut list = File::create(list).unwrap();
+    let default = Store::at(&url);
+    wait_until("the lease has expired", || !default.is_held("job"));
+    list.write_all(b"job\n").unwrap();
+    drop(list);
+    hold.ends("lost", 123);
+}
+
+#[test]
+fn held_names_the_store_and_status_names_the_caller() {
+    let redis = RedisServer::start();
+    let store = Store::at(&redis.url());
+    let url = format!("redis://default:secret@{}", redis.address());
+    let mut hold = Hold::spawn(command(&store, "job --require-url").env("LEASEHOLD_URL", &url));
+    assert_eq!(hold.expect("held")["store"], url.replace("secret", "***"));
+    assert_eq!(store.status("job")["holders"][0]["pid"], process::id());
+}
+
+#[test]
+fn the_default_store_can_be_refused() {
+    let store = Store::new();
+    let refused = Hold::spawn(&mut without_url(&store, "job --require-url")).ends("error", 125);
+    assert!(refused["hint"].as_str().unwrap().contains("PHP-FPM"));
+    assert_eq!(fs::read_dir(store.path()).unwrap().count(), 0);
+    Hold::spawn(&mut without_url(&store, "job --require-url --url file:")).expect("held");
+}
+
+#[test]
+fn an_early_status_warns_and_waits_only_while_the_output_is_read() {
+    let store = Store::new();
+    let mut holder = Hold::held(&store, "job");
+    let early_status = || {
+        let (input, mut writer) = io::pipe().unwrap();
+        writer.write_all(b"0\n").unwrap();
+        input
+    };
+    let stays = Running::start(command(&store, "job").stdin(early_status()));
+    let mut leaves = command(&store, "job");
+    leaves.stdin(early_status()).stdout(Stdio::piped());
+    let mut leaves = leaves.spawn().unwrap();
+    wait_until("both wait", || store.waiters("job") == 2);
+    drop(leaves.stdout.take());
+    wait_until("one has left", || leaves.try_wait().unwrap().is_some());
+    assert_eq!(store.waiters("job"), 1);
+    holder.write("0");
+    let said = stays.end();
+    assert_eq!(said.code(), 0);
+    assert!(said.stderr.contains("before the lock was held"), "{said:?}");
+}
+
+#[test]
+fn a_killed_guard_process_is_replaced_at_once() {
+    let store = Store::new();
+    let mut hold = Hold::held(&store, "job --ttl 1h");
+    let first = child_of(hold.pid()).unwrap();
+    kill(first, Signal::SIGKILL).unwrap();
+    // It has the caller's input once it has its orders.
+    let has_orders = |pid: Pid| {
+        let input = fs::read_link(format!("/proc/{}/fd/0", hold.pid())).ok();
+        let open = fs::read_dir(format!("/proc/{pid}/fd"))
+            .into_iter()
+            .flatten();
+        open.flatten()
+            .any(|it| fs::read_link(it.path()).ok() == input)
+    };
+    wait_until("it is replaced", || {
+        child_of(hold.pid()).is_some_and(|it| it != first && has_orders(it))
+    });
+    // This is answered after the orders are complete.
+    hold.signal(Signal::SIGTERM);
+    assert_eq!(hold.expect("stop")["cause"], "signal");
+    hold.signal(Signal::SIGKILL);
+    assert_eq!(hold.expect("stop")["cause"], "killed");
 }

@@ -44,4 +44,5 @@ mod signals;
 mod terminal;
 mod urls;
 mod watch;
+mod zombies;
 mod zookeeper;

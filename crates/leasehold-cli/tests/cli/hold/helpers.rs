@@ -1,64 +1,19 @@
-//! The manual's helpers, in programs that need a second to wind down.
+//! The helpers for Go, Ruby and PHP, in programs that need a second to wind down.
 
-use std::{env, fs, path::Path, process::Command, thread};
+use std::{fs, path::Path, thread};
 
-use leasehold_testkit::{
-    platform::require_linux,
-    proxy::Proxy,
-    servers::{PostgresServer, RedisServer, require},
-};
-use nix::{
-    sys::signal::{Signal, kill},
-    unistd::Pid,
-};
-use tempfile::{TempDir, tempdir};
+use leasehold::blocking::Client;
+use leasehold_testkit::{deployments::Kind, on_deployments, proxy::Proxy, servers};
+use nix::sys::signal::{Signal, kill};
 use tokio::runtime::Runtime;
 
-use crate::kit::{Running, Store, finish, wait_until};
+use super::{
+    child_of, outcome,
+    programs::{Program, command_in, sample},
+};
+use crate::kit::{Running, Said, Store, finish, wait_until};
 
-/// Each takes the arguments of `hold`. It creates `begun`, works until `end` exists or it must stop,
-/// and then creates `finished`.
-const GO: (&str, &str) = (
-    r#"package main
-import ("context"; "encoding/json"; "errors"; "fmt"; "os"; "os/exec"; "os/signal"; "syscall"; "time")
-"#,
-    r#"func main() {
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM)
-	err := Hold(context.Background(), func(ctx context.Context, token uint64) error {
-		os.WriteFile("begun", []byte(fmt.Sprint(token)), 0o600)
-		for _, err := os.Stat("end"); err != nil; _, err = os.Stat("end") {
-			if time.Sleep(10 * time.Millisecond); ctx.Err() != nil { time.Sleep(time.Second); break }
-		}
-		return os.WriteFile("finished", nil, 0o600)
-	}, os.Args[1:]...)
-	if err != nil { fmt.Println(err); os.Exit(1) }
-}"#,
-);
-const RUBY: &str = r#"trap("TERM") {}
-with_lock(*ARGV) do |token, stop|
-  File.write("begun", token)
-  sleep 0.01 until File.exist?("end") || stop.call && sleep(1)
-  File.write("finished", "")
-end"#;
-const PHP: &str = r#"pcntl_signal(SIGTERM, fn () => null);
-with_lock(array_slice($argv, 1), function ($token, $stop) {
-    file_put_contents('begun', $token);
-    while (!file_exists('end') && !($stop() && !sleep(1))) usleep(10000);
-    touch('finished');
-});"#;
-const BASH: &str = r#"trap : TERM
-work() {
-  echo -n "$1" >begun
-  until [ -e end ] || { lock_stopping && sleep 1; }; do sleep 0.01; done
-  touch finished
-}
-with_lock work "$@""#;
-
-/// A helper of the manual with a main function.
-struct Program {
-    words: Vec<String>,
-    _folder: TempDir,
-}
+const LANGUAGES: [&str; 3] = ["go", "ruby", "php"];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
@@ -77,150 +32,209 @@ const FAULTS: [Fault; 5] = [
     Fault::StoppedHold,
 ];
 
-impl Program {
-    fn new(language: &str, (head, main): (&str, &str)) -> Self {
-        let page = include_str!("../../../../../docs/other-languages.md");
-        let (_, rest) = page.split_once(&format!("```{language}\n")).unwrap();
-        let (helper, _) = rest.split_once("```").unwrap();
-        let folder = tempdir().unwrap();
-        let source = folder.path().join(format!("main.{language}"));
-        fs::write(&source, [head, helper, main].concat()).unwrap();
-        let mut words = vec![require(language), source];
-        if language == "go" {
-            let mut build = Command::new(&words[0]);
-            build.args(["build", "main.go"]).current_dir(folder.path());
-            let built = build.output().unwrap();
-            assert!(built.status.success(), "{built:?}");
-            words = vec![folder.path().join("main")];
-        }
-        Self {
-            words: words.iter().map(|it| it.display().to_string()).collect(),
-            _folder: folder,
-        }
-    }
+#[track_caller]
+fn assert_error(said: &Said, kind: &str, message: &str) {
+    let is_right = said.stdout.starts_with(kind) && said.stdout.contains(message);
+    assert!(said.code() == 1 && is_right, "{kind} {message}: {said:?}");
+}
 
-    /// It works in the folder of `store`, and connects to `url`.
-    fn command(&self, store: &Store, url: &str, arguments: &str) -> Command {
-        let cli = Path::new(env!("CARGO_BIN_EXE_leasehold")).parent().unwrap();
-        let path = format!("{}:{}", cli.display(), env::var("PATH").unwrap());
-        let mut command = Command::new(&self.words[0]);
-        command.args(&self.words[1..]).args(arguments.split(' '));
-        command.env("PATH", path).env("LEASEHOLD_URL", url);
-        command.current_dir(store.path());
-        command
-    }
+fn holds_and_is_busy_skipped_or_killed(program: &Program, store: &Store) {
+    let command = |arguments| program.command(store, arguments);
+    let job = "job --once-per 1w --retry-failed";
+    let killed = Running::start(&mut command(job));
+    store.wait_begun();
+    killed.signal(Signal::SIGKILL);
+    wait_until("its run has failed", || outcome(store) == "failed");
+    wait_until("it is free", || !store.is_held("job"));
+    fs::remove_file(store.path().join("begun")).unwrap();
 
-    fn holds_and_is_busy_skipped_or_killed(&self, store: &Store) {
-        let command = |arguments| self.command(store, &store.url(), arguments);
-        let job = "job --once-per 1w --retry-failed";
-        let killed = Running::start(&mut command(job));
-        store.wait_begun();
-        killed.signal(Signal::SIGKILL);
-        wait_until("its run has failed", || super::outcome(store) == "failed");
-        wait_until("it is free", || !store.is_held("job"));
-        fs::remove_file(store.path().join("begun")).unwrap();
+    let running = Running::start(&mut command(job));
+    store.wait_begun();
+    let holder = format!("held by process {}", running.pid());
+    assert_error(&finish(&mut command("job -n")), "Busy", &holder);
+    let token = store.status("job")["holders"][0]["fencing_token"].to_string();
+    store.let_end();
+    assert_eq!(running.end().code(), 0);
+    assert_eq!(
+        fs::read_to_string(store.path().join("begun")).unwrap(),
+        token
+    );
+    assert_eq!(outcome(store), "succeeded");
+    fs::remove_file(store.path().join("begun")).unwrap();
+    assert_eq!(finish(&mut command(job)).code(), 0);
+    assert!(!store.path().join("begun").exists());
+}
 
-        let running = Running::start(&mut command(job));
-        store.wait_begun();
-        assert_ne!(finish(&mut command("job -n")).code(), 0);
-        let token = store.status("job")["holders"][0]["fencing_token"].to_string();
-        store.let_end();
-        assert_eq!(running.end().code(), 0);
-        assert_eq!(
-            fs::read_to_string(store.path().join("begun")).unwrap(),
-            token
-        );
-        assert_eq!(super::outcome(store), "succeeded");
-        fs::remove_file(store.path().join("begun")).unwrap();
-        assert_eq!(finish(&mut command(job)).code(), 0);
-        assert!(!store.path().join("begun").exists());
-    }
-
-    /// `url` leads to `store`, through `proxy` if there is one.
-    fn winds_down_first(&self, store: &Store, (url, proxy): (&str, Option<&Proxy>), fault: Fault) {
-        require_linux();
-        let name = format!("{fault:?}");
-        let arguments = format!("{name} --ttl 12s --grace 4s");
-        let running = Running::start(&mut self.command(store, url, &arguments));
-        store.wait_begun();
-        let finished = store.path().join("finished").display().to_string();
-        let successor = store.start(["run", &name, "--", "test", "-e", &finished]);
-        wait_until("the successor waits", || store.waiters(&name) == 1);
-        let hold = store.status(&name)["holders"][0]["pid"].as_i64().unwrap();
-        let hold = Pid::from_raw(hold.try_into().unwrap());
-        match fault {
-            Fault::Partition => proxy.unwrap().black_hole(),
-            Fault::ForceRelease => drop(store.ask(["release", "--force", &name, "--yes"])),
-            Fault::TermToAll => {
-                let children = fs::read_to_string(format!("/proc/{hold}/task/{hold}/children"));
-                let sentinel = Pid::from_raw(children.unwrap().trim().parse().unwrap());
-                for pid in [running.pid(), hold, sentinel] {
-                    kill(pid, Signal::SIGTERM).unwrap();
-                }
-            }
-            Fault::KilledHold => kill(hold, Signal::SIGKILL).unwrap(),
-            Fault::StoppedHold => {
-                // Stopped inside a write, it would block the file store.
-                let _gate = proxy.is_none().then(|| store.close_gate());
-                kill(hold, Signal::SIGSTOP).unwrap();
+/// `url` leads to `store`, through `proxies` if there are any.
+fn winds_down_first(program: &Program, store: &Store, url: &str, proxies: &[Proxy], fault: Fault) {
+    let name = format!("{fault:?}");
+    let mut command = program.command(store, &format!("{name} --ttl 12s --grace 4s"));
+    let running = Running::start(command.env("LEASEHOLD_URL", url));
+    store.wait_begun();
+    let finished = store.path().join("finished").display().to_string();
+    let successor = store.start(["run", &name, "--", "test", "-e", &finished]);
+    wait_until("the successor waits", || store.waiters(&name) == 1);
+    let hold = child_of(running.pid()).unwrap();
+    match fault {
+        Fault::Partition => proxies.iter().for_each(Proxy::black_hole),
+        Fault::ForceRelease => drop(store.ask(["release", "--force", &name, "--yes"])),
+        Fault::TermToAll => {
+            for pid in [running.pid(), child_of(hold).unwrap(), hold] {
+                kill(pid, Signal::SIGTERM).unwrap();
             }
         }
-        let (next, said) = (successor.end(), {
-            wait_until("it has finished", || Path::new(&finished).exists());
-            let _ = kill(hold, Signal::SIGCONT);
-            running.end()
-        });
-        assert_eq!(next.code(), 0, "{fault:?} on {url}: the work overlapped");
-        // After a partition, the answer arrives while the lease still lasts.
-        let is_lost = !matches!(fault, Fault::TermToAll | Fault::Partition);
-        assert_eq!(said.code() != 0, is_lost, "{fault:?} on {url}: {said:?}");
+        Fault::KilledHold => kill(hold, Signal::SIGKILL).unwrap(),
+        Fault::StoppedHold => servers::pause_client(hold.as_raw(), url),
     }
-
-    fn passes_on_the_file_store(&self) {
-        self.holds_and_is_busy_skipped_or_killed(&Store::new());
-        thread::scope(|threads| {
-            for fault in FAULTS.into_iter().filter(|it| *it != Fault::Partition) {
-                let store = Store::new();
-                threads.spawn(move || self.winds_down_first(&store, (&store.url(), None), fault));
-            }
-        });
+    let (next, said) = (successor.end(), {
+        wait_until("it has finished", || Path::new(&finished).exists());
+        let _ = kill(hold, Signal::SIGCONT);
+        running.end()
+    });
+    assert_eq!(next.code(), 0, "{fault:?} on {url}: the work overlapped");
+    match fault {
+        // The answer arrives while the lease still lasts.
+        Fault::Partition => assert_error(&said, "Stopped", ""),
+        Fault::TermToAll => assert_error(&said, "Stopped", "got a signal"),
+        Fault::ForceRelease => assert_error(&said, "Lost", "released by force"),
+        Fault::KilledHold => assert_error(&said, "Lost", "was killed"),
+        Fault::StoppedHold => assert_error(&said, "Lost", ""),
     }
 }
 
-#[test]
-fn the_bash_helper_holds_and_stops() {
-    let program = Program::new("bash", ("", BASH));
-    program.holds_and_is_busy_skipped_or_killed(&Store::new());
-    let store = Store::new();
-    program.winds_down_first(&store, (&store.url(), None), Fault::ForceRelease);
+fn never_overlaps(language: &str, kind: Kind) {
+    let (program, runtime) = (&Program::of(language), Runtime::new().unwrap());
+    let servers = kind.start();
+    if kind.has("jobs") {
+        holds_and_is_busy_skipped_or_killed(program, &Store::at(&servers.url()));
+    }
+    let can_ask = Client::connect(&servers.url()).unwrap().capabilities().asks;
+    let applies = |fault: &Fault| match fault {
+        Fault::Partition => kind.has("proxy"),
+        Fault::ForceRelease => can_ask,
+        _ => true,
+    };
+    thread::scope(|threads| {
+        for fault in FAULTS.into_iter().filter(applies) {
+            let start = |&it| runtime.block_on(Proxy::start(it));
+            let proxies = Vec::from_iter(servers.addresses().iter().map(start));
+            let url = servers.url_at(&Vec::from_iter(proxies.iter().map(Proxy::address)));
+            let store = Store::at(&servers.url());
+            threads.spawn(move || winds_down_first(program, &store, &url, &proxies, fault));
+        }
+    });
+}
+
+on_deployments! {
+    #[ignore = "deep: it needs Go, and waits for leases to end"]
+    the_go_helper_never_overlaps_with_its_successor: any => |kind| never_overlaps("go", kind);
 }
 
 #[test]
 #[ignore = "deep: it needs Ruby and PHP, and waits for leases to end"]
 fn the_scripting_helpers_never_overlap_with_their_successors() {
-    for (language, main) in [("ruby", RUBY), ("php", PHP), ("bash", BASH)] {
-        Program::new(language, ("", main)).passes_on_the_file_store();
+    never_overlaps("ruby", Kind::Redis);
+    never_overlaps("php", Kind::Redis);
+}
+
+#[test]
+#[ignore = "deep: it needs Go, Ruby and PHP"]
+fn only_work_that_has_seen_stop_fails_and_is_retried() {
+    let job = "job --once-per 1w --retry-failed --max-hold 200ms";
+    for language in LANGUAGES {
+        let (program, store) = (Program::of(language), Store::new());
+        let stopped = finish(&mut program.command(&store, job));
+        assert_error(&stopped, "Stopped", "--max-hold has expired");
+        fs::remove_file(store.path().join("begun")).unwrap();
+
+        let job = job.replace("200ms", "1h");
+        let blind = Running::start(program.command(&store, &job).env("BLIND", "1"));
+        store.wait_begun();
+        kill(child_of(blind.pid()).unwrap(), Signal::SIGTERM).unwrap();
+        store.let_end();
+        let said = blind.end();
+        assert_eq!((said.code(), said.stdout.as_str()), (0, ""), "{language}");
+        store.begin_again();
+        assert_eq!(finish(&mut program.command(&store, &job)).code(), 0);
+        assert!(!store.path().join("begun").exists(), "{language}");
     }
 }
 
 #[test]
-#[ignore = "deep: it needs Go, and waits for leases to end"]
-fn the_go_helper_never_overlaps_with_its_successor() {
-    let (program, runtime) = (&Program::new("go", GO), &Runtime::new().unwrap());
-    program.passes_on_the_file_store();
-    let (redis, postgres) = (RedisServer::start(), PostgresServer::start());
-    for (url, address) in [
-        (redis.url(), redis.address()),
-        (postgres.url(), postgres.address()),
-    ] {
-        program.holds_and_is_busy_skipped_or_killed(&Store::at(&url));
-        thread::scope(|threads| {
-            for fault in FAULTS {
-                let (store, proxy) = (Store::at(&url), runtime.block_on(Proxy::start(address)));
-                let url = url.replace(&address.to_string(), &proxy.address().to_string());
-                threads
-                    .spawn(move || program.winds_down_first(&store, (&url, Some(&proxy)), fault));
-            }
-        });
+#[ignore = "deep: it needs Go, Ruby and PHP"]
+fn a_helper_s_error_has_the_message_of_hold() {
+    let down = format!("job -n --url redis://{}", servers::refusing_address());
+    for language in LANGUAGES {
+        let (program, store) = (Program::of(language), Store::new());
+        let command = |arguments| program.command(&store, arguments);
+        assert_error(&finish(&mut command(&down)), "Unavailable", "refused");
+        assert_error(&finish(&mut command("job --tll 1s")), "Error", "--ttl");
+        let cleared = finish(command("job").env_remove("LEASEHOLD_URL"));
+        assert_error(&cleared, "Error", "env[LEASEHOLD_URL]");
+        assert!(!store.path().join("begun").exists());
     }
+}
+
+#[test]
+#[ignore = "deep: it needs Ruby and PHP"]
+fn a_nested_call_fails_and_a_forked_child_keeps_its_parent_s_lock() {
+    const RUBY: &str = r#"require_relative "leasehold"
+$stdout.sync = true
+Process.setrlimit(:NOFILE, 2048)
+files = Array.new(1100) { File.open("/dev/null") }
+Leasehold.with_lock("a", "--also=b") do
+  Leasehold.with_lock("c") { puts "other" }
+  2.times { Leasehold.with_lock("b", "-w", "5") {} rescue puts $!.message[/already held/] }
+  fork ? Process.wait : raise("in the child")
+  system("leasehold run a -n -- true") or puts "kept"
+end
+Leasehold.with_lock("a", "--max-hold", "100ms") do |_, stop|
+  Process.wait(fork { sleep 0.01 until stop.call; puts "child" })
+  puts "parent" if stop.call
+end rescue puts "stopped""#;
+    const PHP: &str = r#"<?php require __DIR__ . '/leasehold.php';
+use function Leasehold\with_lock;
+posix_setrlimit(POSIX_RLIMIT_NOFILE, 2048, 2048);
+for ($i = 0; $i < 1100; $i++) $files[] = fopen('/dev/null', 'r');
+try { with_lock(['a', '--also=b'], function () {
+    with_lock(['c'], fn () => print "other\n");
+    for ($i = 0; $i < 2; $i++) try { with_lock(['b', '-w', '5'], fn () => 0); } catch (Exception $e) {
+        if (str_contains($e->getMessage(), 'already held')) echo "already held\n";
+    }
+    if (!($child = pcntl_fork())) throw new DomainException('in the child');
+    pcntl_waitpid($child, $status);
+    system('leasehold run a -n -- true || echo kept');
+}); } catch (DomainException) { exit; }
+try { with_lock(['a', '--max-hold', '100ms'], function ($token, $stop) {
+    if (!($child = pcntl_fork())) { while (!$stop()) usleep(10000); exit("child\n"); }
+    pcntl_waitpid($child, $status);
+    if ($stop()) echo "parent\n";
+}); } catch (Leasehold\StoppedException) { echo "stopped\n"; }"#;
+    for (language, main) in [("ruby", RUBY), ("php", PHP)] {
+        let said = finish(&mut Program::new(language, main).command(&Store::new(), "unused"));
+        let expected = "other\nalready held\nalready held\nkept\nchild\nparent\nstopped\n";
+        assert_eq!(said.stdout, expected, "{language}: {said:?}");
+    }
+}
+
+#[test]
+#[ignore = "deep: it needs Go, Ruby and PHP"]
+fn the_manual_s_programs_run() {
+    for language in LANGUAGES {
+        let program = Program::new(language, sample(language));
+        let said = finish(&mut program.command(&Store::new(), "unused"));
+        assert_eq!((said.code(), said.stderr.as_str()), (0, ""), "{language}");
+        assert_eq!(said.stdout.lines().count(), 3, "{said:?}");
+    }
+}
+
+#[test]
+fn the_manual_s_script_runs_its_function_under_the_lock() {
+    let store = Store::new();
+    let script = || finish(command_in(&store, "bash").args(["-c", sample("bash")]));
+    let said = script();
+    let token = said.stdout.strip_prefix("migrating shop with token ");
+    let token = token.map(|it| it.trim().parse::<u64>());
+    assert!(matches!(token, Some(Ok(_))), "{said:?}");
+    assert_ne!(script().stdout, said.stdout);
 }
