@@ -2,11 +2,11 @@
 
 use std::{fs, process::Command};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use crate::{
     bindings, dist, java, licences, servers, test,
-    workspace::{cargo, root, run as run_command},
+    workspace::{cargo, read, root, run as run_command},
 };
 
 /// The libraries that are published, each after those that it needs.
@@ -18,7 +18,29 @@ pub(crate) fn lint() -> Result<()> {
     let everything = ["clippy", "--workspace", "--all-targets", "--all-features"];
     run_command(cargo().args(everything).args(["--", "-D", "warnings"]))?;
     bindings::lint()?;
+    lint_helpers()?;
     java::lint()
+}
+
+/// Checks the helpers for `hold` with their languages' own tools.
+fn lint_helpers() -> Result<()> {
+    servers::install_linters().deny()?;
+    let tool = |name: &str, arguments: &str| -> Result<Command> {
+        let mut command = Command::new(servers::find(name).context("a linter is missing")?);
+        command.current_dir(root().join("examples/hold"));
+        command.args(arguments.split(' '));
+        Ok(command)
+    };
+    let unformatted = read(&mut tool("gofmt", "-l .")?)?;
+    ensure!(unformatted.is_empty(), "run gofmt -w on {unformatted}");
+    run_command(&mut tool("go", "vet leasehold.go")?)?;
+    run_command(&mut tool(
+        "rubocop",
+        "--force-default-config --cache false",
+    )?)?;
+    // The helper is one file to copy, so it has several classes.
+    let style = "--standard=PSR12 --exclude=PSR1.Classes.ClassDeclaration leasehold.php";
+    run_command(&mut tool("phpcs", style)?)
 }
 
 pub(crate) fn run() -> Result<()> {

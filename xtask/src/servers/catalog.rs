@@ -99,6 +99,25 @@ pub(super) const JAVA: &[Server] = &[Server {
     conda: None,
 }];
 
+/// What checks the helpers in `examples/hold`.
+pub(super) const LINTERS: &[Server] = &[
+    Server {
+        programs: &["go", "gofmt"],
+        debian: None,
+        conda: Some("go-nocgo"),
+    },
+    Server {
+        programs: &["rubocop"],
+        debian: Some("rubocop"),
+        conda: None,
+    },
+    Server {
+        programs: &["phpcs"],
+        debian: Some("php-codesniffer"),
+        conda: None,
+    },
+];
+
 /// A JDK with virtual threads.
 pub(super) const CURRENT_JAVA: Server = Server {
     programs: &["java-25"],

@@ -10,7 +10,9 @@ use anyhow::{Context, Result, ensure};
 
 pub(crate) use self::programs::{RELEASES, find};
 use self::{
-    catalog::{CURRENT_ETCD, CURRENT_JAVA, DEEP, INTERPRETERS, JAVA, PACKAGING, SHORT, Server},
+    catalog::{
+        CURRENT_ETCD, CURRENT_JAVA, DEEP, INTERPRETERS, JAVA, LINTERS, PACKAGING, SHORT, Server,
+    },
     programs::missing_message,
 };
 use crate::workspace::{read, root, servers};
@@ -92,6 +94,11 @@ pub(crate) fn install(deep: bool) -> Missing {
 /// Installs only Python and Node.js.
 pub(crate) fn install_interpreters() -> Missing {
     install_groups(&[INTERPRETERS])
+}
+
+/// Installs only the linters of Go, Ruby and PHP.
+pub(crate) fn install_linters() -> Missing {
+    install_groups(&[LINTERS])
 }
 
 /// Installs only Maven and a JDK.
