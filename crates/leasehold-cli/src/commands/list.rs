@@ -55,7 +55,7 @@ pub(crate) async fn run(args: &List, global: &Global, talk: &Talk) -> Result<Exi
     })
 }
 
-/// A line for each holder: name, how it is held, what is left, how many wait, who.
+/// A line for each holder: name, how it is held, what is left, since when, how many wait, who.
 fn text(locks: &[Status], jobs: &[JobRecord], owners: bool) -> String {
     let mut rows = Vec::new();
     for lock in locks {
@@ -67,6 +67,7 @@ fn text(locks: &[Status], jobs: &[JobRecord], owners: bool) -> String {
                 name.clone(),
                 none(),
                 none(),
+                String::new(),
                 waiting.clone(),
                 none(),
                 run,
@@ -80,6 +81,7 @@ fn text(locks: &[Status], jobs: &[JobRecord], owners: bool) -> String {
                 name.clone(),
                 mode(holder),
                 left.map_or_else(|| "for ever".into(), duration::show),
+                holder.held_for.map(duration::show).unwrap_or_default(),
                 waiting.clone(),
                 holder.to_string(),
                 run.map(records::outcome).unwrap_or_default(),
@@ -91,7 +93,9 @@ fn text(locks: &[Status], jobs: &[JobRecord], owners: bool) -> String {
             ]);
         }
     }
-    let head = ["NAME", "MODE", "LEFT", "WAITING", "HOLDER", "JOB", "OWNER"];
+    let head = [
+        "NAME", "MODE", "LEFT", "HELD FOR", "WAITING", "HOLDER", "JOB", "OWNER",
+    ];
     table("", head, &rows)
 }
 

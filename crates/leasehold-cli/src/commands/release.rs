@@ -63,8 +63,11 @@ async fn force(
     let mut hit = Vec::new();
     for victim in choose(&holders, name, args)? {
         if eviction::evict(client, name, victim, &|level, text| talk.say(level, text)).await? {
-            let who = show::describe(victim);
-            talk.say(Level::Note, format!("{}: force-released {who}", lock(name)));
+            let message = format!("{}: force-released {victim}", lock(name));
+            // Nothing in the store tells a holder that has stopped from one whose lease has ended.
+            let hint = "its work may still be running, so check that it has stopped";
+            let may_run = victim.kind != HolderKind::Kept;
+            talk.say_hinted(Level::Note, &message, may_run.then_some(hint));
             hit.push(Value::from(victim.value.as_str()));
         }
     }

@@ -29,7 +29,7 @@ pub(crate) fn held(holders: &[Holder]) -> Option<String> {
 }
 
 /// Who `holder` is and how long the entry lasts, in one line.
-pub(crate) fn describe(holder: &Holder) -> String {
+fn describe(holder: &Holder) -> String {
     match holder.remaining {
         Some(left) => format!("{}, {} left", holder, duration::show(left)),
         None => format!("{}, without expiry", holder),

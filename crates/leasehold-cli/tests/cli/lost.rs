@@ -18,7 +18,8 @@ fn b27_a_lock_that_is_released_by_force_ends_the_whole_group() {
     assert_eq!(forced.code(), 0);
     assert_eq!(
         masked(&forced.stderr, &store).replace(&host(&store), "HOST"),
-        "note: lock \"j\": force-released process N on HOST (sh), N m N s left\n"
+        "note: lock \"j\": force-released process N on HOST (sh)\n\n\
+         hint: its work may still be running, so check that it has stopped\n"
     );
     let said = running.end();
     assert_in_time(begun, Duration::from_secs(10));

@@ -120,6 +120,7 @@ fn list_shows_what_is_held_under_a_prefix_taken_literally() {
     let text = masked(&all.stdout, &store);
     let first: Vec<&str> = text.lines().map(|line| &line[..4]).collect();
     assert_eq!(first, ["NAME", "a/N ", "a/N ", "a_N ", "b%  "]);
+    assert!(text.contains("  HELD FOR  WAITING"), "{text}");
     let names = |prefix: &str| {
         let list = store.ask(["list", "--json", prefix]).json();
         let locks = list["locks"].as_array().unwrap().iter();
