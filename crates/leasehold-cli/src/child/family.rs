@@ -54,10 +54,12 @@ impl Family {
 
     /// Decides which daemons may stay, if `signal` asks the command to end. That must precede the
     /// signal: `su` and `sudo` run their work in a session of its own, which looks like a daemon
-    /// once they have exited.
+    /// once they have exited. A command may survive INT, HUP and QUIT, and start daemons later.
     pub(crate) fn expect_signal(&mut self, signal: Signal) {
-        if signal == Signal::SIGKILL || TERMINATING.contains(&signal) {
+        if matches!(signal, Signal::SIGTERM | Signal::SIGKILL) {
             self.descendants.freeze_daemons();
+        } else if TERMINATING.contains(&signal) {
+            self.descendants.note_work();
         }
     }
 

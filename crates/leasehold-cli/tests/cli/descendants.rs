@@ -8,7 +8,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use leasehold_testkit::platform::{IS_POSIX, require_linux, require_root};
+use leasehold_testkit::platform::{IS_POSIX, require_linux, require_root, require_that};
 use nix::sys::signal::{Signal, kill};
 
 use super::kit::{Marker, Running, Store, wait_until};
@@ -371,4 +371,24 @@ fn work_that_a_forwarded_signal_has_orphaned_keeps_the_lock() {
     work.kill();
     assert!(is_held);
     assert_eq!(running.end().code(), 129);
+}
+
+#[test]
+fn a_daemon_stays_that_starts_after_the_command_has_survived_a_signal() {
+    require_that(!IS_POSIX, "the Linux implementation");
+    let (store, daemon) = (Store::new(), Marker::new());
+    let script = format!(
+        "trap 'echo reloaded' HUP; {}; (setsid sleep {} >&- 2>&- &)",
+        store.script(),
+        daemon.text()
+    );
+    let mut running = store.start(["run", "j", "--leave-daemons", "-c", &script]);
+    store.wait_begun();
+    running.signal(Signal::SIGHUP);
+    wait_until("it has reloaded", || running.stdout().contains("reloaded"));
+    store.let_end();
+    wait_until("it ends", || running.has_ended());
+    daemon.wait_alive(1);
+    daemon.kill();
+    assert_eq!(running.end().code(), 0);
 }

@@ -47,6 +47,8 @@ pub(crate) struct Descendants {
     daemons_stay: bool,
     /// Once the command is told to stop, the only sessions that may.
     daemon_sessions: Option<Box<[Pid]>>,
+    /// The sessions that had a parent when a signal was forwarded. They never may.
+    work_sessions: Vec<Pid>,
     /// The caller's session, which the guard process may leave.
     session: Pid,
     /// What happened to children and nobody has asked for yet.
@@ -69,6 +71,7 @@ impl Descendants {
             strangers: HashSet::new(),
             daemons_stay: false,
             daemon_sessions: None,
+            work_sessions: Vec::new(),
             session: getsid(None)?,
             changes: Vec::new(),
             tried: process::id().cast_signed(),
@@ -98,6 +101,21 @@ impl Descendants {
         };
         let sessions = listed().into_iter().filter_map(|it| getsid(Some(it)).ok());
         self.daemon_sessions = Some(sessions.filter(is_orphaned).collect());
+    }
+
+    /// Notes the sessions that are not orphaned yet, so that they never pass for daemons.
+    pub(crate) fn note_work(&mut self) {
+        if !self.daemons_stay {
+            return;
+        }
+        self.bury();
+        let children = listed().into_iter().filter(|&it| !self.may_stay(it));
+        let work = Vec::from_iter(children.chain(self.leader).flat_map(processes::tree));
+        for session in work.into_iter().filter_map(|it| getsid(Some(it)).ok()) {
+            if !self.work_sessions.contains(&session) {
+                self.work_sessions.push(session);
+            }
+        }
     }
 
     /// What happened to children since the last call.
@@ -203,7 +221,9 @@ impl Descendants {
         let is_daemon = || {
             let frozen = self.daemon_sessions.as_ref();
             getsid(Some(pid)).is_ok_and(|session| {
-                session != self.session && frozen.is_none_or(|it| it.contains(&session))
+                session != self.session
+                    && !self.work_sessions.contains(&session)
+                    && frozen.is_none_or(|it| it.contains(&session))
             })
         };
         let is_exempt = self.strangers.contains(&pid) || self.daemons_stay && is_daemon();

@@ -102,6 +102,11 @@ impl Descendants {
         self.session = None;
     }
 
+    /// The same: only a scan that follows other sessions finds their work.
+    pub(crate) fn note_work(&mut self) {
+        self.freeze_daemons();
+    }
+
     /// A kill is due `at` this moment, and no scan may delay it.
     pub(crate) const fn expect_kill(&mut self, at: Instant) {
         if !self.is_killed {
