@@ -10,6 +10,7 @@ use std::{
 };
 
 use leasehold::{Cron, ErrorKind};
+use nix::unistd::setsid;
 use rustix::fs::{Access, access};
 
 use super::{
@@ -71,6 +72,10 @@ pub(super) async fn run(args: CrontabCall, global: &Global, talk: &Talk) -> Resu
         once,
         mut run,
     } = args;
+    if by_hand {
+        // As under cron, there is no terminal. A prompt would stop the call, with its locks.
+        let _ = setsid();
+    }
     let mut signals = Signals::cancellable()?;
     run.holding.leave_daemons = true;
     run.schedule.now = by_hand;

@@ -3,13 +3,14 @@
 use std::{
     collections::BTreeMap,
     io::{self, PipeWriter, Read},
+    os::unix::process::CommandExt,
     process::{ChildStdout, Command, Stdio},
     sync::Arc,
 };
 
 use nix::{
     sys::signal::{Signal, kill, killpg},
-    unistd::Pid,
+    unistd::{Pid, getpgrp},
 };
 use rustix::process::{WaitOptions, wait};
 use serde_json::Map;
@@ -138,7 +139,10 @@ impl<'a> Children<'a> {
         let mut command = settings.child("call", self.global, format)?;
         command.args(call.is_late.then_some("--late"));
         command.args((self.mode == Mode::Once).then_some("--once"));
-        command.args((self.mode == Mode::ByHand).then_some("--by-hand"));
+        if self.mode == Mode::ByHand {
+            // It starts a session, which the leader of a process group cannot.
+            command.arg("--by-hand").process_group(getpgrp().as_raw());
+        }
         let least = settings.default_ttl();
         let ttl = ttl::of(job, crontab, least, time::now());
         if job.run.holding.ttl.is_none() && ttl > least {

@@ -11,7 +11,10 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use super::{FILE, ask, command, due_now, job, write};
-use crate::kit::{Marker, Running, Said, Store, finish, wait_until};
+use crate::{
+    kit::{Marker, Running, Said, Store, finish, wait_until},
+    terminal::Terminal,
+};
 
 #[test]
 fn three_hosts_run_each_line_once_with_its_input_and_variables() {
@@ -364,6 +367,15 @@ fn a_line_is_run_by_hand_with_its_locks_variables_and_status() {
     store.wait_begun();
     running.signal(Signal::SIGINT);
     assert_eq!(running.end().code(), 143);
+}
+
+#[test]
+fn a_line_that_is_run_by_hand_has_no_terminal_to_prompt_on() {
+    let store = &Store::new();
+    write(store, &job("a", "@daily", "cat /dev/tty || exit 3"));
+    let mut terminal = Terminal::new(store);
+    terminal.press("$LEASEHOLD crontab run app.cron --now a; echo status $?\n");
+    terminal.wait_for("status 3\r");
 }
 
 #[test]
