@@ -73,7 +73,10 @@ fn winds_down_first(program: &Program, store: &Store, url: &str, proxies: &[Prox
     store.wait_begun();
     let finished = store.path().join("finished").display().to_string();
     let successor = store.start(["run", &name, "--", "test", "-e", &finished]);
-    wait_until("the successor waits", || store.waiters(&name) == 1);
+    // Redlock has no queue.
+    if !url.starts_with("redlock") {
+        wait_until("the successor waits", || store.waiters(&name) == 1);
+    }
     let hold = child_of(running.pid()).unwrap();
     match fault {
         Fault::Partition => proxies.iter().for_each(Proxy::black_hole),
