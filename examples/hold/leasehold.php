@@ -97,6 +97,8 @@ final class Hold
             throw new LockException('cannot start leasehold: ' . (error_get_last()['message'] ?? 'unknown error'));
         }
         [$this->input, $this->events] = $streams;
+        // PHP runs signal handlers only between reads.
+        stream_set_timeout($this->events, 0, 100_000);
     }
 
     /** After `exit`, no `finally` runs. */
@@ -165,7 +167,7 @@ final class Hold
 
     private function read(): object
     {
-        // A read also returns after a signal, and after default_socket_timeout.
+        // A read also returns after its timeout.
         $line = '';
         while (!str_ends_with($line, "\n") && !feof($this->events)) {
             $line .= (string) @fgets($this->events);

@@ -52,6 +52,8 @@ module Leasehold
     def initialize(arguments)
       @owner = Process.pid
       @io = IO.popen(['leasehold', 'hold', '--require-url', *arguments.map(&:to_s)], 'r+')
+    rescue SystemCallError => e
+      raise Error, "cannot start leasehold: #{e.message}"
     end
 
     def run(&block)
@@ -61,10 +63,19 @@ module Leasehold
 
       work(first['fencing_token'], &block)
     ensure
-      @io.close if owner?
+      close(waiting: first.nil?) if owner?
     end
 
     private
+
+    def close(waiting:)
+      # Closing would not end the wait if another thread has forked meanwhile.
+      Process.kill('TERM', @io.pid) if waiting
+    rescue Errno::ESRCH
+      # It has exited already.
+    ensure
+      @io.close
+    end
 
     def work(token)
       result = yield token, method(:stop?)

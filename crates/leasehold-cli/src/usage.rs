@@ -2,7 +2,11 @@
 
 use std::{error::Error, ffi::OsString};
 
-use clap::{ValueEnum, error::ErrorKind};
+use clap::{
+    ValueEnum,
+    error::{ContextValue, ErrorKind},
+};
+use leasehold::backend::without_password;
 
 use crate::{
     cli::definition,
@@ -50,7 +54,14 @@ pub(crate) fn problem(error: &clap::Error, scheme: Scheme) -> Problem {
     if let Some(problem) = error.source().and_then(|it| it.downcast_ref::<Problem>()) {
         return problem.clone();
     }
-    let rendered = error.render().to_string();
+    let mut rendered = error.render().to_string();
+    for (_, value) in error.context() {
+        if let ContextValue::String(word) = value
+            && word.contains("://")
+        {
+            rendered = rendered.replace(word.as_str(), &without_password(word));
+        }
+    }
     let mut message = Vec::new();
     let mut hints = Vec::new();
     for line in rendered.lines().map(str::trim) {

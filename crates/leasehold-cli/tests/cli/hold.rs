@@ -138,6 +138,8 @@ fn the_last_event_says_why_there_is_no_lock() {
     Hold::start(&store, "job -- true").ends("error", 125);
     let unparsed = Hold::start(&store, "job --tll 1s").ends("error", 125);
     assert!(unparsed["hint"].as_str().unwrap().contains("--ttl"));
+    let stray = Hold::start(&store, "job redis://:secret@host").ends("error", 125);
+    assert!(!stray.to_string().contains("secret"), "{stray}");
     let down = format!("redis://{}", leasehold_testkit::servers::refusing_address());
     Hold::start(&Store::at(&down), "job -n").ends("unavailable", 122);
 }

@@ -8,7 +8,7 @@ use nix::sys::signal::{Signal, kill};
 use tokio::runtime::Runtime;
 
 use super::{
-    child_of, outcome,
+    Hold, child_of, outcome,
     programs::{Program, command_in, sample},
 };
 use crate::kit::{Running, Said, Store, finish, wait_until};
@@ -217,6 +217,36 @@ try { with_lock(['a', '--max-hold', '100ms'], function ($token, $stop) {
         let said = finish(&mut Program::new(language, main).command(&Store::new(), "unused"));
         let expected = "other\nalready held\nalready held\nkept\nchild\nparent\nstopped\n";
         assert_eq!(said.stdout, expected, "{language}: {said:?}");
+    }
+}
+
+#[test]
+#[ignore = "deep: it needs Ruby and PHP"]
+fn an_exception_ends_the_wait_and_a_missing_cli_is_an_error() {
+    const RUBY: &str = r#"require_relative "leasehold"
+waiter = Thread.new { Leasehold.with_lock("job") {} rescue puts $!.message }
+sleep 0.01 until waiter.backtrace.join.include?("gets")
+reader, writer = IO.pipe
+fork { writer.close; reader.read }
+waiter.raise("interrupted")
+waiter.join
+ENV["PATH"] = "/nonexistent"
+Leasehold.with_lock("job") {} rescue puts $!.is_a?(Leasehold::Error) && "missing""#;
+    const PHP: &str = r#"<?php require __DIR__ . '/leasehold.php';
+ini_set('default_socket_timeout', '-1');
+pcntl_async_signals(true);
+pcntl_signal(SIGALRM, fn () => throw new Exception("interrupted\n"));
+pcntl_alarm(1);
+try { Leasehold\with_lock(['job'], fn () => 0); } catch (Exception $e) { echo $e->getMessage(); }
+putenv('PATH=/nonexistent');
+try { Leasehold\with_lock(['job'], fn () => 0); } catch (Leasehold\LockException) { echo "missing\n"; }"#;
+    let store = Store::new();
+    let _holder = Hold::held(&store, "job");
+    for (language, main) in [("ruby", RUBY), ("php", PHP)] {
+        let program = Program::new(language, main);
+        let said = finish(&mut program.command(&store, "unused"));
+        assert_eq!(said.stdout, "interrupted\nmissing\n", "{said:?}");
+        assert_eq!(store.waiters("job"), 0, "{language}");
     }
 }
 
