@@ -219,9 +219,10 @@ impl Shared {
         }
         let limit = spare.min(call_limit);
         match self.clock.within(limit, Box::pin(self.inspect(name))).await {
-            Some(Err(failure)) if failure.is_passing() => Err(failure),
+            // An outage must not cost the call timeout twice.
+            Some(Err(it)) if it.is_passing() && !self.is_worth_a_retry(&it, now) => Err(it),
             None if limit == call_limit && expected < limit => Err(self.no_answer("the request")),
-            // The request has its own errors, and may be in time where the read was not.
+            // The request has its own errors, and may succeed where the read was refused or late.
             _ => Ok(()),
         }
     }

@@ -11,7 +11,10 @@ use leasehold_testkit::{
     sim::dice::Dice,
 };
 use leasehold_tests::chaos::{Crew, now};
-use tokio::{runtime::Runtime, time::timeout};
+use tokio::{
+    runtime::Runtime,
+    time::{sleep, timeout},
+};
 
 use super::{
     access::documented,
@@ -90,6 +93,21 @@ async fn b15_locks_of_different_servers_are_had_and_follow_their_slots() {
     let url = server.url().replace("redis:", "redis-cluster:");
     let failure = Peer::try_join(&url).await.err().expect("refused");
     assert_eq!(failure.kind(), ErrorKind::Invalid, "{failure}");
+}
+
+/// After a pause these calls follow a read. That names several keys, so the server refuses it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: the refused reads are retried for seconds"]
+async fn a_lease_changes_hands_while_its_slot_migrates() {
+    let cluster = RedisCluster::of(2, 0);
+    let giver = connect_with_defaults(&cluster.url()).await;
+    let taker = connect_with_defaults(&cluster.url()).await;
+    let guard = giver.lock("a").acquire().await.unwrap();
+    cluster.begin_to_move(cluster.slot("lock:a"), 1 - cluster.primary("lock:a"));
+    sleep(Duration::from_millis(1100)).await;
+    let lease = guard.into_lease().await.expect("handed over");
+    let guard = taker.adopt(lease).await.expect("adopted");
+    guard.release().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
