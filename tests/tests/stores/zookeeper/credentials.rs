@@ -1,10 +1,12 @@
 //! Client certificates, and secrets that change while locks are held.
 
-use std::fs;
+use std::{fs, time::Duration};
 
 use leasehold::ErrorKind;
 use leasehold_testkit::servers::{Port, ZooKeeperEnsemble, ZooKeeperOptions};
 use leasehold_tests::cluster::LONG;
+use tempfile::NamedTempFile;
+use tokio::time::sleep;
 use zookeeper_client::{Acls, Client, CreateMode};
 
 use crate::{
@@ -117,4 +119,62 @@ async fn a_release_while_the_certificate_is_refused_is_made_up_for() {
     assert_eq!(guard.release().await.unwrap_err().kind(), ErrorKind::Denied);
     pki.install(&next);
     cycle(&connect(&ensemble.url()).await.lock("a").with_wait(LONG)).await;
+}
+
+/// Clients with `acl=creator` and one password file.
+struct Rotation {
+    ensemble: ZooKeeperEnsemble,
+    file: NamedTempFile,
+}
+
+impl Rotation {
+    fn new() -> Self {
+        let (ensemble, file) = (ZooKeeperEnsemble::start(1), NamedTempFile::new().unwrap());
+        fs::write(&file, "old").unwrap();
+        Self { ensemble, file }
+    }
+
+    async fn connect(&self, idle_timeout: &str) -> leasehold::Client {
+        let address = self.ensemble.connect_string();
+        let url = format!("zookeeper://app@{address}?acl=creator&idle_timeout={idle_timeout}");
+        let builder = patient().password_file(self.file.path());
+        retry("connect", || builder.clone().connect(&url)).await
+    }
+
+    /// Changes the password, and outlasts an idle timeout of a second.
+    async fn rotate(&self) {
+        fs::write(&self.file, "new").unwrap();
+        sleep(Duration::from_secs(3)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: waits for the idle timeout"]
+async fn a_new_process_works_beside_a_client_that_was_idle_through_a_rotation() {
+    let rotation = Rotation::new();
+    let idle = rotation.connect("1s").await;
+    rotation.rotate().await;
+    let guard = idle.lock("a").acquire().await.unwrap();
+    let new = rotation.connect("1h").await;
+    cycle(&new.lock("b")).await;
+    assert!(new.lock("a").try_acquire().await.unwrap().is_none());
+    guard.release().await.unwrap();
+}
+
+/// The idle client needs both passwords, so the node of its name lists both.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: waits for the idle timeout"]
+async fn a_busy_client_works_beside_one_that_was_idle_through_a_rotation() {
+    let rotation = Rotation::new();
+    let (busy, idle) = (rotation.connect("1h").await, rotation.connect("1s").await);
+    let leader = busy.lock("leader").acquire().await.unwrap();
+    rotation.rotate().await;
+    // A session that needs no old password must still pass it on.
+    idle.ping().await.unwrap();
+    sleep(Duration::from_secs(3)).await;
+    let guard = idle.lock("a").acquire().await.unwrap();
+    assert!(busy.lock("a").try_acquire().await.unwrap().is_none());
+    guard.release().await.unwrap();
+    cycle(&busy.lock("a")).await;
+    leader.release().await.unwrap();
 }

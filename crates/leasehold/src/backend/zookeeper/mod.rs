@@ -30,7 +30,7 @@ mod steps;
 pub mod transport;
 
 /// An open session needs pings, so an idle client is silent only without one. Servers check no
-/// password, and the next session has the same identities, so closing it loses nothing.
+/// password, and the next session inherits its identities, so closing it loses nothing.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Locks as ephemeral nodes of a ZooKeeper.

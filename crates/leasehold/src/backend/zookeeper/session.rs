@@ -205,18 +205,16 @@ impl Session {
     /// Sees that nobody else may remove a node below `parent`, where only its creator is to. That
     /// is a right at the parent, which another may have made.
     pub(super) async fn is_guarded(&self, parent: &str, node: &str) -> Result<(), Failure> {
-        if !self.creator_only {
+        if !self.creator_only || self.is_only_ours(parent, node).await? {
             return Ok(());
         }
-        let (parents, _) = self.client.get_acl(parent).await.map_err(from_error)?;
-        let (ours, _) = self.client.get_acl(node).await.map_err(from_error)?;
-        let harms = |one: &Acl| {
-            let right = one.permission();
-            right.has(Permission::DELETE) || right.has(Permission::ADMIN)
-        };
-        let is_ours = |one: &Acl| ours.iter().any(|own| own.auth_id() == one.auth_id());
-        if parents.iter().all(|one| !harms(one) || is_ours(one)) {
-            return Ok(());
+        // The other identity may be this client's own, from before or after a rotation.
+        if Box::pin(self.refresh_login()).await {
+            let updated = self.client.set_acl(node, &self.acls(), None);
+            updated.await.map_err(from_error)?;
+            if self.is_only_ours(parent, node).await? {
+                return Ok(());
+            }
         }
         let message = format!("other users may delete the children of {parent}");
         let hint = "it was created without acl=creator: set its ACL, or delete it while it is \
@@ -224,7 +222,19 @@ impl Session {
         Err(Failure::new(ErrorKind::Denied, Sent::Maybe, message).with_hint(hint))
     }
 
-    /// Shows the current password, after a request was denied. Returns whether a retry may succeed.
+    /// Whether only the identities in the ACL of `node` may delete the children of `parent`.
+    async fn is_only_ours(&self, parent: &str, node: &str) -> Result<bool, Failure> {
+        let (parents, _) = self.client.get_acl(parent).await.map_err(from_error)?;
+        let (ours, _) = self.client.get_acl(node).await.map_err(from_error)?;
+        let harms = |one: &Acl| {
+            let right = one.permission();
+            right.has(Permission::DELETE) || right.has(Permission::ADMIN)
+        };
+        let is_ours = |one: &Acl| ours.iter().any(|own| own.auth_id() == one.auth_id());
+        Ok(parents.iter().all(|one| !harms(one) || is_ours(one)))
+    }
+
+    /// Shows every known password, after a request was denied. Returns whether a retry may succeed.
     pub(super) async fn refresh_login(&self) -> bool {
         match &self.login {
             Some(login) => login.refresh(&self.client).await,
@@ -246,7 +256,7 @@ impl Session {
         }
     }
 
-    /// Opens a session with the identities of its predecessor, or else with the current password.
+    /// Opens a session with the current password. It shows the `inherited` identities once it is denied.
     async fn open(
         config: &Config,
         refusals: &Refusals,

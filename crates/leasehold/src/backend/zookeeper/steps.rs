@@ -258,7 +258,7 @@ impl<T: Transport> Steps for Nodes<T> {
 }
 
 impl<T: Transport> Nodes<T> {
-    /// Runs `step`, and again with the current password if an ACL denies it.
+    /// Runs `step`, and again with every known password if an ACL denies it.
     async fn authorized<R: Send, F: Future<Output = Result<R, Failure>> + Send>(
         &self,
         step: impl Fn() -> F + Send + Sync,

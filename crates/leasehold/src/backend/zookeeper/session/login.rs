@@ -2,7 +2,8 @@
 //!
 //! Servers check no password: each one is an identity of its own, which ACLs name. So the old one
 //! still reconnects after a rotation, and the new one is added when a request is denied. A new
-//! session inherits both, because nodes may still be restricted to the old one.
+//! session begins with the current one alone, so that new processes can use its nodes. It adds the
+//! earlier ones when a request is denied, because other nodes may still be restricted to them.
 
 use std::{fmt, time::Duration};
 
@@ -19,26 +20,26 @@ pub(super) struct Login {
     user: String,
     source: Password,
     timeout: Duration,
+    /// Those of the client's earlier sessions.
+    inherited: Vec<String>,
     /// Each `user:password` that the session has shown.
     identities: Mutex<Vec<String>>,
 }
 
 impl Login {
-    /// With the `inherited` identities, or else with the current password; `None` without a user.
+    /// With the current password; `None` without a user.
     pub(super) async fn of(config: &Config, inherited: &[String]) -> Result<Option<Self>, Failure> {
         let (Some(user), Some(source)) = (&config.username, &config.password) else {
             return Ok(None);
         };
-        let mut identities = inherited.to_vec();
-        if identities.is_empty() {
-            let current = password::current(Some(source), config.connect_timeout, &config.activity);
-            identities.push(format!("{user}:{}", current.await?.unwrap_or_default()));
-        }
+        let current = password::current(Some(source), config.connect_timeout, &config.activity);
+        let digest = format!("{user}:{}", current.await?.unwrap_or_default());
         Ok(Some(Self {
             user: user.clone(),
             source: source.clone(),
             timeout: config.connect_timeout,
-            identities: Mutex::new(identities),
+            inherited: inherited.to_vec(),
+            identities: Mutex::new(vec![digest]),
         }))
     }
 
@@ -46,19 +47,30 @@ impl Login {
         self.identities.lock().await.clone()
     }
 
-    /// Adds the current password to the session. Returns whether it can have changed.
+    /// The identities for the next session to inherit, whether this one has shown them or not.
+    pub(super) async fn known(&self) -> Vec<String> {
+        let mut known = self.identities().await;
+        known.retain(|it| !self.inherited.contains(it));
+        known.extend_from_slice(&self.inherited);
+        known
+    }
+
+    /// Adds the current password and the inherited ones to the session. Returns whether the password
+    /// can have changed.
     pub(super) async fn refresh(&self, client: &Client) -> bool {
         let current = self.source.get(self.timeout).await;
         let (None, Ok(current)) = (self.source.as_fixed(), current) else {
             return false;
         };
-        let digest = format!("{}:{current}", self.user);
+        let current = format!("{}:{current}", self.user);
         let mut identities = self.identities.lock().await;
-        if !identities.contains(&digest) {
-            if client.auth("digest", digest.as_bytes()).await.is_err() {
-                return false;
+        for digest in self.inherited.iter().chain([&current]) {
+            if !identities.contains(digest) {
+                if client.auth("digest", digest.as_bytes()).await.is_err() {
+                    return false;
+                }
+                identities.push(digest.clone());
             }
-            identities.push(digest);
         }
         true
     }

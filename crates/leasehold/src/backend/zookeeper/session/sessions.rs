@@ -140,7 +140,9 @@ impl Sessions {
                 if self.current.send_replace(None).is_some() {
                     tell(Change::Over);
                 }
-                identities = session.identities().await;
+                if let Some(login) = &session.login {
+                    identities = login.known().await;
+                }
             }
             self.replace(&identities).await;
             tell(Change::Replaced);
