@@ -77,21 +77,26 @@ fn java_suite() {
     on_redis_and_postgres(maven().arg("test"));
 }
 
+fn run_all_java_tests(program: &str, mysql: &MariadbServer) {
+    let jvm = require(program).canonicalize().unwrap();
+    let jvm = format!("-Djvm={}", jvm.display());
+    let mut maven = maven();
+    maven.args(["test", "-Dleasehold.skip=none", &jvm]);
+    on_redis_and_postgres(maven.env("LEASEHOLD_TEST_MYSQL", mysql.url()));
+}
+
 #[test]
-#[ignore = "deep: adds the slow tests, and needs JDK 25"]
-fn java_suite_on_the_oldest_and_the_current_jdk() {
+#[ignore = "deep: adds the slow tests"]
+fn java_suite_with_its_slow_tests() {
     let _folders = MAVEN_FOLDERS.lock();
-    for program in ["java", "java-25"] {
-        let jvm = require(program).canonicalize().unwrap();
-        let jvm = format!("-Djvm={}", jvm.display());
-        let mut maven = maven();
-        maven.args(["test", "-Dleasehold.skip=none", &jvm]);
-        let mysql = match program {
-            "java" => MariadbServer::start(),
-            _ => MariadbServer::mysql(&[]),
-        };
-        on_redis_and_postgres(maven.env("LEASEHOLD_TEST_MYSQL", mysql.url()));
-    }
+    run_all_java_tests("java", &MariadbServer::start());
+}
+
+#[test]
+#[ignore = "deep: needs JDK 25"]
+fn java_suite_on_other_versions() {
+    let _folders = MAVEN_FOLDERS.lock();
+    run_all_java_tests("java-25", &MariadbServer::mysql(&[]));
     // After the others, because it compiles the starter's tests anew.
     let starter = ["--projects=leasehold-spring-boot-starter", "--also-make"];
     let mut maven = maven();

@@ -92,6 +92,7 @@ const PARTS: &[Part] = &[
     part(Soak, "simulation-lord-howe", Only(&[(SIMULATION, "a_year_on_lord_howe")])),
     part(Soak, "simulation", Only(&[(SIMULATION, "")])),
     part(Soak, "model", Only(&[("--test checks", "")])),
+    part(Soak, "java-versions", Only(&[(PACKAGES, "java_suite_on_other_versions")])),
     part(Soak, "sequences", Longer(&[(STORES, SEQUENCES), (PACKAGES, SEQUENCES)])),
     part(Soak, "workloads", Longer(&[(STORES, "a_mixed_workload"), ("--test urls", ""), (PACKAGES, "java_suite")])),
     part(Soak, "crowds", Longer(&[(STORES, "fence:: file::")])),
@@ -239,14 +240,26 @@ mod tests {
             parts.map(|it| it.0.name).collect()
         };
         assert_eq!(parts(Scope::needs_releases), ["released"]);
-        let java = ["install-java", "sequences", "workloads", "packages"];
+        let java = [
+            "install-java",
+            "java-versions",
+            "sequences",
+            "workloads",
+            "packages",
+        ];
         assert_eq!(parts(Scope::needs_java), java);
         let packages = parts(Scope::needs_packages);
         let is_installation = |it: &&str| it.starts_with("install") || it.starts_with("getting");
         let others = Vec::from_iter(packages.into_iter().filter(|it| !is_installation(it)));
         assert_eq!(
             others,
-            ["sequences", "workloads", "packages", "applications"]
+            [
+                "java-versions",
+                "sequences",
+                "workloads",
+                "packages",
+                "applications"
+            ]
         );
         let optimised = parts(Scope::needs_optimised_simulation);
         assert!(optimised.len() > 1 && optimised.iter().all(|it| it.starts_with("simulation")));
