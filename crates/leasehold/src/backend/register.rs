@@ -17,12 +17,15 @@ mod renew;
 mod repeat;
 pub(crate) mod rollback;
 mod store;
+mod sweep;
 #[cfg(test)]
 mod tests;
 mod unwind;
 pub(crate) mod wire;
 mod work;
 
+#[cfg(any(feature = "mysql-store", feature = "postgres-store"))]
+pub(crate) use interface::SWEEP_STEP;
 pub use interface::{Change, Claim, Claimed, Found, Pace, Register, TOKENS_A_WRITE, Written};
 pub use listener::Listener;
 pub use store::{RegisterStore, Settings};

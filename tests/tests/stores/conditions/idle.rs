@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-table!(an_idle_client_is_silent an_idle_timeout_closes_connections);
+table!(an_idle_client_is_silent an_idle_timeout_closes_connections a_waiter_sends_few_requests);
 
 /// After so long without a call, a client is idle.
 const IDLE: Duration = Duration::from_secs(6);
@@ -59,6 +59,30 @@ async fn an_idle_client_is_silent(store: Deployment) {
     assert_eq!(traffic(), before, "after the server has closed them");
     assert!(one.lock("y").try_acquire().await.unwrap().is_some());
     hand_off(&one, &other).await;
+}
+
+/// The manual's table of costs has the usual figures.
+async fn a_waiter_sends_few_requests(store: Deployment) {
+    const SECONDS: u64 = 18;
+    let (holder, waiter) = (connect(&store.url).await, connect(&store.url).await);
+    let guard = hold(&holder, "job", LONG_TTL).await;
+    let waiting =
+        tokio::spawn(async move { waiter.lock("job").with_wait(SOON * 4).acquire().await });
+    sleep(IDLE).await;
+    let requests = || total(&store, |it| it.traffic().1);
+    let before = requests();
+    sleep(Duration::from_secs(SECONDS)).await;
+    let sent = requests() - before;
+    // About twice the usual number, for both clients and all three nodes or Sentinels.
+    let per_second = match store.url.split(':').next().unwrap() {
+        "mysql" => 24,
+        "rediss-sentinel" | "redlocks" => 12,
+        "rediss-cluster" | "s3" => 5,
+        _ => 2,
+    };
+    assert!((1..=per_second * SECONDS).contains(&sent), "{sent}");
+    guard.release().await.unwrap();
+    waiting.await.unwrap().unwrap().release().await.unwrap();
 }
 
 /// The server restarts during the gap.

@@ -11,6 +11,7 @@ use crate::common::{SOON, connect, enqueue, patient, retry, until};
 mod failover;
 mod mysql;
 mod postgres;
+mod sweep;
 
 /// How an attempt ends after the server has failed one of its statements.
 type Outcome = Result<(), (ErrorKind, Sent)>;

@@ -186,7 +186,9 @@ fn hint(number: u16, message: &str) -> Option<String> {
              or a client certificate (ssl-cert, ssl-key)"
         }
         1049 => "check the database's name in the URL, or create it with CREATE DATABASE",
-        1040 | 1203 | 1226 => "raise max_connections, or the account's resource limits",
+        1040 | 1203 | 1226 => {
+            "raise max_connections or the account's resource limits, or set idle_timeout in the URL"
+        }
         1129 => "ask an administrator to run TRUNCATE performance_schema.host_cache or FLUSH HOSTS",
         1130 => "create an account for this client's host",
         1820 | 1862 => "set a new password with ALTER USER",

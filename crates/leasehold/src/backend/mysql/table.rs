@@ -30,7 +30,7 @@ use crate::{
     backend::{
         ClientId, Failure, Finding,
         common::skew,
-        register::{Change, Found, Listener, Register, Written},
+        register::{Change, Found, Listener, Register, SWEEP_STEP, Written},
     },
     error::ErrorKind,
 };
@@ -48,10 +48,11 @@ pub struct Table {
 
 const NOW: &str = "SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
 
-/// A random sample, because long minimum holds and job records stay silent.
-const SILENT: &str = "SELECT name FROM leasehold_locks \
-    WHERE is_free = FALSE AND written < UTC_TIMESTAMP(6) - INTERVAL 10 MINUTE \
-    ORDER BY RAND() LIMIT 256";
+/// Whether a row's first holder or waiter seems to have expired. It is only a filter, which spares
+/// the client reading every long minimum hold.
+const SEEMS_OVER: &str = "NOT is_free AND written < UTC_TIMESTAMP(6) - INTERVAL 10 MINUTE \
+    AND TIMESTAMPDIFF(MICROSECOND, written, UTC_TIMESTAMP(6)) > SUBSTRING_INDEX(SUBSTRING_INDEX(\
+    SUBSTRING_INDEX(SUBSTRING_INDEX(entry, '\n', 2), '\n', -1), ' ', 5), ' ', -1) + 0";
 
 const UNUSED: &str = "SELECT name, version, token FROM leasehold_locks WHERE is_free = TRUE \
     AND written < UTC_TIMESTAMP(6) - INTERVAL 10 MINUTE AND name <> '~removed' LIMIT 64";
@@ -271,8 +272,24 @@ impl Register for Table {
     }
 
     async fn silent(&self) -> Result<Vec<String>, Failure> {
-        self.sweep().await?;
-        self.names(SILENT).await
+        Ok(self.silent_after(None).await?.0)
+    }
+
+    async fn silent_after(
+        &self,
+        cursor: Option<&str>,
+    ) -> Result<(Vec<String>, Option<String>), Failure> {
+        if cursor.is_none() {
+            self.sweep().await?;
+        }
+        let cursor = binary(cursor.unwrap_or("").as_bytes());
+        let rows = format!("SELECT name FROM leasehold_locks WHERE name > {cursor}");
+        let last = format!("{rows} ORDER BY name LIMIT {}, 1", SWEEP_STEP - 1);
+        let last = self.names(&last).await?.pop();
+        let bound = |last: &String| format!("AND name <= {}", binary(last.as_bytes()));
+        let bound = last.as_ref().map(bound).unwrap_or_default();
+        let over = format!("{rows} {bound} AND ({SEEMS_OVER}) IS TRUE LIMIT {SWEEP_STEP}");
+        Ok((self.names(&over).await?, last))
     }
 
     async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {

@@ -89,8 +89,13 @@ fn from_server(code: &str, message: &str, sent: Sent) -> (Failure, Remedy) {
     let (kind, remedy) = match (code.get(..2).unwrap_or_default(), code) {
         // Serialization failure, deadlock.
         (_, "40001" | "40P01") => (Unavailable, Remedy::Retry),
-        // Read-only, idle timeouts, out of connections, starting or stopping.
-        (_, "25006" | "25P03" | "57P05" | "53300" | "57P03") => (Unavailable, Remedy::Reconnect),
+        (_, "53300") => {
+            let hint = "raise max_connections, use a pooler, or set idle_timeout in the URL";
+            let failure = Failure::new(Unavailable, Sent::No, message);
+            return (failure.with_hint(hint), Remedy::Reconnect);
+        }
+        // Read-only, idle timeouts, starting or stopping.
+        (_, "25006" | "25P03" | "57P05" | "57P03") => (Unavailable, Remedy::Reconnect),
         // A feature that is switched off, as Aurora's WAL functions are.
         (_, "55000") if message.contains("wal_level") => (Invalid, Remedy::Isolate),
         (_, "55P03") => return (locked(message), Remedy::Isolate),

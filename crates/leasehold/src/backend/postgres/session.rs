@@ -48,6 +48,7 @@ pub(super) enum Order {
 enum Query<'a> {
     Batch(&'a mut Work),
     Listen,
+    Unlisten,
     Heartbeat,
 }
 
@@ -65,6 +66,8 @@ pub(super) struct Session {
     replacement: Option<(usize, Connection)>,
     latency: Latency,
     hearing: Hearing,
+    /// The server wakes a listening backend for every notification in its database.
+    is_listening: bool,
     executor: Executor,
     last_heartbeat: Instant,
     /// A heartbeat was due while the client was idle.
@@ -95,6 +98,7 @@ impl Session {
             connection: None,
             server: 0,
             hearing: Hearing::Sure,
+            is_listening: false,
         };
         session.connection = Some(catch_panic(session.reconnect()).await??);
         Ok(session)
@@ -113,7 +117,7 @@ impl Session {
                 pause = self.try_to_connect(pause).await;
                 continue;
             };
-            let due = self.hearing.due().filter(|_| !self.listeners.is_empty());
+            let is_probing = matches!(self.hearing, Hearing::Probing(_));
             let mut work = Work::default();
             let outcome = tokio::select! { biased;
                 order = self.inbox.next() => match order {
@@ -132,7 +136,7 @@ impl Session {
                     }
                     _ => Err(Lost),
                 },
-                () = clock.sleep_until(due.unwrap_or(Instant::MAX)), if due.is_some() => {
+                () = self.hearing.until_due(&clock), if !self.listeners.is_empty() => {
                     if connection.has_deferred() {
                         self.supervise(Query::Listen, &mut connection).await
                     } else {
@@ -149,9 +153,13 @@ impl Session {
                     }
                 }
                 () = activity.until_expired() => Err(Lost),
+                () = activity.until_idle(), if self.is_listening && !is_probing => {
+                    self.supervise(Query::Unlisten, &mut connection).await
+                }
             };
             // What came beside the answers: who gives orders all the time must hear it too.
             while let Some(heard) = connection.buffered() {
+                self.hearing.heard_by_chance();
                 self.hand_on(&heard);
             }
             if outcome.is_ok() {
@@ -197,10 +205,15 @@ impl Session {
         connection: &mut Connection,
     ) -> Result<(), Lost> {
         let (config, sent) = (&*self.config, self.config.clock.now());
+        self.is_listening = !matches!(query, Query::Unlisten) && !self.listeners.is_empty();
         let reply = async {
             let done = match query {
                 Query::Batch(work) => return self.executor.step(work, connection).await,
                 Query::Listen => catch_panic(connection.send_deferred()).await,
+                Query::Unlisten => {
+                    let channels = Vec::from_iter(self.listeners.keys().cloned());
+                    catch_panic(connection.pause_listening(&channels)).await
+                }
                 Query::Heartbeat => catch_panic(self.executor.heartbeat(connection)).await,
             };
             matches!(done, Ok(Ok(()))).then_some(()).ok_or(Lost)
@@ -231,7 +244,7 @@ impl Session {
     fn hand_on(&self, heard: &Notification) {
         if let Some(listener) = self.listeners.get(heard.channel()) {
             listener.hear(heard.payload());
-            if self.hearing != Hearing::Sure {
+            if !self.hearing.is_sure() {
                 listener.doubt();
             }
         }
@@ -239,8 +252,8 @@ impl Session {
 
     fn look_into_hearing(&mut self) {
         if let Some((channel, listener)) = self.listeners.first_key_value() {
-            self.hearing = self.hearing.go_on(&self.config, self.server, channel);
-            if self.hearing == Hearing::Deaf {
+            self.hearing.advance(&self.config, self.server, channel);
+            if matches!(self.hearing, Hearing::Deaf) {
                 listener.hears_nothing();
             }
         }
@@ -260,6 +273,7 @@ impl Session {
         connection.is_supervised = true;
         self.server = server;
         (self.last_heartbeat, self.owes_heartbeat) = (self.config.clock.now(), false);
+        self.is_listening = !self.listeners.is_empty();
         self.hearing = Hearing::new(is_direct, self.last_heartbeat);
         for listener in self.listeners.values() {
             if !is_direct {
@@ -288,7 +302,7 @@ impl Session {
                     let channel = channel(&client);
                     // Nobody notifies a client before its first write has committed.
                     connection.defer_listen(&channel);
-                    if self.hearing != Hearing::Sure {
+                    if !self.hearing.is_sure() {
                         listener.doubt();
                     }
                     self.listeners.insert(channel, listener);
@@ -298,7 +312,7 @@ impl Session {
             next = room.then(|| self.inbox.try_next()).flatten();
         }
         // Notifications arrive only where the session is this client's own.
-        self.executor.keeps_session = self.hearing == Hearing::Sure;
+        self.executor.keeps_session = self.hearing.is_sure();
         // Claims commit durably anyway, so swaps share their fsync. An insert may wait for a row
         // that another transaction is writing, but that one has done its inserts and waits no more.
         if reads.iter().any(Statement::claims) {
@@ -307,6 +321,12 @@ impl Session {
         work.batches.extend([reads, writes]);
         while work.has_next() {
             self.supervise(Query::Batch(work), connection).await?;
+            let is_polling = self
+                .listeners
+                .values()
+                .next()
+                .is_some_and(Listener::take_poll);
+            self.hearing.count_transaction(is_polling);
         }
         Ok(())
     }

@@ -25,7 +25,7 @@ use crate::backend::{
     ClientId, Failure, Finding, Sent,
     common::skew,
     hedge::Context,
-    register::{Change, Claim, Claimed, Found, Listener, Register, Written},
+    register::{Change, Claim, Claimed, Found, Listener, Register, SWEEP_STEP, Written},
 };
 
 /// How often a request is repeated after it was rolled back in favour of another.
@@ -298,9 +298,34 @@ impl Register for Table {
     }
 
     async fn silent(&self) -> Result<Vec<String>, Failure> {
-        // A random sample, because long minimum holds and job records stay silent.
-        self.names("written < clock_timestamp() - interval '10 minutes' ORDER BY random()")
-            .await
+        Ok(self.silent_after(None).await?.0)
+    }
+
+    async fn silent_after(
+        &self,
+        cursor: Option<&str>,
+    ) -> Result<(Vec<String>, Option<String>), Failure> {
+        // Only a filter, which spares the client reading every long minimum hold.
+        const LEFT: &str = "split_part(split_part(entry, chr(10), 2), ' ', 5)";
+        let (schema, cursor) = (&self.config.schema, literal(cursor.unwrap_or("")));
+        let step = |tag| {
+            Operation::Sql(format!(
+                "SELECT {tag}::int8, name, is_over, at = {SWEEP_STEP} FROM (\
+                 SELECT name, row_number() OVER (ORDER BY name) AS at, CASE \
+                 WHEN name = '{EPOCH}' OR written > now() - interval '10 minutes' THEN false \
+                 WHEN {LEFT} !~ '^[0-9]{{1,15}}$' THEN true \
+                 ELSE written < now() - {LEFT}::int8 * interval '1 microsecond' END AS is_over \
+                 FROM (SELECT name, written, entry FROM {schema}.locks WHERE name > {cursor} \
+                 ORDER BY name LIMIT {SWEEP_STEP}) AS step) AS judged \
+                 WHERE is_over OR at = {SWEEP_STEP}"
+            ))
+        };
+        let rows = self.fetch(step).await?;
+        let names = |column| {
+            let selected = rows.iter().filter(move |row| row.is(column));
+            selected.map(|row| row.text(1).to_owned())
+        };
+        Ok((names(2).collect(), names(3).next()))
     }
 
     async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {

@@ -138,7 +138,8 @@ fn from_server(code: &str, detail: Option<&str>) -> Failure {
     }
     // The second is Upstash's.
     if says("max number of clients") || says("max concurrent connections exceeded") {
-        return unavailable("the server has too many clients");
+        return unavailable("the server has too many clients")
+            .with_hint("raise maxclients, or set idle_timeout in the URL");
     }
     // A proxy's, or from the middle of a script that met what should not be there.
     Failure::new(

@@ -118,6 +118,17 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
         async { Ok(Vec::new()) }
     }
 
+    /// [`silent`](Self::silent) in steps of bounded cost, each of which returns the cursor of the
+    /// next. A store in which many keys can pile up implements this.
+    #[doc(hidden)]
+    fn silent_after(
+        &self,
+        cursor: Option<&str>,
+    ) -> impl Future<Output = Result<(Vec<String>, Option<String>), Failure>> + Send {
+        let _ = cursor;
+        async { Ok((self.silent().await?, None)) }
+    }
+
     /// What can cost a lock, by what the store says of itself.
     fn diagnose(&self) -> impl Future<Output = Result<Vec<Finding>, Failure>> + Send {
         async { Ok(Vec::new()) }
@@ -187,6 +198,10 @@ pub struct Found<V> {
 
 /// How many fencing tokens one write uses up at most.
 pub const TOKENS_A_WRITE: u64 = 64;
+
+/// How many rows one step of [`Register::silent_after`] examines.
+#[cfg(any(feature = "mysql-store", feature = "postgres-store"))]
+pub(crate) const SWEEP_STEP: usize = 512;
 
 /// One value to be replaced.
 #[derive(Clone, Copy, Debug)]

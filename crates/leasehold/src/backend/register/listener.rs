@@ -57,6 +57,12 @@ impl Listener {
         self.silence.begin();
     }
 
+    /// Whether a waiter has had to poll since the last call.
+    #[cfg(feature = "postgres-store")]
+    pub(crate) fn take_poll(&self) -> bool {
+        self.silence.has_polled.swap(false, Ordering::Relaxed)
+    }
+
     /// Says that they do fail, which is logged once.
     pub fn hears_nothing(&self) {
         self.silence.found();
@@ -70,6 +76,7 @@ pub(super) struct Silence {
     acknowledged: Acknowledged,
     is_there: AtomicBool,
     is_known: AtomicBool,
+    has_polled: AtomicBool,
 }
 
 impl Silence {
@@ -79,12 +86,17 @@ impl Silence {
             acknowledged,
             is_there: AtomicBool::new(false),
             is_known: AtomicBool::new(false),
+            has_polled: AtomicBool::new(false),
         }
     }
 
     /// Messages may not arrive.
     pub(super) fn begin(&self) {
         self.is_there.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn note_poll(&self) {
+        self.has_polled.store(true, Ordering::Relaxed);
     }
 
     /// One was missed.

@@ -208,6 +208,11 @@ impl<V: Clone + PartialEq> Names<V> {
         self.lock().get(name).is_some_and(|slot| slot.is_passed)
     }
 
+    #[cfg(test)]
+    pub(super) fn len(&self) -> usize {
+        self.lock().len()
+    }
+
     // Each change is made by one call that cannot panic half-way.
     fn lock(&self) -> MutexGuard<'_, HashMap<Name, Slot<V>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)

@@ -17,6 +17,7 @@ use super::{
     overflow::Overflow,
     queue::Names,
     rollback::History,
+    sweep,
     unwind::catch_panic,
 };
 use crate::{
@@ -35,7 +36,7 @@ use crate::{
 /// Locks on a [`Register`].
 #[derive(Debug)]
 pub struct RegisterStore<R: Register> {
-    shared: Arc<Shared<R>>,
+    pub(super) shared: Arc<Shared<R>>,
     /// Dropped with the store: then nothing is swept any more.
     _open: oneshot::Sender<()>,
 }
@@ -71,10 +72,8 @@ pub(super) struct Shared<R: Register> {
     pub(super) listeners: Arc<Listeners>,
     pub(super) overflow: Arc<Overflow>,
     pub(super) silence: Arc<Silence>,
-    activity: Option<Activity>,
+    pub(super) activity: Option<Activity>,
 }
-
-const SWEEP_EVERY: Duration = Duration::from_secs(600);
 
 /// How many names are read at a time for a listing.
 const AT_A_TIME: usize = 64;
@@ -175,7 +174,7 @@ impl<R: Register> RegisterStore<R> {
             listeners,
         });
         let (open, closed) = oneshot::channel();
-        spawn_on(&shared.runtime, sweep(Arc::clone(&shared), closed));
+        spawn_on(&shared.runtime, sweep::run(Arc::clone(&shared), closed));
         Self {
             shared,
             _open: open,
@@ -186,6 +185,12 @@ impl<R: Register> RegisterStore<R> {
     #[must_use]
     pub fn register(&self) -> &R {
         &self.shared.register
+    }
+
+    /// Makes one pass of the periodic cleanup now.
+    #[doc(hidden)]
+    pub async fn sweep(&self) -> Result<(), Failure> {
+        self.shared.sweep().await
     }
 
     async fn run(&self, name: &Name, command: Command) -> Result<Answer, Failure> {
@@ -205,31 +210,6 @@ impl<R: Register> RegisterStore<R> {
             self.run(name, command).await?,
             Answer::Found(true)
         ))
-    }
-}
-
-/// Sweeps now and then until the store is `closed`. The first time comes at random, so that of many
-/// short-lived processes some do it too.
-async fn sweep<R: Register>(shared: Arc<Shared<R>>, mut closed: oneshot::Receiver<()>) {
-    let mut pause = SWEEP_EVERY.mul_f64(shared.random.bits() as f64 / u64::MAX as f64);
-    loop {
-        let due = async {
-            shared
-                .clock
-                .sleep_until(shared.clock.now().after(pause))
-                .await;
-            if let Some(activity) = &shared.activity {
-                activity.until_active().await;
-            }
-        };
-        tokio::select! { biased;
-            _ = &mut closed => return,
-            () = due => {}
-        }
-        if let Err(failure) = shared.sweep().await {
-            tracing::debug!(%failure, "cleanup of expired locks failed");
-        }
-        pause = SWEEP_EVERY;
     }
 }
 
@@ -327,6 +307,7 @@ impl<R: Register> Backend for RegisterStore<R> {
         if let Attempt::Queued(queued) = &mut attempt
             && shared.silence.is_there()
         {
+            shared.silence.note_poll();
             queued.change_in = queued.change_in.min(pace.look_every);
         }
         Ok(attempt)

@@ -227,3 +227,28 @@ async fn a_late_waiter_is_no_reason_to_blame_a_pooler() {
     store.acquire(&waits).await.unwrap();
     assert_eq!(store.diagnose().await.unwrap(), []);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_name_is_forgotten_once_only_its_own_minimum_hold_is_left() {
+    const HOLD: Duration = Duration::from_secs(60);
+    for count in [10, 100] {
+        let store = store(&Cells::default(), "a");
+        let _events = store.attach(&ClientId::new(1));
+        let acquire = async |at: u32, number| {
+            let mut request = request(number);
+            (request.name, request.min_hold) = (Name::new(at.to_string()).unwrap(), Some(HOLD));
+            let attempt = store.acquire(&request).await.unwrap();
+            (request.name, matches!(attempt, Attempt::Granted(_)))
+        };
+        for at in 0..count {
+            let (name, _) = acquire(at, 1).await;
+            store.release(&name, &owner(1), Some(HOLD)).await.unwrap();
+        }
+        tokio::task::yield_now().await;
+        assert_eq!(store.shared.names.len(), 0);
+        tokio::time::advance(HOLD - Duration::from_millis(10)).await;
+        assert!(!acquire(0, 2).await.1);
+        tokio::time::advance(Duration::from_millis(20)).await;
+        assert!(acquire(1, 2).await.1);
+    }
+}

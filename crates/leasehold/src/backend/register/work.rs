@@ -5,7 +5,7 @@ use std::{future::pending, mem, sync::Arc, time::Duration};
 
 use leasehold_core::{
     Instant,
-    entry::News,
+    entry::{Entry, Member, News},
     register::{Age, Answer, Command, Desk, Known},
 };
 use tokio::sync::oneshot;
@@ -255,13 +255,23 @@ impl<R: Register> Shared<R> {
         };
         self.latency.record(self.clock.now() - sent);
         for (draft, version) in drafts.iter().zip(versions) {
-            self.names
-                .at(&draft.name, |it| it.wrote(&draft.next, version));
+            let is_finished = self.has_only_own_holds(&draft.next.entry);
+            self.names.at(&draft.name, |desk| match is_finished {
+                // The value's age tells the end again, and no earlier than what is remembered.
+                true => *desk = Desk::default(),
+                false => desk.wrote(&draft.next, version),
+            });
         }
         for draft in drafts {
             self.announce(draft);
         }
         Ok(true)
+    }
+
+    /// Whether nothing but minimum holds of this process's clients is left.
+    fn has_only_own_holds(&self, entry: &Entry) -> bool {
+        let is_own_hold = |it: &Member| it.kept && self.listeners.knows(&it.owner);
+        !entry.members.is_empty() && entry.queue.is_empty() && entry.members.iter().all(is_own_hold)
     }
 
     /// Records a draft that was written, and notifies this process's clients.
@@ -274,22 +284,6 @@ impl<R: Register> Shared<R> {
             self.overflow
                 .tell(event(draft.name.clone(), notice.clone()));
         }
-    }
-
-    /// Clears away what holders and waiters left that nobody has asked for since.
-    pub(super) async fn sweep(self: &Arc<Self>) -> Result<(), Failure> {
-        self.history.prune(self.now());
-        let known = self.names.expired(self.now());
-        let keys = catch_panic(self.register.silent()).await??;
-        let found = keys
-            .iter()
-            .filter_map(|key| key.strip_prefix(&*self.prefix));
-        let found = found.filter_map(|name| Name::new(name).ok());
-        for name in known.into_iter().chain(found) {
-            // Every command begins with clearing away: this one does nothing else.
-            let _ = self.submit(&name, Command::Force(String::new())).await;
-        }
-        Ok(())
     }
 }
 

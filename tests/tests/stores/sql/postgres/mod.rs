@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 use super::*;
 
 mod claims;
+mod fleet;
 mod startup;
 mod tokens;
 

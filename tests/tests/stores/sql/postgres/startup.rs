@@ -48,14 +48,3 @@ async fn a_client_listens_although_its_first_transaction_is_rolled_back() {
     assert_eq!(attempt(&store, "first").await, RETRIED);
     assert_eq!(attempt(&store, "second").await, Ok(()));
 }
-
-#[tokio::test]
-#[ignore = "deep: waits for the test notification"]
-async fn an_idle_client_behind_a_proxy_listens_for_its_test_notification() {
-    let mut db = Database::new("probed").await;
-    let (_proxy, url) = claims::proxy(&db).await;
-    let _client = connect(&url).await;
-    let sent = "SELECT count(*) FROM pg_stat_activity WHERE datname = 'probed' \
-        AND query LIKE '/* leasehold %*/; LISTEN %' AND state = 'idle'";
-    until("it listens", async || db.number(sent).await == 1).await;
-}

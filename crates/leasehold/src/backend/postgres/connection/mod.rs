@@ -138,6 +138,17 @@ impl Connection {
         self.deferred += &format!("; LISTEN \"{channel}\"");
     }
 
+    /// Stops listening on `channels` until the next commit after this one. It names them, because
+    /// behind a pooler the session also has the application's.
+    pub(super) async fn pause_listening(&mut self, channels: &[String]) -> Result<(), Error> {
+        self.deferred.clear();
+        let unlisten = |channel| format!("UNLISTEN \"{channel}\"");
+        let statements = Vec::from_iter(channels.iter().map(unlisten));
+        self.query(&statements.join("; ")).await?;
+        channels.iter().for_each(|it| self.defer_listen(it));
+        Ok(())
+    }
+
     pub(super) async fn send_deferred(&mut self) -> Result<(), Error> {
         if self.has_deferred() {
             self.query("").await?;

@@ -1,0 +1,86 @@
+//! Clears away what holders and waiters have left under names that nobody uses any more.
+
+use std::{sync::Arc, time::Duration};
+
+use leasehold_core::register::Command;
+use tokio::sync::oneshot;
+
+use super::{interface::Register, store::Shared, unwind::catch_panic};
+use crate::backend::{Failure, Name};
+
+/// From the end of one pass to the start of the next.
+const INTERVAL: Duration = Duration::from_secs(600);
+
+/// The pause between two steps doubles within these bounds while they find little, so that a fleet
+/// of clients does not keep scanning a large table.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+
+/// A step that finds this many names is followed by the shortest pause.
+const MANY: usize = 16;
+
+/// How many names are cleared at once, at most.
+const CONCURRENCY: usize = 16;
+
+/// Sweeps now and then until the store is `closed`. The first time comes at random, so that of many
+/// short-lived processes some do it too.
+pub(super) async fn run<R: Register>(shared: Arc<Shared<R>>, closed: oneshot::Receiver<()>) {
+    let passes = async {
+        let mut pause = INTERVAL.mul_f64(shared.random.bits() as f64 / u64::MAX as f64);
+        loop {
+            shared.rest(pause).await;
+            if let Err(failure) = shared.sweep().await {
+                tracing::debug!(%failure, "cleanup of expired locks failed");
+            }
+            pause = INTERVAL;
+        }
+    };
+    tokio::select! { biased;
+        _ = closed => {}
+        () = passes => {}
+    }
+}
+
+impl<R: Register> Shared<R> {
+    /// Walks all keys once.
+    pub(super) async fn sweep(self: &Arc<Self>) -> Result<(), Failure> {
+        self.history.prune(self.now());
+        self.clear(&self.names.expired(self.now())).await;
+        let (mut cursor, mut pause) = (None, PAUSE.0);
+        loop {
+            let (keys, next) = catch_panic(self.register.silent_after(cursor.as_deref())).await??;
+            let own = keys.iter().filter_map(|it| it.strip_prefix(&*self.prefix));
+            let names = Vec::from_iter(own.filter_map(|it| Name::new(it).ok()));
+            self.clear(&names).await;
+            if next.is_none() {
+                return Ok(());
+            }
+            pause = match names.len() {
+                MANY.. => PAUSE.0,
+                _ => PAUSE.1.min(pause * 2),
+            };
+            self.rest(pause).await;
+            cursor = next;
+        }
+    }
+
+    async fn clear(self: &Arc<Self>, names: &[Name]) {
+        // Most connections stay free for renewals.
+        let concurrency = (self.register.max_in_flight() / 4).clamp(1, CONCURRENCY);
+        for some in names.chunks(concurrency) {
+            // Every command begins with clearing away: this one does nothing else.
+            let clear = |name| self.submit(name, Command::Force(String::new()));
+            for answer in Vec::from_iter(some.iter().map(clear)) {
+                let _ = answer.await;
+            }
+            self.rest(Duration::ZERO).await;
+        }
+    }
+
+    /// Waits for `pause`, and for as long as the clients are idle.
+    async fn rest(&self, pause: Duration) {
+        self.clock.sleep_until(self.clock.now().after(pause)).await;
+        if let Some(activity) = &self.activity {
+            activity.until_active().await;
+        }
+    }
+}
