@@ -271,6 +271,10 @@ impl Register for Table {
         .await
     }
 
+    fn can_forget_holds(&self) -> bool {
+        true
+    }
+
     async fn silent(&self) -> Result<Vec<String>, Failure> {
         Ok(self.silent_after(None).await?.0)
     }

@@ -129,6 +129,13 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
         async { Ok((self.silent().await?, None)) }
     }
 
+    /// Whether a client may forget its own minimum holds. That needs ages that are precise to a round
+    /// trip, and a [`silent`](Self::silent) that finds expired holds.
+    #[doc(hidden)]
+    fn can_forget_holds(&self) -> bool {
+        false
+    }
+
     /// What can cost a lock, by what the store says of itself.
     fn diagnose(&self) -> impl Future<Output = Result<Vec<Finding>, Failure>> + Send {
         async { Ok(Vec::new()) }

@@ -95,6 +95,10 @@ impl Register for Cells {
         Ok(Vec::new())
     }
 
+    fn can_forget_holds(&self) -> bool {
+        true
+    }
+
     fn tells(&self) -> bool {
         true
     }

@@ -255,7 +255,8 @@ impl<R: Register> Shared<R> {
         };
         self.latency.record(self.clock.now() - sent);
         for (draft, version) in drafts.iter().zip(versions) {
-            let is_finished = self.has_only_own_holds(&draft.next.entry);
+            let is_finished =
+                self.register.can_forget_holds() && self.has_only_own_holds(&draft.next.entry);
             self.names.at(&draft.name, |desk| match is_finished {
                 // The value's age tells the end again, and no earlier than what is remembered.
                 true => *desk = Desk::default(),

@@ -214,3 +214,17 @@ async fn a_restore_revives_no_expired_minimum_hold() {
     let owners: Vec<_> = holders.iter().map(|it| it.owner().unwrap()).collect();
     assert_eq!(owners, [owner(2)]);
 }
+
+/// Buckets and Kubernetes round an age down by up to two seconds.
+#[tokio::test(start_paused = true)]
+async fn an_own_minimum_hold_ends_on_time_although_ages_are_coarse() {
+    let (_cells, [holder, ..]) = machines(Some(Duration::ZERO));
+    let _events = holder.attach(&ClientId::new(1));
+    let mut brief = request(1);
+    brief.min_hold = Some(SECOND);
+    holder.acquire(&brief).await.unwrap();
+    let released = holder.release(&brief.name, &brief.owner, Some(SECOND));
+    assert_eq!(released.await.unwrap(), Released::Kept);
+    advance(SECOND * 11 / 10).await;
+    assert!(try_lock(&holder, 2, Mode::Exclusive).await.is_some());
+}
