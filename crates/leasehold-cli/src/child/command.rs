@@ -97,7 +97,7 @@ pub(crate) enum News {
 pub(crate) struct Ready {
     pid: Pid,
     way: StdUnixStream,
-    family: Family,
+    family: Box<Family>,
     pub(super) terminal: Option<File>,
 }
 
@@ -110,7 +110,7 @@ impl Ready {
     pub(crate) fn start(command: &[OsString]) -> Result<Self, Problem> {
         executable::check(command)?;
         let spawn = || {
-            let family = Family::found(Pid::this())?;
+            let family = Box::new(Family::found(Pid::this())?);
             let (way, theirs) = StdUnixStream::pair()?;
             let terminal = terminal::open();
             let mut guard = process::Command::new(os::program()?);
@@ -179,7 +179,7 @@ impl Ready {
                 leader: None,
                 duty,
                 guard: Some(guard),
-                family: self.family,
+                family: *self.family,
                 deaths,
                 exit: None,
                 is_gone: false,
