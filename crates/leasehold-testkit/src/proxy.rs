@@ -220,6 +220,12 @@ impl Proxy {
         (count(&self.trap.connections), count(&self.trap.requests))
     }
 
+    /// How many bytes the server has sent.
+    #[must_use]
+    pub fn reply_bytes(&self) -> u64 {
+        self.trap.reply_bytes.load(Ordering::Relaxed)
+    }
+
     /// How many connections are open.
     #[must_use]
     pub fn open_connections(&self) -> u64 {
@@ -339,8 +345,8 @@ async fn serve(client: TcpStream, state: watch::Receiver<State>, trap: Arc<Trap>
         biased;
         _ = over => return,
         lost = half => Ok(lost.map(|now| now.server_cuts != begun.server_cuts)),
-        fault = requests.run(Some(&trap)) => Err(fault),
-        _ = replies.run(None) => return,
+        fault = requests.run(&trap) => Err(fault),
+        _ = replies.run(&trap) => return,
     };
     let server_lost = match end {
         Ok(Ok(server_lost)) => server_lost,
@@ -440,7 +446,7 @@ impl Pipe {
     }
 
     /// Passes bytes on until either end closes, bytes are missing, or a fault of `trap` hits.
-    async fn run(&mut self, trap: Option<&Trap>) -> io::Result<Option<Fault>> {
+    async fn run(&mut self, trap: &Trap) -> io::Result<Option<Fault>> {
         let mut buffer = vec![0; 64 * 1024];
         loop {
             let rule = self.state.borrow_and_update().rule;
@@ -470,7 +476,9 @@ impl Pipe {
                     }
                     let late = self.delay(rule);
                     self.held.push_back((Instant::now() + late, buffer[..read].to_vec()));
-                    if let Some(fault) = trap.and_then(Trap::count) {
+                    if self.direction == Direction::Replies {
+                        trap.reply_bytes.fetch_add(read as u64, Ordering::Relaxed);
+                    } else if let Some(fault) = trap.count() {
                         return Ok(Some(fault));
                     }
                 }

@@ -164,8 +164,9 @@ impl Client {
         answer.map_err(|error| error.with_lock_name(name))
     }
 
-    /// The names that begin with `prefix` and are held or waited for. `prefix` is taken literally;
-    /// empty lists all. [Job records](Self::jobs) are left out.
+    /// The names that begin with `prefix` and are held or waited for, sorted. `prefix` is taken
+    /// literally; empty lists all. [Job records](Self::jobs) are left out. The call timeout applies
+    /// to each step, so a large store takes longer.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -205,31 +206,6 @@ impl Client {
         let (mut entries, missing) = self.scan(prefix).await?;
         entries.retain(|it| !crate::jobs::is_companion(it));
         Ok((entries, missing))
-    }
-
-    /// [`list_partial`](Self::list_partial), with the job records.
-    pub(crate) async fn scan(&self, prefix: &str) -> Result<(Vec<Status>, Option<Error>)> {
-        let shared = &self.driver.shared;
-        let (mut entries, mut missing) = (Vec::new(), None);
-        let mut after: Option<String> = None;
-        loop {
-            let call = shared.read(|| shared.backend.list(prefix, after.as_deref()));
-            let page = match self.bounded(async { Ok(call.await) }, "list").await? {
-                Ok(page) => page,
-                Err(mut failure) => {
-                    let Some(page) = failure.take_partial() else {
-                        return Err(shared.error(failure));
-                    };
-                    missing = Some(shared.error(failure));
-                    page
-                }
-            };
-            entries.extend(page.entries);
-            match page.next {
-                Some(next) => after = Some(next),
-                None => return Ok((entries, missing)),
-            }
-        }
     }
 
     /// Takes over a lease that another process gave out with [`Guard::into_lease`]: it is set to

@@ -12,6 +12,7 @@ use crate::{
     },
     client::Client,
     error::{Error, ErrorKind, Result},
+    scan::Listing,
 };
 
 /// The lock that is tried out.
@@ -29,6 +30,10 @@ const HAND_OVER_FACTOR: u32 = 3;
 
 /// Some stores report the time that is left in whole seconds.
 const ROUNDING: Duration = Duration::from_secs(1);
+
+/// The search for leftovers ends after so many locks, or after so long.
+const SCAN_LOCKS: usize = 1000;
+const SCAN_TIME: Duration = Duration::from_secs(30);
 
 const TRY_AGAIN: &str = "check the store's log, and run doctor again";
 
@@ -126,10 +131,15 @@ impl Client {
 
 /// Entries that never end, among the first that the store lists.
 async fn leftovers(client: &Client) -> Finding {
-    let list = client.driver().shared.backend.list("", None);
-    let (entries, is_all) = match client.bounded(list, "list").await {
-        Ok(page) => (page.entries, page.next.is_none()),
-        Err(error) => return unread(LEFTOVERS, &error),
+    let until = client.clock().now().after(SCAN_TIME);
+    let is_enough = |found: &[Status]| found.len() >= SCAN_LOCKS || client.clock().now() >= until;
+    let (entries, is_all) = match client.scan_until("", is_enough).await {
+        Ok(Listing {
+            missing: Some(error),
+            ..
+        })
+        | Err(error) => return unread(LEFTOVERS, &error),
+        Ok(listing) => (listing.entries, listing.is_finished),
     };
     let stays = |status: &&Status| {
         let mut holders = status.holders.iter();

@@ -117,6 +117,7 @@ mod request;
 mod run;
 mod runtime;
 mod rw_lock;
+mod scan;
 mod semaphore;
 mod shared_guard;
 mod task;

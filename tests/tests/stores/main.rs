@@ -16,6 +16,7 @@ mod fence;
 mod file;
 mod interop;
 mod kubernetes;
+mod listing;
 mod managed;
 mod mysql;
 mod pki;

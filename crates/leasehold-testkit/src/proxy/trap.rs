@@ -51,6 +51,7 @@ pub(super) struct Trap {
     /// How many of them are being served.
     pub(super) open: AtomicU64,
     pub(super) requests: AtomicU64,
+    pub(super) reply_bytes: AtomicU64,
     late: Mutex<Option<Request>>,
 }
 

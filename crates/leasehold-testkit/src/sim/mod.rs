@@ -44,6 +44,14 @@ macro_rules! pass_on {
             self.$store.list(prefix, after).await
         }
 
+        async fn scan(
+            &self,
+            prefix: &str,
+            cursor: Option<&leasehold::backend::Cursor>,
+        ) -> Result<leasehold::backend::ScanStep, Failure> {
+            self.$store.scan(prefix, cursor).await
+        }
+
         async fn ask(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
             self.$store.ask(name, observed).await
         }

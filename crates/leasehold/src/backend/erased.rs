@@ -4,8 +4,9 @@
 use std::{fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use super::{
-    Activity, Attempt, Backend, Capabilities, ClientId, Events, Failure, Finding, Grant, Name,
-    Owner, Page, Released, Renewal, Renewed, Replies, Request, Status, common::activity::InUse,
+    Activity, Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Finding, Grant,
+    Name, Owner, Page, Released, Renewal, Renewed, Replies, Request, ScanStep, Status,
+    common::activity::InUse,
 };
 use crate::{clock::Clock, runtime::boxed};
 
@@ -40,6 +41,11 @@ pub(crate) trait ErasedBackend: fmt::Debug + Send + Sync + 'static {
         prefix: &'a str,
         after: Option<&'a str>,
     ) -> Reply<'a, Result<Page, Failure>>;
+    fn scan<'a>(
+        &'a self,
+        prefix: &'a str,
+        cursor: Option<&'a Cursor>,
+    ) -> Reply<'a, Result<ScanStep, Failure>>;
     fn ask<'a>(&'a self, name: &'a Name, observed: &'a str) -> Reply<'a, Result<bool, Failure>>;
     fn force<'a>(&'a self, name: &'a Name, observed: &'a str) -> Reply<'a, Result<bool, Failure>>;
     fn ping(&self) -> Reply<'_, Result<(), Failure>>;
@@ -104,6 +110,13 @@ impl<B: Backend> ErasedBackend for B {
         after: Option<&'a str>,
     ) -> Reply<'a, Result<Page, Failure>> {
         tracked(self, move || Backend::list(self, prefix, after))
+    }
+    fn scan<'a>(
+        &'a self,
+        prefix: &'a str,
+        cursor: Option<&'a Cursor>,
+    ) -> Reply<'a, Result<ScanStep, Failure>> {
+        tracked(self, move || Backend::scan(self, prefix, cursor))
     }
     fn ask<'a>(&'a self, name: &'a Name, observed: &'a str) -> Reply<'a, Result<bool, Failure>> {
         tracked(self, move || Backend::ask(self, name, observed))
@@ -198,6 +211,9 @@ impl Backend for AnyBackend {
     }
     async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
         self.0.list(prefix, after).await
+    }
+    async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
+        self.0.scan(prefix, cursor).await
     }
     async fn ask(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
         self.0.ask(name, observed).await

@@ -16,7 +16,7 @@ use self::registry::Registry;
 pub use self::{
     acquire::{acquire, acquire_all},
     delegate::delegate,
-    inspect::{force, inspect, list},
+    inspect::{force, inspect, list, statuses},
     queue::{Blocker, Entry, Queue, Who, unique},
     release::release,
     renew::{annotate, detach, downgrade, renew},

@@ -26,6 +26,7 @@ pub use self::{
     common::{address::without_password, duration::parse_duration},
     erased::AnyBackend,
     health::Finding,
+    listing::{Cursor, Page, ScanStep},
 };
 #[doc(hidden)]
 pub use self::{common::activity::Activity, replies::Replies};
@@ -57,6 +58,7 @@ pub mod kubernetes;
 #[doc(hidden)] // public only for the simulated stores of this project's tests
 #[allow(clippy::exhaustive_enums, clippy::exhaustive_structs)]
 pub mod line;
+mod listing;
 pub mod memory;
 #[cfg(feature = "mysql-store")]
 pub mod mysql;
@@ -215,6 +217,19 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         after: Option<&str>,
     ) -> impl Future<Output = Result<Page, Failure>> + Send;
 
+    /// One step of a pass over the names of [`list`](Self::list); by default, a page. Clients list
+    /// by this, so a store whose pages each cost a whole pass implements it.
+    ///
+    /// Behaviour: as `list`, but names come in any order and may repeat. A step does a bounded amount
+    /// of work, and may be repeated with the same `cursor`.
+    fn scan(
+        &self,
+        prefix: &str,
+        cursor: Option<&Cursor>,
+    ) -> impl Future<Output = Result<ScanStep, Failure>> + Send {
+        listing::paged(self, prefix, cursor)
+    }
+
     /// Tells the holder whose owner value is `observed` that it is to let go, by the event of a
     /// forced release, and leaves its lease as it is. `false` if nobody was told: it does not hold,
     /// does not listen, or the store cannot tell.
@@ -312,24 +327,6 @@ pub enum Event {
     Reconnected,
     /// The session that this client's leases hung on is over.
     SessionLost,
-}
-
-/// Part of a listing.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct Page {
-    /// The names of this page with what is known of them.
-    pub entries: Vec<Status>,
-    /// What to pass for the next page; `None` on the last.
-    pub next: Option<String>,
-}
-
-impl Page {
-    /// A page.
-    #[must_use]
-    pub const fn new(entries: Vec<Status>, next: Option<String>) -> Self {
-        Self { entries, next }
-    }
 }
 
 /// Whether a request that failed can have had an effect.

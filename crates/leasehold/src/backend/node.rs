@@ -10,7 +10,7 @@ use leasehold_core::{
 };
 use tokio::sync::mpsc;
 
-use super::{Failure, Finding, Page};
+use super::{Cursor, Failure, Finding, Page};
 
 /// What a method of this interface gives.
 pub type Reply<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -94,6 +94,12 @@ pub trait Session: fmt::Debug + Send + Sync + 'static {
         after: Option<&'a str>,
     ) -> Reply<'a, Result<Page, Failure>>;
 
+    /// What lists the server in bounded steps. Without it, clients call [`list`](Self::list).
+    #[doc(hidden)]
+    fn scanner(&self) -> Option<&dyn Scanner> {
+        None
+    }
+
     /// What the server says of itself that can cost a lock.
     fn diagnose(&self) -> Reply<'_, Result<Vec<Finding>, Failure>> {
         Box::pin(async { Ok(Vec::new()) })
@@ -101,6 +107,23 @@ pub trait Session: fmt::Debug + Send + Sync + 'static {
 
     /// Ends the lease whose owner value is `observed`, and tells those that listen.
     fn force<'a>(&'a self, name: &'a Name, observed: &'a str) -> Reply<'a, Result<bool, Failure>>;
+}
+
+/// Some names, and where their scan continues unless it has ended.
+type Names = (Vec<Name>, Option<Cursor>);
+
+/// Lists the server of a [`Session`] in bounded steps.
+#[doc(hidden)]
+pub trait Scanner: Send + Sync {
+    /// The next names that begin with `prefix`, in any order. They may repeat.
+    fn names<'a>(
+        &'a self,
+        prefix: &'a str,
+        cursor: Option<&'a Cursor>,
+    ) -> Reply<'a, Result<Names, Failure>>;
+
+    /// Those of `names` that are held here.
+    fn statuses<'a>(&'a self, names: &'a [Name]) -> Reply<'a, Result<Vec<Status>, Failure>>;
 }
 
 /// What a client says when it meets a server.

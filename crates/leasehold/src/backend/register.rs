@@ -10,6 +10,7 @@ mod draft;
 pub(crate) mod http;
 mod interface;
 mod listener;
+mod listing;
 mod overflow;
 mod pacer;
 mod queue;
@@ -26,6 +27,8 @@ mod work;
 
 #[cfg(any(feature = "mysql-store", feature = "postgres-store"))]
 pub(crate) use interface::SWEEP_STEP;
+#[cfg(any(feature = "bucket", feature = "kubernetes"))]
+pub(crate) use interface::ScannedKeys;
 pub use interface::{Change, Claim, Claimed, Found, Pace, Register, TOKENS_A_WRITE, Written};
 pub use listener::Listener;
 pub use store::{RegisterStore, Settings};

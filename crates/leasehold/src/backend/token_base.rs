@@ -8,9 +8,9 @@ use std::{sync::Arc, time::Duration};
 use tokio::{runtime::Handle, sync::mpsc};
 
 use super::{
-    Activity, Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, ErasedBackend, Event, Events,
-    Failure, FencingToken, Finding, Grant, Holder, Name, Owner, Page, Released, Renewal, Renewed,
-    Replies, Request, Status,
+    Activity, Attempt, Backend, Capabilities, ClientId, Cursor, EVENT_BUFFER, ErasedBackend, Event,
+    Events, Failure, FencingToken, Finding, Grant, Holder, Name, Owner, Page, Released, Renewal,
+    Renewed, Replies, Request, ScanStep, Status,
 };
 use crate::{clock::Clock, task::spawn_on};
 
@@ -156,6 +156,12 @@ impl Backend for TokenBase {
             Some(page) => failure.with_partial(shift(page)),
             None => failure,
         })
+    }
+
+    async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
+        let mut step = self.below.scan(prefix, cursor).await?;
+        step.entries = step.entries.into_iter().map(|it| self.status(it)).collect();
+        Ok(step)
     }
 
     async fn ask(&self, name: &Name, observed: &str) -> Result<bool, Failure> {

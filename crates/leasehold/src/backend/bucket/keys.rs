@@ -48,6 +48,22 @@ pub(super) fn object(folder: &Path, key: &str) -> Result<Path, Failure> {
     beneath(folder, &text)
 }
 
+/// What the objects of all keys with this `prefix` begin with, if that narrows a listing. It ends
+/// before a divider, because providers differ in how they sort across slashes.
+pub(super) fn stem(folder: &Path, prefix: &str) -> Option<String> {
+    let object = object(folder, prefix).ok().filter(|_| !prefix.is_empty())?;
+    let name = object.as_ref().strip_prefix(folder.as_ref())?;
+    Some(format!("{folder}{}", name.split("=/").next()?))
+}
+
+/// An offset that sorts just before everything that begins with `stem`.
+pub(super) fn before(stem: &str) -> Option<Path> {
+    let mut text = stem.to_owned();
+    let last = text.pop()?;
+    let smaller = ('\0'..last).rfind(|it| *it != '/')?;
+    Path::parse(format!("{text}{smaller}~")).ok()
+}
+
 /// The object that shows what the provider does with conditions.
 pub(super) fn canary(folder: &Path) -> Result<Path, Failure> {
     beneath(folder, CANARY)
@@ -107,6 +123,11 @@ mod tests {
             let name = name.repeat(times);
             let path = object(&folder, &name).unwrap();
             prop_assert!(path.as_ref().split('/').all(|part| part.len() < 256));
+            for prefix in [&name[..name.chars().next().unwrap().len_utf8()], &name] {
+                let stem = stem(&folder, prefix).unwrap();
+                prop_assert!(path.as_ref().starts_with(&stem));
+                prop_assert!(before(&stem).is_none_or(|it| it.as_ref() < stem.as_str()));
+            }
             prop_assert_eq!(key(&folder, &path), Some(name));
         }
     }

@@ -4,6 +4,7 @@
 pub use self::{config::Config, objects::Objects};
 use crate::backend::{Failure, common::warnings, hedge::Context, register::RegisterStore};
 
+mod cache;
 mod canary;
 mod config;
 mod connector;
@@ -12,6 +13,7 @@ mod environment;
 mod failure;
 mod key_file;
 mod keys;
+mod listing;
 mod objects;
 mod provider;
 #[cfg(test)]

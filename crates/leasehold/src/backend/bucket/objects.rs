@@ -18,17 +18,18 @@ use object_store::{
     path::Path,
 };
 
-use super::{config::Config, connector::AnsweredAt, failure, keys};
+use super::{cache::Cache, config::Config, connector::AnsweredAt, failure, keys};
 use crate::backend::{
-    Failure, Sent,
+    Cursor, Failure, Sent,
     hedge::Context,
-    register::{Change, Found, Pace, Register, Written, http::InFlight},
+    register::{Change, Found, Pace, Register, ScannedKeys, Written, http::InFlight},
 };
 
 /// The objects of one folder.
 #[derive(Clone, Debug)]
 pub struct Objects {
     pub(super) config: Config,
+    pub(super) cache: Arc<Cache>,
     room: Arc<InFlight>,
     was_throttled: Arc<AtomicBool>,
 }
@@ -54,14 +55,12 @@ const UNCHANGED: [u64; 4] = [30, 130, 400, 900];
 /// The new version, or the error by which the provider says that the condition is not met.
 type Conditional = Result<Version, Error>;
 
-/// A page of a listing.
-const PAGE: usize = 256;
-
 impl Objects {
     pub(super) fn new(config: Config) -> Self {
         let room = Arc::new(InFlight::new(AT_ONCE));
         Self {
             config,
+            cache: Arc::default(),
             room,
             was_throttled: Arc::default(),
         }
@@ -76,7 +75,7 @@ impl Objects {
     }
 
     /// What the provider answers in time to a request that is `sent` by this.
-    async fn answer<T>(
+    pub(super) async fn answer<T>(
         &self,
         sent: Sent,
         request: impl Future<Output = Result<T, Error>> + Send,
@@ -207,7 +206,10 @@ impl Register for Objects {
     }
 
     async fn read(&self, key: &str) -> Result<Option<Found<Version>>, Failure> {
-        self.get(&keys::object(&self.config.folder, key)?).await
+        let found = self.get(&keys::object(&self.config.folder, key)?).await?;
+        self.cache
+            .record(key, found.as_ref(), self.config.clock.now());
+        Ok(found)
     }
 
     async fn write(&self, changes: &[Change<'_, Version>]) -> Result<Written<Version>, Failure> {
@@ -242,26 +244,21 @@ impl Register for Objects {
     }
 
     async fn keys(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, Failure> {
-        let Config { folder, store, .. } = &self.config;
-        let within = Some(folder).filter(|folder| !folder.is_root());
-        let mut listed = match after {
-            Some(after) => store.list_with_offset(within, &keys::object(folder, after)?),
-            None => store.list(within),
-        };
-        let mut found = Vec::new();
-        while found.len() < PAGE {
-            let next = std::future::poll_fn(|context| listed.as_mut().poll_next(context));
-            let next = self.answer(Sent::No, async { next.await.transpose() });
-            let Some(object) = next.await?.map_err(|it| failure::from(it, Sent::No))? else {
-                break;
-            };
-            // A console marks a folder by an object whose name ends in a slash. Without that slash,
-            // which is lost here, it comes again and again behind itself.
-            let is_next = |key: &String| !key.is_empty() && Some(key.as_str()) != after;
-            let key = keys::key(folder, &object.location).filter(is_next);
-            found.extend(key.filter(|key| key.starts_with(prefix)));
-        }
-        Ok(found)
+        self.keys_behind(prefix, after).await
+    }
+
+    async fn scan_keys(
+        &self,
+        prefix: &str,
+        cursor: Option<&Cursor>,
+    ) -> Result<ScannedKeys<Version>, Failure> {
+        self.scan_step(prefix, cursor).await
+    }
+
+    /// Objects are never removed, but the cache is cleaned up.
+    async fn silent(&self) -> Result<Vec<String>, Failure> {
+        self.cache.prune(self.config.clock.now());
+        Ok(Vec::new())
     }
 
     fn max_in_flight(&self) -> usize {
@@ -297,6 +294,12 @@ impl Version {
             e_tag: answer.meta.e_tag.clone(),
             version: answer.meta.version.clone(),
         })
+    }
+
+    /// Whether a listing's `e_tag` is this one's. Azure quotes only the latter.
+    pub(super) fn has_tag(&self, e_tag: &str) -> bool {
+        let own = self.0.e_tag.as_deref();
+        own.is_some_and(|it| it.trim_matches('"') == e_tag.trim_matches('"'))
     }
 
     /// Reads back what [`Display`](fmt::Display) wrote.

@@ -13,8 +13,8 @@ use super::{
 };
 use crate::{
     backend::{
-        ClientId, Failure, Finding, hedge,
-        register::{self, Change, Found, Listener, Pace, Register, Written},
+        ClientId, Cursor, Failure, Finding, hedge,
+        register::{self, Change, Found, Listener, Pace, Register, ScannedKeys, Written},
     },
     error::ErrorKind,
 };
@@ -28,6 +28,9 @@ pub struct Leases {
 
 /// How long a Lease stays after its last write.
 const UNUSED: Duration = Duration::from_secs(600);
+
+/// How many keys a page of a listing has at most. Each is then read.
+const PAGE: usize = 256;
 
 const SECOND: u64 = 1_000_000;
 
@@ -88,21 +91,32 @@ impl Leases {
 
     /// Calls `visit` with each Lease of the namespace and the server's time.
     async fn scan(&self, mut visit: impl FnMut(Lease, Option<u64>) + Send) -> Result<(), Failure> {
-        let mut path = self.api.leases("?limit=500");
-        loop {
-            let mut page = self.api.get("list", path, &[]).await?;
-            if let Value::Array(items) = page.body["items"].take() {
-                items
-                    .into_iter()
-                    .for_each(|it| visit(Lease::new(it), page.date));
-            }
-            let next = page.body["metadata"]["continue"].as_str();
-            let Some(next) = next.filter(|it| !it.is_empty()) else {
-                return Ok(());
-            };
-            let next = utf8_percent_encode(next, NON_ALPHANUMERIC);
-            path = self.api.leases(&format!("?limit=500&continue={next}"));
+        let mut next = self.list(500, None, &mut visit).await?;
+        while next.is_some() {
+            next = self.list(500, next.as_deref(), &mut visit).await?;
         }
+        Ok(())
+    }
+
+    /// The same for one page. Returns the `continue` token of the next.
+    async fn list(
+        &self,
+        limit: usize,
+        token: Option<&str>,
+        mut visit: impl FnMut(Lease, Option<u64>) + Send,
+    ) -> Result<Option<String>, Failure> {
+        let mut query = format!("?limit={limit}");
+        query.extend(
+            token.map(|it| format!("&continue={}", utf8_percent_encode(it, NON_ALPHANUMERIC))),
+        );
+        let mut page = self.api.get("list", self.api.leases(&query), &[]).await?;
+        if let Value::Array(items) = page.body["items"].take() {
+            items
+                .into_iter()
+                .for_each(|it| visit(Lease::new(it), page.date));
+        }
+        let next = page.body["metadata"]["continue"].as_str();
+        Ok(next.filter(|it| !it.is_empty()).map(String::from))
     }
 
     async fn delete(&self, lease: &Lease) -> Result<(), Failure> {
@@ -139,6 +153,15 @@ impl Leases {
         }
         Ok(())
     }
+}
+
+/// The key of `lease`, if it begins with `prefix` and may be held or waited for.
+fn key_in_use(lease: &Lease, prefix: &str) -> Option<String> {
+    let is_in_use = lease.has_entries() || !lease.holder().is_empty();
+    let key = lease
+        .key()
+        .filter(|key| is_in_use && key.starts_with(prefix));
+    key.map(String::from)
 }
 
 /// Leaves room for some grants below the next second.
@@ -248,16 +271,23 @@ impl Register for Leases {
 
     async fn keys(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, Failure> {
         let mut keys = Vec::new();
-        let visit = |lease: Lease, _| {
-            if lease.has_entries() || !lease.holder().is_empty() {
-                let is_next = |key: &&str| key.starts_with(prefix) && Some(*key) > after;
-                keys.extend(lease.key().filter(is_next).map(String::from));
-            }
-        };
+        let visit = |lease: Lease, _| keys.extend(key_in_use(&lease, prefix));
         self.scan(visit).await?;
+        keys.retain(|key| Some(key.as_str()) > after);
         keys.sort_unstable();
-        keys.truncate(256);
+        keys.truncate(PAGE);
         Ok(keys)
+    }
+
+    async fn scan_keys(
+        &self,
+        prefix: &str,
+        cursor: Option<&Cursor>,
+    ) -> Result<ScannedKeys<Lease>, Failure> {
+        let mut keys = Vec::new();
+        let visit = |lease: Lease, _| keys.extend(key_in_use(&lease, prefix).map(|it| (it, None)));
+        let next = self.list(PAGE, Cursor::text(cursor)?, visit).await?;
+        Ok((keys, next.map(Cursor::new)))
     }
 
     async fn silent(&self) -> Result<Vec<String>, Failure> {

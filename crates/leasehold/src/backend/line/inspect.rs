@@ -28,6 +28,13 @@ pub async fn list<S: Steps>(
     ))
 }
 
+/// Those of `names` that are held or waited for.
+pub async fn statuses<S: Steps>(line: &Line<S>, names: &[Name]) -> Result<Vec<Status>, Failure> {
+    let queues = line.steps.read(names, true).await?;
+    let taken = queues.iter().filter(|queue| !queue.entries.is_empty());
+    Ok(taken.map(|queue| status(line, queue)).collect())
+}
+
 /// Ends the lease of a holder that is called `observed`.
 pub async fn force<S: Steps>(line: &Line<S>, name: &Name, observed: &str) -> Result<bool, Failure> {
     let queues = line.steps.read(std::slice::from_ref(name), true).await?;

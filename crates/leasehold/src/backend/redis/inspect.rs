@@ -13,14 +13,38 @@ use super::{
     reply::{self, array, data, string},
     script::{Call, INSPECT},
 };
-use crate::backend::{Failure, Page, node::Reply};
+use crate::backend::{Cursor, Failure, Page, ScanStep, node::Reply};
 
 /// How many locks are on one page.
 const PAGE: usize = 1000;
-/// How many keys the server is asked to look at in one step.
-const STEP: usize = 1000;
+/// How many names a step of a scan should find. `SCAN` looks at no fewer keys.
+const STEP: usize = 250;
+/// The most keys that `SCAN` looks at, which takes the server a few milliseconds.
+const MAX_COUNT: usize = 5000;
 /// How many locks are inspected in one go.
 const BATCH: usize = 100;
+
+/// Runs scripts where their keys are.
+type Ask<'a, 'b> = &'b (dyn Fn(Vec<Call>) -> Reply<'a, Vec<Result<Value, Failure>>> + Sync);
+
+/// The arguments of the next `SCAN`. Its cursor means nothing to another server.
+#[derive(Clone, Debug)]
+pub(super) struct Position {
+    cursor: String,
+    count: usize,
+}
+
+impl Default for Position {
+    fn default() -> Self {
+        Self {
+            cursor: "0".into(),
+            count: STEP,
+        }
+    }
+}
+
+/// The servers that a scan has not finished, and its position on the first.
+struct Remaining(Vec<Arc<Connection>>, Position);
 
 impl Redis {
     /// Who holds `name` and who waits for it.
@@ -49,69 +73,111 @@ impl Redis {
             (_, Some(missing)) => Err(missing),
         }
     }
+
+    /// One `SCAN`, and the locks that it finds.
+    pub(super) async fn scan_step(
+        &self,
+        prefix: &str,
+        cursor: Option<&Cursor>,
+    ) -> Result<ScanStep, Failure> {
+        if let Some(cursor) = cursor {
+            return self.advance(prefix, cursor.position()?).await;
+        }
+        let (connections, missing) = match self.servers.probe().await {
+            (connections, Some(missing)) if connections.is_empty() => return Err(missing),
+            probed => probed,
+        };
+        let start = Remaining(connections, Position::default());
+        match self.advance(prefix, &start).await {
+            Ok(step) => Ok(ScanStep { missing, ..step }),
+            Err(failure) => Err(missing.unwrap_or(failure)),
+        }
+    }
+
+    async fn advance(&self, prefix: &str, from: &Remaining) -> Result<ScanStep, Failure> {
+        let Remaining(connections, position) = from;
+        let Some((connection, others)) = connections.split_first() else {
+            return Ok(ScanStep::default());
+        };
+        let (names, next) = scan(connection, self.prefix(), prefix, position).await?;
+        let ask = |calls| -> Reply<'_, _> { Box::pin(self.servers.run_all(calls, Timeouts::CALL)) };
+        let entries = statuses(&ask, self.prefix(), &names).await?;
+        let next = match next {
+            Some(position) => Some(Remaining(connections.clone(), position)),
+            None if others.is_empty() => None,
+            None => Some(Remaining(others.to_vec(), Position::default())),
+        };
+        Ok(ScanStep::new(entries, next.map(Cursor::new)))
+    }
 }
 
-/// The page behind `after`, by name, of all that these servers have; `ask` runs scripts where their
-/// keys are. SCAN has no order and repeats itself, so a page takes a whole scan; what is kept of it
-/// is one page of names.
-pub(super) async fn page<'a>(
+/// The page behind `after`, by name, of all that these servers have. SCAN has no order and repeats
+/// itself, so a page takes a whole scan; what is kept of it is one page of names.
+pub(super) async fn page(
     connections: &[Arc<Connection>],
-    ask: &(dyn Fn(Vec<Call>) -> Reply<'a, Vec<Result<Value, Failure>>> + Sync),
+    ask: Ask<'_, '_>,
     own: &Prefix,
     prefix: &str,
     after: Option<&str>,
 ) -> Result<Page, Failure> {
     let mut names = BTreeSet::new();
     for connection in connections {
-        scan(connection, own, prefix, after, &mut names).await?;
+        let mut next = Some(Position::default());
+        while let Some(mut position) = next {
+            // The whole scan must fit into one call.
+            position.count = position.count.max(PAGE);
+            let found;
+            (found, next) = scan(connection, own, prefix, &position).await?;
+            names.extend(found.into_iter().filter(|it| Some(it.as_str()) > after));
+            while names.len() > PAGE {
+                names.pop_last();
+            }
+        }
     }
     let names: Vec<Name> = names.into_iter().collect();
+    let entries = statuses(ask, own, &names).await?;
+    let next = names.last().filter(|_| names.len() == PAGE);
+    Ok(Page::new(entries, next.map(|name| name.as_str().into())))
+}
+
+/// The names that one `SCAN` finds, and the next position unless it was the last.
+pub(super) async fn scan(
+    connection: &Connection,
+    own: &Prefix,
+    prefix: &str,
+    position: &Position,
+) -> Result<(Vec<Name>, Option<Position>), Failure> {
+    let mut scan = redis::cmd("SCAN");
+    scan.arg(&position.cursor)
+        .arg("MATCH")
+        .arg(pattern(&format!("{own}{prefix}")))
+        .arg("COUNT")
+        .arg(position.count);
+    let reply = connection.ask(&scan).await?;
+    let Some([next, keys]) = array(&reply) else {
+        return Err(failure::garbage(&format!("SCAN: {reply:?}")));
+    };
+    let keys = array(keys).unwrap_or_default().iter().filter_map(data);
+    let names: Vec<Name> = keys.filter_map(|key| name_of(own, key)).collect();
+    // Keys come in the order of their hashes, so locks are as frequent in the next step.
+    let count = (position.count * STEP / names.len().max(1)).clamp(STEP, MAX_COUNT);
+    let next = string(next).filter(|it| *it != "0").map(String::from);
+    Ok((names, next.map(|cursor| Position { cursor, count })))
+}
+
+/// Those of `names` that are held or waited for.
+pub(super) async fn statuses(
+    ask: Ask<'_, '_>,
+    own: &Prefix,
+    names: &[Name],
+) -> Result<Vec<Status>, Failure> {
     let mut entries = Vec::new();
     for batch in names.chunks(BATCH) {
         let call = |name| Call::new(&INSPECT, &Keys::new(own, name).all());
         let replies = ask(batch.iter().map(call).collect()).await;
         entries.extend(read(own, batch, replies)?);
     }
-    let next = names.last().filter(|_| names.len() == PAGE);
-    Ok(Page::new(entries, next.map(|name| name.as_str().into())))
-}
-
-/// Adds the names that a server has to `names`, of which the first page is kept.
-async fn scan(
-    connection: &Connection,
-    own: &Prefix,
-    prefix: &str,
-    after: Option<&str>,
-    names: &mut BTreeSet<Name>,
-) -> Result<(), Failure> {
-    let pattern = pattern(&format!("{own}{prefix}"));
-    let mut cursor = "0".to_owned();
-    loop {
-        let mut scan = redis::cmd("SCAN");
-        scan.arg(&cursor)
-            .arg("MATCH")
-            .arg(&pattern)
-            .arg("COUNT")
-            .arg(STEP);
-        let reply = connection.ask(&scan).await?;
-        let Some([next, keys]) = array(&reply) else {
-            return Err(failure::garbage(&format!("SCAN: {reply:?}")));
-        };
-        for key in array(keys).unwrap_or_default().iter().filter_map(data) {
-            let name = name_of(own, key);
-            let wanted = |name: &Name| after.is_none_or(|after| name.as_str() > after);
-            if let Some(name) = name.filter(wanted) {
-                names.insert(name);
-                if names.len() > PAGE {
-                    names.pop_last();
-                }
-            }
-        }
-        cursor = string(next).unwrap_or("0").to_owned();
-        if cursor == "0" {
-            return Ok(());
-        }
-    }
+    Ok(entries)
 }
 
 fn read(

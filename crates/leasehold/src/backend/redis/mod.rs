@@ -20,7 +20,9 @@ pub use self::{
     script::{Script, scripts},
 };
 use self::{contended::Contended, push::Router, servers::Servers, together::Together};
-use super::{Activity, Backend, Capabilities, Events, Failure, Finding, Page, Replies};
+use super::{
+    Activity, Backend, Capabilities, Cursor, Events, Failure, Finding, Page, Replies, ScanStep,
+};
 use crate::clock::Clock;
 
 mod acquire;
@@ -170,6 +172,10 @@ impl Backend for Redis {
 
     async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
         self.page(prefix, after).await
+    }
+
+    async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
+        self.scan_step(prefix, cursor).await
     }
 
     async fn ask(&self, name: &Name, observed: &str) -> Result<bool, Failure> {

@@ -23,9 +23,9 @@ use super::{
 };
 use crate::{
     backend::{
-        Activity, EVENT_BUFFER, Failure, Finding, Page, Sent,
+        Activity, Cursor, EVENT_BUFFER, Failure, Finding, Page, Sent,
         hedge::Context,
-        node::{Greeting, Mark, News, Node, Reply, Session, Unmarked, Vote},
+        node::{Greeting, Mark, News, Node, Reply, Scanner, Session, Unmarked, Vote},
     },
     error::ErrorKind,
 };
@@ -145,6 +145,13 @@ impl RedisSession {
     async fn run(&self, call: &Call) -> Result<Value, Failure> {
         let reply = self.connection.run(call);
         self.judge(self.connection.timed(reply).await?)
+    }
+
+    fn run_all(&self, calls: Vec<Call>) -> Reply<'_, Vec<Result<Value, Failure>>> {
+        Box::pin(async move {
+            let replies = self.connection.run_all(&calls, Timeouts::CALL).await;
+            replies.into_iter().map(|it| Ok(it?)).collect()
+        })
     }
 
     fn judge(&self, reply: Value) -> Result<Value, Failure> {
@@ -311,18 +318,13 @@ impl Session for RedisSession {
     ) -> Reply<'a, Result<Page, Failure>> {
         Box::pin(async move {
             let connections = [Arc::clone(&self.connection)];
-            let ask = |calls: Vec<Call>| -> Reply<'_, _> {
-                Box::pin(async move {
-                    let replies = self
-                        .connection
-                        .run_all(&calls, Timeouts::CALL)
-                        .await
-                        .into_iter();
-                    replies.map(|reply| reply.map_err(Failure::from)).collect()
-                })
-            };
+            let ask = |calls| self.run_all(calls);
             inspect::page(&connections, &ask, &self.prefix, prefix, after).await
         })
+    }
+
+    fn scanner(&self) -> Option<&dyn Scanner> {
+        Some(self)
     }
 
     fn diagnose(&self) -> Reply<'_, Result<Vec<Finding>, Failure>> {
@@ -342,6 +344,27 @@ impl Session for RedisSession {
                 self.publish(self.prefix.news(name), free).await;
             }
             Ok(done)
+        })
+    }
+}
+
+impl Scanner for RedisSession {
+    fn names<'a>(
+        &'a self,
+        prefix: &'a str,
+        cursor: Option<&'a Cursor>,
+    ) -> Reply<'a, Result<(Vec<Name>, Option<Cursor>), Failure>> {
+        Box::pin(async move {
+            let start = inspect::Position::default();
+            let position = cursor.map_or(Ok(&start), Cursor::position)?;
+            let found = inspect::scan(&self.connection, &self.prefix, prefix, position).await;
+            found.map(|(names, next)| (names, next.map(Cursor::new)))
+        })
+    }
+
+    fn statuses<'a>(&'a self, names: &'a [Name]) -> Reply<'a, Result<Vec<Status>, Failure>> {
+        Box::pin(async move {
+            inspect::statuses(&|calls| self.run_all(calls), &self.prefix, names).await
         })
     }
 }

@@ -12,7 +12,7 @@ use super::{
 use crate::backend::{Failure, Page, node::Session};
 
 /// What each node answered, in their order; `None` where there was no answer.
-type Answers<T> = Vec<Option<Result<T, Failure>>>;
+pub(super) type Answers<T> = Vec<Option<Result<T, Failure>>>;
 
 /// Asks every node that is there. All are waited for, for a while: what only some say is easily
 /// taken for what a majority says. Fails unless a majority answers.
@@ -24,13 +24,32 @@ where
     T: Send + 'static,
     F: Future<Output = Result<T, Failure>> + Send + 'static,
 {
+    let sessions = connected(nodes).await;
+    ask_among(nodes, sessions, |_, session| question(session)).await
+}
+
+/// The sessions of the nodes that are there, or come in time.
+pub(super) async fn connected(nodes: &Nodes) -> Vec<Option<Arc<dyn Session>>> {
     /// For those that are being connected to. They are left out afterwards, and go on connecting.
     const COMING: Duration = Duration::from_millis(300);
     nodes.settle(COMING).await;
     if nodes.sessions().iter().flatten().count() < nodes.size.majority() {
         nodes.settle(nodes.round_timeout).await;
     }
-    let mut round = Round::ask(nodes, nodes.sessions(), |_, session| question(session));
+    nodes.sessions()
+}
+
+/// [`ask`] with these `sessions`. The question also gets the node's index.
+pub(super) async fn ask_among<T, F>(
+    nodes: &Arc<Nodes>,
+    sessions: Vec<Option<Arc<dyn Session>>>,
+    question: impl Fn(usize, Arc<dyn Session>) -> F + Send + Sync,
+) -> Result<Answers<T>, Failure>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<T, Failure>> + Send + 'static,
+{
+    let mut round = Round::ask(nodes, sessions, question);
     let mut limit = Limit::new(&nodes.settings.clock, nodes.round_timeout);
     let mut said = 0;
     let mut answers: Answers<T> = nodes.members.iter().map(|_| None).collect();
@@ -120,7 +139,7 @@ pub(super) async fn one(nodes: &Arc<Nodes>, name: &Name) -> Result<Status, Failu
     Ok(Status::new(name.as_str().into(), holders, Vec::new()).with_nodes(views))
 }
 
-/// A page of names, which each node gives in order: as far as all of them have got.
+/// A page of names, which each node gives in order.
 pub(super) async fn list(
     nodes: &Arc<Nodes>,
     prefix: &str,
@@ -130,7 +149,11 @@ pub(super) async fn list(
         let (prefix, after) = (prefix.to_owned(), after.map(str::to_owned));
         async move { session.list(&prefix, after.as_deref()).await }
     });
-    let pages = pages.await?;
+    Ok(merge(nodes, pages.await?))
+}
+
+/// What a majority says by these `pages`, as far as all of them have got.
+pub(super) fn merge(nodes: &Nodes, pages: Answers<Page>) -> Page {
     let next = |page: &Option<Result<Page, Failure>>| page.as_ref()?.as_ref().ok()?.next.clone();
     let next = pages.iter().filter_map(next).min();
     // Of a name that is on no page of a node, that node says that it is free.
@@ -154,5 +177,5 @@ pub(super) async fn list(
         Status::new(name, holders(nodes, &views), Vec::new())
     };
     let held = views.into_iter().map(entry).filter(|it| !it.is_free());
-    Ok(Page::new(held.collect(), next))
+    Page::new(held.collect(), next)
 }

@@ -12,7 +12,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 pub use self::config::{Config, Settings};
 use self::{news::Waiters, nodes::Nodes, release::Leave};
 use super::{
-    Activity, Backend, Capabilities, Event, Events, Failure, Finding, Page, Replies,
+    Activity, Backend, Capabilities, Cursor, Event, Events, Failure, Finding, Page, Replies,
+    ScanStep, listing,
     node::{Node, Unmarked},
 };
 use crate::{clock::Clock, task::spawn};
@@ -29,6 +30,7 @@ mod release;
 mod renew;
 mod restore;
 mod round;
+mod scan;
 mod seat;
 mod traffic;
 
@@ -194,6 +196,13 @@ impl Backend for Redlock {
 
     async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
         inspect::list(&self.nodes, prefix, after).await
+    }
+
+    async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
+        match scan::step(&self.nodes, prefix, cursor).await? {
+            Some(step) => Ok(step),
+            None => listing::paged(self, prefix, cursor).await,
+        }
     }
 
     async fn force(&self, name: &Name, observed: &str) -> Result<bool, Failure> {

@@ -5,7 +5,7 @@ use std::{fmt, future::Future, time::Duration};
 use leasehold_core::{Instant, Ttl};
 
 use super::listener::Listener;
-use crate::backend::{Capabilities, ClientId, Failure, Finding};
+use crate::backend::{Capabilities, ClientId, Cursor, Failure, Finding};
 
 /// A store that replaces a value on condition that it is still the one that was read.
 ///
@@ -112,6 +112,20 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
         after: Option<&str>,
     ) -> impl Future<Output = Result<Vec<String>, Failure>> + Send;
 
+    /// One step of a pass over the [`keys`](Self::keys), in any order.
+    #[doc(hidden)]
+    fn scan_keys(
+        &self,
+        prefix: &str,
+        cursor: Option<&Cursor>,
+    ) -> impl Future<Output = Result<ScannedKeys<Self::Version>, Failure>> + Send {
+        async move {
+            let keys = self.keys(prefix, Cursor::text(cursor)?).await?;
+            let next = keys.last().cloned().map(Cursor::new);
+            Ok((keys.into_iter().map(|key| (key, None)).collect(), next))
+        }
+    }
+
     /// Up to some hundred keys that nobody has written for long: what is left there of locks that
     /// nobody asks for any more is cleared away. None where values are never removed.
     fn silent(&self) -> impl Future<Output = Result<Vec<String>, Failure>> + Send {
@@ -159,6 +173,9 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
         let _ = (client, listener);
     }
 }
+
+/// Keys, each with its current value if that needs no read, and where their scan continues.
+pub(crate) type ScannedKeys<V> = (Vec<(String, Option<Found<V>>)>, Option<Cursor>);
 
 /// How often clients ask for something.
 #[derive(Clone, Copy, Debug)]

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use leasehold_core::{
     Instant,
-    register::{Answer, Command, Desk, Everyone},
+    register::{Answer, Command, Desk, Everyone, Known},
 };
 use tokio::{
     runtime::Handle,
@@ -22,13 +22,12 @@ use super::{
 };
 use crate::{
     backend::{
-        Activity, Attempt, Backend, Capabilities, ClientId, Events, Failure, Finding, Grant, Name,
-        Owner, Page, Released, Renewal, Renewed, Replies, Request, Status,
+        Activity, Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Finding,
+        Grant, Name, Owner, Page, Released, Renewal, Renewed, Replies, Request, ScanStep, Status,
         common::{listeners::Listeners, setters::setters},
         hedge::Latency,
     },
     clock::Clock,
-    error::ErrorKind,
     random::Random,
     task::spawn_on,
 };
@@ -74,9 +73,6 @@ pub(super) struct Shared<R: Register> {
     pub(super) silence: Arc<Silence>,
     pub(super) activity: Option<Activity>,
 }
-
-/// How many names are read at a time for a listing.
-const AT_A_TIME: usize = 64;
 
 impl Settings {
     /// No prefix, the system's clock, and the machine that this is.
@@ -236,14 +232,24 @@ impl<R: Register> Shared<R> {
         self.register.listen(client, listener);
     }
 
-    async fn status(self: Arc<Self>, name: Name) -> Result<Status, Failure> {
+    pub(super) async fn status(self: Arc<Self>, name: Name) -> Result<Status, Failure> {
         let (known, by_store) = catch_panic(self.look_with_age(&name, false)).await??;
+        Ok(self.status_of(&name, &known, by_store))
+    }
+
+    /// `by_store` is the value's age by the store's clock.
+    pub(super) fn status_of(
+        &self,
+        name: &Name,
+        known: &Known<R::Version>,
+        by_store: Option<Duration>,
+    ) -> Status {
         let now = self.now();
-        let look = |desk: &mut Desk<_>| desk.observe(&known, now);
+        let look = |desk: &mut Desk<_>| desk.observe(known, now);
         let entry = if known.value.entry.is_empty() {
-            self.names.known(&name, look)
+            self.names.known(name, look)
         } else {
-            Some(self.names.at(&name, look))
+            Some(self.names.at(name, look))
         };
         let mut entry = entry.unwrap_or_default();
         // A writer's fast clock delays the end of a minimum hold. It must not hide the age too.
@@ -253,7 +259,7 @@ impl<R: Register> Shared<R> {
                 .granted
                 .before(by_store.unwrap_or_default().saturating_sub(claimed));
         }
-        Ok(entry.status(name.as_str().into(), now, &mut Everyone))
+        entry.status(name.as_str().into(), now, &mut Everyone)
     }
 }
 
@@ -379,35 +385,11 @@ impl<R: Register> Backend for RegisterStore<R> {
     }
 
     async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
-        let own = &*self.shared.prefix;
-        let after = after.map(|after| format!("{own}{after}"));
-        let keys = self
-            .shared
-            .register
-            .keys(&format!("{own}{prefix}"), after.as_deref())
-            .await?;
-        let names: Vec<&str> = keys
-            .iter()
-            .filter_map(|key| key.strip_prefix(own))
-            .collect();
-        let next = names.last().map(|&name| name.to_owned());
-        // Each is read: a listing does not say which of the names are free.
-        let mut entries = Vec::new();
-        for some in names.chunks(AT_A_TIME) {
-            let names = some.iter().filter_map(|&name| Name::new(name).ok());
-            let reads = names
-                .map(|name| spawn_on(&self.shared.runtime, Arc::clone(&self.shared).status(name)));
-            for read in reads.collect::<Vec<_>>() {
-                match read.await.unwrap_or_else(|_| Err(closed())) {
-                    Ok(status) if status.is_free() && status.waiters.is_empty() => {}
-                    Ok(status) => entries.push(status),
-                    // What others keep there is no lock. A rejected read has a source.
-                    Err(it) if it.kind() == ErrorKind::Invalid && it.source().is_none() => {}
-                    Err(failure) => return Err(failure),
-                }
-            }
-        }
-        Ok(Page::new(entries, next))
+        self.shared.page(prefix, after).await
+    }
+
+    async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
+        self.shared.scan_step(prefix, cursor).await
     }
 
     async fn ask(&self, name: &Name, observed: &str) -> Result<bool, Failure> {

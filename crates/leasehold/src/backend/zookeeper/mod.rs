@@ -108,6 +108,14 @@ impl Backend for ZooKeeper {
 
     line::delegate!();
 
+    async fn scan(
+        &self,
+        prefix: &str,
+        cursor: Option<&backend::Cursor>,
+    ) -> Result<backend::ScanStep, Failure> {
+        inspect::scan(&self.line, prefix, cursor).await
+    }
+
     async fn ping(&self) -> Result<(), Failure> {
         let nodes = &self.line.steps;
         let session = nodes.sessions.current().await?;

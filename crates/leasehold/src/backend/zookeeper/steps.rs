@@ -259,7 +259,7 @@ impl<T: Transport> Steps for Nodes<T> {
 
 impl<T: Transport> Nodes<T> {
     /// Runs `step`, and again with every known password if an ACL denies it.
-    async fn authorized<R: Send, F: Future<Output = Result<R, Failure>> + Send>(
+    pub(super) async fn authorized<R: Send, F: Future<Output = Result<R, Failure>> + Send>(
         &self,
         step: impl Fn() -> F + Send + Sync,
     ) -> Result<R, Failure> {

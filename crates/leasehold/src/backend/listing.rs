@@ -1,0 +1,108 @@
+//! The parts in which a store is listed.
+
+use std::{any::Any, fmt, sync::Arc};
+
+use super::{Backend, Failure, Status};
+
+/// Part of a listing.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Page {
+    /// The names of this page with what is known of them.
+    pub entries: Vec<Status>,
+    /// What to pass for the next page; `None` on the last.
+    pub next: Option<String>,
+}
+
+impl Page {
+    /// A page.
+    #[must_use]
+    pub const fn new(entries: Vec<Status>, next: Option<String>) -> Self {
+        Self { entries, next }
+    }
+}
+
+/// The result of one step of a [scan](Backend::scan).
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ScanStep {
+    /// The names that this step found, which may be none.
+    pub entries: Vec<Status>,
+    /// What to pass for the next step; `None` after the last.
+    pub next: Option<Cursor>,
+    /// Why the scan leaves out a part of the store, such as a shard.
+    pub missing: Option<Failure>,
+}
+
+impl ScanStep {
+    /// A step that leaves nothing out.
+    #[must_use]
+    pub const fn new(entries: Vec<Status>, next: Option<Cursor>) -> Self {
+        Self {
+            entries,
+            next,
+            missing: None,
+        }
+    }
+}
+
+/// Where a [scan](Backend::scan) continues. Only the store that made it reads it.
+///
+/// A `String` must stay valid across reconnects. Any other value may be bound to a connection: if
+/// its step fails with a transient error, the client restarts the scan once.
+#[derive(Clone)]
+pub struct Cursor(Arc<dyn Any + Send + Sync>);
+
+impl Cursor {
+    /// A cursor that holds `position`.
+    #[must_use]
+    pub fn new(position: impl Any + Send + Sync) -> Self {
+        Self(Arc::new(position))
+    }
+
+    /// The position that it was made with.
+    ///
+    /// # Errors
+    ///
+    /// `Invalid` if that has another type.
+    pub fn position<T: Any>(&self) -> Result<&T, Failure> {
+        let position = self.0.downcast_ref();
+        position.ok_or_else(|| Failure::invalid("the cursor belongs to another store"))
+    }
+
+    pub(crate) fn is_text(&self) -> bool {
+        self.0.is::<String>()
+    }
+
+    /// The position of a store whose cursors are text; `None` at the start.
+    pub(crate) fn text(cursor: Option<&Self>) -> Result<Option<&str>, Failure> {
+        let text = cursor.map(Self::position::<String>).transpose()?;
+        Ok(text.map(String::as_str))
+    }
+}
+
+impl fmt::Debug for Cursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Cursor").finish_non_exhaustive()
+    }
+}
+
+/// A page of [`Backend::list`] as a step of a scan.
+pub(super) async fn paged(
+    backend: &(impl Backend + ?Sized),
+    prefix: &str,
+    cursor: Option<&Cursor>,
+) -> Result<ScanStep, Failure> {
+    let (page, missing) = match backend.list(prefix, Cursor::text(cursor)?).await {
+        Ok(page) => (page, None),
+        Err(mut failure) => match failure.take_partial() {
+            Some(page) => (page, Some(failure)),
+            None => return Err(failure),
+        },
+    };
+    Ok(ScanStep {
+        entries: page.entries,
+        next: page.next.map(Cursor::new),
+        missing,
+    })
+}

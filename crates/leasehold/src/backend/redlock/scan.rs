@@ -1,0 +1,121 @@
+//! Listing in steps. The nodes are scanned side by side, and each has its own order, so a name is
+//! inspected on all of them when the first has found it.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+};
+
+use leasehold_core::Name;
+
+use super::{
+    inspect::{self, Answers},
+    member::lock,
+    nodes::Nodes,
+};
+use crate::backend::{
+    Cursor, Failure, Page, ScanStep,
+    node::{Scanner, Session},
+};
+
+#[derive(Clone)]
+enum Progress {
+    Start,
+    At(Cursor),
+    Done,
+}
+
+struct Position {
+    /// The nodes that have answered every step. They are a majority, so one of them has each lock.
+    sessions: Vec<Option<Arc<dyn Session>>>,
+    progress: Vec<Progress>,
+    /// The names of the steps before the last.
+    seen: Arc<Mutex<BTreeSet<Name>>>,
+    /// Those of the last step. Only the next adds them to `seen`, because a step may be repeated.
+    latest: Arc<[Name]>,
+}
+
+/// The next step; `None` if the nodes can only be listed in pages.
+pub(super) async fn step(
+    nodes: &Arc<Nodes>,
+    prefix: &str,
+    cursor: Option<&Cursor>,
+) -> Result<Option<ScanStep>, Failure> {
+    if let Some(cursor) = cursor {
+        return match cursor.position() {
+            Ok(position) => advance(nodes, prefix, position).await.map(Some),
+            Err(_) => Ok(None),
+        };
+    }
+    let sessions = inspect::connected(nodes).await;
+    if sessions.iter().flatten().any(|it| it.scanner().is_none()) {
+        return Ok(None);
+    }
+    let start = Position {
+        progress: vec![Progress::Start; sessions.len()],
+        sessions,
+        seen: Arc::default(),
+        latest: Arc::default(),
+    };
+    advance(nodes, prefix, &start).await.map(Some)
+}
+
+async fn advance(nodes: &Arc<Nodes>, prefix: &str, from: &Position) -> Result<ScanStep, Failure> {
+    let found = inspect::ask_among(nodes, from.sessions.clone(), |at, session| {
+        let (prefix, progress) = (prefix.to_owned(), from.progress[at].clone());
+        async move {
+            match progress {
+                Progress::Start => scanner(&*session)?.names(&prefix, None).await,
+                Progress::At(it) => scanner(&*session)?.names(&prefix, Some(&it)).await,
+                Progress::Done => Ok((Vec::new(), None)),
+            }
+        }
+    });
+    let found = found.await?;
+    let mut sessions = answering(&from.sessions, &found);
+    let (mut names, mut progress) = (BTreeSet::new(), Vec::new());
+    for answer in found {
+        let (some, next) = answer.and_then(Result::ok).unwrap_or_default();
+        names.extend(some);
+        progress.push(next.map_or(Progress::Done, Progress::At));
+    }
+    let latest: Arc<[Name]> = {
+        let mut seen = lock(&from.seen);
+        seen.extend(from.latest.iter().cloned());
+        names.into_iter().filter(|it| !seen.contains(it)).collect()
+    };
+    let mut entries = Vec::new();
+    if !latest.is_empty() {
+        let pages = inspect::ask_among(nodes, sessions.clone(), |_, session| {
+            let names = Arc::clone(&latest);
+            async move { Ok(Page::new(scanner(&*session)?.statuses(&names).await?, None)) }
+        });
+        let pages = pages.await?;
+        sessions = answering(&sessions, &pages);
+        entries = inspect::merge(nodes, pages).entries;
+    }
+    let mut states = sessions.iter().zip(&progress);
+    let goes_on = states.any(|it| matches!(it, (Some(_), Progress::At(_))));
+    let next = Position {
+        sessions,
+        progress,
+        seen: Arc::clone(&from.seen),
+        latest,
+    };
+    Ok(ScanStep::new(entries, goes_on.then(|| Cursor::new(next))))
+}
+
+/// Leaves out the nodes that have failed, or each further step would wait for them.
+fn answering<T>(
+    sessions: &[Option<Arc<dyn Session>>],
+    answers: &Answers<T>,
+) -> Vec<Option<Arc<dyn Session>>> {
+    let pairs = sessions.iter().zip(answers);
+    let kept = pairs.map(|(it, answer)| it.clone().filter(|_| matches!(answer, Some(Ok(_)))));
+    kept.collect()
+}
+
+fn scanner(session: &dyn Session) -> Result<&dyn Scanner, Failure> {
+    let scanner = session.scanner();
+    scanner.ok_or_else(|| Failure::unsupported("the node cannot be scanned"))
+}

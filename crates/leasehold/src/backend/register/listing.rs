@@ -1,0 +1,82 @@
+//! Listing the names of a register.
+
+use std::sync::Arc;
+
+use super::{
+    interface::{Found, Register},
+    store::{Shared, closed},
+};
+use crate::{
+    backend::{Cursor, Failure, Name, Page, ScanStep, Status},
+    error::ErrorKind,
+    task::spawn_on,
+};
+
+/// How many names are read at a time.
+const AT_A_TIME: usize = 64;
+
+impl<R: Register> Shared<R> {
+    pub(super) async fn page(
+        self: &Arc<Self>,
+        prefix: &str,
+        after: Option<&str>,
+    ) -> Result<Page, Failure> {
+        let own = &*self.prefix;
+        let (prefix, after) = (
+            format!("{own}{prefix}"),
+            after.map(|it| format!("{own}{it}")),
+        );
+        let keys = self.register.keys(&prefix, after.as_deref()).await?;
+        let next = keys.iter().rev().find_map(|key| key.strip_prefix(own));
+        let next = next.map(str::to_owned);
+        let entries = self.in_use(keys.into_iter().map(|key| (key, None)).collect());
+        Ok(Page::new(entries.await?, next))
+    }
+
+    pub(super) async fn scan_step(
+        self: &Arc<Self>,
+        prefix: &str,
+        cursor: Option<&Cursor>,
+    ) -> Result<ScanStep, Failure> {
+        let prefix = format!("{}{prefix}", self.prefix);
+        let (keys, next) = self.register.scan_keys(&prefix, cursor).await?;
+        Ok(ScanStep::new(self.in_use(keys).await?, next))
+    }
+
+    /// The names that are held or waited for. A key without a value is read.
+    async fn in_use(
+        self: &Arc<Self>,
+        keys: Vec<(String, Option<Found<R::Version>>)>,
+    ) -> Result<Vec<Status>, Failure> {
+        let (mut entries, mut unread) = (Vec::new(), Vec::new());
+        for (key, found) in keys {
+            let Some(Ok(name)) = key.strip_prefix(&*self.prefix).map(Name::new) else {
+                continue;
+            };
+            let Some(found) = found else {
+                unread.push(name);
+                continue;
+            };
+            // It bypasses the check for rollbacks, because this process may have written since.
+            let age = found.age;
+            let known = self.parse(Some(found));
+            entries.extend(listed(known.map(|it| self.status_of(&name, &it, age)))?);
+        }
+        for names in unread.chunks(AT_A_TIME) {
+            let read = |name: &Name| spawn_on(&self.runtime, Arc::clone(self).status(name.clone()));
+            for read in Vec::from_iter(names.iter().map(read)) {
+                entries.extend(listed(read.await.unwrap_or_else(|_| Err(closed())))?);
+            }
+        }
+        Ok(entries)
+    }
+}
+
+fn listed(status: Result<Status, Failure>) -> Result<Option<Status>, Failure> {
+    match status {
+        Ok(status) => Ok(Some(status).filter(|it| !it.is_free() || !it.waiters.is_empty())),
+        // What others keep there is no lock. A rejected read has a source.
+        Err(it) if it.kind() == ErrorKind::Invalid && it.source().is_none() => Ok(None),
+        Err(failure) => Err(failure),
+    }
+}

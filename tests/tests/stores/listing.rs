@@ -1,0 +1,293 @@
+//! What a listing costs, at a usual size and at ten times that.
+
+#![allow(clippy::large_futures, clippy::future_not_send)]
+
+use std::{ops::Range, time::Duration};
+
+use leasehold::{
+    Client, Guard,
+    backend::{
+        AnyBackend, Attempt, Backend, Capabilities, ClientId, Events, Failure, Name, Owner, Page,
+        Released, Renewal, Renewed, Request, Status, health::Verdict,
+    },
+};
+use leasehold_testkit::{
+    deployments::Kind,
+    on_deployments,
+    proxy::{Fault, Proxy},
+    servers::{RedisCluster, RedisServer},
+};
+use leasehold_tests::topology::Redlock;
+use tokio::{runtime::Runtime, task::JoinSet};
+
+use crate::common::{connect, cycle, patient, retry, until};
+
+on_deployments! {
+    #[ignore = "deep: it takes 1500 locks"]
+    the_cost_grows_linearly: proxy => |kind| block_on(grows_linearly(kind));
+}
+
+async fn grows_linearly(kind: Kind) {
+    let servers = kind.start();
+    let mut proxies = Vec::new();
+    for &address in servers.addresses() {
+        proxies.push(Proxy::start(address).await);
+    }
+    let url = servers.url_at(&Vec::from_iter(proxies.iter().map(Proxy::address)));
+    let holder = connect(&servers.url()).await;
+    let (mut guards, mut costs) = (Vec::new(), Vec::new());
+    for size in [150, 1500] {
+        guards.extend(hold(&holder, guards.len()..size).await);
+        let client = connect(&url).await;
+        costs.push(cost(&proxies, assert_lists(&client, size)).await);
+        let wrapped = patient().build(Wrapper(retry(&url, || AnyBackend::connect(&url)).await));
+        let paged = cost(&proxies, assert_lists(&wrapped.unwrap(), size)).await;
+        eprintln!("{size} locks: {:?}, in pages {paged:?}", costs.last());
+    }
+    let [(requests, bytes), large] = [costs[0], costs[1]];
+    // A small listing fills its batches better.
+    assert!(large.0 <= requests * 20, "requests: {costs:?}");
+    assert!(large.1 <= bytes * 16, "bytes: {costs:?}");
+}
+
+#[test]
+fn redis_is_scanned_once() {
+    let server = RedisServer::start();
+    block_on(is_scanned_once(&server.url(), &[(&server, "a")], 4000));
+}
+
+#[test]
+#[ignore = "deep: it fills two servers"]
+fn a_redis_cluster_is_scanned_once() {
+    let cluster = RedisCluster::of(2, 0);
+    let shards = ["a", "b"].map(|tag| (cluster.server(cluster.primary(tag)), tag));
+    block_on(is_scanned_once(&cluster.url(), &shards, 20_000));
+}
+
+#[test]
+#[ignore = "deep: it fills three servers"]
+fn each_redlock_node_is_scanned_once() {
+    let nodes = Redlock::of(3);
+    let servers = Vec::from_iter(nodes.0.iter().map(|it| (it, "a")));
+    block_on(is_scanned_once(&nodes.url(), &servers, 20_000));
+}
+
+/// There are more locks than fit on a page. Each server gets foreign keys with its hash tag.
+async fn is_scanned_once(url: &str, servers: &[(&RedisServer, &str)], usual: usize) {
+    let client = connect(url).await;
+    let _guards = hold(&client, 0..1100).await;
+    for size in [usual, usual * 10] {
+        for (server, tag) in servers {
+            fill(server, tag, size);
+            server.cli(&["CONFIG", "RESETSTAT"]);
+        }
+        assert_lists(&client, 1100).await;
+        for (server, _) in servers {
+            let (scans, keys) = (scans(server), server.cli(&["DBSIZE"]));
+            // One pass at 1000 keys a step, and the smaller steps where locks are frequent.
+            let most = keys.trim().parse::<usize>().unwrap() / 1000 + 6;
+            assert!(scans <= most, "{scans} scans of {keys} keys");
+        }
+    }
+}
+
+/// The whole pass takes twice the call timeout.
+#[test]
+#[ignore = "deep: it waits for a slow scan"]
+fn redis_is_listed_for_longer_than_the_call_timeout() {
+    let server = RedisServer::start();
+    fill(&server, "a", 200_000);
+    server.cli(&["SET", "lock:leftover", "x"]);
+    block_on(async {
+        let proxy = Proxy::start(server.address()).await;
+        let builder = patient().call_timeout(Duration::from_secs(2));
+        let url = format!("redis://{}", proxy.address());
+        let client = builder.connect(&url).await.unwrap();
+        proxy.distance(Duration::from_millis(100));
+        assert_eq!(client.list("").await.unwrap().len(), 1);
+        let findings = client.diagnose().await;
+        let leftovers = findings.iter().find(|it| it.topic == "leftovers").unwrap();
+        assert_eq!(leftovers.verdict, Verdict::Risk, "{leftovers:?}");
+    });
+}
+
+#[test]
+#[ignore = "deep: it waits for a reconnect"]
+fn a_redis_scan_restarts_on_a_new_connection() {
+    let server = RedisServer::start();
+    fill(&server, "a", 50_000);
+    block_on(async {
+        let _guards = hold(&connect(&server.url()).await, 0..100).await;
+        let proxy = Proxy::start(server.address()).await;
+        let client = connect(&format!("redis://{}", proxy.address())).await;
+        proxy.inject(Fault::ReplyLost, 6);
+        assert_lists(&client, 100).await;
+        assert!(proxy.was_hit());
+    });
+}
+
+/// Waiting a second for it in each step would take 40 s.
+#[test]
+#[ignore = "deep: it fills three servers"]
+fn a_redlock_scan_goes_on_without_a_silent_node() {
+    let nodes = Redlock::of(3);
+    nodes.0.iter().for_each(|it| fill(it, "a", 200_000));
+    block_on(async {
+        let client = connect(&nodes.url()).await;
+        let _guards = hold(&client, 0..100).await;
+        nodes.0[0].pause();
+        let listed = tokio::time::timeout(Duration::from_secs(20), assert_lists(&client, 100));
+        listed.await.unwrap();
+    });
+}
+
+#[test]
+#[ignore = "deep: it writes 1200 objects"]
+fn a_bucket_lists_only_the_prefix_and_reads_only_what_has_changed() {
+    let servers = Kind::Bucket.start();
+    block_on(async {
+        let proxy = [Proxy::start(servers.addresses()[0]).await];
+        let url = servers.url_at(&[proxy[0].address()]);
+        let holder = connect(&servers.url()).await;
+        // The prefix is a name too, and most objects come behind it.
+        let job = holder.lock("job").with_ttl(TTL).acquire().await.unwrap();
+        cycle(&holder.lock("free")).await;
+        let mut guards = Vec::new();
+        for size in [120, 1200] {
+            guards.extend(hold(&holder, guards.len()..size).await);
+            let requests = async |poller: &Client, prefix: &str, expected: usize| {
+                let list = async { assert_eq!(poller.list(prefix).await.unwrap().len(), expected) };
+                cost(&proxy, list).await.0
+            };
+            // On a busy machine, a try may repeat an overdue request.
+            let is_narrow = async || requests(&connect(&url).await, "job", 1).await == 2;
+            until("one list and one read", is_narrow).await;
+            let poller = connect(&url).await;
+            until("one list", async || requests(&poller, "zz", 0).await == 1).await;
+            assert!(requests(&poller, "", size + 1).await > size as u64);
+            until("no reads", async || {
+                requests(&poller, "", size + 1).await <= 2
+            })
+            .await;
+        }
+        let poller = connect(&url).await;
+        job.release().await.unwrap();
+        assert!(poller.list("job").await.unwrap().is_empty());
+        let lock = holder.lock("job").with_ttl(Duration::from_secs(5));
+        let _lease = lock.acquire().await.unwrap().into_lease().await.unwrap();
+        assert_eq!(poller.list("job").await.unwrap().len(), 1);
+        let is_free = async || poller.list("job").await.unwrap().is_empty();
+        until("the unchanged lease expires", is_free).await;
+    });
+}
+
+/// Needs no renewal during a test.
+const TTL: Duration = Duration::from_secs(900);
+
+fn block_on(test: impl Future<Output = ()>) {
+    Runtime::new().unwrap().block_on(test);
+}
+
+/// Long, so that listing the names again shows in the bytes.
+fn name(number: usize) -> String {
+    format!("lock-{number:0120}")
+}
+
+async fn hold(client: &Client, numbers: Range<usize>) -> Vec<Guard> {
+    let mut guards = Vec::new();
+    for numbers in Vec::from_iter(numbers).chunks(25) {
+        let acquire = |&number: &usize| {
+            let lock = client.lock(name(number));
+            // The other stores limit the TTL.
+            let lock = match client.capabilities().min_hold {
+                true => lock.with_ttl(TTL),
+                false => lock,
+            };
+            async move { lock.acquire().await.unwrap() }
+        };
+        guards.extend(
+            JoinSet::from_iter(numbers.iter().map(acquire))
+                .join_all()
+                .await,
+        );
+    }
+    guards
+}
+
+/// Each lock is listed once, in order.
+async fn assert_lists(client: &Client, count: usize) {
+    let listed = client.list("").await.unwrap();
+    assert_eq!(listed.len(), count);
+    assert!(
+        listed
+            .into_iter()
+            .map(|it| it.name)
+            .eq((0..count).map(name))
+    );
+}
+
+/// The requests and the bytes of the replies.
+async fn cost(proxies: &[Proxy], work: impl Future<Output = ()>) -> (u64, u64) {
+    let requests = || proxies.iter().map(|it| it.traffic().1).sum::<u64>();
+    let bytes = || proxies.iter().map(Proxy::reply_bytes).sum::<u64>();
+    let before = (requests(), bytes());
+    work.await;
+    (requests() - before.0, bytes() - before.1)
+}
+
+fn fill(server: &RedisServer, tag: &str, count: usize) {
+    let script = "for i = ARGV[1] + 0, ARGV[2] - 1 do redis.call('SET', KEYS[1] .. i, '') end";
+    // In parts, because a long script makes the server refuse other commands.
+    for from in (0..count).step_by(4000) {
+        let [from, to] = [from, count.min(from + 4000)].map(|it| it.to_string());
+        server.cli(&["EVAL", script, "1", &format!("{{{tag}}}"), &from, &to]);
+    }
+}
+
+fn scans(server: &RedisServer) -> usize {
+    let stats = server.cli(&["INFO", "commandstats"]);
+    let (_, calls) = stats.split_once("cmdstat_scan:calls=").unwrap();
+    calls.split(',').next().unwrap().parse().unwrap()
+}
+
+/// A wrapper as written against version 0.1.4, which is listed in pages.
+#[derive(Debug)]
+struct Wrapper(AnyBackend);
+
+impl Backend for Wrapper {
+    fn capabilities(&self) -> Capabilities {
+        self.0.capabilities()
+    }
+    fn attach(&self, client: &ClientId) -> Events {
+        self.0.attach(client)
+    }
+    async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
+        self.0.acquire(request).await
+    }
+    async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
+        self.0.renew(renewals).await
+    }
+    async fn release(
+        &self,
+        name: &Name,
+        owner: &Owner,
+        min_hold: Option<Duration>,
+    ) -> Result<Released, Failure> {
+        self.0.release(name, owner, min_hold).await
+    }
+    async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
+        self.0.detach(renewal).await
+    }
+    async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
+        self.0.inspect(name).await
+    }
+    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
+        self.0.list(prefix, after).await
+    }
+    async fn force(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+        self.0.force(name, observed).await
+    }
+    async fn ping(&self) -> Result<(), Failure> {
+        self.0.ping().await
+    }
+}
