@@ -23,12 +23,11 @@ pub(crate) async fn run(args: &List, global: &Global, talk: &Talk) -> Result<Exi
     let client = store.connect().await?;
     let prefix = &args.prefix_of_names;
     let Overview {
-        mut locks,
+        locks,
         jobs,
         incomplete: missing,
         ..
     } = client.overview(prefix).await?;
-    locks.sort_by(|a, b| a.name.cmp(&b.name));
     if global.json {
         let object = |lock: &Status| show::object(lock, records::find(&jobs, &lock.name));
         let locks: Vec<Value> = locks.iter().map(object).map(Value::Object).collect();

@@ -8,7 +8,10 @@ use tokio::sync::mpsc;
 
 pub(crate) use self::changes::{Change, What};
 use self::changes::{Seen, compare};
-use crate::time::{CLOCK, Instant};
+use crate::{
+    duration,
+    time::{CLOCK, Instant},
+};
 
 mod changes;
 
@@ -20,11 +23,16 @@ const REST: u32 = 4;
 /// lease in it has run out, and in any case.
 const OVERDUE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(2));
 
+/// The data counts as stale if its [`REST`] puts the next poll off by more than this.
+const MAX_DELAY: Duration = Duration::from_secs(10);
+
 /// Looks at all locks whose names begin with a prefix.
 pub(crate) struct Reader {
     client: Client,
     prefix: String,
     next: Instant,
+    /// How long the last successful poll took.
+    last_took: Duration,
     last: BTreeMap<String, Seen>,
     is_first: bool,
 }
@@ -36,6 +44,8 @@ pub(crate) struct Look {
     pub(crate) at: Instant,
     /// How long it took: by so much what is left may be off.
     pub(crate) took: Duration,
+    /// Why it is stale although the store is available: polls are so expensive that they are rare.
+    pub(crate) slow: Option<String>,
     /// All that is held or waited for, by name.
     pub(crate) locks: Vec<Status>,
     /// The job records, by name.
@@ -63,6 +73,7 @@ impl Reader {
             client: client.polling(),
             prefix,
             next: Instant::ORIGIN,
+            last_took: Duration::MAX,
             last: BTreeMap::new(),
             is_first: true,
         }
@@ -120,16 +131,24 @@ impl Reader {
         let now = CLOCK.now();
         let pause = Duration::from_millis(self.client.capabilities().watch_every_ms.into());
         let took = now - at;
-        self.next = at.after(pause).max(now.after(took * REST));
+        // One slow poll may have met an outage, and says nothing about the store's size.
+        let cost = match &overview {
+            Ok(_) => took.min(std::mem::replace(&mut self.last_took, took)),
+            Err(_) => took,
+        };
+        self.next = at.after(pause).max(now.after(cost * REST));
+        let slow = (cost * (REST + 1) > pause + MAX_DELAY).then(|| {
+            let [took, every] = [took, self.next - at].map(duration::show);
+            format!("listing the store takes {took}, so it is polled only every {every}")
+        });
         let Overview {
-            mut locks,
+            locks,
             jobs,
             jobs_denied,
             incomplete,
             ..
         } = overview?;
         incomplete.map_or(Ok(()), Err)?;
-        locks.sort_by(|a, b| a.name.cmp(&b.name));
         let (last, mut changes) = compare(&self.last, &locks, &jobs, at);
         self.last = last;
         if std::mem::take(&mut self.is_first) {
@@ -139,6 +158,7 @@ impl Reader {
         Ok(Look {
             at,
             took,
+            slow,
             locks,
             jobs,
             jobs_denied,

@@ -171,6 +171,30 @@ fn a_lease_that_ran_out_during_a_silent_poll_is_not_shown_as_current() {
 }
 
 #[test]
+#[ignore = "deep: it waits for slow polls"]
+fn expensive_polls_mark_the_data_as_stale_and_keep_the_metrics() {
+    let server = leasehold_testkit::servers::RedisServer::start();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let proxy = runtime.block_on(leasehold_testkit::proxy::Proxy::start(server.address()));
+    let store = Store::at(&server.url());
+    store.ask(["run", "report", "--once-per", "1h", "--", "true"]);
+    proxy.delay(Duration::from_millis(650));
+    let far = Store::at(&format!("redis://{}", proxy.address()));
+    let page = Page::start(&far, &["--call-timeout", "1m", "--connect-timeout", "1m"]);
+    let locks = page.json("/api/locks");
+    assert!(locks["stale"] == true && locks["slow"] == true, "{locks}");
+    let metrics = page.get("/metrics").text;
+    assert!(
+        metrics.contains("job_failed{name=\"report\"} 0"),
+        "{metrics}"
+    );
+    proxy.recover();
+    wait_until("it is current", || {
+        page.json("/api/locks")["stale"] == false
+    });
+}
+
+#[test]
 fn a_lease_is_ended_by_those_who_know_the_secret() {
     let store = Store::new();
     store.ask(["acquire", "j", "--ttl", "10m"]);

@@ -43,6 +43,8 @@ struct Known {
     jobs_denied: bool,
     /// Why the store does not answer.
     trouble: Option<String>,
+    /// Why the data is stale although it does.
+    slow: Option<String>,
     history: History,
     metrics: Metrics,
 }
@@ -60,6 +62,7 @@ impl Board {
                 jobs: Vec::new(),
                 jobs_denied: false,
                 trouble: Some("waiting for the first poll".into()),
+                slow: None,
                 history: History::default(),
                 metrics: Metrics::default(),
             }),
@@ -74,7 +77,8 @@ impl Board {
         let (now, wall) = (CLOCK.now(), time::wall());
         let (was_at, since) = (known.at, now - look.at);
         let jitter = JITTER + look.took.max(known.took);
-        let is_back = known.trouble.take().is_some();
+        let tells_all = known.staleness().is_some() || look.slow.is_some();
+        (known.trouble, known.slow) = (None, look.slow);
         (known.at, known.observed, known.took) = (look.at, wall.before(since), look.took);
         let mut locks = BTreeMap::new();
         let mut changed = Vec::new();
@@ -83,7 +87,7 @@ impl Board {
         for lock in look.locks {
             let [old, new] = [&old_jobs, &known.jobs].map(|jobs| records::find(jobs, &lock.name));
             let has_new_state = |it: &Holder| State::of(it, old) != State::of(it, new);
-            let is_news = is_back || lock.holders.iter().any(has_new_state);
+            let is_news = tells_all || lock.holders.iter().any(has_new_state);
             let before = known.locks.remove(&lock.name).filter(|_| !is_news);
             if before.is_none_or(|before| !is_same((&before, was_at), (&lock, look.at), jitter)) {
                 changed.push(Value::Object(known.object(&lock)));
@@ -113,7 +117,7 @@ impl Board {
             }
         }
         history.limit(|name| locks.contains_key(name));
-        if is_back || !changed.is_empty() || !gone.is_empty() {
+        if tells_all || !changed.is_empty() || !gone.is_empty() {
             let gone: Vec<&String> = gone.keys().collect();
             self.tell(&known.dated(json!({ "locks": changed, "gone": gone })));
         }
@@ -203,13 +207,18 @@ impl Board {
 }
 
 impl Known {
+    /// Why the data is stale, if it is.
+    fn staleness(&self) -> Option<&str> {
+        self.trouble.as_deref().or(self.slow.as_deref())
+    }
+
     fn objects(&self) -> Value {
         self.locks.values().map(|lock| self.object(lock)).collect()
     }
 
-    /// `lock` as it is now, or as it was last seen if the store is unavailable.
+    /// `lock` as it is now, or as it was last seen if the data is stale.
     fn object(&self, lock: &Status) -> Map<String, Value> {
-        let since = self.trouble.is_none().then(|| CLOCK.now() - self.at);
+        let since = self.staleness().is_none().then(|| CLOCK.now() - self.at);
         let job = records::find(&self.jobs, &lock.name);
         let mut object = show::object(&later(lock, since.unwrap_or_default()), job);
         for (index, holder) in lock.holders.iter().enumerate() {
@@ -225,8 +234,11 @@ impl Known {
     /// Adds to `object` when it was true, and why there is nothing newer.
     fn dated(&self, mut object: Value) -> Value {
         object["observed_at"] = timestamp(self.observed);
-        object["stale"] = self.trouble.is_some().into();
-        object["trouble"] = json!(self.trouble);
+        object["stale"] = self.staleness().is_some().into();
+        object["trouble"] = json!(self.staleness());
+        if self.trouble.is_none() && self.slow.is_some() {
+            object["slow"] = true.into();
+        }
         object
     }
 }

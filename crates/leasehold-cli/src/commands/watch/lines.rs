@@ -12,12 +12,16 @@ use crate::{
 
 /// Prints what happens until nobody reads it any more.
 pub(super) async fn run(mut reader: Reader, talk: &Talk) -> Result<Exit, Problem> {
-    let mut is_away = false;
+    let (mut is_away, mut is_slow) = (false, false);
     loop {
         let lines: String = match reader.look().await {
             Ok(look) => {
                 if std::mem::take(&mut is_away) {
                     talk.say(Level::Note, "the store is available again");
+                }
+                let was_slow = std::mem::replace(&mut is_slow, look.slow.is_some());
+                if let Some(reason) = look.slow.filter(|_| !was_slow) {
+                    talk.say(Level::Warning, format!("events are late: {reason}"));
                 }
                 look.changes.iter().map(line).collect()
             }

@@ -112,7 +112,8 @@ impl<'a> Table<'a> {
             };
             self.tell(format!("{}: {text}", lock(&change.name)));
         }
-        (self.at, self.locks, self.trouble) = (look.at, look.locks, None);
+        self.trouble = look.slow.map(|reason| format!("stale: {reason}"));
+        (self.at, self.locks) = (look.at, look.locks);
         self.jobs = look.jobs;
     }
 

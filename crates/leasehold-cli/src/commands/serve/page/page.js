@@ -51,7 +51,8 @@ function take(news) {
   for (const name of news.gone ?? []) locks.delete(name);
   for (const lock of news.locks) locks.set(lock.name, {...lock, at: now});
   const state = news.observed_at ? `Showing the state at ${clock(news.observed_at)}` : 'No data yet';
-  trouble(news.stale && `${state}. The store is unavailable: ${news.trouble}`);
+  const cause = news.slow ? 'It may be stale' : 'The store is unavailable';
+  trouble(news.stale && `${state}. ${cause}: ${news.trouble}`);
   draw();
   const isAbout = news.all || news.gone?.includes(chosen) || news.locks.some(it => it.name === chosen);
   if (chosen !== null && isAbout) look();
