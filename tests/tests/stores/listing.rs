@@ -41,8 +41,7 @@ async fn grows_linearly(kind: Kind) {
         let client = connect(&url).await;
         costs.push(cost(&proxies, assert_lists(&client, size)).await);
         let wrapped = patient().build(Wrapper(retry(&url, || AnyBackend::connect(&url)).await));
-        let paged = cost(&proxies, assert_lists(&wrapped.unwrap(), size)).await;
-        eprintln!("{size} locks: {:?}, in pages {paged:?}", costs.last());
+        assert_lists(&wrapped.unwrap(), size).await;
     }
     let [(requests, bytes), large] = [costs[0], costs[1]];
     // A small listing fills its batches better.
