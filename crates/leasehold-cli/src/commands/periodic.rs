@@ -7,11 +7,11 @@ use leasehold::{Client, Cron, HolderKind, Lock, MultiGuard, OncePer, StoreAccess
 use crate::{
     child::Outcome,
     cli::{Global, Run, Schedule, Waiting},
-    duration, env,
+    duration,
     exit::{Exit, Problem, Scheme},
     output::{Level, Talk, lock, word},
     records::{self, State},
-    store::Store,
+    store::{self, Store},
     time::{self, CLOCK, Instant},
 };
 
@@ -190,10 +190,10 @@ impl Job<'_> {
     pub(super) fn warn_of_local_store(&self, global: &Global) {
         // A terminal has had the store's own note.
         let is_heard = self.talk.says(Level::Warning) && !self.talk.is_watched();
-        if !is_heard || global.url.is_some() || !matches!(env::url(), Ok(None)) {
+        if !is_heard || !matches!(store::named(global), Ok(None)) {
             return;
         }
-        let Ok(store) = file::Config::from_url("file:") else {
+        let Ok(store) = file::Config::from_url(store::DEFAULT) else {
             return;
         };
         let list = store.path().with_added_extension("jobs");

@@ -102,18 +102,6 @@ impl Table {
         }
     }
 
-    /// The lock names that meet `condition`, up to a page.
-    async fn names(&self, condition: &str) -> Result<Vec<String>, Failure> {
-        let schema = &self.config.schema;
-        let rows = self.fetch(|tag| {
-            Operation::Sql(format!(
-                "SELECT {tag}::int8, name FROM {schema}.locks \
-                 WHERE name <> '{EPOCH}' AND {condition} LIMIT {PAGE}"
-            ))
-        });
-        Ok(rows.await?.iter().map(|row| row.text(1).into()).collect())
-    }
-
     /// Reads the row of `key`; with `create`, after inserting an empty one if there is none.
     async fn select(&self, key: &str, create: bool) -> Result<Option<Found<i64>>, Failure> {
         let read = |_| Operation::Read {
@@ -291,10 +279,15 @@ impl Register for Table {
 
     async fn keys(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, Failure> {
         let (prefix, after) = (literal(prefix), literal(after.unwrap_or("")));
-        self.names(&format!(
-            "name > {after} AND name >= {prefix} AND starts_with(name, {prefix}) ORDER BY name"
-        ))
-        .await
+        let schema = &self.config.schema;
+        let rows = self.fetch(|tag| {
+            Operation::Sql(format!(
+                "SELECT {tag}::int8, name FROM {schema}.locks \
+                 WHERE name <> '{EPOCH}' AND name > {after} AND name >= {prefix} \
+                 AND starts_with(name, {prefix}) ORDER BY name LIMIT {PAGE}"
+            ))
+        });
+        Ok(rows.await?.iter().map(|row| row.text(1).into()).collect())
     }
 
     fn can_forget_holds(&self) -> bool {

@@ -72,7 +72,7 @@ impl<R: Register> Shared<R> {
     }
 }
 
-fn renewed(answer: Result<Answer, Failure>) -> Result<Renewed, Failure> {
+pub(super) fn renewed(answer: Result<Answer, Failure>) -> Result<Renewed, Failure> {
     match answer? {
         Answer::Renewed(it) => Ok(it),
         _ => Err(closed()),

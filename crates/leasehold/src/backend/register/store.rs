@@ -16,6 +16,7 @@ use super::{
     listener::{Listener, Silence},
     overflow::Overflow,
     queue::Names,
+    renew::renewed,
     rollback::History,
     sweep,
     unwind::catch_panic,
@@ -195,10 +196,7 @@ impl<R: Register> RegisterStore<R> {
     }
 
     async fn change(&self, renewal: &Renewal, command: Command) -> Result<Renewed, Failure> {
-        match self.run(&renewal.name, command).await? {
-            Answer::Renewed(it) => Ok(it),
-            _ => Err(closed()),
-        }
+        renewed(self.run(&renewal.name, command).await)
     }
 
     async fn find(&self, name: &Name, command: Command) -> Result<bool, Failure> {
