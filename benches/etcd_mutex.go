@@ -1,6 +1,6 @@
-// The etcd baseline: the workloads of src/cycles.rs and src/hand_off.rs with concurrency.Mutex.
+// The etcd baseline: the workloads of src/cycles.rs, src/hand_off.rs and src/contention.rs with concurrency.Mutex.
 //
-//	Usage: etcd-mutex FLAGS uncontended|contended|hand-off
+//	Usage: etcd-mutex FLAGS uncontended|hand-off|queue
 //
 // Prints one latency per line, then the elapsed time, all in nanoseconds.
 package main
@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"log"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -19,12 +20,14 @@ import (
 
 var (
 	endpoint = flag.String("endpoint", "", "host and port of the server")
+	clients  = flag.Int("clients", 1, "number of connections")
 	tasks    = flag.Int("tasks", 1, "number of goroutines")
 	span     = flag.Duration("span", 0, "how long to acquire and release")
 	grants   = flag.Int("grants", 0, "number of hand-offs")
 	hold     = flag.Duration("hold", 0, "how long to hold before a hand-off")
 
-	ctx = context.Background()
+	ctx   = context.Background()
+	begun atomic.Int64
 
 	state    sync.Mutex // guards the variables below
 	taken    = sync.NewCond(&state)
@@ -39,7 +42,7 @@ func main() {
 	var mutexes []*concurrency.Mutex
 	for task := range *tasks {
 		var err error
-		if client == nil || workload == "hand-off" {
+		if task < *clients {
 			client, err = clientv3.New(clientv3.Config{Endpoints: []string{*endpoint}})
 			check(err)
 		}
@@ -58,9 +61,12 @@ func main() {
 	var group sync.WaitGroup
 	began := time.Now()
 	for _, mutex := range mutexes {
-		if workload == "hand-off" {
+		switch workload {
+		case "hand-off":
 			group.Go(func() { handOff(mutex) })
-		} else {
+		case "queue":
+			group.Go(func() { queue(mutex) })
+		default:
 			group.Go(func() { cycles(mutex, began) })
 		}
 	}
@@ -85,6 +91,18 @@ func cycles(mutex *concurrency.Mutex, began time.Time) {
 	state.Lock()
 	defer state.Unlock()
 	samples = append(samples, own...)
+}
+
+func queue(mutex *concurrency.Mutex) {
+	for begun.Add(1) <= int64(*grants) {
+		asked := time.Now()
+		check(mutex.Lock(ctx))
+		state.Lock()
+		samples = append(samples, time.Since(asked))
+		state.Unlock()
+		time.Sleep(*hold)
+		check(mutex.Unlock(ctx))
+	}
 }
 
 func handOff(mutex *concurrency.Mutex) {

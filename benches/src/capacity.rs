@@ -4,11 +4,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use leasehold::Client;
-use leasehold_testkit::servers::{MariadbServer, ZooKeeperEnsemble, ZooKeeperOptions};
-use sqlx::{Connection, MySqlConnection};
+use leasehold_testkit::servers::{ZooKeeperEnsemble, ZooKeeperOptions};
 use tokio::task::JoinSet;
 
-use crate::{etcd, file, postgres, redis, report::Report};
+use crate::{etcd, file, mysql, postgres, redis, report::Report};
 
 const LOCKS: usize = 50_000;
 const TTL: Duration = Duration::from_secs(10);
@@ -22,7 +21,7 @@ pub(crate) async fn measure(store: &str, report: &mut Report) -> Result<()> {
     let row = match store {
         "redis" => row("Redis", redis::server().url())?,
         "postgres" => row("PostgreSQL", postgres::server().url())?,
-        "mysql" => row("MariaDB", mariadb().await?.url())?,
+        "mysql" => row("MariaDB", mysql::server().url())?,
         "etcd" => row("etcd", etcd::server().url())?,
         "zookeeper" => row("ZooKeeper", zookeeper().url())?,
         "file" => row("File", file::url(tempfile::tempdir()?.path()))?,
@@ -67,15 +66,6 @@ async fn hold(url: String) -> Result<String> {
         "{granted} | {took:.1} s | {} | {lost}",
         LOCKS - granted
     ))
-}
-
-/// With MariaDB's default durability.
-async fn mariadb() -> Result<MariadbServer> {
-    let server = MariadbServer::start();
-    let mut connection = MySqlConnection::connect(&server.url()).await?;
-    let durable = sqlx::raw_sql("SET GLOBAL innodb_flush_log_at_trx_commit = 1");
-    durable.execute(&mut connection).await?;
-    Ok(server)
 }
 
 /// With ZooKeeper's default durability.

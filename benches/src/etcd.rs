@@ -1,6 +1,7 @@
 //! etcd against `concurrency.Mutex` of its Go client, which `benches/etcd_mutex.go` drives.
 
 use std::{
+    net::SocketAddr,
     path::PathBuf,
     process::Command,
     time::{Duration, Instant},
@@ -12,6 +13,7 @@ use leasehold_testkit::servers::{EtcdCluster, EtcdOptions};
 
 use crate::{
     SPAN,
+    contention::Waits,
     cycles::{self, uncontended},
     figures::{self, LEASEHOLD, Metric, Run, Table},
     go,
@@ -19,7 +21,7 @@ use crate::{
     report::Report,
 };
 
-const GO: &str = "Go `concurrency.Mutex`";
+pub(crate) const GO: &str = "Go `concurrency.Mutex`";
 
 /// One member with etcd's default durability and timing.
 pub(crate) fn server() -> EtcdCluster {
@@ -87,26 +89,11 @@ pub(crate) async fn hand_off(report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn contention(report: &mut Report) -> Result<()> {
-    let (go, server) = (Go::build()?, server());
-    let client = Client::connect(&server.url()).await?;
-    for tasks in [8, 64] {
-        let mut table = Table::new(format!("etcd, {tasks} tasks, one lock"), Metric::Throughput);
-        for _ in 0..report.rounds {
-            table.add(GO, go.run(&server, "contended", tasks)?);
-            let subjects = (0..tasks).map(|_| (client.clone(), "contended".to_owned()));
-            table.add(LEASEHOLD, cycles::run(subjects).await?);
-        }
-        report.detail(table);
-    }
-    Ok(())
-}
-
 /// The baseline's executable.
-struct Go(PathBuf);
+pub(crate) struct Go(PathBuf);
 
 impl Go {
-    fn build() -> Result<Self> {
+    pub(crate) fn build() -> Result<Self> {
         go::build("etcd_mutex", "go").map(Self)
     }
 
@@ -121,17 +108,42 @@ impl Go {
         workload: &str,
         tasks: usize,
     ) -> Result<Run> {
-        let mut command = Command::new(&self.0);
+        let mut command = self.command(server.address(0), tasks);
         command
-            .arg(format!("-endpoint={}", server.address(0)))
-            .args([format!("-tasks={tasks}"), format!("-span={span:?}")])
-            .args([format!("-grants={GRANTS}"), format!("-hold={HOLD:?}")])
-            .arg(workload);
-        let mut samples = figures::printed_by(&mut command)?;
-        let elapsed = samples.pop().context("the Go baseline printed nothing")?;
+            .args([format!("-span={span:?}"), format!("-grants={GRANTS}")])
+            .args((workload == "hand-off").then(|| format!("-clients={tasks}")));
+        let (samples, elapsed) = timed(command.arg(workload))?;
         Ok(match workload {
             "hand-off" => Run::of(samples),
             _ => Run::over(samples, elapsed),
         })
     }
+
+    /// One round of the contention benchmark.
+    pub(crate) fn queue(
+        &self,
+        server: SocketAddr,
+        clients: usize,
+        tasks: usize,
+        grants: usize,
+    ) -> Result<Waits> {
+        let mut command = self.command(server, tasks);
+        command.args([format!("-clients={clients}"), format!("-grants={grants}")]);
+        timed(command.arg("queue"))
+    }
+
+    fn command(&self, server: SocketAddr, tasks: usize) -> Command {
+        let mut command = Command::new(&self.0);
+        command
+            .arg(format!("-endpoint={server}"))
+            .args([format!("-tasks={tasks}"), format!("-hold={HOLD:?}")]);
+        command
+    }
+}
+
+/// The latencies that the baseline prints, and its elapsed time.
+fn timed(command: &mut Command) -> Result<Waits> {
+    let mut samples = figures::printed_by(command)?;
+    let elapsed = samples.pop().context("the Go baseline printed nothing")?;
+    Ok((samples, elapsed))
 }

@@ -12,6 +12,7 @@ use anyhow::{Result, bail, ensure};
 
 mod capacity;
 mod chart;
+mod contention;
 mod cycles;
 mod etcd;
 mod figures;
@@ -21,6 +22,7 @@ mod hand_off;
 mod history;
 mod java;
 mod kubernetes;
+mod mysql;
 mod network;
 mod packages;
 mod postgres;
@@ -39,7 +41,7 @@ const DEFAULT_ROUNDS: usize = 7;
 /// How long one subject is measured in one round.
 const SPAN: Duration = Duration::from_millis(300);
 
-const PARTS: [&str; 40] = [
+const PARTS: [&str; 43] = [
     "redis/latency",
     "redis/throughput",
     "redis/network",
@@ -53,7 +55,6 @@ const PARTS: [&str; 40] = [
     "etcd/throughput",
     "etcd/busy-name",
     "etcd/hand-off",
-    "etcd/contention",
     "kubernetes/hand-off",
     "redlock/latency",
     "file/latency",
@@ -65,6 +66,10 @@ const PARTS: [&str; 40] = [
     "packages/memory",
     "java/memory",
     "java/shedlock",
+    "redis/contention",
+    "postgres/contention",
+    "mysql/contention",
+    "etcd/contention",
     "redis/history",
     "redlock/history",
     "postgres/history",
@@ -123,6 +128,7 @@ async fn run(arguments: &[String]) -> Result<()> {
 async fn measure(part: &str, report: &mut Report) -> Result<()> {
     match part.split_once('/').unwrap_or_default() {
         (store, "capacity") => capacity::measure(store, report).await,
+        (store, "contention") => contention::measure(store, report).await,
         (store, "history") => history::measure(store, report).await,
         ("redis", "latency") => redis::cycles(1, Loopback, report).await,
         ("redis", "throughput") => redis::cycles(TASKS, Loopback, report).await,
@@ -143,7 +149,6 @@ async fn measure(part: &str, report: &mut Report) -> Result<()> {
         ("etcd", "throughput") => etcd::cycles(TASKS, report).await,
         ("etcd", "busy-name") => etcd::busy_name(report).await,
         ("etcd", "hand-off") => etcd::hand_off(report).await,
-        ("etcd", "contention") => etcd::contention(report).await,
         ("kubernetes", "hand-off") => kubernetes::hand_off(report).await,
         ("redlock", "latency") => redlock::latency(report).await,
         ("file", "latency") => file::latency(report).await,

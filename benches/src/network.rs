@@ -5,7 +5,11 @@
 use std::{
     io::{self, Read, Write},
     net::{Shutdown, SocketAddr, TcpListener, TcpStream},
-    sync::mpsc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+        mpsc,
+    },
     thread,
     time::{Duration, Instant},
 };
@@ -34,18 +38,45 @@ impl Network {
         if self == Self::Loopback {
             return Ok(server);
         }
-        let listener = TcpListener::bind((server.ip(), 0))?;
-        let address = listener.local_addr()?;
-        thread::spawn(move || {
-            for client in listener.incoming().flatten() {
-                thread::spawn(move || relay(&client, &TcpStream::connect(server)?));
-            }
-        });
-        Ok(address)
+        Ok(Route::new(server, ROUND_TRIP)?.address)
     }
 }
 
-fn relay(mut client: &TcpStream, mut server: &TcpStream) -> io::Result<()> {
+/// A proxy to one server, which runs until the process exits.
+pub(crate) struct Route {
+    pub(crate) address: SocketAddr,
+    requests: Arc<AtomicU64>,
+}
+
+impl Route {
+    /// Each request arrives `delay` later.
+    pub(crate) fn new(server: SocketAddr, delay: Duration) -> io::Result<Self> {
+        let listener = TcpListener::bind((server.ip(), 0))?;
+        let (address, requests) = (listener.local_addr()?, Arc::default());
+        let counter = Arc::clone(&requests);
+        thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                let counter = Arc::clone(&counter);
+                thread::spawn(move || {
+                    relay(&client, &TcpStream::connect(server)?, delay, &counter)
+                });
+            }
+        });
+        Ok(Self { address, requests })
+    }
+
+    /// How often a client has sent something.
+    pub(crate) fn requests(&self) -> u64 {
+        self.requests.load(Relaxed)
+    }
+}
+
+fn relay(
+    mut client: &TcpStream,
+    mut server: &TcpStream,
+    delay: Duration,
+    requests: &AtomicU64,
+) -> io::Result<()> {
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
     let (sender, delayed) = mpsc::channel::<(Instant, Vec<u8>)>();
@@ -54,7 +85,8 @@ fn relay(mut client: &TcpStream, mut server: &TcpStream) -> io::Result<()> {
         scope.spawn(move || {
             let mut buffer = vec![0; 1 << 16];
             while let Ok(length @ 1..) = client.read(&mut buffer) {
-                let _ = sender.send((Instant::now() + ROUND_TRIP, buffer[..length].to_vec()));
+                requests.fetch_add(1, Relaxed);
+                let _ = sender.send((Instant::now() + delay, buffer[..length].to_vec()));
             }
         });
         for (due, bytes) in delayed {

@@ -51,7 +51,7 @@ pub(crate) async fn cycles(tasks: usize, network: Network, report: &mut Report) 
 pub(crate) async fn hand_off(report: &mut Report) -> Result<()> {
     const GRANTS: usize = 900;
     let server = server();
-    let advisory = vec![Advisory(Pool::connect(&server.url(), 9).await?); 9];
+    let advisory = vec![Advisory::connect(&server.url(), 9).await?; 9];
     let clients = hand_off::clients(&server.url(), 9).await?;
     let mut table = hand_off::table("PostgreSQL", 8);
     for _ in 0..report.rounds {
@@ -131,7 +131,13 @@ impl Subject for LeaseRow {
 
 /// Occupies a connection while it waits or holds, and writes nothing to disk.
 #[derive(Clone)]
-struct Advisory(Pool);
+pub(crate) struct Advisory(Pool);
+
+impl Advisory {
+    pub(crate) async fn connect(url: &str, connections: usize) -> Result<Self> {
+        Pool::connect(url, connections).await.map(Self)
+    }
+}
 
 impl Subject for Advisory {
     type Held = Pooled;
