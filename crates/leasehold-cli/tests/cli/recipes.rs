@@ -11,6 +11,7 @@ use super::kit::{Running, Store, wait_until};
 fn blocks(language: &str, with: &str) -> Vec<String> {
     let page = concat!(
         include_str!("../../../../docs/cli.md"),
+        include_str!("../../../../docs/recipes-shell.md"),
         include_str!("../../../../docs/scheduled-jobs.md"),
         include_str!("../../../../docs/job-rules.md")
     );
@@ -76,6 +77,48 @@ fn the_deploy_script_gives_its_lock_back_whatever_happens() {
         assert_eq!(running.end().code(), 2);
         assert!(!store.is_held("deploy"));
     }
+}
+
+#[test]
+fn the_migration_recipe_clears_a_stuck_lock_but_not_that_of_a_live_run() {
+    let store = Store::new();
+    let tool = format!(
+        "case $1 in migrate:unlock) rm -rf locked ;; *) mkdir locked || exit; {}; rmdir locked ;; esac",
+        store.script()
+    );
+    fs::write(store.path().join("knex"), tool).unwrap();
+    let tools_lock = store.path().join("locked");
+    fs::create_dir(&tools_lock).unwrap();
+    let script = blocks("sh", "migrate:unlock")[0].replace("npx knex", "sh ./knex");
+
+    let first = shell(&store, &script);
+    store.wait_begun();
+    let second = shell(&store, &script);
+    wait_until("the second run waits", || store.waiters("migrate") == 1);
+    assert!(tools_lock.exists());
+    store.let_end();
+    assert_eq!((first.end().code(), second.end().code()), (0, 0));
+}
+
+#[test]
+fn the_triggers_during_a_build_cause_exactly_one_more() {
+    let store = Store::new();
+    let build = format!("echo built; {}", store.script());
+    let script = blocks("sh", "site.next")[0].replace("./rebuild", &build);
+
+    let first = shell(&store, &script);
+    store.wait_begun();
+    let second = shell(&store, &script);
+    wait_until("the second trigger waits", || store.waiters("site") == 1);
+    for _ in 0..3 {
+        let said = shell(&store, &script).end();
+        assert_eq!((said.code(), said.stdout.as_str()), (0, ""));
+    }
+    store.let_end();
+    for said in [first.end(), second.end()] {
+        assert_eq!((said.code(), said.stdout.as_str()), (0, "built\n"));
+    }
+    assert!(!store.is_held("site.next"));
 }
 
 #[test]
