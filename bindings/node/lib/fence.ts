@@ -53,14 +53,18 @@ export async function claim(
     throw new TypeError(`expected one connection, not a pool: ${session.poolHint}`)
   const { dialect, first } = session
   const sql = statements[dialect]
+  const ttl = dialect === 'postgres' && isGuard(guard) ? Math.ceil(guard.ttl) : 0
   try {
-    if (dialect === 'postgres') await preparePostgres(session, isGuard(guard) ? guard.ttl : 0)
-    else if (dialect === 'mysql') await prepareMysql(session, checkIsolation)
-    else await prepareSqlite(session)
+    if (dialect === 'mysql') await prepareMysql(session, checkIsolation)
+    else if (dialect === 'sqlite') await prepareSqlite(session)
+    else if (!session.inTransaction?.()) await preparePostgres(session)
     for (const [name, token] of tokens) {
       // The column is binary, so a string would depend on the connection's character set.
       const resource = dialect === 'mysql' ? Buffer.from(name) : name
-      const row = (await first(sql.claim, [resource, token])) ?? (await first(sql.seen, [resource]))
+      const claimed = ttl
+        ? await first(POSTGRES_TIMED_CLAIM, [resource, token, String(ttl)])
+        : await first(sql.claim, [resource, token])
+      const row = claimed ?? (await first(sql.seen, [resource]))
       judge(name, token, row?.[0])
     }
   } catch (cause) {
@@ -117,12 +121,18 @@ ON DUPLICATE KEY UPDATE fence = GREATEST(COALESCE(fence, 0), VALUES(fence))`,
   },
 }
 
+// Also sets the idle timeout, as SET LOCAL would. RETURNING is no place for that: a rejected claim
+// returns nothing, but locks the row too.
+const POSTGRES_TIMED_CLAIM = statements.postgres.claim.replace(
+  'VALUES ($1, $2)',
+  () => "SELECT $1, $2 FROM set_config('idle_in_transaction_session_timeout', $3, true)",
+)
+
 /** Any isolation level is safe: a claim fails with 40001 if its snapshot lacks another claim. */
-async function preparePostgres(session: Session, ttl: number): Promise<void> {
+async function preparePostgres(session: Session): Promise<void> {
   // The claim takes this lock anyway. Taking it explicitly fails outside a transaction.
   if (await fails(session, 'LOCK TABLE fences IN ROW EXCLUSIVE MODE', /25P01|transaction blocks/))
     throw noTransaction()
-  if (ttl) await session.first(`SET LOCAL idle_in_transaction_session_timeout = ${Math.ceil(ttl)}`)
 }
 
 /** REPEATABLE READ keeps the snapshot of its first read, which may predate the claim. */

@@ -31,6 +31,8 @@ export interface Session {
   first(sql: string, values?: unknown[]): Promise<unknown[] | undefined>
   /** Whether a transaction has begun, if the driver can tell without provoking an error. */
   hasBegun?(): Promise<boolean>
+  /** True if the driver knows that its next statement runs in a transaction. False proves nothing. */
+  inTransaction?(): boolean
 }
 
 // biome-ignore lint/suspicious/noExplicitAny: the drivers are not dependencies
@@ -59,7 +61,10 @@ export function sessionOf(db: Driver): Session {
 
 function pg(db: Driver): Session {
   const hint = has(db, 'escapeLiteral') ? undefined : TAKE_ONE
-  return session('postgres', hint, async (sql, values) => (await db.query(sql, values)).rows)
+  const query = async (sql: string, values: unknown[]) => (await db.query(sql, values)).rows
+  // The status is outdated while a statement is under way, which may be a COMMIT.
+  const inTransaction = () => db.readyForQuery === true && db.getTransactionStatus?.() === 'T'
+  return { ...session('postgres', hint, query), inTransaction }
 }
 
 function mysql2(db: Driver): Session {

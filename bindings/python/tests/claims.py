@@ -8,7 +8,8 @@ import sqlite3
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 import psycopg
@@ -16,6 +17,7 @@ from psycopg.rows import dict_row
 
 import leasehold
 from leasehold.fence import Stale, claim, claim_async, create_table
+from relay import Relay
 from support import REDIS, TIMEOUT, Case, until
 
 POSTGRES = os.environ.get("LEASEHOLD_TEST_POSTGRES")
@@ -121,6 +123,53 @@ class EveryDriver:
         self.assertEqual(self.balance(), 12)
 
 
+class OnPostgres(EveryDriver):
+    """`connect` uses the URL in `database`."""
+
+    database = POSTGRES
+
+    def test_a_claim_adds_one_round_trip_to_a_transaction(self):
+        relay = Relay(self.database)
+        self.database = relay.url
+        db = self.open()
+
+        def cost(*steps):
+            before = relay.round_trips
+            for step in steps:
+                step()
+            db.commit()
+            return relay.round_trips - before
+
+        with self.locks.lock("a") as guard:
+            fence, read = partial(db.claim, guard), partial(self.balance, db)
+            cost(fence, read)  # some drivers prepare a statement when they first see it
+            extra = [cost(*steps) - cost(read) for steps in ((fence, read), (read, fence))]
+        self.assertEqual(extra, [1, 1])
+
+    def test_the_idle_timeout_lasts_for_the_transaction_even_if_the_claim_is_stale(self):
+        db, show = self.open(), "SHOW idle_in_transaction_session_timeout"
+        with self.locks.lock("a", ttl=77) as guard:
+            with self.refused("autocommit", "inside the transaction"):
+                self.admin.claim(guard)
+            self.assertEqual((self.admin.sql(show), self.marks()), (["0"], []))
+            db.claim(guard)
+            self.assertEqual(db.sql(show), ["77s"])
+            db.commit()
+            db.claim({"a": 2**53})
+            self.assertEqual(db.sql(show), ["0"])
+            db.commit()
+            # A rejected claim locks the row too.
+            self.assertRaises(Stale, db.claim, guard)
+            self.assertEqual(db.sql(show), ["77s"])
+
+    def test_a_commit_that_bypasses_the_driver_leaves_no_claim_unprotected(self):
+        db = self.open()
+        db.sql("COMMIT")
+        with suppress(leasehold.Invalid):  # psycopg begins another transaction instead
+            db.claim({"a": 1})
+        self.assertEqual(self.marks(), [])
+
+
 class Sqlite(EveryDriver, Database):
     def setUp(self):
         self.path = self.enterContext(tempfile.TemporaryDirectory()) + "/db"
@@ -159,11 +208,20 @@ class Sqlite(EveryDriver, Database):
         self.assertEqual(self.marks(), [])
 
 
-class Psycopg(EveryDriver, Database):
+class Psycopg(OnPostgres, Database):
     url = REDIS
 
     def connect(self, autocommit):
-        return DbApi(psycopg.connect(POSTGRES, autocommit=autocommit, row_factory=dict_row))
+        return DbApi(psycopg.connect(self.database, autocommit=autocommit, row_factory=dict_row))
+
+    def test_pipeline_mode_is_refused_and_leaves_no_mark(self):
+        raw = self.open(autocommit=True).raw
+        raw.execute("BEGIN")
+        with self.refused("pipeline mode", "claim before"), raw.pipeline():
+            raw.execute("COMMIT")
+            raw.execute("SELECT 1").fetchall()  # libpq still reports the transaction
+            claim(raw, {"a": 1})
+        self.assertEqual(self.marks(), [])
 
     def test_no_isolation_level_reads_a_stale_row(self):
         for level in ("READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"):

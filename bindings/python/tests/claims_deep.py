@@ -8,6 +8,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import asyncpg
+import django.conf
 import psycopg
 import psycopg2.extras
 import psycopg_pool
@@ -15,10 +16,11 @@ import pymysql
 import sqlalchemy
 from alembic.autogenerate import compare_metadata
 from alembic.migration import MigrationContext
+from django.db.utils import ConnectionHandler
 from sqlalchemy import orm
 from sqlalchemy.ext import asyncio as sqlalchemy_async
 
-from claims import POSTGRES, Database, DbApi, EveryDriver
+from claims import POSTGRES, Database, DbApi, EveryDriver, OnPostgres
 from leasehold.fence import claim, claim_async, create_table_async
 from support import TIMEOUT, cli, until
 
@@ -57,8 +59,8 @@ class PsycopgAsync(Async):
 
 
 class Asyncpg(Async):
-    def __init__(self, autocommit):
-        super().__init__(lambda: asyncpg.connect(POSTGRES))
+    def __init__(self, url, autocommit):
+        super().__init__(lambda: asyncpg.connect(url))
         if not autocommit:
             self.sql("BEGIN")
 
@@ -73,6 +75,10 @@ class Asyncpg(Async):
 
 
 class Alchemy(DbApi):
+    def __init__(self, raw):
+        super().__init__(raw)
+        self.close = lambda: (raw.close(), raw.bind.dispose())
+
     def sql(self, statement):
         result = self.raw.connection().exec_driver_sql(statement)
         return result.scalars().all() if result.returns_rows else []
@@ -82,10 +88,14 @@ class AlchemyAsync(Async):
     def sql(self, statement):
         return self.run(self.raw.run_sync(lambda it: Alchemy(it).sql(statement)))
 
+    def close(self):
+        with self.runner:
+            self.run(self.raw.close())
+            self.run(self.raw.bind.dispose())
+
 
 def engine_options(autocommit):
-    level = {"isolation_level": "AUTOCOMMIT"} if autocommit else {}
-    return {"poolclass": sqlalchemy.NullPool, **level}
+    return {"isolation_level": "AUTOCOMMIT"} if autocommit else {}
 
 
 class OnSession(EveryDriver):
@@ -145,17 +155,17 @@ class Account(orm.declarative_base()):
     )
 
 
-class PostgresPsycopg2(EveryDriver, Database):
+class PostgresPsycopg2(OnPostgres, Database):
     def connect(self, autocommit):
-        raw = psycopg2.connect(POSTGRES, cursor_factory=psycopg2.extras.DictCursor)
+        raw = psycopg2.connect(self.database, cursor_factory=psycopg2.extras.DictCursor)
         raw.autocommit = autocommit
         return DbApi(raw)
 
 
-class PostgresPsycopgAsync(EveryDriver, Database):
+class PostgresPsycopgAsync(OnPostgres, Database):
     def connect(self, autocommit):
         connect = psycopg.AsyncConnection.connect
-        return PsycopgAsync(lambda: connect(POSTGRES, autocommit=autocommit))
+        return PsycopgAsync(lambda: connect(self.database, autocommit=autocommit))
 
     def test_a_pool_and_a_missing_await_are_refused(self):
         pool = psycopg_pool.ConnectionPool(POSTGRES, open=False)
@@ -163,9 +173,21 @@ class PostgresPsycopgAsync(EveryDriver, Database):
         self.assertRaisesRegex(TypeError, "await claim_async", claim, self.admin.raw, {"a": 1})
 
 
-class PostgresAsyncpg(EveryDriver, Database):
+class PostgresAsyncpg(OnPostgres, Database):
     def connect(self, autocommit):
-        return Asyncpg(autocommit)
+        return Asyncpg(self.database, autocommit)
+
+    def test_a_claim_behind_a_cancelled_commit_is_refused(self):
+        async def use(raw):
+            commit = asyncio.create_task(raw.execute("COMMIT"))
+            await asyncio.sleep(0)  # sends it
+            commit.cancel()
+            await asyncio.sleep(0)
+            await claim_async(raw, {"a": 1})
+
+        db = self.open()
+        with self.refused("autocommit", "inside the transaction"):
+            db.run(use(db.raw))
 
     def test_a_pool_is_refused_and_its_connections_are_accepted(self):
         async def use():
@@ -179,7 +201,26 @@ class PostgresAsyncpg(EveryDriver, Database):
         self.assertEqual(self.marks(), [2])
 
 
-class PostgresSession(Maintenance, OnSession, Database):
+class PostgresDjango(OnPostgres, Database):
+    def connect(self, autocommit):
+        if not django.conf.settings.configured:
+            django.conf.settings.configure()
+            django.setup()
+        url = urlsplit(self.database)
+        login = {"HOST": url.hostname, "PORT": url.port, "USER": url.username, "NAME": url.path[1:]}
+        options = {"ENGINE": "django.db.backends.postgresql", "AUTOCOMMIT": autocommit, **login}
+        return DbApi(ConnectionHandler({"default": options})["default"])
+
+
+class PostgresSessionPsycopg2(OnSession, OnPostgres, Database):
+    database = with_scheme("postgresql+psycopg2", POSTGRES)
+
+
+class PostgresAsyncSessionPsycopg(OnAsyncSession, OnPostgres, Database):
+    database = with_scheme("postgresql+psycopg", POSTGRES)
+
+
+class PostgresSession(Maintenance, OnSession, OnPostgres, Database):
     database = with_scheme("postgresql+psycopg", POSTGRES)
 
     def test_loaded_objects_are_reloaded_and_new_ones_kept(self):
@@ -211,7 +252,7 @@ class PostgresSession(Maintenance, OnSession, Database):
             self.assertRaisesRegex(TypeError, "take one connection", claim, source, {"a": 1})
 
 
-class PostgresAsyncSession(OnAsyncSession, Database):
+class PostgresAsyncSession(OnAsyncSession, OnPostgres, Database):
     database = with_scheme("postgresql+asyncpg", POSTGRES)
 
     def test_loaded_objects_stay_usable_and_are_never_stale(self):
@@ -286,6 +327,14 @@ class MysqlPymysql(EveryDriver, Database):
                 early.claim({"a": 2})
                 self.assertEqual(self.balance(early), self.balance())
             early.rollback()
+
+    def test_a_claim_takes_the_documented_statements(self):
+        for level, statements in (("READ COMMITTED", 3), ("REPEATABLE READ", 4)):
+            db, status = self.open(), "SHOW SESSION STATUS LIKE 'Questions'"
+            db.sql(f"SET SESSION TRANSACTION ISOLATION LEVEL {level}")
+            before = int(db.sql(status)[1])
+            db.claim({level: 1})
+            self.assertEqual(int(db.sql(status)[1]) - before - 1, statements)
 
     def test_an_implicit_transaction_that_has_read_is_refused(self):
         db = self.open()

@@ -22,7 +22,7 @@ const drivers = {
       const raw = new (require('pg').Client)(url)
       await raw.connect()
       const rows = async (sql, values) => (await raw.query(sql, values)).rows
-      return { raw, rows, end: () => raw.end() }
+      return { raw, rows, wire: raw.connection, end: () => raw.end() }
     },
     async callback() {
       const db = await drivers.postgres.pg()
@@ -118,7 +118,44 @@ for (const [driver, connect] of Object.entries(drivers[dialect])) {
       assert.equal(await db.balance(), 12)
     })
 
-    if (dialect !== 'mysql') return
+    if (dialect === 'postgres') {
+      const expected = driver === 'pg' ? 1 : 2
+      test(`the round trips of a claim are ${expected}`, ({ db, locks }) =>
+        locks.lock('a').run(async (guard) => {
+          await db.rows('BEGIN')
+          let roundTrips = 0
+          db.wire.on('readyForQuery', () => roundTrips++)
+          await claim(db.raw, guard)
+          assert.equal(roundTrips, expected)
+        }))
+
+      test('the idle timeout lasts for the transaction, even if stale', ({ db, locks }) =>
+        locks.lock('a', { ttl: '77s' }).run(async (guard) => {
+          const timeout = async () =>
+            (await db.column('SHOW idle_in_transaction_session_timeout'))[0]
+          await assert.rejects(claim(db.raw, guard), Invalid)
+          assert.deepEqual([await timeout(), await db.marks()], ['0', []])
+          await db.deposit(guard)
+          assert.equal(await timeout(), '77s')
+          await db.rows('COMMIT')
+          await db.deposit({ a: 2 ** 53 })
+          assert.equal(await timeout(), '0')
+          // A rejected claim locks the row too.
+          await assert.rejects(claim(db.raw, guard), Stale)
+          assert.equal(await timeout(), '77s')
+        }))
+
+      return
+    }
+
+    test('a claim takes the documented statements', async ({ db }) => {
+      const status = "SHOW SESSION STATUS LIKE 'Questions'"
+      const statements = async () => Number((await db.rows(status))[0][1])
+      await db.rows('BEGIN')
+      const before = await statements()
+      await claim(db.raw, { a: 1 })
+      assert.equal((await statements()) - before - 1, 4)
+    })
 
     test('a stale snapshot under REPEATABLE READ is refused', async ({ db, open }) => {
       const other = await open()
@@ -214,6 +251,23 @@ test('a paused holder is rejected', async (context) => {
 if (dialect === 'postgres') {
   test('a holder paused after its claim does not block its successor', async (context) => {
     assert.match(await pauseAHolder(context, 'await claim(db, guard)', ''), /error/i)
+  })
+
+  test('a claim behind a COMMIT that is under way is refused', async ({ db }) => {
+    for (const pipeline of [false, true]) {
+      const client = new (require('pg').Client)({ connectionString: url, pipeline })
+      await client.connect()
+      try {
+        await client.query('BEGIN')
+        const [earlier, commit] = [client.query('SELECT 1'), client.query('COMMIT')]
+        await earlier
+        await assert.rejects(claim(client, { a: 1 }), { name: 'Invalid', hint: /run BEGIN/ })
+        await commit
+      } finally {
+        await client.end()
+      }
+    }
+    assert.deepEqual(await db.marks(), [])
   })
 
   test('the example runs', async ({ db, locks }) => {

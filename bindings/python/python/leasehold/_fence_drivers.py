@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any
 
 from ._errors import Invalid
-from ._fence_sql import MYSQL, POSTGRES, SQLITE, Dialect, Plan, Row, Steps, with_hint
+from ._fence_sql import MYSQL, POSTGRES, SQLITE, Dialect, Plan, Row, with_hint
 
 _DIALECTS = {"postgresql": POSTGRES, "mysql": MYSQL, "mariadb": MYSQL, "sqlite": SQLITE}
 
@@ -30,6 +30,9 @@ _ASYNC = (
     _ASYNC_CONNECTION,
 )
 
+# libpq's PGTransactionStatusType
+_IDLE, _IN_TRANSACTION = 0, 2
+
 
 def run(connection: Any, plan: Plan) -> None:
     if _is(connection, *_SESSION):
@@ -40,7 +43,7 @@ def run(connection: Any, plan: Plan) -> None:
             raise TypeError("this connection is async: await claim_async() or create_table_async()")
         raise _unusable(connection)
     dialect, execute = driver
-    steps = plan(dialect)
+    steps = plan(dialect, partial(_in_transaction, connection))
     with suppress(StopIteration):
         statement = next(steps)
         while True:
@@ -60,9 +63,9 @@ async def run_async(connection: Any, plan: Plan) -> None:
     elif _is(connection, _ASYNC_CONNECTION):
         await connection.run_sync(run, plan)
     elif _is(connection, "asyncpg.Connection"):
-        await _drive_async(plan(POSTGRES), partial(_execute_asyncpg, connection))
+        await _drive_async(connection, plan, _execute_asyncpg)
     elif _is(connection, "psycopg.AsyncConnection"):
-        await _drive_async(plan(POSTGRES), partial(_execute_psycopg_async, connection))
+        await _drive_async(connection, plan, _execute_psycopg_async)
     elif _is(connection, *_SESSION) or _driver(connection):
         raise TypeError("this connection is not async: call claim() or create_table()")
     else:
@@ -103,12 +106,13 @@ def _run_and_reload(session: Any, plan: Plan) -> None:
                 session.refresh(instance, missing)  # relationships and deferred columns
 
 
-async def _drive_async(steps: Steps, execute: Callable[..., Awaitable[Row]]) -> None:
+async def _drive_async(connection: Any, plan: Plan, execute: Callable[..., Awaitable[Row]]) -> None:
+    steps = plan(POSTGRES, partial(_in_transaction, connection))
     with suppress(StopIteration):
         statement = next(steps)
         while True:
             try:
-                row = await execute(*statement)
+                row = await execute(connection, *statement)
             except Exception as error:
                 statement = steps.throw(error)
             else:
@@ -130,6 +134,35 @@ def _driver(connection: Any) -> tuple[Dialect, Callable[..., Row]] | None:
     if _is(connection, "sqlite3.Connection"):
         return SQLITE, partial(_execute, partial(_sqlite_cursor, connection), "?")
     return None
+
+
+def _in_transaction(connection: Any) -> bool:
+    """Whether a PostgreSQL driver is in a transaction, or begins one with its next statement."""
+    if _is(connection, *_DJANGO):
+        return _in_transaction(connection.connection)
+    if _is(connection, "sqlalchemy.engine.Connection"):
+        pooled = connection.connection
+        # The adapter for asyncpg begins lazily, and has no public way to tell whether it has.
+        if connection.dialect.driver == "asyncpg" and getattr(pooled, "_transaction", True) is None:
+            return not getattr(pooled, "autocommit", True)
+        return _in_transaction(getattr(pooled, "driver_connection", None))
+    if _is(connection, "asyncpg.Connection"):
+        return bool(connection.is_in_transaction())
+    if _is(connection, "psycopg.Connection", "psycopg.AsyncConnection"):
+        if getattr(connection.pgconn, "pipeline_status", 0):
+            raise with_hint(
+                Invalid("in pipeline mode, a claim sees neither its transaction nor its result"),
+                "claim before `with connection.pipeline():`, in the transaction around it",
+            )
+        begins = not connection.autocommit
+    elif _is(connection, "psycopg2.extensions.connection"):
+        # It does not begin again after a COMMIT that was sent as a statement.
+        is_ready = connection.status == sys.modules["psycopg2.extensions"].STATUS_READY
+        begins = is_ready and not connection.autocommit
+    else:
+        return False
+    status: int = connection.info.transaction_status
+    return status == _IN_TRANSACTION or (status == _IDLE and begins)
 
 
 def _sqlite_cursor(connection: Any) -> Any:

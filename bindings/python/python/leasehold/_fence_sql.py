@@ -29,7 +29,10 @@ class Dialect(NamedTuple):
     seen: str
 
 
-Plan: TypeAlias = Callable[[Dialect], Steps]
+InTransaction: TypeAlias = Callable[[], bool]
+"""True if the driver knows that its next statement runs in a transaction. False proves nothing."""
+
+Plan: TypeAlias = Callable[[Dialect, InTransaction], Steps]
 
 POSTGRES = Dialect(
     table="""\
@@ -67,31 +70,34 @@ ON DUPLICATE KEY UPDATE fence = GREATEST(COALESCE(fence, 0), VALUES(fence))""",
     seen="SELECT fence FROM fences WHERE resource = ? FOR UPDATE",
 )
 
+# Also sets the idle timeout, as SET LOCAL would. RETURNING is no place for that: a rejected claim
+# returns nothing, but locks the row too.
+_POSTGRES_TIMED_CLAIM = POSTGRES.claim.replace(
+    "VALUES ($1, $2)",
+    "SELECT $1, $2 FROM set_config('idle_in_transaction_session_timeout', $3, true)",
+)
+
 # MySQL runs the first comment and MariaDB the second.
 _MYSQL_SESSION = "SELECT @@autocommit, /*!50720 @@transaction_isolation */ /*M! @@tx_isolation */"
 
 
-def create_table(dialect: Dialect) -> Steps:
+def create_table(dialect: Dialect, _: InTransaction) -> Steps:
     yield dialect.table, ()
 
 
 def claim(
-    dialect: Dialect, tokens: Mapping[str, int], ttl_ms: int | None, check_isolation: bool
+    dialect: Dialect,
+    in_transaction: InTransaction,
+    tokens: Mapping[str, int],
+    ttl_ms: int | None,
+    check_isolation: bool,
 ) -> Steps:
     try:
         if dialect is POSTGRES:
-            yield from _prepare_postgres(ttl_ms)
-        elif dialect is MYSQL:
-            yield from _prepare_mysql(check_isolation)
+            yield from _claim_postgres(in_transaction, tokens, ttl_ms)
         else:
-            yield from _prepare_sqlite()
-        # Every language claims in this order, so that two multi-locks cannot deadlock.
-        for name in sorted(tokens):
-            # The column is binary, so a string would depend on the connection's character set.
-            resource = name.encode() if dialect is MYSQL and not name.isascii() else name
-            row = yield dialect.claim, (resource, tokens[name])
-            row = row or (yield dialect.seen, (resource,))
-            _judge(name, tokens[name], row[0] if row else None)
+            yield from _prepare_mysql(check_isolation) if dialect is MYSQL else _prepare_sqlite()
+            yield from _raise_marks(dialect, tokens)
     except Exception as error:
         if _has_code(error, "42P01", 1146) or "no such table: fences" in str(error):
             statement = " ".join(dialect.table.split())
@@ -100,8 +106,33 @@ def claim(
         raise
 
 
-def _prepare_postgres(ttl_ms: int | None) -> Steps:
+def _raise_marks(dialect: Dialect, tokens: Mapping[str, int], ttl_ms: int | None = None) -> Steps:
+    # Every language claims in this order, so that two multi-locks cannot deadlock.
+    for name in sorted(tokens):
+        # The column is binary, so a string would depend on the connection's character set.
+        resource = name.encode() if dialect is MYSQL and not name.isascii() else name
+        if ttl_ms:
+            row = yield _POSTGRES_TIMED_CLAIM, (resource, tokens[name], str(ttl_ms))
+        else:
+            row = yield dialect.claim, (resource, tokens[name])
+        row = row or (yield dialect.seen, (resource,))
+        _judge(name, tokens[name], row[0] if row else None)
+
+
+def _claim_postgres(
+    in_transaction: InTransaction, tokens: Mapping[str, int], ttl_ms: int | None
+) -> Steps:
     """Any isolation level is safe: a claim fails with 40001 if its snapshot lacks another claim."""
+    is_reported = in_transaction()
+    if not is_reported:
+        yield from _require_postgres_transaction()
+    yield from _raise_marks(POSTGRES, tokens, ttl_ms)
+    # asyncpg's report is outdated while a cancelled COMMIT is under way.
+    if is_reported and not in_transaction():
+        yield from _require_postgres_transaction()
+
+
+def _require_postgres_transaction() -> Steps:
     try:
         # The claim takes this lock anyway. Taking it explicitly fails outside a transaction.
         yield "LOCK TABLE fences IN ROW EXCLUSIVE MODE", ()
@@ -109,8 +140,6 @@ def _prepare_postgres(ttl_ms: int | None) -> Steps:
         if _has_code(error, "25P01"):
             raise _no_transaction() from None
         raise
-    if ttl_ms:
-        yield f"SET LOCAL idle_in_transaction_session_timeout = {ttl_ms}", ()
 
 
 def _prepare_mysql(check_isolation: bool) -> Steps:

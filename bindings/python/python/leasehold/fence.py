@@ -6,6 +6,7 @@ Call `claim` in the transaction, before it reads anything. The table and the sta
 
 import math
 from collections.abc import Mapping
+from functools import partial
 
 from . import _fence_sql as sql
 from ._errors import Invalid
@@ -59,7 +60,7 @@ def _plan(guard: object, check_isolation: bool) -> sql.Plan:
         raise TypeError(f"check_isolation must be a bool, not {type(check_isolation).__name__}")
     tokens = _tokens(guard)
     ttl_ms = math.ceil(guard.ttl * 1000) if isinstance(guard, Guard) else None
-    return lambda dialect: sql.claim(dialect, tokens, ttl_ms, check_isolation)
+    return partial(sql.claim, tokens=tokens, ttl_ms=ttl_ms, check_isolation=check_isolation)
 
 
 def _tokens(guard: object) -> Mapping[str, int]:

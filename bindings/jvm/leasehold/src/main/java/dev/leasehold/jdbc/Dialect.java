@@ -22,6 +22,15 @@ record Dialect(String table, String claim, String seen) {
           """,
           "SELECT fence FROM fences WHERE resource = ?");
 
+  /**
+   * Also sets the idle timeout, as SET LOCAL would. RETURNING is no place for that: a rejected
+   * claim returns nothing, but locks the row too.
+   */
+  static final String POSTGRES_TIMED_CLAIM =
+      POSTGRES.claim.replace(
+          "VALUES (?, ?)",
+          "SELECT ?, ? FROM set_config('idle_in_transaction_session_timeout', ?, true)");
+
   static final Dialect SQLITE =
       new Dialect(
           """

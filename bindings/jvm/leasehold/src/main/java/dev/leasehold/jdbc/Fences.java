@@ -87,15 +87,13 @@ public final class Fences {
     // PostgreSQL and SQLite refuse a claim from a stale snapshot by themselves.
     if (dialect.equals(Dialect.MYSQL) && !options.contains(ClaimOption.SKIP_ISOLATION_CHECK)) {
       requireNoSnapshot(db);
-    } else if (dialect.equals(Dialect.POSTGRES) && ttl != null) {
-      execute(db, "SET LOCAL idle_in_transaction_session_timeout = " + ttl.toMillis());
     }
     // Every language claims in this order, so that two multi-locks cannot deadlock.
     Comparator<String> byUtf8 =
         Comparator.comparing(name -> name.getBytes(UTF_8), Arrays::compareUnsigned);
     try {
       for (var it : tokens.entrySet().stream().sorted(Map.Entry.comparingByKey(byUtf8)).toList()) {
-        raiseMark(db, dialect, it.getKey(), it.getValue());
+        raiseMark(db, dialect, it.getKey(), it.getValue(), ttl);
       }
     } catch (SQLException error) {
       if (!isMissingTable(error)) {
@@ -134,13 +132,17 @@ public final class Fences {
     }
   }
 
-  private static void raiseMark(Connection db, Dialect dialect, String name, long token)
+  private static void raiseMark(
+      Connection db, Dialect dialect, String name, long token, @Nullable Duration ttl)
       throws SQLException {
     // MySQL's column is binary, so a string would depend on the connection's character set.
     Object resource = dialect.equals(Dialect.MYSQL) ? name.getBytes(UTF_8) : name;
     Long seen;
     try {
-      seen = mark(db, dialect.claim(), resource, token);
+      seen =
+          dialect.equals(Dialect.POSTGRES) && ttl != null
+              ? mark(db, Dialect.POSTGRES_TIMED_CLAIM, resource, token, "" + ttl.toMillis())
+              : mark(db, dialect.claim(), resource, token);
     } catch (SQLIntegrityConstraintViolationException duplicate) {
       if (!dialect.equals(Dialect.H2)) {
         throw duplicate;

@@ -3,10 +3,12 @@ package dev.leasehold.jdbc;
 import static org.assertj.core.api.Assertions.assertThat;
 
 import java.sql.Connection;
+import java.sql.SQLException;
 import java.util.Map;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /** Connector/J, on MySQL or MariaDB. */
@@ -55,6 +57,24 @@ class MysqlTest extends EveryDatabase {
     waiter.get();
     second.commit();
     assertThat(balance(admin)).isEqualTo(2);
+  }
+
+  @ParameterizedTest
+  @CsvSource({"READ COMMITTED, 3", "REPEATABLE READ, 4"})
+  void aClaimTakesTheDocumentedStatements(String level, long expected) throws Exception {
+    Connection db = open();
+    sql(db, "SET SESSION TRANSACTION ISOLATION LEVEL " + level);
+    long before = statements(db);
+    Fences.claim(db, Map.of("a", 1L));
+    assertThat(statements(db) - before - 1).isEqualTo(expected);
+  }
+
+  private static long statements(Connection db) throws SQLException {
+    try (var statement = db.createStatement();
+        var row = statement.executeQuery("SHOW SESSION STATUS LIKE 'Questions'")) {
+      row.next();
+      return row.getLong(2);
+    }
   }
 
   @Test

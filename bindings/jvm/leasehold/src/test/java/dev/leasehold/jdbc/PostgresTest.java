@@ -4,10 +4,18 @@ import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatExceptionOfType;
 
 import dev.leasehold.Guard;
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.net.URI;
 import java.sql.Connection;
+import java.sql.DriverManager;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.Map;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
@@ -54,5 +62,62 @@ class PostgresTest extends EveryDatabase {
     assertThatExceptionOfType(SQLException.class)
         .isThrownBy(() -> sql(paused, "UPDATE accounts SET balance = 100"));
     assertThat(balance(admin)).isOne();
+  }
+
+  @Test
+  void theIdleTimeoutLastsForTheTransactionEvenIfTheClaimIsStale() throws Exception {
+    String timeout =
+        "SELECT setting FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout'";
+    Connection db = open();
+    try (Guard guard = locks.lock("a").withTtl(Duration.ofSeconds(77)).acquire()) {
+      Fences.claim(db, guard);
+      assertThat(sql(db, timeout)).containsExactly(77_000L);
+      db.commit();
+      Fences.claim(db, Map.of("a", 1L << 53));
+      assertThat(sql(db, timeout)).containsExactly(0L);
+      // A rejected claim locks the row too.
+      assertThatExceptionOfType(StaleTokenException.class)
+          .isThrownBy(() -> Fences.claim(db, guard));
+      assertThat(sql(db, timeout)).containsExactly(77_000L);
+    }
+  }
+
+  @Test
+  void aClaimTakesOneRoundTrip() throws Exception {
+    var roundTrips = new AtomicInteger();
+    var server = URI.create(url().substring("jdbc:".length()));
+    try (var relay = new ServerSocket(0, 1, InetAddress.getByName("127.0.0.1"));
+        var upstream = new Socket(server.getHost(), server.getPort())) {
+      threads.submit(
+          () -> {
+            try (Socket client = relay.accept()) {
+              var isAwaited = new AtomicBoolean();
+              threads.submit(() -> copy(client, upstream, () -> isAwaited.set(true)));
+              return copy(
+                  upstream, client, () -> roundTrips.addAndGet(isAwaited.getAndSet(false) ? 1 : 0));
+            }
+          });
+      String url = url().replace(server.getAuthority(), "127.0.0.1:" + relay.getLocalPort());
+      try (Connection db = DriverManager.getConnection(url);
+          Guard guard = locks.lock("a").acquire()) {
+        db.setAutoCommit(false);
+        // The driver prepares a statement on the server at its fifth use.
+        for (int i = 0; i < 8; i++) {
+          roundTrips.set(0);
+          Fences.claim(db, guard);
+          assertThat(roundTrips).hasValue(1);
+          db.commit();
+        }
+      }
+    }
+  }
+
+  private static Void copy(Socket from, Socket to, Runnable onData) throws IOException {
+    byte[] data = new byte[65536];
+    for (int length; (length = from.getInputStream().read(data)) > 0; ) {
+      onData.run();
+      to.getOutputStream().write(data, 0, length);
+    }
+    return null;
   }
 }
