@@ -18,7 +18,7 @@
 use std::ops::{Deref, DerefMut};
 
 use leasehold_core::FencingToken;
-use tokio_postgres::{Client, GenericClient, Transaction, error::SqlState};
+use tokio_postgres::{Client, GenericClient, Transaction, error::SqlState, types::Type};
 
 use super::{
     Error, Pass, Result,
@@ -85,8 +85,12 @@ async fn raise(
     token: FencingToken,
 ) -> Result<Option<i64>, tokio_postgres::Error> {
     let number = token.get().cast_signed(); // at most 2^53
+    // With the types given, the statement needs no round trip to prepare it.
     let claimed = transaction
-        .query_opt(POSTGRES.claim, &[&resource, &number])
+        .query_typed_opt(
+            POSTGRES.claim,
+            &[(&resource, Type::TEXT), (&number, Type::INT8)],
+        )
         .await?;
     let row = match claimed {
         Some(row) => Some(row),

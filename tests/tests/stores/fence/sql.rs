@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use leasehold::{
-    Client, FencingToken, Guard,
-    fence::{Error, postgres as fence_postgres, sqlx as fence},
+    Client, FencingToken, Guard, Ttl,
+    fence::{Error, Pass, postgres as fence_postgres, sqlx as fence},
 };
+use leasehold_testkit::proxy::Proxy;
+use leasehold_tests::topology::shared;
 use sqlx::{Connection, Executor, MySqlConnection, PgConnection};
 use tokio::time::{sleep, timeout};
 use tokio_postgres::NoTls;
@@ -234,6 +236,37 @@ macro_rules! tests {
 
 tests!(postgres_sqlx, POSTGRES, PgConnection);
 tests!(mariadb_sqlx, MARIADB, MySqlConnection);
+
+/// The claim writes its row although no reply arrives after that to the driver's own `BEGIN`.
+#[test]
+fn tokio_postgres_claims_in_one_round_trip() {
+    const WRITERS: &str = "SELECT count(*) FROM pg_stat_activity \
+                           WHERE datname = current_database() AND backend_xid IS NOT NULL \
+                           AND query LIKE 'INSERT INTO fences%'";
+    let (_server, url) = database!(POSTGRES, PgConnection, one_round_trip);
+    let address = shared::postgres().0.address();
+    run(async {
+        let mut observer = PgConnection::connect(&url).await.unwrap();
+        fence::prepare(&mut observer).await.unwrap();
+        let proxy = Proxy::start(address).await;
+        let behind = url.replace(&address.to_string(), &proxy.address().to_string());
+        let (mut client, connection) = tokio_postgres::connect(&behind, NoTls).await.unwrap();
+        tokio::spawn(connection);
+        let pass = Pass::from(token(34)).with_ttl(Ttl::DEFAULT);
+        proxy.swallow_replies_to("ROLLBACK; BEGIN");
+        let written = async {
+            let writers = || sqlx::query_scalar::<_, i64>(WRITERS);
+            while writers().fetch_one(&mut observer).await.unwrap() == 0 {
+                sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            claim = fence_postgres::claim(&mut client, "a", pass) => panic!("{claim:?}"),
+            written = timeout(PATIENCE, written) => written.unwrap(),
+        }
+    });
+}
 
 /// The same statements, sent in another way.
 #[test]
