@@ -224,7 +224,12 @@ pub(super) const DEEP: &[Server] = &[
         conda: None,
     },
     Server {
-        programs: &["php"],
+        // The linter installs PHP without these libraries.
+        programs: &[
+            "php",
+            "/usr/share/php/Symfony/Component/Lock/autoload.php",
+            "/usr/share/php/Illuminate/Redis/autoload.php",
+        ],
         debian: Some(
             "php-cli php-redis php-symfony-lock php-illuminate-cache php-illuminate-redis",
         ),
