@@ -21,7 +21,7 @@ struct Loader {
 /// The first document. Numbers stay text: they occur only as names and arguments.
 pub(super) fn parse(bytes: &[u8]) -> Result<Value, ScanError> {
     let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let units = bytes.chunks_exact(2).map(|it| unit([it[0], it[1]]));
+        let units = bytes.as_chunks().0.iter().copied().map(unit);
         String::from_utf16_lossy(&units.collect::<Vec<_>>())
     };
     let text = match bytes {
