@@ -31,8 +31,8 @@ const HAND_OVER_FACTOR: u32 = 3;
 /// Some stores report the time that is left in whole seconds.
 const ROUNDING: Duration = Duration::from_secs(1);
 
-/// The search for leftovers ends after so many locks, or after so long.
-const SCAN_LOCKS: usize = 1000;
+/// The search for leftovers ends after so many names, or after so long.
+const SCAN_NAMES: usize = 1000;
 const SCAN_TIME: Duration = Duration::from_secs(30);
 
 const TRY_AGAIN: &str = "check the store's log, and run doctor again";
@@ -132,7 +132,7 @@ impl Client {
 /// Entries that never end, among the first that the store lists.
 async fn leftovers(client: &Client) -> Finding {
     let until = client.clock().now().after(SCAN_TIME);
-    let is_enough = |found: &[Status]| found.len() >= SCAN_LOCKS || client.clock().now() >= until;
+    let is_enough = |read| read >= SCAN_NAMES || client.clock().now() >= until;
     let (entries, is_all) = match client.scan_until("", is_enough).await {
         Ok(Listing {
             missing: Some(error),

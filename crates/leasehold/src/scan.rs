@@ -26,15 +26,15 @@ impl Client {
         Ok((listing.entries, listing.missing))
     }
 
-    /// Scans to the end, or until what was found `is_enough`.
+    /// Scans to the end, or until the number of names that were read `is_enough`.
     pub(crate) async fn scan_until(
         &self,
         prefix: &str,
-        is_enough: impl Fn(&[Status]) -> bool + Send,
+        is_enough: impl Fn(usize) -> bool + Send,
     ) -> Result<Listing> {
         let shared = &self.driver().shared;
         let (mut listing, mut may_restart) = (Listing::default(), true);
-        let mut cursor: Option<Cursor> = None;
+        let (mut cursor, mut read): (Option<Cursor>, _) = (None, 0);
         loop {
             let call = shared.read(|| shared.backend.scan(prefix, cursor.as_ref()));
             let step = match self.bounded(async { Ok(call.await) }, "list").await? {
@@ -44,14 +44,15 @@ impl Client {
                     if !(may_restart && is_bound && failure.is_passing()) {
                         return Err(shared.error(failure));
                     }
-                    (listing, cursor, may_restart) = (Listing::default(), None, false);
+                    (listing, cursor, read, may_restart) = (Listing::default(), None, 0, false);
                     continue;
                 }
             };
+            read += step.entries.len() + step.free;
             listing.entries.extend(step.entries);
             listing.missing = step.missing.map(|it| shared.error(it)).or(listing.missing);
             listing.is_finished = step.next.is_none();
-            if listing.is_finished || is_enough(&listing.entries) {
+            if listing.is_finished || is_enough(read) {
                 listing.entries.sort_by(|a, b| a.name.cmp(&b.name));
                 listing.entries.dedup_by(|a, b| a.name == b.name);
                 return Ok(listing);

@@ -32,6 +32,8 @@ pub struct ScanStep {
     pub next: Option<Cursor>,
     /// Why the scan leaves out a part of the store, such as a shard.
     pub missing: Option<Failure>,
+    /// How many free names it has read besides.
+    pub(crate) free: usize,
 }
 
 impl ScanStep {
@@ -42,6 +44,7 @@ impl ScanStep {
             entries,
             next,
             missing: None,
+            free: 0,
         }
     }
 }
@@ -104,5 +107,6 @@ pub(super) async fn paged(
         entries: page.entries,
         next: page.next.map(Cursor::new),
         missing,
+        free: 0,
     })
 }

@@ -18,6 +18,9 @@ const RETENTION: Duration = Duration::from_secs(3600);
 /// Larger objects are long queues, which keep changing, or belong to other programs.
 const MAX_BYTES: usize = 16 << 10;
 
+/// Further objects are read by every listing. Evicting for them would make a scan miss all.
+const MAX_OBJECTS: usize = 100_000;
+
 #[derive(Default)]
 pub(super) struct Cache(Mutex<HashMap<String, Slot>>);
 
@@ -37,6 +40,9 @@ impl Cache {
     ) -> Option<Found<Version>> {
         let e_tag = e_tag?;
         let mut slots = self.lock();
+        if slots.len() >= MAX_OBJECTS && !slots.contains_key(key) {
+            return None;
+        }
         let slot = slots.entry(key.into()).or_insert(Slot {
             listed_at: now,
             read: None,

@@ -40,7 +40,10 @@ impl<R: Register> Shared<R> {
     ) -> Result<ScanStep, Failure> {
         let prefix = format!("{}{prefix}", self.prefix);
         let (keys, next) = self.register.scan_keys(&prefix, cursor).await?;
-        Ok(ScanStep::new(self.in_use(keys).await?, next))
+        let count = keys.len();
+        let mut step = ScanStep::new(self.in_use(keys).await?, next);
+        step.free = count - step.entries.len();
+        Ok(step)
     }
 
     /// The names that are held or waited for. A key without a value is read.
