@@ -89,8 +89,14 @@ impl Hearing {
         }
     }
 
-    /// Starts the probe on a `channel` of this process, or takes in that it has failed.
-    pub(super) fn advance(&mut self, config: &Arc<Config>, server: usize, channel: &str) {
+    /// Starts the probe on a `channel` of this process, or takes in that it has failed. `server` is
+    /// its index and its latency.
+    pub(super) fn advance(
+        &mut self,
+        config: &Arc<Config>,
+        server: (usize, Duration),
+        channel: &str,
+    ) {
         *self = match self {
             Self::Unsure { .. } => {
                 let (repeat, repeats) = mpsc::channel(1);
@@ -105,12 +111,12 @@ impl Hearing {
 /// Where this fails, it is as if nothing had arrived.
 async fn probe(
     config: Arc<Config>,
-    server: usize,
+    (server, latency): (usize, Duration),
     channel: String,
     mut repeats: mpsc::Receiver<()>,
 ) -> Result<(), Error> {
     let (clock, statement) = (&config.clock, format!("NOTIFY \"{channel}\""));
-    let mut connection = Connection::open(&config, server, 0).await?;
+    let mut connection = Connection::open(&config, server, 0, latency).await?;
     for _ in 0..PROBES {
         connection.query(&statement).await?;
         if clock.within(PROBE_TIMEOUT, repeats.recv()).await != Some(Some(())) {

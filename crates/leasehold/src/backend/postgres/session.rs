@@ -252,7 +252,8 @@ impl Session {
 
     fn look_into_hearing(&mut self) {
         if let Some((channel, listener)) = self.listeners.first_key_value() {
-            self.hearing.advance(&self.config, self.server, channel);
+            let server = (self.server, self.latency.get());
+            self.hearing.advance(&self.config, server, channel);
             if matches!(self.hearing, Hearing::Deaf) {
                 listener.hears_nothing();
             }

@@ -48,7 +48,7 @@ type Survey = Vec<Result<Host, Failure>>;
 /// Connects to the first writable host that answers in time, and returns its index.
 pub(crate) async fn dial(config: &Config, id: u64) -> Result<(usize, Connection), Failure> {
     if config.servers.len() == 1 {
-        return Ok((0, Connection::open(config, 0, id).await?));
+        return Ok((0, Connection::open(config, 0, id, Duration::ZERO).await?));
     }
     let survey = survey(config, id, Instant::MAX, SHORTEST_GRACE).await;
     check(config, &survey)?;
@@ -138,7 +138,7 @@ async fn survey(config: &Config, id: u64, mut end: Instant, grace: Duration) -> 
 }
 
 async fn probe(config: &Config, index: usize, id: u64) -> Result<Host, Failure> {
-    let mut connection = Connection::open(config, index, id).await?;
+    let mut connection = Connection::open(config, index, id, Duration::ZERO).await?;
     let with_cluster = format!("{PROBE}, system_identifier FROM pg_control_system()");
     let rows = match connection.query(&with_cluster).await {
         Err(error) if error.is_unsupported() => connection.query(PROBE).await?,

@@ -62,13 +62,22 @@ struct Io {
     is_unconfirmed: bool,
 }
 
+/// How many round trips a login usually takes.
+const LOGIN_ROUND_TRIPS: u32 = 4;
+
 /// A row in text format.
 #[derive(Debug)]
 pub(super) struct Row(SimpleQueryRow);
 
 impl Connection {
-    /// Logs in to one of the servers, with its current password and TLS files.
-    pub(super) async fn open(config: &Config, server: usize, id: u64) -> Result<Self, Failure> {
+    /// Logs in to one of the servers, with its current password and TLS files. A login is
+    /// repeated once it is overdue for the server's `latency`, which is zero if unknown.
+    pub(super) async fn open(
+        config: &Config,
+        server: usize,
+        id: u64,
+        latency: Duration,
+    ) -> Result<Self, Failure> {
         let mut server = config.server(server);
         let login = async {
             let (source, activity) = (config.password.as_ref(), &config.activity);
@@ -91,7 +100,10 @@ impl Connection {
             // A slow refusal would count twice.
             let opened = match attempt.is_retry() {
                 true => login().await,
-                false => hedge::backed_up(&config.clock, Duration::ZERO, login(), login).await,
+                false => {
+                    hedge::backed_up(&config.clock, latency * LOGIN_ROUND_TRIPS, login(), login)
+                        .await
+                }
             };
             attempt.finish(&password, opened.as_ref().err());
             opened
