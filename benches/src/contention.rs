@@ -33,8 +33,8 @@ const LONGEST_WAIT: Duration = Duration::from_secs(600);
 const PERMITS: u32 = 300;
 
 const HEADER: &str = "| Store | Workload | Grants/s | Requests per grant | Longest ÷ mean wait \
-    | Peer | Its grants/s | Its requests | Its longest ÷ mean | Ratio |\n\
-    |---|---|--:|--:|--:|---|--:|--:|--:|---|";
+    | Peer | Its grants/s | Its longest ÷ mean | Ratio |\n\
+    |---|---|--:|--:|--:|---|--:|--:|---|";
 
 /// A title, and how many clients and tasks take one lock.
 const WORKLOADS: [(&str, usize, usize); 3] = [
@@ -140,10 +140,12 @@ impl<'a> Bench<'a> {
             let ratios =
                 ratios.map(|(ours, theirs)| ours.grants_per_second / theirs.grants_per_second);
             let ratio = Spread::of(ratios).expect("at least one round");
+            // The peer's requests are mixed with those of our idle clients.
+            let [rate, _, unfairness] = cells(&theirs);
             self.row(
                 title,
                 &ours,
-                &format!("{name} | {} | {ratio}", cells(&theirs)),
+                &format!("{name} | {rate} | {unfairness} | {ratio}"),
             );
         }
         let clients = self.warm_clients(64).await?;
@@ -153,7 +155,7 @@ impl<'a> Bench<'a> {
             for _ in 0..rounds {
                 ours.push(self.count(run(&subjects)).await?);
             }
-            self.row("64 clients, free permits", &ours, "| | | |");
+            self.row("64 clients, free permits", &ours, "| | |");
         }
         Ok(())
     }
@@ -193,21 +195,24 @@ impl<'a> Bench<'a> {
     }
 
     fn row(&mut self, workload: &str, ours: &[Round], peer: &str) {
-        let row = format!("| {} | {workload} | {} | {peer} |", self.store, cells(ours));
+        let row = format!(
+            "| {} | {workload} | {} | {peer} |",
+            self.store,
+            cells(ours).join(" | ")
+        );
         self.report.row("contention", HEADER, &row);
     }
 }
 
-/// The medians over the rounds.
-fn cells(rounds: &[Round]) -> String {
+/// The median of each figure over the rounds, as a table's cell.
+fn cells(rounds: &[Round]) -> [String; 3] {
     let median =
         |of: fn(&Round) -> f64| Spread::of(rounds.iter().map(of)).map_or(0.0, |it| it.median);
-    format!(
-        "{:.0} | {:.1} | {:.1}",
-        median(|it| it.grants_per_second),
-        median(|it| it.requests_per_grant),
-        median(|it| it.unfairness)
-    )
+    [
+        format!("{:.0}", median(|it| it.grants_per_second)),
+        format!("{:.1}", median(|it| it.requests_per_grant)),
+        format!("{:.1}", median(|it| it.unfairness)),
+    ]
 }
 
 /// How many grants a round has.

@@ -3,7 +3,7 @@
 use leasehold_core::validity::Drift;
 
 use super::{Effort, Report, explore};
-use crate::register::{EXCLUSION, Mutant, PROGRESS, Register};
+use crate::register::{EXCLUSION, HandOff, Mutant, PROGRESS, Register};
 
 /// One-shot processes that try, a store with a clock, and one step of all clocks.
 const TRIES: Register = Register {
@@ -30,11 +30,26 @@ const HAND_OVER: Register = Register {
     ..Register::DESIGN
 };
 
+/// The same with a long TTL, which the waiter gets by a renewal.
+const HINTED: Register = Register {
+    hand_off: HandOff::Hinted,
+    ..HAND_OVER
+};
+
+/// The same within one process.
+const LOCAL: Register = Register {
+    hand_off: HandOff::Local,
+    rates: [1_000, 1_000],
+    ..HAND_OVER
+};
+
 /// The design, which must hold, as far as `effort` allows.
 pub fn hold(effort: Effort) -> Vec<Report> {
     let mut models = vec![
         ("register: one waits for another", Register::DESIGN),
         ("register: a release hands over", HAND_OVER),
+        ("register: a waiter renews from a hint", HINTED),
+        ("register: a hand-off within one process", LOCAL),
         ("register: clocks are set while processes try", TRIES),
         ("register: clocks are set under a minimum hold", JOBS),
     ];
@@ -68,6 +83,21 @@ pub fn found_broken(effort: Effort) -> Vec<Report> {
         (
             "a hand-over counts from the last attempt",
             broken(Mutant::CountsFromLastAttempt, HAND_OVER),
+            EXCLUSION,
+        ),
+        (
+            "a local hand-off counts from the reply",
+            broken(Mutant::CountsFromReply, LOCAL),
+            EXCLUSION,
+        ),
+        (
+            "a local hand-off's TTL is not written",
+            broken(Mutant::ExtendsUnwritten, LOCAL),
+            EXCLUSION,
+        ),
+        (
+            "a hint is believed without a write",
+            broken(Mutant::TrustsHints, HINTED),
             EXCLUSION,
         ),
         (

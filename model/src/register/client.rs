@@ -3,27 +3,42 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold_core::{
-    Attempt, ClientId, Instant, Label, Mode, Name, Owner, Renewal, Request, Ttl,
+    Attempt, ClientId, Instant, Label, Mode, Name, Owner, Renewal, Renewed, Request, Ttl,
     acquisition::{Acquisition, Next, Terms},
     lease::{Lease, Outcome, Renew},
     register::{Answer, Command, Desk, Draft, Here, Known},
 };
 
-use super::{Asked, Call, Client, Fate, Mutant, Register, Stage, State, TICK, Wish};
-
-fn ttl() -> Ttl {
-    Ttl::from_millis(2 * TICK).expect("in range")
-}
+use super::{
+    Asked, Call, Client, Fate, FullGrant, HandOff, Mutant, Register, Stage, State, TICK, Wish,
+};
 
 fn name() -> Name {
     Name::new("x").expect("a name")
 }
 
 impl Register {
+    /// In milliseconds.
+    const fn tick(&self) -> u64 {
+        match self.hand_off {
+            HandOff::Short => TICK,
+            HandOff::Hinted | HandOff::Local => 15 * TICK,
+        }
+    }
+
+    fn ttl(&self) -> Ttl {
+        Ttl::from_millis(2 * self.tick()).expect("in range")
+    }
+
     /// A client's clock.
     fn clock(&self, state: &State, at: usize) -> Instant {
+        let at = if self.hand_off == HandOff::Local {
+            0
+        } else {
+            at
+        };
         let origin = [1_000_000_000_000, 77_000_000_000_000][at];
-        Instant::from_nanos(origin + u64::from(state.now) * TICK * self.rates[at] * 1_000)
+        Instant::from_nanos(origin + u64::from(state.now) * self.tick() * self.rates[at] * 1_000)
     }
 
     /// Whose lock `at` asks for or has.
@@ -41,7 +56,10 @@ impl Register {
             let may_win = |late: &Arc<Draft<u64>>| late.seen == version;
             client.late = client.late.take().filter(may_win);
             if !matches!(client.stage, Stage::Asking(_)) {
-                client.news = None;
+                (client.news, client.full_grant) = (None, None);
+            }
+            if !matches!(client.stage, Stage::Asking(_) | Stage::Confirming(..)) {
+                client.hint = None;
             }
             let is_spent = client.calls == self.calls[at] && client.call.is_none();
             if is_spent && client.news.is_none() && !matches!(client.stage, Stage::Holding(..)) {
@@ -80,7 +98,11 @@ impl Register {
         }
         // Whoever acquires reads first; the others begin with what they remember.
         let last = client.desk.recall().filter(|_| wish != Wish::Acquire);
-        let known = last.unwrap_or_else(|| self.read(state, at, wish == Wish::Acquire));
+        let hint = client.hint.take_if(|_| wish == Wish::Renew);
+        let hint = hint.and_then(|it| client.desk.hinted(Arc::unwrap_or_clone(it)));
+        let known = hint
+            .or(last)
+            .unwrap_or_else(|| self.read(state, at, wish == Wish::Acquire));
         let asked = Arc::new(Asked { command, sent });
         state.clients[at].call = Some(Call::Read(asked, Arc::new(known), state.now));
         Some(())
@@ -96,7 +118,7 @@ impl Register {
             client.locks += 1;
             client.attempts = 0;
             client.stage = Stage::Asking(Arc::new(Acquisition::new(Terms {
-                ttl: ttl(),
+                ttl: self.ttl(),
                 drift: self.drift,
                 waits: !self.tries,
                 give_up: Instant::MAX,
@@ -109,9 +131,9 @@ impl Register {
         };
         client.attempts += 1;
         let wait = Arc::make_mut(acquisition).call(now);
-        let mut request = Request::new(name(), self.owner(state, at), Mode::Exclusive, ttl());
+        let mut request = Request::new(name(), self.owner(state, at), Mode::Exclusive, self.ttl());
         request.wait = wait;
-        request.min_hold = self.min_hold.then(|| ttl().get() * 3);
+        request.min_hold = self.min_hold.then(|| self.ttl().get() * 3);
         Some(Command::Acquire(request))
     }
 
@@ -122,7 +144,13 @@ impl Register {
             Stage::Confirming(_, token) => *token,
             _ => return None,
         };
-        let renewal = Renewal::new(name(), self.owner(state, at), Mode::Exclusive, token, ttl());
+        let renewal = Renewal::new(
+            name(),
+            self.owner(state, at),
+            Mode::Exclusive,
+            token,
+            self.ttl(),
+        );
         Some(Command::Renew(renewal))
     }
 
@@ -153,20 +181,38 @@ impl Register {
             is_polled: false,
         };
         let known = Arc::unwrap_or_clone(known);
+        let is_trusted =
+            self.mutant == Mutant::TrustsHints && matches!(client.stage, Stage::Confirming(..));
         let commands = std::slice::from_ref(&asked.command);
         let mut draft = client.desk.draft(known, commands, here);
-        if self.mutant == Mutant::PromisesUnwritten && draft.before == draft.entry {
+        if is_trusted || self.mutant == Mutant::PromisesUnwritten && draft.before == draft.entry {
             draft.matters = false;
         }
+        let full_grant = self.extend_hand_off(state, at, &mut draft);
         state.starved |= is_entitled && draft.before.members.iter().any(|it| it.expires > now);
         if !draft.matters {
             self.answered(state, at, asked.sent, &draft.answers[0]);
         } else if fate == Fate::Heard {
-            state.clients[at].call = Some(Call::Sent(asked, Arc::new(draft)));
+            state.clients[at].call = Some(Call::Sent(asked, Arc::new(draft), full_grant));
         } else {
             self.unanswered(state, at, &asked, Arc::new(draft));
         }
         Some(())
+    }
+
+    /// Gives the other client its full TTL, if it is of this process and `draft` hands it the lock.
+    fn extend_hand_off(
+        &self,
+        state: &State,
+        at: usize,
+        draft: &mut Draft<u64>,
+    ) -> Option<FullGrant> {
+        let other = (self.hand_off == HandOff::Local).then(|| self.owner(state, 1 - at))?;
+        let grant = match self.mutant {
+            Mutant::ExtendsUnwritten => draft.clone().extend_hand_off(&other),
+            _ => draft.extend_hand_off(&other),
+        };
+        Some((grant?.token, self.clock(state, at)))
     }
 
     /// Whether the lease in `known` must be over for this client: it has watched it for as long as
@@ -179,26 +225,32 @@ impl Register {
         };
         if self.tries {
             let age = known.age.unwrap_or_default();
-            return stamp.seemed_over && age.claimed >= ttl().get();
+            return stamp.seemed_over && age.claimed >= self.ttl().get();
         }
         let first = &mut state.clients[at].first_look;
         let before = first.filter(|(write, _)| *write == stamp.write);
         let (_, since) = *first.insert(before.unwrap_or((stamp.write, state.now)));
-        let watched = Duration::from_millis(u64::from(state.now - since) * TICK);
-        watched * self.rates[at] as u32 / 1_000 >= ttl().get()
+        let watched = Duration::from_millis(u64::from(state.now - since) * self.tick());
+        watched * self.rates[at] as u32 / 1_000 >= self.ttl().get()
     }
 
     /// The write of `at` arrives, and so does the answer.
     pub(super) fn write(&self, state: &mut State, at: usize) -> Option<()> {
-        let Some(Call::Sent(asked, draft)) = state.clients[at].call.take() else {
+        let Some(Call::Sent(asked, draft, full_grant)) = state.clients[at].call.take() else {
             return None;
         };
         if let Some(version) = self.replace(state, &draft) {
             state.clients[at].desk.wrote(&draft, version);
+            if let Some((token, mut began)) = full_grant {
+                if self.mutant == Mutant::CountsFromReply {
+                    began = self.clock(state, at);
+                }
+                state.clients[1 - at].full_grant = Some((token, began));
+            }
             self.answered(state, at, asked.sent, &draft.answers[0]);
             return Some(());
         }
-        // Another was faster: it begins again.
+        // Another was faster: it begins again, with the value that the lost swap returns.
         let opens = matches!(asked.command, Command::Acquire(_));
         let known = Arc::new(self.read(state, at, opens));
         state.clients[at].call = Some(Call::Read(asked, known, state.now));
@@ -249,16 +301,24 @@ impl Register {
         let now = self.clock(state, at);
         let client = &mut state.clients[at];
         let (token, seq) = client.news.take()?;
-        let Stage::Asking(acquisition) = &client.stage else {
+        let Stage::Asking(acquisition) = &mut client.stage else {
             return None;
         };
         let seq = match self.mutant {
             Mutant::CountsFromLastAttempt => client.attempts - 1,
             _ => seq,
         };
-        let next = acquisition.pushed(now, token, seq);
+        let mut next = acquisition.pushed(now, token, seq);
+        if let Some((_, began)) = client
+            .full_grant
+            .take()
+            .filter(|it| next == Next::Confirm(it.0))
+        {
+            let renewed = Some(Renewed::Renewed(self.ttl()));
+            next = Arc::make_mut(acquisition).confirmed(now, began, token, renewed, 0);
+        }
         // An attempt that is under way is left to itself.
-        if let Some(Call::Sent(_, draft)) = client.call.take() {
+        if let Some(Call::Sent(_, draft, _)) = client.call.take() {
             client.desk.unanswered(&draft);
             client.late = Some(draft);
         }

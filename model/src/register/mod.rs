@@ -12,7 +12,7 @@
 use leasehold_core::validity::Drift;
 use stateright::{Model, Property};
 
-pub use self::state::{Asked, Call, Cell, Client, Stage, State};
+pub use self::state::{Asked, Call, Cell, Client, FullGrant, Stage, State};
 
 mod client;
 mod state;
@@ -21,7 +21,7 @@ mod store;
 /// How many clients there are.
 pub const CLIENTS: usize = 2;
 
-/// One tick of real time, in milliseconds.
+/// One tick of real time, in milliseconds, unless the TTL is long.
 const TICK: u64 = 1_000;
 
 /// At no time do two believe that they hold.
@@ -46,6 +46,23 @@ pub enum Mutant {
     BelievesClocks,
     /// A client forgets what it has seen.
     ForgetsSights,
+    /// A waiter of the releasing process counts its full TTL from the write's reply.
+    CountsFromReply,
+    /// That TTL is promised, and not written.
+    ExtendsUnwritten,
+    /// A renewal is answered from a hint, without a write.
+    TrustsHints,
+}
+
+/// How a waiter gets its full TTL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HandOff {
+    /// The TTL is so short that every hand-off has it.
+    Short,
+    /// It renews, and begins with the value that its notification carried.
+    Hinted,
+    /// Both clients are one process, whose release writes it.
+    Local,
 }
 
 /// A model: the clocks, and what the demon may do.
@@ -67,6 +84,8 @@ pub struct Register {
     pub min_hold: bool,
     /// How many times all clocks that can be set are set forward at once.
     pub steps: u8,
+    /// How a waiter gets its full TTL.
+    pub hand_off: HandOff,
     /// What is broken.
     pub mutant: Mutant,
 }
@@ -82,6 +101,7 @@ impl Register {
         tries: false,
         min_hold: false,
         steps: 0,
+        hand_off: HandOff::Short,
         mutant: Mutant::None,
     };
 }

@@ -26,8 +26,11 @@ pub enum Call {
     /// It has read this for a command at this tick, and has not decided.
     Read(Arc<Asked>, Arc<Known<u64>>, u8),
     /// It has sent this.
-    Sent(Arc<Asked>, Arc<Draft<u64>>),
+    Sent(Arc<Asked>, Arc<Draft<u64>>, Option<FullGrant>),
 }
+
+/// The token of a hand-off with a full TTL, and from when that counts.
+pub type FullGrant = (FencingToken, Instant);
 
 /// A command, and since when its answer counts.
 #[derive(Clone, Debug)]
@@ -94,6 +97,10 @@ pub struct Client {
     pub late: Option<Arc<Draft<u64>>>,
     /// What it was told and has not heard yet: a fencing token, and which attempt earned it.
     pub news: Option<(FencingToken, u32)>,
+    /// The value that came with that.
+    pub hint: Option<Arc<Known<u64>>>,
+    /// What its own process has written for it.
+    pub full_grant: Option<FullGrant>,
     /// How many calls it has begun.
     pub calls: u8,
     /// How many of them were attempts for this lock.

@@ -7,7 +7,7 @@ use leasehold_core::{
     register::{Age, Draft, Known, Moment, Value},
 };
 
-use super::{CLIENTS, Cell, Mutant, Register, State};
+use super::{CLIENTS, Cell, HandOff, Mutant, Register, State};
 
 impl Register {
     /// What `at` reads; with `opens`, a name that is not there is made.
@@ -64,6 +64,9 @@ impl Register {
                 && let Some(at) = (0..CLIENTS).find(is_it)
             {
                 state.clients[at].news = Some((token, seq));
+                if self.hand_off == HandOff::Hinted {
+                    state.clients[at].hint = Some(Arc::new(self.read(state, at, false)));
+                }
             }
         }
         Some(version)

@@ -16,8 +16,8 @@
 use alloc::vec::Vec;
 
 use crate::{
-    Attempt, Busy, Counter, Instant, Owner, Queued,
-    entry::{Entry, News, Notice, Turn},
+    Attempt, Busy, Counter, Grant, Instant, Owner, Queued,
+    entry::{Entry, Member, News, Notice, Turn},
 };
 
 mod age;
@@ -81,6 +81,24 @@ pub struct Draft<V> {
     pub matters: bool,
 }
 
+impl<V> Draft<V> {
+    /// Gives `owner` its full TTL at once, if this draft hands it the lock. Once the draft is
+    /// written, the grant counts from before the [`Here`] that it was made with.
+    pub fn extend_hand_off(&mut self, owner: &Owner) -> Option<Grant> {
+        let ttl = self.before.queue.iter().find(|it| it.owner == *owner)?.ttl;
+        let token = self.notices.iter().find_map(|it| match it.news {
+            News::Granted { token, .. } if it.owner == *owner => Some(token),
+            _ => None,
+        })?;
+        let is_it = |it: &&mut Member| it.owner == *owner && it.token == token && !it.kept;
+        for entry in [&mut self.entry, &mut self.value.entry] {
+            let member = entry.members.iter_mut().find(is_it)?;
+            member.expires = member.expires.max(member.granted.after(ttl.get()));
+        }
+        Some(Grant::new(token, ttl))
+    }
+}
+
 /// What one process knows of a name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Desk<V> {
@@ -118,6 +136,18 @@ impl<V: Clone + PartialEq> Desk<V> {
     /// What this process wrote last, if nobody has asked for it since.
     pub const fn recall(&mut self) -> Option<Known<V>> {
         self.last.take()
+    }
+
+    /// A value that a notification carried, to be used like one that is remembered: it proves
+    /// nothing until a write has replaced it. `None` while a write is unanswered, because only the
+    /// store can tell whether that one may still win.
+    #[must_use]
+    pub fn hinted(&self, hint: Known<V>) -> Option<Known<V>> {
+        self.doubt.is_none().then_some(Known {
+            age: None,
+            floor: 0,
+            ..hint
+        })
     }
 
     /// Takes in what was read. It had arrived before `now`.

@@ -12,7 +12,8 @@ use std::{
 use leasehold::{
     backend::{
         Activity, Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, Event, Events, Failure,
-        FencingToken, Grant, Name, Owner, Released, Renewal, Renewed, Replies, Request, Ttl,
+        FencingToken, Grant, HandOff, Name, Owner, Released, Renewal, Renewed, Replies, Request,
+        Ttl,
     },
     clock::Clock,
 };
@@ -196,6 +197,10 @@ impl<B: Backend> Backend for Mutated<B> {
     }
 
     pass_on!(wire);
+
+    fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff> {
+        self.wire.expect_hand_off(owner)
+    }
 
     fn activities(&self) -> &[Activity] {
         self.wire.activities()

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use leasehold::{
     backend::{
         Activity, Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, Event, Events, Failure,
-        Grant, Name, Owner, Released, Renewal, Renewed, Replies, Request,
+        Grant, HandOff, Name, Owner, Released, Renewal, Renewed, Replies, Request,
     },
     clock::Clock,
 };
@@ -179,6 +179,10 @@ impl<B: Backend> Backend for Noted<B> {
     }
 
     pass_on!(way);
+
+    fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff> {
+        self.way.expect_hand_off(owner)
+    }
 
     fn activities(&self) -> &[Activity] {
         self.way.activities()

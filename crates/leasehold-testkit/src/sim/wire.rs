@@ -12,7 +12,7 @@ use std::{
 use leasehold::{
     backend::{
         Activity, Attempt, Backend, Capabilities, ClientId, EVENT_BUFFER, Event, Events, Failure,
-        Grant, Name, Owner, Released, Renewal, Renewed, Replies, Request, memory::Memory,
+        Grant, HandOff, Name, Owner, Released, Renewal, Renewed, Replies, Request, memory::Memory,
     },
     clock::Clock,
 };
@@ -222,6 +222,10 @@ impl Backend for Wire {
     }
 
     pass_on!(store);
+
+    fn expect_hand_off(&self, _: &Owner) -> Option<HandOff> {
+        None
+    }
 
     fn activities(&self) -> &[Activity] {
         &[]

@@ -5,7 +5,7 @@ use std::{fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use super::{
     Activity, Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Finding, Grant,
-    Name, Owner, Page, Released, Renewal, Renewed, Replies, Request, ScanStep, Status,
+    HandOff, Name, Owner, Page, Released, Renewal, Renewed, Replies, Request, ScanStep, Status,
     common::activity::InUse,
 };
 use crate::{clock::Clock, runtime::boxed};
@@ -52,6 +52,7 @@ pub(crate) trait ErasedBackend: fmt::Debug + Send + Sync + 'static {
     fn diagnose(&self) -> Reply<'_, Result<Vec<Finding>, Failure>>;
     fn clock(&self) -> Option<Clock>;
     fn session_timeout(&self) -> Option<Duration>;
+    fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff>;
     fn activities(&self) -> &[Activity];
     #[cfg(unix)]
     fn session(&self) -> Option<std::os::fd::OwnedFd>;
@@ -136,6 +137,9 @@ impl<B: Backend> ErasedBackend for B {
     }
     fn session_timeout(&self) -> Option<Duration> {
         Backend::session_timeout(self)
+    }
+    fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff> {
+        Backend::expect_hand_off(self, owner)
     }
     fn activities(&self) -> &[Activity] {
         Backend::activities(self)
@@ -232,6 +236,9 @@ impl Backend for AnyBackend {
     }
     fn session_timeout(&self) -> Option<Duration> {
         self.0.session_timeout()
+    }
+    fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff> {
+        self.0.expect_hand_off(owner)
     }
     fn activities(&self) -> &[Activity] {
         self.0.activities()

@@ -29,7 +29,7 @@ pub use self::{
     listing::{Cursor, Page, ScanStep},
 };
 #[doc(hidden)]
-pub use self::{common::activity::Activity, replies::Replies};
+pub use self::{common::activity::Activity, hand_off::HandOff, replies::Replies};
 pub(crate) use self::{
     common::address::with_password,
     erased::{ErasedBackend, Reply},
@@ -46,6 +46,7 @@ mod erased;
 pub mod etcd;
 #[cfg(all(feature = "file", unix))]
 pub mod file;
+mod hand_off;
 pub mod health;
 pub(crate) mod hedge;
 #[cfg(feature = "kubernetes")]
@@ -274,6 +275,14 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// How long the store keeps this client's leases after it last heard from it, where their TTLs
     /// do not determine that.
     fn session_timeout(&self) -> Option<Duration> {
+        None
+    }
+
+    /// Says that `owner` waits in this process. If a write of this process hands it the lock, the
+    /// store may give it its full TTL at once, and says so through the result.
+    #[doc(hidden)]
+    fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff> {
+        let _ = owner;
         None
     }
 

@@ -6,6 +6,7 @@
 mod capacity;
 mod claim;
 mod draft;
+mod hand_off;
 #[cfg(any(feature = "bucket", feature = "kubernetes"))]
 pub(crate) mod http;
 mod interface;
@@ -13,6 +14,7 @@ mod listener;
 mod listing;
 mod overflow;
 mod pacer;
+mod patience;
 mod queue;
 mod renew;
 mod repeat;
@@ -25,11 +27,15 @@ mod unwind;
 pub(crate) mod wire;
 mod work;
 
+#[cfg(feature = "mysql-store")]
+pub(crate) use hand_off::NEXT_UP;
 #[cfg(any(feature = "mysql-store", feature = "postgres-store"))]
 pub(crate) use interface::SWEEP_STEP;
 #[cfg(any(feature = "bucket", feature = "kubernetes"))]
 pub(crate) use interface::ScannedKeys;
 pub use interface::{Change, Claim, Claimed, Found, Pace, Register, TOKENS_A_WRITE, Written};
+#[doc(hidden)]
+pub use interface::{Swap, Swapped};
 pub use listener::Listener;
 pub use store::{RegisterStore, Settings};
 #[cfg(any(

@@ -9,8 +9,8 @@ use tokio::{runtime::Handle, sync::mpsc};
 
 use super::{
     Activity, Attempt, Backend, Capabilities, ClientId, Cursor, EVENT_BUFFER, ErasedBackend, Event,
-    Events, Failure, FencingToken, Finding, Grant, Holder, Name, Owner, Page, Released, Renewal,
-    Renewed, Replies, Request, ScanStep, Status,
+    Events, Failure, FencingToken, Finding, Grant, HandOff, Holder, Name, Owner, Page, Released,
+    Renewal, Renewed, Replies, Request, ScanStep, Status,
 };
 use crate::{clock::Clock, task::spawn_on};
 
@@ -186,6 +186,12 @@ impl Backend for TokenBase {
 
     fn session_timeout(&self) -> Option<Duration> {
         self.below.session_timeout()
+    }
+
+    fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff> {
+        let mut hand_off = self.below.expect_hand_off(owner)?;
+        hand_off.token_base += self.base;
+        Some(hand_off)
     }
 
     fn activities(&self) -> &[Activity] {

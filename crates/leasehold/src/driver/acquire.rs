@@ -3,7 +3,7 @@
 use std::{mem, slice, sync::Arc, time::Duration};
 
 use leasehold_core::{
-    Attempt, FencingToken, Holder, Instant, Renewal,
+    Attempt, FencingToken, Holder, Instant, Renewal, Renewed,
     acquisition::{Acquisition, Next, Stop, Terms},
     lease::Renew,
     lifecycle::Event,
@@ -16,7 +16,7 @@ use super::{
     telemetry::Telemetry,
 };
 use crate::{
-    backend::{Failure, Sent, hedge},
+    backend::{Failure, HandOff, Sent, hedge},
     error::{ErrorKind, Result},
 };
 
@@ -35,6 +35,9 @@ const LONG: Duration = Duration::from_secs(10);
 /// How long a waiter retries when the store denies it after it has answered before. In a rotation
 /// the server can have the new credentials before the client does.
 const ROTATION_GRACE: Duration = Duration::from_secs(30);
+
+/// A hand-off with a full TTL is renewed anyway once this fraction of that has passed.
+const FRESH_FRACTION: u32 = 30;
 
 /// Takes the lock, waiting for `wait` at most while another has it. Without any time to wait it is
 /// a try, which leaves no trace in the queue.
@@ -103,6 +106,7 @@ struct Acquiring<'a> {
     is_first: bool,
     /// It has had a place in the store's queue.
     is_queued: bool,
+    hand_off: Option<HandOff>,
     /// The time was up while a request was under way.
     is_cut_off: bool,
     /// The owner of a failed first attempt, if a call without a wait has made a second.
@@ -152,6 +156,7 @@ impl<'a> Acquiring<'a> {
             waits,
             is_first: true,
             is_queued: false,
+            hand_off: None,
             is_cut_off: false,
             withdrawn: None,
             was_answered: false,
@@ -274,6 +279,9 @@ impl<'a> Acquiring<'a> {
                     Attempt::Busy(held) => held.holder.clone(),
                     _ => None,
                 };
+                if matches!(answer, Attempt::Queued(_)) && self.hand_off.is_none() {
+                    self.hand_off = shared.backend.expect_hand_off(&self.caller.owner);
+                }
                 self.tell(now, &answer);
                 self.machine.answered(now, &answer, dice)
             }
@@ -329,6 +337,11 @@ impl<'a> Acquiring<'a> {
         let LockSpec {
             name, mode, ttl, ..
         } = self.spec;
+        let began = self.hand_off.take().and_then(|it| it.valid_from(token));
+        if let Some(began) = began.filter(|it| sent - *it <= ttl.get() / FRESH_FRACTION) {
+            let (renewed, dice) = (Some(Renewed::Renewed(*ttl)), shared.random.dice());
+            return self.machine.confirmed(sent, began, token, renewed, dice);
+        }
         let renewal = Renewal::new(name.clone(), self.caller.owner.clone(), *mode, token, *ttl);
         self.caller.report(Event::Send);
         // A grant to the first request can need a confirmation too.
@@ -347,6 +360,7 @@ impl<'a> Acquiring<'a> {
     /// Withdraws this owner, and goes on under a new one.
     async fn start_over(&mut self, pause: Instant) -> Result<Next> {
         let clock = &self.driver.shared.clock;
+        self.hand_off = None;
         if self.withdraw().await.is_some() {
             self.telemetry.starts_over();
         }

@@ -41,6 +41,12 @@ impl Letter {
     }
 }
 
+/// Whether `message` tells a waiter that it holds the lock.
+#[cfg(feature = "postgres-store")]
+pub(crate) fn is_grant(message: &str) -> bool {
+    (message.strip_prefix(MAGIC)).is_some_and(|it| it.starts_with(" granted "))
+}
+
 /// Reads a message; `None` when it is not one of ours, for anybody may send one.
 pub(crate) fn read(datagram: &[u8], prefix: &str) -> Option<Event> {
     if datagram.len() >= BUFFER {

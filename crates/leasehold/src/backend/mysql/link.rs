@@ -69,7 +69,8 @@ enum Request<'a> {
     },
     /// An idempotent write, which may match no row.
     Execute(&'a str),
-    Commit(&'a (dyn Fn(&Server) -> Vec<String> + Sync)),
+    /// The writes for a server, and a query whose result follows a single write that matched no row.
+    Commit(&'a (dyn Fn(&Server) -> Vec<String> + Sync), Option<&'a str>),
 }
 
 /// The server, and its results after that of the guard.
@@ -161,9 +162,20 @@ impl Link {
         &self,
         writes: impl Fn(&Server) -> Vec<String> + Send + Sync,
     ) -> Result<bool, Error> {
-        match self.request(Request::Commit(&writes)).await {
-            Err(error) if error.class == Class::Conflict => Ok(false),
-            reply => Ok(reply?.is_some()),
+        Ok(self.commit_or_read(writes, None).await?.is_ok())
+    }
+
+    /// The same. If a single write matches no row, the error is the reply to `query`, which is sent
+    /// in the same request.
+    pub(super) async fn commit_or_read(
+        &self,
+        writes: impl Fn(&Server) -> Vec<String> + Send + Sync,
+        query: Option<&str>,
+    ) -> Result<Result<(), Option<Reply>>, Error> {
+        match self.request(Request::Commit(&writes, query)).await {
+            Err(error) if error.class == Class::Conflict => Ok(Err(None)),
+            Ok(Some((_, results))) if results.is_empty() => Ok(Ok(())),
+            reply => Ok(Err(reply?.map(Reply::of_last_statement))),
         }
     }
 
@@ -187,7 +199,7 @@ impl Link {
         let writes = match request {
             Request::Read(_) | Request::Poll(_) => false,
             Request::Open { writes, .. } => writes,
-            Request::Execute(_) | Request::Commit(_) => true,
+            Request::Execute(_) | Request::Commit(..) => true,
         };
         self.pool.take(writes, skips_ping).await
     }
@@ -208,7 +220,7 @@ impl Link {
                 }
                 Err(error) => error,
             };
-            let may_be_guard = error.completed == 0 || matches!(request, Request::Commit(_));
+            let may_be_guard = error.completed == 0 || matches!(request, Request::Commit(..));
             if may_be_guard && matches!(error.number, Some(SEVERAL_ROWS | UNKNOWN_VARIABLE)) {
                 self.pool.clear();
                 let moved = Failure::unavailable("the server's role in replication has changed");
@@ -246,7 +258,7 @@ impl Link {
     ) -> Result<Option<Vec<ResultSet>>, Error> {
         let server = Arc::clone(&lent.session.server);
         let guard = &server.guard;
-        let writes = match request {
+        let (writes, query) = match request {
             Request::Read(script)
             | Request::Poll(script)
             | Request::Execute(script)
@@ -254,16 +266,19 @@ impl Link {
                 let mut results = lent.run(format!("{guard}; {script}")).await?;
                 return Ok((results.len() > 1).then(|| results.split_off(1)));
             }
-            Request::Commit(_)
+            Request::Commit(..)
                 if self.config().requires_semi_sync && server.semi_sync.is_none() =>
             {
                 return Err(semi_sync::disabled().into());
             }
-            Request::Commit(writes) => writes(&server),
+            Request::Commit(writes, query) => (writes(&server), query),
         };
         let is_made = match &writes[..] {
             [] => false,
-            [write] => self.conclude(lent, guard, write).await?.affected > 0,
+            [write] => match self.conclude(lent, [guard, write], query).await? {
+                (written, Some(read)) if written.affected == 0 => return Ok(Some(vec![read])),
+                (written, _) => written.affected > 0,
+            },
             _ => {
                 let idle = (IDLE_TRANSACTION + self.pool.latency.get() * 2).as_secs();
                 let begin = format!("SET wait_timeout = {idle}; START TRANSACTION");
@@ -272,7 +287,8 @@ impl Link {
                 let made = results.iter().skip(3).filter(|it| it.affected > 0);
                 let is_made = made.count() == writes.len();
                 if is_made {
-                    self.conclude(lent, END, &server.ending("COMMIT")).await?;
+                    self.conclude(lent, [END, &server.ending("COMMIT")], None)
+                        .await?;
                 } else {
                     roll_back(lent).await?;
                 }
@@ -282,13 +298,14 @@ impl Link {
         Ok(is_made.then(Vec::new))
     }
 
-    /// Runs `first`, then `commit`, then the checks that make it count. Returns its result.
+    /// Runs `first`, then `commit`, then `query` among the checks that make the commit count.
+    /// Returns the results of the last two.
     async fn conclude(
         &self,
         lent: &mut Lent<'_>,
-        first: &str,
-        commit: &str,
-    ) -> Result<ResultSet, Error> {
+        [first, commit]: [&str; 2],
+        query: Option<&str>,
+    ) -> Result<(ResultSet, Option<ResultSet>), Error> {
         let server = Arc::clone(&lent.session.server);
         let status = server.semi_sync.map(|_| semi_sync::STATUS);
         let statements = [
@@ -296,10 +313,11 @@ impl Link {
             status,
             Some(commit),
             status,
+            query,
             Some(server.guard.as_str()),
         ];
         let statements: Vec<&str> = statements.into_iter().flatten().collect();
-        let at = statements.len() / 2;
+        let at = 1 + usize::from(status.is_some());
         let mut results = lent.run(statements.join("; ")).await.map_err(|mut error| {
             if error.completed > at {
                 error.class = Class::Unknown;
@@ -313,7 +331,8 @@ impl Link {
             let [before, after] = [at - 1, at + 1].map(|at| Variables::new(&results[at].rows));
             semi_sync.check((&before, &after), self.config().requires_semi_sync)?;
         }
-        Ok(results.swap_remove(at))
+        let read = query.map(|_| results.remove(statements.len() - 2));
+        Ok((results.swap_remove(at), read))
     }
 }
 

@@ -1,7 +1,8 @@
 //! What other processes have to tell the clients of this one.
 //!
 //! The server cannot tell anybody by itself, so this asks: ten times a second while somebody here
-//! waits, never while the clients are idle, and else once a second.
+//! waits, never while the clients are idle, and else once a second. A waiter that is told that its
+//! turn is near asks almost without a pause, for a moment.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +17,7 @@ use super::{link::Link, statement::literal};
 use crate::{
     backend::{
         ClientId, Failure,
-        register::{Listener, catch_panic, wire},
+        register::{Change, Listener, NEXT_UP, catch_panic, wire},
     },
     task::spawn_on,
 };
@@ -36,16 +37,24 @@ struct State {
     listeners: BTreeMap<String, Listener>,
     /// When a listener was last seen in a queue. A waiter reads its row every three seconds.
     queued: Option<Instant>,
+    /// When a waiter here was told [`NEXT_UP`], unless other news have come since.
+    next_up: Option<Instant>,
+    /// When this process handed a lock off, and would be next up if it came back.
+    may_return: Option<Instant>,
     reader: Option<JoinHandle<()>>,
 }
 
+/// The pause between polls of a waiter that is next up, and for how long that applies.
+const RAPID: Duration = Duration::from_millis(4);
+const RAPID_SPAN: Duration = Duration::from_millis(150);
 const EAGER: Duration = Duration::from_millis(100);
 const CALM: Duration = Duration::from_secs(1);
 const LAST_SIGN: Duration = Duration::from_secs(5);
 
 /// Several processes may listen for one client, so what is read stays for a while.
 const EXPIRED: &str = "SELECT id FROM leasehold_news \
-    WHERE written < UTC_TIMESTAMP(6) - INTERVAL 5 SECOND ORDER BY id LIMIT 1000";
+    WHERE written < UTC_TIMESTAMP(6) - INTERVAL 5 SECOND ORDER BY id";
+const BATCH: usize = 1000;
 
 impl News {
     /// To be called within a tokio runtime.
@@ -71,6 +80,26 @@ impl News {
         }
     }
 
+    /// Takes in a change that is about to be sent. Returns the statement that stores its news.
+    pub(super) fn sending(&self, change: &Change<'_, i64>, now: Instant) -> Option<String> {
+        let mut rows = Vec::new();
+        for (client, message) in change.news {
+            let (client, mut state) = (client.to_string(), lock(&self.state));
+            if message == NEXT_UP && state.listeners.contains_key(&client) {
+                state.may_return = Some(now);
+            } else {
+                rows.push(format!(
+                    "({}, UTC_TIMESTAMP(6), {})",
+                    literal(&client),
+                    literal(message)
+                ));
+            }
+        }
+        self.observe(change.text, now);
+        let insert = "INSERT INTO leasehold_news (client, written, message) VALUES";
+        (!rows.is_empty()).then(|| format!("{insert} {}", rows.join(", ")))
+    }
+
     /// Polls eagerly if a listener waits in `entry`, a value that is read or written.
     pub(super) fn observe(&self, entry: &str, now: Instant) {
         let Some(value) = entry
@@ -83,7 +112,14 @@ impl News {
         let mut state = lock(&self.state);
         let mut clients = value.entry.queue.iter().map(|it| it.owner.client());
         if clients.any(|it| state.listeners.contains_key(&it.to_string())) {
-            if !state.has_waiters(now) {
+            let has_returned = state
+                .may_return
+                .take()
+                .is_some_and(|it| now - it < RAPID_SPAN);
+            if has_returned {
+                state.next_up = Some(now);
+            }
+            if has_returned || !state.has_waiters(now) {
                 self.wake.notify_one();
             }
             state.queued = Some(now);
@@ -92,6 +128,10 @@ impl News {
 }
 
 impl State {
+    fn is_next_up(&self, now: Instant) -> bool {
+        self.next_up.is_some_and(|it| now - it < RAPID_SPAN)
+    }
+
     fn has_waiters(&self, now: Instant) -> bool {
         self.queued.is_some_and(|it| now - it < LAST_SIGN)
     }
@@ -113,6 +153,7 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
 /// Reads until the store is closed.
 async fn read_on(state: Arc<Mutex<State>>, link: Arc<Link>, wake: Arc<Notify>) {
     let mut known = BTreeSet::new();
+    let mut cleaned = link.config().clock.now();
     let mut failed = false;
     loop {
         pause(&state, &link, &wake).await;
@@ -122,7 +163,17 @@ async fn read_on(state: Arc<Mutex<State>>, link: Arc<Link>, wake: Arc<Notify>) {
             continue;
         }
         let listeners = lock(&state).listeners.clone();
-        let polled = catch_panic(read(&link, &listeners, &mut known)).await;
+        let polled = catch_panic(async {
+            let has_heard = read(&link, &state, &listeners, &mut known).await?;
+            // Whoever has just heard of its turn needs the connection.
+            let now = link.config().clock.now();
+            if !known.is_empty() && now - cleaned > if has_heard { LAST_SIGN } else { CALM - EAGER }
+            {
+                cleaned = if clean_up(&link).await? { now } else { cleaned };
+            }
+            Ok(())
+        });
+        let polled = polled.await;
         match polled.unwrap_or_else(Err) {
             Ok(()) if std::mem::take(&mut failed) => {
                 listeners.values().for_each(Listener::reconnected);
@@ -140,44 +191,60 @@ async fn read_on(state: Arc<Mutex<State>>, link: Arc<Link>, wake: Arc<Notify>) {
 async fn pause(state: &Mutex<State>, link: &Link, wake: &Notify) {
     let clock = &link.config().clock;
     let (begun, has_waiters) = (clock.now(), || lock(state).has_waiters(clock.now()));
-    if !has_waiters() {
+    let is_next_up = || lock(state).is_next_up(clock.now());
+    if !has_waiters() && !is_next_up() {
         let _ = clock.within(CALM - EAGER, wake.notified()).await;
     }
     loop {
-        clock.sleep_until(clock.now().after(EAGER)).await;
+        let due = clock.now().after(EAGER);
+        while !is_next_up()
+            && clock
+                .within(due - clock.now(), wake.notified())
+                .await
+                .is_some()
+        {}
+        if is_next_up() {
+            return clock.sleep_until(clock.now().after(RAPID)).await;
+        }
         if has_waiters() || !link.is_busy() || clock.now() - begun > CALM * 2 {
             return;
         }
     }
 }
 
-/// Passes on what is new, `known` being the numbers of what is not.
+/// Passes on what is new, `known` being the numbers of what is not. Returns whether there was any.
 async fn read(
     link: &Link,
+    state: &Mutex<State>,
     listeners: &BTreeMap<String, Listener>,
     known: &mut BTreeSet<i64>,
-) -> Result<(), Failure> {
+) -> Result<bool, Failure> {
     let clients: Vec<String> = listeners.keys().map(|it| literal(it)).collect();
     let select = format!(
-        "SELECT id, client, message FROM leasehold_news WHERE client IN ({}) ORDER BY id",
+        "SELECT id, client, message FROM leasehold_news WHERE client IN ({}) \
+         AND (message <> '{NEXT_UP}' OR written > UTC_TIMESTAMP(6) - INTERVAL 1 SECOND) ORDER BY id",
         clients.join(", ")
     );
-    let mut present = BTreeSet::new();
+    let (mut present, mut has_heard) = (BTreeSet::new(), false);
     for row in link.poll(&select).await?.rows {
         let (id, listener) = (row.get(0)?, row.text(1).and_then(|it| listeners.get(it)));
         if let Some((listener, message)) = listener.zip(row.text(2))
             && !known.contains(&id)
         {
+            lock(state).next_up = (message == NEXT_UP).then(|| link.config().clock.now());
             listener.hear(message);
+            has_heard = true;
         }
         present.insert(id);
     }
     *known = present;
-    if known.is_empty() {
-        return Ok(());
-    }
+    Ok(has_heard)
+}
+
+/// Deletes a batch of expired news. Returns whether that was all.
+async fn clean_up(link: &Link) -> Result<bool, Failure> {
     // By primary key: deleting by age would lock the whole table against every hand-off.
-    let expired = link.poll(EXPIRED).await?.rows;
+    let expired = link.poll(&format!("{EXPIRED} LIMIT {BATCH}")).await?.rows;
     let ids = expired
         .iter()
         .map(|it| it.get::<i64>(0).map(|id| id.to_string()));
@@ -186,5 +253,5 @@ async fn read(
         let delete = format!("DELETE FROM leasehold_news WHERE id IN ({ids})");
         link.execute(&delete).await?;
     }
-    Ok(())
+    Ok(expired.len() < BATCH)
 }

@@ -30,7 +30,7 @@ use crate::{
     backend::{
         ClientId, Failure, Finding,
         common::skew,
-        register::{Change, Found, Listener, Register, SWEEP_STEP, Written},
+        register::{Change, Found, Listener, Register, SWEEP_STEP, Swap, Swapped, Written},
     },
     error::ErrorKind,
 };
@@ -44,6 +44,8 @@ pub struct Table {
     recent: RecentKeys,
     /// The server has refused `PREPARE` or a user variable. Each refusal costs a connection.
     lacks_prepare: AtomicBool,
+    /// The last name that was read for an acquire had a holder or a waiter.
+    was_held: AtomicBool,
 }
 
 const NOW: &str = "SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
@@ -68,12 +70,17 @@ impl Table {
             epoch: Epoch::default(),
             recent: RecentKeys::default(),
             lacks_prepare: AtomicBool::new(false),
+            was_held: AtomicBool::new(false),
         }
     }
 
     /// A version that no value had before.
     fn new_version(&self) -> i64 {
         (self.link.config().random.bits() >> 1).cast_signed()
+    }
+
+    fn is_check_due(&self) -> bool {
+        self.epoch.is_check_due(self.link.config().clock.now())
     }
 
     /// Reads the row of `key` and the epoch in one snapshot; with `opens`, for an acquire.
@@ -84,16 +91,9 @@ impl Table {
         opens: bool,
         mut insert: Option<String>,
     ) -> Result<Option<Found<i64>>, Error> {
-        let identifies = self.epoch.is_check_due(self.link.config().clock.now());
-        let created = if identifies { epoch::CREATED } else { "NULL" };
-        let select = format!(
-            "SELECT {}, it.version, it.entry, \
-             TIMESTAMPDIFF(MICROSECOND, it.written, UTC_TIMESTAMP(6)), it.is_free, ({created}) \
-             FROM {} LEFT JOIN leasehold_locks AS it ON it.name = {}",
-            epoch::COLUMNS,
-            epoch::FROM,
-            literal(key)
-        );
+        // The check for a restore follows every read of a held name, so it saves a round trip here.
+        let identifies = opens && self.was_held.load(Relaxed) || self.is_check_due();
+        let select = query(key, identifies, None);
         for _ in 0..ADVANCES {
             let (memory, sent) = (self.epoch.memory(), self.link.config().clock.now());
             let reply = match insert.take() {
@@ -105,6 +105,9 @@ impl Table {
             let identity = identifies.then(|| self.epoch.identify(&reply, 9, sent));
             // A holder's token may be passed on, which is wrong after a restore.
             let recheck = opens && row.text(8) == Some("0");
+            if opens {
+                self.was_held.store(recheck, Relaxed);
+            }
             let judged = self
                 .epoch
                 .judge(&self.link, (server, row), memory, recheck, identity);
@@ -174,6 +177,53 @@ impl Table {
         )
     }
 
+    /// Makes all `changes` or none. If they are a `swap` that loses, it may return the row.
+    async fn replace(
+        &self,
+        changes: &[Change<'_, i64>],
+        swap: Option<&Swap<'_, i64>>,
+    ) -> Result<Swapped<i64>, Failure> {
+        let (memory, sent) = (self.epoch.memory(), self.link.config().clock.now());
+        let version = self.new_version();
+        let pairs = changes
+            .iter()
+            .map(|it| Some((it, *it.seen?, self.news.sending(it, sent))));
+        // Nothing is created here: `open` did, or the row is gone.
+        let Some(mut pairs) = pairs.collect::<Option<Vec<_>>>() else {
+            return Ok((Written::Changed, None));
+        };
+        // In one order, so that two never wait for each other.
+        pairs.sort_by_key(|(change, ..)| change.key);
+        let writes = |server: &Server| {
+            let mut writes = Vec::new();
+            for (change, seen, news) in &pairs {
+                writes.push(update(change, seen ^ server.salt, version ^ server.salt));
+                writes.extend(news.clone());
+            }
+            writes
+        };
+        // An acquire may inherit a holder's token, so it always checks for a restore.
+        let identifies = swap.is_some_and(|it| it.opens || self.is_check_due());
+        let select = swap.map(|it| query(it.change.key, identifies, it.change.text.lines().next()));
+        let commit = || Box::pin(self.link.commit_or_read(writes, select.as_deref()));
+        let reply = match schema::with_tables(&self.link, commit).await? {
+            Ok(()) => return Ok((Written::Done(vec![Some(version); changes.len()]), None)),
+            Err(None) => return Ok((Written::Changed, None)),
+            Err(Some(reply)) => reply,
+        };
+        let winner = async {
+            let (server, row) = (&*reply.server, reply.first().ok()?);
+            let identity = identifies.then(|| self.epoch.identify(&reply, 9, sent));
+            let judged = (self.epoch).judge(&self.link, (server, row), memory, false, identity);
+            // Anything else is left to the next read.
+            let (floor, Standing::Current) = judged.await.ok()? else {
+                return None;
+            };
+            found(row, floor, server).ok()?
+        };
+        Ok((Written::Changed, winner.await))
+    }
+
     /// Deletes the rows of names that have been free for a while. It holds no row lock between
     /// statements, and a row that was written meanwhile stays.
     async fn sweep(&self) -> Result<(), Error> {
@@ -221,32 +271,11 @@ impl Register for Table {
     }
 
     async fn write(&self, changes: &[Change<'_, i64>]) -> Result<Written<i64>, Failure> {
-        for change in changes {
-            self.news
-                .observe(change.text, self.link.config().clock.now());
-        }
-        let version = self.new_version();
-        let pairs = changes.iter().map(|it| Some((it, *it.seen?)));
-        // Nothing is created here: `open` did, or the row is gone.
-        let Some(mut pairs) = pairs.collect::<Option<Vec<_>>>() else {
-            return Ok(Written::Changed);
-        };
-        // In one order, so that two never wait for each other.
-        pairs.sort_by_key(|(change, _)| change.key);
-        let writes = |server: &Server| {
-            let mut writes = Vec::new();
-            for (change, seen) in &pairs {
-                writes.push(replace(change, seen ^ server.salt, version ^ server.salt));
-                writes.extend(change.news.iter().map(tell));
-            }
-            writes
-        };
-        let commit = || Box::pin(self.link.commit(writes));
-        Ok(if schema::with_tables(&self.link, commit).await? {
-            Written::Done(vec![Some(version); changes.len()])
-        } else {
-            Written::Changed
-        })
+        Ok(self.replace(changes, None).await?.0)
+    }
+
+    async fn swap(&self, swap: Swap<'_, i64>) -> Result<Swapped<i64>, Failure> {
+        self.replace(&[swap.change], Some(&swap)).await
     }
 
     fn base(&self) -> u64 {
@@ -309,9 +338,35 @@ impl Register for Table {
         true
     }
 
+    fn polls(&self) -> bool {
+        true
+    }
+
     fn listen(&self, client: &ClientId, listener: Listener) {
         self.news.listen(client, listener, &self.link);
     }
+}
+
+/// The query for the row of `key` and the epoch; with `identifies`, also for the table's identity.
+/// A row whose entry begins with the line `unless` is left out.
+fn query(key: &str, identifies: bool, unless: Option<&str>) -> String {
+    let created = if identifies { epoch::CREATED } else { "NULL" };
+    let differs = |line: &str| {
+        format!(
+            " AND LEFT(it.entry, {}) <> {}",
+            line.len(),
+            binary(line.as_bytes())
+        )
+    };
+    format!(
+        "SELECT {}, it.version, it.entry, \
+         TIMESTAMPDIFF(MICROSECOND, it.written, UTC_TIMESTAMP(6)), it.is_free, ({created}) \
+         FROM {} LEFT JOIN leasehold_locks AS it ON it.name = {}{}",
+        epoch::COLUMNS,
+        epoch::FROM,
+        literal(key),
+        unless.map(differs).unwrap_or_default(),
+    )
 }
 
 fn found(row: &Row, floor: u64, server: &Server) -> Result<Option<Found<i64>>, Error> {
@@ -328,7 +383,7 @@ fn found(row: &Row, floor: u64, server: &Server) -> Result<Option<Found<i64>>, E
     }))
 }
 
-fn replace(change: &Change<'_, i64>, seen: i64, version: i64) -> String {
+fn update(change: &Change<'_, i64>, seen: i64, version: i64) -> String {
     format!(
         "UPDATE leasehold_locks SET version = {version}, written = UTC_TIMESTAMP(6), token = {}, \
          is_free = {}, entry = {} WHERE name = {} AND version = {seen}",
@@ -336,13 +391,5 @@ fn replace(change: &Change<'_, i64>, seen: i64, version: i64) -> String {
         change.is_free,
         literal(change.text),
         literal(change.key)
-    )
-}
-
-fn tell((client, message): &(ClientId, String)) -> String {
-    format!(
-        "INSERT INTO leasehold_news (client, written, message) VALUES ({}, UTC_TIMESTAMP(6), {})",
-        literal(&client.to_string()),
-        literal(message)
     )
 }

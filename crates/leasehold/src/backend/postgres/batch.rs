@@ -37,6 +37,8 @@ pub(super) enum Operation {
         seen: i64,
         text: Option<String>,
     },
+    /// Reads a row after all writes, unless this transaction has written it.
+    Reread { key: String },
     /// Any other statement.
     Sql(String),
 }
@@ -48,22 +50,26 @@ enum Kind {
     Select,
     Update,
     Delete,
+    Reread,
 }
 
 /// In the order in which they run.
-const KINDS: [Kind; 5] = [
+const KINDS: [Kind; 6] = [
     Kind::Insert,
     Kind::Claim,
     Kind::Select,
     Kind::Update,
     Kind::Delete,
+    Kind::Reread,
 ];
 
 impl Kind {
     const fn label(self, is_single: bool) -> &'static str {
         match is_single {
-            true => ["INSERT1", "CLAIM1", "SELECT1", "UPDATE1", "DELETE1"][self as usize],
-            false => ["INSERT", "CLAIM", "SELECT", "UPDATE", "DELETE"][self as usize],
+            true => [
+                "INSERT1", "CLAIM1", "SELECT1", "UPDATE1", "DELETE1", "REREAD1",
+            ][self as usize],
+            false => ["INSERT", "CLAIM", "SELECT", "UPDATE", "DELETE", "REREAD"][self as usize],
         }
     }
 
@@ -72,7 +78,7 @@ impl Kind {
     const fn arity(self) -> usize {
         match self {
             Self::Insert => 1,
-            Self::Select => 2,
+            Self::Select | Self::Reread => 2,
             Self::Delete => 3,
             Self::Claim | Self::Update => 4,
         }
@@ -106,6 +112,16 @@ impl Kind {
              AND version = {seen} FOR UPDATE SKIP LOCKED) \
              AND it.name IS NOT DISTINCT FROM asked.name"
         );
+        // The floor of an empty row is drawn after the row exists, so it is above all fencing
+        // tokens that the name had before.
+        let select = || {
+            format!(
+                "SELECT tag, {version}, entry, \
+                 (date_part('epoch', clock_timestamp() - written) * 1000000)::int8, \
+                 CASE WHEN entry = '' THEN {number} ELSE 0 END FROM {asked}, \
+                 LATERAL (SELECT * FROM {schema}.locks WHERE name = asked.name LIMIT 1) AS it"
+            )
+        };
         match self {
             // Looking first, it draws no number for a row that exists, nor waits for its lock.
             Self::Insert => format!(
@@ -115,14 +131,8 @@ impl Kind {
                  ON CONFLICT DO NOTHING"
             ),
             Self::Claim => claim(schema, is_single, &asked, guards),
-            // The floor of an empty row is drawn after the row exists, so it is above all fencing
-            // tokens that the name had before.
-            Self::Select => format!(
-                "SELECT tag, {version}, entry, \
-                 (date_part('epoch', clock_timestamp() - written) * 1000000)::int8, \
-                 CASE WHEN entry = '' THEN {number} ELSE 0 END FROM {asked}, \
-                 LATERAL (SELECT * FROM {schema}.locks WHERE name = asked.name LIMIT 1) AS it"
-            ),
+            Self::Select => select(),
+            Self::Reread => select() + " WHERE written < now()",
             Self::Update => format!(
                 "UPDATE {schema}.locks AS it SET version = {number}, \
                  written = clock_timestamp(), entry = asked.entry FROM {asked} WHERE {same} \
@@ -207,7 +217,7 @@ impl Composer {
             schema, sequence, ..
         } = context;
         let mut statements = Vec::new();
-        let mut sets: [Vec<Values<'_>>; 5] = Default::default();
+        let mut sets: [Vec<Values<'_>>; 6] = Default::default();
         for (tag, operation) in operations {
             let mut add = |kind: Kind, row| sets[kind as usize].push(row);
             match operation {
@@ -235,6 +245,7 @@ impl Composer {
                     Some(text) => add(Kind::Update, (key, tag, *seen, text)),
                     None => add(Kind::Delete, (key, tag, *seen, "")),
                 },
+                Operation::Reread { key } => add(Kind::Reread, (key, tag, 0, "")),
                 Operation::Sql(sql) => statements.push(sql.clone()),
             }
         }

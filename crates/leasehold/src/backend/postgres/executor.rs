@@ -24,6 +24,8 @@ use crate::backend::{Failure, Sent, register::catch_panic};
 pub(super) struct Statement {
     pub(super) tag: i64,
     pub(super) operation: Operation,
+    /// A read in the same transaction. Its rows come last, and begin with the tag's complement.
+    pub(super) reread: Option<Operation>,
     /// Whether it replaces or removes existing rows; such a one never waits for a row lock.
     pub(super) writes: bool,
     /// Whether it is part of a renewal, which outlasts the call timeout.
@@ -246,7 +248,9 @@ impl Executor {
             }
         }
         self.tune(connection).await?;
-        let needs_read = |it: &Statement| !(it.writes || it.claims() && self.expects_free);
+        let needs_read = |it: &Statement| {
+            it.reread.is_some() || !(it.writes || it.claims() && self.expects_free)
+        };
         let reads = statements.iter().any(needs_read);
         let sql = self.compose(statements, is_durable, reads);
         let sent = if is_durable { Sent::Maybe } else { Sent::No };
@@ -295,7 +299,10 @@ impl Executor {
             is_tuned,
         };
         let operations = statements.iter().map(|it| (it.tag, &it.operation));
-        sql += &self.composer.compose(context, operations);
+        let rereads = statements
+            .iter()
+            .filter_map(|it| Some((!it.tag, it.reread.as_ref()?)));
+        sql += &self.composer.compose(context, operations.chain(rereads));
         if reads {
             sql += "; ";
             sql += &(self.composer).call("status", &[], |_| sequence::status(schema));
@@ -319,7 +326,14 @@ impl Executor {
         let mut answers = by_tag(rows)?;
         let mut are_granted = None;
         for it in mem::take(statements) {
-            let rows = answers.remove(&it.tag).unwrap_or_default();
+            let mut rows = answers.remove(&it.tag).unwrap_or_default();
+            rows.extend(
+                answers
+                    .remove(&!it.tag)
+                    .filter(|_| is_current)
+                    .into_iter()
+                    .flatten(),
+            );
             let grant = batch::grant(&rows).filter(|_| it.claims());
             if it.claims() {
                 *are_granted.get_or_insert(true) &= grant.is_some();

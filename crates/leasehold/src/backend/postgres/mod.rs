@@ -21,11 +21,13 @@ mod executor;
 mod failure;
 mod health;
 mod hearing;
+mod hints;
 mod schema;
 mod sequence;
 mod session;
 mod table;
 mod takeover;
+mod writes;
 
 /// Locks in a PostgreSQL database.
 pub type Postgres = RegisterStore<Table>;
@@ -69,7 +71,7 @@ impl Postgres {
         let (orders, received) = mpsc::unbounded_channel();
         let (settings, config) = (config.settings(), Arc::new(config));
         let session = session::Session::open(Arc::clone(&config), received).await?;
-        let table = Table::new(config, orders, session.bounds());
+        let table = Table::new(config, orders, session.bounds(), session.hints());
         spawn(session.run());
         Ok(Self::new(table, settings))
     }

@@ -15,6 +15,7 @@ use super::{
     connection::{Connection, hosts},
     executor::{Executor, Lost, Statement, Work},
     hearing::Hearing,
+    hints::Hints,
     sequence::Bounds,
     takeover::{self, Inbox},
 };
@@ -66,6 +67,7 @@ pub(super) struct Session {
     replacement: Option<(usize, Connection)>,
     latency: Latency,
     hearing: Hearing,
+    hints: Arc<Hints>,
     /// The server wakes a listening backend for every notification in its database.
     is_listening: bool,
     executor: Executor,
@@ -98,6 +100,7 @@ impl Session {
             connection: None,
             server: 0,
             hearing: Hearing::Sure,
+            hints: Arc::default(),
             is_listening: false,
         };
         session.connection = Some(catch_panic(session.reconnect()).await??);
@@ -106,6 +109,10 @@ impl Session {
 
     pub(super) fn bounds(&self) -> Arc<Bounds> {
         self.executor.bounds()
+    }
+
+    pub(super) fn hints(&self) -> Arc<Hints> {
+        Arc::clone(&self.hints)
     }
 
     /// Runs until nobody can give orders any more.
@@ -243,6 +250,7 @@ impl Session {
 
     fn hand_on(&self, heard: &Notification) {
         if let Some(listener) = self.listeners.get(heard.channel()) {
+            self.hints.hear(heard.payload());
             listener.hear(heard.payload());
             if !self.hearing.is_sure() {
                 listener.doubt();

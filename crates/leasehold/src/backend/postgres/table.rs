@@ -17,15 +17,20 @@ use super::{
     connection::{Row, hosts, last},
     executor::Statement,
     failure::{self, Error, Remedy},
-    health, schema,
-    sequence::{Bounds, EPOCH, NOW, salted},
-    session::{Order, channel},
+    health,
+    hints::Hints,
+    schema,
+    sequence::{Bounds, EPOCH, NOW},
+    session::Order,
+    writes,
 };
 use crate::backend::{
     ClientId, Failure, Finding, Sent,
     common::skew,
     hedge::Context,
-    register::{Change, Claim, Claimed, Found, Listener, Register, SWEEP_STEP, Written},
+    register::{
+        Change, Claim, Claimed, Found, Listener, Register, SWEEP_STEP, Swap, Swapped, Written,
+    },
 };
 
 /// How often a request is repeated after it was rolled back in favour of another.
@@ -41,6 +46,7 @@ pub struct Table {
     orders: mpsc::UnboundedSender<Order>,
     tags: AtomicI64,
     bounds: Arc<Bounds>,
+    hints: Arc<Hints>,
 }
 
 impl Table {
@@ -48,12 +54,14 @@ impl Table {
         config: Arc<Config>,
         orders: mpsc::UnboundedSender<Order>,
         bounds: Arc<Bounds>,
+        hints: Arc<Hints>,
     ) -> Self {
         Self {
             config: AssertUnwindSafe(config),
             orders,
             tags: AtomicI64::new(0),
             bounds,
+            hints,
         }
     }
 
@@ -61,6 +69,7 @@ impl Table {
     async fn execute(
         &self,
         writes: bool,
+        reread: Option<Operation>,
         operation: impl FnOnce(i64) -> Operation,
     ) -> Result<Vec<Row>, Error> {
         let tag = self.tags.fetch_add(1, Ordering::Relaxed);
@@ -69,6 +78,7 @@ impl Table {
         let statement = Statement {
             tag,
             operation: operation(tag),
+            reread,
             writes,
             renews: context.lifetime.is_some(),
             reply,
@@ -95,7 +105,7 @@ impl Table {
     ) -> Result<Vec<Row>, Failure> {
         let mut retries = 0;
         loop {
-            match self.execute(false, &operation).await {
+            match self.execute(false, None, &operation).await {
                 Err(error) if error.remedy == Remedy::Retry && retries < RETRIES => retries += 1,
                 rows => return Ok(rows?),
             }
@@ -126,75 +136,49 @@ impl Table {
         }))
     }
 
-    /// Replaces or removes one row, and notifies other processes. A locked row has almost certainly
-    /// changed, so this waits for nobody.
-    fn replace(&self, tag: i64, change: &Change<'_, i64>, seen: i64) -> String {
+    /// Makes all `changes` or none. With `reread`, a write that loses returns that key's row.
+    async fn replace(
+        &self,
+        changes: &[Change<'_, i64>],
+        hinted: Option<&str>,
+        reread: Option<&str>,
+    ) -> Result<Swapped<i64>, Failure> {
+        let pairs = changes.iter().map(|it| Some((it, *it.seen?)));
+        // Nothing is created here: `open` did, or the row is gone.
+        let Some(pairs) = pairs.collect::<Option<Vec<_>>>() else {
+            return Ok((Written::Changed, None));
+        };
         let schema = &self.config.schema;
-        let news = news(change);
-        let (seen, version) = (salted(schema, seen), salted(schema, "version"));
-        let same = format!(
-            "name = (SELECT name FROM {schema}.locks WHERE name = {} AND version = {seen} \
-             FOR UPDATE SKIP LOCKED)",
-            literal(change.key)
-        );
-        if change.is_free {
-            return format!(
-                "DELETE FROM {schema}.locks WHERE {same} RETURNING {tag}::int8, NULL::int8{news}"
-            );
+        let reread = reread.map(|key| Operation::Reread { key: key.into() });
+        let rows = self.execute(true, reread, |tag| match pairs[..] {
+            [(change, seen)] if change.news.is_empty() && hinted.is_none() => Operation::Swap {
+                key: change.key.into(),
+                seen,
+                text: (!change.is_free).then(|| change.text.into()),
+            },
+            [pair] => Operation::Sql(writes::replace(schema, tag, pair, hinted)),
+            _ => Operation::Sql(writes::replace_all(schema, tag, &pairs)),
+        });
+        let mut rows = match rows.await {
+            Err(error) if error.remedy == Remedy::Retry => return Ok((Written::Changed, None)),
+            rows => rows?,
+        };
+        let winner = rows.pop_if(|row| row.number(0).is_ok_and(i64::is_negative));
+        if rows.len() != changes.len() {
+            let winner = self.found(winner.as_slice()).ok().flatten();
+            return Ok((Written::Changed, winner));
         }
-        format!(
-            "UPDATE {schema}.locks SET version = nextval('{schema}.numbers'), \
-             written = clock_timestamp(), entry = {} WHERE {same} \
-             RETURNING {tag}::int8, {version}{news}",
-            literal(change.text)
-        )
-    }
-
-    /// Replaces all of several rows, or none.
-    fn replace_all(&self, tag: i64, changes: &[(&Change<'_, i64>, i64)]) -> String {
-        let schema = &self.config.schema;
-        let seen = changes
-            .iter()
-            .map(|(it, seen)| format!("({}, {})", literal(it.key), salted(schema, seen)));
-        let new = changes
-            .iter()
-            .map(|(it, _)| format!("({}, {})", literal(it.key), literal(it.text)));
-        let (seen, new) = (seen.collect::<Vec<_>>(), new.collect::<Vec<_>>());
-        let news: String = changes.iter().map(|(it, _)| news(it)).collect();
-        let version = salted(schema, "it.version");
-        format!(
-            "WITH same AS (SELECT name FROM {schema}.locks WHERE (name, version) IN ({}) \
-             FOR UPDATE SKIP LOCKED) \
-             UPDATE {schema}.locks AS it SET version = nextval('{schema}.numbers'), \
-             written = clock_timestamp(), entry = new.entry FROM (VALUES {}) AS new (name, entry) \
-             WHERE it.name = new.name AND (SELECT count(*) FROM same) = {} \
-             RETURNING {tag}::int8, {version}, it.name::text{news}",
-            seen.join(", "),
-            new.join(", "),
-            changes.len(),
-        )
-    }
-}
-
-/// The calls that notify other processes of `change`.
-fn notifications<'a>(change: &Change<'a, i64>) -> impl Iterator<Item = String> + use<'a> {
-    let notify = |(client, message): &(ClientId, String)| {
-        format!("pg_notify('{}', {})", channel(client), literal(message))
-    };
-    change.news.iter().map(notify)
-}
-
-/// Further columns of an answer, which tell clients of it: nobody is told if there is no row.
-///
-/// A commit notifies even if its wait for a synchronous standby is cancelled, and a waiter would
-/// take that for a grant. So on such a server the last column asks for a separate transaction.
-fn news(change: &Change<'_, i64>) -> String {
-    const WAITS: &str = "current_setting('synchronous_standby_names') <> ''";
-    let column = |call| format!(", CASE WHEN NOT {WAITS} THEN {call} END");
-    let columns: String = notifications(change).map(column).collect();
-    match columns.is_empty() {
-        true => columns,
-        false => format!("{columns}, {WAITS}"),
+        let calls: Vec<_> = changes.iter().flat_map(writes::notifications).collect();
+        if !calls.is_empty() && rows.iter().any(|row| row.is(row.len() - 1)) {
+            let notify = |tag| Operation::Sql(format!("SELECT {tag}, {}", calls.join(", ")));
+            // They are hints: without them, waiters find out by polling.
+            let _ = self.execute(false, None, notify).await;
+        }
+        let version = |change: &Change<'_, i64>| {
+            let is_it = |row: &&Row| changes.len() == 1 || row.text(2) == change.key;
+            rows.iter().find(is_it)?.number(1).ok()
+        };
+        Ok((Written::Done(changes.iter().map(version).collect()), None))
     }
 }
 
@@ -234,38 +218,16 @@ impl Register for Table {
     }
 
     async fn write(&self, changes: &[Change<'_, i64>]) -> Result<Written<i64>, Failure> {
-        let pairs = changes.iter().map(|it| Some((it, *it.seen?)));
-        // Nothing is created here: `open` did, or the row is gone.
-        let Some(pairs) = pairs.collect::<Option<Vec<_>>>() else {
-            return Ok(Written::Changed);
-        };
-        let rows = self.execute(true, |tag| match pairs[..] {
-            [(change, seen)] if change.news.is_empty() => Operation::Swap {
-                key: change.key.into(),
-                seen,
-                text: (!change.is_free).then(|| change.text.into()),
-            },
-            [(change, seen)] => Operation::Sql(self.replace(tag, change, seen)),
-            _ => Operation::Sql(self.replace_all(tag, &pairs)),
-        });
-        let rows = match rows.await {
-            Err(error) if error.remedy == Remedy::Retry => return Ok(Written::Changed),
-            rows => rows?,
-        };
-        if rows.len() != changes.len() {
-            return Ok(Written::Changed);
-        }
-        let calls: Vec<_> = changes.iter().flat_map(notifications).collect();
-        if !calls.is_empty() && rows.iter().any(|row| row.is(row.len() - 1)) {
-            let notify = |tag| Operation::Sql(format!("SELECT {tag}, {}", calls.join(", ")));
-            // They are hints: without them, waiters find out by polling.
-            let _ = self.execute(false, notify).await;
-        }
-        let version = |change: &Change<'_, i64>| {
-            let is_it = |row: &&Row| changes.len() == 1 || row.text(2) == change.key;
-            rows.iter().find(is_it)?.number(1).ok()
-        };
-        Ok(Written::Done(changes.iter().map(version).collect()))
+        Ok(self.replace(changes, None, None).await?.0)
+    }
+
+    async fn swap(&self, swap: Swap<'_, i64>) -> Result<Swapped<i64>, Failure> {
+        let key = swap.change.key;
+        self.replace(&[swap.change], swap.hinted, Some(key)).await
+    }
+
+    fn take_hint(&self, key: &str) -> Option<Found<i64>> {
+        self.hints.take(key)
     }
 
     fn base(&self) -> u64 {

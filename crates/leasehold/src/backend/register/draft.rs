@@ -10,6 +10,7 @@ use leasehold_core::{
 
 use super::{
     capacity::draft_within,
+    hand_off::{Extended, NEXT_UP},
     interface::{Change, Found, Register},
     pacer::has_waiter,
     rollback::stale_token,
@@ -30,6 +31,7 @@ use crate::{
 pub(super) struct Draft<V> {
     pub(super) name: Name,
     pub(super) next: register::Draft<V>,
+    pub(super) extended: Vec<Extended>,
     key: String,
     text: String,
     news: Vec<(ClientId, String)>,
@@ -51,6 +53,14 @@ impl<V> Draft<V> {
             last_token: self.next.value.last_token,
             news: &self.news,
         }
+    }
+
+    /// Whether the name has more than one holder or waiter, before or after.
+    pub(super) fn is_contended(&self) -> bool {
+        let entries = [&self.next.before, &self.next.entry];
+        entries
+            .iter()
+            .any(|it| it.members.len() + it.queue.len() > 1)
     }
 
     /// The grant, if the only command was an attempt that had the lock.
@@ -183,11 +193,12 @@ impl<R: Register> Shared<R> {
         known: Known<R::Version>,
         commands: &[Command],
     ) -> Draft<R::Version> {
-        let extended = self.with_transit_time(commands);
-        let mut commands = extended.map_or(Cow::Borrowed(commands), Cow::Owned);
+        let patient = self.with_transit_time(commands);
+        let mut commands = patient.map_or(Cow::Borrowed(commands), Cow::Owned);
+        let began = self.clock.now();
         let mut here = self.here();
         let (base, limit) = (self.base(&known), self.register.max_value_bytes());
-        let next = self.names.with_pacer(name, |desk, pacer| {
+        let mut next = self.names.with_pacer(name, |desk, pacer| {
             let mut deferred = Vec::new();
             if has_waiter(&known.value.entry, &commands) {
                 deferred = pacer.plan((desk, &known), commands.to_mut(), &mut here);
@@ -197,7 +208,11 @@ impl<R: Register> Shared<R> {
         if self.register.tells() {
             self.note_silence(&next, &commands);
         }
-        self.encode(name, next)
+        let extended = self.waiters.extend(&mut next, began);
+        Draft {
+            extended,
+            ..self.encode(name, next)
+        }
     }
 
     /// After a slow read, `commands` with enough patience that a waiter has not expired by the time
@@ -227,6 +242,7 @@ impl<R: Register> Shared<R> {
             text: wire::to_text(&next.value),
             news: self.news(name, &next),
             name: name.clone(),
+            extended: Vec::new(),
             next,
         }
     }
@@ -264,7 +280,11 @@ impl<R: Register> Shared<R> {
             };
             (notice.owner.client(), letter.to_text())
         };
-        others.map(message).collect()
+        let next_up = self
+            .next_up(draft)
+            .into_iter()
+            .map(|it| (it, NEXT_UP.into()));
+        others.map(message).chain(next_up).collect()
     }
 
     /// Notes waiters that were made holders a while ago and have not heard of it. Polling starts,

@@ -73,6 +73,24 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
         changes: &[Change<'_, Self::Version>],
     ) -> impl Future<Output = Result<Written<Self::Version>, Failure>> + Send;
 
+    /// [`write`](Self::write) for one key that others use too. If it loses, it may return the
+    /// current value as [`read`](Self::read) would, which saves that round trip.
+    #[doc(hidden)]
+    fn swap(
+        &self,
+        swap: Swap<'_, Self::Version>,
+    ) -> impl Future<Output = Result<Swapped<Self::Version>, Failure>> + Send {
+        async move { Ok((self.write(&[swap.change]).await?, None)) }
+    }
+
+    /// Takes the value of `key` that came with the notification of a hand-off. Anybody may have
+    /// sent it, so a store that has hints compares [`Swap::hinted`].
+    #[doc(hidden)]
+    fn take_hint(&self, key: &str) -> Option<Found<Self::Version>> {
+        let _ = key;
+        None
+    }
+
     /// An upper bound on the fencing tokens of grants that a failover or restore has lost; zero if
     /// there was none. Every new holder gets a greater token, also one that joins a shared lock.
     ///
@@ -166,6 +184,12 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
         false
     }
 
+    /// Whether listeners poll for their news, and so want to know when their turn is near.
+    #[doc(hidden)]
+    fn polls(&self) -> bool {
+        false
+    }
+
     /// From now on, passes on to `listener` what writes tell `client`.
     ///
     /// Behaviour: several may listen for one client, and it may be asked for again.
@@ -245,6 +269,21 @@ pub struct Change<'a, V> {
     /// Whom to tell what. Hints: they may be late, repeated or lost.
     pub news: &'a [(ClientId, String)],
 }
+
+/// One value to be replaced by [`Register::swap`].
+#[derive(Debug)]
+#[allow(clippy::exhaustive_structs)] // a register reads every field
+pub struct Swap<'a, V> {
+    /// The change.
+    pub change: Change<'a, V>,
+    /// The text of the hint that it rests on. The value must have that text, besides the version.
+    pub hinted: Option<&'a str>,
+    /// Whether the value that defeats it is for a grant, like that of [`Register::open`].
+    pub opens: bool,
+}
+
+/// How a [`Swap`] ended, and the value that defeated it.
+pub type Swapped<V> = (Written<V>, Option<Found<V>>);
 
 /// The first value of a name that seems to be free.
 #[derive(Clone, Copy, Debug)]

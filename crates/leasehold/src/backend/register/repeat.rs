@@ -9,10 +9,10 @@ use leasehold_core::register::{Answer, Command, Desk};
 
 use super::{
     interface::{Register, Written},
+    patience::Patience,
     queue::{Round, owner},
     store::Shared,
     unwind::catch_panic,
-    work::Patience,
 };
 use crate::backend::{Failure, Name, hedge::Context};
 

@@ -12,6 +12,7 @@ use tokio::{
 };
 
 use super::{
+    hand_off::Waiters,
     interface::Register,
     listener::{Listener, Silence},
     overflow::Overflow,
@@ -24,7 +25,8 @@ use super::{
 use crate::{
     backend::{
         Activity, Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Finding,
-        Grant, Name, Owner, Page, Released, Renewal, Renewed, Replies, Request, ScanStep, Status,
+        Grant, HandOff, Name, Owner, Page, Released, Renewal, Renewed, Replies, Request, ScanStep,
+        Status,
         common::{listeners::Listeners, setters::setters},
         hedge::Latency,
     },
@@ -63,6 +65,7 @@ pub(super) struct Shared<R: Register> {
     pub(super) machine: String,
     pub(super) runtime: Handle,
     pub(super) names: Names<R::Version>,
+    pub(super) waiters: Waiters,
     pub(super) history: History,
     pub(super) latency: Latency,
     pub(super) read_latency: Latency,
@@ -163,6 +166,7 @@ impl<R: Register> RegisterStore<R> {
             random,
             runtime: Handle::current(),
             names: Names::default(),
+            waiters: Waiters::default(),
             history: History::default(),
             latency: Latency::default(),
             read_latency: Latency::default(),
@@ -413,6 +417,10 @@ impl<R: Register> Backend for RegisterStore<R> {
 
     fn clock(&self) -> Option<Clock> {
         Some(self.shared.clock.clone())
+    }
+
+    fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff> {
+        Some(self.shared.waiters.add(owner))
     }
 
     fn activities(&self) -> &[Activity] {

@@ -15,6 +15,7 @@ use crate::{
     random::Random,
 };
 
+mod contention;
 mod overflow;
 mod rollback;
 mod slow;
@@ -31,6 +32,9 @@ struct State {
     keeps: bool,
     kept: Vec<Kept>,
     writes: u32,
+    reads: u32,
+    /// So many keys are listed, which have no value.
+    free_keys: u32,
     floor: u64,
     /// The next read panics.
     panics: bool,
@@ -67,7 +71,8 @@ impl Register for Cells {
     async fn read(&self, key: &str) -> Result<Option<Found<u64>>, Failure> {
         let panics = std::mem::take(&mut self.0.lock().unwrap().panics);
         assert!(!panics, "a bug in the register");
-        let state = self.0.lock().unwrap();
+        let mut state = self.0.lock().unwrap();
+        state.reads += 1;
         let found = state.values.get(key).map(|(version, text)| Found {
             version: *version,
             text: text.clone(),
@@ -91,8 +96,10 @@ impl Register for Cells {
         Ok(state.make(write))
     }
 
-    async fn keys(&self, _: &str, _: Option<&str>) -> Result<Vec<String>, Failure> {
-        Ok(Vec::new())
+    async fn keys(&self, _: &str, after: Option<&str>) -> Result<Vec<String>, Failure> {
+        let first = after.map_or(0, |it| it.parse::<u32>().unwrap() + 1);
+        let keys = first..self.0.lock().unwrap().free_keys;
+        Ok(keys.take(256).map(|it| format!("{it:09}")).collect())
     }
 
     fn can_forget_holds(&self) -> bool {
@@ -255,4 +262,14 @@ async fn a_name_is_forgotten_once_only_its_own_minimum_hold_is_left() {
         tokio::time::advance(Duration::from_millis(20)).await;
         assert!(acquire(1, 2).await.1);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn doctor_reads_few_of_many_free_names() {
+    let cells = Cells::default();
+    cells.0.lock().unwrap().free_keys = 20_000;
+    let client = crate::Client::new(store(&cells, "a")).unwrap();
+    client.diagnose().await;
+    let reads = cells.0.lock().unwrap().reads;
+    assert!((1000..2000).contains(&reads), "{reads} reads");
 }

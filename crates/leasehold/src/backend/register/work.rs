@@ -1,10 +1,9 @@
 //! Reading, running, writing back: one task for each name in use, so that what this process asks
 //! for happens in its order and in as few writes as possible.
 
-use std::{future::pending, mem, sync::Arc, time::Duration};
+use std::{future::pending, mem, slice, sync::Arc};
 
 use leasehold_core::{
-    Instant,
     entry::{Entry, Member, News},
     register::{Age, Answer, Command, Desk, Known},
 };
@@ -13,7 +12,8 @@ use tokio::sync::oneshot;
 use super::{
     claim::Start,
     draft::Draft,
-    interface::{Register, Written},
+    interface::{Register, Swap, Swapped, Written},
+    patience::Patience,
     queue::{Caller, Pause, Round, Step, Worker},
     repeat::lifetime,
     store::{Shared, closed},
@@ -21,19 +21,10 @@ use super::{
 };
 use crate::{
     backend::{
-        Event, Failure, Grant, Name, Request, Sent,
-        common::listeners::event,
-        hedge::{self, Context},
+        Event, Failure, Grant, Name, Request, Sent, common::listeners::event, hedge::Context,
     },
     task::spawn_on,
 };
-
-/// How long to retry a write that others overtake. A slow store gets [`ROUND_TRIPS`] instead.
-const LIMIT: Duration = Duration::from_secs(10);
-const ROUND_TRIPS: u32 = 20;
-
-/// Between those retries, unless a round trip is longer.
-const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
 impl<R: Register> Shared<R> {
     /// Puts a command in line.
@@ -154,11 +145,18 @@ impl<R: Register> Shared<R> {
         let is_likely_current =
             |last: &Known<_>| is_alone(last) && !predates_hand_off(last, commands);
         let mut last = last.filter(|last| !acquires && first.is_none() && is_likely_current(last));
+        let mut hinted = None;
+        if first.is_none()
+            && let Some((known, text)) = self.hint(name, commands)
+        {
+            (last, hinted) = (Some(known), Some(text));
+        }
         let mut patience = Patience::new(self, commands);
         // What is on the way to the store may make a write twice, and tell how the second ended.
         let mut maybe_made = false;
+        let mut has_retried = false;
         loop {
-            let is_fresh = last.is_none();
+            let (is_fresh, hinted) = (last.is_none(), hinted.take());
             let known = match last.take().or_else(|| first.take()) {
                 Some(known) => known,
                 None => match self.look(name, acquires).await {
@@ -172,20 +170,40 @@ impl<R: Register> Shared<R> {
             if !is_fresh && draft.next.value.last_token != last_token {
                 continue;
             }
-            if draft.next.matters {
-                let written = self.write(std::slice::from_ref(&draft)).await;
-                if written.map_err(|it| if maybe_made { it.maybe_sent() } else { it })? {
+            if !draft.next.matters {
+                // What is remembered proves nothing by itself.
+                if is_fresh {
                     return Ok(draft.next.answers);
                 }
-                maybe_made = true;
-                // A remembered value that is outdated is no sign of a race.
-                if is_fresh {
-                    patience.pause().await.map_err(Failure::maybe_sent)?;
-                }
-            } else if is_fresh {
+                continue;
+            }
+            let written = self
+                .write(slice::from_ref(&draft), hinted.as_deref(), acquires)
+                .await;
+            let (written, winner) =
+                written.map_err(|it| if maybe_made { it.maybe_sent() } else { it })?;
+            if written != Written::Changed {
                 return Ok(draft.next.answers);
             }
-            // Else it rests on what is remembered, which proves nothing by itself.
+            maybe_made = true;
+            // A value that cannot be parsed fails the next read.
+            let winner = winner.and_then(|it| self.parse(Some(it)).ok());
+            let paused = match winner {
+                // A remembered value that is outdated is no sign of a race.
+                winner if !is_fresh => {
+                    first = winner;
+                    continue;
+                }
+                // One retry needs no read. After a pause, the value would be outdated.
+                Some(winner) if !mem::replace(&mut has_retried, true) => {
+                    first = Some(winner);
+                    continue;
+                }
+                Some(winner) => patience.pause_after(&winner.value.entry).await,
+                None => patience.pause().await,
+            };
+            paused.map_err(Failure::maybe_sent)?;
+            has_retried = false;
         }
     }
 
@@ -214,7 +232,7 @@ impl<R: Register> Shared<R> {
             if !mem::replace(&mut opens, true) && drafts.iter().any(|it| it.next.seen.is_none()) {
                 continue;
             }
-            if self.write(&drafts).await? {
+            if self.write(&drafts, None, true).await?.0 != Written::Changed {
                 return Ok(Some(grants));
             }
             patience.pause().await?;
@@ -241,17 +259,38 @@ impl<R: Register> Shared<R> {
         Ok(known)
     }
 
-    /// Replaces all values or none; `false` when others were faster.
-    async fn write(&self, drafts: &[Draft<R::Version>]) -> Result<bool, Failure> {
-        let changes: Vec<_> = drafts.iter().map(Draft::change).collect();
+    /// Replaces all values or none. `hinted` and `opens` are those of a [`Swap`].
+    async fn write(
+        &self,
+        drafts: &[Draft<R::Version>],
+        hinted: Option<&str>,
+        opens: bool,
+    ) -> Result<Swapped<R::Version>, Failure> {
         let (mut unanswered, sent) = (Unanswered(self, drafts), self.clock.now());
-        let written = catch_panic(self.register.write(&changes)).await;
-        let written = written.unwrap_or_else(Err);
+        let written = catch_panic(async {
+            match drafts {
+                [only] if hinted.is_some() || only.is_contended() => {
+                    let change = only.change();
+                    Box::pin(self.register.swap(Swap {
+                        change,
+                        hinted,
+                        opens,
+                    }))
+                    .await
+                }
+                _ => {
+                    let changes: Vec<_> = drafts.iter().map(Draft::change).collect();
+                    Ok((self.register.write(&changes).await?, None))
+                }
+            }
+        });
+        let written = written.await.unwrap_or_else(Err);
         if !written.as_ref().is_err_and(|it| it.sent() == Sent::Maybe) {
             unanswered.1 = &[];
         }
-        let Written::Done(versions) = written? else {
-            return Ok(false);
+        let written = written?;
+        let (Written::Done(versions), _) = &written else {
+            return Ok(written);
         };
         self.latency.record(self.clock.now() - sent);
         for (draft, version) in drafts.iter().zip(versions) {
@@ -260,13 +299,13 @@ impl<R: Register> Shared<R> {
             self.names.at(&draft.name, |desk| match is_finished {
                 // The value's age tells the end again, and no earlier than what is remembered.
                 true => *desk = Desk::default(),
-                false => desk.wrote(&draft.next, version),
+                false => desk.wrote(&draft.next, version.clone()),
             });
         }
         for draft in drafts {
             self.announce(draft);
         }
-        Ok(true)
+        Ok(written)
     }
 
     /// Whether nothing but minimum holds of this process's clients is left.
@@ -281,6 +320,10 @@ impl<R: Register> Shared<R> {
             self.history
                 .record(&draft.name, &draft.next.value, Age::default(), self.now());
         }
+        draft
+            .extended
+            .iter()
+            .for_each(|it| self.waiters.confirm(it));
         for notice in &draft.next.notices {
             self.overflow
                 .tell(event(draft.name.clone(), notice.clone()));
@@ -315,53 +358,5 @@ impl<R: Register> Drop for Unanswered<'_, R> {
                 }
             }
         }
-    }
-}
-
-/// For how long, and how often, it is tried again when others were faster.
-pub(super) struct Patience<'a, R: Register> {
-    shared: &'a Shared<R>,
-    begun: Instant,
-    /// The time limit, and how many round trips a slow store gets instead.
-    limit: (Duration, u32),
-    tries: u32,
-}
-
-impl<'a, R: Register> Patience<'a, R> {
-    /// Renewals give up early, and the driver sends new ones. Validity counts from before the first
-    /// try, so a late success gives the holder much less than the waiters see, who yield too late.
-    pub(super) fn new(shared: &'a Shared<R>, commands: &[Command]) -> Self {
-        let only_renews = commands.iter().all(|it| matches!(it, Command::Renew(_)));
-        let brief = |ttl: Duration| ((ttl / 15).clamp(hedge::DELAY, LIMIT), ROUND_TRIPS / 3);
-        let ttl = lifetime(commands).filter(|_| only_renews);
-        Self {
-            shared,
-            begun: shared.now(),
-            limit: ttl.map_or((LIMIT, ROUND_TRIPS), brief),
-            tries: 0,
-        }
-    }
-
-    /// Waits for about as long as a try takes.
-    pub(super) async fn pause(&mut self) -> Result<(), Failure> {
-        let Self { shared, begun, .. } = self;
-        let spent = shared.now() - *begun;
-        let latency = shared.latency.get();
-        if spent > self.limit.0.max(latency * self.limit.1) {
-            return Err(Failure::unavailable(format!(
-                "every write lost to a concurrent one for {} s",
-                spent.as_secs()
-            )));
-        }
-        self.tries += 1;
-        let most = (spent / self.tries)
-            .min(LONGEST_PAUSE.max(latency))
-            .as_nanos() as u64;
-        let pause = Duration::from_nanos(shared.random.bits() % (most + 1));
-        shared
-            .clock
-            .sleep_until(shared.clock.now().after(pause))
-            .await;
-        Ok(())
     }
 }

@@ -1,0 +1,132 @@
+//! What shortens a hand-off: a full TTL for a waiter of this process, the written value for one of
+//! another process, and advance notice for waiters that poll.
+
+use std::{
+    collections::HashMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use leasehold_core::{
+    ClientId, Grant, Instant, Owner,
+    entry::News,
+    register::{Command, Draft, Known},
+};
+use tokio::sync::oneshot;
+
+use super::{interface::Register, store::Shared};
+use crate::backend::{HandOff, Name};
+
+/// Tells a client that one of its waiters is about to get the lock. Released versions ignore it.
+pub(crate) const NEXT_UP: &str = "leasehold1 next";
+
+/// How many waiters are told so: in a fast queue, one poll interval passes before the last one's turn.
+const FRONT: usize = 3;
+
+/// After a longer hold, beyond its own round trips, the poll interval is a small part of a waiter's time.
+const BRIEF_HOLD: Duration = Duration::from_millis(100);
+
+/// An older hint is ignored, because it does not say how much of each lease has passed.
+const HINT_LIFETIME: Duration = Duration::from_secs(1);
+
+/// The waiters of this process.
+#[derive(Debug, Default)]
+pub(super) struct Waiters(Mutex<HashMap<Owner, oneshot::Sender<(Grant, Instant)>>>);
+
+/// A hand-off with a full TTL.
+#[derive(Debug)]
+pub(super) struct Extended {
+    owner: Owner,
+    grant: Grant,
+    valid_from: Instant,
+}
+
+impl Waiters {
+    pub(super) fn add(&self, owner: &Owner) -> HandOff {
+        let (sender, hand_off) = HandOff::channel();
+        let mut waiters = self.lock();
+        if waiters.len() == waiters.capacity() {
+            waiters.retain(|_, it| !it.is_closed());
+            let live = waiters.len();
+            waiters.reserve(live);
+        }
+        waiters.insert(owner.clone(), sender);
+        hand_off
+    }
+
+    /// Extends the hand-offs of `draft` to those that still wait here. It was made after `began`.
+    pub(super) fn extend<V>(&self, draft: &mut Draft<V>, began: Instant) -> Vec<Extended> {
+        let waits = |owner: &Owner| self.lock().get(owner).is_some_and(|it| !it.is_closed());
+        let owners = draft.notices.iter().map(|it| &it.owner);
+        let owners = Vec::from_iter(owners.filter(|it| waits(it)).cloned());
+        let extend = |owner: Owner| {
+            Some(Extended {
+                grant: draft.extend_hand_off(&owner)?,
+                owner,
+                valid_from: began,
+            })
+        };
+        owners.into_iter().filter_map(extend).collect()
+    }
+
+    /// The store has confirmed the write.
+    pub(super) fn confirm(&self, extended: &Extended) {
+        let sender = self.lock().remove(&extended.owner);
+        let _ = sender.map(|it| it.send((extended.grant, extended.valid_from)));
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<Owner, oneshot::Sender<(Grant, Instant)>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<R: Register> Shared<R> {
+    /// The value and its text that came with a hand-off, if `commands` are the renewal that follows.
+    pub(super) fn hint(
+        &self,
+        name: &Name,
+        commands: &[Command],
+    ) -> Option<(Known<R::Version>, String)> {
+        let [Command::Renew(_)] = commands else {
+            return None;
+        };
+        let found = self.register.take_hint(&format!("{}{name}", self.prefix))?;
+        let text = found.text.clone();
+        let known = self.parse(Some(found)).ok()?;
+        let age = self
+            .clock
+            .wall_micros()
+            .abs_diff(known.value.moment.wall_micros);
+        if Duration::from_micros(age) > HINT_LIFETIME {
+            return None;
+        }
+        Some((self.names.at(name, |desk| desk.hinted(known))?, text))
+    }
+
+    /// Whom to tell [`NEXT_UP`]: the first waiters if `draft` hands the lock off after a brief hold.
+    /// The former holder counts as the last, because it often comes back.
+    pub(super) fn next_up(&self, draft: &Draft<R::Version>) -> Vec<ClientId> {
+        let hands_off = (draft.notices.iter()).any(|it| matches!(it.news, News::Granted { .. }));
+        if !hands_off || !self.register.polls() {
+            return Vec::new();
+        }
+        let (now, holders) = (self.now(), &draft.entry.members);
+        let mut former = draft.before.members.iter();
+        let former = former.find(|old| holders.iter().all(|it| it.owner != old.owner));
+        let Some(former) =
+            former.filter(|it| now - it.granted < BRIEF_HOLD + 3 * self.latency.get())
+        else {
+            return Vec::new();
+        };
+        let queue = draft.entry.queue.iter().map(|it| &it.owner);
+        let front = queue.chain([&former.owner]).take(FRONT);
+        // A holder of this process tells its waiters directly.
+        let is_local = |owner: &Owner| self.listeners.knows(owner);
+        let stays_here = holders.iter().all(|it| is_local(&it.owner));
+        let front = front.filter(|it| !(stays_here && is_local(it)));
+        let mut clients = Vec::from_iter(front.map(Owner::client));
+        clients.sort();
+        clients.dedup();
+        clients
+    }
+}

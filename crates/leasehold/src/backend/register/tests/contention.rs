@@ -1,0 +1,261 @@
+//! What a hand-off and a crowd of shared holders cost, on a register like those of SQL.
+
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
+use tokio::{
+    task::{JoinHandle, JoinSet},
+    time::{sleep, timeout},
+};
+
+use super::{super::hand_off::NEXT_UP, *};
+use crate::{Client, Guard};
+
+const ROUND_TRIP: Duration = Duration::from_millis(50);
+const TTL: Duration = Duration::from_secs(30);
+
+/// What all processes share.
+#[derive(Debug, Default)]
+struct Server {
+    cells: Cells,
+    requests: AtomicU32,
+    listeners: Mutex<BTreeMap<ClientId, Listener>>,
+    hint: Mutex<Option<Found<u64>>>,
+    next_up: Mutex<Vec<ClientId>>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Sql(Arc<Server>);
+
+impl Sql {
+    fn store(&self, seed: u64) -> RegisterStore<Self> {
+        let settings = Settings::new().with_clock(Clock::virtual_time());
+        let settings = settings.with_random(Random::seeded(seed));
+        RegisterStore::new(self.clone(), settings.with_machine(&seed.to_string()))
+    }
+
+    fn client(&self, seed: u64) -> Client {
+        let builder = Client::builder().random(Random::seeded(seed));
+        builder.build(self.store(seed)).unwrap()
+    }
+
+    fn take_requests(&self) -> u32 {
+        self.0.requests.swap(0, Relaxed)
+    }
+
+    async fn send<T: Send>(&self, request: impl Future<Output = T> + Send) -> T {
+        self.0.requests.fetch_add(1, Relaxed);
+        sleep(ROUND_TRIP / 2).await;
+        let reply = request.await;
+        sleep(ROUND_TRIP / 2).await;
+        reply
+    }
+
+    async fn apply(&self, swap: Swap<'_, u64>) -> Result<Swapped<u64>, Failure> {
+        let (server, change) = (&self.0, swap.change);
+        let current = server.cells.read(change.key).await?;
+        let is_forged = |text| current.as_ref().is_none_or(|it| it.text != text);
+        if swap.hinted.is_some_and(is_forged) {
+            return Ok((Written::Changed, current));
+        }
+        let written = server.cells.write(&[change]).await?;
+        if written == Written::Changed {
+            return Ok((written, current));
+        }
+        for (client, message) in change.news {
+            if message == NEXT_UP {
+                server.next_up.lock().unwrap().push(client.clone());
+                continue;
+            }
+            let hint = server.cells.read(change.key).await?;
+            *server.hint.lock().unwrap() = hint;
+            server.listeners.lock().unwrap()[client].hear(message);
+        }
+        Ok((written, None))
+    }
+}
+
+impl Register for Sql {
+    type Version = u64;
+
+    fn name(&self) -> &'static str {
+        "sql"
+    }
+
+    async fn read(&self, key: &str) -> Result<Option<Found<u64>>, Failure> {
+        self.send(self.0.cells.read(key)).await
+    }
+
+    async fn write(&self, changes: &[Change<'_, u64>]) -> Result<Written<u64>, Failure> {
+        let (change, hinted, opens) = (changes[0], None, false);
+        Ok(self
+            .swap(Swap {
+                change,
+                hinted,
+                opens,
+            })
+            .await?
+            .0)
+    }
+
+    async fn swap(&self, swap: Swap<'_, u64>) -> Result<Swapped<u64>, Failure> {
+        self.send(self.apply(swap)).await
+    }
+
+    fn take_hint(&self, _: &str) -> Option<Found<u64>> {
+        self.0.hint.lock().unwrap().take()
+    }
+
+    async fn keys(&self, _: &str, _: Option<&str>) -> Result<Vec<String>, Failure> {
+        Ok(Vec::new())
+    }
+
+    fn tells(&self) -> bool {
+        true
+    }
+
+    fn polls(&self) -> bool {
+        true
+    }
+
+    fn listen(&self, client: &ClientId, listener: Listener) {
+        let mut listeners = self.0.listeners.lock().unwrap();
+        listeners.insert(client.clone(), listener);
+    }
+}
+
+async fn enqueue(client: &Client) -> JoinHandle<Guard> {
+    let lock = client.lock("x");
+    let waiter = tokio::spawn(async move { lock.acquire().await.unwrap() });
+    sleep(3 * ROUND_TRIP).await;
+    waiter
+}
+
+/// The holder believes in almost its whole TTL, and in no more than a stranger would wait.
+async fn assert_has_full_ttl(sql: &Sql, guard: &Guard) {
+    let status = sql.client(9).inspect("x").await.unwrap();
+    let stored = status.holders[0].remaining.unwrap();
+    assert!(stored > TTL - ROUND_TRIP, "{stored:?}");
+    assert!(guard.remaining() > TTL * 9 / 10, "{:?}", guard.remaining());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_of_the_releasing_process_has_its_full_ttl_without_a_renewal() {
+    for token_base in [0, 1000] {
+        let sql = Sql::default();
+        let client = Client::builder().token_base(token_base);
+        let client = client.build(sql.store(1)).unwrap();
+        let began = client.clock().now();
+        let first = client.lock("x").acquire().await.unwrap();
+        let validity = first.deadline() - began;
+        let waiter = enqueue(&client).await;
+        sql.take_requests();
+        let written = client.clock().now().after(ROUND_TRIP);
+        first.release().await.unwrap();
+        let second = waiter.await.unwrap();
+        assert_eq!(sql.take_requests(), 2, "a read and a write");
+        assert_eq!(second.deadline(), written.after(validity));
+        assert_has_full_ttl(&sql, &second).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_that_takes_its_hand_off_late_renews() {
+    let sql = Sql::default();
+    let lock = sql.client(1).lock("x");
+    let first = lock.acquire().await.unwrap();
+    let mut waiter = Box::pin(lock.acquire());
+    timeout(3 * ROUND_TRIP, &mut waiter).await.unwrap_err();
+    first.release().await.unwrap();
+    sleep(TTL / 5).await;
+    assert_has_full_ttl(&sql, &waiter.await.unwrap()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_that_is_cancelled_during_its_hand_off_frees_the_lock() {
+    for halves in 0..4 {
+        let sql = Sql::default();
+        let client = sql.client(1);
+        let first = client.lock("x").acquire().await.unwrap();
+        let (waiter, next) = (enqueue(&client).await, enqueue(&sql.client(2)).await);
+        let cancel = async {
+            sleep(ROUND_TRIP * halves / 2).await;
+            waiter.abort();
+        };
+        tokio::join!(first.release(), cancel).0.unwrap();
+        let _next = timeout(6 * ROUND_TRIP, next).await.unwrap().unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_of_another_process_renews_without_a_read() {
+    let sql = Sql::default();
+    let first = sql.client(1).lock("x").acquire().await.unwrap();
+    let waiter = enqueue(&sql.client(2)).await;
+    // After this, the releaser knows of the waiter.
+    first.extend(TTL).await.unwrap();
+    sql.take_requests();
+    first.release().await.unwrap();
+    let second = waiter.await.unwrap();
+    assert_eq!(sql.take_requests(), 3, "a read and two writes");
+    assert_has_full_ttl(&sql, &second).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_forged_hint_changes_nothing() {
+    let sql = Sql::default();
+    let guard = sql.client(1).lock("x").acquire().await.unwrap();
+    let alone = sql.0.cells.read("x").await.unwrap().unwrap().text;
+    let _waiter = enqueue(&sql.client(2)).await;
+    let current = sql.0.cells.read("x").await.unwrap().unwrap();
+    *sql.0.hint.lock().unwrap() = Some(Found {
+        text: alone,
+        ..current
+    });
+    guard.extend(TTL).await.unwrap();
+    assert!(sql.0.hint.lock().unwrap().is_none(), "it was not used");
+    let status = sql.client(9).inspect("x").await.unwrap();
+    assert_eq!(status.waiters.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_front_of_a_moving_queue_is_told_to_poll_faster() {
+    let sql = Sql::default();
+    let first = sql.client(1).lock("x").acquire().await.unwrap();
+    let mut waiters = Vec::new();
+    for seed in 2..9 {
+        waiters.push(enqueue(&sql.client(seed)).await);
+    }
+    let status = sql.client(9).inspect("x").await.unwrap();
+    first.release().await.unwrap();
+    assert_eq!(*sql.0.next_up.lock().unwrap(), [], "after a long hold");
+    waiters.remove(0).await.unwrap().release().await.unwrap();
+    let client = |it: &crate::backend::Waiting| Owner::parse(&it.value).unwrap().client();
+    let mut front = Vec::from_iter(status.waiters[2..5].iter().map(client));
+    front.sort();
+    assert_eq!(*sql.0.next_up.lock().unwrap(), front);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_semaphore_with_free_permits_needs_few_retries() {
+    const CYCLES: u32 = 20;
+    let (sql, mut tasks) = (Sql::default(), JoinSet::new());
+    let clock = Clock::virtual_time();
+    for seed in 0..16 {
+        let semaphore = sql.client(seed).semaphore("x", 300);
+        tasks.spawn(async move {
+            for _ in 0..CYCLES {
+                let permit = semaphore.acquire().await.unwrap();
+                sleep(Duration::from_secs(1)).await;
+                permit.release().await.unwrap();
+            }
+        });
+    }
+    let began = clock.now();
+    tasks.join_all().await;
+    let (requests, cycle) = (
+        sql.take_requests() / 16 / CYCLES,
+        (clock.now() - began) / CYCLES,
+    );
+    assert!(requests < 10, "{requests} requests per cycle");
+    assert!(cycle < Duration::from_secs(3), "{cycle:?} per cycle");
+}
