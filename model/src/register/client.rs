@@ -171,7 +171,10 @@ impl Register {
         let Some(Call::Read(asked, known, _)) = state.clients[at].call.take() else {
             return None;
         };
-        let is_entitled = self.is_entitled(state, at, &known);
+        // Anybody may have sent a hint, so no client starts to watch a lease by one.
+        let is_confirming = matches!(state.clients[at].stage, Stage::Confirming(..));
+        let is_hint = self.hand_off == HandOff::Hinted && is_confirming && known.age.is_none();
+        let is_entitled = !is_hint && self.is_entitled(state, at, &known);
         let client = &mut state.clients[at];
         let here = Here {
             now,
@@ -181,8 +184,7 @@ impl Register {
             is_polled: false,
         };
         let known = Arc::unwrap_or_clone(known);
-        let is_trusted =
-            self.mutant == Mutant::TrustsHints && matches!(client.stage, Stage::Confirming(..));
+        let is_trusted = is_hint && self.mutant == Mutant::TrustsHints;
         let commands = std::slice::from_ref(&asked.command);
         let mut draft = client.desk.draft(known, commands, here);
         if is_trusted || self.mutant == Mutant::PromisesUnwritten && draft.before == draft.entry {
