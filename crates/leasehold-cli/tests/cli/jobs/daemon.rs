@@ -37,10 +37,13 @@ fn three_cron_daemons_run_each_minute_once_on_every_store() {
     let stores = Vec::from_iter(kinds.map(Store::on));
     let line = |store: &Store| {
         let (leasehold, folder) = (env!("CARGO_BIN_EXE_leasehold"), store.path().display());
+        // Connecting to a bucket writes one object, and SeaweedFS delays concurrent writes by 2 s.
+        let is_bucket = store.url().starts_with("s3:");
+        let timeout = if is_bucket { "15s" } else { "5s" };
         format!(
             "* * * * * root cd {folder}; {leasehold} -q --url '{}' run job --cron '* * * * *' \
-             --timezone Europe/Berlin -- sh -c 'echo $LEASEHOLD_OCCURRENCE >> runs' 2>> errors; \
-             echo $? >> statuses\n",
+             --timezone Europe/Berlin --connect-timeout {timeout} \
+             -- sh -c 'echo $LEASEHOLD_OCCURRENCE >> runs' 2>> errors; echo $? >> statuses\n",
             store.url()
         )
     };
