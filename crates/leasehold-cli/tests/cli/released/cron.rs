@@ -35,10 +35,13 @@ fn switch(store: &Store, first: u64) {
             Running::start(command.args([commit, "--ttl", "10s", "--", "echo", "ran"]))
         };
         for (is_old, output) in [(old_is_first, "ran\n"), (!old_is_first, "")] {
-            for said in RELEASES
-                .map(|commit| call(commit, is_old))
-                .map(Running::end)
-            {
+            let start = |commit| call(commit, is_old);
+            // SeaweedFS delays clients that connect together beyond their connect timeout.
+            let results = match store.url().starts_with("s3:") {
+                true => RELEASES.map(|commit| start(commit).end()),
+                false => RELEASES.map(start).map(Running::end),
+            };
+            for said in results {
                 let context = format!("{} {} {is_old}: {said:?}", store.url(), minute - first);
                 assert_eq!(
                     (said.code(), said.stdout.as_str()),
