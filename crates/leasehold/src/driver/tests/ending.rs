@@ -96,10 +96,12 @@ async fn shutdown_tells_of_a_release_that_was_refused() {
     let told = client.shutdown(Duration::from_secs(300)).await;
     let error = told.expect_err("refused");
     assert_eq!(error.kind(), ErrorKind::Ambiguous);
-    // It gives up once the lease has expired, long before the limit.
+    // It gives up once the lease has expired, long before the limit. The random time between 39
+    // and 40 s is rounded.
     let message = error.to_string();
+    let is_on_time = message.contains("after 39.") || message.contains("after 40.0s");
     assert!(
-        message.contains("after 39.") && message.contains("lock \"job\": "),
+        is_on_time && message.contains("lock \"job\": "),
         "{message}"
     );
 }
