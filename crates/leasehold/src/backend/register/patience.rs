@@ -19,10 +19,11 @@ const ROUND_TRIPS: u32 = 20;
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
 /// One write wins per round trip, however many try. So shared holders that keep nobody waiting
-/// spread their retries over two round trips for each of them, up to this many, until a call has
-/// taken [`SPREAD_LIMIT`].
-const SPREAD: usize = 24;
-const SPREAD_LIMIT: Duration = Duration::from_secs(2);
+/// spread their retries over [`SPREAD_PER_HOLDER`] round trips for each of them, up to this many,
+/// until a call has taken [`SPREAD_LIMIT`].
+const SPREAD: usize = 48;
+const SPREAD_PER_HOLDER: usize = 6;
+const SPREAD_LIMIT: Duration = Duration::from_secs(3);
 
 /// The retries of one round of commands.
 pub(super) struct Patience<'a, R: Register> {
@@ -66,7 +67,7 @@ impl<'a, R: Register> Patience<'a, R> {
         let is_shared = winner.members.iter().all(|it| it.mode.is_shared());
         let shortest = winner.members.iter().map(|it| it.expires - WRITTEN).min();
         let left = SPREAD_LIMIT.saturating_sub(self.shared.now() - self.begun);
-        let round_trips = SPREAD.min(2 * winner.members.len()) as u32;
+        let round_trips = SPREAD.min(SPREAD_PER_HOLDER * winner.members.len()) as u32;
         let spread = (self.shared.latency.get() * round_trips).min(left);
         match shortest.filter(|_| self.may_spread && is_shared && winner.queue.is_empty()) {
             Some(shortest) => self.pause_over(spread.min(shortest / 10)).await,

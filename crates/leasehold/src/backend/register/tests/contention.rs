@@ -256,6 +256,6 @@ async fn a_semaphore_with_free_permits_needs_few_retries() {
         sql.take_requests() / 16 / CYCLES,
         (clock.now() - began) / CYCLES,
     );
-    assert!(requests < 10, "{requests} requests per cycle");
+    assert!(requests < 9, "{requests} requests per cycle");
     assert!(cycle < Duration::from_secs(3), "{cycle:?} per cycle");
 }
