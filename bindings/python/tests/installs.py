@@ -276,6 +276,8 @@ class Registry(Install):
         self.use_newest_node()
         settings = {"npmRegistryServer": self.url, "unsafeHttpWhitelist": ["127.0.0.1"]}
         settings |= {"globalFolder": "yarn", "enableTelemetry": False, "npmMinimalAgeGate": 0}
+        # Yarn loads it by itself only for a project of the type "module".
+        settings["pnpEnableEsmLoader"] = True
         self.environment["YARN_ENABLE_IMMUTABLE_INSTALLS"] = "0"
         for linker in ("node-modules", "pnp"):
             (self.folder / ".yarnrc.yml").write_text(json.dumps(settings | {"nodeLinker": linker}))

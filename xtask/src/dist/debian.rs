@@ -10,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::target::short_arch;
 use crate::{
+    bindings::emptied,
     licences, servers,
     workspace::{read, repository, root, run as run_command},
 };
@@ -27,7 +28,7 @@ pub(super) fn make(dist: &Path, program: &Path, arch: &str, launch: Launch<'_>) 
 
 /// The package: the program, its completions and manual pages, and units for systemd.
 fn package(dist: &Path, program: &Path, arch: &str, launch: Launch<'_>) -> Result<PathBuf> {
-    let tree = dist.join("package");
+    let tree = emptied(dist.join("package"))?;
     let put = |path: &str, content: &[u8]| -> Result<()> {
         let path = tree.join(path);
         fs::create_dir_all(path.parent().context("a folder")?)?;
