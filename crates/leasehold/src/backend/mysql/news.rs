@@ -169,7 +169,11 @@ async fn read_on(state: Arc<Mutex<State>>, link: Arc<Link>, wake: Arc<Notify>) {
             let now = link.config().clock.now();
             if !known.is_empty() && now - cleaned > if has_heard { LAST_SIGN } else { CALM - EAGER }
             {
-                cleaned = if clean_up(&link).await? { now } else { cleaned };
+                // One that fails is not repeated with every poll.
+                let before = std::mem::replace(&mut cleaned, now);
+                if !clean_up(&link).await? {
+                    cleaned = before;
+                }
             }
             Ok(())
         });
