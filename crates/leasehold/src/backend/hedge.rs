@@ -20,6 +20,7 @@ use std::{
     time::Duration,
 };
 
+use leasehold_core::Instant;
 use tokio::sync::Mutex;
 
 use super::{Failure, Reply, Sent};
@@ -47,6 +48,8 @@ pub(crate) struct Context {
     pub(crate) shortest_ttl: Option<Duration>,
     /// It repeats an unanswered request, so the usual connections may be dead.
     pub(crate) is_repeat: bool,
+    /// When an acquire's caller stops waiting for the reply.
+    pub(crate) deadline: Option<Instant>,
 }
 
 impl Context {
@@ -59,6 +62,14 @@ impl Context {
         let lifetime = Some(lifetime);
         Self {
             lifetime,
+            ..Self::current()
+        }
+    }
+
+    /// The current one, for an acquire whose caller waits until `deadline`.
+    pub(crate) fn until(deadline: Instant) -> Self {
+        Self {
+            deadline: Some(deadline),
             ..Self::current()
         }
     }

@@ -213,7 +213,7 @@ impl<'a> Acquiring<'a> {
         // On a slow store a pushed hand-off may have expired, while this request earns a full grant.
         let takes_push = request.wait.is_some() && shared.latencies.last() < hedge::DELAY;
         let answer = {
-            let call = shared.backend.acquire(&request);
+            let call = hedge::Context::until(limit).scope(shared.backend.acquire(&request));
             tokio::pin!(call);
             loop {
                 tokio::select! { biased;

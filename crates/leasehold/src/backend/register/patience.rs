@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use leasehold_core::{
-    Instant,
-    entry::Entry,
-    register::{Command, WRITTEN},
-};
+use leasehold_core::{Instant, entry::Entry, register::Command};
 
 use super::{interface::Register, repeat::lifetime, store::Shared};
-use crate::backend::{Failure, hedge};
+use crate::backend::{
+    Failure, Name,
+    hedge::{self, Context},
+};
 
 /// How long to retry. A slow store gets [`ROUND_TRIPS`] instead.
 const LIMIT: Duration = Duration::from_secs(10);
@@ -18,12 +17,22 @@ const ROUND_TRIPS: u32 = 20;
 /// Between retries, unless a round trip is longer.
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
-/// One write wins per round trip, however many try. So shared holders that keep nobody waiting
-/// spread their retries over [`SPREAD_PER_HOLDER`] round trips for each of them, up to this many,
-/// until a call has taken [`SPREAD_LIMIT`].
-const SPREAD: usize = 48;
-const SPREAD_PER_HOLDER: usize = 6;
-const SPREAD_LIMIT: Duration = Duration::from_secs(3);
+/// One write wins per round trip, however many try. So an acquire that only competes with shared
+/// holders backs off for up to [`BACKOFF_PER_HOLDER`] round trips for each of them, and this many
+/// in all. That also leaves room for their releases and renewals, which never back off.
+const BACKOFF: usize = 64;
+const BACKOFF_PER_HOLDER: usize = 8;
+
+/// Until when `command`, which its caller sends `now`, may back off. The rest of the caller's time
+/// is for prompt retries, and the validity counts from `now`.
+pub(super) fn backoff_deadline(command: &Command, now: Instant) -> Instant {
+    match (command, Context::current().deadline) {
+        (Command::Acquire(request), Some(deadline)) if request.mode.is_shared() => {
+            now.after(((deadline - now) * 3 / 5).min(request.ttl.get() / 10))
+        }
+        _ => now,
+    }
+}
 
 /// The retries of one round of commands.
 pub(super) struct Patience<'a, R: Register> {
@@ -32,8 +41,6 @@ pub(super) struct Patience<'a, R: Register> {
     /// The time limit, and how many round trips a slow store gets instead.
     limit: (Duration, u32),
     tries: u32,
-    /// The commands only acquire and release shared locks.
-    may_spread: bool,
 }
 
 impl<'a, R: Register> Patience<'a, R> {
@@ -43,40 +50,45 @@ impl<'a, R: Register> Patience<'a, R> {
         let only_renews = commands.iter().all(|it| matches!(it, Command::Renew(_)));
         let brief = |ttl: Duration| ((ttl / 15).clamp(hedge::DELAY, LIMIT), ROUND_TRIPS / 3);
         let ttl = lifetime(commands).filter(|_| only_renews);
-        let may_spread = |command: &Command| match command {
-            Command::Acquire(request) => request.mode.is_shared(),
-            other => matches!(other, Command::Release(..)),
-        };
         Self {
             shared,
             begun: shared.now(),
             limit: ttl.map_or((LIMIT, ROUND_TRIPS), brief),
             tries: 0,
-            may_spread: commands.iter().all(may_spread),
         }
+    }
+
+    /// Waits after a swap of `name` has lost to `winner`. If that has shared holders and no waiters,
+    /// it backs off first: not beyond `deadline`, nor while another call waits for `name`.
+    pub(super) async fn pause_after(
+        &mut self,
+        name: &Name,
+        winner: &Entry,
+        deadline: Instant,
+    ) -> Result<(), Failure> {
+        let Shared {
+            clock,
+            latency,
+            names,
+            random,
+            ..
+        } = self.shared;
+        let round_trips = BACKOFF.min(BACKOFF_PER_HOLDER * winner.members.len()) as u32;
+        let half = (latency.get() * round_trips).min(deadline - clock.now()) / 2;
+        let is_shared = winner.members.iter().all(|it| it.mode.is_shared());
+        if half <= latency.get() || !is_shared || !winner.queue.is_empty() {
+            return self.pause().await;
+        }
+        let jitter = Duration::from_nanos(random.bits() % half.as_nanos() as u64);
+        let began = clock.now();
+        clock.within(half + jitter, names.next_call(name)).await;
+        // A backoff is no measure of how long a try takes.
+        self.begun = self.begun.after(clock.now() - began);
+        Ok(())
     }
 
     /// Waits for about as long as a try takes.
     pub(super) async fn pause(&mut self) -> Result<(), Failure> {
-        self.pause_over(Duration::ZERO).await
-    }
-
-    /// Waits after a swap has lost to `winner`: longer if that has shared holders and no waiters.
-    /// No pause takes more than a tenth of what any of them has left.
-    pub(super) async fn pause_after(&mut self, winner: &Entry) -> Result<(), Failure> {
-        let is_shared = winner.members.iter().all(|it| it.mode.is_shared());
-        let shortest = winner.members.iter().map(|it| it.expires - WRITTEN).min();
-        let left = SPREAD_LIMIT.saturating_sub(self.shared.now() - self.begun);
-        let round_trips = SPREAD.min(SPREAD_PER_HOLDER * winner.members.len()) as u32;
-        let spread = (self.shared.latency.get() * round_trips).min(left);
-        match shortest.filter(|_| self.may_spread && is_shared && winner.queue.is_empty()) {
-            Some(shortest) => self.pause_over(spread.min(shortest / 10)).await,
-            None => self.pause().await,
-        }
-    }
-
-    /// Waits for a random part of `spread`, or of the time that a try takes if that is longer.
-    async fn pause_over(&mut self, spread: Duration) -> Result<(), Failure> {
         let Self { shared, begun, .. } = self;
         let spent = shared.now() - *begun;
         let latency = shared.latency.get();
@@ -88,8 +100,7 @@ impl<'a, R: Register> Patience<'a, R> {
         }
         self.tries += 1;
         let most = (spent / self.tries).min(LONGEST_PAUSE.max(latency));
-        let most = most.max(spread).as_nanos() as u64;
-        let pause = Duration::from_nanos(shared.random.bits() % (most + 1));
+        let pause = Duration::from_nanos(shared.random.bits() % (most.as_nanos() as u64 + 1));
         (shared.clock)
             .sleep_until(shared.clock.now().after(pause))
             .await;

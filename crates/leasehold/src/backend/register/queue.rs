@@ -12,7 +12,9 @@ use leasehold_core::{
 };
 use tokio::sync::oneshot;
 
-use super::{interface::TOKENS_A_WRITE, pacer::Pacer, repeat::is_repeat};
+use super::{
+    interface::TOKENS_A_WRITE, pacer::Pacer, patience::backoff_deadline, repeat::is_repeat,
+};
 use crate::backend::{Failure, Name, Owner};
 
 /// How many commands share one write.
@@ -29,6 +31,10 @@ pub(super) struct Names<V>(Mutex<HashMap<Name, Slot<V>>>);
 #[derive(Debug)]
 struct Slot<V> {
     calls: VecDeque<(Command, Caller)>,
+    /// The earliest time until which one of the calls may back off.
+    backoff_deadline: Instant,
+    /// Dropped when a call is queued, which ends the running round's backoff.
+    backoff: Option<oneshot::Sender<()>>,
     /// A task serves the calls.
     is_served: bool,
     /// The commands that it has in flight.
@@ -70,7 +76,8 @@ pub(super) struct Round {
 pub(super) struct Callers(Vec<Reply>);
 
 pub(super) enum Step {
-    Round(Round),
+    /// With the time until which it may back off.
+    Round(Round, Instant),
     Pause(Pause),
 }
 
@@ -90,6 +97,8 @@ impl<V> Default for Slot<V> {
     fn default() -> Self {
         Self {
             calls: VecDeque::new(),
+            backoff_deadline: Instant::ORIGIN,
+            backoff: None,
             is_served: false,
             running: None,
             overdue_at: Instant::ORIGIN,
@@ -169,7 +178,7 @@ impl<V: Clone + PartialEq> Names<V> {
         (slot.running, slot.overdue_at, slot.is_passed) = (None, overdue_at, false);
         if let Some(round) = next_round(&mut slot.calls, Command::is_idle_alone) {
             slot.running = Some(Arc::clone(&round.commands));
-            return Some(Step::Round(round));
+            return Some(Step::Round(round, slot.backoff_deadline));
         }
         if let Some((command, Caller::Multi(pause))) = slot.calls.pop_front() {
             slot.running = Some([command].into());
@@ -182,7 +191,17 @@ impl<V: Clone + PartialEq> Names<V> {
         None
     }
 
-    /// The same for a task that serves repeats, with a copy of what is known.
+    /// Waits until a call is queued behind the running round of `name`.
+    pub(super) async fn next_call(&self, name: &Name) {
+        let (backoff, ended) = oneshot::channel();
+        match self.lock().get_mut(name) {
+            Some(slot) if slot.calls.is_empty() => slot.backoff = Some(backoff),
+            _ => return,
+        }
+        let _ = ended.await;
+    }
+
+    /// What a task that serves the repeats of `name` does next, with a copy of what is known.
     pub(super) fn next_repeats(&self, name: &Name) -> Option<(Round, Desk<V>)> {
         let mut names = self.lock();
         let slot = names.get_mut(name)?;
@@ -225,6 +244,12 @@ impl<V: Clone + PartialEq> Slot<V> {
         let pending = running.iter().chain(self.calls.iter().map(|it| &it.0));
         // An unsettled claim is a pending acquire, which no version orders.
         if self.unsettled.is_some() || now < self.overdue_at || !is_repeat(&command, pending) {
+            let deadline = backoff_deadline(&command, now);
+            self.backoff_deadline = match self.calls.is_empty() {
+                true => deadline,
+                false => deadline.min(self.backoff_deadline),
+            };
+            self.backoff = None;
             self.calls.push_back((command, caller));
             return (!mem::replace(&mut self.is_served, true)).then_some(Worker::Calls);
         }

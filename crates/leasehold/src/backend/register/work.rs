@@ -4,6 +4,7 @@
 use std::{future::pending, mem, slice, sync::Arc};
 
 use leasehold_core::{
+    Instant,
     entry::{Entry, Member, News},
     register::{Age, Answer, Command, Desk, Known},
 };
@@ -88,7 +89,7 @@ impl<R: Register> Shared<R> {
         let overdue_at = || self.clock.now().after(3 * self.latency.get());
         while let Some(step) = self.names.next_step(&name, overdue_at()) {
             match step {
-                Step::Round(round) => self.run(&name, round).await,
+                Step::Round(round, deadline) => self.run(&name, round, deadline).await,
                 Step::Pause(Pause { begun, over }) => {
                     if begun.send(()).is_ok() {
                         let _ = over.await;
@@ -100,7 +101,7 @@ impl<R: Register> Shared<R> {
 
     /// A round that renews may outlast the register's timeout, so it ends with its callers, as does
     /// one that a repeat has passed. Any other goes on without them.
-    async fn run(&self, name: &Name, round: Round) {
+    async fn run(&self, name: &Name, round: Round, backoff_deadline: Instant) {
         let Round {
             commands,
             mut callers,
@@ -122,7 +123,7 @@ impl<R: Register> Shared<R> {
                 None => pending().await,
             }
         };
-        let changed = context.scope(catch_panic(self.change(name, &commands)));
+        let changed = context.scope(catch_panic(self.change(name, &commands, backoff_deadline)));
         tokio::select! { biased;
             changed = changed => callers.answer(changed.unwrap_or_else(Err)),
             () = abandoned => {}
@@ -130,7 +131,12 @@ impl<R: Register> Shared<R> {
     }
 
     /// Runs `commands` on what the register has, and replaces it.
-    async fn change(&self, name: &Name, commands: &[Command]) -> Result<Vec<Answer>, Failure> {
+    async fn change(
+        &self,
+        name: &Name,
+        commands: &[Command],
+        backoff_deadline: Instant,
+    ) -> Result<Vec<Answer>, Failure> {
         let acquires = commands.iter().any(|it| matches!(it, Command::Acquire(_)));
         let mut first = match self.start(name, commands).await? {
             Start::Granted(answers) => return Ok(answers),
@@ -199,7 +205,11 @@ impl<R: Register> Shared<R> {
                     first = Some(winner);
                     continue;
                 }
-                Some(winner) => patience.pause_after(&winner.value.entry).await,
+                Some(Known { value, .. }) => {
+                    patience
+                        .pause_after(name, &value.entry, backoff_deadline)
+                        .await
+                }
                 None => patience.pause().await,
             };
             paused.map_err(Failure::maybe_sent)?;

@@ -18,6 +18,8 @@ const TTL: Duration = Duration::from_secs(30);
 struct Server {
     cells: Cells,
     requests: AtomicU32,
+    /// So many of the next swaps lose.
+    losses: AtomicU32,
     listeners: Mutex<BTreeMap<ClientId, Listener>>,
     hint: Mutex<Option<Found<u64>>>,
     next_up: Mutex<Vec<ClientId>>,
@@ -54,7 +56,8 @@ impl Sql {
         let (server, change) = (&self.0, swap.change);
         let current = server.cells.read(change.key).await?;
         let is_forged = |text| current.as_ref().is_none_or(|it| it.text != text);
-        if swap.hinted.is_some_and(is_forged) {
+        let loses = (server.losses).fetch_update(Relaxed, Relaxed, |it| it.checked_sub(1));
+        if loses.is_ok() || swap.hinted.is_some_and(is_forged) {
             return Ok((Written::Changed, current));
         }
         let written = server.cells.write(&[change]).await?;
@@ -258,4 +261,49 @@ async fn a_semaphore_with_free_permits_needs_few_retries() {
     );
     assert!(requests < 9, "{requests} requests per cycle");
     assert!(cycle < Duration::from_secs(3), "{cycle:?} per cycle");
+}
+
+/// Has 8 clients hold permits of `x`, and returns the guards and one more client.
+async fn crowded(sql: &Sql) -> (Vec<Guard>, Client) {
+    let mut permits = Vec::new();
+    for seed in 0..8 {
+        let semaphore = sql.client(seed).semaphore("x", 300);
+        permits.push(semaphore.acquire().await.unwrap());
+    }
+    (permits, sql.client(8))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backoff_ends_within_the_callers_wait_and_a_tenth_of_its_ttl() {
+    let sql = Sql::default();
+    let (_permits, client) = crowded(&sql).await;
+    let semaphore = || client.semaphore("x", 300);
+    drop(semaphore().acquire().await.unwrap());
+    let second = Duration::from_secs(1);
+    for hurried in [
+        semaphore().with_wait(second),
+        semaphore().with_ttl(2 * second),
+    ] {
+        sleep(second).await;
+        sql.0.losses.store(2, Relaxed);
+        let permit = timeout(second, hurried.acquire()).await.unwrap().unwrap();
+        permit.release().await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_neither_backs_off_nor_waits_for_a_backoff() {
+    let sql = Sql::default();
+    let (_permits, client) = crowded(&sql).await;
+    let semaphore = client.semaphore("x", 300);
+    let permit = semaphore.acquire().await.unwrap();
+    sql.0.losses.store(2, Relaxed);
+    let other = tokio::spawn(async move { semaphore.acquire().await });
+    sleep(10 * ROUND_TRIP).await;
+    assert!(!other.is_finished(), "it does not back off");
+    let prompt = 12 * ROUND_TRIP;
+    timeout(prompt, permit.release()).await.unwrap().unwrap();
+    let permit = other.await.unwrap().unwrap();
+    sql.0.losses.store(3, Relaxed);
+    timeout(prompt, permit.release()).await.unwrap().unwrap();
 }
