@@ -48,8 +48,8 @@ pub(crate) struct Context {
     pub(crate) shortest_ttl: Option<Duration>,
     /// It repeats an unanswered request, so the usual connections may be dead.
     pub(crate) is_repeat: bool,
-    /// When an acquire's caller stops waiting for the reply.
-    pub(crate) deadline: Option<Instant>,
+    /// Until when an acquire can afford to back off from a crowd of concurrent writes.
+    pub(crate) backoff_deadline: Option<Instant>,
 }
 
 impl Context {
@@ -66,10 +66,10 @@ impl Context {
         }
     }
 
-    /// The current one, for an acquire whose caller waits until `deadline`.
-    pub(crate) fn until(deadline: Instant) -> Self {
+    /// The current one, for an acquire that can back off until `deadline`.
+    pub(crate) fn backing_off_until(deadline: Instant) -> Self {
         Self {
-            deadline: Some(deadline),
+            backoff_deadline: Some(deadline),
             ..Self::current()
         }
     }

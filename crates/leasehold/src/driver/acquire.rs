@@ -1,6 +1,10 @@
 //! Takes a lock: runs the core's acquisition against the backend, in the caller's task.
 
-use std::{mem, slice, sync::Arc, time::Duration};
+use std::{
+    mem, slice,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use leasehold_core::{
     Attempt, FencingToken, Holder, Instant, Renewal, Renewed,
@@ -28,6 +32,9 @@ pub(crate) const LONGEST_WAIT: Duration = Duration::from_secs(365 * 24 * 60 * 60
 /// How long the store has to answer the first request, however short the wait: until then nobody
 /// knows whether the lock is free. A longer wait gives it longer.
 const FIRST_ANSWER: Duration = Duration::from_secs(1);
+
+/// How long a waiter may back off from a contended write, if that is at most a quarter of its wait.
+const MAX_BACKOFF: Duration = Duration::from_secs(4);
 
 /// After how long a wait is worth a warning, and then ten times as long.
 const LONG: Duration = Duration::from_secs(10);
@@ -213,7 +220,9 @@ impl<'a> Acquiring<'a> {
         // On a slow store a pushed hand-off may have expired, while this request earns a full grant.
         let takes_push = request.wait.is_some() && shared.latencies.last() < hedge::DELAY;
         let answer = {
-            let call = hedge::Context::until(limit).scope(shared.backend.acquire(&request));
+            let spare = ((self.machine.give_up() - self.began) / 4).min(MAX_BACKOFF);
+            let context = hedge::Context::backing_off_until(self.began.after(spare));
+            let call = context.scope(shared.backend.acquire(&request));
             tokio::pin!(call);
             loop {
                 tokio::select! { biased;
@@ -366,7 +375,12 @@ impl<'a> Acquiring<'a> {
         }
         self.caller = self.spec.begin(self.driver, self.telemetry)?;
         self.machine.renew_owner();
-        clock.sleep_until(pause).await;
+        let closing = &self.driver.shared.closing;
+        let closed = (self.caller).wait_for(|_| closing.load(Ordering::Acquire).then_some(()));
+        tokio::select! { biased;
+            () = clock.sleep_until(pause) => {}
+            () = closed => {}
+        }
         Ok(self.machine.woke(clock.now()))
     }
 

@@ -2,11 +2,15 @@
 
 use std::time::Duration;
 
-use leasehold_core::{Instant, entry::Entry, register::Command};
+use leasehold_core::{
+    Instant, Wait,
+    entry::{Entry, Member},
+    register::Command,
+};
 
-use super::{interface::Register, repeat::lifetime, store::Shared};
+use super::{interface::Register, queue::owner, repeat::lifetime, store::Shared};
 use crate::backend::{
-    Failure, Name,
+    Failure,
     hedge::{self, Context},
 };
 
@@ -23,15 +27,13 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 const BACKOFF: usize = 64;
 const BACKOFF_PER_HOLDER: usize = 8;
 
-/// Until when `command`, which its caller sends `now`, may back off. The rest of the caller's time
-/// is for prompt retries, and the validity counts from `now`.
-pub(super) fn backoff_deadline(command: &Command, now: Instant) -> Instant {
-    match (command, Context::current().deadline) {
-        (Command::Acquire(request), Some(deadline)) if request.mode.is_shared() => {
-            now.after(((deadline - now) * 3 / 5).min(request.ttl.get() / 10))
-        }
-        _ => now,
-    }
+/// Until when the caller of `command` would back off. Only the first attempt of an owner may,
+/// because a later one can have left something in the store.
+pub(super) fn backoff_deadline(command: &Command) -> Instant {
+    let is_first = |it: Wait| it.seq == 0 && it.ticket.is_none();
+    let may_back_off = matches!(command, Command::Acquire(it) if it.mode.is_shared() && it.wait.is_some_and(is_first));
+    let deadline = Context::current().backoff_deadline.filter(|_| may_back_off);
+    deadline.unwrap_or(Instant::ORIGIN)
 }
 
 /// The retries of one round of commands.
@@ -58,33 +60,26 @@ impl<'a, R: Register> Patience<'a, R> {
         }
     }
 
-    /// Waits after a swap of `name` has lost to `winner`. If that has shared holders and no waiters,
-    /// it backs off first: not beyond `deadline`, nor while another call waits for `name`.
-    pub(super) async fn pause_after(
-        &mut self,
-        name: &Name,
+    /// How long the callers of `commands` back off, whose swap has lost to `winner`. `None` means
+    /// that the round goes on. The driver sleeps, so a backoff delays no other call.
+    pub(super) fn backoff(
+        &self,
+        commands: &[Command],
         winner: &Entry,
         deadline: Instant,
-    ) -> Result<(), Failure> {
-        let Shared {
-            clock,
-            latency,
-            names,
-            random,
-            ..
-        } = self.shared;
+    ) -> Option<Duration> {
+        // The swap may have been made after all.
+        let is_ours = |member: &Member| commands.iter().any(|it| owner(it) == Some(&member.owner));
+        let is_open = winner.queue.is_empty()
+            && (winner.members.iter()).all(|it| it.mode.is_shared() && !is_ours(it));
         let round_trips = BACKOFF.min(BACKOFF_PER_HOLDER * winner.members.len()) as u32;
-        let half = (latency.get() * round_trips).min(deadline - clock.now()) / 2;
-        let is_shared = winner.members.iter().all(|it| it.mode.is_shared());
-        if half <= latency.get() || !is_shared || !winner.queue.is_empty() {
-            return self.pause().await;
-        }
-        let jitter = Duration::from_nanos(random.bits() % half.as_nanos() as u64);
-        let began = clock.now();
-        clock.within(half + jitter, names.next_call(name)).await;
-        // A backoff is no measure of how long a try takes.
-        self.begun = self.begun.after(clock.now() - began);
-        Ok(())
+        let (latency, left) = (
+            self.shared.latency.get(),
+            deadline - self.shared.clock.now(),
+        );
+        let half = (latency * round_trips).min(left) / 2;
+        let jitter = || Duration::from_nanos(self.shared.random.bits() % half.as_nanos() as u64);
+        (is_open && half > latency).then(|| half + jitter())
     }
 
     /// Waits for about as long as a try takes.

@@ -33,8 +33,6 @@ struct Slot<V> {
     calls: VecDeque<(Command, Caller)>,
     /// The earliest time until which one of the calls may back off.
     backoff_deadline: Instant,
-    /// Dropped when a call is queued, which ends the running round's backoff.
-    backoff: Option<oneshot::Sender<()>>,
     /// A task serves the calls.
     is_served: bool,
     /// The commands that it has in flight.
@@ -98,7 +96,6 @@ impl<V> Default for Slot<V> {
         Self {
             calls: VecDeque::new(),
             backoff_deadline: Instant::ORIGIN,
-            backoff: None,
             is_served: false,
             running: None,
             overdue_at: Instant::ORIGIN,
@@ -191,16 +188,6 @@ impl<V: Clone + PartialEq> Names<V> {
         None
     }
 
-    /// Waits until a call is queued behind the running round of `name`.
-    pub(super) async fn next_call(&self, name: &Name) {
-        let (backoff, ended) = oneshot::channel();
-        match self.lock().get_mut(name) {
-            Some(slot) if slot.calls.is_empty() => slot.backoff = Some(backoff),
-            _ => return,
-        }
-        let _ = ended.await;
-    }
-
     /// What a task that serves the repeats of `name` does next, with a copy of what is known.
     pub(super) fn next_repeats(&self, name: &Name) -> Option<(Round, Desk<V>)> {
         let mut names = self.lock();
@@ -244,12 +231,11 @@ impl<V: Clone + PartialEq> Slot<V> {
         let pending = running.iter().chain(self.calls.iter().map(|it| &it.0));
         // An unsettled claim is a pending acquire, which no version orders.
         if self.unsettled.is_some() || now < self.overdue_at || !is_repeat(&command, pending) {
-            let deadline = backoff_deadline(&command, now);
+            let deadline = backoff_deadline(&command);
             self.backoff_deadline = match self.calls.is_empty() {
                 true => deadline,
                 false => deadline.min(self.backoff_deadline),
             };
-            self.backoff = None;
             self.calls.push_back((command, caller));
             return (!mem::replace(&mut self.is_served, true)).then_some(Worker::Calls);
         }

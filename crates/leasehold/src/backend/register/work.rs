@@ -22,7 +22,8 @@ use super::{
 };
 use crate::{
     backend::{
-        Event, Failure, Grant, Name, Request, Sent, common::listeners::event, hedge::Context,
+        Attempt, Event, Failure, Grant, Name, Request, Sent, common::listeners::event,
+        hedge::Context,
     },
     task::spawn_on,
 };
@@ -194,7 +195,7 @@ impl<R: Register> Shared<R> {
             maybe_made = true;
             // A value that cannot be parsed fails the next read.
             let winner = winner.and_then(|it| self.parse(Some(it)).ok());
-            let paused = match winner {
+            match winner {
                 // A remembered value that is outdated is no sign of a race.
                 winner if !is_fresh => {
                     first = winner;
@@ -206,13 +207,15 @@ impl<R: Register> Shared<R> {
                     continue;
                 }
                 Some(Known { value, .. }) => {
-                    patience
-                        .pause_after(name, &value.entry, backoff_deadline)
-                        .await
+                    if let Some(pause) = patience.backoff(commands, &value.entry, backoff_deadline)
+                    {
+                        let undecided = Answer::Attempt(Attempt::Undecided(pause));
+                        return Ok(vec![undecided; commands.len()]);
+                    }
                 }
-                None => patience.pause().await,
-            };
-            paused.map_err(Failure::maybe_sent)?;
+                None => {}
+            }
+            patience.pause().await.map_err(Failure::maybe_sent)?;
             has_retried = false;
         }
     }

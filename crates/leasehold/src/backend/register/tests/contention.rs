@@ -1,6 +1,6 @@
 //! What a hand-off and a crowd of shared holders cost, on a register like those of SQL.
 
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
 use tokio::{
     task::{JoinHandle, JoinSet},
@@ -20,6 +20,8 @@ struct Server {
     requests: AtomicU32,
     /// So many of the next swaps lose.
     losses: AtomicU32,
+    /// The next swap that is made reports that it has lost, as its second copy would.
+    is_replayed: AtomicBool,
     listeners: Mutex<BTreeMap<ClientId, Listener>>,
     hint: Mutex<Option<Found<u64>>>,
     next_up: Mutex<Vec<ClientId>>,
@@ -63,6 +65,9 @@ impl Sql {
         let written = server.cells.write(&[change]).await?;
         if written == Written::Changed {
             return Ok((written, current));
+        }
+        if server.is_replayed.swap(false, Relaxed) {
+            return Ok((Written::Changed, server.cells.read(change.key).await?));
         }
         for (client, message) in change.news {
             if message == NEXT_UP {
@@ -274,25 +279,22 @@ async fn crowded(sql: &Sql) -> (Vec<Guard>, Client) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_backoff_ends_within_the_callers_wait_and_a_tenth_of_its_ttl() {
+async fn a_try_a_short_wait_and_a_release_do_not_back_off_for_long() {
     let sql = Sql::default();
     let (_permits, client) = crowded(&sql).await;
-    let semaphore = || client.semaphore("x", 300);
-    drop(semaphore().acquire().await.unwrap());
-    let second = Duration::from_secs(1);
-    for hurried in [
-        semaphore().with_wait(second),
-        semaphore().with_ttl(2 * second),
-    ] {
-        sleep(second).await;
+    let (semaphore, second) = (client.semaphore("x", 300), Duration::from_secs(1));
+    let _known_latency = semaphore.acquire().await.unwrap();
+    for wait in [Duration::ZERO, second] {
         sql.0.losses.store(2, Relaxed);
+        let hurried = semaphore.clone().with_wait(wait);
         let permit = timeout(second, hurried.acquire()).await.unwrap().unwrap();
-        permit.release().await.unwrap();
+        sql.0.losses.store(3, Relaxed);
+        timeout(second, permit.release()).await.unwrap().unwrap();
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_neither_backs_off_nor_waits_for_a_backoff() {
+async fn a_backoff_delays_neither_a_release_nor_a_shutdown() {
     let sql = Sql::default();
     let (_permits, client) = crowded(&sql).await;
     let semaphore = client.semaphore("x", 300);
@@ -300,10 +302,23 @@ async fn a_release_neither_backs_off_nor_waits_for_a_backoff() {
     sql.0.losses.store(2, Relaxed);
     let other = tokio::spawn(async move { semaphore.acquire().await });
     sleep(10 * ROUND_TRIP).await;
+    let prompt = 4 * ROUND_TRIP;
+    timeout(prompt, permit.release()).await.unwrap().unwrap();
     assert!(!other.is_finished(), "it does not back off");
-    let prompt = 12 * ROUND_TRIP;
-    timeout(prompt, permit.release()).await.unwrap().unwrap();
-    let permit = other.await.unwrap().unwrap();
-    sql.0.losses.store(3, Relaxed);
-    timeout(prompt, permit.release()).await.unwrap().unwrap();
+    client.shutdown(prompt).await.unwrap();
+    let error = timeout(prompt, other).await.unwrap().unwrap().unwrap_err();
+    assert!(error.to_string().contains("shut down"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backoff_leaves_no_permit_of_a_swap_that_was_made() {
+    let sql = Sql::default();
+    let (permits, client) = crowded(&sql).await;
+    let semaphore = client.semaphore("x", 300);
+    let _known_latency = semaphore.acquire().await.unwrap();
+    sql.0.losses.store(1, Relaxed);
+    sql.0.is_replayed.store(true, Relaxed);
+    let _permit = semaphore.acquire().await.unwrap();
+    let status = client.inspect("x").await.unwrap();
+    assert_eq!(status.holders.len(), permits.len() + 2);
 }
