@@ -1,10 +1,6 @@
 //! Takes a lock: runs the core's acquisition against the backend, in the caller's task.
 
-use std::{
-    mem, slice,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{mem, slice, sync::Arc, time::Duration};
 
 use leasehold_core::{
     Attempt, FencingToken, Holder, Instant, Renewal, Renewed,
@@ -33,7 +29,7 @@ pub(crate) const LONGEST_WAIT: Duration = Duration::from_secs(365 * 24 * 60 * 60
 /// knows whether the lock is free. A longer wait gives it longer.
 const FIRST_ANSWER: Duration = Duration::from_secs(1);
 
-/// How long a waiter may back off from a contended write, if that is at most a quarter of its wait.
+/// How long a waiter backs off from contended writes at most.
 const MAX_BACKOFF: Duration = Duration::from_secs(4);
 
 /// After how long a wait is worth a warning, and then ten times as long.
@@ -220,8 +216,7 @@ impl<'a> Acquiring<'a> {
         // On a slow store a pushed hand-off may have expired, while this request earns a full grant.
         let takes_push = request.wait.is_some() && shared.latencies.last() < hedge::DELAY;
         let answer = {
-            let spare = ((self.machine.give_up() - self.began) / 4).min(MAX_BACKOFF);
-            let context = hedge::Context::backing_off_until(self.began.after(spare));
+            let context = hedge::Context::backing_off_until(self.backoff_deadline());
             let call = context.scope(shared.backend.acquire(&request));
             tokio::pin!(call);
             loop {
@@ -258,6 +253,12 @@ impl<'a> Acquiring<'a> {
             self.is_queued = matches!(answer, Attempt::Queued(_));
         }
         self.take_in(answer)
+    }
+
+    /// A backoff leaves the store at least [`FIRST_ANSWER`] and three quarters of the wait.
+    fn backoff_deadline(&self) -> Instant {
+        let spare = (self.machine.give_up() - self.began).saturating_sub(FIRST_ANSWER);
+        self.began.after((spare / 4).min(MAX_BACKOFF))
     }
 
     /// The time is up while a request is under way.
@@ -375,13 +376,15 @@ impl<'a> Acquiring<'a> {
         }
         self.caller = self.spec.begin(self.driver, self.telemetry)?;
         self.machine.renew_owner();
-        let closing = &self.driver.shared.closing;
-        let closed = (self.caller).wait_for(|_| closing.load(Ordering::Acquire).then_some(()));
+        let closed = self.caller.wait_for(|it| {
+            // Otherwise the next notification would wake nobody.
+            it.lifecycle.inbox().recheck = false;
+            self.driver.check_accepting().err()
+        });
         tokio::select! { biased;
-            () = clock.sleep_until(pause) => {}
-            () = closed => {}
+            () = clock.sleep_until(pause) => Ok(self.machine.woke(clock.now())),
+            error = closed => Err(error),
         }
-        Ok(self.machine.woke(clock.now()))
     }
 
     /// Gives a call without a wait one more attempt, because its idle connection may have been

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use leasehold_core::{
-    Instant, Wait,
-    entry::{Entry, Member},
-    register::Command,
+    Attempt, Instant, Mode, Wait,
+    entry::Entry,
+    register::{Answer, Command},
 };
 
-use super::{interface::Register, queue::owner, repeat::lifetime, store::Shared};
+use super::{interface::Register, repeat::lifetime, store::Shared};
 use crate::backend::{
     Failure,
     hedge::{self, Context},
@@ -31,7 +31,7 @@ const BACKOFF_PER_HOLDER: usize = 8;
 /// because a later one can have left something in the store.
 pub(super) fn backoff_deadline(command: &Command) -> Instant {
     let is_first = |it: Wait| it.seq == 0 && it.ticket.is_none();
-    let may_back_off = matches!(command, Command::Acquire(it) if it.mode.is_shared() && it.wait.is_some_and(is_first));
+    let may_back_off = matches!(command, Command::Acquire(it) if it.wait.is_some_and(is_first));
     let deadline = Context::current().backoff_deadline.filter(|_| may_back_off);
     deadline.unwrap_or(Instant::ORIGIN)
 }
@@ -60,18 +60,14 @@ impl<'a, R: Register> Patience<'a, R> {
         }
     }
 
-    /// How long the callers of `commands` back off, whose swap has lost to `winner`. `None` means
-    /// that the round goes on. The driver sleeps, so a backoff delays no other call.
+    /// The answer that makes the callers of `commands` back off, after their swap has lost to
+    /// `winner`. With `None` the round goes on. The driver sleeps, so no other call is delayed.
     pub(super) fn backoff(
         &self,
         commands: &[Command],
         winner: &Entry,
         deadline: Instant,
-    ) -> Option<Duration> {
-        // The swap may have been made after all.
-        let is_ours = |member: &Member| commands.iter().any(|it| owner(it) == Some(&member.owner));
-        let is_open = winner.queue.is_empty()
-            && (winner.members.iter()).all(|it| it.mode.is_shared() && !is_ours(it));
+    ) -> Option<Answer> {
         let round_trips = BACKOFF.min(BACKOFF_PER_HOLDER * winner.members.len()) as u32;
         let (latency, left) = (
             self.shared.latency.get(),
@@ -79,7 +75,8 @@ impl<'a, R: Register> Patience<'a, R> {
         );
         let half = (latency * round_trips).min(left) / 2;
         let jitter = || Duration::from_nanos(self.shared.random.bits() % half.as_nanos() as u64);
-        (is_open && half > latency).then(|| half + jitter())
+        (half > latency && has_room(winner, commands))
+            .then(|| Answer::Attempt(Attempt::Undecided(half + jitter())))
     }
 
     /// Waits for about as long as a try takes.
@@ -101,4 +98,20 @@ impl<'a, R: Register> Patience<'a, R> {
             .await;
         Ok(())
     }
+}
+
+/// Whether `winner` would grant all of `commands` at once, and has not done so already.
+fn has_room(winner: &Entry, commands: &[Command]) -> bool {
+    let mut modes = Vec::from_iter(winner.members.iter().map(|it| it.mode));
+    for command in commands {
+        match command {
+            Command::Acquire(new) if winner.members.iter().all(|it| it.owner != new.owner) => {
+                modes.push(new.mode);
+            }
+            _ => return false,
+        }
+    }
+    let permits: u64 = modes.iter().map(|it| u64::from(it.weight())).sum();
+    let fits = |it: &Mode| it.joins(modes[0]) && (it.limit() == 0 || permits <= it.limit().into());
+    winner.queue.is_empty() && modes.iter().all(fits)
 }

@@ -22,8 +22,7 @@ use super::{
 };
 use crate::{
     backend::{
-        Attempt, Event, Failure, Grant, Name, Request, Sent, common::listeners::event,
-        hedge::Context,
+        Event, Failure, Grant, Name, Request, Sent, common::listeners::event, hedge::Context,
     },
     task::spawn_on,
 };
@@ -144,14 +143,10 @@ impl<R: Register> Shared<R> {
             Start::Opened(known) => Some(known),
             Start::Nothing => None,
         };
-        let last = self.names.at(name, Desk::recall);
         // Whoever acquires reads first: else it would be faster than all others, again and again.
-        // Whoever renews does so too while others wait, who write signs of life.
-        let is_alone =
-            |last: &Known<_>| !self.silence.is_there() || last.value.entry.queue.is_empty();
-        let is_likely_current =
-            |last: &Known<_>| is_alone(last) && !predates_hand_off(last, commands);
-        let mut last = last.filter(|last| !acquires && first.is_none() && is_likely_current(last));
+        let mut last = self
+            .recall(name, commands)
+            .filter(|_| !acquires && first.is_none());
         let mut hinted = None;
         if first.is_none()
             && let Some((known, text)) = self.hint(name, commands)
@@ -206,18 +201,25 @@ impl<R: Register> Shared<R> {
                     first = Some(winner);
                     continue;
                 }
-                Some(Known { value, .. }) => {
-                    if let Some(pause) = patience.backoff(commands, &value.entry, backoff_deadline)
-                    {
-                        let undecided = Answer::Attempt(Attempt::Undecided(pause));
-                        return Ok(vec![undecided; commands.len()]);
+                // With the same version the row was only locked, perhaps by a copy of this write.
+                Some(Known { version, value, .. }) if version != draft.next.seen => {
+                    if let Some(it) = patience.backoff(commands, &value.entry, backoff_deadline) {
+                        return Ok(vec![it; commands.len()]);
                     }
                 }
-                None => {}
+                _ => {}
             }
             patience.pause().await.map_err(Failure::maybe_sent)?;
             has_retried = false;
         }
+    }
+
+    /// The value that this process wrote last, unless it has probably been replaced.
+    fn recall(&self, name: &Name, commands: &[Command]) -> Option<Known<R::Version>> {
+        let last = self.names.at(name, Desk::recall)?;
+        // Waiters write heartbeats.
+        let is_alone = !self.silence.is_there() || last.value.entry.queue.is_empty();
+        (is_alone && !predates_hand_off(&last, commands)).then_some(last)
     }
 
     /// Takes all of these locks or none; the calls for their names wait meanwhile.

@@ -59,7 +59,18 @@ impl Sql {
         let current = server.cells.read(change.key).await?;
         let is_forged = |text| current.as_ref().is_none_or(|it| it.text != text);
         let loses = (server.losses).fetch_update(Relaxed, Relaxed, |it| it.checked_sub(1));
-        if loses.is_ok() || swap.hinted.is_some_and(is_forged) {
+        if let (Ok(_), Some(current)) = (loses, &current) {
+            // A rival writes the same text.
+            let (seen, text) = (Some(&current.version), current.text.as_str());
+            let rival = Change {
+                seen,
+                text,
+                ..change
+            };
+            server.cells.write(&[rival]).await?;
+            return Ok((Written::Changed, server.cells.read(change.key).await?));
+        }
+        if swap.hinted.is_some_and(is_forged) {
             return Ok((Written::Changed, current));
         }
         let written = server.cells.write(&[change]).await?;
@@ -291,6 +302,19 @@ async fn a_try_a_short_wait_and_a_release_do_not_back_off_for_long() {
         sql.0.losses.store(3, Relaxed);
         timeout(second, permit.release()).await.unwrap().unwrap();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_acquire_that_needs_more_permits_than_are_free_queues_without_a_backoff() {
+    let sql = Sql::default();
+    let (_permits, client) = crowded(&sql).await;
+    let semaphore = client.semaphore("x", 300);
+    let _known_latency = semaphore.acquire().await.unwrap();
+    sql.0.losses.store(2, Relaxed);
+    let _waiter = tokio::spawn(async move { semaphore.acquire_many(292).await });
+    sleep(10 * ROUND_TRIP).await;
+    let overtaker = sql.client(9).semaphore("x", 300);
+    assert!(overtaker.try_acquire().await.unwrap().is_none());
 }
 
 #[tokio::test(start_paused = true)]
