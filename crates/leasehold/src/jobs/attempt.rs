@@ -61,7 +61,7 @@ impl Call<'_> {
             } else {
                 &mut other_lock
             };
-            sighting.update(current_holder(client, name, &busy).await?);
+            sighting.update(current_holder(client, name, &busy).await?, clock.now());
             let seen = clock.wall();
             let markers = self.read_markers().await?;
             if self.is_used_up(occurrence, &markers) {
@@ -140,12 +140,8 @@ impl Call<'_> {
             let (status, markers, record) =
                 tokio::join!(biased; client.inspect(name), self.read_markers(), client.job(name));
             if let Ok(status) = status {
-                sighting.update(
-                    status
-                        .holders
-                        .into_iter()
-                        .find(|it| it.value == holder.value),
-                );
+                let mut holders = status.holders.into_iter();
+                sighting.update(holders.find(|it| it.value == holder.value), clock.now());
             }
             let (markers, run) = (markers.unwrap_or_default(), record.ok().flatten());
             let is_recorded = run.is_some_and(|it| Some(it.last_run.fencing_token) == holder.token);

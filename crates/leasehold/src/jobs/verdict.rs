@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_core::{Holder, HolderKind};
+use leasehold_core::{Holder, HolderKind, Instant};
 
 use super::{
     cron::MAX_SKEW,
@@ -33,6 +33,10 @@ pub(super) struct Sighting {
     pub(super) holder: Option<Holder>,
     /// This holder has renewed its lease.
     is_alive: bool,
+    /// When the lease that it had at first ends at the latest.
+    expires_by: Option<Instant>,
+    /// A poll has ended after that, so the next one is sent after it too.
+    is_overdue: bool,
 }
 
 /// The rest of what one poll knows.
@@ -57,13 +61,21 @@ pub(super) enum Run {
 }
 
 impl Sighting {
-    pub(super) fn update(&mut self, holder: Option<Holder>) {
-        self.is_alive = match (&holder, &self.holder) {
+    /// Takes in the `holder` of a poll that has ended `now`.
+    pub(super) fn update(&mut self, holder: Option<Holder>, now: Instant) {
+        match (&holder, &self.holder) {
             (Some(new), Some(old)) if new.value == old.value => {
-                self.is_alive || has_heartbeat(new, Some(old))
+                // etcd reports whole seconds, which hide the renewals of a short TTL.
+                let has_outlived = self.is_overdue && has_time_left(new);
+                self.is_alive |= has_outlived || has_heartbeat(new, Some(old));
+                self.is_overdue = self.expires_by.is_some_and(|it| now > it);
             }
-            _ => false,
-        };
+            (new, _) => {
+                let left = new.as_ref().and_then(|it| it.remaining);
+                self.expires_by = left.map(|it| now.after(longest_lifetime(it)));
+                (self.is_alive, self.is_overdue) = (false, false);
+            }
+        }
         self.holder = holder;
     }
 
@@ -129,5 +141,35 @@ impl Poll {
     /// A crashed run's entry lasts for its lease or its minimum hold.
     fn limit(&self) -> Duration {
         longest_lifetime(self.ttl.max(MAX_SKEW))
+    }
+}
+
+fn has_time_left(holder: &Holder) -> bool {
+    let has_time = holder.remaining.is_some_and(|it| !it.is_zero());
+    holder.kind == HolderKind::Held && !holder.seems_expired && has_time
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether a holder counts as alive after polls at these seconds, with these seconds left.
+    fn is_alive(polls: &[(u64, u64)]) -> bool {
+        let mut sighting = Sighting::default();
+        for &(at, left) in polls {
+            let left = Some(Duration::from_secs(left));
+            let holder = Holder::foreign(HolderKind::Held, "owner".into(), left);
+            sighting.update(Some(holder), Instant::ORIGIN.after(Duration::from_secs(at)));
+        }
+        sighting.is_alive
+    }
+
+    #[test]
+    fn a_holder_that_outlives_its_lease_is_alive_without_a_visible_renewal() {
+        assert!(is_alive(&[(0, 3), (8, 3), (9, 3)]));
+        assert!(!is_alive(&[(0, 3), (6, 3), (7, 3)]));
+        assert!(!is_alive(&[(0, 3), (8, 0), (9, 0)]));
+        // The caller may have been paused since the reply.
+        assert!(!is_alive(&[(0, 3), (60, 3)]));
     }
 }
