@@ -12,6 +12,9 @@ use super::{
 /// How long a new holder may take to write a marker.
 pub(super) const MARKER_DELAY: Duration = Duration::from_secs(2);
 
+/// A longer gap between two polls can hide an election, which restarts etcd's leases.
+const MAX_GAP: Duration = Duration::from_secs(3);
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// The occurrence has run or is running.
@@ -33,10 +36,10 @@ pub(super) struct Sighting {
     pub(super) holder: Option<Holder>,
     /// This holder has renewed its lease.
     is_alive: bool,
-    /// When the lease that it had at first ends at the latest.
+    /// When its lease ends at the latest, unless it renews.
     expires_by: Option<Instant>,
-    /// A poll has ended after that, so the next one is sent after it too.
-    is_overdue: bool,
+    /// When the last poll ended, and so before the next one is sent.
+    polled: Option<Instant>,
 }
 
 /// The rest of what one poll knows.
@@ -63,19 +66,18 @@ pub(super) enum Run {
 impl Sighting {
     /// Takes in the `holder` of a poll that has ended `now`.
     pub(super) fn update(&mut self, holder: Option<Holder>, now: Instant) {
-        match (&holder, &self.holder) {
-            (Some(new), Some(old)) if new.value == old.value => {
-                // etcd reports whole seconds, which hide the renewals of a short TTL.
-                let has_outlived = self.is_overdue && has_time_left(new);
-                self.is_alive |= has_outlived || has_heartbeat(new, Some(old));
-                self.is_overdue = self.expires_by.is_some_and(|it| now > it);
-            }
-            (new, _) => {
-                let left = new.as_ref().and_then(|it| it.remaining);
-                self.expires_by = left.map(|it| now.after(longest_lifetime(it)));
-                (self.is_alive, self.is_overdue) = (false, false);
-            }
+        let old = self.holder.as_ref();
+        let same = (holder.as_ref()).filter(|new| old.is_some_and(|it| it.value == new.value));
+        let polled = self.polled.replace(now).unwrap_or(now);
+        if same.is_none() || now - polled > MAX_GAP {
+            let left = holder.as_ref().and_then(|it| it.remaining);
+            self.expires_by = left.map(|it| now.after(longest_lifetime(it)));
         }
+        // etcd reports whole seconds, which hide the renewals of a short TTL.
+        let is_overdue = self.expires_by.is_some_and(|it| polled > it);
+        self.is_alive = same.is_some_and(|new| {
+            self.is_alive || has_heartbeat(new, old) || is_overdue && has_time_left(new)
+        });
         self.holder = holder;
     }
 
@@ -166,10 +168,10 @@ mod tests {
 
     #[test]
     fn a_holder_that_outlives_its_lease_is_alive_without_a_visible_renewal() {
-        assert!(is_alive(&[(0, 3), (8, 3), (9, 3)]));
-        assert!(!is_alive(&[(0, 3), (6, 3), (7, 3)]));
-        assert!(!is_alive(&[(0, 3), (8, 0), (9, 0)]));
-        // The caller may have been paused since the reply.
-        assert!(!is_alive(&[(0, 3), (60, 3)]));
+        let (early, late) = ([(0, 3), (3, 3), (6, 3)], |left| [(8, left), (9, left)]);
+        assert!(!is_alive(&early));
+        assert!(is_alive(&[&early[..], &late(3)].concat()));
+        assert!(!is_alive(&[&early[..], &late(0)].concat()));
+        assert!(!is_alive(&[&early[..1], &late(3)].concat()));
     }
 }
