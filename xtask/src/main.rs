@@ -16,7 +16,7 @@
 //! | `simulate [--minutes N] [--store NAME] [--seed N]` | plays simulated schedules |
 //! | `servers [install\|list]` | fetches, or lists, the servers that tests start |
 //! | `bench [ROUNDS] [PART...]` | measures against the raw round trip and other libraries |
-//! | `bindings [--optimized]` | builds the Python and Node.js packages in place |
+//! | `bindings [--deep\|--optimized]` | builds the Python and Node.js packages in place; `--deep` also installs the recipes' frameworks |
 //! | `bindings pack CLI` | packs what was built, with that CLI binary, and tests installation |
 //! | `java [install\|lint]` | builds the Java package in place, installs it for Maven, or checks it |
 //! | `dist [cli] [python] [node] [java]` | the packages of this machine, in `target/packages` |
@@ -79,6 +79,7 @@ fn main() -> ExitCode {
         ["servers", "install", "--deep"] => servers::install(true).deny(),
         ["servers", "list"] => servers::list(),
         ["bindings"] => bindings::prepare(false, false),
+        ["bindings", "--deep"] => bindings::prepare(false, true),
         ["bindings", "--optimized"] => bindings::prepare(true, false),
         ["bindings", "lint"] => bindings::lint(),
         ["bindings", "pack", cli] => bindings::pack_debug(cli.as_ref()),
@@ -135,7 +136,7 @@ usage: cargo xtask test [--slow|--deep] [--posix] [--skip=TEXT] [STORE|cli|pytho
        cargo xtask simulate [--minutes N] [--store NAME] [--seed N]
        cargo xtask servers [install [--deep]|list]
        cargo xtask bench [ROUNDS] [PART...]
-       cargo xtask bindings [--optimized|lint|pack CLI]
+       cargo xtask bindings [--deep|--optimized|lint|pack CLI]
        cargo xtask java [install|lint]
        cargo xtask dist [cli] [python] [node] [java]
        cargo xtask dist --target TARGET... [--url URL] [--test]

@@ -3,23 +3,22 @@
 //! They are made in a copy of the last commit below `target/breaks`, never in the tree one works
 //! in.
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    path::Path,
-    process::{Command, Stdio},
-};
+use std::{collections::BTreeSet, fs, path::Path, process::Command};
 
 use anyhow::{Context, Result, ensure};
 
-use self::list::{Break, parse};
+use self::{
+    list::{Break, parse},
+    outcome::{outcome, outcomes},
+};
 use crate::{
     test_index,
     tree::{File, Tree},
-    workspace::{cargo, read, root, servers},
+    workspace::{read, root},
 };
 
 pub(crate) mod list;
+mod outcome;
 
 /// Stores whose code is run by no test of another one, by a part of their files' paths. Breaks of
 /// several are made together: building takes longer than testing.
@@ -98,32 +97,39 @@ fn apply(mut left: Vec<Break>) -> Result<()> {
     let tree = root().join("target/breaks/tree");
     check_out(&tree)?;
     // Tests that fail anyway notice nothing. All run now, so that the intact code is built once.
-    let mut sound = BTreeSet::new();
-    for one in left
-        .iter()
-        .filter(|it| sound.insert((&it.program, &it.tests)))
-    {
-        let sees = passes(&tree, one).with_context(|| one.rule.clone())?;
-        ensure!(sees, "{}: its tests fail already", one.rule);
+    let mut selections = BTreeSet::new();
+    let mut distinct = left.clone();
+    distinct.retain(|it| selections.insert((it.program.clone(), it.tests.clone())));
+    let mut unproven = 0;
+    for (one, outcome) in distinct.iter().zip(outcomes(&tree, &distinct)) {
+        let reason = match outcome {
+            Ok(true) => continue,
+            Ok(false) => "its tests fail already".to_owned(),
+            Err(error) => format!("{error:#}"),
+        };
+        for it in left.extract_if(.., |it| it.program == one.program && it.tests == one.tests) {
+            println!("NOT TRIED {}: {reason}", it.rule);
+            unproven += 1;
+        }
     }
-    let mut survivors = 0;
     while !left.is_empty() {
         let round = take_round(&mut left);
         for one in &round {
             make(&tree, one)?;
         }
+        // One at a time, or a test that fails under load would count as having noticed.
         for one in &round {
-            let verdict = match passes(&tree, one) {
-                Ok(false) => "noticed",
-                Ok(true) => "UNNOTICED",
-                Err(_) => "NO BUILD",
-            };
-            println!("{verdict:9} {}", one.rule);
-            survivors += usize::from(verdict != "noticed");
+            let outcome = outcome(&tree, one);
+            match &outcome {
+                Ok(false) => println!("noticed   {}", one.rule),
+                Ok(true) => println!("UNNOTICED {}", one.rule),
+                Err(error) => println!("NOT TRIED {}: {error:#}", one.rule),
+            }
+            unproven += usize::from(!matches!(outcome, Ok(false)));
         }
         check_out(&tree)?;
     }
-    ensure!(survivors == 0, "{survivors} breaks went unnoticed");
+    ensure!(unproven == 0, "{unproven} breaks were not noticed");
     Ok(())
 }
 
@@ -173,37 +179,8 @@ impl Break {
     }
 }
 
-/// Runs the tests of `one`, in whatever state `tree` is.
-fn passes(tree: &Path, one: &Break) -> Result<bool> {
-    let test = |more: Option<&str>| {
-        let mut command = cargo();
-        command
-            .current_dir(tree)
-            .env("CARGO_INCREMENTAL", "1")
-            .env("LEASEHOLD_SERVERS", servers());
-        command.env("CARGO_TARGET_DIR", root().join("target/breaks/build"));
-        command.args(["test", "--workspace", "--all-features", "--quiet"]);
-        command.args(&one.program).args(more);
-        command.arg("--").args(&one.tests);
-        command
-    };
-    // What does not compile breaks no rule.
-    let builds = test(Some("--no-run")).output()?.status.success();
-    ensure!(builds, "the code does not build");
-    // A file, because a process that a test leaves behind would keep a pipe open.
-    let log = tempfile::NamedTempFile::new()?;
-    let mut tests = test(None);
-    let tests = tests.stdout(log.reopen()?).stderr(Stdio::null());
-    let is_passed = tests.status()?.success();
-    let output = String::from_utf8_lossy(&fs::read(&log)?).into_owned();
-    let mut results = output.lines().filter(|it| it.starts_with("test result: "));
-    let has_run = !is_passed || results.any(|it| !it.contains(" 0 passed"));
-    ensure!(has_run, "it selects no test that runs");
-    Ok(is_passed)
-}
-
 /// Has the last commit in `tree`, and nothing else.
-pub(crate) fn check_out(tree: &Path) -> Result<()> {
+fn check_out(tree: &Path) -> Result<()> {
     let git = || {
         let mut git = Command::new("git");
         git.current_dir(root());
