@@ -234,9 +234,8 @@ fn without_a_guard_process_a_signal_at_the_commands_end_does_not_hide_its_status
     assert_eq!(said.code(), if IS_POSIX { 123 } else { 137 }, "{said:?}");
 }
 
-#[test]
-fn a_command_that_starts_a_session_is_no_daemon_that_may_outlive_the_lock() {
-    let (store, marker) = (Store::new(), Marker::new());
+/// Starts a command that has a session of its own and ignores TERM, with `--leave-daemons`.
+fn start_session_leader(store: &Store, marker: &Marker) -> Running {
     // As on a terminal, it leads no process group, so it can start a session without a fork.
     let script = format!(
         "trap '' TERM; exec python3 -c 'import os
@@ -244,11 +243,29 @@ if os.getpgrp() == os.getpid(): os.setpgid(0, os.getppid())
 os.setsid(); os.execlp(\"sleep\", \"sleep\", \"{}\")'",
         marker.text()
     );
-    let running = start_guarded(&store, &["--leave-daemons", "--grace", "1s"], &script);
+    let running = start_guarded(store, &["--leave-daemons", "--grace", "1s"], &script);
     marker.wait_alive(1);
+    running
+}
+
+#[test]
+fn a_command_that_starts_a_session_is_no_daemon_that_may_outlive_the_lock() {
+    let (store, marker) = (Store::new(), Marker::new());
+    let running = start_session_leader(&store, &marker);
     kill(running.guard(), Signal::SIGKILL).unwrap();
     never_free_while_alive(&store, &marker);
     assert_eq!(running.end().code(), 123);
+}
+
+#[test]
+fn a_command_that_starts_a_session_is_terminated_when_its_wrapper_is_killed() {
+    let (store, marker) = (Store::new(), Marker::new());
+    let running = start_session_leader(&store, &marker);
+    running.signal(Signal::SIGKILL);
+    never_free_while_alive(&store, &marker);
+    let said = running.end();
+    let warning = "the wrapper is gone, terminating the command";
+    assert!(said.stderr.contains(warning), "{said:?}");
 }
 
 #[test]
