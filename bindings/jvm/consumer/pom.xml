@@ -14,6 +14,8 @@
 
   <properties>
     <start-class>Shop</start-class>
+    <!-- The compiler's daemon would outlive the test. -->
+    <kotlin.compiler.daemon>false</kotlin.compiler.daemon>
   </properties>
 
   <dependencies>
