@@ -103,7 +103,7 @@ async fn with_require_a_renewal_counts_only_if_a_replica_has_it() {
     }
     // With this TTL the renewal times out before WAIT returns.
     let mut short = [super::peer::renewal(&lenient.take("c").await)];
-    short[0].ttl = Ttl::from_millis(600).unwrap();
+    short[0].ttl = Ttl::from_millis(300).unwrap();
     strict.redis.renew(&short).await.remove(0).unwrap_err();
 }
 
