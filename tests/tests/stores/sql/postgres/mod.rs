@@ -116,6 +116,20 @@ async fn conflicts_are_retried_and_unknown_errors_are_transient() {
     }
 }
 
+/// After a switchover, open connections lead to the former primary, and new ones to the current.
+#[tokio::test]
+async fn a_connection_that_becomes_read_only_is_replaced() {
+    let mut db = Database::new("demoted").await;
+    let store = db.store().await;
+    db.run("CREATE TABLE public.demoted AS SELECT pid FROM pg_stat_activity")
+        .await;
+    let refuse =
+        "IF pg_backend_pid() IN (TABLE public.demoted) THEN RAISE SQLSTATE '25006'; END IF";
+    db.before("UPDATE", refuse).await;
+    assert_eq!(attempt(&store, "refused").await, NOT_EXECUTED);
+    assert_eq!(attempt(&store, "granted").await, Ok(()));
+}
+
 #[tokio::test]
 async fn grants_commit_synchronously_at_read_committed_whatever_the_defaults() {
     let mut db = Database::new("defaults").await;
