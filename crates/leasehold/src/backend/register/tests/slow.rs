@@ -37,6 +37,8 @@ enum Loss {
     Requests,
     Writes,
     WriteReplies,
+    /// The connection breaks after a write has been executed.
+    WriteConnection,
 }
 
 impl Remote {
@@ -99,6 +101,9 @@ impl Remote {
                 return pending().await;
             }
             let reply = request.await;
+            if loss == Some(Loss::WriteConnection) {
+                return Err(Failure::no_answer("connection reset"));
+            }
             sleep(if loss.is_some() {
                 Duration::MAX
             } else {
@@ -211,18 +216,21 @@ async fn a_repeated_release_passes_only_the_acquires_of_other_owners() {
 
 #[tokio::test(start_paused = true)]
 async fn a_local_waiter_follows_a_release_whose_reply_is_lost() {
-    let remote = Remote::default();
-    let lock = remote.client(1).lock("x");
-    let guard = lock.acquire().await.unwrap();
-    let waiter = tokio::spawn(async move { lock.acquire().await.unwrap() });
-    sleep(SECOND / 10).await;
-    remote.lose(Some(Loss::WriteReplies));
-    let recover = async {
-        sleep(SECOND / 2).await;
-        remote.lose(None);
-    };
-    tokio::join!(guard.release(), recover).0.unwrap();
-    assert!(timeout(SECOND / 2, waiter).await.unwrap().is_ok());
+    for loss in [Loss::WriteReplies, Loss::WriteConnection] {
+        let remote = Remote::default();
+        let lock = remote.client(1).lock("x");
+        let guard = lock.acquire().await.unwrap();
+        let waiter = tokio::spawn(async move { lock.acquire().await.unwrap() });
+        sleep(SECOND / 10).await;
+        remote.lose(Some(loss));
+        let recover = async {
+            sleep(SECOND / 2).await;
+            remote.lose(None);
+        };
+        tokio::join!(guard.release(), recover).0.unwrap();
+        let acquired = timeout(SECOND / 2, waiter).await;
+        assert!(matches!(acquired, Ok(Ok(_))), "{loss:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
