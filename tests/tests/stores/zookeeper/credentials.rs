@@ -159,6 +159,8 @@ async fn a_new_process_works_beside_a_client_that_was_idle_through_a_rotation() 
     cycle(&new.lock("b")).await;
     assert!(new.lock("a").try_acquire().await.unwrap().is_none());
     guard.release().await.unwrap();
+    // A refused try creates no node, so only this checks the ACL of the name.
+    cycle(&new.lock("a")).await;
 }
 
 /// The idle client needs both passwords, so the node of its name lists both.
