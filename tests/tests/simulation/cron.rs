@@ -284,6 +284,20 @@ async fn a_skipped_call_takes_no_lock_and_one_that_is_not_due_sends_nothing() {
     assert_eq!(fleet.record().await.last_run.outcome, JobOutcome::Succeeded);
 }
 
+/// Hosts that run the job with a period read no markers, and see only this hold.
+#[tokio::test(start_paused = true)]
+async fn a_failed_run_leaves_a_minimum_hold_unless_it_is_retried() {
+    for (retries, fleet) in both_ways() {
+        let client = fleet.client();
+        let job = job(&client, "@daily").with_retry_failed(retries);
+        let ran = job.run(async |_| Err::<(), _>("failed")).await;
+        assert_eq!(ran.unwrap(), Some(Err("failed")));
+        let holders = client.inspect("job").await.unwrap().holders;
+        let kind = holders.first().map(|it| it.kind);
+        assert_eq!(kind, (!retries).then_some(HolderKind::Kept));
+    }
+}
+
 #[test]
 fn the_blocking_api_runs_todays_occurrence_by_hand_on_the_memory_store() {
     let client = leasehold::blocking::Client::connect("memory:").unwrap();
