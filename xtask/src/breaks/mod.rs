@@ -94,6 +94,9 @@ fn function<'a>(source: &'a str, name: &str) -> Option<&'a str> {
 
 fn apply(mut left: Vec<Break>) -> Result<()> {
     println!("{} breaks", left.len());
+    for one in &mut left {
+        one.program.insert(0, one.packages().into());
+    }
     let tree = root().join("target/breaks/tree");
     check_out(&tree)?;
     // Tests that fail anyway notice nothing. All run now, so that the intact code is built once.
@@ -172,6 +175,16 @@ fn make(tree: &Path, one: &Break) -> Result<()> {
 }
 
 impl Break {
+    /// The option that selects the packages to build.
+    fn packages(&self) -> &'static str {
+        // The library's unit tests need no other member, and the others would double each rebuild.
+        if self.program == ["--lib"] && self.file.starts_with("crates/leasehold/") {
+            "--package=leasehold"
+        } else {
+            "--workspace"
+        }
+    }
+
     /// The store that it is about; none if it is about all.
     fn room(&self) -> Option<usize> {
         let is_in = |room: &&[&str]| room.iter().any(|part| self.file.contains(part));
@@ -179,7 +192,7 @@ impl Break {
     }
 }
 
-/// Has the last commit in `tree`, and nothing else.
+/// Resets the tracked files of `tree` to the last commit. What was built there stays.
 fn check_out(tree: &Path) -> Result<()> {
     let git = || {
         let mut git = Command::new("git");

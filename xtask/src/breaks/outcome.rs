@@ -75,13 +75,7 @@ fn passes(tree: &Path, one: &Break) -> Result<bool> {
 
 fn cargo_test(tree: &Path, one: &Break) -> Command {
     let mut command = cargo_in(tree);
-    // The library's unit tests need no other member, and the others would double each rebuild.
-    let scope = if one.program == ["--lib"] && one.file.starts_with("crates/leasehold/") {
-        "--package=leasehold"
-    } else {
-        "--workspace"
-    };
-    command.args(["test", scope, "--all-features", "--quiet"]);
+    command.args(["test", "--all-features", "--quiet"]);
     command.args(&one.program);
     command
 }
