@@ -323,6 +323,20 @@ async fn a_late_name_keeps_its_lock_beside_fast_and_silent_ones() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_late_reply_renews_without_waiting_for_a_repeat() {
+    let remote = Remote::default();
+    let guards = staggered(&remote).await;
+    let (tardy, first) = (&guards[20], guards[20].deadline());
+    remote.1.lock().unwrap().tardiness = 4 * SECOND;
+    while tardy.deadline() == first && tardy.is_held() {
+        sleep(SECOND / 10).await;
+    }
+    // The leases of one request get the same deadline, and a repeat would give a later one.
+    let mut fast = guards[..20].iter();
+    assert!(fast.any(|it| it.deadline() == tardy.deadline()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_late_name_counts_from_its_own_request_and_a_silent_one_recovers() {
     let remote = Remote::default();
     let guards = staggered(&remote).await;
