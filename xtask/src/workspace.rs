@@ -115,8 +115,10 @@ pub(crate) fn read(command: &mut Command) -> Result<String> {
         .output()
         .with_context(|| format!("cannot start {shown}"))?;
     if !output.status.success() {
-        let talk = String::from_utf8_lossy(&output.stderr);
-        bail!("{shown} ended with {}\n{}", output.status, talk.trim_end());
+        // Maven and tsc report errors on stdout.
+        let text = [output.stdout, output.stderr].concat();
+        let text = String::from_utf8_lossy(&text);
+        bail!("{shown} ended with {}\n{}", output.status, text.trim_end());
     }
     Ok(String::from_utf8(output.stdout)?)
 }

@@ -37,15 +37,7 @@ pub(super) fn outcomes(tree: &Path, entries: &[Break]) -> Vec<Result<bool>> {
 fn build(tree: &Path, one: &Break) -> Result<()> {
     read(cargo_test(tree, one).arg("--no-run")).context("the code does not build")?;
     if let Some(task) = package_task(one) {
-        let mut command = cargo_in(tree);
-        // Maven and tsc report errors on stdout.
-        let output = command.arg("xtask").args(task).output()?;
-        let text = [output.stdout, output.stderr].concat();
-        let text = String::from_utf8_lossy(&text);
-        ensure!(
-            output.status.success(),
-            "the package does not build:\n{text}"
-        );
+        read(cargo_in(tree).arg("xtask").args(task)).context("the package does not build")?;
     }
     Ok(())
 }
