@@ -212,3 +212,15 @@ async fn mysql_passwords_rotate_in_a_gap() {
     let url = format!("mysql://app@{}/test", server.address());
     rotate_in_gap(&url, GAP * 9, rotate).await;
 }
+
+/// Background requests, which resume with the first call after a gap, are concurrent too.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn mysql_concurrent_calls_share_the_connections_of_a_former_password() {
+    let server = MariadbServer::start_with(&[]);
+    server.sql("CREATE USER app IDENTIFIED BY 'old'; GRANT ALL ON test.* TO app");
+    let url = format!("mysql://app:old@{}/test", server.address());
+    let client = connect(&url).await;
+    server.sql("ALTER USER app IDENTIFIED BY 'new'");
+    let [a, b, c, d] = ["a", "b", "c", "d"].map(|it| client.lock(it).with_wait(SOON));
+    tokio::join!(cycle(&a), cycle(&b), cycle(&c), cycle(&d));
+}

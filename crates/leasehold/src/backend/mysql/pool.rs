@@ -29,6 +29,7 @@ use crate::{
         hedge::{self, Context, Latency},
         register::catch_panic,
     },
+    error::ErrorKind,
     task::spawn,
 };
 
@@ -57,6 +58,8 @@ pub(super) struct Pool {
     /// The most recently used comes last.
     idle: Mutex<Vec<Idle>>,
     returned: Notify,
+    /// Each open connection has a reference to it.
+    sessions: Arc<()>,
     /// For first requests, and for repeats.
     room: [Semaphore; 2],
     /// Bounds the logins that go on without a caller.
@@ -97,6 +100,7 @@ impl Pool {
             idle: Mutex::default(),
             latency: Latency::default(),
             returned: Notify::new(),
+            sessions: Arc::default(),
             room: [MOST, REPEATS].map(Semaphore::new),
             orphans: Semaphore::new(REPEATS),
             server: AtomicI64::new(0),
@@ -220,13 +224,14 @@ impl Pool {
             other = other => Some(other),
         };
         self.clear_until(idle.used);
+        drop(idle);
         match other {
             Some(other) => Ok(other),
             None => self.open(context).await,
         }
     }
 
-    /// A new connection, or one that becomes idle while the login is overdue.
+    /// A new connection, or one that becomes idle while the login is overdue or just after its refusal.
     async fn open(self: &Arc<Self>, context: Context) -> Result<Session, Error> {
         let (caller, opened) = oneshot::channel();
         let limit = context.timeout(self.config.connect_timeout);
@@ -234,20 +239,36 @@ impl Pool {
         let returned = async {
             // Not scaled by the latency: the slower the server, the more a login costs.
             self.sleep(hedge::DELAY).await;
-            loop {
-                let returned = self.returned.notified();
-                let is_ready = lock(&self.idle).last().is_some_and(|it| self.is_fresh(it));
-                match is_ready.then(|| self.take_idle(context)).flatten() {
-                    Some(idle) => return idle.session,
-                    None => returned.await,
-                }
-            }
+            self.next_returned(context, |it| self.is_fresh(it)).await
         };
-        tokio::select! { biased;
-            opened = self.config.clock.within(limit, opened) => {
+        let (clock, begun) = (&self.config.clock, self.config.clock.now());
+        let opened = tokio::select! { biased;
+            opened = clock.within(limit, opened) => {
                 opened.and_then(Result::ok).unwrap_or_else(|| Err(Error::timed_out()))
             }
-            session = returned => Ok(session),
+            session = returned => return Ok(session),
+        };
+        let may_share = !context.is_repeat && Arc::strong_count(&self.sessions) > 1;
+        match opened {
+            // After a rotation, the connections that the former password has opened still work.
+            Err(error) if may_share && error.failure.kind() == ErrorKind::Denied => {
+                let returned = self.next_returned(context, |it| it.used >= begun);
+                let limit = hedge::DELAY.min(self.config.call_timeout / 2);
+                clock.within(limit, returned).await.ok_or(error)
+            }
+            opened => opened,
+        }
+    }
+
+    /// The most recently used connection, as soon as it `is_usable` without a ping.
+    async fn next_returned(&self, context: Context, is_usable: impl Fn(&Idle) -> bool) -> Session {
+        loop {
+            let returned = self.returned.notified();
+            let is_ready = lock(&self.idle).last().is_some_and(&is_usable);
+            match is_ready.then(|| self.take_idle(context)).flatten() {
+                Some(idle) => return idle.session,
+                None => returned.await,
+            }
         }
     }
 
@@ -265,8 +286,9 @@ impl Pool {
             opened = catch_panic(Session::open(&self.config, self.latency.get())) => opened,
             () = abandoned => return,
         };
-        let opened = opened.unwrap_or_else(|panic| Err(panic.into()));
-        if let Ok(session) = &opened {
+        let mut opened = opened.unwrap_or_else(|panic| Err(panic.into()));
+        if let Ok(session) = &mut opened {
+            session.reference = Arc::clone(&self.sessions);
             self.server.store(session.server.salt, Ordering::Relaxed);
         }
         if let Err(Ok(session)) = caller.send(opened) {

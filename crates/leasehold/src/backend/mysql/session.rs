@@ -37,6 +37,8 @@ pub(super) struct Session {
     /// `USER@HOST`.
     pub(super) account: String,
     pub(super) database: String,
+    /// The pool counts its open connections by these references.
+    pub(super) reference: Arc<()>,
 }
 
 impl Session {
@@ -123,6 +125,7 @@ impl Session {
             thread: who.get(0)?,
             account: who.text(1).unwrap_or_default().into(),
             database: who.text(2).unwrap_or_default().into(),
+            reference: Arc::default(),
         })
     }
 }
