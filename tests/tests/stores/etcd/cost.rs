@@ -12,68 +12,112 @@ use tokio::time::{Duration, Instant, sleep};
 use super::access::with_users;
 use crate::common::{connect, until};
 
-/// How often the member has answered a call of this name.
-pub(super) fn calls(member: SocketAddr, name: &str) -> u64 {
+/// The sum of the member's metrics whose line `matches`.
+fn metric(member: SocketAddr, matches: impl Fn(&str) -> bool) -> u64 {
     let mut stream = TcpStream::connect(member).unwrap();
     stream
         .write_all(b"GET /metrics HTTP/1.0\r\nHost: member\r\n\r\n")
         .unwrap();
     let mut page = String::new();
     stream.read_to_string(&mut page).unwrap();
-    let what = format!("grpc_method=\"{name}\"");
     let counts = page
         .lines()
-        .filter(|line| line.starts_with("grpc_server_handled_total{") && line.contains(&what))
+        .filter(|line| matches(line))
         .filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)] // a small count
     let count = counts.sum::<f64>() as u64;
     count
 }
 
+fn counts_calls(line: &str, name: &str) -> bool {
+    line.starts_with("grpc_server_handled_total{")
+        && line.contains(&format!("grpc_method=\"{name}\""))
+}
+
+/// How often the member has answered a call of this name.
+pub(super) fn calls(member: SocketAddr, name: &str) -> u64 {
+    metric(member, |line| counts_calls(line, name))
+}
+
+fn reads_and_writes(member: SocketAddr) -> u64 {
+    let methods = ["Txn", "Range", "Put", "DeleteRange"];
+    metric(member, |line| {
+        methods.iter().any(|it| counts_calls(line, it))
+    })
+}
+
+async fn until_watches(member: SocketAddr, count: u64) {
+    let watches = || {
+        metric(member, |it| {
+            it.starts_with("etcd_debugging_mvcc_watcher_total ")
+        })
+    };
+    until("the watches are registered", async || watches() == count).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_costs_two_transactions_and_a_hand_off_one_read() {
+async fn a_lock_costs_two_transactions() {
     let cluster = EtcdCluster::start(1);
     let member = cluster.address(0);
-    let reads_and_writes = || {
-        let methods = ["Txn", "Range", "Put", "DeleteRange"];
-        methods.map(|name| calls(member, name)).iter().sum::<u64>()
-    };
     let clients = [connect(&cluster.url()).await, connect(&cluster.url()).await];
-    // Long enough that nothing is renewed and no waiter gives a sign of life meanwhile.
+    // Long enough that nothing is renewed meanwhile.
     let ttl = Duration::from_secs(3600);
     let locks = clients.each_ref().map(|it| it.lock("a").with_ttl(ttl));
     for lock in &locks {
         lock.acquire().await.unwrap().release().await.unwrap();
     }
-    // A call that a standing machine does not answer in time is sent once more, and a waiter looks
-    // again every three seconds.
+    // A call that a standing machine does not answer in time is sent once more.
     let begun = Instant::now();
     let spare = || begun.elapsed().as_secs();
-    let before = reads_and_writes();
+    let before = reads_and_writes(member);
     for _ in 0..20 {
         locks[0].acquire().await.unwrap().release().await.unwrap();
     }
-    let cost = reads_and_writes() - before;
+    let cost = reads_and_writes(member) - before;
     assert!((40..=40 + spare()).contains(&cost), "{cost}");
     let leases = calls(member, "LeaseGrant");
     assert!(
         (4..=4 + spare()).contains(&leases),
         "one for all of a client, and one in case it has to wait: {leases}"
     );
+}
 
-    let guard = locks[0].acquire().await.unwrap();
-    let waiting = locks[1].clone();
-    let waiter = tokio::spawn(async move { waiting.with_wait(LONG).acquire().await.unwrap() });
-    while cluster.keys("lock/a/").len() < 2 {
-        sleep(Duration::from_millis(5)).await;
-    }
-    let looked = reads_and_writes();
-    guard.release().await.unwrap();
-    let guard = waiter.await.unwrap();
-    // The release, the read, and perhaps the waiter's first, which is counted when it is answered.
-    let cost = reads_and_writes() - looked;
-    assert!((2..=3 + spare()).contains(&cost), "{cost}");
-    guard.release().await.unwrap();
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hand_off_costs_one_read_and_one_move_to_the_longer_lease() {
+    let cluster = EtcdCluster::start(1);
+    let member = cluster.address(0);
+    let clients = [connect(&cluster.url()).await, connect(&cluster.url()).await];
+    let [first, second] = clients.each_ref().map(|it| {
+        it.lock("a")
+            .with_ttl(Duration::from_secs(3600))
+            .with_wait(LONG)
+    });
+    // A watch that begins after a write costs a read, so nothing is written until each has begun.
+    let hand_off = async || {
+        until_watches(member, 0).await;
+        let guard = first.acquire().await.unwrap();
+        until_watches(member, 1).await;
+        let (queued, second) = (Instant::now(), second.clone());
+        let waiter = tokio::spawn(async move { second.acquire().await.unwrap() });
+        until_watches(member, 2).await;
+        let before = reads_and_writes(member);
+        let (has_heartbeat, released) = (queued.elapsed() > Duration::from_secs(1), Instant::now());
+        guard.release().await.unwrap();
+        let guard = waiter.await.unwrap();
+        let cost = reads_and_writes(member) - before;
+        // After this long, the new holder watches its own key.
+        let is_disturbed = has_heartbeat || released.elapsed() >= Duration::from_millis(250);
+        guard.release().await.unwrap();
+        if !is_disturbed {
+            assert_eq!(cost, 3, "the release, the read and the move");
+        }
+        !is_disturbed
+    };
+    until(
+        "a hand-off ends before the next background request",
+        hand_off,
+    )
+    .await;
 }
 
 /// Load balancers drop connections that carry nothing for a minute.
