@@ -214,8 +214,10 @@ async fn mysql_passwords_rotate_in_a_gap() {
 }
 
 /// Background requests, which resume with the first call after a gap, are concurrent too.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn mysql_concurrent_calls_share_the_connections_of_a_former_password() {
+    let (logger, log) = crate::common::logger();
+    let _logging = tracing::dispatcher::set_default(&logger);
     let server = MariadbServer::start_with(&[]);
     server.sql("CREATE USER app IDENTIFIED BY 'old'; GRANT ALL ON test.* TO app");
     let url = format!("mysql://app:old@{}/test", server.address());
@@ -223,4 +225,5 @@ async fn mysql_concurrent_calls_share_the_connections_of_a_former_password() {
     server.sql("ALTER USER app IDENTIFIED BY 'new'");
     let [a, b, c, d] = ["a", "b", "c", "d"].map(|it| client.lock(it).with_wait(SOON));
     tokio::join!(cycle(&a), cycle(&b), cycle(&c), cycle(&d));
+    assert_eq!(log().matches("Access denied").count(), 1, "{}", log());
 }

@@ -25,7 +25,7 @@ use super::{
 use crate::{
     backend::{
         Failure,
-        common::{stall, text::one_line},
+        common::{stall, text::one_line, warnings},
         hedge::{self, Context, Latency},
         register::catch_panic,
     },
@@ -224,6 +224,7 @@ impl Pool {
             other = other => Some(other),
         };
         self.clear_until(idle.used);
+        // A refused login must not wait for this connection.
         drop(idle);
         match other {
             Some(other) => Ok(other),
@@ -252,9 +253,17 @@ impl Pool {
         match opened {
             // After a rotation, the connections that the former password has opened still work.
             Err(error) if may_share && error.failure.kind() == ErrorKind::Denied => {
-                let returned = self.next_returned(context, |it| it.used >= begun);
+                let returned =
+                    self.next_returned(context, |it| it.used >= begun || self.is_fresh(it));
                 let limit = hedge::DELAY.min(self.config.call_timeout / 2);
-                clock.within(limit, returned).await.ok_or(error)
+                let Some(session) = clock.within(limit, returned).await else {
+                    return Err(error);
+                };
+                warnings::log_once(format!(
+                    "{}: {}; only the open connections still work, so check the credentials",
+                    self.config, error.failure
+                ));
+                Ok(session)
             }
             opened => opened,
         }
@@ -282,13 +291,13 @@ impl Pool {
                 clock.sleep_until(begun.after(limit)).await;
             }
         };
+        let login = Session::open(&self.config, self.latency.get(), &self.sessions);
         let opened = tokio::select! { biased;
-            opened = catch_panic(Session::open(&self.config, self.latency.get())) => opened,
+            opened = catch_panic(login) => opened,
             () = abandoned => return,
         };
-        let mut opened = opened.unwrap_or_else(|panic| Err(panic.into()));
-        if let Ok(session) = &mut opened {
-            session.reference = Arc::clone(&self.sessions);
+        let opened = opened.unwrap_or_else(|panic| Err(panic.into()));
+        if let Ok(session) = &opened {
             self.server.store(session.server.salt, Ordering::Relaxed);
         }
         if let Err(Ok(session)) = caller.send(opened) {

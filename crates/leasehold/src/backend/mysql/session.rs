@@ -38,20 +38,25 @@ pub(super) struct Session {
     pub(super) account: String,
     pub(super) database: String,
     /// The pool counts its open connections by these references.
-    pub(super) reference: Arc<()>,
+    _reference: Arc<()>,
 }
 
 impl Session {
     /// Uses the first address that has a writable server. Whole handshakes are raced, because a
     /// bare probe would count towards the server's `max_connect_errors`.
-    pub(super) async fn open(config: &Config, latency: Duration) -> Result<Self, Error> {
+    pub(super) async fn open(
+        config: &Config,
+        latency: Duration,
+        sessions: &Arc<()>,
+    ) -> Result<Self, Error> {
         let endpoint = &config.current_endpoint().await?;
         let password = async { Some(endpoint.password.clone()) };
         let attempt = config
             .activity
             .admit_login(&endpoint.host, password)
             .await?;
-        let opened = Self::dial(config, endpoint, (!attempt.is_retry()).then_some(latency)).await;
+        let latency = (!attempt.is_retry()).then_some(latency);
+        let opened = Self::dial(config, endpoint, latency, sessions).await;
         attempt.finish(
             &endpoint.password,
             opened.as_ref().err().map(|it| &it.failure),
@@ -65,16 +70,17 @@ impl Session {
         config: &Config,
         endpoint: &Endpoint,
         latency: Option<Duration>,
+        sessions: &Arc<()>,
     ) -> Result<Self, Error> {
         if endpoint.socket.is_some() {
-            return Self::set_up(config, Connection::open(endpoint, None).await?).await;
+            return Self::set_up(config, Connection::open(endpoint, None).await?, sessions).await;
         }
         let open = |address| async move {
             let (ticket, endpoint) = (Ticket::new(&config.logins, address), endpoint.clone());
             let login = ticket.run(&config.clock, |ticket| async move {
                 Connection::open(&endpoint, Some(&ticket)).await
             });
-            Self::set_up(config, login.await?).await
+            Self::set_up(config, login.await?, sessions).await
         };
         let attempt = |address| async move {
             match open(address).await {
@@ -89,7 +95,11 @@ impl Session {
         }
     }
 
-    async fn set_up(config: &Config, mut connection: Connection) -> Result<Self, Error> {
+    async fn set_up(
+        config: &Config,
+        mut connection: Connection,
+        sessions: &Arc<()>,
+    ) -> Result<Self, Error> {
         let script = format!(
             "{SETUP}; {}; {VARIABLES}; {UPTIME}; {WHO}",
             semi_sync::STATUS
@@ -125,7 +135,7 @@ impl Session {
             thread: who.get(0)?,
             account: who.text(1).unwrap_or_default().into(),
             database: who.text(2).unwrap_or_default().into(),
-            reference: Arc::default(),
+            _reference: Arc::clone(sessions),
         })
     }
 }
