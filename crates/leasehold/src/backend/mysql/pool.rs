@@ -8,7 +8,7 @@ use std::{
     mem,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicI64, Ordering},
+        atomic::{AtomicBool, AtomicI64, Ordering},
     },
     time::Duration,
 };
@@ -25,7 +25,7 @@ use super::{
 use crate::{
     backend::{
         Failure,
-        common::{stall, text::one_line, warnings},
+        common::{stall, text::one_line},
         hedge::{self, Context, Latency},
         register::catch_panic,
     },
@@ -60,6 +60,8 @@ pub(super) struct Pool {
     returned: Notify,
     /// Each open connection has a reference to it.
     sessions: Arc<()>,
+    /// A refusal has been logged since the last successful login.
+    has_warned: AtomicBool,
     /// For first requests, and for repeats.
     room: [Semaphore; 2],
     /// Bounds the logins that go on without a caller.
@@ -101,6 +103,7 @@ impl Pool {
             latency: Latency::default(),
             returned: Notify::new(),
             sessions: Arc::default(),
+            has_warned: AtomicBool::new(false),
             room: [MOST, REPEATS].map(Semaphore::new),
             orphans: Semaphore::new(REPEATS),
             server: AtomicI64::new(0),
@@ -123,7 +126,7 @@ impl Pool {
             return Err(Error::timed_out());
         };
         let mut idle_since = None;
-        let session = match self.take_idle(context) {
+        let session = match self.take_idle(context, |_| true) {
             Some(idle) if self.is_fresh(&idle) => idle.session,
             Some(idle) if skips_ping && lock(&self.abandoned).is_empty() => {
                 idle_since = Some(idle.used);
@@ -174,16 +177,22 @@ impl Pool {
         lock(&self.idle).is_empty() && self.room[0].available_permits() < MOST
     }
 
-    /// The most recently used connection. A repeat gets only one that has just served a repeat:
-    /// others may be dead, and on a slow server it would close them by being cancelled.
-    fn take_idle(&self, context: Context) -> Option<Idle> {
+    /// The most recently used connection that `is_usable`. A repeat gets only one that has just served
+    /// a repeat: others may be dead, and on a slow server it would close them by being cancelled.
+    fn take_idle(&self, context: Context, is_usable: impl Fn(&Idle) -> bool) -> Option<Idle> {
         let (now, server) = (self.config.clock.now(), self.server.load(Ordering::Relaxed));
         let mut idle = lock(&self.idle);
         idle.retain(|it| it.session.server.salt == server);
         let newest = idle.last().map(|it| it.used);
         idle.retain(|it| now - it.used < MAX_IDLE || Some(it.used) == newest);
         let fits = |it: &Idle| !context.is_repeat || it.by_repeat && self.is_fresh(it);
-        idle.iter().rposition(fits).map(|at| idle.remove(at))
+        idle.iter()
+            .rposition(|it| fits(it) && is_usable(it))
+            .map(|at| idle.remove(at))
+    }
+
+    fn has_sessions(&self) -> bool {
+        Arc::strong_count(&self.sessions) > 1
     }
 
     fn is_fresh(&self, idle: &Idle) -> bool {
@@ -249,21 +258,14 @@ impl Pool {
             }
             session = returned => return Ok(session),
         };
-        let may_share = !context.is_repeat && Arc::strong_count(&self.sessions) > 1;
+        let may_share = !context.is_repeat && self.has_sessions();
         match opened {
             // After a rotation, the connections that the former password has opened still work.
             Err(error) if may_share && error.failure.kind() == ErrorKind::Denied => {
                 let returned =
                     self.next_returned(context, |it| it.used >= begun || self.is_fresh(it));
                 let limit = hedge::DELAY.min(self.config.call_timeout / 2);
-                let Some(session) = clock.within(limit, returned).await else {
-                    return Err(error);
-                };
-                warnings::log_once(format!(
-                    "{}: {}; only the open connections still work, so check the credentials",
-                    self.config, error.failure
-                ));
-                Ok(session)
+                clock.within(limit, returned).await.ok_or(error)
             }
             opened => opened,
         }
@@ -273,8 +275,7 @@ impl Pool {
     async fn next_returned(&self, context: Context, is_usable: impl Fn(&Idle) -> bool) -> Session {
         loop {
             let returned = self.returned.notified();
-            let is_ready = lock(&self.idle).last().is_some_and(&is_usable);
-            match is_ready.then(|| self.take_idle(context)).flatten() {
+            match self.take_idle(context, &is_usable) {
                 Some(idle) => return idle.session,
                 None => returned.await,
             }
@@ -297,11 +298,25 @@ impl Pool {
             () = abandoned => return,
         };
         let opened = opened.unwrap_or_else(|panic| Err(panic.into()));
-        if let Ok(session) = &opened {
-            self.server.store(session.server.salt, Ordering::Relaxed);
+        match &opened {
+            Ok(session) => {
+                self.server.store(session.server.salt, Ordering::Relaxed);
+                self.has_warned.store(false, Ordering::Relaxed);
+            }
+            Err(error) => self.warn_of_refusal(&error.failure),
         }
         if let Err(Ok(session)) = caller.send(opened) {
             self.put(session, false);
+        }
+    }
+
+    /// While a connection is open, calls succeed on it and so do not report the refusal.
+    fn warn_of_refusal(&self, failure: &Failure) {
+        let is_hidden = failure.kind() == ErrorKind::Denied && self.has_sessions();
+        if is_hidden && !self.has_warned.swap(true, Ordering::Relaxed) {
+            let hint = failure.hint().unwrap_or("check the credentials");
+            let config = &self.config;
+            tracing::warn!("{config}: only the open connections still work: {failure}; {hint}");
         }
     }
 
