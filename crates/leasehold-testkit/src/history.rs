@@ -93,7 +93,7 @@ pub enum What {
         /// The unique part of the owner.
         owner: String,
     },
-    /// The store answered the last one about this owner.
+    /// The store answered a message about this owner: the last one, unless a renewal was repeated.
     Answered {
         /// What it said.
         answer: Answer,

@@ -4,7 +4,7 @@
 //! what must not depend on them: what each request says, who may have the lock, and until when. The
 //! records are a little later than what the client did, so a deadline here is never too early.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, mem, time::Duration};
 
 use leasehold::{Loss, Renew};
 use leasehold_core::{
@@ -57,8 +57,10 @@ struct Pursuit<'a> {
     asking: Option<Asking<'a>>,
     /// What the machine answers to pushes, which are heeded now or later.
     pushed: Vec<Next>,
-    /// The renewal under way, and when it was sent.
-    renewing: Option<(FencingToken, Instant)>,
+    /// The newest renewal, and when it was sent.
+    renewal: Option<(FencingToken, Instant)>,
+    /// No answer has come since then.
+    is_renewing: bool,
     lease: Option<(FencingToken, Lease)>,
     /// Whether the caller has its guard.
     is_delivered: bool,
@@ -84,7 +86,8 @@ impl<'a> Pursuit<'a> {
             },
             asking: None,
             pushed: Vec::new(),
-            renewing: None,
+            renewal: None,
+            is_renewing: false,
             lease: None,
             is_delivered: false,
         }
@@ -190,7 +193,11 @@ impl<'a> Pursuit<'a> {
             Answer::Missing => Some(Renewed::Missing),
             _ => None,
         };
-        if let Some((token, sent)) = self.renewing.take() {
+        // A repeat and its original can both be answered. The history does not say which is which,
+        // so only the driver's own tests check that each counts from its own request.
+        if (mem::take(&mut self.is_renewing) || renewed.is_some())
+            && let Some((token, sent)) = self.renewal
+        {
             return self.is_renewed(now, token, sent, renewed);
         }
         let Some(asking) = &mut self.asking else {
@@ -236,7 +243,7 @@ impl<'a> Pursuit<'a> {
     }
 
     fn renews(&mut self, now: Instant, token: FencingToken) -> Step {
-        self.renewing = Some((token, now));
+        (self.renewal, self.is_renewing) = (Some((token, now)), true);
         let is_known = self.lease.as_ref().is_some_and(|it| it.0 == token)
             || self.asking.as_ref().and_then(|it| it.next) == Some(Next::Confirm(token))
             || self.pushed.contains(&Next::Confirm(token));

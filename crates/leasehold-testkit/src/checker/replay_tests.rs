@@ -109,3 +109,39 @@ fn a_renewal_confirms_a_push_that_was_handled_late() {
     // A guard that has expired stays lost.
     assert_eq!(run(450, 1600 * MS), [Check::Client]);
 }
+
+#[test]
+fn a_repeated_renewal_counts_after_its_original_has_failed() {
+    let (token, ttl, first) = (1, 1000, 1000);
+    let run = |answer, deadline| {
+        let (name, manner, renewed) = ("x".into(), Manner::Exclusive, true);
+        failed([
+            (
+                0,
+                What::Asked {
+                    name,
+                    manner,
+                    renewed,
+                },
+            ),
+            (0, sent(acquire(0, None))),
+            (1, answered(Answer::Granted { token, ttl, first })),
+            (
+                1,
+                What::Granted {
+                    token,
+                    deadline: 900 * MS,
+                },
+            ),
+            (300, sent(Message::Renew { token, ttl })),
+            (550, sent(Message::Renew { token, ttl })),
+            (600, answered(Answer::Failed { passing: true })),
+            (650, answered(answer)),
+            (700, What::Held { deadline }),
+        ])
+    };
+    assert_eq!(run(Answer::Renewed { ttl }, 1500 * MS), []);
+    assert_eq!(run(Answer::Renewed { ttl }, 1600 * MS), [Check::Client]);
+    let failure = Answer::Failed { passing: true };
+    assert_eq!(run(failure, 1500 * MS), [Check::Client]);
+}
