@@ -59,7 +59,7 @@ struct Pursuit<'a> {
     pushed: Vec<Next>,
     /// The newest renewal, and when it was sent.
     renewal: Option<(FencingToken, Instant)>,
-    /// No answer has come since then.
+    /// It has neither been answered nor timed out.
     is_renewing: bool,
     lease: Option<(FencingToken, Lease)>,
     /// Whether the caller has its guard.
@@ -99,7 +99,11 @@ impl<'a> Pursuit<'a> {
             What::Sent { message, owner } => match message {
                 Message::Acquire { ttl, wait, .. } => self.asks(now, owner, millis(*ttl), *wait),
                 Message::Renew { token, .. } => self.renews(now, self::token(*token)),
-                Message::Release => Ok(()),
+                Message::Release if self.is_delivered => Ok(()),
+                Message::Release => {
+                    self.time_out(now, owner);
+                    Ok(())
+                }
             },
             What::Answered { answer, .. } => {
                 self.hears(now, *answer);
@@ -134,6 +138,7 @@ impl<'a> Pursuit<'a> {
     }
 
     fn asks(&mut self, now: Instant, owner: &'a str, ttl: Ttl, wait: Option<Wait>) -> Step {
+        self.time_out(now, owner);
         let renews = self.renew != Renew::Never;
         let asking = self.asking.get_or_insert_with(|| {
             let terms = Terms {
@@ -184,6 +189,19 @@ impl<'a> Pursuit<'a> {
         (said == wait)
             .then_some(())
             .ok_or("the state machine would say something else of the waiter")
+    }
+
+    /// Timeouts are not recorded. An attempt or a confirmation has timed out if its `owner` asks
+    /// again or withdraws before the answer.
+    fn time_out(&mut self, now: Instant, owner: &str) {
+        let Some(asking) = self.asking.as_mut().filter(|it| it.owner == owner) else {
+            return;
+        };
+        let was_renewing = mem::take(&mut self.is_renewing);
+        let is_unanswered = |next| was_renewing && matches!(next, Next::Confirm(_));
+        if asking.next.is_none_or(is_unanswered) {
+            asking.next = Some(asking.machine.failed(now, true, 0));
+        }
     }
 
     fn hears(&mut self, now: Instant, answer: Answer) {

@@ -16,6 +16,14 @@ fn failed(steps: impl IntoIterator<Item = (u64, What)>) -> Vec<Check> {
     replay(&records).iter().map(|it| it.check).collect()
 }
 
+fn asked() -> What {
+    What::Asked {
+        name: "x".into(),
+        manner: Manner::Exclusive,
+        renewed: true,
+    }
+}
+
 fn acquire(seq: u32, ticket: Option<u64>) -> Message {
     let (manner, ttl, patience) = (Manner::Exclusive, 1000, 1000);
     let wait = Some(Wait {
@@ -39,14 +47,9 @@ fn answered(answer: Answer) -> What {
 #[test]
 fn a_client_that_leaves_its_state_machines_is_noticed() {
     let run = |ticket, answer, deadline| {
-        let (name, manner, renewed) = ("x".into(), Manner::Exclusive, true);
         let (place, at_once) = (0, false);
         failed((0..).zip([
-            What::Asked {
-                name,
-                manner,
-                renewed,
-            },
+            asked(),
             sent(acquire(0, None)),
             answered(Answer::Queued {
                 ticket: 7,
@@ -70,16 +73,8 @@ fn a_client_that_leaves_its_state_machines_is_noticed() {
 fn a_renewal_confirms_a_push_that_was_handled_late() {
     let (token, ttl) = (1, 1000);
     let run = |granted_at, deadline| {
-        let (name, manner, renewed) = ("x".into(), Manner::Exclusive, true);
         let mut steps = vec![
-            (
-                0,
-                What::Asked {
-                    name,
-                    manner,
-                    renewed,
-                },
-            ),
+            (0, asked()),
             (0, sent(acquire(0, None))),
             (
                 400,
@@ -114,16 +109,8 @@ fn a_renewal_confirms_a_push_that_was_handled_late() {
 fn a_repeated_renewal_counts_after_its_original_has_failed() {
     let (token, ttl, first) = (1, 1000, 1000);
     let run = |answer, deadline| {
-        let (name, manner, renewed) = ("x".into(), Manner::Exclusive, true);
         failed([
-            (
-                0,
-                What::Asked {
-                    name,
-                    manner,
-                    renewed,
-                },
-            ),
+            (0, asked()),
             (0, sent(acquire(0, None))),
             (1, answered(Answer::Granted { token, ttl, first })),
             (
@@ -144,4 +131,44 @@ fn a_repeated_renewal_counts_after_its_original_has_failed() {
     assert_eq!(run(Answer::Renewed { ttl }, 1600 * MS), [Check::Client]);
     let failure = Answer::Failed { passing: true };
     assert_eq!(run(failure, 1500 * MS), [Check::Client]);
+}
+
+#[test]
+fn an_attempt_counts_after_a_confirming_renewal_has_timed_out() {
+    let (token, ttl) = (1, 1000);
+    let grant = |first| answered(Answer::Granted { token, ttl, first });
+    let run = |answer, deadline| {
+        failed([
+            (0, asked()),
+            (0, sent(acquire(0, None))),
+            (1, grant(500)),
+            (1, sent(Message::Renew { token, ttl })),
+            (400, sent(acquire(1, None))),
+            (401, answer),
+            (401, What::Granted { token, deadline }),
+        ])
+    };
+    assert_eq!(run(grant(ttl), 1300 * MS), []);
+    assert_eq!(run(grant(ttl), 1400 * MS), [Check::Client]);
+    assert_eq!(run(answered(Answer::Busy), 1300 * MS), [Check::Client]);
+}
+
+#[test]
+fn a_call_without_a_wait_retries_a_timeout_only_under_a_new_owner_and_after_withdrawing() {
+    let (manner, token, ttl, first, wait) = (Manner::Exclusive, 1, 1000, 500, None);
+    let attempt = |owner: &str| What::Sent {
+        message: Message::Acquire { manner, ttl, wait },
+        owner: owner.into(),
+    };
+    let confirmation = [
+        answered(Answer::Granted { token, ttl, first }),
+        sent(Message::Renew { token, ttl }),
+    ];
+    for unanswered in [&[][..], &confirmation] {
+        let start = [asked(), attempt("o")];
+        let run = |retry: &[What]| failed((0..).zip([&start, unanswered, retry].concat()));
+        assert_eq!(run(&[sent(Message::Release), attempt("new")]), []);
+        assert_eq!(run(&[attempt("new")]), [Check::Client]);
+        assert_eq!(run(&[attempt("o")]), [Check::Client]);
+    }
 }
