@@ -3,6 +3,7 @@
 
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Redlock as Sesame } from '@sesamecare-oss/redlock'
 import Redis from 'ioredis'
@@ -107,7 +108,8 @@ const results = await {
       await concurrently(async () => {
         while (next < (amount * tenth) / 10) await scoped(`bench/${next++}`, work)
       })
-      sizes.push(process.resourceUsage().maxRSS)
+      // Not maxRSS: it survives exec, and so is at least the parent's RSS.
+      sizes.push(readFileSync('/proc/self/status', 'utf8').match(/VmHWM:\s+(\d+)/)[1])
     }
     return sizes
   },

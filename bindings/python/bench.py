@@ -11,10 +11,11 @@ After latencies, the last line is the elapsed time.
 
 import asyncio
 import random
-import resource
+import re
 import subprocess
 import sys
 from functools import partial
+from pathlib import Path
 from time import monotonic_ns, sleep
 
 import redis.asyncio
@@ -95,7 +96,8 @@ async def memory():
     for tenth in range(10):
         names = (f"bench/{tenth}/{it}" for it in range(int(amount) // 10))
         await asyncio.gather(*(task(names) for _ in range(int(callers))))
-        print(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss)
+        # Not getrusage: its peak survives exec, and so is at least the parent's RSS.
+        print(re.findall(r"VmHWM:\s+(\d+)", Path("/proc/self/status").read_text())[0])
 
 
 {
