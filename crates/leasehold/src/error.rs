@@ -181,6 +181,9 @@ impl fmt::Debug for Error {
         debug
             .field("kind", &self.0.kind)
             .field("message", &self.0.message);
+        if let Some(hint) = &self.0.hint {
+            debug.field("hint", hint);
+        }
         if let Some(name) = &self.0.lock_name {
             debug.field("lock_name", name);
         }
@@ -220,3 +223,33 @@ macro_rules! invalid {
     };
 }
 invalid!(NameError, TtlError, LabelError, ModeError);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{FencingToken, RunError, fence};
+
+    #[test]
+    fn an_error_that_leaves_main_shows_its_hint() {
+        let failure = Failure::invalid("no such store").with_hint("enable its feature");
+        let error = Error::from(failure.clone());
+        let stale = fence::Error::stale("report", FencingToken::MAX, FencingToken::MAX);
+        let errors: [(Box<dyn StdError>, &str); 5] = [
+            (failure.into(), "enable its feature"),
+            (error.clone().into(), "enable its feature"),
+            (
+                RunError::<()>::NotAcquired(error).into(),
+                "enable its feature",
+            ),
+            (
+                fence::Error::invalid("no table", "create it").into(),
+                "create it",
+            ),
+            (stale.into(), "another holds the lock"),
+        ];
+        for (error, hint) in errors {
+            assert_eq!(format!("{error:?}").matches(hint).count(), 1, "{error:?}");
+            assert!(!error.to_string().contains(hint), "{error}");
+        }
+    }
+}

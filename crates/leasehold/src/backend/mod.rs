@@ -8,10 +8,8 @@
 //! `leasehold-testkit` has the list as tests: a backend of your own passes the same suite.
 
 use std::{
-    error::Error as StdError,
     fmt,
     future::{Future, ready},
-    sync::Arc,
     time::Duration,
 };
 
@@ -25,6 +23,7 @@ pub use self::{
     capabilities::Capabilities,
     common::{address::without_password, duration::parse_duration},
     erased::AnyBackend,
+    failure::{Failure, Sent},
     health::Finding,
     listing::{Cursor, Page, ScanStep},
 };
@@ -35,7 +34,7 @@ pub(crate) use self::{
     erased::{ErasedBackend, Reply},
     token_base::TokenBase,
 };
-use crate::{clock::Clock, error::ErrorKind};
+use crate::clock::Clock;
 
 #[cfg(feature = "bucket")]
 pub mod bucket;
@@ -44,6 +43,7 @@ pub(crate) mod common;
 mod erased;
 #[cfg(feature = "etcd")]
 pub mod etcd;
+mod failure;
 #[cfg(all(feature = "file", unix))]
 pub mod file;
 mod hand_off;
@@ -336,165 +336,4 @@ pub enum Event {
     Reconnected,
     /// The session that this client's leases hung on is over.
     SessionLost,
-}
-
-/// Whether a request that failed can have had an effect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums)] // there is no third answer
-pub enum Sent {
-    /// It cannot: nothing was sent, or the store refused it as a whole.
-    No,
-    /// It can: no answer came.
-    Maybe,
-}
-
-/// Why a backend could not answer. That another holds the lock is an answer, never a failure.
-#[derive(Clone)]
-pub struct Failure(Box<Cause>);
-
-#[derive(Clone)]
-struct Cause {
-    kind: ErrorKind,
-    sent: Sent,
-    message: String,
-    hint: Option<String>,
-    partial: Option<Page>,
-    source: Option<Arc<dyn StdError + Send + Sync>>,
-}
-
-impl Failure {
-    /// A failure of kind `kind`, `sent` saying whether the request can have had an effect.
-    #[must_use]
-    pub fn new(kind: ErrorKind, sent: Sent, message: impl Into<String>) -> Self {
-        Self(Box::new(Cause {
-            kind,
-            sent,
-            message: message.into(),
-            hint: None,
-            partial: None,
-            source: None,
-        }))
-    }
-
-    /// What was asked for cannot be; nothing was sent.
-    #[must_use]
-    pub fn invalid(message: impl Into<String>) -> Self {
-        Self::new(ErrorKind::Invalid, Sent::No, message)
-    }
-
-    /// The store cannot be reached or cannot serve; nothing was sent.
-    #[must_use]
-    pub fn unavailable(message: impl Into<String>) -> Self {
-        Self::new(ErrorKind::Unavailable, Sent::No, message)
-    }
-
-    /// The request was sent and no answer came.
-    #[must_use]
-    pub fn no_answer(message: impl Into<String>) -> Self {
-        Self::new(ErrorKind::Unavailable, Sent::Maybe, message)
-    }
-
-    /// This store cannot do that; `message` names one that can.
-    #[must_use]
-    pub fn unsupported(message: impl Into<String>) -> Self {
-        Self::new(ErrorKind::Unsupported, Sent::No, message)
-    }
-
-    /// The same failure with what to do about it.
-    #[must_use]
-    pub fn with_hint(mut self, hint: impl Into<String>) -> Self {
-        self.0.hint = Some(hint.into());
-        self
-    }
-
-    /// The same failure with the error behind it.
-    #[must_use]
-    pub fn with_source(mut self, source: impl StdError + Send + Sync + 'static) -> Self {
-        self.0.source = Some(Arc::new(source));
-        self
-    }
-
-    /// The same failure of a request that may have had an effect.
-    #[must_use]
-    pub const fn maybe_sent(mut self) -> Self {
-        self.0.sent = Sent::Maybe;
-        self
-    }
-
-    /// What went wrong.
-    #[must_use]
-    pub const fn kind(&self) -> ErrorKind {
-        self.0.kind
-    }
-
-    /// Whether the request can have had an effect.
-    #[must_use]
-    pub const fn sent(&self) -> Sent {
-        self.0.sent
-    }
-
-    /// What went wrong, in one line without the lock's name.
-    #[must_use]
-    pub fn message(&self) -> &str {
-        &self.0.message
-    }
-
-    /// What to do about it.
-    #[must_use]
-    pub fn hint(&self) -> Option<&str> {
-        self.0.hint.as_deref()
-    }
-
-    /// Whether the driver should try again: the store was away, not the request wrong.
-    #[must_use]
-    pub const fn is_passing(&self) -> bool {
-        matches!(self.0.kind, ErrorKind::Unavailable | ErrorKind::Ambiguous)
-    }
-
-    /// A background task is gone. Not transient, so that callers fail instead of retrying forever.
-    #[cfg(any(all(feature = "file", unix), feature = "redis"))]
-    pub(crate) fn panicked() -> Self {
-        Self::new(
-            ErrorKind::Protocol,
-            Sent::No,
-            "a background task of the store panicked",
-        )
-        .with_hint("reconnect, and report the panic as a bug")
-    }
-
-    /// The same failure of a listing, with what the available part of the store has.
-    pub(crate) fn with_partial(mut self, page: Page) -> Self {
-        self.0.partial = Some(page);
-        self
-    }
-
-    pub(crate) fn take_partial(&mut self) -> Option<Page> {
-        self.0.partial.take()
-    }
-
-    pub(crate) fn source(&self) -> Option<Arc<dyn StdError + Send + Sync>> {
-        self.0.source.clone()
-    }
-}
-
-impl fmt::Debug for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{:?} (sent: {:?}): {}",
-            self.0.kind, self.0.sent, self.0.message
-        )
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0.message)
-    }
-}
-
-impl StdError for Failure {
-    fn source(&self) -> Option<&(dyn StdError + 'static)> {
-        self.0.source.as_deref().map(|source| source as _)
-    }
 }

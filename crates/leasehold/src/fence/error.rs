@@ -6,7 +6,6 @@ use leasehold_core::FencingToken;
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Why a resource did not let a holder in.
-#[derive(Debug)]
 #[non_exhaustive]
 pub enum Error {
     /// A larger fencing token has been seen: another holds the lock. Nothing was written; stop.
@@ -106,6 +105,38 @@ impl Error {
             ),
             Self::Invalid { hint, .. } if !hint.is_empty() => Some(hint),
             _ => None,
+        }
+    }
+}
+
+/// With the hint, because this is what a program prints when the error leaves `main`.
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let hint = self.hint().unwrap_or_default();
+        match self {
+            Self::Stale {
+                resource,
+                shown,
+                seen,
+            } => f
+                .debug_struct("Stale")
+                .field("resource", resource)
+                .field("shown", shown)
+                .field("seen", seen)
+                .field("hint", &hint)
+                .finish(),
+            Self::OtherLock { resource, lock } => f
+                .debug_struct("OtherLock")
+                .field("resource", resource)
+                .field("lock", lock)
+                .field("hint", &hint)
+                .finish(),
+            Self::Invalid { reason, .. } => f
+                .debug_struct("Invalid")
+                .field("reason", reason)
+                .field("hint", &hint)
+                .finish(),
+            Self::Store(error) => f.debug_tuple("Store").field(error).finish(),
         }
     }
 }
