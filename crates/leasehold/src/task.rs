@@ -1,13 +1,23 @@
-//! Spawns tasks as trait objects.
+//! Spawns the library's tasks.
 //!
-//! tokio compiles its task machinery once for each type of future. This way it does so once for
-//! each type of output.
+//! A task logs to the `tracing` subscriber of the code that spawned it, which may be the default of
+//! one thread only. Tasks are trait objects, so that tokio compiles its machinery once for each type
+//! of output instead of each type of future.
 
-use std::pin::Pin;
+use std::{
+    ops::{Deref, DerefMut},
+    pin::Pin,
+    task::{Context, Poll},
+};
 
-use tokio::{runtime::Handle, task::JoinHandle};
-
-type Erased<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+use tokio::{
+    runtime::Handle,
+    task::{AbortHandle, JoinHandle},
+};
+use tracing::{
+    dispatcher::{self, DefaultGuard, WeakDispatch},
+    subscriber::NoSubscriber,
+};
 
 /// Spawns `task` on the current runtime.
 pub(crate) fn spawn<T: Send + 'static>(
@@ -21,5 +31,77 @@ pub(crate) fn spawn_on<T: Send + 'static>(
     runtime: &Handle,
     task: impl Future<Output = T> + Send + 'static,
 ) -> JoinHandle<T> {
-    runtime.spawn::<Erased<T>>(Box::pin(task))
+    runtime.spawn(Task::new(Box::pin(task)))
+}
+
+/// tokio's `JoinSet`, with tasks as [`spawn`] makes them.
+#[derive(Debug)]
+pub(crate) struct JoinSet<T>(tokio::task::JoinSet<T>);
+
+impl<T: Send + 'static> JoinSet<T> {
+    pub(crate) fn new() -> Self {
+        Self(tokio::task::JoinSet::new())
+    }
+
+    pub(crate) fn spawn(&mut self, task: impl Future<Output = T> + Send + 'static) -> AbortHandle {
+        self.0.spawn(Task::new(Box::pin(task)))
+    }
+
+    pub(crate) async fn join_all(self) -> Vec<T> {
+        self.0.join_all().await
+    }
+}
+
+impl<F: Future<Output: Send> + Send + 'static> FromIterator<F> for JoinSet<F::Output> {
+    fn from_iter<I: IntoIterator<Item = F>>(tasks: I) -> Self {
+        Self(
+            tasks
+                .into_iter()
+                .map(|it| Task::new(Box::pin(it)))
+                .collect(),
+        )
+    }
+}
+
+impl<T> Deref for JoinSet<T> {
+    type Target = tokio::task::JoinSet<T>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl<T> DerefMut for JoinSet<T> {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.0
+    }
+}
+
+struct Task<T> {
+    future: Pin<Box<dyn Future<Output = T> + Send>>,
+    /// Weak, so that a subscriber for the program's start gives way to the global one.
+    subscriber: Option<WeakDispatch>,
+}
+
+impl<T> Task<T> {
+    fn new(future: Pin<Box<dyn Future<Output = T> + Send>>) -> Self {
+        let subscriber =
+            dispatcher::get_default(|it| (!it.is::<NoSubscriber>()).then(|| it.downgrade()));
+        Self { future, subscriber }
+    }
+
+    fn enter_subscriber(&self) -> Option<DefaultGuard> {
+        Some(dispatcher::set_default(
+            &self.subscriber.as_ref()?.upgrade()?,
+        ))
+    }
+}
+
+impl<T> Future for Task<T> {
+    type Output = T;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
+        let _subscriber = self.enter_subscriber();
+        self.future.as_mut().poll(context)
+    }
 }

@@ -4,16 +4,14 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold_core::{Instant, lifecycle::Event};
-use tokio::{
-    sync::{Semaphore, mpsc},
-    task::JoinSet,
-};
+use tokio::sync::{Semaphore, mpsc};
 
 use super::{
     release::{self, Attempts},
     shared::Shared,
     state::LockState,
 };
+use crate::task::JoinSet;
 
 /// How many releases are in flight at once.
 const AT_ONCE: usize = 256;

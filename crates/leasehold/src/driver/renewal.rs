@@ -23,7 +23,7 @@ use leasehold_core::{
     lease::{Outcome, State},
     lifecycle::Event,
 };
-use tokio::{sync::mpsc, task::JoinSet};
+use tokio::sync::mpsc;
 
 use super::{
     backlog::{Due, InFlight},
@@ -32,7 +32,10 @@ use super::{
     shared::Shared,
     state::LockState,
 };
-use crate::backend::{Failure, Replies, Reply, hedge, replies::Part};
+use crate::{
+    backend::{Failure, Replies, Reply, hedge, replies::Part},
+    task::JoinSet,
+};
 
 /// A batch's limit is near zero if one of its leases is about to end. The others need no such haste.
 const SHORTEST_DELAY: Duration = Duration::from_millis(50);

@@ -7,7 +7,11 @@ use leasehold_core::{
     FencingToken, Holder, Instant, Name, Renewed,
     lease::{Loss, Renew},
 };
-use tracing::{Span, debug, error, field::Empty, trace, warn};
+use tracing::{
+    Span,
+    dispatcher::{self, DefaultGuard},
+    field::Empty,
+};
 
 use super::meter::Meter;
 use crate::{backend::Failure, error::Error};
@@ -25,6 +29,14 @@ pub(crate) struct Telemetry {
     began: Instant,
 }
 
+/// Logs an event in the lock's span.
+macro_rules! log {
+    ($telemetry:ident, $level:ident, $($event:tt)+) => {{
+        let _subscriber = $telemetry.enter_subscriber();
+        tracing::$level!(target: "leasehold", parent: &$telemetry.span, $($event)+)
+    }};
+}
+
 impl Telemetry {
     pub(super) fn begin(name: &Name, meter: &Meter, began: Instant) -> Self {
         let span = tracing::error_span!(target: "leasehold", "lock", %name, fencing_token = Empty);
@@ -35,7 +47,7 @@ impl Telemetry {
     /// It stands in the queue, `ahead` others in front of it.
     pub(super) fn waits(&self, ahead: Option<u32>, holder: Option<&Holder>, now: Instant) {
         let (holder, waited_ms) = (holder.map(tracing::field::display), self.waited_ms(now));
-        debug!(target: "leasehold", parent: &self.span, holder, ahead, waited_ms, "waiting");
+        log!(self, debug, holder, ahead, waited_ms, "waiting");
         if let Some(ahead) = ahead {
             self.meter.queued(ahead);
         }
@@ -45,29 +57,33 @@ impl Telemetry {
     pub(super) fn waits_long(&self, holder: Option<&Holder>, is_own: bool, now: Instant) {
         let (holder, waited_ms) = (holder.map(tracing::field::display), self.waited_ms(now));
         if is_own {
-            warn!(
-                target: "leasehold", parent: &self.span, holder, waited_ms,
+            log!(
+                self,
+                warn,
+                holder,
+                waited_ms,
                 "still waiting for a lock that this client holds: the holder is slow, or is blocked \
                  by its waiters (a nested acquire, or a full thread pool)"
             );
         } else {
-            warn!(target: "leasehold", parent: &self.span, holder, waited_ms, "still waiting");
+            log!(self, warn, holder, waited_ms, "still waiting");
         }
     }
 
     /// The store has been failing for so long that somebody should look at it.
     pub(super) fn fails_long(&self, failure: &Failure, now: Instant) {
         let waited_ms = self.waited_ms(now);
-        warn!(target: "leasehold", parent: &self.span, error = %failure, waited_ms, "still waiting");
+        log!(self, warn, error = %failure, waited_ms, "still waiting");
     }
 
     pub(super) fn failed(&self, failure: &Failure) {
-        debug!(target: "leasehold", parent: &self.span, error = %failure, "attempt failed");
+        log!(self, debug, error = %failure, "attempt failed");
     }
 
     pub(super) fn starts_over(&self) {
-        warn!(
-            target: "leasehold", parent: &self.span,
+        log!(
+            self,
+            warn,
             "granted too late or not confirmed; released, retrying"
         );
     }
@@ -75,21 +91,21 @@ impl Telemetry {
     pub(super) fn acquired(&self, token: FencingToken, now: Instant) {
         let waited_ms = self.waited_ms(now);
         self.span.record("fencing_token", token.get());
-        debug!(target: "leasehold", parent: &self.span, waited_ms, "acquired");
+        log!(self, debug, waited_ms, "acquired");
         self.meter.acquired(now - self.began);
     }
 
     pub(super) fn not_acquired(&self, error: &Error, now: Instant) {
         let waited_ms = self.waited_ms(now);
-        debug!(target: "leasehold", parent: &self.span, %error, waited_ms, "not acquired");
+        log!(self, debug, %error, waited_ms, "not acquired");
         self.meter.not_acquired(error.kind(), now - self.began);
     }
 
     pub(super) fn renewal(&self, answer: &Result<Renewed, Failure>) {
         match answer {
-            Ok(answer) => trace!(target: "leasehold", parent: &self.span, ?answer, "renewal"),
+            Ok(answer) => log!(self, trace, ?answer, "renewal"),
             Err(failure) => {
-                debug!(target: "leasehold", parent: &self.span, error = %failure, "renewal failed");
+                log!(self, debug, error = %failure, "renewal failed");
             }
         }
         self.meter
@@ -97,23 +113,23 @@ impl Telemetry {
     }
 
     pub(super) fn renewals_fail(&self, failure: &Failure, left: Duration) {
-        warn!(
-            target: "leasehold", parent: &self.span,
+        log!(
+            self, warn,
             error = %failure, left_ms = millis(left), "renewal failing"
         );
     }
 
     pub(super) fn renewals_recovered(&self) {
-        warn!(target: "leasehold", parent: &self.span, "renewal recovered");
+        log!(self, warn, "renewal recovered");
     }
 
     /// The expiry of a lease that was never to be renewed is what its holder asked for.
     pub(super) fn lost(&self, loss: Loss, renew: Renew, is_capped: bool) {
         if (loss, renew) == (Loss::Expired, Renew::Never) {
-            debug!(target: "leasehold", parent: &self.span, "expired");
+            log!(self, debug, "expired");
         } else {
             let reason: &dyn Display = if is_capped { &CAPPED } else { &loss };
-            error!(target: "leasehold", parent: &self.span, %reason, "lost");
+            log!(self, error, %reason, "lost");
         }
         self.meter.lost(loss);
     }
@@ -121,12 +137,26 @@ impl Telemetry {
     /// Given up by its holder, who may have lost it before.
     pub(super) fn given_up(&self, held: Duration, too_late: bool) {
         let held_ms = millis(held);
-        debug!(target: "leasehold", parent: &self.span, held_ms, too_late, "released");
+        log!(self, debug, held_ms, too_late, "released");
         self.meter.given_up(held, too_late);
     }
 
     fn waited_ms(&self, now: Instant) -> u64 {
         millis(now - self.began)
+    }
+
+    /// Only the subscriber that made the span knows its id, and this thread may have another.
+    fn enter_subscriber(&self) -> Option<DefaultGuard> {
+        self.span
+            .with_subscriber(|(_, it)| dispatcher::set_default(it))
+    }
+}
+
+impl Drop for Telemetry {
+    fn drop(&mut self) {
+        // `tracing-subscriber` closes the span's parent through the thread's subscriber.
+        let _subscriber = self.enter_subscriber();
+        self.span = Span::none();
     }
 }
 

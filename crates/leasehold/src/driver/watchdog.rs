@@ -3,13 +3,13 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use leasehold_core::{Instant, lifecycle::Event};
-use tokio::task::JoinSet;
 
 use super::{
     backlog::{Backlog, Due},
     renewal,
     shared::Shared,
 };
+use crate::task::JoinSet;
 
 /// The most leases in one call to the backend, which cuts them to its own size.
 const BATCH: usize = 1024;

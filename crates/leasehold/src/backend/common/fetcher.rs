@@ -14,13 +14,13 @@ use std::{
 };
 
 use leasehold_core::Instant;
-use tokio::{sync::watch, task::JoinSet};
+use tokio::sync::watch;
 
 use crate::{
     backend::{Failure, Sent},
     clock::Clock,
     error::ErrorKind,
-    task::spawn,
+    task::{JoinSet, spawn},
 };
 
 /// How many connect timeouts the first call may take.

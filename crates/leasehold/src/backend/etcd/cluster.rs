@@ -6,10 +6,7 @@ use std::{
 };
 
 use leasehold_core::Instant;
-use tokio::{
-    task::JoinSet,
-    time::{sleep, timeout},
-};
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -26,6 +23,7 @@ use crate::{
     backend::{Failure, common::warnings, hedge::Context},
     clock::Clock,
     random::Random,
+    task::JoinSet,
 };
 
 /// The cluster ID that each host reported last; 0 if it has not yet.

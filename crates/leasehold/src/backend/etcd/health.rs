@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::{join, task::JoinSet, time::timeout, try_join};
+use tokio::{join, time::timeout, try_join};
 
 use super::{
     failure::is_forbidden,
@@ -27,6 +27,7 @@ use crate::{
     },
     clock::Clock,
     error::ErrorKind,
+    task::JoinSet,
 };
 
 const VERSION: Check = Check::new(

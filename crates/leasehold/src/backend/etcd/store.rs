@@ -5,8 +5,6 @@ use std::sync::{
     atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
-use tokio::task::JoinSet;
-
 use super::{
     cluster::ClusterIds,
     config::Config,
@@ -27,6 +25,7 @@ use super::{
 use crate::{
     backend::{Failure, hedge::Context},
     error::ErrorKind,
+    task::JoinSet,
 };
 
 /// How many leases are looked up at a time.

@@ -7,10 +7,7 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use redis::{PushInfo, PushKind, Value};
-use tokio::{
-    sync::{Mutex, Notify},
-    task::JoinSet,
-};
+use tokio::sync::{Mutex, Notify};
 
 use super::{
     config::Config,
@@ -22,6 +19,7 @@ use crate::{
     backend::{Failure, Finding, Sent, common::stall, hedge},
     clock::Clock,
     error::ErrorKind,
+    task::JoinSet,
 };
 
 /// How often they are asked although they have told nothing.

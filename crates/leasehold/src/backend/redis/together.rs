@@ -21,7 +21,6 @@ use tokio::{
         mpsc,
         oneshot::{self, error::TryRecvError},
     },
-    task::JoinSet,
     time::timeout,
 };
 
@@ -33,7 +32,10 @@ use super::{
     script::{Call, DROP_FREE, TAKE_FREE},
     servers::Servers,
 };
-use crate::{backend::Failure, task::spawn};
+use crate::{
+    backend::Failure,
+    task::{JoinSet, spawn},
+};
 
 /// How many calls are under way before more are gathered.
 const FEW: usize = 4;

@@ -3,7 +3,6 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use leasehold_core::Instant;
-use tokio::task::JoinSet;
 
 use super::{Connection, last};
 use crate::{
@@ -15,6 +14,7 @@ use crate::{
         postgres::{config::Config, failure, sequence::NOW},
     },
     error::ErrorKind,
+    task::JoinSet,
 };
 
 const HOSTS: Check = Check::new(

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use leasehold_core::backoff::Backoff;
 use redis::{RedisError, Value};
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::slot_map::{Node, SlotMap};
@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     backend::{Failure, Sent, hedge::Context},
-    task::spawn,
+    task::{JoinSet, spawn},
 };
 
 mod shards;

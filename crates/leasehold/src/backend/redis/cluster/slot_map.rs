@@ -12,25 +12,25 @@ use std::{
     time::Duration,
 };
 
-use tokio::{
-    sync::{Notify, watch},
-    task::JoinSet,
-};
+use tokio::sync::{Notify, watch};
 
 use super::{
     slot::SLOTS,
     view::{View, inquire, questions, read},
 };
-use crate::backend::{
-    Event, Failure,
-    common::stall,
-    hedge,
-    redis::{
-        config::Config,
-        connection::{ConnectionManager, Fault},
-        push::Router,
-        topology::{Address, Topology},
+use crate::{
+    backend::{
+        Event, Failure,
+        common::stall,
+        hedge,
+        redis::{
+            config::Config,
+            connection::{ConnectionManager, Fault},
+            push::Router,
+            topology::{Address, Topology},
+        },
     },
+    task::JoinSet,
 };
 
 /// How often the members are asked although nothing has happened.

@@ -3,14 +3,13 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold_core::{Name, Renewal, Renewed};
-use tokio::task::JoinSet;
 
 pub(super) use self::acks::AckCounter;
 use super::{
     Redis,
     connection::{Connection, Timeouts},
 };
-use crate::backend::Failure;
+use crate::{backend::Failure, task::JoinSet};
 
 mod acks;
 

@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use zookeeper_client::{CreateMode, Error};
 
@@ -13,9 +12,12 @@ use super::{
     dialer::{Dialer, Refusals},
     login,
 };
-use crate::backend::{
-    Failure,
-    zookeeper::{Config, failure::from_error},
+use crate::{
+    backend::{
+        Failure,
+        zookeeper::{Config, failure::from_error},
+    },
+    task::JoinSet,
 };
 
 impl Session {

@@ -22,7 +22,6 @@ use tokio::{
     net::{TcpListener, TcpStream},
     runtime,
     sync::{mpsc, oneshot},
-    task::JoinSet,
     time::sleep,
 };
 use zookeeper_client::Connector;
@@ -31,6 +30,7 @@ use super::{dialer::Refusals, timeout::SessionTimeout, upstream::Upstream};
 use crate::{
     backend::{Failure, hedge, zookeeper::Config},
     random::Random,
+    task::JoinSet,
 };
 
 /// The `auth` scheme of the secret, which no server sees.
