@@ -60,6 +60,7 @@ impl Store {
             None => env::prefix()?.inspect(|prefix| warn_if_odd(prefix, talk)),
         };
         let mut builder = Client::builder()
+            .caller_runtime()
             .connect_timeout(global.connect_timeout)
             .call_timeout(global.call_timeout)
             .token_base(env::token_base()?);

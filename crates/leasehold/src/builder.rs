@@ -12,11 +12,11 @@ use crate::{
     },
     client::Client,
     connect::{self, Options},
-    driver::{Driver, Settings, acquire::LONGEST_WAIT, meter::Meter},
+    driver::{Driver, Host, Settings, acquire::LONGEST_WAIT, meter::Meter},
     error::{Error, ErrorKind, Result},
     random::Random,
     request::Defaults,
-    runtime::{self, Entered, OwnThread},
+    runtime::{self, OwnThread, Placement},
 };
 
 /// Configures a [`Client`]. Finish with [`connect`](Self::connect) or [`build`](Self::build).
@@ -33,18 +33,25 @@ pub struct ClientBuilder {
     drift: Drift,
     pub(crate) connect_timeout: Duration,
     call_timeout: Duration,
-    own_thread: bool,
+    runtime: RuntimeChoice,
     defers_delivery: bool,
     token_base: u64,
     meter: Meter,
     random: Random,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum RuntimeChoice {
+    Default,
+    Caller,
+    OwnThread,
+}
+
 /// What a failed connection attempt leaves to the next, so that slow credentials are not restarted.
 #[derive(Default)]
 pub(crate) struct RetryState {
     configs: connect::Configs,
-    runtime: Option<(Handle, Option<OwnThread>)>,
+    thread: Option<OwnThread>,
 }
 
 impl Default for ClientBuilder {
@@ -60,7 +67,7 @@ impl Default for ClientBuilder {
             drift: Drift::default(),
             connect_timeout: Duration::from_secs(5),
             call_timeout: Duration::from_secs(5),
-            own_thread: false,
+            runtime: RuntimeChoice::Default,
             defers_delivery: false,
             token_base: 0,
             meter: Meter::default(),
@@ -101,11 +108,13 @@ impl ClientBuilder {
 
     /// Calls `callback` for the password of each connection: for IAM and Vault tokens.
     ///
-    /// Concurrent connections share one call. Its future runs on the client's runtime and must not
-    /// block. If it fails or is slow, the last password is used. Without one, an error is `Denied`,
-    /// and the [connect timeout](Self::connect_timeout) gives `Unavailable`. A slow call goes on for
-    /// up to twelve connect timeouts, and serves the next attempt. The text of its error is shown,
-    /// so keep secrets out of it.
+    /// Concurrent connections share one call. Its future must not block. It runs on the runtime that
+    /// connected while that lives, or on the client's [own thread](Self::own_thread).
+    ///
+    /// If it fails or is slow, the last password is used. Without one, an error is `Denied`, and the
+    /// [connect timeout](Self::connect_timeout) gives `Unavailable`. A slow call goes on for up to
+    /// twelve connect timeouts, and serves the next attempt. The text of its error is shown, so keep
+    /// secrets out of it.
     ///
     /// ```
     /// # async fn token_from_vault() -> std::io::Result<String> { Ok("token".into()) }
@@ -189,10 +198,21 @@ impl ClientBuilder {
         self
     }
 
-    /// Renews on a thread of its own, so that locks stay held while the caller's runtime is
-    /// blocked. Default: on the runtime that is current at `connect`.
+    /// Renews on a dedicated thread instead of [the shared one](Client#threads), also with a custom
+    /// backend. Guards are then independent of the runtime that connected.
     pub const fn own_thread(mut self) -> Self {
-        self.own_thread = true;
+        self.runtime = RuntimeChoice::OwnThread;
+        self
+    }
+
+    /// Keeps the client's tasks, and the connections that [`connect`](Self::connect) opens, on the
+    /// current tokio runtime instead of [a background thread](Client#threads).
+    ///
+    /// That saves two thread switches for each request. In return, a task that keeps one worker
+    /// thread busy can delay renewals until locks are lost, the client ends with the runtime, and
+    /// the process does not wait for releases when it exits.
+    pub const fn caller_runtime(mut self) -> Self {
+        self.runtime = RuntimeChoice::Caller;
         self
     }
 
@@ -247,22 +267,26 @@ impl ClientBuilder {
             ErrorKind::Invalid => error,
             _ => error.with_store(store.as_ref()),
         };
-        let RetryState { configs, runtime } = std::mem::take(retry);
-        let runtime = runtime.map_or_else(|| self.runtime(), Ok)?;
-        let options = || Options {
-            configs: configs.clone(),
-            ..self.options()
+        let RetryState { configs, thread } = std::mem::take(retry);
+        let thread = thread.map_or_else(|| self.start_thread(), |it| Ok(Some(it)))?;
+        let runtime = thread.as_ref().map(|it| &it.runtime);
+        let open = || {
+            let mut options = self.options();
+            options.configs = configs.clone();
+            if let Some(runtime) = runtime {
+                options.placement = Placement::Thread(runtime.clone());
+            }
+            connect::open(&url, options)
         };
-        let backend = Entered::new(&runtime.0, || connect::open(&url, options())).await;
+        let backend = runtime::boxed(runtime, open).await;
         match backend.map_err(named) {
             Err(error) if error.is_retryable() => {
-                let runtime = self.own_thread.then_some(runtime);
-                *retry = RetryState { configs, runtime };
+                *retry = RetryState { configs, thread };
                 let timeout = connect::timeout(&url, self.connect_timeout);
                 let overdue = self.password.as_ref().and_then(|it| it.overdue(timeout));
                 Err(overdue.map_or(error, |it| named(it.into())))
             }
-            backend => self.assemble(backend?, runtime, store),
+            backend => self.assemble(backend?, thread, store),
         }
     }
 
@@ -280,7 +304,7 @@ impl ClientBuilder {
     /// Safe: it can be repeated.
     pub async fn first_start(self, url: &str) -> Result<()> {
         let url = self.with_own_password(url)?;
-        runtime::boxed(|| connect::first_start(&url, self.options())).await
+        runtime::boxed(None, || connect::first_start(&url, self.options())).await
     }
 
     /// `url` with the password that was set apart from it.
@@ -304,6 +328,10 @@ impl ClientBuilder {
             connect_timeout: self.connect_timeout,
             call_timeout: self.call_timeout,
             random: self.random.clone(),
+            placement: match self.runtime {
+                RuntimeChoice::Default => Placement::Background,
+                RuntimeChoice::Caller | RuntimeChoice::OwnThread => Placement::Caller,
+            },
             configs: connect::Configs::default(),
         }
     }
@@ -325,27 +353,42 @@ impl ClientBuilder {
             let reason = "cannot set a prefix on an open store: set it in the store's config";
             return Err(Error::new(ErrorKind::Invalid, reason));
         }
-        let runtime = self.runtime()?;
-        self.assemble(Arc::new(backend), runtime, None)
+        let thread = self.start_thread()?;
+        self.assemble(Arc::new(backend), thread, None)
     }
 
-    /// Where the client's tasks run: on its own thread, the current runtime or the background one.
-    fn runtime(&self) -> Result<(Handle, Option<OwnThread>)> {
-        if self.own_thread {
-            let thread = OwnThread::start().map_err(no_thread)?;
-            return Ok((thread.runtime.clone(), Some(thread)));
-        }
-        let current = Handle::try_current().or_else(|_| runtime::background().cloned());
-        Ok((current.map_err(no_thread)?, None))
+    fn start_thread(&self) -> Result<Option<OwnThread>> {
+        let thread = (self.runtime == RuntimeChoice::OwnThread).then(OwnThread::start);
+        thread.transpose().map_err(no_thread)
+    }
+
+    /// Where the client's tasks run.
+    fn host(&self, backend: &dyn ErasedBackend, thread: Option<OwnThread>) -> Result<Host> {
+        let by_default = (self.runtime == RuntimeChoice::Default)
+            .then(|| backend.runtime())
+            .flatten();
+        let application = by_default.as_ref().and_then(runtime::current_besides);
+        let chosen = thread.as_ref().map(|it| it.runtime.clone()).or(by_default);
+        let runtime = match chosen.or_else(|| Handle::try_current().ok()) {
+            Some(runtime) => runtime,
+            None => runtime::background().map_err(no_thread)?.clone(),
+        };
+        Ok(Host {
+            runtime,
+            application,
+            thread,
+        })
     }
 
     fn assemble(
         self,
         backend: Arc<dyn ErasedBackend>,
-        (runtime, thread): (Handle, Option<OwnThread>),
+        thread: Option<OwnThread>,
         store: Option<Arc<str>>,
     ) -> Result<Client> {
         let defaults = self.defaults(backend.capabilities().ttl)?;
+        let host = self.host(&*backend, thread)?;
+        let runtime = host.runtime.clone();
         let settings = Settings {
             store,
             drift: self.drift,
@@ -361,7 +404,7 @@ impl ClientBuilder {
             base => Arc::new(TokenBase::new(backend, base, runtime.clone())),
         };
         Ok(Client::assemble(
-            Driver::start(backend, settings, &runtime, thread),
+            Driver::start(backend, settings, host),
             defaults,
         ))
     }
@@ -404,7 +447,7 @@ impl AnyBackend {
     /// Safe: an unfinished connection is dropped.
     pub async fn connect(url: &str) -> Result<Self> {
         let options = Client::builder().options();
-        runtime::boxed(|| connect::open(url, options))
+        runtime::boxed(None, || connect::open(url, options))
             .await
             .map(Self)
     }

@@ -15,11 +15,18 @@ use crate::{
 
 /// A connection to a store of locks. Cheap to clone; clones share everything.
 ///
-/// Renewal and clean-up run on the runtime that was current at `connect`, or on a thread of their
-/// own ([`ClientBuilder::own_thread`]). Dropping the last clone does not end guards that are still
-/// held. When that runtime ends, calls answer `Unavailable` and guards are lost at their deadlines.
+/// Dropping the last clone does not end guards that are still held.
 ///
-/// Any executor can poll its futures. Outside tokio, one background thread serves all clients.
+/// # Threads
+///
+/// One background thread has the connections and renewals of all clients, so a busy application
+/// cannot delay them, and any executor can poll a client's futures. When the runtime that connected
+/// shuts down, the guards that exist then fire their signals and are no longer renewed. The client
+/// stays usable.
+///
+/// A client stays on the current tokio runtime, and ends with it, if it has a custom backend or a
+/// virtual clock as `memory:` does, if tokio's time is paused when it connects, or after
+/// [`ClientBuilder::caller_runtime`].
 ///
 /// In a child forked from this process every call is refused and nothing is released: the lock
 /// belongs to the parent.

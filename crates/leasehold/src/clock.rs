@@ -178,6 +178,17 @@ impl Clock {
     }
 }
 
+/// Whether a test has paused the time of the current runtime. tokio has no call that says so.
+#[allow(clippy::disallowed_methods)]
+pub(crate) fn is_tokio_paused() -> bool {
+    // Bounded, because a tool such as libfaketime can freeze the system's clock too.
+    const MAX_READS: usize = 1_000_000;
+    let before = tokio::time::Instant::now();
+    let real = std::time::Instant::now();
+    let has_ticked = (0..MAX_READS).any(|_| std::time::Instant::now() > real);
+    has_ticked && tokio::time::Instant::now() == before
+}
+
 /// A tokio timer that also works outside a runtime.
 fn timer(span: Duration) -> tokio::time::Sleep {
     let _context = crate::runtime::fallback().map(tokio::runtime::Handle::enter);

@@ -28,6 +28,7 @@ use crate::{
     },
     error::{Error, ErrorKind, Result},
     random::Random,
+    runtime::Placement,
 };
 
 /// What a store is opened with besides its URL.
@@ -40,6 +41,7 @@ pub(crate) struct Options {
     pub(crate) connect_timeout: Duration,
     pub(crate) call_timeout: Duration,
     pub(crate) random: Random,
+    pub(crate) placement: Placement,
     pub(crate) configs: Configs,
 }
 
@@ -117,6 +119,7 @@ macro_rules! config {
         config
             .with_call_timeout($options.call_timeout)
             .with_random($options.random.clone())
+            .with_placement($options.placement.clone())
     }};
 }
 

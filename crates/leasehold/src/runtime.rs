@@ -1,4 +1,7 @@
-//! Provides a tokio runtime to callers that have none, or that may block theirs.
+//! Chooses the tokio runtime of a client's tasks and connections.
+//!
+//! By default that is not the caller's: one busy worker thread can stop all timers and I/O of its
+//! runtime (tokio-rs/tokio#4730), and renewals with them.
 
 use std::{
     io,
@@ -10,7 +13,35 @@ use std::{
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::process;
+use crate::{
+    clock::{self, Clock},
+    process,
+};
+
+/// Where a built-in store keeps its tasks and connections.
+#[derive(Clone, Debug)]
+pub(crate) enum Placement {
+    /// On the [`background`] runtime, unless time is simulated.
+    Background,
+    /// On the runtime that calls it.
+    Caller,
+    /// On the runtime of an [`OwnThread`].
+    Thread(Handle),
+}
+
+impl Placement {
+    /// The runtime for a store on `clock` that is opened now; `None` for the caller's.
+    pub(crate) fn runtime(&self, clock: &Clock) -> Option<Handle> {
+        match self {
+            // Simulated time advances when its runtime is idle, and would not wait for another.
+            Self::Background if clock.is_system() && !clock::is_tokio_paused() => {
+                background().ok().cloned()
+            }
+            Self::Background | Self::Caller => None,
+            Self::Thread(runtime) => Some(runtime.clone()),
+        }
+    }
+}
 
 /// A runtime on a dedicated thread. Once dropped, it finishes the queued releases and exits.
 #[derive(Debug)]
@@ -59,11 +90,20 @@ pub(crate) fn fallback() -> Option<&'static Handle> {
     Handle::try_current().err().and_then(|_| background().ok())
 }
 
-/// Boxes a future that needs tokio, so that any executor can poll it.
+/// The current runtime, unless that is `runtime`.
+pub(crate) fn current_besides(runtime: &Handle) -> Option<Handle> {
+    Handle::try_current()
+        .ok()
+        .filter(|it| it.id() != runtime.id())
+}
+
+/// Boxes a future that needs tokio, so that any executor can poll it. Its timers, sockets and tasks
+/// belong to `runtime`, or else to the caller's if it has one.
 pub(crate) fn boxed<'a, F: Future + Send + 'a>(
+    runtime: Option<&'a Handle>,
     make: impl FnOnce() -> F,
 ) -> Pin<Box<dyn Future<Output = F::Output> + Send + 'a>> {
-    let runtime = fallback();
+    let runtime = runtime.or_else(|| fallback());
     let _context = runtime.map(Handle::enter);
     let future: Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(make());
     match runtime {
@@ -73,14 +113,7 @@ pub(crate) fn boxed<'a, F: Future + Send + 'a>(
 }
 
 /// A future whose timers, sockets and tasks belong to a given runtime, whoever polls or drops it.
-pub(crate) struct Entered<'a, F: ?Sized>(&'a Handle, Option<Pin<Box<F>>>);
-
-impl<'a, F> Entered<'a, F> {
-    pub(crate) fn new(runtime: &'a Handle, make: impl FnOnce() -> F) -> Self {
-        let _context = runtime.enter();
-        Self(runtime, Some(Box::pin(make())))
-    }
-}
+struct Entered<'a, F: ?Sized>(&'a Handle, Option<Pin<Box<F>>>);
 
 impl<F: Future + ?Sized> Future for Entered<'_, F> {
     type Output = F::Output;

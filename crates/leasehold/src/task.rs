@@ -34,6 +34,20 @@ pub(crate) fn spawn_on<T: Send + 'static>(
     runtime.spawn(Task::new(Box::pin(task)))
 }
 
+/// Awaits `task` while `runtime` polls it; `None` if that shuts down first. Dropping the future
+/// aborts the task, and the task's panic is resumed.
+pub(crate) async fn run_on<T: Send + 'static>(
+    runtime: &Handle,
+    task: impl Future<Output = T> + Send + 'static,
+) -> Option<T> {
+    let mut tasks = tokio::task::JoinSet::new();
+    tasks.spawn_on(Task::new(Box::pin(task)), runtime);
+    match tasks.join_next().await? {
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        outcome => outcome.ok(),
+    }
+}
+
 /// tokio's `JoinSet`, with tasks as [`spawn`] makes them.
 #[derive(Debug)]
 pub(crate) struct JoinSet<T>(tokio::task::JoinSet<T>);

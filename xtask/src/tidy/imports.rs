@@ -81,7 +81,7 @@ fn library(file: &File, backends: &[&str]) -> Vec<Finding> {
             }
             ["crate", first, ..] if own.is_some() && !BELOW.contains(&first) => (
                 "is above the backends",
-                "a backend knows only the trait, `clock`, `random`, `os`, `process`, `task` and `error`",
+                "a backend knows only the trait, `clock`, `random`, `os`, `process`, `runtime`, `task` and `error`",
             ),
             _ => continue,
         };
@@ -97,6 +97,7 @@ const BELOW: &[&str] = &[
     "random",
     "os",
     "process",
+    "runtime",
     "task",
     "error",
     "Error",

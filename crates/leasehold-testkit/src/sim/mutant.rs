@@ -206,6 +206,10 @@ impl<B: Backend> Backend for Mutated<B> {
         self.wire.activities()
     }
 
+    fn runtime(&self) -> Option<tokio::runtime::Handle> {
+        self.wire.runtime()
+    }
+
     fn clock(&self) -> Option<Clock> {
         self.wire.clock()
     }

@@ -188,6 +188,10 @@ impl<B: Backend> Backend for Noted<B> {
         self.way.activities()
     }
 
+    fn runtime(&self) -> Option<tokio::runtime::Handle> {
+        self.way.runtime()
+    }
+
     fn clock(&self) -> Option<Clock> {
         self.way.clock()
     }

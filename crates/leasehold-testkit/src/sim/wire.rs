@@ -231,6 +231,10 @@ impl Backend for Wire {
         &[]
     }
 
+    fn runtime(&self) -> Option<tokio::runtime::Handle> {
+        None
+    }
+
     fn clock(&self) -> Option<Clock> {
         Some(self.clock.clone())
     }

@@ -3,6 +3,8 @@
 
 use std::{fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
 
+use tokio::runtime::Handle;
+
 use super::{
     Activity, Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Finding, Grant,
     HandOff, Name, Owner, Page, Released, Renewal, Renewed, Replies, Request, ScanStep, Status,
@@ -54,6 +56,7 @@ pub(crate) trait ErasedBackend: fmt::Debug + Send + Sync + 'static {
     fn session_timeout(&self) -> Option<Duration>;
     fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff>;
     fn activities(&self) -> &[Activity];
+    fn runtime(&self) -> Option<Handle>;
     #[cfg(unix)]
     fn session(&self) -> Option<std::os::fd::OwnedFd>;
 }
@@ -144,19 +147,25 @@ impl<B: Backend> ErasedBackend for B {
     fn activities(&self) -> &[Activity] {
         Backend::activities(self)
     }
+    fn runtime(&self) -> Option<Handle> {
+        Backend::runtime(self)
+    }
     #[cfg(unix)]
     fn session(&self) -> Option<std::os::fd::OwnedFd> {
         Backend::session(self)
     }
 }
 
-/// Boxes a request, which keeps `backend` active while it is in flight.
+/// Boxes a request, which keeps `backend` active while it is in flight. A connection that it opens
+/// belongs to the store's runtime, because a renewal may reuse it.
 fn tracked<'a, F: Future + Send + 'a>(
     backend: &'a impl Backend,
     request: impl FnOnce() -> F + Send + 'a,
 ) -> Reply<'a, F::Output> {
-    boxed(|| async move {
-        let _in_use = InUse::new(Backend::activities(backend));
+    let activities = Backend::activities(backend);
+    let runtime = activities.first().and_then(Activity::runtime);
+    boxed(runtime, || async move {
+        let _in_use = InUse::new(activities);
         request().await
     })
 }
@@ -242,6 +251,9 @@ impl Backend for AnyBackend {
     }
     fn activities(&self) -> &[Activity] {
         self.0.activities()
+    }
+    fn runtime(&self) -> Option<Handle> {
+        self.0.runtime()
     }
     #[cfg(unix)]
     fn session(&self) -> Option<std::os::fd::OwnedFd> {

@@ -17,7 +17,7 @@ pub use leasehold_core::{
     Attempt, Busy, ClientId, FencingToken, Grant, Holder, HolderKind, Mode, Name, NodeView, Owner,
     Queued, Released, Renewal, Renewed, Request, Status, Ttl, Wait, Waiting,
 };
-use tokio::sync::mpsc;
+use tokio::{runtime::Handle, sync::mpsc};
 
 pub use self::{
     capabilities::Capabilities,
@@ -290,6 +290,12 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     #[doc(hidden)]
     fn activities(&self) -> &[Activity] {
         &[]
+    }
+
+    /// The runtime for the tasks of a new client of this crate's stores; `None` for the caller's.
+    #[doc(hidden)]
+    fn runtime(&self) -> Option<Handle> {
+        self.activities().first()?.runtime().cloned()
     }
 
     /// A descriptor that keeps this client's leases alive while any process has it open, where the

@@ -180,6 +180,10 @@ impl Backend for TokenBase {
         self.below.diagnose().await
     }
 
+    fn runtime(&self) -> Option<Handle> {
+        self.below.runtime()
+    }
+
     fn clock(&self) -> Option<Clock> {
         self.below.clock()
     }

@@ -110,7 +110,10 @@ impl Caller {
 
     pub(crate) fn loss_signal(&self) -> CancellationToken {
         let signal = self.loss_signal.get_or_init(CancellationToken::new);
-        if self.apply(Event::Check).is_err() || self.driver.shared.has_ended() {
+        if self.apply(Event::Check).is_err()
+            || self.driver.shared.has_ended()
+            || self.lock().is_orphaned
+        {
             signal.cancel();
         }
         signal.clone()

@@ -36,6 +36,7 @@ pub(crate) mod convert;
 mod demand;
 mod drain;
 pub(crate) mod extend;
+mod host;
 mod keys;
 mod latency;
 pub(crate) mod meter;
@@ -55,6 +56,7 @@ mod throttle;
 mod watchdog;
 
 pub(crate) use self::{
+    host::Host,
     shared::{Settings, Shared},
     telemetry::millis,
 };
@@ -78,13 +80,13 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    /// Starts the tasks on `runtime`.
+    /// Starts the tasks on `host`.
     pub(crate) fn start(
         backend: Arc<dyn ErasedBackend>,
         settings: Settings,
-        runtime: &Handle,
-        thread: Option<OwnThread>,
+        host: Host,
     ) -> Arc<Self> {
+        let runtime = &host.runtime;
         let (reaper, jobs) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared::new(backend, settings, reaper.downgrade()));
         let events = shared.backend.attach(&shared.client);
@@ -100,12 +102,13 @@ impl Driver {
             runtime,
             ending().supervise(pump::run(Arc::clone(&shared), events)),
         );
+        host.watch_application(&shared, &stop);
         Arc::new(Self {
             shared,
-            runtime: runtime.clone(),
+            runtime: host.runtime,
             _reaper: reaper,
             _stop: stop.drop_guard(),
-            _thread: thread,
+            _thread: host.thread,
         })
     }
 
@@ -186,7 +189,7 @@ impl Drop for Ending {
         if !self.1.is_cancelled() {
             self.0.ended.store(true, Ordering::Release);
             self.0.broadcast(Event::Notified(Notification::Retry));
-            self.0.registry.all().iter().for_each(|it| it.signal_loss());
+            self.0.orphan_guards();
         }
     }
 }

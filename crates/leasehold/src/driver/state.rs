@@ -46,6 +46,8 @@ pub(crate) struct Inner {
     pub(super) note: Option<String>,
     /// An adopted lease may have a value that this client does not know.
     pub(super) is_adopted: bool,
+    /// The runtime that connected has shut down under this guard, so it is not renewed any more.
+    pub(super) is_orphaned: bool,
     /// The result of the last attempt to release.
     pub(super) release: Option<Result<Released, Failure>>,
     pub(super) release_attempts: u64,
@@ -85,6 +87,7 @@ impl LockState {
                 lifecycle: Lifecycle::new(terms),
                 note: None,
                 is_adopted: false,
+                is_orphaned: false,
                 release: None,
                 release_attempts: 0,
                 copies: Copies::default(),
@@ -241,6 +244,18 @@ impl Shared {
     /// [`apply`](Self::apply) for an event that no caller waits on.
     pub(super) fn report(self: &Arc<Self>, state: &Arc<LockState>, event: Event) {
         let _ = self.apply(state, event);
+    }
+
+    /// Stops the renewal of all guards, and signals that they will be lost.
+    pub(super) fn orphan_guards(&self) {
+        for state in self.registry.all() {
+            let mut inner = state.lock();
+            if inner.lifecycle.phase().has_guard() {
+                inner.is_orphaned = true;
+                drop(inner);
+                state.signal_loss();
+            }
+        }
     }
 
     /// Reports `event` for every owner of this client.

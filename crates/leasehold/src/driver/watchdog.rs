@@ -44,9 +44,10 @@ fn begin_renewals(shared: &Arc<Shared>, now: Instant, backlog: &mut Backlog) {
     for held in shared.schedule.due(now) {
         shared.report(&held, Event::Check);
         let begun = {
-            let lifecycle = &mut held.lock().lifecycle;
-            let limit = lifecycle.lease().renewal_limit(now);
-            lifecycle.begin_renewal(now).map(|ttl| (ttl, limit))
+            let mut inner = held.lock();
+            let limit = inner.lifecycle.lease().renewal_limit(now);
+            let ttl = inner.lifecycle.begin_renewal(now);
+            ttl.filter(|_| !inner.is_orphaned).map(|ttl| (ttl, limit))
         };
         // A lease under renewal is still to be looked at when its deadline passes.
         shared.schedule.plan(&held);

@@ -35,11 +35,12 @@ impl Bucket {
     ///
     /// Safe: the object `~canary` may have been written.
     pub async fn connect(config: Config) -> Result<Self, Failure> {
-        let opened = Self::open(config.clone()).await;
+        let opened = config.clone().open(Self::open).await;
         let (Err(_), Some(store)) = (&opened, config.fallback.clone()) else {
             return opened;
         };
-        let Ok(bucket) = Self::open(Config { store, ..config }).await else {
+        let config = Config { store, ..config };
+        let Ok(bucket) = config.open(Self::open).await else {
             return opened;
         };
         warnings::advise("AWS_REGION is ignored: the bucket is in the URL's default_region".into());
@@ -47,7 +48,6 @@ impl Bucket {
     }
 
     async fn open(config: Config) -> Result<Self, Failure> {
-        let config = config.activated();
         let settings = config.settings();
         let (clock, limit) = (config.clock.clone(), config.connect_timeout);
         let objects = Objects::new(config);

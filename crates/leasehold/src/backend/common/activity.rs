@@ -16,7 +16,7 @@ use std::{
 };
 
 use leasehold_core::{ClientId, Instant};
-use tokio::sync::Notify;
+use tokio::{runtime::Handle, sync::Notify};
 
 use super::{refusals::Refusals, warnings::Acknowledged};
 use crate::clock::Clock;
@@ -46,6 +46,8 @@ pub(crate) trait Owners: Send + Sync {
 pub struct Activity(Arc<AssertUnwindSafe<State>>);
 
 struct State {
+    /// Where the store has its tasks and connections; `None` for the caller's runtime.
+    runtime: Option<Handle>,
     clock: Clock,
     idle_timeout: Option<Duration>,
     acknowledged: Acknowledged,
@@ -71,8 +73,10 @@ impl Activity {
         clock: Clock,
         idle_timeout: Option<Duration>,
         acknowledged: Acknowledged,
+        runtime: Option<Handle>,
     ) -> Self {
         Self(Arc::new(AssertUnwindSafe(State {
+            runtime,
             last_used: clock.now().as_nanos().into(),
             clock,
             idle_timeout,
@@ -173,6 +177,10 @@ impl Activity {
         &self.0.acknowledged
     }
 
+    pub(crate) fn runtime(&self) -> Option<&Handle> {
+        self.0.runtime.as_ref()
+    }
+
     pub(super) fn refusals(&self) -> &Refusals {
         &self.0.refusals
     }
@@ -227,7 +235,7 @@ impl Activity {
 
 impl Default for Activity {
     fn default() -> Self {
-        Self::new(Clock::system(), None, Acknowledged::default())
+        Self::new(Clock::system(), None, Acknowledged::default(), None)
     }
 }
 
@@ -273,7 +281,12 @@ pub(super) mod tests {
     /// An activity in virtual time, and the demand of its only client.
     pub(in crate::backend::common) fn reporting(demand: Demand) -> (Activity, Arc<Mutex<Demand>>) {
         let timeout = Some(Duration::from_secs(60));
-        let activity = Activity::new(Clock::virtual_time(), timeout, Acknowledged::default());
+        let activity = Activity::new(
+            Clock::virtual_time(),
+            timeout,
+            Acknowledged::default(),
+            None,
+        );
         let demand = Arc::new(Mutex::new(demand));
         activity.report_from(&ClientId::new(1), Arc::<Mutex<_>>::downgrade(&demand));
         (activity, demand)

@@ -10,6 +10,8 @@ use std::{
     time::Duration,
 };
 
+use tokio::runtime::Handle;
+
 use super::{
     activity::Activity,
     fetcher::{Fetcher, share_of},
@@ -20,6 +22,7 @@ use crate::{
     backend::{Failure, Sent},
     clock::Clock,
     error::ErrorKind,
+    task::run_on,
 };
 
 static CLOCK: Clock = Clock::system();
@@ -30,7 +33,11 @@ const BRIEF_WAIT: Duration = Duration::from_millis(500);
 
 /// A fixed password, a file or a callback. Clones share their calls and the last password.
 #[derive(Clone)]
-pub(crate) struct Password(Kind);
+pub(crate) struct Password {
+    kind: Kind,
+    /// The application's runtime, if the store has another.
+    caller: Option<Handle>,
+}
 
 #[derive(Clone)]
 enum Kind {
@@ -60,14 +67,23 @@ impl From<(Option<String>, String)> for Credentials {
 type Outcome = Result<Credentials, Failure>;
 type Fetch = dyn Fn() -> Pin<Box<dyn Future<Output = Outcome> + Send>> + Send + Sync;
 
+enum Origin {
+    File(PathBuf),
+    Callback,
+}
+
 struct Source {
+    origin: Origin,
     fetch: Arc<Fetch>,
     fetcher: Fetcher<Credentials>,
 }
 
 impl Password {
     pub(crate) fn fixed(password: impl Into<String>) -> Self {
-        Self(Kind::Fixed(password.into()))
+        Self {
+            kind: Kind::Fixed(password.into()),
+            caller: None,
+        }
     }
 
     /// The first line of a file.
@@ -75,10 +91,10 @@ impl Password {
         let path = path.into();
         // The program may change its working directory before it reconnects.
         let path = std::path::absolute(&path).unwrap_or(path);
-        let name = format!("the file {path:?}");
+        let origin = Origin::File(path.clone());
         let file = Arc::new((path, Mutex::new(None)));
         Self::dynamic(
-            name,
+            origin,
             Arc::new(move || {
                 let file = Arc::clone(&file);
                 Box::pin(net::off_runtime(move || {
@@ -102,7 +118,7 @@ impl Password {
         E: Into<Box<dyn Error + Send + Sync>>,
     {
         Self::dynamic(
-            "the password callback or command".into(),
+            Origin::Callback,
             Arc::new(move || {
                 let answer = callback();
                 Box::pin(async move {
@@ -116,8 +132,17 @@ impl Password {
         )
     }
 
+    /// Runs a callback on `runtime` while that lives. It is the application's code, which may rely
+    /// on that runtime, and must not delay the renewals on the store's.
+    pub(crate) fn called_on(mut self, runtime: Handle) -> Self {
+        if matches!(&self.kind, Kind::Dynamic(it) if matches!(it.origin, Origin::Callback)) {
+            self.caller = Some(runtime);
+        }
+        self
+    }
+
     pub(crate) fn as_fixed(&self) -> Option<&str> {
-        match &self.0 {
+        match &self.kind {
             Kind::Fixed(password) => Some(password),
             Kind::Dynamic(_) => None,
         }
@@ -126,16 +151,27 @@ impl Password {
     /// The cause of a failed attempt that has spent most of its `timeout` waiting for the source.
     /// A store with several servers may know only that none was ready.
     pub(crate) fn overdue(&self, timeout: Duration) -> Option<Failure> {
-        match &self.0 {
+        match &self.kind {
             Kind::Fixed(_) => None,
             Kind::Dynamic(source) => source.fetcher.overdue(timeout / 2),
         }
     }
 
-    fn dynamic(name: String, fetch: Arc<Fetch>) -> Self {
+    fn dynamic(origin: Origin, fetch: Arc<Fetch>) -> Self {
+        let name = match &origin {
+            Origin::File(path) => format!("the file {path:?}"),
+            Origin::Callback => "the password callback or command".into(),
+        };
         let fetcher = Fetcher::new(name, CLOCK.clone());
-        let source = AssertUnwindSafe(Source { fetch, fetcher });
-        Self(Kind::Dynamic(Arc::new(source)))
+        let source = AssertUnwindSafe(Source {
+            origin,
+            fetch,
+            fetcher,
+        });
+        Self {
+            kind: Kind::Dynamic(Arc::new(source)),
+            caller: None,
+        }
     }
 
     /// The current password, within nine tenths of the connect `timeout`. If the source fails or is
@@ -151,7 +187,7 @@ impl Password {
     /// [`get`](Self::get), which waits for a slow source unless it `is_urgent`: the last password
     /// may be a token that has expired.
     async fn fetch(&self, timeout: Duration, is_urgent: bool) -> Outcome {
-        let source = match &self.0 {
+        let source = match &self.kind {
             Kind::Fixed(password) => return Ok(password.clone().into()),
             Kind::Dynamic(source) => source,
         };
@@ -164,11 +200,10 @@ impl Password {
             return Ok(last.value.clone());
         }
         let fetch = Arc::clone(&source.fetch);
-        let call = source.fetcher.call(timeout, move || {
-            // Inside the task, which contains a panic.
-            let fetch = Arc::clone(&fetch);
-            async move { fetch().await }
-        });
+        let caller = self.caller.clone();
+        let call = source
+            .fetcher
+            .call(timeout, move || call(Arc::clone(&fetch), caller.clone()));
         let is_recent = last
             .as_ref()
             .is_some_and(|it| CLOCK.now() - it.at < timeout);
@@ -182,6 +217,17 @@ impl Password {
             last.map(|it| it.value).ok_or(failure)
         })
     }
+}
+
+/// Calls the source on the runtime `caller`, or here if there is none any more.
+async fn call(fetch: Arc<Fetch>, caller: Option<Handle>) -> Outcome {
+    if let Some(caller) = caller {
+        let fetch = Arc::clone(&fetch);
+        if let Some(outcome) = run_on(&caller, async move { fetch().await }).await {
+            return outcome;
+        }
+    }
+    fetch().await
 }
 
 /// The password for a login, if there is one. Only a holder cannot wait for a slow source.

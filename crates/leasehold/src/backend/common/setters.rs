@@ -4,7 +4,8 @@
 pub(crate) const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Declares a store's `Config`: the given fields, and `password`, the timeouts,
-/// `acknowledged`, `activity`, `clock` and `random`. `Config::new` takes the required fields.
+/// `acknowledged`, `activity`, `placement`, `clock` and `random`. `Config::new` takes the required
+/// fields.
 macro_rules! config {
     (
         $(#[$doc:meta])*
@@ -23,6 +24,7 @@ macro_rules! config {
             pub(super) acknowledged: $crate::backend::common::warnings::Acknowledged,
             /// That of the store which is opened with it, after `activated`.
             pub(super) activity: $crate::backend::Activity,
+            pub(super) placement: $crate::runtime::Placement,
             pub(super) clock: $crate::clock::Clock,
             pub(super) random: $crate::random::Random,
         }
@@ -38,6 +40,7 @@ macro_rules! config {
                     idle_timeout: None,
                     acknowledged: Default::default(),
                     activity: Default::default(),
+                    placement: $crate::runtime::Placement::Background,
                     clock: $crate::clock::Clock::system(),
                     random: $crate::random::Random::system(),
                 }
@@ -52,6 +55,11 @@ macro_rules! config {
                 self
             }
 
+            pub(crate) fn with_placement(mut self, placement: $crate::runtime::Placement) -> Self {
+                self.placement = placement;
+                self
+            }
+
             /// Takes the URL options that all stores have.
             fn with_common(mut self, url: &mut Url<'_>) -> Result<Self, Failure> {
                 self.connect_timeout = url.connect_timeout()?.unwrap_or(self.connect_timeout);
@@ -63,8 +71,23 @@ macro_rules! config {
             /// The same for a store that is being opened, which shares no activity with others.
             pub(super) fn activated(mut self) -> Self {
                 let (clock, acknowledged) = (self.clock.clone(), self.acknowledged.clone());
-                self.activity = $crate::backend::Activity::new(clock, self.idle_timeout, acknowledged);
+                let runtime = self.placement.runtime(&clock);
+                if let Some(caller) = runtime.as_ref().and_then($crate::runtime::current_besides) {
+                    self.password = self.password.map(|it| it.called_on(caller));
+                }
+                self.activity =
+                    $crate::backend::Activity::new(clock, self.idle_timeout, acknowledged, runtime);
                 self
+            }
+
+            /// Opens a store with the [activated](Self::activated) config, on the store's runtime.
+            pub(super) async fn open<F: Future + Send>(
+                self,
+                open: impl FnOnce(Self) -> F + Send,
+            ) -> F::Output {
+                let config = self.activated();
+                let activity = config.activity.clone();
+                $crate::runtime::boxed(activity.runtime(), || open(config)).await
             }
 
             /// Closes the connections of a client that has held, awaited and asked nothing for this

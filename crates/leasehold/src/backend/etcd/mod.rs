@@ -70,7 +70,10 @@ impl Etcd {
     ///
     /// If dropped, it leaves at most some empty leases, which expire in a minute.
     pub async fn connect(config: Config) -> Result<Self, Failure> {
-        let config = config.activated();
+        config.open(Self::open).await
+    }
+
+    async fn open(config: Config) -> Result<Self, Failure> {
         let store = Arc::new(Store::new(&config)?);
         let limit = config.connect_timeout;
         let check = Context::connecting(limit).scope(health::check(&store));

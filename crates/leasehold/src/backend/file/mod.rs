@@ -394,6 +394,10 @@ impl Backend for File {
         health::examine(&self.parts()?.place, &self.config)
     }
 
+    fn runtime(&self) -> Option<tokio::runtime::Handle> {
+        crate::runtime::Placement::Background.runtime(&self.config.clock)
+    }
+
     fn clock(&self) -> Option<Clock> {
         Some(self.config.clock.clone())
     }

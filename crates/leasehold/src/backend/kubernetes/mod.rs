@@ -34,7 +34,7 @@ impl Kubernetes {
     ///
     /// Safe: nothing is written.
     pub async fn connect(config: Config) -> Result<Self, Failure> {
-        let opened = Self::open(config.clone()).await;
+        let opened = config.clone().open(Self::open).await;
         if !opened.as_ref().is_err_and(Failure::is_passing) || !proxy::has_fallback() {
             return opened;
         }
@@ -42,13 +42,12 @@ impl Kubernetes {
             uses_all_proxy: true,
             ..config
         };
-        let store = Self::open(config).await.or(opened)?;
+        let store = config.open(Self::open).await.or(opened)?;
         warnings::advise("using ALL_PROXY, because a direct connection to the API server failed: set HTTPS_PROXY".into());
         Ok(store)
     }
 
     async fn open(config: Config) -> Result<Self, Failure> {
-        let config = config.activated();
         let settings = config.settings();
         let (clock, limit) = (config.clock.clone(), config.connect_timeout);
         let api = api::Api::open(config).await?;

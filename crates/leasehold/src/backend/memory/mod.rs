@@ -169,6 +169,10 @@ impl Backend for Memory {
         self.lock().reach()
     }
 
+    fn runtime(&self) -> Option<tokio::runtime::Handle> {
+        crate::runtime::Placement::Background.runtime(&self.clock)
+    }
+
     fn clock(&self) -> Option<Clock> {
         Some(self.clock.clone())
     }

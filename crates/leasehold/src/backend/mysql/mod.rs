@@ -44,8 +44,11 @@ impl Mysql {
     ///
     /// Safe: the connection is closed. The tables may have been made.
     pub async fn connect(config: Config) -> Result<Self, Failure> {
+        config.open(Self::open).await
+    }
+
+    async fn open(config: Config) -> Result<Self, Failure> {
         // First, because they may explain why the connection fails.
-        let config = config.activated();
         (config
             .warnings
             .iter()

@@ -52,14 +52,14 @@ impl Postgres {
             }
         }
         let fallback = config.without_inherited_options();
-        let opened = Self::open(config).await;
+        let opened = config.open(Self::open).await;
         let (Err(failure), Some(fallback)) = (&opened, fallback) else {
             return opened;
         };
         if failure.is_passing() && failure.message() != failure::read_only().message() {
             return opened;
         }
-        let Ok(store) = Self::open(fallback).await else {
+        let Ok(store) = fallback.open(Self::open).await else {
             return opened;
         };
         warnings::advise(format!("PGOPTIONS is ignored, because with it: {failure}"));
@@ -67,7 +67,6 @@ impl Postgres {
     }
 
     async fn open(config: Config) -> Result<Self, Failure> {
-        let config = config.activated();
         let (orders, received) = mpsc::unbounded_channel();
         let (settings, config) = (config.settings(), Arc::new(config));
         let session = session::Session::open(Arc::clone(&config), received).await?;

@@ -80,7 +80,10 @@ impl Redis {
     ///
     /// Safe: the connection is closed.
     pub async fn connect(config: Config) -> Result<Self, Failure> {
-        let config = config.activated();
+        config.open(Self::open).await
+    }
+
+    async fn open(config: Config) -> Result<Self, Failure> {
         let router = Arc::new(Router::of(&config));
         let servers = Arc::new(Servers::open(config.clone(), Arc::clone(&router)).await?);
         Ok(Self {

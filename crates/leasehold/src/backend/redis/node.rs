@@ -51,10 +51,12 @@ impl RedisNode {
     ///
     /// # Panics
     ///
-    /// Outside of a tokio runtime.
+    /// Outside of a tokio runtime, if its clock is virtual.
     #[must_use]
     pub fn start(config: Config) -> Self {
         let config = config.activated();
+        let activity = config.activity.clone();
+        let _context = activity.runtime().map(tokio::runtime::Handle::enter);
         let (sender, news) = mpsc::channel(EVENT_BUFFER);
         let router = Arc::new(Router::with_news(config.prefix().clone(), sender));
         router.hear(&config.prefix().revoked());

@@ -58,6 +58,11 @@ impl Redlock {
     /// Safe: the connections are closed.
     pub async fn connect(nodes: Vec<Arc<dyn Node>>, settings: Settings) -> Result<Self, Failure> {
         let nodes = Arc::new(Self::list(nodes, settings)?);
+        let activity = nodes.activities[0].clone();
+        crate::runtime::boxed(activity.runtime(), || Self::open(nodes)).await
+    }
+
+    async fn open(nodes: Arc<Nodes>) -> Result<Self, Failure> {
         let waiters: Arc<Waiters> = Arc::default();
         let stop = CancellationToken::new();
         for at in 0..nodes.members.len() {

@@ -67,7 +67,7 @@ pub(super) struct Nodes {
 
 impl Nodes {
     pub(super) fn new(nodes: Vec<Arc<dyn Node>>, size: Size, settings: Settings) -> Self {
-        let own = || Activity::new(settings.clock.clone(), None, Acknowledged::default());
+        let own = || Activity::new(settings.clock.clone(), None, Acknowledged::default(), None);
         let activities = Vec::from_iter(nodes.iter().map(|it| it.activity().unwrap_or_else(own)));
         let members: Vec<Member> = nodes.into_iter().map(Member::new).collect();
         let mut addresses: Vec<&str> = members.iter().map(|it| &*it.address).collect();

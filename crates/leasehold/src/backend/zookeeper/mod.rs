@@ -55,7 +55,10 @@ impl ZooKeeper {
     /// Safe: the session is closed.
     pub async fn connect(mut config: Config) -> Result<Self, Failure> {
         config.idle_timeout.get_or_insert(IDLE_TIMEOUT);
-        let config = config.activated();
+        config.open(Self::open).await
+    }
+
+    async fn open(config: Config) -> Result<Self, Failure> {
         config.check()?;
         config.tree()?;
         let sessions = Arc::new(Sessions::open(config.clone()).await?);

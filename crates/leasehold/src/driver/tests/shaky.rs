@@ -103,7 +103,7 @@ impl Shaky {
 
     pub(super) fn with_logins(mut self) -> Self {
         let clock = Backend::clock(&self.memory).expect("it has one");
-        self.activity = Some(Activity::new(clock, None, Acknowledged::default()));
+        self.activity = Some(Activity::new(clock, None, Acknowledged::default(), None));
         self
     }
 
