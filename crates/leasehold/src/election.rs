@@ -8,6 +8,7 @@ use futures_core::Stream;
 use leasehold_core::{
     FencingToken, Holder, HolderKind, Mode, Owner, backoff::jittered, lease::Loss,
 };
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     client::Client,
@@ -219,6 +220,12 @@ impl Leadership {
     /// Safe.
     pub async fn lost(&self) -> Loss {
         self.guard.lost().await
+    }
+
+    /// As [`Guard::ended_signal`]: a token for the leader's spawned work.
+    #[must_use]
+    pub fn ended_signal(&self) -> CancellationToken {
+        self.guard.ended_signal()
     }
 
     /// Publishes another value.

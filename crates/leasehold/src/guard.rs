@@ -1,8 +1,11 @@
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use leasehold_core::{
     FencingToken, Instant, Mode, Name, Owner, Ttl,
-    lease::Loss,
     lifecycle::{Event, Phase},
 };
 use tokio_util::sync::CancellationToken;
@@ -16,6 +19,8 @@ use crate::{
     shared_guard::SharedGuard,
 };
 
+mod loss;
+
 /// A lock that is held.
 ///
 /// It is renewed in the background until it is released or lost. Loss is final: whatever happens
@@ -24,10 +29,8 @@ use crate::{
 /// [`fencing_token`](Self::fencing_token) to the resource for the case that this process is stopped
 /// between the two.
 ///
-/// Dropping it releases the lock in the background, which cannot report anything; on the file and
-/// Redis stores that takes effect within milliseconds while the client's runtime lives, and after
-/// one TTL when it does not. It never panics and never blocks. Call [`release`](Self::release) to
-/// learn the result.
+/// Dropping it releases the lock in the background, and never panics or blocks. An exiting process
+/// waits up to a second for that. Call [`release`](Self::release) to learn the result.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -49,6 +52,7 @@ pub struct Guard {
     /// Copies, which a forked child can read without a mutex.
     token: FencingToken,
     mode: Mode,
+    ended: OnceLock<CancellationToken>,
     /// Only for the run of a periodic job that keeps a record.
     pub(crate) recording: Option<Arc<Recording>>,
 }
@@ -66,6 +70,7 @@ impl Guard {
             caller,
             token,
             mode,
+            ended: OnceLock::new(),
             recording: None,
         }
     }
@@ -173,85 +178,6 @@ impl Guard {
     /// `Lost`, with the reason in [`Error::loss`](crate::Error::loss).
     pub fn check(&self) -> Result<()> {
         self.caller.apply(Event::Check)
-    }
-
-    /// Waits until the lock is lost, and says why. It fires at the deadline at the latest, without
-    /// any answer from the store. After [`Client::shutdown`](crate::Client::shutdown), and in a
-    /// forked child, it answers [`Loss::Expired`].
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> leasehold::Result<()> {
-    /// # let client = leasehold::Client::connect("memory:").await?;
-    /// use std::time::Duration;
-    /// # async fn work() {}
-    ///
-    /// let guard = client.lock("job").acquire().await?;
-    /// tokio::select! {
-    ///     () = work() => guard.release().await?,
-    ///     loss = guard.lost() => eprintln!("stopped: {loss}"),
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe; it may be called any number of times.
-    pub async fn lost(&self) -> Loss {
-        self.caller.ended().await.loss().unwrap_or(Loss::Expired)
-    }
-
-    /// A token that is cancelled when the lock is lost, the client is shut down, or its runtime
-    /// ends. The client's runtime cancels it, so while that runtime is blocked, only
-    /// [`lost`](Self::lost) and [`check`](Self::check) notice the deadline.
-    #[must_use]
-    pub fn lost_signal(&self) -> CancellationToken {
-        self.caller.loss_signal()
-    }
-
-    /// Waits until less than `span` of validity is left, because renewals fail or none are made; at
-    /// once when the lock is lost.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> leasehold::Result<()> {
-    /// # let client = leasehold::Client::connect("memory:").await?;
-    /// use std::time::Duration;
-    ///
-    /// let guard = client.lock("job").acquire().await?;
-    /// tokio::select! {
-    ///     () = guard.remaining_below(Duration::from_secs(10)) => eprintln!("save what is done"),
-    ///     () = tokio::time::sleep(Duration::from_millis(5)) => {} // the work
-    /// }
-    /// guard.release().await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe.
-    pub async fn remaining_below(&self, span: Duration) {
-        // After a suspend a timer is late by as long as the machine slept, at most this much.
-        const LONGEST_NAP: Duration = Duration::from_secs(1);
-        let clock = &self.caller.driver.shared.clock;
-        loop {
-            let left = self.remaining();
-            if left < span || left.is_zero() {
-                return;
-            }
-            let at = self.caller.deadline().before(span);
-            let at = at
-                .after(Duration::from_nanos(1))
-                .min(clock.now().after(LONGEST_NAP));
-            // The deadline may move before then: look again rather than trust the first answer.
-            let told = self.caller.ended();
-            tokio::select! { biased;
-                _ = told => return,
-                () = clock.sleep_until(at) => {}
-            }
-        }
     }
 
     /// Reports progress, which [`Renew::WhileProgress`](crate::Renew::WhileProgress) renews for;

@@ -1,6 +1,7 @@
-use std::{future::poll_fn, task::Poll, time::Duration};
+use std::{future::poll_fn, sync::OnceLock, task::Poll, time::Duration};
 
 use leasehold_core::{Instant, Name, Ttl, lease::Loss};
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     driver::release,
@@ -14,16 +15,23 @@ use crate::{
 #[must_use = "if unused, the locks are released at once"]
 pub struct MultiGuard {
     pub(crate) guards: Vec<Guard>,
+    ended: OnceLock<CancellationToken>,
 }
 
 impl From<Guard> for MultiGuard {
     fn from(guard: Guard) -> Self {
-        let guards = vec![guard];
-        Self { guards }
+        Self::new(vec![guard])
     }
 }
 
 impl MultiGuard {
+    pub(crate) const fn new(guards: Vec<Guard>) -> Self {
+        Self {
+            guards,
+            ended: OnceLock::new(),
+        }
+    }
+
     /// The guard of each lock, in the order of their names: each has a fencing token of its own.
     pub fn guards(&self) -> &[Guard] {
         &self.guards
@@ -115,6 +123,12 @@ impl MultiGuard {
             Poll::Pending
         })
         .await
+    }
+
+    /// As [`Guard::ended_signal`], for the first of the guards to end.
+    #[must_use]
+    pub fn ended_signal(&self) -> CancellationToken {
+        Guard::first_ended(&self.guards, &self.ended)
     }
 
     /// Releases all locks at the same time, each whether or not another was lost.

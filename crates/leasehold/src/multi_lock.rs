@@ -144,9 +144,7 @@ async fn take_at_once(client: &Client, asks: &[LockSpec]) -> Result<Option<Multi
         return Err(Error::new(ErrorKind::Unsupported, "no atomic multi-lock"));
     }
     let held = acquire_all::try_all(client.driver(), asks).await?;
-    Ok(held.map(|held| MultiGuard {
-        guards: held.into_iter().map(Guard::new).collect(),
-    }))
+    Ok(held.map(|held| MultiGuard::new(held.into_iter().map(Guard::new).collect())))
 }
 
 /// Takes one after another, within `wait` for all of them.
@@ -154,7 +152,7 @@ async fn take_in_turn(client: &Client, asks: &[LockSpec], wait: Duration) -> Res
     let clock = client.clock();
     let give_up = clock.now().after(wait);
     loop {
-        let mut taken = MultiGuard { guards: Vec::new() };
+        let mut taken = MultiGuard::new(Vec::new());
         for ask in asks {
             match take(client, ask, give_up - clock.now()).await {
                 Ok(guard) => taken.guards.push(guard),

@@ -43,6 +43,7 @@ impl Guard {
         #[must_use] fn remaining(&self) -> Duration;
         #[must_use] fn is_held(&self) -> bool;
         #[must_use] fn lost_signal(&self) -> CancellationToken;
+        #[must_use] fn ended_signal(&self) -> CancellationToken;
         fn check(&self) -> Result<()>;
         fn progress(&self);
     }
@@ -66,6 +67,7 @@ impl MultiGuard {
     forward! { MultiGuard:
         #[must_use] fn deadline(&self) -> Instant;
         #[must_use] fn remaining(&self) -> Duration;
+        #[must_use] fn ended_signal(&self) -> CancellationToken;
         fn check(&self) -> Result<()>;
     }
     forward! { MultiGuard: async fn release(self) -> (); }
@@ -76,6 +78,7 @@ wrapper! { #[must_use = "if unused, the leadership is resigned at once"] Leaders
 impl Leadership {
     forward! { Leadership:
         #[must_use] fn term(&self) -> FencingToken;
+        #[must_use] fn ended_signal(&self) -> CancellationToken;
         fn check(&self) -> Result<()>;
     }
     forward! { Leadership: async fn proclaim(&self, value: impl Into<String>) -> (); }

@@ -10,7 +10,6 @@ use leasehold_core::{
     lease::Loss,
     lifecycle::{Event, Refusal, Terms},
 };
-use tokio_util::sync::CancellationToken;
 
 use super::{
     Driver,
@@ -106,17 +105,6 @@ impl Caller {
             let deadline = self.driver.shared.clock.sleep_until(self.deadline());
             tokio::select! { biased; () = changed => {} () = deadline => {} }
         }
-    }
-
-    pub(crate) fn loss_signal(&self) -> CancellationToken {
-        let signal = self.loss_signal.get_or_init(CancellationToken::new);
-        if self.apply(Event::Check).is_err()
-            || self.driver.shared.has_ended()
-            || self.lock().is_orphaned
-        {
-            signal.cancel();
-        }
-        signal.clone()
     }
 
     pub(super) const fn state(&self) -> &Arc<LockState> {

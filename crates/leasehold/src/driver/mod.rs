@@ -49,6 +49,7 @@ pub(crate) mod release;
 mod renewal;
 mod schedule;
 mod shared;
+pub(crate) mod signals;
 pub(crate) mod spec;
 mod state;
 mod telemetry;

@@ -23,15 +23,33 @@ const LONGEST_PATIENCE: Duration = Duration::from_secs(9);
 #[derive(Debug)]
 pub(super) struct Job(Arc<Shared>, Arc<LockState>);
 
-impl Job {
-    pub(super) fn start(shared: &Arc<Shared>, state: &Arc<LockState>) {
-        let job = Self(Arc::clone(shared), Arc::clone(state));
-        let reaper = shared.reaper.upgrade();
-        if reaper.is_none_or(|reaper| reaper.send(job).is_err()) {
+/// Keeps the reaper running until it has the job.
+pub(super) struct QueueOnDrop {
+    job: Option<Job>,
+    reaper: Option<mpsc::UnboundedSender<Job>>,
+}
+
+impl Drop for QueueOnDrop {
+    fn drop(&mut self) {
+        let unsent = match (self.job.take(), &self.reaper) {
+            (Some(job), Some(reaper)) => reaper.send(job).err().map(|it| it.0),
+            (job, _) => job,
+        };
+        if let Some(Job(_, state)) = &unsent {
             tracing::warn!(
                 target: "leasehold", name = %state.name,
                 "not released: the runtime has shut down; the lock expires with its TTL"
             );
+        }
+    }
+}
+
+impl Job {
+    pub(super) fn queue_on_drop(shared: &Arc<Shared>, state: &Arc<LockState>) -> QueueOnDrop {
+        let job = Self(Arc::clone(shared), Arc::clone(state));
+        QueueOnDrop {
+            job: Some(job),
+            reaper: shared.reaper.upgrade(),
         }
     }
 

@@ -4,7 +4,7 @@ use std::{
     fmt,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -12,14 +12,14 @@ use std::{
 use leasehold_core::{
     Instant, Name, Owner, Released, Renewal, Ttl,
     lease::{Renew, State},
-    lifecycle::{Actions, Event, Lifecycle, Phase, Refusal, Terms},
+    lifecycle::{Event, Lifecycle, Phase, Refusal, Terms},
     release::Copies,
 };
 use tokio::sync::Notify;
-use tokio_util::sync::CancellationToken;
 
 use super::{
-    drain::is_in_use, progress::InFlightGuard, reaper::Job, shared::Shared, telemetry::Telemetry,
+    drain::is_in_use, progress::InFlightGuard, reaper::Job, shared::Shared, signals::Signals,
+    telemetry::Telemetry,
 };
 use crate::backend::Failure;
 
@@ -35,13 +35,15 @@ pub(crate) struct LockState {
     scheduled: AtomicU64,
     inner: Mutex<Inner>,
     pub(super) changed: Notify,
-    pub(super) loss_signal: OnceLock<CancellationToken>,
+    /// How many futures of the guard wait for its loss.
+    pub(super) loss_waiters: AtomicUsize,
     /// The minimum hold that a periodic job earns when it completes.
     pub(crate) completion_hold: OnceLock<Duration>,
 }
 
 pub(crate) struct Inner {
     pub(crate) lifecycle: Lifecycle,
+    pub(super) signals: Signals,
     /// A leader's value, which is published again with each renewal.
     pub(super) note: Option<String>,
     /// An adopted lease may have a value that this client does not know.
@@ -85,6 +87,7 @@ impl LockState {
             scheduled: AtomicU64::new(0),
             inner: Mutex::new(Inner {
                 lifecycle: Lifecycle::new(terms),
+                signals: Signals::default(),
                 note: None,
                 is_adopted: false,
                 is_orphaned: false,
@@ -96,7 +99,7 @@ impl LockState {
                 held_since: None,
             }),
             changed: Notify::new(),
-            loss_signal: OnceLock::new(),
+            loss_waiters: AtomicUsize::new(0),
             completion_hold: OnceLock::new(),
         }
     }
@@ -139,12 +142,6 @@ impl LockState {
         }
     }
 
-    pub(super) fn signal_loss(&self) {
-        if let Some(signal) = self.loss_signal.get() {
-            signal.cancel();
-        }
-    }
-
     pub(super) fn scheduled_at(&self) -> Option<Instant> {
         match self.scheduled.load(Ordering::Relaxed) {
             0 => None,
@@ -177,6 +174,7 @@ impl Shared {
         let now = self.clock.now();
         let before = inner.lifecycle.lease().state();
         let was_in_use = is_in_use(&inner);
+        let was_held = inner.lifecycle.is_held();
         let actions = inner.lifecycle.apply(now, event);
         let after = inner.lifecycle.lease().state();
         let ends_use = was_in_use && !is_in_use(&inner);
@@ -198,26 +196,20 @@ impl Shared {
         let gives_up = matches!(event, Event::Release | Event::CallerGone | Event::Shutdown);
         let is_over = |_: &mut _| after == State::Released || gives_up && !after.is_held();
         let held_since = inner.held_since.take_if(is_over);
+        // A release fires them again, because the thread that noticed a loss may not have yet.
+        let has_ended = !inner.lifecycle.is_held() && (was_held || gives_up || actions.signal_loss);
+        let release = actions.release.then(|| Job::queue_on_drop(self, state));
+        let signals = has_ended.then(|| inner.signals.due(state, actions.signal_loss));
         drop(inner);
-        let Actions {
-            refusal,
-            release,
-            reschedule,
-            wake,
-            signal_loss,
-            forget,
-        } = actions;
-        if reschedule {
+        if actions.reschedule {
             self.schedule.plan(state);
         }
-        if forget {
+        if actions.forget {
             self.registry.remove(state);
         }
-        if release {
-            Job::start(self, state);
-        }
-        // Loggers and recorders come after the release, because they may panic, and before the
-        // wakers, because a program may exit once it learns of a loss.
+        // Loggers come first, because a program may exit once it learns of a loss. Then come the
+        // signals, and last the release, which lets the next holder in. Both are made by a drop, so
+        // a logger's panic skips neither.
         let telemetry = &state.telemetry;
         if let (Event::Granted { grant, .. }, true) = (event, is_granted) {
             telemetry.acquired(grant.token, now);
@@ -232,13 +224,12 @@ impl Shared {
         if let Some(since) = held_since {
             telemetry.given_up(now - since, after != State::Released);
         }
-        if wake || ends_use {
+        if actions.wake || ends_use {
             state.changed.notify_waiters();
         }
-        if signal_loss {
-            state.signal_loss();
-        }
-        refusal.map_or(Ok(()), Err)
+        drop(signals);
+        drop(release);
+        actions.refusal.map_or(Ok(()), Err)
     }
 
     /// [`apply`](Self::apply) for an event that no caller waits on.
@@ -252,8 +243,9 @@ impl Shared {
             let mut inner = state.lock();
             if inner.lifecycle.phase().has_guard() {
                 inner.is_orphaned = true;
+                let signals = inner.signals.due(&state, true);
                 drop(inner);
-                state.signal_loss();
+                drop(signals);
             }
         }
     }

@@ -425,7 +425,7 @@ pub(super) fn hold(occurrence: &Occurrence, now: SystemTime) -> Option<Duration>
 
 fn combine(job: Guard, mut guards: Vec<Guard>) -> MultiGuard {
     guards.insert(guards.partition_point(|it| it.name() < job.name()), job);
-    MultiGuard { guards }
+    MultiGuard::new(guards)
 }
 
 fn job_name_error(name: &str) -> Error {
