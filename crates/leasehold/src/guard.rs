@@ -354,8 +354,8 @@ impl Guard {
 }
 
 impl Hold for Guard {
-    fn check(&self) -> Result<()> {
-        Self::check(self)
+    fn guards(&self) -> &[Self] {
+        std::slice::from_ref(self)
     }
 
     async fn over(&self) {

@@ -70,24 +70,14 @@ impl Lock {
         self
     }
 
-    /// Acquires the lock, runs `work` under it, and releases it. If the lock is lost, the work is
-    /// cancelled. If the work finishes, its result is returned even when the store does not confirm
-    /// the release.
+    /// Acquires the lock, runs `work` under it, and releases it. If the work finishes, its result is
+    /// returned even when the store does not confirm the release. For work that returns a `Result`,
+    /// [`run_fallible`](Self::run_fallible) is more convenient.
     ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let client = leasehold::Client::connect("memory:").await?;
-    /// # async fn charge(_: leasehold::FencingToken) -> std::io::Result<u32> { Ok(7) }
-    /// let total = client
-    ///     .lock("invoices/42")
-    ///     .with_wait(std::time::Duration::from_secs(5))
-    ///     .run(async |guard| charge(guard.fencing_token()).await)
-    ///     .await??; // the lock's error, then that of the work
-    /// # assert_eq!(total, 7);
-    /// # Ok(())
-    /// # }
-    /// ```
+    /// The lock is checked before each poll of the work, so after a loss the work does not resume
+    /// from an `.await`: it is dropped. Only work that is itself waiting for [`Guard::lost`],
+    /// [`Guard::remaining_below`] or one of the guard's signals is polled once more, so that it can
+    /// kill a child process. Tasks that it has spawned need [`Guard::ended_signal`].
     ///
     /// # Errors
     ///

@@ -188,8 +188,8 @@ impl MultiGuard {
 }
 
 impl Hold for MultiGuard {
-    fn check(&self) -> Result<()> {
-        Self::check(self)
+    fn guards(&self) -> &[Guard] {
+        &self.guards
     }
 
     async fn over(&self) {

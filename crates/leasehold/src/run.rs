@@ -1,12 +1,21 @@
 //! Work under a lock, from its beginning to the release.
 
-use std::{error::Error as StdError, fmt};
+use std::{error::Error as StdError, fmt, pin::pin};
 
-use crate::error::{Error, ErrorKind, Result};
+use self::supervise::supervise;
+use crate::{
+    error::{Error, ErrorKind, Result},
+    guard::Guard,
+};
+
+mod supervise;
 
 /// One lock or several that are held.
 pub(crate) trait Hold: Sized + Sync {
-    fn check(&self) -> Result<()>;
+    fn guards(&self) -> &[Guard];
+    fn check(&self) -> Result<()> {
+        self.guards().iter().try_for_each(Guard::check)
+    }
     fn over(&self) -> impl Future<Output = ()> + Send;
     fn give_back(&self) -> impl Future<Output = Result<()>> + Send;
     /// After the release, waits for a job's record, at most for the call timeout.
@@ -19,12 +28,10 @@ where
     H: Hold,
     F: AsyncFnOnce(&H) -> T,
 {
-    let ended = {
-        let work = work(&held);
-        tokio::select! { biased;
-            done = work => Some(done),
-            () = held.over() => None,
-        }
+    // A closure can do work before it returns its future.
+    let ended = match held.check() {
+        Ok(()) => supervise(&held, pin!(work(&held))).await,
+        Err(_) => None,
     };
     match (ended, finish(&held).await) {
         (Some(done), Ok(())) => Ok(done),
