@@ -397,6 +397,11 @@ impl ClientBuilder {
             meter: self.meter,
             call_limit: self.call_timeout,
             defers_delivery: self.defers_delivery,
+            delays_exit: match self.runtime {
+                RuntimeChoice::Default => runtime::is_background(&runtime),
+                RuntimeChoice::Caller => false,
+                RuntimeChoice::OwnThread => true,
+            },
         };
         let _context = runtime.enter();
         let backend = match self.token_base {

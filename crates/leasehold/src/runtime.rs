@@ -64,12 +64,14 @@ impl OwnThread {
     }
 }
 
+/// A forked child lacks its parent's thread and appends its own. Reading takes no mutex, which a
+/// child could inherit locked.
+struct Link(OnceLock<Box<(u32, OwnThread, Self)>>);
+
+static FIRST: Link = Link(OnceLock::new());
+
 /// The process-wide runtime, started on first use.
 pub(crate) fn background() -> io::Result<&'static Handle> {
-    // A forked child lacks its parent's thread and appends its own. Reading takes no mutex,
-    // which a child could inherit locked.
-    struct Link(OnceLock<Box<(u32, OwnThread, Self)>>);
-    static FIRST: Link = Link(OnceLock::new());
     let mut link = &FIRST;
     loop {
         match link.0.get().map(Box::as_ref) {
@@ -83,6 +85,12 @@ pub(crate) fn background() -> io::Result<&'static Handle> {
             }
         }
     }
+}
+
+/// Whether `runtime` is the [`background`] one, which this does not start.
+pub(crate) fn is_background(runtime: &Handle) -> bool {
+    let mut links = std::iter::successors(FIRST.0.get(), |link| link.2.0.get());
+    links.any(|link| link.1.runtime.id() == runtime.id())
 }
 
 /// The background runtime, if the caller is outside tokio.

@@ -35,6 +35,7 @@ pub(crate) mod caller;
 pub(crate) mod convert;
 mod demand;
 mod drain;
+mod exit;
 pub(crate) mod extend;
 mod host;
 mod keys;
@@ -88,6 +89,9 @@ impl Driver {
         host: Host,
     ) -> Arc<Self> {
         let runtime = &host.runtime;
+        if settings.delays_exit {
+            exit::install_hook();
+        }
         let (reaper, jobs) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared::new(backend, settings, reaper.downgrade()));
         let events = shared.backend.attach(&shared.client);

@@ -7,6 +7,7 @@ use leasehold_core::{Instant, lifecycle::Event};
 use tokio::sync::{Semaphore, mpsc};
 
 use super::{
+    exit::ExitDelay,
     release::{self, Attempts},
     shared::Shared,
     state::LockState,
@@ -21,7 +22,11 @@ const LONGEST_PATIENCE: Duration = Duration::from_secs(9);
 
 /// One release. Dropping it gives up, also when its runtime shuts down.
 #[derive(Debug)]
-pub(super) struct Job(Arc<Shared>, Arc<LockState>);
+pub(super) struct Job {
+    shared: Arc<Shared>,
+    state: Arc<LockState>,
+    _exit: Option<ExitDelay>,
+}
 
 /// Keeps the reaper running until it has the job.
 pub(super) struct QueueOnDrop {
@@ -35,7 +40,7 @@ impl Drop for QueueOnDrop {
             (Some(job), Some(reaper)) => reaper.send(job).err().map(|it| it.0),
             (job, _) => job,
         };
-        if let Some(Job(_, state)) = &unsent {
+        if let Some(Job { state, .. }) = &unsent {
             tracing::warn!(
                 target: "leasehold", name = %state.name,
                 "not released: the runtime has shut down; the lock expires with its TTL"
@@ -46,7 +51,11 @@ impl Drop for QueueOnDrop {
 
 impl Job {
     pub(super) fn queue_on_drop(shared: &Arc<Shared>, state: &Arc<LockState>) -> QueueOnDrop {
-        let job = Self(Arc::clone(shared), Arc::clone(state));
+        let job = Self {
+            shared: Arc::clone(shared),
+            state: Arc::clone(state),
+            _exit: shared.settings.delays_exit.then(ExitDelay::new).flatten(),
+        };
         QueueOnDrop {
             job: Some(job),
             reaper: shared.reaper.upgrade(),
@@ -55,7 +64,7 @@ impl Job {
 
     /// Retries until the store answers or nothing can be left to release.
     async fn finish(self, permits: Arc<Semaphore>) {
-        let Self(shared, state) = &self;
+        let Self { shared, state, .. } = &self;
         let mut attempts = Attempts::new(shared, state);
         let lifetime = attempts.lifetime + LONGEST_PATIENCE;
         let begun = shared.clock.now();
@@ -85,7 +94,7 @@ impl Job {
 
 impl Drop for Job {
     fn drop(&mut self) {
-        let Self(shared, state) = self;
+        let Self { shared, state, .. } = self;
         if state.lock().lifecycle.phase().is_pending() {
             let cause = release::last_failure(state);
             let mut unconfirmed = shared.unconfirmed();

@@ -41,6 +41,8 @@ pub(crate) struct Settings {
     pub(crate) call_limit: Duration,
     /// A guard has not reached its caller until [`Guard::deliver`](crate::Guard::deliver).
     pub(crate) defers_delivery: bool,
+    /// An exiting process waits for the queued releases, because their thread outlives `main`.
+    pub(crate) delays_exit: bool,
 }
 
 /// What the tasks need too.

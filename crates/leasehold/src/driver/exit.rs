@@ -1,0 +1,71 @@
+//! Lets an exiting process finish the releases that are queued.
+//!
+//! A drop never blocks, so the release of a guard that `main` drops is still on its way when the
+//! process exits. This uses only atomics, because a forked child can inherit a locked mutex.
+
+use std::{
+    ffi::c_int,
+    sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::SeqCst},
+    time::Duration,
+};
+
+use crate::{clock::Clock, process};
+
+/// For all releases together.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The process that has installed the hook, or zero.
+static PROCESS: AtomicU32 = AtomicU32::new(0);
+static QUEUED: AtomicUsize = AtomicUsize::new(0);
+static IS_EXITING: AtomicBool = AtomicBool::new(false);
+
+// SAFETY: this is its signature in ISO C, and any function can be registered at any time.
+#[allow(unsafe_code)]
+unsafe extern "C" {
+    safe fn atexit(hook: extern "C" fn()) -> c_int;
+}
+
+/// Delays the exit of the process until it is dropped.
+#[derive(Debug)]
+pub(super) struct ExitDelay(());
+
+impl ExitDelay {
+    /// `None` once the exit has begun, so that other threads cannot prolong it.
+    pub(super) fn new() -> Option<Self> {
+        if IS_EXITING.load(SeqCst) {
+            return None;
+        }
+        QUEUED.fetch_add(1, SeqCst);
+        Some(Self(()))
+    }
+}
+
+impl Drop for ExitDelay {
+    fn drop(&mut self) {
+        QUEUED.fetch_sub(1, SeqCst);
+    }
+}
+
+/// Installs the hook, once. If the C library refuses, locks expire with their TTL.
+pub(super) fn install_hook() {
+    if PROCESS
+        .compare_exchange(0, process::id(), SeqCst, SeqCst)
+        .is_ok()
+    {
+        atexit(wait_for_releases);
+    }
+}
+
+#[allow(clippy::disallowed_methods)] // a condition variable would need a mutex
+extern "C" fn wait_for_releases() {
+    // A forked child lacks the threads that send them.
+    if PROCESS.load(SeqCst) != process::id() {
+        return;
+    }
+    IS_EXITING.store(true, SeqCst);
+    let clock = Clock::system();
+    let deadline = clock.now().after(TIMEOUT);
+    while QUEUED.load(SeqCst) > 0 && clock.now() < deadline {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
