@@ -12,9 +12,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     client::Client,
-    error::Result,
+    error::{Error, Result},
     guard::Guard,
     request,
+    run::{self, Hold, RunError},
     terms::{Terms, terms, unless_busy},
 };
 
@@ -83,6 +84,41 @@ impl Client {
 impl Election {
     /// The longest value a leader can publish, in bytes.
     pub const MAX_VALUE: usize = request::MAX_VALUE;
+
+    /// [Campaigns](Self::campaign) with `value`, runs `work` as the leader, and resigns. The work is
+    /// cancelled if the leadership is lost, as by [`Lock::run`](crate::Lock::run).
+    ///
+    /// # Errors
+    ///
+    /// As [`Lock::run`](crate::Lock::run).
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`Lock::run`](crate::Lock::run).
+    pub async fn run<T, F>(&self, value: impl Into<String>, work: F) -> Result<T, RunError<T>>
+    where
+        F: AsyncFnOnce(&Leadership) -> T,
+    {
+        let leadership = self.campaign(value).await.map_err(RunError::NotAcquired)?;
+        leadership.run(work).await
+    }
+
+    /// [`run`](Self::run) for work that returns a `Result`, with one error type for both.
+    ///
+    /// # Errors
+    ///
+    /// As [`Lock::run_fallible`](crate::Lock::run_fallible).
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`run`](Self::run).
+    pub async fn run_fallible<T, E, F>(&self, value: impl Into<String>, work: F) -> Result<T, E>
+    where
+        E: From<Error>,
+        F: AsyncFnOnce(&Leadership) -> Result<T, E>,
+    {
+        run::flatten(self.run(value, work).await)
+    }
 
     /// Stands for election and waits until this candidate leads, as long as
     /// [`with_wait`](Self::with_wait) says; then publishes `value`.
@@ -204,6 +240,39 @@ impl Leadership {
         &self.guard
     }
 
+    /// Runs `work` as the leader and resigns, as [`Election::run`] does.
+    ///
+    /// # Errors
+    ///
+    /// As [`Lock::run`](crate::Lock::run).
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`Lock::run`](crate::Lock::run).
+    pub async fn run<T, F>(self, work: F) -> Result<T, RunError<T>>
+    where
+        F: AsyncFnOnce(&Self) -> T,
+    {
+        run::run(self, work).await
+    }
+
+    /// [`run`](Self::run) for work that returns a `Result`, with one error type for both.
+    ///
+    /// # Errors
+    ///
+    /// As [`Lock::run_fallible`](crate::Lock::run_fallible).
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`run`](Self::run).
+    pub async fn run_fallible<T, E, F>(self, work: F) -> Result<T, E>
+    where
+        E: From<Error>,
+        F: AsyncFnOnce(&Self) -> Result<T, E>,
+    {
+        run::flatten(self.run(work).await)
+    }
+
     /// Makes sure this candidate still leads, by its own clock.
     ///
     /// # Errors
@@ -254,4 +323,20 @@ impl Leadership {
     pub async fn resign(self) -> Result<()> {
         self.guard.release().await
     }
+}
+
+impl Hold for Leadership {
+    fn guards(&self) -> &[Guard] {
+        self.guard.guards()
+    }
+
+    async fn over(&self) {
+        self.guard.over().await;
+    }
+
+    async fn give_back(&self) -> Result<()> {
+        self.guard.give_back().await
+    }
+
+    async fn flush(&self) {}
 }

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     driver::{caller::Caller, convert, extend, release},
-    error::Result,
+    error::{Error, Result},
     jobs::Recording,
     lease::Lease,
     run::{self, Hold, RunError},
@@ -161,6 +161,23 @@ impl Guard {
         F: AsyncFnOnce(&Self) -> T,
     {
         run::run(self, work).await
+    }
+
+    /// [`run`](Self::run) for work that returns a `Result`, with one error type for both.
+    ///
+    /// # Errors
+    ///
+    /// As [`Lock::run_fallible`](crate::Lock::run_fallible).
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`run`](Self::run).
+    pub async fn run_fallible<T, E, F>(self, work: F) -> Result<T, E>
+    where
+        E: From<Error>,
+        F: AsyncFnOnce(&Self) -> Result<T, E>,
+    {
+        run::flatten(self.run(work).await)
     }
 
     /// Whether the lock is held. It compares the deadline with the local clock, and sends no

@@ -4,22 +4,22 @@
 //! ```
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! # async fn charge(_: leasehold::FencingToken) -> std::io::Result<u32> { Ok(7) }
+//! # async fn charge(_: leasehold::FencingToken) -> leasehold::Result<u32> { Ok(7) }
 //! use std::time::Duration;
 //!
 //! let client = leasehold::Client::connect("memory:").await?; // or file:, redis://…
 //! let total = client
 //!     .lock("invoices/42")
 //!     .with_wait(Duration::from_secs(5))
-//!     .run(async |guard| charge(guard.fencing_token()).await)
-//!     .await??;
+//!     .run_fallible(async |guard| charge(guard.fencing_token()).await)
+//!     .await?;
 //! # assert_eq!(total, 7);
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! [`Lock::run`] waits for the lock, renews it while the work runs, and releases it. If the lock is
-//! lost, the work is cancelled.
+//! [`Lock::run_fallible`] and [`Lock::run`] wait for the lock, renew it while the work runs, and
+//! release it. If the lock is lost, the work is cancelled.
 //!
 //! # Lock types and entry points
 //!

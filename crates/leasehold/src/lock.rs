@@ -4,10 +4,10 @@ use leasehold_core::Mode;
 
 use crate::{
     client::Client,
-    error::Result,
+    error::{Error, Result},
     guard::Guard,
     jobs::{OncePer, Timing},
-    run::RunError,
+    run::{self, RunError},
     terms::{Terms, terms},
 };
 
@@ -95,16 +95,45 @@ impl Lock {
         guard.run(work).await
     }
 
+    /// [`run`](Self::run) for work that returns a `Result`. The lock's errors are converted into the
+    /// work's error type, so one `?` handles both.
+    ///
+    /// ```
+    /// # async fn charge(_: leasehold::FencingToken) -> std::io::Result<u32> { Ok(7) }
+    /// type AppError = Box<dyn std::error::Error + Send + Sync>; // or anyhow's, or your own
+    ///
+    /// async fn checkout(lock: &leasehold::Lock) -> Result<u32, AppError> {
+    ///     lock.run_fallible(async |guard| Ok(charge(guard.fencing_token()).await?)).await
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The work's error if it returned one. Otherwise those of [`acquire`](Self::acquire), or `Lost`
+    /// if the lock was lost before its release, even if the work had finished.
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`run`](Self::run).
+    pub async fn run_fallible<T, E, F>(&self, work: F) -> Result<T, E>
+    where
+        E: From<Error>,
+        F: AsyncFnOnce(&Guard) -> Result<T, E>,
+    {
+        run::flatten(self.run(work).await)
+    }
+
     /// Runs `work` on one host per `period`; `None` on the others.
     ///
     /// A run that fails or crashes is not repeated in its period. [`OncePer`] can retry it, and
-    /// explains how the hosts' calls must be timed.
+    /// explains how the hosts' calls must be timed. For work that returns a `Result`, use
+    /// [`OncePer::run_fallible`].
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let client = leasehold::Client::connect("memory:").await?;
-    /// # async fn send_report() -> std::io::Result<()> { Ok(()) }
+    /// # async fn send_report() {}
     /// const HOUR: std::time::Duration = std::time::Duration::from_secs(3600);
     /// let report = client.lock("report");
     /// let here = report.run_once_per(HOUR, async |_| send_report().await).await?;
@@ -154,10 +183,10 @@ impl Lock {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> leasehold::Result<()> {
     /// # let client = leasehold::Client::connect("memory:").await?;
-    /// # async fn send_report(_: Option<std::time::SystemTime>) -> std::io::Result<()> { Ok(()) }
+    /// # async fn send_report(_: Option<std::time::SystemTime>) -> leasehold::Result<()> { Ok(()) }
     /// let weekdays = leasehold::Cron::new("0 6 * * 1-5", "Europe/Berlin")?;
     /// let job = client.lock("report").cron(weekdays).with_record(true);
-    /// job.run(async |guard| send_report(guard.occurrence()).await).await?;
+    /// job.run_fallible(async |guard| send_report(guard.occurrence()).await).await?;
     /// # Ok(())
     /// # }
     /// ```

@@ -5,7 +5,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     driver::release,
-    error::Result,
+    error::{Error, Result},
     guard::Guard,
     run::{self, Hold, RunError},
 };
@@ -60,6 +60,23 @@ impl MultiGuard {
         F: AsyncFnOnce(&Self) -> T,
     {
         run::run(self, work).await
+    }
+
+    /// [`run`](Self::run) for work that returns a `Result`, with one error type for both.
+    ///
+    /// # Errors
+    ///
+    /// As [`Lock::run_fallible`](crate::Lock::run_fallible).
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`run`](Self::run).
+    pub async fn run_fallible<T, E, F>(self, work: F) -> Result<T, E>
+    where
+        E: From<Error>,
+        F: AsyncFnOnce(&Self) -> Result<T, E>,
+    {
+        run::flatten(self.run(work).await)
     }
 
     /// The earliest deadline.

@@ -41,6 +41,24 @@ where
     }
 }
 
+/// Merges the errors of the lock and of the work. If both failed, the caller gets that of the work,
+/// which would otherwise be seen by nobody.
+pub(crate) fn flatten<T, E: From<Error>>(
+    outcome: Result<Result<T, E>, RunError<Result<T, E>>>,
+) -> Result<T, E> {
+    match outcome {
+        Ok(result) | Err(RunError::LostAfter(result @ Err(_), _)) => result,
+        Err(error) => Err(Error::from(error).into()),
+    }
+}
+
+/// [`flatten`] for a job, which may have been skipped.
+pub(crate) fn flatten_job<T, E: From<Error>>(
+    outcome: Result<Option<Result<T, E>>, RunError<Result<T, E>>>,
+) -> Result<Option<T>, E> {
+    outcome.transpose().map(flatten).transpose()
+}
+
 /// Releases what was held by work that has ended. It fails only if the lock had been lost: that the
 /// store does not confirm the release does not change how the work ended.
 pub(crate) async fn finish<H: Hold>(held: &H) -> Result<()> {

@@ -5,26 +5,47 @@ use leasehold_core::{FencingToken, Instant, Mode, Name, Owner, Ttl, lease::Loss}
 use super::wrap::{block_on, forward, wrapper};
 use crate::{
     CancellationToken, Lease,
-    error::Result,
+    error::{Error, Result},
     run::{self, RunError},
 };
+
+macro_rules! runs_work {
+    ($($kind:ident),+) => {$(
+        impl $kind {
+            /// Runs `work` under the lock and releases it, as [`Lock::run`](super::Lock::run) does.
+            ///
+            /// # Errors
+            ///
+            /// [`RunError::Lost`] if the lock is lost already, and then the work does not start.
+            /// [`RunError::LostAfter`], with its result, if the lock was lost before it ended.
+            pub fn run<T>(self, work: impl FnOnce(&Self) -> T) -> Result<T, RunError<T>> {
+                self.check().map_err(RunError::Lost)?;
+                let done = work(&self);
+                match block_on(run::finish(&self.0)) {
+                    Err(error) => Err(RunError::LostAfter(done, error)),
+                    Ok(()) => Ok(done),
+                }
+            }
+
+            /// [`run`](Self::run) for work that returns a `Result`, with one error type for both.
+            ///
+            /// # Errors
+            ///
+            /// As [`crate::Lock::run_fallible`].
+            pub fn run_fallible<T, E: From<Error>>(
+                self,
+                work: impl FnOnce(&Self) -> Result<T, E>,
+            ) -> Result<T, E> {
+                run::flatten(self.run(work))
+            }
+        }
+    )+};
+}
+runs_work!(Guard, MultiGuard, Leadership);
 
 wrapper! { #[must_use = "if unused, the lock is released at once"] Guard }
 
 impl Guard {
-    /// Runs `work` under the lock and releases it, as [`Lock::run`](super::Lock::run) does.
-    ///
-    /// # Errors
-    ///
-    /// [`RunError::LostAfter`], with its result, when the lock was lost before it ended.
-    pub fn run<T>(self, work: impl FnOnce(&Self) -> T) -> Result<T, RunError<T>> {
-        let done = work(&self);
-        match block_on(run::finish(&self.0)) {
-            Err(error) => Err(RunError::LostAfter(done, error)),
-            Ok(()) => Ok(done),
-        }
-    }
-
     /// Waits until the lock is lost, for `limit` at most; `None` when it still is held then.
     #[must_use]
     pub fn lost_within(&self, limit: Duration) -> Option<Loss> {

@@ -6,7 +6,11 @@ use super::{
     guard::{Guard, Leadership, MultiGuard},
     wrap::{block_on, forward, wrapper},
 };
-use crate::{election::Leader, error::Result, run::RunError};
+use crate::{
+    election::Leader,
+    error::{Error, Result},
+    run::{self, RunError},
+};
 
 macro_rules! lock_types {
     ($($kind:ident),+) => {$(
@@ -63,6 +67,30 @@ impl OncePer {
         let guard = block_on(self.0.acquire_now()).map_err(RunError::NotAcquired)?;
         Guard(guard).run(|guard| work(guard).inspect(|_| self.0.complete(&guard.0)))
     }
+
+    /// [`run`](Self::run) for work that returns a `Result`, with one error type for both.
+    ///
+    /// # Errors
+    ///
+    /// As [`crate::Lock::run_fallible`].
+    pub fn run_fallible<T, E: From<Error>>(
+        &self,
+        work: impl FnOnce(&Guard) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        run::flatten_job(self.run(work))
+    }
+
+    /// [`run_now`](Self::run_now) for work that returns a `Result`, with one error type for both.
+    ///
+    /// # Errors
+    ///
+    /// As [`crate::Lock::run_fallible`].
+    pub fn run_now_fallible<T, E: From<Error>>(
+        &self,
+        work: impl FnOnce(&Guard) -> Result<T, E>,
+    ) -> Result<T, E> {
+        run::flatten(self.run_now(work))
+    }
 }
 
 #[cfg(feature = "cron")]
@@ -106,6 +134,18 @@ impl Lock {
         let guard = self.acquire().map_err(RunError::NotAcquired)?;
         guard.run(work)
     }
+
+    /// [`run`](Self::run) for work that returns a `Result`, with one error type for both.
+    ///
+    /// # Errors
+    ///
+    /// As [`crate::Lock::run_fallible`].
+    pub fn run_fallible<T, E: From<Error>>(
+        &self,
+        work: impl FnOnce(&Guard) -> Result<T, E>,
+    ) -> Result<T, E> {
+        run::flatten(self.run(work))
+    }
 }
 
 impl RwLock {
@@ -140,6 +180,33 @@ impl MultiLock {
 }
 
 impl Election {
+    /// Campaigns with `value`, runs `work` as the leader, and resigns.
+    ///
+    /// # Errors
+    ///
+    /// As [`Lock::run`].
+    pub fn run<T>(
+        &self,
+        value: impl Into<String>,
+        work: impl FnOnce(&Leadership) -> T,
+    ) -> Result<T, RunError<T>> {
+        let leadership = self.campaign(value).map_err(RunError::NotAcquired)?;
+        leadership.run(work)
+    }
+
+    /// [`run`](Self::run) for work that returns a `Result`, with one error type for both.
+    ///
+    /// # Errors
+    ///
+    /// As [`crate::Lock::run_fallible`].
+    pub fn run_fallible<T, E: From<Error>>(
+        &self,
+        value: impl Into<String>,
+        work: impl FnOnce(&Leadership) -> Result<T, E>,
+    ) -> Result<T, E> {
+        run::flatten(self.run(value, work))
+    }
+
     forward! { Election:
         async fn campaign(&self, value: impl Into<String>) -> Leadership => Leadership;
         async fn try_campaign(&self, value: impl Into<String>) -> Option<Leadership>

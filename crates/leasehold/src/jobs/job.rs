@@ -15,7 +15,6 @@ use crate::{
     driver::release,
     error::{Error, ErrorKind, Result},
     guard::Guard,
-    run::RunError,
     terms::Terms,
 };
 
@@ -169,47 +168,6 @@ impl OncePer {
     #[must_use]
     pub fn digest(text: &str) -> u32 {
         wire::digest(text)
-    }
-
-    /// Runs `work` unless another host does in this period; `None` then. `Ok` counts as success.
-    ///
-    /// # Errors
-    ///
-    /// As [`Lock::run`](crate::Lock::run), with the errors of [`acquire`](Self::acquire).
-    ///
-    /// # Cancel safety
-    ///
-    /// As [`Lock::run`](crate::Lock::run). Cancelled work counts as failed.
-    pub async fn run<T, E, F>(
-        &self,
-        work: F,
-    ) -> Result<Option<Result<T, E>>, RunError<Result<T, E>>>
-    where
-        F: AsyncFnOnce(&Guard) -> Result<T, E>,
-    {
-        let Some(guard) = self.acquire().await.map_err(RunError::NotAcquired)? else {
-            return Ok(None);
-        };
-        let work = async move |guard: &Guard| work(guard).await.inspect(|_| self.complete(guard));
-        guard.run(work).await.map(Some)
-    }
-
-    /// [`run`](Self::run) as a [manual run](Self::acquire_now), which is never skipped.
-    ///
-    /// # Errors
-    ///
-    /// As [`Lock::run`](crate::Lock::run), with the errors of [`acquire_now`](Self::acquire_now).
-    ///
-    /// # Cancel safety
-    ///
-    /// As [`acquire_now`](Self::acquire_now). Cancelled work counts as failed.
-    pub async fn run_now<T, E, F>(&self, work: F) -> Result<Result<T, E>, RunError<Result<T, E>>>
-    where
-        F: AsyncFnOnce(&Guard) -> Result<T, E>,
-    {
-        let guard = self.acquire_now().await.map_err(RunError::NotAcquired)?;
-        let work = async move |guard: &Guard| work(guard).await.inspect(|_| self.complete(guard));
-        guard.run(work).await
     }
 
     /// Acquires the lock for this period; `None` if the job has run or is running elsewhere, or if

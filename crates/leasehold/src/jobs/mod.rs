@@ -45,6 +45,7 @@ mod record;
 mod recorder;
 #[cfg(feature = "cron")]
 mod review;
+mod run;
 #[cfg(feature = "cron")]
 mod verdict;
 mod wire;
