@@ -44,6 +44,25 @@ fn the_file_store_builds_with_the_oldest_sqlite_that_it_allows() {
     read(cargo().current_dir(&project).arg("check")).expect("it builds");
 }
 
+const STORES: &str = r#"["blocking", "bucket", "etcd", "file", "kubernetes", "mysql", "postgres",
+                         "redlock", "zookeeper"]"#;
+
+#[test]
+fn every_store_resolves_beside_the_lts_releases_of_tokio() {
+    for neighbour in [r#"tokio = "~1.51""#, r#"tokio = "~1.53""#] {
+        let project = project(STORES, neighbour);
+        read(cargo().current_dir(&project).arg("generate-lockfile"))
+            .unwrap_or_else(|error| panic!("{neighbour}: {error:#}"));
+    }
+}
+
+#[test]
+#[ignore = "deep: it compiles every store"]
+fn every_store_builds_with_the_oldest_tokio_that_it_allows() {
+    let project = project(STORES, r#"tokio = "~1.51""#);
+    read(cargo().current_dir(&project).arg("check")).expect("it builds");
+}
+
 #[test]
 fn the_redis_store_adds_few_crates_to_those_of_its_client() {
     let client = "redis = { version = '1', default-features = false, \
