@@ -25,8 +25,7 @@ use super::{
     sql::{self, POSTGRES},
 };
 
-/// Creates the table `fences` unless it is there. Do it once, where tables are created: of many who
-/// do it at the same time, PostgreSQL refuses some.
+/// Creates the table `fences` unless it is there. Several processes may call it at the same time.
 ///
 /// # Errors
 ///
@@ -36,7 +35,17 @@ use super::{
 ///
 /// Safe: the table may have been created.
 pub async fn prepare(client: &(impl GenericClient + Sync)) -> Result<()> {
-    client.batch_execute(POSTGRES.table).await.map_err(failed)
+    for probe in sql::HAS_PLPGSQL {
+        if !client
+            .query_typed(probe, &[])
+            .await
+            .is_ok_and(|rows| !rows.is_empty())
+        {
+            return client.batch_execute(POSTGRES.table).await.map_err(failed);
+        }
+    }
+    let table = sql::concurrent_postgres_table();
+    client.batch_execute(&table).await.map_err(failed)
 }
 
 /// Begins a transaction, claims `resource` as its first act, and answers it for reading and

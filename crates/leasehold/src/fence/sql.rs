@@ -68,6 +68,26 @@ RETURNING fence",
     seen: "SELECT fence FROM fences WHERE resource = $1",
 };
 
+/// Each returns a row if the server can run [`concurrent_postgres_table`]. Compatible databases may
+/// refuse that block, which would abort the caller's transaction, and may lack the second's catalog.
+#[cfg(any(feature = "fence-postgres", feature = "fence-sqlx"))]
+pub(super) const HAS_PLPGSQL: [&str; 2] = [
+    "SELECT 1 WHERE version() LIKE 'PostgreSQL %compiled by%'",
+    "SELECT 1 FROM pg_language WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE')",
+];
+
+/// `IF NOT EXISTS` fails if another transaction commits the table meanwhile. This block keeps the
+/// caller's transaction usable, and its second attempt reports a conflict that was not that race.
+#[cfg(any(feature = "fence-postgres", feature = "fence-sqlx"))]
+pub(super) fn concurrent_postgres_table() -> String {
+    let table = POSTGRES.table;
+    format!(
+        "DO $$ BEGIN {table}; \
+         EXCEPTION WHEN unique_violation OR duplicate_table OR duplicate_object THEN {table}; \
+         END $$"
+    )
+}
+
 /// SQLite 3.35 or newer.
 pub const SQLITE: Statements = Statements {
     table: "\

@@ -37,7 +37,7 @@ use super::{
     sql::{self, MYSQL, POSTGRES, SQLITE, Statements},
 };
 
-/// Creates the table `fences` unless it is there.
+/// Creates the table `fences` unless it is there. Several processes may call it at the same time.
 ///
 /// # Errors
 ///
@@ -50,8 +50,15 @@ pub async fn prepare<C: Connection>(connection: &mut C) -> Result<()>
 where
     for<'e> &'e mut C: Executor<'e, Database = C::Database>,
 {
-    let table = statements::<C::Database>()?.table;
-    let created = connection.execute(table).await;
+    let mut has_plpgsql = C::Database::NAME == "PostgreSQL";
+    for probe in sql::HAS_PLPGSQL {
+        has_plpgsql = has_plpgsql && matches!(connection.fetch_optional(probe).await, Ok(Some(_)));
+    }
+    let table = match has_plpgsql {
+        true => sql::concurrent_postgres_table(),
+        false => statements::<C::Database>()?.table.into(),
+    };
+    let created = connection.execute(AssertSqlSafe(table)).await;
     created.map_err(failed::<C::Database>)?;
     Ok(())
 }

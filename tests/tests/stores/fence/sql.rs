@@ -268,6 +268,47 @@ fn tokio_postgres_claims_in_one_round_trip() {
     });
 }
 
+#[test]
+fn replicas_create_the_table_together() {
+    let (_server, url) = database!(POSTGRES, PgConnection, replicas);
+    run(async {
+        let connect = async || PgConnection::connect(&url).await.unwrap();
+        let mut first = connect().await;
+        let mut second = connect().await;
+        let mut observer = connect().await;
+        let (third, connection) = tokio_postgres::connect(&url, NoTls).await.unwrap();
+        tokio::spawn(connection);
+        first.execute("BEGIN").await.unwrap();
+        second.execute("BEGIN").await.unwrap();
+        fence::prepare(&mut first).await.unwrap();
+        let commit = async {
+            let waiting = || sqlx::query_scalar::<_, i64>(POSTGRES.waiting);
+            while waiting().fetch_one(&mut observer).await.unwrap() < 2 {
+                sleep(Duration::from_millis(20)).await;
+            }
+            first.execute("COMMIT").await.unwrap();
+        };
+        let (inside, outside, committed) = tokio::join!(
+            fence::prepare(&mut second),
+            fence_postgres::prepare(&third),
+            timeout(PATIENCE, commit),
+        );
+        committed.unwrap();
+        inside.and(outside).unwrap();
+        second.execute("SELECT FROM fences; COMMIT").await.unwrap();
+
+        let without_plpgsql = "BEGIN; DROP TABLE fences; DROP EXTENSION plpgsql CASCADE";
+        second.execute(without_plpgsql).await.unwrap();
+        fence::prepare(&mut second).await.unwrap();
+        second
+            .execute("SELECT FROM fences; ROLLBACK")
+            .await
+            .unwrap();
+        third.batch_execute(without_plpgsql).await.unwrap();
+        fence_postgres::prepare(&third).await.unwrap();
+    });
+}
+
 /// The same statements, sent in another way.
 #[test]
 fn tokio_postgres_knows_missing_tables_stopped_holders_and_repeatable_read() {
