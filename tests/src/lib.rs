@@ -12,6 +12,7 @@ pub mod sequences;
 pub mod simulated;
 pub mod topology;
 pub mod waits;
+pub mod work;
 
 /// Whether this run is of the deep tier.
 #[must_use]

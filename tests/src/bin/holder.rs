@@ -9,6 +9,9 @@
 //!                                          names for so long and so often at least; "cycles N"
 //! holder URL leave PREFIX                  acquire and detach one name after another, and release
 //!                                          every second one; "held NAME TOKEN", "freed NAME"
+//! holder URL exit                          hold a lock with each API, a leaked guard "live" and a
+//!                                          detached lease; say "held"; at a line of stdin, return
+//! holder URL unwind                        panic in blocking work under a lock of each API
 //! holder memory: serve                     start a Redis server; "serving PROCESS FOLDER"
 //! ```
 
@@ -20,8 +23,9 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{Client, Error, Guard};
+use leasehold::{Client, Error, Guard, blocking};
 use leasehold_testkit::servers::RedisServer;
+use leasehold_tests::work::Api;
 
 #[tokio::main(worker_threads = 2)]
 async fn main() {
@@ -40,6 +44,8 @@ async fn main() {
                 hammer(&client, least, number(names)).await
             }
             ("leave", [prefix]) => leave(&client, prefix).await,
+            ("exit", []) => exit(&client).await,
+            ("unwind", []) => unwind(url),
             ("serve", []) => serve(),
             _ => panic!("unknown command {command}"),
         },
@@ -90,6 +96,36 @@ async fn hold(client: &Client, name: &str, ttl: u64) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+async fn exit(client: &Client) -> Result<(), Error> {
+    for api in Api::on(&client.capabilities()) {
+        api.spawn(client).await;
+    }
+    std::mem::forget(client.lock("live").acquire().await?);
+    if client.capabilities().detach {
+        client
+            .lock("detached")
+            .acquire()
+            .await?
+            .into_lease()
+            .await?;
+    }
+    say("held");
+    let _ = io::stdin().lock().lines().next();
+    Ok(())
+}
+
+fn unwind(url: &str) -> Result<(), Error> {
+    fn nest(client: &blocking::Client, apis: &[Api]) -> Result<(), Error> {
+        let [first, rest @ ..] = apis else {
+            say("held");
+            std::panic::resume_unwind(Box::new("on purpose"));
+        };
+        first.run_blocking(client, |_| nest(client, rest))
+    }
+    let client = blocking::Client::connect(url)?;
+    nest(&client, &Api::on(&client.capabilities()))
 }
 
 async fn attempt(client: &Client, name: &str) -> Result<(), Error> {

@@ -28,4 +28,5 @@ mod sequences;
 mod servers;
 mod sql;
 mod tls_provider;
+mod work;
 mod zookeeper;

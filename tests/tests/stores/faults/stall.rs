@@ -8,7 +8,7 @@ use leasehold_tests::holder::file_url;
 use tempfile::tempdir;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::common::connect_with_defaults;
+use crate::common::{connect_with_defaults, patient};
 
 const LONG: Duration = Duration::from_secs(60);
 const TTL: Duration = Duration::from_secs(1);
@@ -39,12 +39,14 @@ async fn freed(url: &str, name: &str) {
     nothing_left(&client, name).await;
 }
 
-/// The holder's thread computes for three TTLs; the first thing it asks afterwards says lost.
+/// The thread that renews computes for three TTLs; the first thing it asks afterwards says lost.
 #[test]
 fn b10_a_stalled_holder_knows_at_its_first_question() {
     for (url, _store) in stores() {
         let stalled = Builder::new_current_thread().enable_all().build().unwrap();
-        let guard = stalled.block_on(hold(&url, "stalled", TTL));
+        let client = stalled.block_on(patient().caller_runtime().connect(&url));
+        let lock = client.unwrap().lock("stalled").with_ttl(TTL);
+        let guard = stalled.block_on(lock.acquire()).unwrap();
         let other = runtime();
         let url = url.clone();
         let waiter = other.spawn(async move { hold(&url, "stalled", LONG).await });
@@ -85,7 +87,9 @@ fn b26_a_guard_outlives_its_runtime() {
     for (url, _store) in stores() {
         let first = runtime();
         let guard = first.block_on(hold(&url, "outlived", TTL));
-        let client = first.block_on(Client::connect(&url)).unwrap();
+        let client = first
+            .block_on(patient().caller_runtime().connect(&url))
+            .unwrap();
         first.shutdown_timeout(Duration::from_secs(10));
         let second = runtime();
         let error = second

@@ -1,0 +1,148 @@
+//! What a client on the background thread still shares with the application's runtime.
+
+use std::{io, sync::mpsc, time::Duration};
+
+use leasehold::{
+    Client,
+    backend::{
+        mysql::{self, Mysql},
+        postgres::{self, Postgres},
+    },
+};
+use leasehold_testkit::{deployments::Kind, on_deployments, servers::RedisServer};
+use tokio::{
+    runtime::Handle,
+    time::{sleep, timeout},
+};
+
+use super::single_threaded;
+use crate::common::{SOON, connect, cycle, logger, patient, until};
+
+on_deployments! {
+    #[ignore = "deep: it starts a server"]
+    a_client_outlives_the_runtime_that_connected: any => |kind: Kind| {
+        let servers = kind.start();
+        outlives_its_runtime(connect(&servers.url()));
+    };
+    short: file mysql redis;
+}
+
+#[test]
+#[ignore = "deep: it starts two servers"]
+fn a_client_from_a_pool_outlives_the_runtime_that_connected() {
+    let servers = Kind::Postgres.start();
+    outlives_its_runtime(async {
+        let pool = sqlx::PgPool::connect_lazy(&servers.url()).unwrap();
+        let config = postgres::Config::from_pool(&pool).unwrap();
+        Client::new(Postgres::connect(config).await.unwrap()).unwrap()
+    });
+    let servers = Kind::Mysql.start();
+    outlives_its_runtime(async {
+        let pool = sqlx::MySqlPool::connect_lazy(&servers.url()).unwrap();
+        let config = mysql::Config::from_pool(&pool).unwrap();
+        Client::new(Mysql::connect(config).await.unwrap()).unwrap()
+    });
+}
+
+fn outlives_its_runtime(connect: impl Future<Output = Client>) {
+    // Concurrent reads open further connections.
+    let read = async |client: &Client| {
+        tokio::try_join!(client.ping(), client.inspect("a"), client.inspect("b")).unwrap();
+    };
+    let first = single_threaded();
+    let client = first.block_on(connect);
+    let guard = first.block_on(client.lock("old").acquire()).unwrap();
+    first.block_on(read(&client));
+    let signals = [guard.lost_signal(), guard.ended_signal()];
+    assert_eq!(
+        first.metrics().num_alive_tasks(),
+        1,
+        "only the one that notices the end"
+    );
+    drop(first);
+    assert!(signals.iter().all(|it| it.is_cancelled()));
+    single_threaded().block_on(async {
+        read(&client).await;
+        let new = client.lock("new").acquire().await.unwrap();
+        assert!(!new.lost_signal().is_cancelled());
+        new.release().await.unwrap();
+    });
+}
+
+#[test]
+fn a_password_callback_runs_on_the_connecting_runtime_while_it_lives() {
+    let server = RedisServer::start();
+    server.cli(&[
+        "ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all",
+    ]);
+    let url = format!("redis://app@{}", server.address());
+    let (called, calls) = mpsc::channel();
+    let builder = patient().password_callback(move || {
+        let _ = called.send(Handle::current().id());
+        async { io::Result::Ok("secret".to_owned()) }
+    });
+    let first = single_threaded();
+    let connecting = first.handle().id();
+    let client = first.block_on(builder.connect(&url)).unwrap();
+    let reconnect = async || {
+        calls.try_iter().for_each(drop);
+        server.cli(&["CLIENT", "KILL", "USER", "app"]);
+        cycle(&client.lock("job")).await;
+        calls.recv_timeout(SOON).unwrap()
+    };
+    assert_eq!(calls.recv().unwrap(), connecting);
+    assert_eq!(first.block_on(reconnect()), connecting);
+    drop(first);
+    assert_ne!(single_threaded().block_on(reconnect()), connecting);
+}
+
+/// A paused runtime skips a sleep once its own tasks are idle, and would not wait for a thread.
+#[tokio::test(start_paused = true)]
+async fn paused_time_waits_for_the_release_of_a_dropped_guard() {
+    let servers = Kind::File.start();
+    let lock = connect(&servers.url()).await.lock("job");
+    for _ in 0..50 {
+        drop(lock.try_acquire().await.unwrap().expect("released"));
+        sleep(Duration::from_millis(1)).await;
+    }
+}
+
+#[tokio::test]
+async fn time_can_be_paused_after_connecting() {
+    let server = RedisServer::start();
+    let client = connect(&server.url()).await;
+    tokio::time::pause();
+    let lock = client.lock("job");
+    lock.run(async |_| sleep(SOON * 100).await).await.unwrap();
+}
+
+#[tokio::test]
+async fn the_subscriber_of_one_thread_gets_the_background_events() {
+    let server = RedisServer::start();
+    let early = connect(&server.url()).await;
+    let (logger, log) = logger();
+    let _logging = tracing::dispatcher::set_default(&logger);
+    let guard = early.lock("job").acquire().await.unwrap();
+    let signal = guard.lost_signal();
+    early
+        .force_release("job", guard.owner().as_str())
+        .await
+        .unwrap();
+    timeout(SOON, signal.cancelled()).await.unwrap();
+    until("the loss is logged", async || log().contains("lost")).await;
+
+    // This event comes from a task's task, outside of the lock's span.
+    let late = connect(&server.url()).await;
+    let guard = late
+        .lock("other")
+        .with_ttl(Duration::from_secs(3))
+        .acquire()
+        .await
+        .unwrap();
+    drop(server);
+    drop(guard);
+    until("the failure is logged", async || {
+        log().contains("release unconfirmed")
+    })
+    .await;
+}
