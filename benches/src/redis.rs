@@ -33,12 +33,17 @@ pub(crate) async fn cycles(tasks: usize, network: Network, report: &mut Report) 
     let url = format!("redis://{}", network.route(server.address())?);
     let rslock = LockManager::new(vec![url.clone()]);
     let client = Client::connect(&url).await?;
+    let inline = Client::builder().caller_runtime().connect(&url).await?;
     let plain = Plain::connect(&url).await?;
     let bare = Scripts(plain.0.clone());
     let mut table = cycles::table(&network.title("Redis"), tasks);
     for _ in 0..report.rounds {
         table.add(RSLOCK, uncontended(&rslock, tasks).await?);
         table.add(LEASEHOLD, uncontended(&client, tasks).await?);
+        table.add(
+            "with `caller_runtime()`",
+            uncontended(&inline, tasks).await?,
+        );
         table.add(
             "its scripts alone, with redis-rs",
             uncontended(&bare, tasks).await?,
