@@ -76,8 +76,8 @@ async fn charge(State(service): State<Service>, Path(id): Path<i64>) -> Result<S
     let total = service
         .locks
         .lock(format!("invoices/{id}"))
-        .run(async |guard| service.charge(id, guard).await)
-        .await??;
+        .run_fallible(async |guard| service.charge(id, guard).await.map_err(Failure::Work))
+        .await?;
     let total = total.ok_or(Failure::NoInvoice)?;
     Ok(format!("charged {total}\n"))
 }
@@ -90,15 +90,9 @@ enum Failure {
     Work(anyhow::Error),
 }
 
-impl<T> From<leasehold::RunError<T>> for Failure {
-    fn from(error: leasehold::RunError<T>) -> Self {
-        Self::Lock(error.into())
-    }
-}
-
-impl From<anyhow::Error> for Failure {
-    fn from(error: anyhow::Error) -> Self {
-        Self::Work(error)
+impl From<leasehold::Error> for Failure {
+    fn from(error: leasehold::Error) -> Self {
+        Self::Lock(error)
     }
 }
 

@@ -33,13 +33,13 @@ fn a_client_from_a_pool_outlives_the_runtime_that_connected() {
     let servers = Kind::Postgres.start();
     outlives_its_runtime(async {
         let pool = sqlx::PgPool::connect_lazy(&servers.url()).unwrap();
-        let config = postgres::Config::from_pool(&pool).unwrap();
+        let config = postgres::Config::from_pool(&pool);
         Client::new(Postgres::connect(config).await.unwrap()).unwrap()
     });
     let servers = Kind::Mysql.start();
     outlives_its_runtime(async {
         let pool = sqlx::MySqlPool::connect_lazy(&servers.url()).unwrap();
-        let config = mysql::Config::from_pool(&pool).unwrap();
+        let config = mysql::Config::from_pool(&pool);
         Client::new(Mysql::connect(config).await.unwrap()).unwrap()
     });
 }
