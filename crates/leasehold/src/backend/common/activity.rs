@@ -19,7 +19,11 @@ use leasehold_core::{ClientId, Instant};
 use tokio::{runtime::Handle, sync::Notify};
 
 use super::{refusals::Refusals, warnings::Acknowledged};
-use crate::clock::Clock;
+use crate::{
+    backend::{Failure, hedge::Context},
+    clock::Clock,
+    task::run_on,
+};
 
 /// How long after its last call a client becomes idle, unless its idle timeout is shorter.
 const IDLE_AFTER: Duration = Duration::from_secs(5);
@@ -179,6 +183,19 @@ impl Activity {
 
     pub(crate) fn runtime(&self) -> Option<&Handle> {
         self.0.runtime.as_ref()
+    }
+
+    /// Lets the store's runtime poll a request that holds something which renewals need, such as a
+    /// mutex or a refresh of credentials. A busy caller would keep that for as long as it is busy.
+    pub(crate) async fn off_caller<T: Send + 'static>(
+        &self,
+        request: impl Future<Output = Result<T, Failure>> + Send + 'static,
+    ) -> Result<T, Failure> {
+        let Some(runtime) = self.runtime() else {
+            return request.await;
+        };
+        let answer = run_on(runtime, Context::current().scope(request)).await;
+        answer.unwrap_or_else(|| Err(Failure::no_answer("the client's runtime has ended")))
     }
 
     pub(super) fn refusals(&self) -> &Refusals {

@@ -25,8 +25,8 @@ use super::{
 use crate::{
     backend::{
         Activity, Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Finding,
-        Grant, HandOff, Name, Owner, Page, Released, Renewal, Renewed, Replies, Request, ScanStep,
-        Status,
+        Grant, HandOff, Name, Owner, Page, Released, Renewal, Renewed, Replies, Reply, Request,
+        ScanStep, Status,
         common::{listeners::Listeners, setters::setters},
         hedge::Latency,
     },
@@ -192,6 +192,19 @@ impl<R: Register> RegisterStore<R> {
     #[doc(hidden)]
     pub async fn sweep(&self) -> Result<(), Failure> {
         self.shared.sweep().await
+    }
+
+    /// Reads share their connections and credentials with renewals.
+    async fn read<T, F>(&self, read: impl FnOnce(Arc<Shared<R>>) -> F + Send) -> Result<T, Failure>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Failure>> + Send + 'static,
+    {
+        let read: Reply<'static, _> = Box::pin(read(Arc::clone(&self.shared)));
+        match &self.shared.activity {
+            Some(activity) => activity.off_caller(read).await,
+            None => read.await,
+        }
     }
 
     async fn run(&self, name: &Name, command: Command) -> Result<Answer, Failure> {
@@ -383,15 +396,21 @@ impl<R: Register> Backend for RegisterStore<R> {
     }
 
     async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
-        Arc::clone(&self.shared).status(name.clone()).await
+        self.read(|shared| shared.status(name.clone())).await
     }
 
     async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
-        self.shared.page(prefix, after).await
+        let prefix = prefix.to_owned();
+        let after = after.map(str::to_owned);
+        self.read(|shared| async move { shared.page(&prefix, after.as_deref()).await })
+            .await
     }
 
     async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
-        self.shared.scan_step(prefix, cursor).await
+        let prefix = prefix.to_owned();
+        let cursor = cursor.cloned();
+        self.read(|shared| async move { shared.scan_step(&prefix, cursor.as_ref()).await })
+            .await
     }
 
     async fn ask(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
@@ -406,7 +425,8 @@ impl<R: Register> Backend for RegisterStore<R> {
     }
 
     async fn ping(&self) -> Result<(), Failure> {
-        self.shared.fetch("~ping", false).await.map(|_| ())
+        self.read(|shared| async move { shared.fetch("~ping", false).await.map(drop) })
+            .await
     }
 
     async fn diagnose(&self) -> Result<Vec<Finding>, Failure> {

@@ -58,8 +58,9 @@ impl Redis {
             Replicas::Prefer(_) => self.config.call_timeout / 10,
             _ => self.config.call_timeout,
         };
+        let confirmed = Box::pin(self.confirm(connection, name, wanted, limit));
         match (
-            Box::pin(self.confirm(connection, name, wanted, limit)).await,
+            self.config.activity.off_caller(confirmed).await,
             self.config.replicas,
         ) {
             (Err(failure), Replicas::Prefer(_)) => {
