@@ -5,6 +5,7 @@
 //! of output instead of each type of future.
 
 use std::{
+    io::Write,
     ops::{Deref, DerefMut},
     pin::Pin,
     task::{Context, Poll},
@@ -15,8 +16,8 @@ use tokio::{
     task::{AbortHandle, JoinHandle},
 };
 use tracing::{
+    Dispatch,
     dispatcher::{self, DefaultGuard, WeakDispatch},
-    subscriber::NoSubscriber,
 };
 
 /// Spawns `task` on the current runtime.
@@ -91,6 +92,15 @@ impl<T> DerefMut for JoinSet<T> {
     }
 }
 
+/// Whether `subscriber` may be the default of only some threads. Setting the global one again would
+/// slow down the logging of all threads, and only its `Debug` output tells which it is.
+pub(crate) fn is_scoped(subscriber: &Dispatch) -> bool {
+    const GLOBAL: &[u8] = b"Dispatch::Global";
+    let mut start = [0; GLOBAL.len()];
+    let _ = write!(&mut start[..], "{subscriber:?}");
+    start != GLOBAL
+}
+
 struct Task<T> {
     future: Pin<Box<dyn Future<Output = T> + Send>>,
     /// Weak, so that a subscriber for the program's start gives way to the global one.
@@ -99,8 +109,7 @@ struct Task<T> {
 
 impl<T> Task<T> {
     fn new(future: Pin<Box<dyn Future<Output = T> + Send>>) -> Self {
-        let subscriber =
-            dispatcher::get_default(|it| (!it.is::<NoSubscriber>()).then(|| it.downgrade()));
+        let subscriber = dispatcher::get_default(|it| is_scoped(it).then(|| it.downgrade()));
         Self { future, subscriber }
     }
 
@@ -117,5 +126,18 @@ impl<T> Future for Task<T> {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
         let _subscriber = self.enter_subscriber();
         self.future.as_mut().poll(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_static_subscriber_is_told_from_a_scoped_one() {
+        assert!(!is_scoped(&Dispatch::none()));
+        assert!(is_scoped(&Dispatch::new(
+            tracing::subscriber::NoSubscriber::new()
+        )));
     }
 }

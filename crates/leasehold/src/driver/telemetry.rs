@@ -14,7 +14,7 @@ use tracing::{
 };
 
 use super::meter::Meter;
-use crate::{backend::Failure, error::Error};
+use crate::{backend::Failure, error::Error, task::is_scoped};
 
 /// The cause of a loss under [`Renew::AtMost`].
 pub(super) const CAPPED: &str = "its maximum hold is over";
@@ -25,6 +25,7 @@ pub(super) const CAPPED: &str = "its maximum hold is over";
 #[derive(Clone, Debug)]
 pub(crate) struct Telemetry {
     pub(super) span: Span,
+    has_scoped_subscriber: bool,
     meter: Meter,
     began: Instant,
 }
@@ -41,7 +42,12 @@ impl Telemetry {
     pub(super) fn begin(name: &Name, meter: &Meter, began: Instant) -> Self {
         let span = tracing::error_span!(target: "leasehold", "lock", %name, fencing_token = Empty);
         let meter = meter.of(name);
-        Self { span, meter, began }
+        Self {
+            has_scoped_subscriber: span.with_subscriber(|(_, it)| is_scoped(it)) == Some(true),
+            span,
+            meter,
+            began,
+        }
     }
 
     /// It stands in the queue, `ahead` others in front of it.
@@ -147,6 +153,9 @@ impl Telemetry {
 
     /// Only the subscriber that made the span knows its id, and this thread may have another.
     fn enter_subscriber(&self) -> Option<DefaultGuard> {
+        if !self.has_scoped_subscriber {
+            return None;
+        }
         self.span
             .with_subscriber(|(_, it)| dispatcher::set_default(it))
     }
