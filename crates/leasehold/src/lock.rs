@@ -76,8 +76,9 @@ impl Lock {
     ///
     /// The lock is checked before each poll of the work, so after a loss the work does not resume
     /// from an `.await`: it is dropped. Only work that is itself waiting for [`Guard::lost`],
-    /// [`Guard::remaining_below`] or one of the guard's signals is polled once more, so that it can
-    /// kill a child process. Tasks that it has spawned need [`Guard::ended_signal`].
+    /// [`Guard::remaining_below`] or [`Guard::lost_signal`] is polled once more, so that it can kill
+    /// a child process. Put that branch first in a `biased` select, or the poll can resume another.
+    /// Tasks that the work has spawned need [`Guard::ended_signal`].
     ///
     /// # Errors
     ///

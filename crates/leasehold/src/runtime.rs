@@ -135,7 +135,9 @@ impl<F: Future + ?Sized> Future for Entered<'_, F> {
 
 impl<F: ?Sized> Drop for Entered<'_, F> {
     fn drop(&mut self) {
-        let _context = self.0.enter();
+        // A runtime in a thread-local can drop its tasks after tokio's own thread-local is gone.
+        let is_too_late = Handle::try_current().is_err_and(|it| it.is_thread_local_destroyed());
+        let _context = (!is_too_late).then(|| self.0.enter());
         self.1 = None;
     }
 }

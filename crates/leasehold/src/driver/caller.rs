@@ -122,6 +122,7 @@ impl Deref for Caller {
 
 impl Drop for Caller {
     fn drop(&mut self) {
+        self.signal_runtime_shutdown();
         self.report(Event::CallerGone);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
-use tokio::runtime::Handle;
+use tokio::{runtime::Handle, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
 
 use super::shared::Shared;
@@ -17,17 +17,30 @@ pub(crate) struct Host {
     pub(crate) thread: Option<OwnThread>,
 }
 
-impl Host {
-    /// Orphans the guards that exist when the application's runtime shuts down. That shutdown waits
-    /// for blocking tasks, which may work until their lock is lost.
-    pub(super) fn watch_application(&self, shared: &Arc<Shared>, stop: &CancellationToken) {
-        if let Some(application) = &self.application {
-            let orphan = OrphanOnDrop(Arc::downgrade(shared));
-            let stop = stop.clone();
-            spawn_on(application, async move {
-                let _orphan = orphan;
-                stop.cancelled().await;
-            });
+/// The runtime that connected. Its shutdown waits for blocking tasks, which may work until their
+/// lock is lost, so it orphans the guards that exist then.
+#[derive(Debug)]
+pub(super) struct Application {
+    runtime: Handle,
+    watcher: JoinHandle<()>,
+}
+
+impl Application {
+    pub(super) fn watch(runtime: Handle, shared: &Arc<Shared>, stop: CancellationToken) -> Self {
+        let orphan = OrphanOnDrop(Arc::downgrade(shared));
+        let watcher = spawn_on(&runtime, async move {
+            let _orphan = orphan;
+            stop.cancelled().await;
+        });
+        Self { runtime, watcher }
+    }
+
+    /// Cancels `signal` if the runtime is shutting down. That drops the tasks in any order, so a
+    /// guard can be gone before the watcher is.
+    pub(super) fn cancel_if_ending(&self, signal: CancellationToken) {
+        if !self.watcher.is_finished() {
+            let unless_polled = signal.drop_guard();
+            spawn_on(&self.runtime, async { drop(unless_polled.disarm()) });
         }
     }
 }

@@ -18,7 +18,7 @@ use leasehold_core::{
 use tokio::{runtime::Handle, sync::mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use self::reaper::Job;
+use self::{host::Application, reaper::Job};
 use crate::{
     backend::ErasedBackend,
     error::{Error, ErrorKind, Result},
@@ -74,6 +74,7 @@ const SHUT_DOWN: &str = "this client was shut down";
 pub(crate) struct Driver {
     pub(crate) shared: Arc<Shared>,
     runtime: Handle,
+    application: Option<Application>,
     /// Keeps the reaper running.
     _reaper: mpsc::UnboundedSender<Job>,
     /// Ends the watchdog and the pump.
@@ -107,8 +108,10 @@ impl Driver {
             runtime,
             ending().supervise(pump::run(Arc::clone(&shared), events)),
         );
-        host.watch_application(&shared, &stop);
         Arc::new(Self {
+            application: host
+                .application
+                .map(|it| Application::watch(it, &shared, stop.clone())),
             shared,
             runtime: host.runtime,
             _reaper: reaper,

@@ -1,20 +1,17 @@
 //! Tells a guard's work that the guard has ended.
 
-use std::{
-    cell::Cell,
-    sync::atomic::{AtomicUsize, Ordering::Relaxed},
-};
+use std::{cell::Cell, sync::Arc};
 
 use leasehold_core::lifecycle::Event;
 use tokio_util::sync::CancellationToken;
 
-use super::{caller::Caller, state::LockState};
+use super::{caller::Caller, shared::Shared, state::LockState};
 
 thread_local! {
     static IS_FIRING: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether this thread is firing a guard's signals, and so a waker that it calls awaits one.
+/// Whether this thread is firing a guard's lost signal, and so a waker that it calls awaits that.
 pub(crate) fn is_firing() -> bool {
     IS_FIRING.get()
 }
@@ -32,38 +29,43 @@ pub(super) struct Signals {
 impl Signals {
     /// The signals for the end of the guard of `state`, if it has any.
     pub(super) fn due<'a>(&mut self, state: &'a LockState, is_lost: bool) -> Option<Due<'a>> {
-        let lost = self.lost.iter().filter(|_| is_lost);
-        let tokens = Vec::from_iter(self.ended.iter().chain(lost).cloned());
-        if tokens.is_empty() {
+        let lost = self.lost.clone().filter(|_| is_lost);
+        let ended = self.ended.clone();
+        if lost.is_none() && ended.is_empty() {
             return None;
         }
         self.unfired += 1;
-        Some(Due { state, tokens })
+        Some(Due { state, lost, ended })
     }
 }
 
 /// Fires signals when it is dropped, also if a logger panics. The state must not be locked then.
 pub(super) struct Due<'a> {
     state: &'a LockState,
-    tokens: Vec<CancellationToken>,
+    lost: Option<CancellationToken>,
+    ended: Vec<CancellationToken>,
 }
 
 impl Drop for Due<'_> {
     fn drop(&mut self) {
         let was_firing = IS_FIRING.replace(true);
-        self.tokens.iter().for_each(CancellationToken::cancel);
+        self.lost.iter().for_each(CancellationToken::cancel);
         IS_FIRING.set(was_firing);
+        self.ended.iter().for_each(CancellationToken::cancel);
         self.state.lock().signals.unfired -= 1;
         self.state.changed.notify_waiters();
     }
 }
 
-/// Counts a future that waits for the loss, until it is dropped.
-pub(crate) struct LossWaiter<'a>(&'a AtomicUsize);
+/// The guard whose loss a future waits for.
+pub(crate) struct LossWaiter {
+    shared: Arc<Shared>,
+    state: Arc<LockState>,
+}
 
-impl Drop for LossWaiter<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Relaxed);
+impl LossWaiter {
+    pub(crate) fn is_ready(&self) -> bool {
+        self.shared.is_forked() || self.shared.apply(&self.state, Event::Check).is_err()
     }
 }
 
@@ -80,13 +82,26 @@ impl Caller {
         });
     }
 
-    pub(crate) fn loss_waiter(&self) -> LossWaiter<'_> {
-        self.loss_waiters.fetch_add(1, Relaxed);
-        LossWaiter(&self.loss_waiters)
+    pub(crate) fn loss_waiter(&self) -> LossWaiter {
+        LossWaiter {
+            shared: Arc::clone(&self.driver.shared),
+            state: Arc::clone(self.state()),
+        }
     }
 
-    pub(crate) fn has_loss_waiter(&self) -> bool {
-        self.loss_waiters.load(Relaxed) > 0
+    /// Fires the lost signal if this guard is being dropped by the shutdown of its runtime.
+    pub(super) fn signal_runtime_shutdown(&self) {
+        if let Some(application) = &self.driver.application
+            && !self.driver.shared.is_forked()
+        {
+            let inner = self.lock();
+            if inner.lifecycle.is_held()
+                && let Some(lost) = inner.signals.lost.clone()
+            {
+                drop(inner);
+                application.cancel_if_ending(lost);
+            }
+        }
     }
 
     /// Waits for another thread that has noticed the guard's end to fire its signals.

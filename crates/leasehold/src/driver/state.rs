@@ -4,7 +4,7 @@ use std::{
     fmt,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -35,8 +35,6 @@ pub(crate) struct LockState {
     scheduled: AtomicU64,
     inner: Mutex<Inner>,
     pub(super) changed: Notify,
-    /// How many futures of the guard wait for its loss.
-    pub(super) loss_waiters: AtomicUsize,
     /// The minimum hold that a periodic job earns when it completes.
     pub(crate) completion_hold: OnceLock<Duration>,
 }
@@ -99,7 +97,6 @@ impl LockState {
                 held_since: None,
             }),
             changed: Notify::new(),
-            loss_waiters: AtomicUsize::new(0),
             completion_hold: OnceLock::new(),
         }
     }

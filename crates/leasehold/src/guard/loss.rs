@@ -6,6 +6,7 @@ use leasehold_core::lease::Loss;
 use tokio_util::sync::CancellationToken;
 
 use super::Guard;
+use crate::run::request_last_poll;
 
 impl Guard {
     /// Waits until the lock is lost, and says why. It fires at the deadline at the latest, without
@@ -33,7 +34,7 @@ impl Guard {
     ///
     /// Safe; it may be called any number of times.
     pub async fn lost(&self) -> Loss {
-        let _waiter = self.caller.loss_waiter();
+        let _waiter = request_last_poll(self);
         self.caller.ended().await.loss().unwrap_or(Loss::Expired)
     }
 
@@ -122,7 +123,7 @@ impl Guard {
     pub async fn remaining_below(&self, span: Duration) {
         // After a suspend a timer is late by as long as the machine slept, at most this much.
         const LONGEST_NAP: Duration = Duration::from_secs(1);
-        let _waiter = self.caller.loss_waiter();
+        let _waiter = request_last_poll(self);
         let clock = &self.caller.driver.shared.clock;
         loop {
             let left = self.remaining();

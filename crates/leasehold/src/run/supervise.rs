@@ -1,88 +1,132 @@
 //! Polls work only while its lock is held.
+//!
+//! Work that itself waits for the loss gets one last poll, for example to kill a child process. The
+//! guard's futures ask for it. A `lost_signal` cannot, so it is recognised by waking the work: a
+//! token that has only been passed to another task does not.
 
 use std::{
     future::poll_fn,
+    iter,
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     task::{Context, Poll, Wake, Waker},
 };
 
+use tokio::task::{coop::has_budget_remaining, yield_now};
+
 use super::Hold;
-use crate::{driver::signals, guard::Guard};
+use crate::{
+    driver::signals::{self, LossWaiter},
+    guard::Guard,
+};
+
+tokio::task_local! {
+    /// The supervisor of the work that is being polled.
+    static CURRENT: Option<Arc<Supervisor>>;
+}
 
 /// The result of `work`, or `None` if the lock was lost first.
 pub(super) async fn supervise<F: Future>(
     held: &impl Hold,
     mut work: Pin<&mut F>,
 ) -> Option<F::Output> {
-    let waker = Arc::new(WorkWaker::default());
+    let supervisor = Arc::new(Supervisor {
+        outer: Supervisor::current(),
+        state: Mutex::default(),
+    });
     // A timer is not enough: after a pause, or while the work is always ready, it fires too late.
     let checked = poll_fn(|context| match held.check() {
-        Ok(()) => waker.poll(work.as_mut(), context).map(Some),
+        Ok(()) => supervisor.poll(work.as_mut(), context).map(Some),
         Err(_) => Poll::Ready(None),
     });
     let done = tokio::select! { biased;
         done = checked => done,
-        () = held.over() => None,
+        () = CURRENT.scope(None, held.over()) => None,
     };
-    if done.is_some() || !awaits_loss(held.guards(), &waker).await {
+    if done.is_some() || !supervisor.owes_last_poll(held.guards()).await {
         return done;
     }
-    // The last poll needs tokio's cooperative budget, which the work may have used up.
-    tokio::task::yield_now().await;
+    if !has_budget_remaining() {
+        // The work has used up tokio's cooperative budget, without which `select!` polls nothing.
+        yield_now().await;
+    }
     match poll_fn(|context| Poll::Ready(work.as_mut().poll(context))).await {
         Poll::Ready(done) => Some(done),
         Poll::Pending => None,
     }
 }
 
-/// Whether the work itself waits for the loss, for example to kill a child process. A token that it
-/// has only passed to another task does not count.
-async fn awaits_loss(guards: &[Guard], waker: &WorkWaker) -> bool {
-    let mut has_waiter = false;
-    for guard in guards {
-        if !guard.is_held() {
-            guard.caller.signals_fired().await;
-            has_waiter |= guard.caller.has_loss_waiter();
+/// Tells every `run` around the caller that its work waits for the loss of `guard`, until the result
+/// is dropped.
+pub(crate) fn request_last_poll(guard: &Guard) -> Option<Arc<LossWaiter>> {
+    let innermost = Supervisor::current()?;
+    let waiter = Arc::new(guard.caller.loss_waiter());
+    for supervisor in iter::successors(Some(&innermost), |it| it.outer.as_ref()) {
+        let waiters = &mut supervisor.lock().waiters;
+        if waiters.len() == waiters.capacity() {
+            waiters.retain(|it| it.strong_count() > 0);
         }
+        waiters.push(Arc::downgrade(&waiter));
     }
-    has_waiter || waker.lock().is_signalled
+    Some(waiter)
 }
 
-/// Passes the work's wake-ups on, and notes those that come from a guard's signal.
-#[derive(Default)]
-struct WorkWaker(Mutex<SincePoll>);
+/// What one `run` knows of its work. It is also the work's waker.
+struct Supervisor {
+    /// The `run` whose work this one is part of.
+    outer: Option<Arc<Self>>,
+    state: Mutex<State>,
+}
 
 #[derive(Default)]
-struct SincePoll {
+struct State {
     task: Option<Waker>,
+    /// A lost signal has woken the work since its last poll.
     is_signalled: bool,
+    waiters: Vec<Weak<LossWaiter>>,
 }
 
-impl WorkWaker {
+impl Supervisor {
+    fn current() -> Option<Arc<Self>> {
+        CURRENT.try_with(Clone::clone).ok().flatten()
+    }
+
     fn poll<F: Future>(
         self: &Arc<Self>,
         work: Pin<&mut F>,
         context: &Context<'_>,
     ) -> Poll<F::Output> {
-        *self.lock() = SincePoll {
-            task: Some(context.waker().clone()),
-            is_signalled: false,
-        };
-        work.poll(&mut Context::from_waker(&Arc::clone(self).into()))
+        let mut state = self.lock();
+        state.task = Some(context.waker().clone());
+        state.is_signalled = false;
+        drop(state);
+        let waker = Waker::from(Arc::clone(self));
+        CURRENT.sync_scope(Some(Arc::clone(self)), || {
+            work.poll(&mut Context::from_waker(&waker))
+        })
     }
 
-    fn lock(&self) -> MutexGuard<'_, SincePoll> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    async fn owes_last_poll(&self, guards: &[Guard]) -> bool {
+        for guard in guards {
+            if !guard.is_held() {
+                guard.caller.signals_fired().await;
+            }
+        }
+        let waiters = Vec::from_iter(self.lock().waiters.iter().filter_map(Weak::upgrade));
+        waiters.iter().any(|it| it.is_ready()) || self.lock().is_signalled
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Wake for WorkWaker {
+impl Wake for Supervisor {
     fn wake(self: Arc<Self>) {
         let task = {
             let mut state = self.lock();
             state.is_signalled |= signals::is_firing();
-            state.task.take()
+            state.task.clone()
         };
         if let Some(task) = task {
             task.wake();

@@ -3,8 +3,7 @@
 use std::{future::pending, time::Duration};
 
 use leasehold::{
-    CancellationToken, Client, ErrorKind, Guard, RunError, backend::memory::Memory, blocking,
-    clock::Clock,
+    Client, ErrorKind, Guard, RunError, backend::memory::Memory, blocking, clock::Clock,
 };
 use leasehold_tests::work::{Api, Work};
 use tokio::{
@@ -19,23 +18,16 @@ enum Awaited {
     Lost,
     RemainingBelow,
     LostSignal,
-    EndedSignal,
 }
 
 impl Awaited {
-    const ALL: [Self; 4] = [
-        Self::Lost,
-        Self::RemainingBelow,
-        Self::LostSignal,
-        Self::EndedSignal,
-    ];
+    const ALL: [Self; 3] = [Self::Lost, Self::RemainingBelow, Self::LostSignal];
 
-    async fn wait(self, guard: &Guard, ended: CancellationToken) {
+    async fn wait(self, guard: &Guard) {
         match self {
             Self::Lost => _ = guard.lost().await,
             Self::RemainingBelow => guard.remaining_below(Duration::from_secs(1)).await,
             Self::LostSignal => guard.lost_signal().cancelled().await,
-            Self::EndedSignal => ended.cancelled().await,
         }
     }
 
@@ -47,10 +39,10 @@ impl Awaited {
         step: impl Future<Output = ()> + Send + 'static,
     ) {
         let (kill, killed) = oneshot::channel();
-        let work: Work = Box::new(move |guard, ended| {
+        let work: Work = Box::new(move |guard, _| {
             Box::pin(async move {
                 tokio::select! { biased;
-                    () = self.wait(guard, ended) => kill.send(()).unwrap(),
+                    () = self.wait(guard) => kill.send(()).unwrap(),
                     () = step => panic!("{api:?} with {self:?} resumed its step"),
                 }
                 yield_now().await;
@@ -80,6 +72,28 @@ async fn work_that_awaits_the_loss_gets_one_last_poll() {
                 awaited.reacts(api, &client, step).await;
             }
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outer_run_passes_the_last_poll_on_only_if_it_is_needed() {
+    for awaits_loss in [true, false] {
+        let store = Memory::new();
+        let client = Client::new(store.clone()).unwrap();
+        let [outer, inner] = ["outer", "inner"].map(|name| client.lock(name));
+        let mut steps = Vec::new();
+        let ran = outer.run(async |_| {
+            let ran = inner.run(async |guard| {
+                tokio::select! { biased;
+                    _ = guard.lost(), if awaits_loss => steps.push("kill"),
+                    () = pause(&store) => steps.push("write"),
+                }
+            });
+            ran.await.unwrap_err();
+            assert!(awaits_loss, "the outer work resumed");
+        });
+        ran.await.unwrap_err();
+        assert_eq!(steps, Vec::from_iter(awaits_loss.then_some("kill")));
     }
 }
 

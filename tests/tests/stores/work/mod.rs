@@ -63,22 +63,23 @@ fn poll_once(future: Pin<&mut (impl Future + ?Sized)>) -> bool {
         .is_pending()
 }
 
-/// An `.await` that is ready at the next poll, after the process was paused beyond its lease.
+/// An `.await` during which the process is paused beyond its lease.
 async fn pause(store: &Memory) {
-    store.advance(PAUSE);
-    tokio::task::yield_now().await;
+    let store = store.clone();
+    tokio::spawn(async move { store.advance(PAUSE) })
+        .await
+        .unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn work_does_not_resume_after_a_pause_at_an_await() {
     for (api, store, client) in columns() {
         let work: Work = Box::new(move |guard, ended| {
-            // Tokens in other tasks earn the work no last poll.
+            // Neither this token in another task nor `ended` earns the work a last poll.
             tokio::spawn(guard.lost_signal().cancelled_owned());
-            tokio::spawn(ended.cancelled_owned());
             Box::pin(async move {
                 sleep(Duration::from_secs(1)).await;
-                pause(&store).await;
+                ended.run_until_cancelled(pause(&store)).await;
                 panic!("{api:?} resumed its work");
             })
         });

@@ -5,9 +5,11 @@ use std::{io, sync::mpsc, time::Duration};
 use leasehold::{
     Client,
     backend::{
+        memory::Memory,
         mysql::{self, Mysql},
         postgres::{self, Postgres},
     },
+    clock::Clock,
 };
 use leasehold_testkit::{deployments::Kind, on_deployments, servers::RedisServer};
 use tokio::{
@@ -30,18 +32,20 @@ on_deployments! {
 #[test]
 #[ignore = "deep: it starts two servers"]
 fn a_client_from_a_pool_outlives_the_runtime_that_connected() {
+    // The pools have tasks of their own.
+    let pools = single_threaded();
     let servers = Kind::Postgres.start();
-    outlives_its_runtime(async {
-        let pool = sqlx::PgPool::connect_lazy(&servers.url()).unwrap();
-        let config = postgres::Config::from_pool(&pool);
-        Client::new(Postgres::connect(config).await.unwrap()).unwrap()
-    });
+    let pool = pools
+        .block_on(sqlx::PgPool::connect(&servers.url()))
+        .unwrap();
+    let store = Postgres::connect(postgres::Config::from_pool(&pool));
+    outlives_its_runtime(async { Client::new(store.await.unwrap()).unwrap() });
     let servers = Kind::Mysql.start();
-    outlives_its_runtime(async {
-        let pool = sqlx::MySqlPool::connect_lazy(&servers.url()).unwrap();
-        let config = mysql::Config::from_pool(&pool);
-        Client::new(Mysql::connect(config).await.unwrap()).unwrap()
-    });
+    let pool = pools
+        .block_on(sqlx::MySqlPool::connect(&servers.url()))
+        .unwrap();
+    let store = Mysql::connect(mysql::Config::from_pool(&pool));
+    outlives_its_runtime(async { Client::new(store.await.unwrap()).unwrap() });
 }
 
 fn outlives_its_runtime(connect: impl Future<Output = Client>) {
@@ -67,6 +71,34 @@ fn outlives_its_runtime(connect: impl Future<Output = Client>) {
         assert!(!new.lost_signal().is_cancelled());
         new.release().await.unwrap();
     });
+}
+
+/// The order in which a runtime drops its tasks depends on their ids.
+#[test]
+fn a_guard_that_the_shutdown_drops_fires_its_lost_signal() {
+    let runtime = single_threaded();
+    let signals = runtime.block_on(async {
+        let mut signals = Vec::new();
+        for _ in 0..8 {
+            let client = Client::new(Memory::with_clock(Clock::system())).unwrap();
+            let dropped = client
+                .lock("dropped")
+                .acquire()
+                .await
+                .unwrap()
+                .lost_signal();
+            for index in 0..7 {
+                let guard = client.lock(index.to_string()).acquire().await.unwrap();
+                signals.push(guard.lost_signal());
+                tokio::spawn(async move { guard.lost().await });
+            }
+            tokio::task::yield_now().await;
+            assert!(!dropped.is_cancelled());
+        }
+        signals
+    });
+    drop(runtime);
+    assert!(signals.iter().all(|it| it.is_cancelled()));
 }
 
 #[test]
