@@ -272,3 +272,12 @@ test('a cron job waits or skips, and counts misses', async (t) => {
   const [{ missed, lastMiss }] = await locks.jobs()
   assert.deepEqual([missed, lastMiss], [false, null])
 })
+
+// What commit a3e4ec07 added.
+
+test('a run tells whether it is detached', async (t) => {
+  const locks = client(t)
+  await locks.oncePer('report', '1h', { record: true }).run(() => 1)
+  const [{ lastRun, lastSuccess }] = await locks.jobs()
+  assert.deepEqual([lastRun.detached, lastSuccess.detached], [false, false])
+})

@@ -359,3 +359,15 @@ class Released014(unittest.TestCase):
         [record] = locks.jobs()
         self.assertEqual((record.missed, record.last_miss, len(record)), (False, None, 7))
         self.assertEqual(leasehold.JobMiss._fields, ("occurrences", "last"))
+
+
+class Released015(unittest.TestCase):
+    """What commit a3e4ec07 added."""
+
+    def test_a_run_tells_whether_it_is_detached(self) -> None:
+        locks = self.enterContext(leasehold.connect("memory:", prefix=self.id()))
+        locks.once_per("report", "1h", record=True).run(abs, -7)
+        run = locks.jobs()[0].last_run
+        self.assertIsInstance(run, leasehold.JobRun)
+        self.assertEqual((run.detached, len(run)), (False, 8))
+        self.assertIs(leasehold.JobRun(*run).detached, False)
