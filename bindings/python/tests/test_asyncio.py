@@ -3,6 +3,7 @@ import gc
 import os
 import threading
 import unittest
+from collections.abc import Callable
 
 import leasehold
 from leasehold import Lost
@@ -88,6 +89,61 @@ class Asyncio(Case, unittest.IsolatedAsyncioTestCase):
             await lead.proclaim_async("b")
             self.assertEqual((await anext(election.observe_async())).value, "b")
         self.assertIsNone(await election.leader_async())
+
+
+class Deadline(Case, unittest.IsolatedAsyncioTestCase):
+    """A blocked event loop stands in for a paused process: both find their timers overdue."""
+
+    async def pause_until_expiry(self, guard: leasehold.Guard) -> None:
+        def pause() -> None:
+            until(lambda: not guard.held)
+            loop.call_soon(reply.set)
+
+        loop, reply = asyncio.get_running_loop(), asyncio.Event()
+        loop.call_soon(pause)
+        await reply.wait()
+
+    async def test_no_step_follows_an_await_during_which_the_lock_expired(self) -> None:
+        async def work() -> None:
+            await self.pause_until_expiry(leasehold.current_guard())
+            self.fail("resumed")
+
+        lock = self.locks.locked("a", "b", ttl=0.5, renew=False)
+        for decorator in (lock, self.locks.once_per("job", "1h", at_most=0.5)):
+            with self.assertRaises(Lost) as raised:
+                await decorator(work)()
+            self.assertIsInstance(raised.exception.__cause__, asyncio.CancelledError)
+
+    async def test_the_cancellation_follows_a_deadline_that_has_moved(self) -> None:
+        with self.assertRaises(Lost) as raised:
+            async with self.locks.lock("job", ttl=1, renew=False) as guard:
+                await asyncio.sleep(0)
+                guard.extend(2)
+                await asyncio.sleep(1)
+                await self.pause_until_expiry(guard)
+        self.assertIsInstance(raised.exception.__cause__, asyncio.CancelledError)
+
+    async def test_the_clean_up_after_a_loss_is_not_cancelled_again(self) -> None:
+        is_clean = False
+        with self.assertRaises(Lost):
+            async with self.locks.lock("job", ttl=0.5, renew=False) as guard:
+                try:
+                    await self.pause_until_expiry(guard)
+                finally:
+                    await asyncio.sleep(guard.ttl)
+                    is_clean = True
+        self.assertEqual((is_clean, asyncio.current_task().cancelling()), (True, 0))
+
+    async def test_a_renewed_released_or_handed_over_lock_cancels_nothing(self) -> None:
+        async def outlast(name: str, step: Callable[[leasehold.Guard], object]) -> bool:
+            async with self.locks.lock(name, ttl=2) as guard:
+                await asyncio.sleep(0)
+                step(guard)
+                await asyncio.sleep(guard.ttl)
+                return guard.held
+
+        steps = (leasehold.Guard.check, leasehold.Guard.release, leasehold.Guard.into_lease)
+        self.assertEqual(await asyncio.gather(*map(outlast, "abc", steps)), [True, False, False])
 
 
 class Loops(Case):

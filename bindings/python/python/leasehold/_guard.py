@@ -208,15 +208,31 @@ class _Canceller:
         self._task = task
         self._earlier_requests = task.cancelling()
         self._lost: Lost | None = None
+        self._timer: asyncio.TimerHandle | None = None
         # A body that never yields cannot be cancelled, and so never pays for the watcher.
         self._watcher: asyncio.Handle | asyncio.Task[None]
         self._watcher = task.get_loop().call_soon(self._start, guard)
 
     def _start(self, guard: Guard) -> None:
         self._watcher = self._task.get_loop().create_task(self._watch(guard))
+        self._check_deadline(guard)
 
     async def _watch(self, guard: Guard) -> None:
-        if (lost := await guard.wait_lost_async()) and self._task.cancel():
+        self._cancel(await guard.wait_lost_async())
+
+    def _check_deadline(self, guard: Guard) -> None:
+        """After a pause, an overdue timer runs before the task resumes. The watcher runs after."""
+        try:
+            guard.check()
+        except Lost as lost:
+            self._cancel(guard._unless_released(lost))
+        else:
+            loop = self._task.get_loop()
+            # In this order, a pause between the two readings cannot make the timer late.
+            self._timer = loop.call_at(loop.time() + guard.remaining, self._check_deadline, guard)
+
+    def _cancel(self, lost: Lost | None) -> None:
+        if lost and not self._lost and self._task.cancel():
             self._lost = lost
 
     def is_loop_closed(self) -> bool:
@@ -227,5 +243,7 @@ class _Canceller:
         import asyncio
 
         self._watcher.cancel()
+        if self._timer:
+            self._timer.cancel()
         is_only_request = self._lost and self._task.uncancel() <= self._earlier_requests
         return self._lost if is_only_request and isinstance(error, asyncio.CancelledError) else None

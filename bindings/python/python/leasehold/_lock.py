@@ -16,7 +16,7 @@ class Lock:
     """A lock's names and options. Threads and tasks may share it. It is not reentrant.
 
     `with` raises `Lost` at the end of the block if the lock was lost. `async with` also cancels
-    its body as soon as that happens.
+    its body, at an `await` that suspends it.
     """
 
     __slots__ = ("_blocks", "_connection", "_native", "_request", "_unmatched")
