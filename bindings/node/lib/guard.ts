@@ -106,7 +106,13 @@ export class Guard implements AsyncDisposable {
   /** Calls the addon with the guard's key, or throws `Lost` after the release. */
   #withKey<T>(call: (key: number) => T): T {
     const key = this.#key
-    if (key !== undefined) return translated(() => call(key))
+    try {
+      if (key !== undefined) return translated(() => call(key))
+    } catch (error) {
+      // The addon's notification needs a turn of the event loop, in which other work would go on.
+      if (error instanceof Lost) this.#controller?.abort(error)
+      throw error
+    }
     const [[lock]] = this.#grant[0]
     const lost = new Lost(`lock ${JSON.stringify(lock)}: already released or handed over`)
     throw Object.assign(lost, { code: 'lost', reason: 'released', lock })
@@ -181,7 +187,6 @@ export class Guard implements AsyncDisposable {
       outcome = { cause }
     }
     dispatcher.unref()
-    for (const stop of listening) stop()
     try {
       await this.#release('result' in outcome)
     } catch (lost) {
@@ -189,6 +194,9 @@ export class Guard implements AsyncDisposable {
       const cause = 'cause' in outcome && outcome.cause
       if (cause instanceof Lost && cause.constructor !== Lost) throw cause
       throw Object.assign(lost as Error, outcome)
+    } finally {
+      // Only now, because the release may be the first to notice a loss.
+      for (const stop of listening) stop()
     }
     if ('cause' in outcome) throw outcome.cause
     return outcome.result

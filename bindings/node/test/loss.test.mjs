@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
+import { getEventListeners } from 'node:events'
 import { Lost } from 'leasehold'
 import { isFree, redis, testOn, until } from './support.mjs'
 
@@ -45,6 +46,38 @@ test('losing any name of a multi-lock aborts its signal', async (locks) => {
   const { signal } = await locks.lock(['a', 'b']).acquire()
   await locks.simulateLoss('b')
   await until(() => signal.reason?.lock === 'b')
+})
+
+/** Runs `last` after a loss that the event loop has not seen, and returns the work's signal. */
+async function afterUnseenLoss(locks, options, last) {
+  let seen
+  const work = (guard, signal) => {
+    seen = signal
+    while (guard.held);
+    return last(guard, signal)
+  }
+  const lock = locks.lock('job', { ttl: 500, renew: false })
+  const lost = await lock.run(work, options).catch((error) => error)
+  assert(lost instanceof Lost)
+  assert.ifError(lost.cause)
+  return seen
+}
+
+test("a loss that the release notices first aborts the work's signal", async (locks) => {
+  const { signal } = new AbortController()
+  for (const options of [{}, { signal }])
+    assert.equal((await afterUnseenLoss(locks, options, () => {})).reason?.name, 'Lost')
+  assert.deepEqual([signal.aborted, getEventListeners(signal, 'abort')], [false, []])
+})
+
+test("a failed check aborts the work's signal at once", async (locks) => {
+  const { signal } = new AbortController()
+  for (const [method, options] of Object.entries({ check: { signal }, progress: {} })) {
+    await afterUnseenLoss(locks, options, (guard, seen) => {
+      assert.throws(() => guard[method](), Lost)
+      assert.equal(seen.reason?.name, 'Lost')
+    })
+  }
 })
 
 test('a job holds its lock until its work ends, and takes a signal', async (locks) => {
