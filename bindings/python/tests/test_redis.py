@@ -6,7 +6,7 @@ from redis.exceptions import LockError, LockNotOwnedError
 
 from leasehold import Invalid
 from leasehold.redis import Lock
-from support import REDIS, until
+from support import REDIS, TIMEOUT, until
 
 
 class DropIn(unittest.TestCase):
@@ -31,6 +31,32 @@ class DropIn(unittest.TestCase):
             lock.extend(100)
             lock.extend(0, replace_ttl=True)
             self.assertTrue(150 < self.redis.ttl(self.id()) <= 200)
+
+    def test_extensions_add_all_of_their_time(self) -> None:
+        with self.lock(timeout=60_000) as lock:
+            for _ in range(10):
+                lock.extend(100)
+                lock.reacquire()
+            self.assertAlmostEqual(self.redis.ttl(self.id()), 61_000, delta=TIMEOUT)
+            lock.extend(70_000, replace_ttl=True)
+            lock.extend(100)
+            self.assertAlmostEqual(self.redis.ttl(self.id()), 70_100, delta=TIMEOUT)
+
+    def test_an_adopter_adds_to_the_extensions_of_the_earlier_owner(self) -> None:
+        first, second = self.lock(timeout=600), self.lock(timeout=600)
+        first.acquire()
+        first.extend(600)
+        second.adopt(first.into_lease())
+        self.addCleanup(second.release)
+        second.extend(100)
+        self.assertAlmostEqual(self.redis.ttl(self.id()), 1300, delta=TIMEOUT)
+
+    def test_the_sum_of_extensions_stops_at_a_day(self) -> None:
+        with self.lock(timeout=86_000) as lock:
+            self.assertRaises(redis.RedisError, lock.extend, 86_401)
+            for _ in range(3):
+                lock.extend(300)
+            self.assertAlmostEqual(self.redis.ttl(self.id()), 86_400, delta=TIMEOUT)
 
     def test_a_loss_raises_the_error_of_redis_py(self):
         with self.assertRaises(LockNotOwnedError), self.lock():

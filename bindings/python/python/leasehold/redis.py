@@ -5,6 +5,7 @@ It uses the same key as redis-py's lock, so the two exclude each other during a 
 
 import logging
 import threading
+import time
 import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -89,7 +90,8 @@ class Lock:
         elif self.timeout:
             options.update({"ttl": self.timeout, "renew": False})
         with _redis_errors(self.name), suppress(Busy):
-            self.local.guard = self._client.lock(self.name, **options).acquire()
+            self.local.guard = guard = self._client.lock(self.name, **options).acquire()
+            self.local.expires_at = time.monotonic() + guard.ttl
             return True
         return False
 
@@ -116,9 +118,10 @@ class Lock:
             raise _error(LockError, "this is not a lease of this lock", self.name)
         with _redis_errors(self.name):
             self.local.guard = self._client.adopt(lease, **options)
+        self.local.expires_at = None  # the earlier owner may have extended it
 
     def extend(self, additional_time: float, replace_ttl: bool = False) -> bool:
-        """Add to the TTL, or replace it with a longer one."""
+        """Add to the TTL, up to 24 hours in all, or replace it with a longer one."""
         guard = self._acquired("extend")
         if not self.timeout:
             kind = LockError if self.timeout is None else LockNotOwnedError
@@ -126,7 +129,11 @@ class Lock:
         if self.timeout > _MAX_TTL:
             raise _error(LockError, "cannot extend a timeout of more than 24 h", self.name)
         with _redis_errors(self.name):
-            guard.extend(max(additional_time + (0 if replace_ttl else guard.remaining), _MIN_TTL))
+            ttl, left, now = additional_time, self._time_left(guard), time.monotonic()
+            if not replace_ttl and ttl <= _MAX_TTL:  # the guard refuses a longer one
+                ttl = min(ttl + left, _MAX_TTL)
+            guard.extend(max(ttl, _MIN_TTL))
+        self.local.expires_at = now + max(ttl, left)
         return True
 
     def reacquire(self) -> bool:
@@ -160,6 +167,17 @@ class Lock:
             if self.raise_on_release_error:
                 raise
             logging.getLogger("leasehold").warning("%s", error)
+
+    def _time_left(self, guard: Guard) -> float:
+        """The key's TTL. `guard.remaining` is shorter by the allowance for clock drift."""
+        left: float | None = None
+        if expires_at := getattr(self.local, "expires_at", None):
+            left = expires_at - time.monotonic()
+        elif guard.held:
+            for holder in self._client.inspect(self.name).holders:
+                if holder.fencing_token == guard.fencing_token:
+                    left = holder.remaining
+        return max(left or 0, guard.remaining)
 
     def _acquired(self, verb: str) -> Guard:
         if not self.guard:
