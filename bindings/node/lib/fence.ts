@@ -78,8 +78,9 @@ export async function claim(
 
 /** Creates the table `fences` unless it exists. It also accepts a pool. */
 export async function createTable(connection: Connection): Promise<void> {
-  const { dialect, first } = sessionOf(connection)
-  await first(statements[dialect].table)
+  const session = sessionOf(connection)
+  const usesBlock = session.dialect === 'postgres' && (await hasPlpgsql(session))
+  await session.first(usesBlock ? POSTGRES_CONCURRENT_TABLE : statements[session.dialect].table)
 }
 
 const upsert = (name: string, token: string) => `\
@@ -127,6 +128,24 @@ const POSTGRES_TIMED_CLAIM = statements.postgres.claim.replace(
   'VALUES ($1, $2)',
   () => "SELECT $1, $2 FROM set_config('idle_in_transaction_session_timeout', $3, true)",
 )
+
+// IF NOT EXISTS fails if another transaction commits the table meanwhile. The block keeps the
+// caller's transaction usable, and its second attempt reports a conflict that was not this race.
+const POSTGRES_CONCURRENT_TABLE = `\
+DO $$ BEGIN
+${statements.postgres.table};
+EXCEPTION WHEN unique_violation OR duplicate_table OR duplicate_object THEN
+${statements.postgres.table};
+END $$`
+
+/** Asks first: compatible databases may refuse the block, which would abort the transaction. */
+async function hasPlpgsql({ first }: Session): Promise<boolean> {
+  // A migration's callback may return no rows, and an emulator may lack the function.
+  const version = await first('SELECT version()').catch(() => undefined)
+  if (!/^PostgreSQL .*compiled by/.test(String(version?.[0]))) return false
+  const usable = "lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE')"
+  return (await first(`SELECT 1 FROM pg_language WHERE ${usable}`)) !== undefined
+}
 
 /** Any isolation level is safe: a claim fails with 40001 if its snapshot lacks another claim. */
 async function preparePostgres(session: Session): Promise<void> {

@@ -128,6 +128,23 @@ class OnPostgres(EveryDriver):
 
     database = POSTGRES
 
+    def test_replicas_create_the_table_together(self) -> None:
+        def replica(autocommit: bool) -> None:
+            with closing(self.connect(autocommit)) as db:
+                db.create_table()
+                if not autocommit:
+                    db.claim({"a": 1})
+                    db.commit()
+
+        self.admin.sql("DROP TABLE fences")
+        with ThreadPoolExecutor() as pool, closing(self.connect(False)) as first:
+            first.create_table()
+            others = pool.map(replica, (False, True))
+            until(lambda: self.admin.sql("SELECT count(*) FROM pg_locks WHERE NOT granted") == [2])
+            first.commit()
+            list(others)
+        self.assertEqual(self.marks(), [1])
+
     def test_a_claim_adds_one_round_trip_to_a_transaction(self):
         relay = Relay(self.database)
         self.database = relay.url
@@ -213,6 +230,27 @@ class Psycopg(OnPostgres, Database):
 
     def connect(self, autocommit):
         return DbApi(psycopg.connect(self.database, autocommit=autocommit, row_factory=dict_row))
+
+    def test_a_type_with_the_name_of_the_table_is_reported(self) -> None:
+        db = self.open()
+        db.sql("DROP TABLE fences; CREATE TYPE fences AS ENUM ()")
+        self.assertRaises(psycopg.errors.DuplicateObject, db.create_table)
+
+    def test_the_table_is_created_without_plpgsql(self) -> None:
+        revoke = """REVOKE USAGE ON LANGUAGE plpgsql FROM PUBLIC;
+            CREATE ROLE plain; GRANT CREATE ON SCHEMA public TO plain; SET ROLE plain"""
+        for restriction in ("DROP EXTENSION plpgsql CASCADE", revoke):
+            db = self.open()
+            db.sql(f"DROP TABLE fences; {restriction}")
+            db.create_table()
+            self.assertEqual(db.sql("SELECT count(*) FROM fences"), [0])
+            db.rollback()
+
+    def test_the_table_is_created_in_pipeline_mode(self) -> None:
+        self.admin.sql("DROP TABLE fences")
+        with self.admin.raw.pipeline():
+            self.admin.create_table()
+        self.assertEqual(self.marks(), [])
 
     def test_pipeline_mode_is_refused_and_leaves_no_mark(self):
         raw = self.open(autocommit=True).raw

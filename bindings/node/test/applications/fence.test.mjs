@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { describe } from 'node:test'
+import { describe, mock } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Invalid, Lost } from 'leasehold'
 import { claim, createTable, Stale } from 'leasehold/fence'
@@ -119,6 +119,21 @@ for (const [driver, connect] of Object.entries(drivers[dialect])) {
     })
 
     if (dialect === 'postgres') {
+      test('replicas create the table together', async ({ db, open }) => {
+        const [inside, outside] = [await open(), await open()]
+        await db.rows('DROP TABLE fences')
+        for (const it of [db, inside]) await it.rows('BEGIN')
+        await createTable(db.raw)
+        const others = Promise.all([inside, outside].map((it) => createTable(it.raw)))
+        await until(
+          async () => (await db.rows('SELECT FROM pg_locks WHERE NOT granted')).length > 1,
+        )
+        await Promise.all([db.rows('COMMIT'), others])
+        await claim(inside.raw, { a: 1 })
+        await inside.rows('COMMIT')
+        assert.deepEqual(await outside.marks(), [1])
+      })
+
       const expected = driver === 'pg' ? 1 : 2
       test(`the round trips of a claim are ${expected}`, ({ db, locks }) =>
         locks.lock('a').run(async (guard) => {
@@ -251,6 +266,25 @@ test('a paused holder is rejected', async (context) => {
 if (dialect === 'postgres') {
   test('a holder paused after its claim does not block its successor', async (context) => {
     assert.match(await pauseAHolder(context, 'await claim(db, guard)', ''), /error/i)
+  })
+
+  test('a type with the name of the table is reported', async ({ db }) => {
+    await db.rows('BEGIN; DROP TABLE fences; CREATE TYPE fences AS ENUM ()')
+    await assert.rejects(createTable(db.raw), { code: '42710' })
+  })
+
+  test('the table is created without PL/pgSQL', async ({ db }) => {
+    await db.rows('BEGIN; DROP TABLE fences; DROP EXTENSION plpgsql CASCADE')
+    await createTable(db.raw)
+    assert.deepEqual(await db.marks(), [])
+  })
+
+  test('a compatible database or a callback without rows gets the plain statement', async () => {
+    for (const rows of [[{ version: 'CockroachDB CCL v24.1.0' }], undefined]) {
+      const query = mock.fn(() => rows)
+      await createTable({ dialect, query })
+      assert.match(query.mock.calls.at(-1).arguments[0], /^CREATE TABLE/)
+    }
   })
 
   test('a claim behind a COMMIT that is under way is refused', async ({ db }) => {

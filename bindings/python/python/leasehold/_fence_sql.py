@@ -1,5 +1,6 @@
 """The statements of a claim and their order, without I/O. A test compares them with Rust's."""
 
+import re
 from collections.abc import Callable, Generator, Mapping
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
@@ -77,12 +78,29 @@ _POSTGRES_TIMED_CLAIM = POSTGRES.claim.replace(
     "SELECT $1, $2 FROM set_config('idle_in_transaction_session_timeout', $3, true)",
 )
 
+# IF NOT EXISTS fails if another transaction commits the table meanwhile. The block keeps the
+# caller's transaction usable, and its second attempt reports a conflict that was not this race.
+_POSTGRES_CONCURRENT_TABLE = f"""\
+DO $$ BEGIN
+{POSTGRES.table};
+EXCEPTION WHEN unique_violation OR duplicate_table OR duplicate_object THEN
+{POSTGRES.table};
+END $$"""
+
+_POSTGRES_PLPGSQL = (
+    "SELECT 1 FROM pg_language WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE')"
+)
+
 # MySQL runs the first comment and MariaDB the second.
 _MYSQL_SESSION = "SELECT @@autocommit, /*!50720 @@transaction_isolation */ /*M! @@tx_isolation */"
 
 
 def create_table(dialect: Dialect, _: InTransaction) -> Steps:
-    yield dialect.table, ()
+    # Ask first: compatible databases may refuse the block, which would abort the transaction.
+    version = (yield "SELECT version()", ()) if dialect is POSTGRES else None
+    is_postgres = version and re.match("PostgreSQL .*compiled by", str(version[0]))
+    has_plpgsql = is_postgres and (yield _POSTGRES_PLPGSQL, ())
+    yield _POSTGRES_CONCURRENT_TABLE if has_plpgsql else dialect.table, ()
 
 
 def claim(
