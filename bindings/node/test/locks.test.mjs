@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { getEventListeners, once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
+import { inspect } from 'node:util'
 import { Busy, connect, Invalid, Lost } from 'leasehold'
 import { isFree, logs, testOn, until } from './support.mjs'
 
@@ -207,4 +208,9 @@ test('native.ts declares exactly the methods of the addon', () => {
       .map((it) => `${name}.${it}`),
   )
   assert.deepEqual(declared.sort(), actual.sort())
+})
+
+test('a printed error shows its hint', async (locks) => {
+  const lock = locks.lock('job', { wait: 0 })
+  await lock.run(() => assert.rejects(lock.acquire(), (it) => /hint: .*wait/.test(inspect(it))))
 })
