@@ -12,12 +12,14 @@ import dev.leasehold.LockLostException;
 import dev.leasehold.jdbc.ClaimOption;
 import dev.leasehold.jdbc.Fences;
 import dev.leasehold.shedlock.LeaseholdLockProvider;
+import dev.leasehold.spring.CommitChecks;
 import dev.leasehold.spring.EarlyReleases;
 import dev.leasehold.spring.FencedTransactions;
 import dev.leasehold.spring.LeaseholdLockRegistry;
 import dev.leasehold.spring.LockContext;
 import dev.leasehold.spring.WithLock;
 import dev.leasehold.spring.WithLockPostProcessor;
+import dev.leasehold.spring.WithLockVerifier;
 import dev.leasehold.spring.boot.LeaseholdAutoConfiguration;
 import dev.leasehold.spring.boot.LeaseholdCustomizer;
 import dev.leasehold.spring.boot.LeaseholdProperties;
@@ -50,7 +52,7 @@ import org.springframework.transaction.support.TransactionTemplate;
 
 /**
  * An application written against 0.1.3, with each public call, bean and property, and what 0.1.4
- * added. Never edit it to make it pass.
+ * and 0.1.5 added. Never edit it to make it pass.
  */
 class CompatibilityTest {
   private final ApplicationContextRunner runner =
@@ -340,6 +342,70 @@ class CompatibilityTest {
         registry.executeLocked("a", () -> registry.obtain("a").guard().check());
         registry.executeLocked("a", Duration.ZERO, () -> registry.obtain("a").guard().check());
       }
+    }
+  }
+
+  static class Transfers {
+    @WithLock(
+        value = "ledger",
+        names = {"accounts/#{#from}", "accounts/#{#to}"})
+    public Guard transfer(long from, Object to) {
+      return LockContext.currentGuard();
+    }
+
+    @WithLock(names = "batch", fence = false)
+    public <T> T batch(Callable<T> work) throws Exception {
+      return work.call();
+    }
+  }
+
+  @Nested
+  class Since015 {
+    @Test
+    void severalNames() throws Exception {
+      String[] names =
+          Transfers.class.getMethod("batch", Callable.class).getAnnotation(WithLock.class).names();
+      assertThat(names).containsExactly("batch");
+      runner
+          .withUserConfiguration(Transfers.class)
+          .run(
+              context -> {
+                for (Object to : List.of(9, List.of(7, 9), new Long[] {9L})) {
+                  assertThat(context.getBean(Transfers.class).transfer(7, to).fencingTokens())
+                      .containsOnlyKeys("ledger", "accounts/7", "accounts/9");
+                }
+              });
+    }
+
+    @Test
+    void commitChecksWithoutAutoConfiguration() {
+      var database = new DriverManagerDataSource("jdbc:h2:mem:commits;DB_CLOSE_DELAY=-1");
+      var jdbc = new JdbcTemplate(database);
+      jdbc.execute("CREATE TABLE steps (id int)");
+      new ApplicationContextRunner()
+          .withBean(WithLockPostProcessor.class, () -> new WithLockPostProcessor())
+          .withBean(WithLockVerifier.class, WithLockVerifier::new)
+          .withBean(CommitChecks.class, CommitChecks::new)
+          .withBean(Leasehold.class, () -> Leasehold.connect("memory:"))
+          .withBean(JdbcTransactionManager.class, database)
+          .withUserConfiguration(Transfers.class)
+          .run(
+              context -> {
+                var template =
+                    new TransactionTemplate(context.getBean(JdbcTransactionManager.class));
+                Callable<Integer> work =
+                    () -> {
+                      template.execute(status -> jdbc.update("INSERT INTO steps VALUES (1)"));
+                      context.getBean(Leasehold.class).simulateLoss("batch");
+                      LockContext.currentGuard().awaitLoss();
+                      return template.execute(
+                          status -> jdbc.update("INSERT INTO steps VALUES (2)"));
+                    };
+                assertThatThrownBy(() -> context.getBean(Transfers.class).batch(work))
+                    .isInstanceOfSatisfying(
+                        LockLostException.class, it -> assertThat(it.followsCommit()).isTrue());
+              });
+      assertThat(jdbc.queryForList("SELECT id FROM steps", Integer.class)).containsExactly(1);
     }
   }
 }

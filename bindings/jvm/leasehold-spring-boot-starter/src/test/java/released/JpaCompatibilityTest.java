@@ -36,7 +36,7 @@ import org.springframework.web.context.request.ServletWebRequest;
 import org.springframework.web.context.request.WebRequest;
 
 /**
- * An application with JPA and open-in-view, written against 0.1.3 and 0.1.4. Each test is one
+ * An application with JPA and open-in-view, written against 0.1.3 to 0.1.5. Each test is one
  * request. Never edit it to make it pass.
  */
 @TestInstance(TestInstance.Lifecycle.PER_CLASS)
@@ -193,6 +193,21 @@ class JpaCompatibilityTest {
       entities.find(Doc.class, 1L).body = "early";
       locked(() -> {});
       assertThat(select("body FROM doc WHERE id = 1")).isEqualTo("early");
+    }
+  }
+
+  @Nested
+  class Since015 {
+    @Test
+    void anEntityWithANewVersionCanBeWrittenAfterARefresh() throws InterruptedException {
+      Doc doc = entities.find(Doc.class, 1L);
+      jdbc.update("UPDATE doc SET body = 'second', version = 1");
+      locked(
+          () -> {
+            entities.refresh(doc);
+            doc.body += " and third";
+          });
+      assertThat(select("body FROM doc WHERE id = 1")).isEqualTo("second and third");
     }
   }
 

@@ -60,8 +60,8 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /**
- * A program written against 0.1.3, with each public call, and what 0.1.4 added. Never edit it to
- * make it pass.
+ * A program written against 0.1.3, with each public call, and what 0.1.4 and 0.1.5 added. Never
+ * edit it to make it pass.
  */
 class CompatibilityTest {
   private static final Duration LONG = Duration.ofMinutes(10);
@@ -390,6 +390,24 @@ class CompatibilityTest {
         assertThatThrownBy(() -> Fences.claim(db, Map.of("a", 1L)))
             .isInstanceOf(StaleTokenException.class);
       }
+    }
+  }
+
+  @Nested
+  class Since015 {
+    @Test
+    void aLossOutsideSpringFollowsNoCommit() {
+      var lost = new LockLostException("message", null, "a", LockLostException.Reason.TAKEN);
+      boolean followsCommit = lost.followsCommit();
+      assertThat(followsCommit).isFalse();
+    }
+
+    @Test
+    void aPrintedExceptionShowsItsHint() {
+      assertThatThrownBy(() -> Leasehold.connect("unknown://store"))
+          .isInstanceOfSatisfying(
+              LeaseholdException.class,
+              it -> assertThat(it.toString()).endsWith("; hint: " + it.hint().orElseThrow()));
     }
   }
 
