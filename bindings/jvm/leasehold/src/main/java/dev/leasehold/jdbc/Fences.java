@@ -17,6 +17,7 @@ import java.util.Arrays;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -33,6 +34,9 @@ import org.jspecify.annotations.Nullable;
  * }</pre>
  */
 public final class Fences {
+  /** What PostgreSQL reports if another transaction has created the table first. */
+  private static final Set<String> DUPLICATE_STATES = Set.of("23505", "42710", "42P07");
+
   private Fences() {}
 
   /**
@@ -70,9 +74,46 @@ public final class Fences {
     claim(connection, tokens, null, List.of(options));
   }
 
-  /** Creates the table {@code fences} unless it exists. Commit it as you would any other DDL. */
+  /**
+   * Creates the table {@code fences} unless it exists. Several processes may do so at once. Commit
+   * it as you would any other DDL.
+   */
   public static void createTable(Connection connection) throws SQLException {
-    execute(connection, Dialect.of(connection).table());
+    Dialect dialect = Dialect.of(connection);
+    if (dialect.equals(Dialect.POSTGRES) && isPostgresItself(connection)) {
+      createOnPostgres(connection, dialect.table());
+    } else {
+      execute(connection, dialect.table());
+    }
+  }
+
+  /** A compatible database may not allow DDL inside a savepoint. */
+  private static boolean isPostgresItself(Connection db) throws SQLException {
+    try (Statement statement = db.createStatement();
+        ResultSet row = statement.executeQuery("SELECT version()")) {
+      return row.next() && row.getString(1).startsWith("PostgreSQL");
+    }
+  }
+
+  /** IF NOT EXISTS misses an uncommitted table, and fails once that is committed. */
+  private static void createOnPostgres(Connection db, String table) throws SQLException {
+    boolean isInTransaction = !db.getAutoCommit();
+    try {
+      execute(
+          db, isInTransaction ? "SAVEPOINT leasehold; " + table + "; RELEASE leasehold" : table);
+    } catch (SQLException error) {
+      if (!DUPLICATE_STATES.contains(String.valueOf(error.getSQLState()))) {
+        throw error;
+      }
+      if (isInTransaction) {
+        try {
+          execute(db, "ROLLBACK TO leasehold; RELEASE leasehold");
+        } catch (SQLException rolledBack) {
+          // With autosave, the driver has done that. Any other failure recurs below.
+        }
+      }
+      execute(db, table);
+    }
   }
 
   private static void claim(

@@ -18,6 +18,7 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 class PostgresTest extends EveryDatabase {
@@ -110,6 +111,50 @@ class PostgresTest extends EveryDatabase {
         }
       }
     }
+  }
+
+  @ParameterizedTest
+  @CsvSource({
+    "true, READ COMMITTED, ''",
+    "false, READ COMMITTED, ''",
+    "false, SERIALIZABLE, ''",
+    "false, READ COMMITTED, &autosave=always&cleanupSavepoints=true",
+    "false, READ COMMITTED, &autosave=conservative",
+    "false, READ COMMITTED, &preferQueryMode=simple"
+  })
+  void twoReplicasCreateTheTableTogether(boolean autoCommit, String level, String options)
+      throws Exception {
+    sql(admin, "DROP TABLE fences");
+    try (Connection second = DriverManager.getConnection(url() + options);
+        Connection first = DriverManager.getConnection(url() + options)) {
+      first.setAutoCommit(false);
+      Fences.createTable(first);
+      sql(second, "SET default_transaction_isolation = '" + level + "'");
+      second.setAutoCommit(autoCommit);
+      sql(second, "UPDATE accounts SET balance = 1");
+      var creation =
+          threads.submit(
+              () -> {
+                Fences.createTable(second);
+                return true;
+              });
+      until(() -> !sql(admin, "SELECT pid FROM pg_locks WHERE NOT granted").isEmpty());
+      first.commit();
+      creation.get();
+      second.setAutoCommit(false);
+      deposit(second, Map.of("a", 1L));
+      second.commit();
+    }
+    assertThat(balance(admin)).isEqualTo(2);
+  }
+
+  @Test
+  void aTypeWithTheTablesNameIsStillAnError() throws Exception {
+    Connection db = open();
+    sql(db, "DROP TABLE fences; CREATE TYPE fences AS ENUM ()");
+    assertThatExceptionOfType(SQLException.class)
+        .isThrownBy(() -> Fences.createTable(db))
+        .withMessageContaining("already exists");
   }
 
   private static Void copy(Socket from, Socket to, Runnable onData) throws IOException {
