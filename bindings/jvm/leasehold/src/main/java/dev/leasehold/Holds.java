@@ -13,6 +13,8 @@ final class Holds {
 
   record Key(Thread thread, Set<String> names, List<Boolean> type) {}
 
+  private record Name(Thread thread, String name) {}
+
   /** Only its thread uses the counts. */
   static final class Hold {
     final Guard guard;
@@ -27,17 +29,30 @@ final class Holds {
   }
 
   private final Map<Key, Hold> holds = new ConcurrentHashMap<>();
+
+  /** The guards that block their own thread's other requests until it unlocks them. */
+  private final Map<Name, Guard> blockers = new ConcurrentHashMap<>();
+
   private boolean isWatching;
 
   @Nullable Hold get(Key key) {
     return holds.get(key);
   }
 
-  void remove(Key key) {
-    holds.remove(key);
+  boolean blocksCurrentThread(String name) {
+    Guard guard = blockers.get(new Name(Thread.currentThread(), name));
+    return guard != null && guard.isHeld();
   }
 
-  synchronized void add(Key key, Guard guard) {
+  boolean remove(Key key, Hold hold) {
+    key.names().forEach(it -> blockers.remove(new Name(key.thread(), it), hold.guard));
+    return holds.remove(key, hold);
+  }
+
+  synchronized void add(Key key, Guard guard, boolean blocksUntilUnlocked) {
+    if (blocksUntilUnlocked) {
+      key.names().forEach(it -> blockers.put(new Name(key.thread(), it), guard));
+    }
     holds.put(key, new Hold(guard));
     if (!isWatching) {
       Threads.POOL.execute(this::watch);
@@ -51,7 +66,7 @@ final class Holds {
       LockSupport.parkNanos(WATCH_INTERVAL_NANOS);
       holds.forEach(
           (key, hold) -> {
-            if (!key.thread().isAlive() && holds.remove(key, hold) && hold.guard.isHeld()) {
+            if (!key.thread().isAlive() && remove(key, hold) && hold.guard.isHeld()) {
               Logs.LOG.warn(
                   "thread {} has ended without unlocking {}; the lock stays held until the client"
                       + " is closed or the process exits",

@@ -14,7 +14,8 @@ import java.util.concurrent.locks.Lock;
  * A distributed lock as a reentrant {@link Lock}, from {@link LeaseholdLock#asJavaLock}.
  *
  * <p>The thread that locks it owns it. Views of one client with the same names and type share their
- * hold count. A thread that holds a write lock cannot also take its read lock.
+ * hold count. A thread cannot hold one name through two different locks, such as its write lock and
+ * its read lock.
  *
  * <p>Unlike a local lock, it can be lost. Re-entry and the last {@link #unlock} then throw {@link
  * LockLostException}. Once {@link #isHeldByCurrentThread} has returned false as often as the hold
@@ -39,10 +40,12 @@ public final class JavaLock implements Lock {
    * Waits for the lock, and keeps its place in the queue if it is interrupted.
    *
    * @throws LockBusyException if the lock or its client has a wait, and that times out
+   * @throws IllegalStateException if neither has a wait, and this thread would wait for itself
    */
   @Override
   public void lock() {
     if (!reenter()) {
+      refuseSelfDeadlock();
       enter(request.acquire().awaitUninterruptibly());
     }
   }
@@ -52,6 +55,7 @@ public final class JavaLock implements Lock {
     if (Thread.interrupted()) {
       throw new InterruptedException();
     } else if (!reenter()) {
+      refuseSelfDeadlock();
       enter(request.acquire().await());
     }
   }
@@ -90,7 +94,7 @@ public final class JavaLock implements Lock {
     // The frame that leaves may be one that was told, and the others must still be.
     hold.informed = Math.max(0, hold.informed - 1);
     if (--hold.count == 0) {
-      holds.remove(key());
+      holds.remove(key(), hold);
       hold.guard.close();
     }
   }
@@ -132,7 +136,7 @@ public final class JavaLock implements Lock {
     } else if (hold.informed == hold.count) {
       // Any earlier, a frame that knows of no loss could write its stale read with the new token.
       Logs.LOG.warn("lock {} was lost and not unlocked; this thread acquires it afresh", names);
-      holds.remove(key());
+      holds.remove(key(), hold);
       // It waits, so that a non-blocking attempt does not meet the lost hold in the store.
       try {
         hold.guard.close();
@@ -146,8 +150,33 @@ public final class JavaLock implements Lock {
     return true;
   }
 
+  private void refuseSelfDeadlock() {
+    // The store refuses a semaphore on a lock's name by itself.
+    if (has("permits")
+        || has("wait")
+        || request.connection().options.values().containsKey("wait")) {
+      return;
+    }
+    for (String name : names) {
+      if (holds.blocksCurrentThread(name)) {
+        throw new IllegalStateException(
+            ("this thread would wait for itself, because it holds \"%s\" through another read lock,"
+                    + " write lock or multi-lock; unlock that first, or use the same lock for both")
+                .formatted(name));
+      }
+    }
+  }
+
+  private boolean has(String option) {
+    return request.options().values().containsKey(option);
+  }
+
   private void enter(Guard guard) {
-    holds.add(key(), guard);
+    boolean expires =
+        has("atMost")
+            || has("progressWithin")
+            || request.options().values().getOrDefault("renew", true).equals(false);
+    holds.add(key(), guard, !expires && !has("permits"));
   }
 
   private boolean enterIfGranted(Optional<Guard> guard) {

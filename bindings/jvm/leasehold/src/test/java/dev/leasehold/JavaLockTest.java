@@ -6,10 +6,14 @@ import static java.util.concurrent.TimeUnit.SECONDS;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
+import java.time.Duration;
+import java.util.List;
 import java.util.concurrent.Executors;
+import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 
 class JavaLockTest extends Fixture {
+  @AutoClose private final Leasehold untimed = Leasehold.connect("memory:");
   private final JavaLock lock = locks.lock("a").asJavaLock();
 
   @Test
@@ -105,5 +109,56 @@ class JavaLockTest extends Fixture {
     new Task<>(lock::tryLock).get();
     until(() -> log.stream().anyMatch(it -> it.contains("has ended without unlocking [a]")));
     assertThat(lock.tryLock()).isFalse();
+  }
+
+  @Test
+  void anUntimedWaitForTheThreadsOwnHoldIsRefused() throws Exception {
+    JavaLock reader = untimed.readLock("a").asJavaLock();
+    JavaLock both = untimed.lockAll("a", "b").asJavaLock();
+    List<JavaLock> views = List.of(untimed.lock("a").asJavaLock(), reader, both);
+    Runnable eachPair =
+        () -> {
+          for (JavaLock held : views) {
+            held.lock();
+            for (JavaLock other : views) {
+              if (other != held) {
+                assertThatThrownBy(other::lock).isInstanceOf(IllegalStateException.class);
+                assertThatThrownBy(other::lockInterruptibly)
+                    .hasMessageContaining("wait for itself");
+              }
+            }
+            held.unlock();
+          }
+        };
+    new Task<>(Executors.callable(eachPair)).get(60, SECONDS);
+    assertThat(untimed.list("")).isEmpty();
+  }
+
+  @Test
+  void aTimedWaitForTheThreadsOwnHoldTimesOut() throws Exception {
+    Duration wait = Duration.ofMillis(20);
+    untimed.lock("a").asJavaLock().lock();
+    assertThat(untimed.readLock("a").asJavaLock().tryLock(20, MILLISECONDS)).isFalse();
+    assertThatThrownBy(untimed.readLock("a").withWait(wait).asJavaLock()::lock)
+        .isInstanceOf(LockBusyException.class);
+    try (Leasehold timed = Leasehold.builder("memory:").defaultWait(wait).build()) {
+      timed.lock("a").asJavaLock().lock();
+      assertThatThrownBy(timed.readLock("a").asJavaLock()::lock)
+          .isInstanceOf(LockBusyException.class);
+    }
+  }
+
+  @Test
+  void aLostOrExpiringWriteLockDoesNotPreventTheReadLock() throws Exception {
+    JavaLock writer = untimed.lock("a").asJavaLock();
+    writer.lock();
+    untimed.simulateLoss("a");
+    writer.guard().awaitLoss();
+    untimed.lock("b").withTtl(Duration.ofSeconds(1)).withRenew(false).asJavaLock().lock();
+    for (String name : List.of("a", "b")) {
+      JavaLock reader = untimed.readLock(name).asJavaLock();
+      reader.lock();
+      assertThat(reader.isHeldByCurrentThread()).isTrue();
+    }
   }
 }
