@@ -12,6 +12,7 @@
   <properties>
     <boot.version>4.2.0</boot.version>
     <boot3.version>3.5.16</boot3.version>
+    <envers.version>7.4.15.Final</envers.version>
     <integration.version>7.2.0</integration.version>
     <spring.version>7.1.0</spring.version>
   </properties>
@@ -134,6 +135,15 @@
       <scope>test</scope>
     </dependency>
     <dependency>
+      <groupId>org.hibernate.orm</groupId>
+      <artifactId>hibernate-envers</artifactId>
+      <version>${envers.version}</version>
+      <scope>test</scope>
+      <exclusions>
+        <exclusion><groupId>org.hibernate.orm</groupId><artifactId>hibernate-core</artifactId></exclusion>
+      </exclusions>
+    </dependency>
+    <dependency>
       <groupId>org.mockito</groupId>
       <artifactId>mockito-core</artifactId>
       <version>5.20.0</version>
@@ -197,6 +207,7 @@
       <activation><property><name>boot3</name></property></activation>
       <properties>
         <boot.version>${boot3.version}</boot.version>
+        <envers.version>6.6.53.Final</envers.version>
         <integration.version>6.5.10</integration.version>
         <spring.version>6.2.19</spring.version>
         <maven.main.skip>true</maven.main.skip>

@@ -16,6 +16,10 @@ import org.springframework.aop.framework.AdvisedSupport;
 import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.aop.framework.DefaultAdvisorChainFactory;
 import org.springframework.cache.interceptor.AbstractCacheInvoker;
+import org.springframework.cache.interceptor.CacheAspectSupport;
+import org.springframework.cache.interceptor.CacheableOperation;
+import org.springframework.core.annotation.MergedAnnotations;
+import org.springframework.core.annotation.MergedAnnotations.SearchStrategy;
 import org.springframework.util.ClassUtils;
 
 /** A bean's Spring proxies and their advice, outermost first. It needs no transaction classes. */
@@ -53,6 +57,27 @@ final class AdviceChain {
   /** Spring's own cache advice, or that for JCache. */
   static boolean isCache(Object advice) {
     return advice instanceof AbstractCacheInvoker;
+  }
+
+  /** Whether a cache in {@code proxy} may return a result without running {@code method}. */
+  @SuppressWarnings("ReferenceEquality")
+  boolean mayHitCache(Advised proxy, Method method) {
+    List<Object> own = adviceOf(method);
+    return before(it -> isCache(it) && own.contains(it))
+        .filter(it -> it.proxy() == proxy)
+        .filter(it -> readsCache(proxy.getAdvisors()[it.index()].getAdvice(), method))
+        .isPresent();
+  }
+
+  private boolean readsCache(Object advice, Method method) {
+    if (advice instanceof CacheAspectSupport cache) {
+      var source = cache.getCacheOperationSource();
+      var operations = source == null ? null : source.getCacheOperations(method, targetClass);
+      return operations != null
+          && operations.stream().anyMatch(CacheableOperation.class::isInstance);
+    }
+    return MergedAnnotations.from(method, SearchStrategy.TYPE_HIERARCHY)
+        .isPresent("javax.cache.annotation.CacheResult");
   }
 
   /** The types whose annotations count: the target's class, and interfaces that it lacks. */

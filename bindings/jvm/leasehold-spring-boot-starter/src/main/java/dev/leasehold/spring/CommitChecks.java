@@ -72,16 +72,21 @@ public final class CommitChecks implements BeanPostProcessor, PriorityOrdered, D
         LockedMethod method = frame.withoutTransaction;
         if (method != null
             && writes(transaction)
-            && requireHeldUnlessClosed(frame.guard)
+            && (method.checkInnerCommits()
+                ? requireHeldUnlessClosed(frame.guard, method)
+                : frame.guard.isHeld())
             && method.fence()
             && !(isSynchronizationActive()
                 && getSynchronizations().contains(new Claim(frame.guard)))
             && !method.hasWarnedOfCommit().getAndSet(true)) {
           LockContext.LOG.warn(
               "@WithLock on {}: a transaction commits without a claim, so a holder that is paused"
-                  + " beyond its TTL can overwrite its successor's work; make the method"
-                  + " @Transactional, call FencedTransactions.claim(LockContext.currentGuard())"
-                  + " first in each transaction, or set fence = false",
+                  + " beyond its TTL can overwrite its successor's work; on MySQL and MariaDB"
+                  + " with open-in-view and auto-commit off, any holder can, because it reads a"
+                  + " snapshot from before the lock (set spring.jpa.open-in-view=false); to fence"
+                  + " the transaction, make the method"
+                  + " @Transactional or call FencedTransactions.claim(LockContext.currentGuard())"
+                  + " first in each transaction; fence = false hides this warning",
               ClassUtils.getQualifiedMethodName(method.method()));
         }
       }
@@ -101,7 +106,7 @@ public final class CommitChecks implements BeanPostProcessor, PriorityOrdered, D
     }
 
     /** Returns false if the method itself has closed the guard or handed it over. */
-    private static boolean requireHeldUnlessClosed(Guard guard) {
+    private static boolean requireHeldUnlessClosed(Guard guard, LockedMethod method) {
       try {
         guard.check();
         return true;
@@ -113,8 +118,21 @@ public final class CommitChecks implements BeanPostProcessor, PriorityOrdered, D
         } catch (InterruptedException interrupted) {
           Thread.currentThread().interrupt();
         }
-        throw lost;
+        throw veto(lost, guard, method);
       }
+    }
+
+    private static LockLostException veto(
+        LockLostException lost, Guard guard, LockedMethod method) {
+      String oldHint = lost.hint().map(it -> "; hint: " + it).orElse("");
+      return new LockLostException(
+          String.valueOf(lost.getMessage()).replace(oldHint, ""),
+          lost.hint().map(it -> it + "; ").orElse("")
+              + "the transaction is rolled back; if it must commit without the lock, as to record a"
+              + " failure, set checkInnerCommits = false in @WithLock on "
+              + ClassUtils.getQualifiedMethodName(method.method()),
+          lost.lock().orElseGet(() -> guard.fencingTokens().keySet().iterator().next()),
+          lost.reason());
     }
   }
 }

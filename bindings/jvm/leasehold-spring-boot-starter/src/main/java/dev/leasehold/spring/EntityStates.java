@@ -77,7 +77,17 @@ final class EntityStates {
           copies.disableFilter(it);
         }
       }
-      return new EntityStates(own).compare(entities);
+      var comparable = new LinkedHashMap<>(entities);
+      comparable.keySet().removeIf(it -> it.getPersister().getMappedClass().equals(Map.class));
+      Map<EntityKey, Change> changes = new EntityStates(own).compare(comparable);
+      for (EntityKey key : entities.keySet()) {
+        // An entity without a class, such as a history row of Envers, counts as changed.
+        if (!comparable.containsKey(key)) {
+          Object[] row = key.getPersister().getDatabaseSnapshot(key.getIdentifier(), own);
+          changes.put(key, row == null ? Change.DELETED : Change.UPDATED);
+        }
+      }
+      return changes;
     }
   }
 
@@ -157,7 +167,7 @@ final class EntityStates {
     return paths;
   }
 
-  private static boolean isLoaded(@Nullable Object collection) {
+  static boolean isLoaded(@Nullable Object collection) {
     return !LazyPropertyInitializer.UNFETCHED_PROPERTY.equals(collection)
         && Hibernate.isInitialized(collection);
   }

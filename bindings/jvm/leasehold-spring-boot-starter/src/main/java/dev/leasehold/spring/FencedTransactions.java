@@ -12,6 +12,8 @@ import java.util.function.Consumer;
 import java.util.function.Function;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
+import org.springframework.context.EnvironmentAware;
+import org.springframework.core.env.Environment;
 import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
 import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.TransactionDefinition;
@@ -24,9 +26,10 @@ import org.springframework.transaction.support.TransactionTemplate;
  * Applies {@link Fences#claim} to Spring's JDBC and JPA transactions. SQL errors become Spring's
  * {@code DataAccessException}. It is thread-safe.
  */
-public final class FencedTransactions {
+public final class FencedTransactions implements EnvironmentAware {
   private final DataSource dataSource;
   private final TransactionOperations transactions;
+  private volatile boolean acceptsReloadedVersion;
 
   /**
    * Creates one for a database.
@@ -42,6 +45,12 @@ public final class FencedTransactions {
             ? Objects.requireNonNull(proxy.getTargetDataSource())
             : dataSource;
     this.transactions = Objects.requireNonNull(transactions, "transactions");
+  }
+
+  /** Reads {@code leasehold.accept-reloaded-version}. Spring calls it if this is a bean. */
+  @Override
+  public void setEnvironment(Environment environment) {
+    acceptsReloadedVersion = VersionConflicts.acceptsReloadedVersion(environment);
   }
 
   /**
@@ -61,12 +70,15 @@ public final class FencedTransactions {
         transactions instanceof TransactionDefinition it
             && it.getPropagationBehavior() == PROPAGATION_REQUIRES_NEW;
     var transaction = new LockedTransaction("execute()", isIndependent);
+    transaction.refuseOpenTransaction();
     TransactionOperations operations = transaction.followsAnother() ? independent() : transactions;
     Guard guard = lock.acquire();
     Runnable preparation =
         () -> {
           claim(guard);
-          transaction.refreshEntities().ifPresent(it -> LockContext.LOG.warn("{}", it));
+          transaction
+              .refreshEntities(acceptsReloadedVersion)
+              .ifPresent(it -> LockContext.LOG.warn("{}", it));
         };
     TransactionCallback<T> callback =
         status -> transaction.inside(guard, status, preparation, () -> work.apply(guard));

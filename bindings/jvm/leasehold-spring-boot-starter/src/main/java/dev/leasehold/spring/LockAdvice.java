@@ -20,17 +20,21 @@ import org.springframework.aop.ProxyMethodInvocation;
 import org.springframework.util.ReflectionUtils;
 
 /** Holds the lock around a {@link WithLock} method. It needs no transaction classes. */
-record LockAdvice(Supplier<Leasehold> locks, LockedMethod method, Boundary boundary)
+record LockAdvice(
+    Supplier<Leasehold> locks, LockedMethod method, Boundary boundary, boolean mayHitCache)
     implements MethodInterceptor {
   /** What lies between the lock and the method. */
   interface Boundary {
-    /** Is called before the acquisition, and throws if the call must not start. */
+    /** Is called before the acquisition. */
     Section prepare(MethodInvocation invocation);
   }
 
   /** One call under its lock. */
   interface Section {
     @Nullable Object run(Guard guard) throws Throwable;
+
+    /** Throws if the method's body must not run. */
+    default void admit() {}
 
     /** Whether it has committed a transaction, after which a loss must not look like a failure. */
     default boolean hasCommitted() {
@@ -50,6 +54,9 @@ record LockAdvice(Supplier<Leasehold> locks, LockedMethod method, Boundary bound
     LeaseholdLock lock = method.describe(locks.get(), method.lockNames(invocation.getArguments()));
     LockContext.requireNotHeld(lock);
     Section section = boundary.prepare(invocation);
+    if (!mayHitCache) {
+      section.admit();
+    }
     Guard guard = acquire(lock, called);
     var frame = new Frame(guard, section);
     ((ProxyMethodInvocation) invocation).setUserAttribute(Frame.class.getName(), frame);
@@ -86,7 +93,11 @@ record LockAdvice(Supplier<Leasehold> locks, LockedMethod method, Boundary bound
   @SuppressWarnings("NullAway") // it does not see that a Step's type can be nullable
   static @Nullable Object resume(MethodInvocation invocation) throws Throwable {
     Object frame = ((ProxyMethodInvocation) invocation).getUserAttribute(Frame.class.getName());
-    return frame instanceof Frame it ? it.run(invocation::proceed) : invocation.proceed();
+    if (frame instanceof Frame it) {
+      it.section.admit();
+      return it.run(invocation::proceed);
+    }
+    return invocation.proceed();
   }
 
   private static Guard acquire(LeaseholdLock lock, Method method) throws InterruptedException {

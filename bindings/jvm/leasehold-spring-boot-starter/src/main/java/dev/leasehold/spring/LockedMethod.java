@@ -34,6 +34,7 @@ record LockedMethod(
     @Nullable Duration waitFor,
     @Nullable Duration ttl,
     boolean fence,
+    boolean checkInnerCommits,
     AtomicBoolean hasWarnedOfCommit) {
   /** Results whose work goes on after the return, with no way to learn when it ends. */
   private static final Set<String> DEFERRED =
@@ -74,6 +75,7 @@ record LockedMethod(
           duration(resolve.apply(annotation.waitFor())),
           duration(resolve.apply(annotation.ttl())),
           annotation.fence(),
+          annotation.checkInnerCommits(),
           new AtomicBoolean());
     } catch (RuntimeException failure) {
       throw invalid(method, String.valueOf(failure.getMessage()), failure);

@@ -31,6 +31,8 @@ final class LockedTransaction {
   private final String caller;
   private final boolean joinsTest;
   private final boolean followsAnother;
+  private final boolean isInOpenTransaction;
+  private final VersionConflicts conflicts = new VersionConflicts();
 
   /** What was bound to the thread before the lock. */
   private final Map<Object, Object> earlier = new HashMap<>(getResourceMap());
@@ -41,7 +43,7 @@ final class LockedTransaction {
   private @Nullable LockLostException loss;
 
   /**
-   * Refuses to start inside an open transaction.
+   * Notes the thread's transaction before the lock is acquired.
    *
    * @param isIndependent whether its propagation is {@code REQUIRES_NEW}
    */
@@ -53,7 +55,16 @@ final class LockedTransaction {
         !isSynchronizationActive()
             && (isActualTransactionActive() || !dataSources(earlier).isEmpty());
     joinsTest = isOpen && !isIndependent && TestTransactions.isOnlyOneOpen();
-    if (isOpen && !isIndependent && !joinsTest) {
+    isInOpenTransaction = isOpen && !isIndependent && !joinsTest;
+  }
+
+  /** Whether the caller has a transaction in which the work must not run. */
+  boolean isInOpenTransaction() {
+    return isInOpenTransaction;
+  }
+
+  void refuseOpenTransaction() {
+    if (isInOpenTransaction) {
       throw joining();
     }
   }
@@ -71,6 +82,7 @@ final class LockedTransaction {
     try {
       return transaction.run();
     } catch (Throwable thrown) {
+      conflicts.explain(caller, thrown);
       explain(guard, thrown);
       throw thrown;
     }
@@ -116,13 +128,13 @@ final class LockedTransaction {
   }
 
   /** Reloads the JPA entities that were read before the lock, or says why it cannot. */
-  Optional<String> refreshEntities() {
+  Optional<String> refreshEntities(boolean acceptsReloadedVersion) {
     if (!HAS_JPA || joinsTest) {
       return Optional.empty();
     }
     var kept = new HashMap<>(getResourceMap());
     kept.entrySet().retainAll(earlier.entrySet());
-    return PersistenceContexts.refresh(kept.values())
+    return PersistenceContexts.refresh(kept.values(), acceptsReloadedVersion, conflicts)
         .map(it -> "%s may see stale entities: %s".formatted(caller, it));
   }
 

@@ -16,6 +16,7 @@ import org.hibernate.engine.spi.EntityEntry;
 import org.hibernate.engine.spi.EntityKey;
 import org.hibernate.engine.spi.PersistenceContext;
 import org.hibernate.engine.spi.SessionImplementor;
+import org.hibernate.engine.spi.Status;
 import org.hibernate.event.spi.EventSource;
 import org.hibernate.persister.entity.EntityPersister;
 import org.jspecify.annotations.Nullable;
@@ -30,12 +31,13 @@ final class PersistenceContexts {
   private PersistenceContexts() {}
 
   /** Reloads the stale entities of the contexts among {@code resources}, or says why it cannot. */
-  static Optional<String> refresh(Collection<Object> resources) {
+  static Optional<String> refresh(
+      Collection<Object> resources, boolean acceptsReloadedVersion, VersionConflicts conflicts) {
     for (Object resource : resources) {
       if (resource instanceof EntityManagerHolder holder) {
         if (!HAS_HIBERNATE) {
           return Optional.of("only Hibernate's can be reloaded; set spring.jpa.open-in-view=false");
-        } else if (!Managed.refresh(holder.getEntityManager())) {
+        } else if (!Managed.refresh(holder.getEntityManager(), acceptsReloadedVersion, conflicts)) {
           return Optional.of(
               "one was changed before the lock; make the change under the lock, or set"
                   + " spring.jpa.open-in-view=false");
@@ -49,8 +51,36 @@ final class PersistenceContexts {
   private record Managed(
       EntityKey key, Object entity, List<@Nullable Object> values, @Nullable Object version) {
     /** Reloads in place, so that an entity that is passed as an argument is current too. */
-    static boolean refresh(EntityManager manager) {
+    static boolean refresh(
+        EntityManager manager, boolean acceptsReloadedVersion, VersionConflicts conflicts) {
       SessionImplementor session = manager.unwrap(SessionImplementor.class);
+      PersistenceContext context = session.getPersistenceContext();
+      Map<EntityKey, Object> entities = entitiesOf(session);
+      if (entities.isEmpty()) {
+        return true;
+      } else if (session.isDirty()) {
+        return false;
+      }
+      Map<EntityKey, Change> changes = EntityStates.changes(session, entities);
+      var all = new ArrayList<Managed>();
+      entities.forEach((key, entity) -> all.add(of(key, entity, context)));
+      if (!changes.isEmpty()) {
+        apply(changes, all, manager);
+      }
+      for (Managed it : all) {
+        // If its id is an association, Hibernate has replaced it with another instance.
+        EntityEntry entry = context.getEntry(it.entity);
+        if (entry != null && !acceptsReloadedVersion) {
+          it.keepExpectedVersion(entry);
+          if (it.isOutdated()) {
+            conflicts.add(it.key.getEntityName());
+          }
+        }
+      }
+      return true;
+    }
+
+    private static Map<EntityKey, Object> entitiesOf(SessionImplementor session) {
       PersistenceContext context = session.getPersistenceContext();
       var entities = new LinkedHashMap<EntityKey, Object>();
       for (Object key : session.getStatistics().getEntityKeys()) {
@@ -61,30 +91,32 @@ final class PersistenceContexts {
           entities.put(new EntityKey(entry.getId(), entry.getPersister()), entity);
         }
       }
-      if (entities.isEmpty()) {
-        return true;
-      } else if (session.isDirty()) {
-        return false;
-      }
-      Map<EntityKey, Change> changes = EntityStates.changes(session, entities);
-      if (changes.isEmpty()) {
-        return true;
-      }
-      var all = new ArrayList<Managed>();
-      entities.forEach((key, entity) -> all.add(of(key, entity, context)));
+      return entities;
+    }
+
+    private static void apply(
+        Map<EntityKey, Change> changes, List<Managed> all, EntityManager manager) {
+      SessionImplementor session = manager.unwrap(SessionImplementor.class);
+      PersistenceContext context = session.getPersistenceContext();
       all.stream()
           .filter(it -> changes.get(it.key) == Change.DELETED)
           .forEach(it -> it.detach(manager));
-      all.removeIf(it -> context.getEntry(it.entity) == null);
-      all.stream().filter(it -> changes.containsKey(it.key)).forEach(it -> it.reload(manager));
-      for (Managed it : all) {
-        if (!changes.containsKey(it.key)) {
-          it.keepParts();
-        }
-        // If its id is an association, Hibernate has replaced it with another instance.
-        Optional.ofNullable(context.getEntry(it.entity)).ifPresent(it::keepExpectedVersion);
+      List<Managed> detached =
+          all.stream().filter(it -> context.getEntry(it.entity) == null).toList();
+      List<Managed> kept = all.stream().filter(it -> context.getEntry(it.entity) != null).toList();
+      try {
+        detached.forEach(it -> it.addPlaceholder(context));
+        kept.stream().filter(it -> changes.containsKey(it.key)).forEach(it -> it.reload(manager));
+      } finally {
+        detached.forEach(it -> context.removeEntry(it.entity));
       }
-      return true;
+      List<Managed> unchanged = kept.stream().filter(it -> !changes.containsKey(it.key)).toList();
+      unchanged.forEach(Managed::keepParts);
+      var factory = session.getFactory();
+      PostLoadOrder.dependents(factory.getMappingMetamodel(), entitiesOf(session), changes.keySet())
+          .forEach(factory.getEventEngine().getCallbackRegistry()::postLoad);
+      // A callback can replace an embedded object too.
+      unchanged.forEach(Managed::keepParts);
     }
 
     private static Managed of(EntityKey key, Object entity, PersistenceContext context) {
@@ -104,6 +136,25 @@ final class PersistenceContexts {
       IntStream.of(references).forEach(i -> persister.setValue(entity, i, values.get(i)));
     }
 
+    /**
+     * Hibernate 7.1 refuses to cascade a refresh to a detached entity. Queries and flushes ignore
+     * this entry.
+     */
+    private void addPlaceholder(PersistenceContext context) {
+      Object id = key.getIdentifier();
+      context.addEntry(
+          entity,
+          Status.LOADING,
+          null,
+          null,
+          id,
+          version,
+          LockMode.NONE,
+          true,
+          key.getPersister(),
+          false);
+    }
+
     /** The cascade is told that every other entity has been refreshed already. */
     @SuppressWarnings("ReferenceEquality")
     private void reload(EntityManager manager) {
@@ -120,6 +171,13 @@ final class PersistenceContexts {
           persister.setValue(entity, i, values.get(i));
         }
       }
+    }
+
+    /** Whether this call or an earlier one has reloaded it with a new version. */
+    private boolean isOutdated() {
+      EntityPersister persister = key.getPersister();
+      return persister.isVersioned()
+          && !persister.getVersionType().isEqual(version, persister.getVersion(entity));
     }
 
     /**

@@ -1,5 +1,6 @@
 package dev.leasehold.spring;
 
+import static org.springframework.context.ConfigurableApplicationContext.ENVIRONMENT_BEAN_NAME;
 import static org.springframework.transaction.TransactionDefinition.PROPAGATION_MANDATORY;
 import static org.springframework.transaction.TransactionDefinition.PROPAGATION_NOT_SUPPORTED;
 import static org.springframework.transaction.TransactionDefinition.PROPAGATION_REQUIRES_NEW;
@@ -16,6 +17,8 @@ import org.aopalliance.intercept.MethodInvocation;
 import org.jspecify.annotations.Nullable;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.HierarchicalBeanFactory;
+import org.springframework.core.env.Environment;
+import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.annotation.AnnotationTransactionAttributeSource;
 import org.springframework.transaction.config.TransactionManagementConfigUtils;
@@ -35,6 +38,7 @@ final class TransactionAdvice implements LockAdvice.Boundary, MethodInterceptor 
   private final LockedMethod method;
   private final Class<?> type;
   private final BeanFactory beans;
+  private final boolean acceptsReloadedVersion;
 
   /** The advice that begins the method's transaction, or else any of the bean's. */
   private final @Nullable TransactionInterceptor transactions;
@@ -43,6 +47,10 @@ final class TransactionAdvice implements LockAdvice.Boundary, MethodInterceptor 
     this.method = method;
     this.type = chain.targetClass;
     this.beans = beans;
+    acceptsReloadedVersion =
+        beans.containsBean(ENVIRONMENT_BEAN_NAME)
+            && beans.getBean(ENVIRONMENT_BEAN_NAME) instanceof Environment environment
+            && VersionConflicts.acceptsReloadedVersion(environment);
     List<Object> own = chain.adviceOf(method.method());
     transactions =
         chain
@@ -124,6 +132,7 @@ final class TransactionAdvice implements LockAdvice.Boundary, MethodInterceptor 
     private final LockedTransaction transaction;
     private boolean hasTransaction;
     private @Nullable Object returned;
+    private @Nullable IllegalTransactionStateException refusal;
 
     Call(MethodInvocation invocation) {
       this.invocation = invocation;
@@ -139,13 +148,23 @@ final class TransactionAdvice implements LockAdvice.Boundary, MethodInterceptor 
     }
 
     @Override
+    public void admit() {
+      transaction.refuseOpenTransaction();
+    }
+
+    @Override
     public @Nullable Object run(Guard guard) throws Throwable {
-      return transaction.outside(
-          guard,
-          () ->
-              transaction.followsAnother()
-                  ? suspending(attribute).invoke(invocation)
-                  : invocation.proceed());
+      Object result =
+          transaction.outside(
+              guard,
+              () ->
+                  transaction.followsAnother()
+                      ? suspending(attribute).invoke(invocation)
+                      : invocation.proceed());
+      if (refusal != null) {
+        throw refusal;
+      }
+      return result;
     }
 
     @Override
@@ -159,6 +178,9 @@ final class TransactionAdvice implements LockAdvice.Boundary, MethodInterceptor 
     }
 
     @Nullable Object inside(Frame frame, MethodInvocation inner) throws Throwable {
+      if (transaction.isInOpenTransaction()) {
+        return readCache(inner);
+      }
       hasTransaction =
           attribute != null && TransactionSynchronizationManager.isActualTransactionActive();
       if (!hasTransaction) {
@@ -180,9 +202,21 @@ final class TransactionAdvice implements LockAdvice.Boundary, MethodInterceptor 
           () -> returned = inner.proceed());
     }
 
+    /**
+     * A miss is rethrown outside Spring's advice, which would roll back the caller's transaction.
+     */
+    private @Nullable Object readCache(MethodInvocation inner) throws Throwable {
+      try {
+        return inner.proceed();
+      } catch (IllegalTransactionStateException miss) {
+        refusal = miss;
+        return null;
+      }
+    }
+
     private void refresh() {
       transaction
-          .refreshEntities()
+          .refreshEntities(acceptsReloadedVersion)
           .ifPresent(
               problem -> {
                 throw new IllegalStateException(problem);

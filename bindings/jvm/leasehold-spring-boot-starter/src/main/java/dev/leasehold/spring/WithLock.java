@@ -25,7 +25,7 @@ import java.lang.annotation.Target;
  * dev.leasehold.LockLostException} if the lock was lost; the open transaction is then rolled back,
  * and {@link dev.leasehold.LockLostException#followsCommit} tells whether an earlier one has
  * committed. It throws {@code IllegalTransactionStateException} inside an open transaction, unless
- * the method has {@code REQUIRES_NEW}.
+ * the method has {@code REQUIRES_NEW} or its result is cached.
  */
 @Documented
 @Retention(RetentionPolicy.RUNTIME)
@@ -56,4 +56,11 @@ public @interface WithLock {
    * about inner transactions that do not claim.
    */
   boolean fence() default true;
+
+  /**
+   * {@return whether, in a method without a transaction, each writing transaction checks the lock
+   * before its commit} Set it to {@code false} if the work must record its failure after a loss, as
+   * Spring Batch does. A method's own transaction is always checked.
+   */
+  boolean checkInnerCommits() default true;
 }

@@ -140,14 +140,16 @@ public final class WithLockPostProcessor extends BeanVisitor
     chain
         .before(it -> AdviceChain.isCache(it) && advice.contains(it))
         .ifPresent(it -> it.next().insert(advisor(LockAdvice::resume, method)));
-    chain
-        .before(
-            it ->
-                AdviceChain.isTransaction(it)
-                    || (advice.contains(it)
-                        && (AdviceChain.isCache(it) || it instanceof LockAdvice.Boundary)))
-        .orElseGet(() -> chain.end(method.method()))
-        .insert(advisor(new LockAdvice(locks, method, boundary), method));
+    Position position =
+        chain
+            .before(
+                it ->
+                    AdviceChain.isTransaction(it)
+                        || (advice.contains(it)
+                            && (AdviceChain.isCache(it) || it instanceof LockAdvice.Boundary)))
+            .orElseGet(() -> chain.end(method.method()));
+    boolean mayHitCache = chain.mayHitCache(position.proxy(), method.method());
+    position.insert(advisor(new LockAdvice(locks, method, boundary, mayHitCache), method));
   }
 
   private static Advisor advisor(MethodInterceptor advice, LockedMethod locked) {

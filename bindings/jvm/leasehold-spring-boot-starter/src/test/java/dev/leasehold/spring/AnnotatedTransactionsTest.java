@@ -101,6 +101,11 @@ class AnnotatedTransactionsTest {
       work.execute();
     }
 
+    @WithLock(value = "a", checkInnerCommits = false)
+    public void uncheckedBatch(Executable work) throws Throwable {
+      work.execute();
+    }
+
     @WithLock("a")
     @Transactional
     public CompletionStage<String> start(Supplier<CompletionStage<String>> work) {
@@ -286,6 +291,24 @@ class AnnotatedTransactionsTest {
   }
 
   @Test
+  void aFailureIsRecordedAfterALossOnlyWithoutTheCommitCheck() {
+    Executable work =
+        () -> {
+          lose();
+          service.withoutLock(this::deposit);
+        };
+    var lost = catchThrowableOfType(LockLostException.class, () -> service.uncheckedBatch(work));
+    assertThat(lost.followsCommit()).isTrue();
+    assertThat(balance()).isOne();
+    var veto = catchThrowableOfType(LockLostException.class, () -> service.unfencedBatch(work));
+    assertThat(veto).hasMessageContainingAll("checkInnerCommits = false", "Service.unfencedBatch");
+    assertThat(veto.getMessage()).containsOnlyOnce("hint: ");
+    assertThat(veto.reason()).isEqualTo(lost.reason());
+    assertThat(veto.lock()).contains("a");
+    assertThat(balance()).isOne();
+  }
+
+  @Test
   void aLossInATransactionTellsOfACommitWithRequiresNew() {
     Executable work =
         () -> {
@@ -316,7 +339,10 @@ class AnnotatedTransactionsTest {
           service.writeApart(this::deposit);
         };
     service.batch(() -> service.withoutLock(claimAndWriteApart));
-    assertThat(log).contains("Service.batch: a transaction commits without a claim");
+    assertThat(log)
+        .contains(
+            "Service.batch: a transaction commits without a claim",
+            "snapshot from before the lock");
     service.batch(() -> service.withoutLock(this::deposit));
     assertThat(log).containsOnlyOnce("without a claim");
     assertThat(balance()).isEqualTo(4);

@@ -13,6 +13,7 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import javax.sql.DataSource;
 import net.javacrumbs.shedlock.spring.annotation.SchedulerLock;
@@ -34,6 +35,7 @@ import org.springframework.context.support.PropertySourcesPlaceholderConfigurer;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.scheduling.annotation.Scheduled;
+import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.annotation.EnableTransactionManagement;
 import org.springframework.transaction.annotation.Transactional;
 
@@ -172,6 +174,13 @@ class CoverageTest {
     @Transactional
     @CacheEvict("balances")
     public void write(long id) {}
+
+    @WithLock("a")
+    @Transactional
+    @Cacheable(value = "totals", sync = true)
+    public long total(long id) {
+      return id;
+    }
   }
 
   @EnableCaching(order = 1)
@@ -223,6 +232,42 @@ class CoverageTest {
               context.getBean(Cached.class).write(7);
             });
     assertThat(steps).containsExactly("get true", "put true", "get true", "evict true");
+  }
+
+  @ParameterizedTest
+  @ValueSource(classes = {CacheOutside.class, CacheInside.class, CacheAlone.class})
+  void insideATransactionAHitReturnsAndAMissIsRefused(Class<?> order, CapturedOutput log) {
+    var database = new DriverManagerDataSource("jdbc:h2:mem:cached;DB_CLOSE_DELAY=-1");
+    var manager = new JdbcTransactionManager(database);
+    runner
+        .withUserConfiguration(order, Cached.class, CachedLater.class)
+        .withBean(ConcurrentMapCacheManager.class)
+        .withBean(DataSource.class, () -> database)
+        .withBean(JdbcTransactionManager.class, () -> manager)
+        .run(
+            context -> {
+              Cached cached = context.getBean(Cached.class);
+              CachedLater later = context.getBean(CachedLater.class);
+              Callable<List<?>> reads =
+                  () -> List.of(cached.read(7), cached.total(7), later.read(9).get());
+              List<?> values = reads.call();
+              var refusal = IllegalTransactionStateException.class;
+              var transaction = manager.getTransaction(null);
+              try {
+                assertThat(reads.call()).isEqualTo(values);
+                assertThatThrownBy(() -> cached.read(8)).isInstanceOf(refusal);
+                assertThatThrownBy(() -> cached.total(8)).isInstanceOf(refusal);
+                assertThatThrownBy(() -> later.read(8).get()).hasRootCauseInstanceOf(refusal);
+                assertThat(log).doesNotContain("before its transaction commits");
+                // An eviction always runs the method, so it is refused without a wait.
+                try (Guard rival = context.getBean(Leasehold.class).lock("a").acquire()) {
+                  assertThatThrownBy(() -> cached.write(7)).isInstanceOf(refusal);
+                }
+                assertThat(transaction.isRollbackOnly()).isFalse();
+              } finally {
+                manager.rollback(transaction);
+              }
+            });
   }
 
   static class CachedLater {
