@@ -11,6 +11,7 @@ import dev.leasehold.Leasehold;
 import dev.leasehold.spring.boot.LeaseholdAutoConfiguration;
 import java.net.URI;
 import java.time.Duration;
+import java.util.List;
 import java.util.Map;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
@@ -288,6 +289,50 @@ class SettingsTest {
                 Application.until(
                     () -> catchThrowable(() -> guard.extend(Duration.ofMinutes(1))) == null);
                 locks.lock("after the rotation").run(Guard::check);
+              }
+            });
+  }
+
+  /** Vault revokes a user's privileges, but leaves its connections open. */
+  @ParameterizedTest
+  @CsvSource(
+      delimiter = '|',
+      quoteCharacter = '"',
+      textBlock =
+          """
+          postgresql | LEASEHOLD_TEST_POSTGRES | CREATE ROLE $ LOGIN SUPERUSER | ALTER ROLE retired NOLOGIN NOSUPERUSER
+          mariadb | LEASEHOLD_TEST_MYSQL | FLUSH PRIVILEGES; CREATE USER $@'127.0.0.1' IDENTIFIED BY '$' | DROP USER retired@'127.0.0.1'
+          """)
+  void noCallFailsOnAnOpenConnectionOfARevokedUser(
+      String driver, String variable, String create, String revoke) throws InterruptedException {
+    assumeTrue(System.getenv(variable) != null, variable);
+    var server = URI.create(System.getenv(variable));
+    try (Leasehold owner = Leasehold.connect(server.toString())) {
+      owner.lock("creates the tables").run(Guard::check);
+    }
+    String url = "jdbc:%s://127.0.0.1:%s%s".formatted(driver, server.getPort(), server.getPath());
+    var admin = new JdbcTemplate(new DriverManagerDataSource(url, server.getUserInfo(), ""));
+    Consumer<String> execute = script -> Stream.of(script.split(";")).forEach(admin::execute);
+    for (String user : List.of("retired", "successor")) {
+      execute.accept(create.replace("$", user));
+      if (driver.equals("mariadb")) {
+        // An open connection keeps its global and database privileges, but not those on tables.
+        admin
+            .queryForList("SHOW TABLES", String.class)
+            .forEach(it -> admin.execute("GRANT ALL ON %s TO %s@'127.0.0.1'".formatted(it, user)));
+      }
+    }
+    runner("leasehold.store=datasource $DS.username=retired $DS.password=retired $DS.url=" + url)
+        .run(
+            context -> {
+              Leasehold locks = context.getBean(Leasehold.class);
+              try (Guard guard = locks.lock("revocation").acquire()) {
+                var pool = context.getBean(HikariDataSource.class);
+                pool.setUsername("successor");
+                pool.setPassword("successor");
+                execute.accept(revoke);
+                guard.extend(Duration.ofMinutes(1));
+                locks.lock("after the revocation").run(Guard::check);
               }
             });
   }
