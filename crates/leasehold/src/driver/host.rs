@@ -38,7 +38,8 @@ impl Application {
     /// Cancels `signal` if the runtime is shutting down. That drops the tasks in any order, so a
     /// guard can be gone before the watcher is.
     pub(super) fn cancel_if_ending(&self, signal: CancellationToken) {
-        if !self.watcher.is_finished() {
+        let is_current = Handle::try_current().is_ok_and(|it| it.id() == self.runtime.id());
+        if is_current && !self.watcher.is_finished() {
             let unless_polled = signal.drop_guard();
             spawn_on(&self.runtime, async { drop(unless_polled.disarm()) });
         }

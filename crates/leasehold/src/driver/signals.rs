@@ -57,15 +57,23 @@ impl Drop for Due<'_> {
     }
 }
 
-/// The guard whose loss a future waits for.
-pub(crate) struct LossWaiter {
+/// Looks at a guard without borrowing it.
+pub(crate) struct GuardProbe {
     shared: Arc<Shared>,
     state: Arc<LockState>,
 }
 
-impl LossWaiter {
-    pub(crate) fn is_ready(&self) -> bool {
-        self.shared.is_forked() || self.shared.apply(&self.state, Event::Check).is_err()
+impl GuardProbe {
+    /// Whether the guard has ended. If so, its signals have fired, even if another thread noticed.
+    pub(crate) async fn has_ended(&self) -> bool {
+        if self.shared.is_forked() {
+            return true;
+        }
+        let has_ended = self.shared.apply(&self.state, Event::Check).is_err();
+        self.state
+            .wait_for(|it| (it.signals.unfired == 0).then_some(()))
+            .await;
+        has_ended
     }
 }
 
@@ -82,8 +90,8 @@ impl Caller {
         });
     }
 
-    pub(crate) fn loss_waiter(&self) -> LossWaiter {
-        LossWaiter {
+    pub(crate) fn probe(&self) -> GuardProbe {
+        GuardProbe {
             shared: Arc::clone(&self.driver.shared),
             state: Arc::clone(self.state()),
         }
@@ -101,14 +109,6 @@ impl Caller {
                 drop(inner);
                 application.cancel_if_ending(lost);
             }
-        }
-    }
-
-    /// Waits for another thread that has noticed the guard's end to fire its signals.
-    pub(crate) async fn signals_fired(&self) {
-        if !self.driver.shared.is_forked() {
-            self.wait_for(|it| (it.signals.unfired == 0).then_some(()))
-                .await;
         }
     }
 

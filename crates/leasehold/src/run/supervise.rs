@@ -16,7 +16,7 @@ use tokio::task::{coop::has_budget_remaining, yield_now};
 
 use super::Hold;
 use crate::{
-    driver::signals::{self, LossWaiter},
+    driver::signals::{self, GuardProbe},
     guard::Guard,
 };
 
@@ -34,6 +34,7 @@ pub(super) async fn supervise<F: Future>(
         outer: Supervisor::current(),
         state: Mutex::default(),
     });
+    let _nested = Vec::from_iter(held.guards().iter().filter_map(|it| register(it, false)));
     // A timer is not enough: after a pause, or while the work is always ready, it fires too late.
     let checked = poll_fn(|context| match held.check() {
         Ok(()) => supervisor.poll(work.as_mut(), context).map(Some),
@@ -43,14 +44,23 @@ pub(super) async fn supervise<F: Future>(
         done = checked => done,
         () = CURRENT.scope(None, held.over()) => None,
     };
-    if done.is_some() || !supervisor.owes_last_poll(held.guards()).await {
+    if done.is_some() {
         return done;
     }
-    if !has_budget_remaining() {
-        // The work has used up tokio's cooperative budget, without which `select!` polls nothing.
+    let mut last = Poll::Pending;
+    if supervisor.owes_last_poll(held.guards()).await {
+        if !has_budget_remaining() {
+            // The work has used up tokio's budget, without which `select!` polls nothing.
+            yield_now().await;
+        }
+        supervisor.lock().is_last_poll = true;
+        last = poll_fn(|context| Poll::Ready(supervisor.poll(work.as_mut(), context))).await;
+    }
+    if supervisor.outer_is_ending() {
+        // Returning would resume the outer work, which is about to be dropped.
         yield_now().await;
     }
-    match poll_fn(|context| Poll::Ready(work.as_mut().poll(context))).await {
+    match last {
         Poll::Ready(done) => Some(done),
         Poll::Pending => None,
     }
@@ -58,17 +68,28 @@ pub(super) async fn supervise<F: Future>(
 
 /// Tells every `run` around the caller that its work waits for the loss of `guard`, until the result
 /// is dropped.
-pub(crate) fn request_last_poll(guard: &Guard) -> Option<Arc<LossWaiter>> {
+pub(crate) fn request_last_poll(guard: &Guard) -> Option<Arc<Watched>> {
+    register(guard, true)
+}
+
+fn register(guard: &Guard, is_awaited: bool) -> Option<Arc<Watched>> {
     let innermost = Supervisor::current()?;
-    let waiter = Arc::new(guard.caller.loss_waiter());
-    for supervisor in iter::successors(Some(&innermost), |it| it.outer.as_ref()) {
-        let waiters = &mut supervisor.lock().waiters;
-        if waiters.len() == waiters.capacity() {
-            waiters.retain(|it| it.strong_count() > 0);
+    let probe = guard.caller.probe();
+    let new = Arc::new(Watched { probe, is_awaited });
+    for supervisor in innermost.and_outer() {
+        let watched = &mut supervisor.lock().watched;
+        if watched.len() == watched.capacity() {
+            watched.retain(|it| it.strong_count() > 0);
         }
-        waiters.push(Arc::downgrade(&waiter));
+        watched.push(Arc::downgrade(&new));
     }
-    Some(waiter)
+    Some(new)
+}
+
+/// A guard whose loss the work awaits, or that of a nested `run`, whose signal it may await.
+pub(crate) struct Watched {
+    probe: GuardProbe,
+    is_awaited: bool,
 }
 
 /// What one `run` knows of its work. It is also the work's waker.
@@ -83,12 +104,21 @@ struct State {
     task: Option<Waker>,
     /// A lost signal has woken the work since its last poll.
     is_signalled: bool,
-    waiters: Vec<Weak<LossWaiter>>,
+    is_last_poll: bool,
+    watched: Vec<Weak<Watched>>,
 }
 
 impl Supervisor {
     fn current() -> Option<Arc<Self>> {
         CURRENT.try_with(Clone::clone).ok().flatten()
+    }
+
+    fn and_outer(&self) -> impl Iterator<Item = &Self> {
+        iter::successors(Some(self), |it| it.outer.as_deref())
+    }
+
+    fn outer_is_ending(&self) -> bool {
+        self.and_outer().skip(1).any(|it| it.lock().is_last_poll)
     }
 
     fn poll<F: Future>(
@@ -108,12 +138,14 @@ impl Supervisor {
 
     async fn owes_last_poll(&self, guards: &[Guard]) -> bool {
         for guard in guards {
-            if !guard.is_held() {
-                guard.caller.signals_fired().await;
-            }
+            guard.caller.probe().has_ended().await;
         }
-        let waiters = Vec::from_iter(self.lock().waiters.iter().filter_map(Weak::upgrade));
-        waiters.iter().any(|it| it.is_ready()) || self.lock().is_signalled
+        let watched = Vec::from_iter(self.lock().watched.iter().filter_map(Weak::upgrade));
+        let mut is_owed = false;
+        for guard in watched {
+            is_owed |= guard.probe.has_ended().await && guard.is_awaited;
+        }
+        is_owed || self.lock().is_signalled
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -11,7 +11,7 @@ use tokio::{
     task::{coop::consume_budget, yield_now},
 };
 
-use super::{PAUSE, columns, pause};
+use super::{PAUSE, columns, pause, poll_once};
 
 #[derive(Clone, Copy, Debug)]
 enum Awaited {
@@ -77,21 +77,25 @@ async fn work_that_awaits_the_loss_gets_one_last_poll() {
 
 #[tokio::test(start_paused = true)]
 async fn an_outer_run_passes_the_last_poll_on_only_if_it_is_needed() {
-    for awaits_loss in [true, false] {
+    let cases = Awaited::ALL.map(|it| (it, true));
+    for (awaited, awaits_loss) in cases.into_iter().chain([(Awaited::Lost, false)]) {
         let store = Memory::new();
         let client = Client::new(store.clone()).unwrap();
         let [outer, inner] = ["outer", "inner"].map(|name| client.lock(name));
         let mut steps = Vec::new();
-        let ran = outer.run(async |_| {
+        let mut ran = Box::pin(outer.run(async |_| {
             let ran = inner.run(async |guard| {
                 tokio::select! { biased;
-                    _ = guard.lost(), if awaits_loss => steps.push("kill"),
-                    () = pause(&store) => steps.push("write"),
+                    () = awaited.wait(guard), if awaits_loss => steps.push("kill"),
+                    () = yield_now() => steps.push("write"),
                 }
             });
             ran.await.unwrap_err();
-            assert!(awaits_loss, "the outer work resumed");
-        });
+            steps.push("outer write");
+        }));
+        // No background task notices the pause first.
+        assert!(poll_once(ran.as_mut()));
+        store.advance(PAUSE);
         ran.await.unwrap_err();
         assert_eq!(steps, Vec::from_iter(awaits_loss.then_some("kill")));
     }
