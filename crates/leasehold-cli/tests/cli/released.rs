@@ -97,7 +97,7 @@ const RELEASES: [Release; servers::RELEASES.len()] = [
         calls: &[
             "run yearly --cron @yearly --timezone UTC --now -- false",
             "run yearly --cron @yearly --timezone UTC --deadline 365d -- false",
-            "run yearly --cron @yearly --timezone UTC --retry-failed -E 7 -- false",
+            "run yearly --cron @yearly --timezone UTC --retry-failed --deadline 1s -E 7 -- false",
             "run yearly --cron @yearly -- true",
             "run yearly --cron @reboot --timezone UTC -- true",
             "run busy --cron @yearly --timezone UTC --now -- true",
@@ -136,6 +136,24 @@ const RELEASES: [Release; servers::RELEASES.len()] = [
         snapshot: include_str!("released/d2362da7.txt"),
         has_kubernetes: true,
     },
+    Release {
+        commit: "a3e4ec07",
+        calls: &[
+            "run overlaps --cron @yearly --timezone UTC --now --allow-overlap -c true",
+            "jobs --check overlaps --json",
+            "run overlaps --cron @yearly --timezone UTC --now --allow-overlap -c false",
+            "jobs --check overlaps",
+            "run overlaps --allow-overlap -c true",
+            "hold answered --require-url",
+            "hold answered --ttl never",
+            "crontab import app.cron --namespace shop",
+            "crontab import app.cron --namespace leasehold-job",
+            "crontab run app.cron --now line",
+            "crontab run app.cron --now missing",
+        ],
+        snapshot: include_str!("released/a3e4ec07.txt"),
+        has_kubernetes: true,
+    },
 ];
 
 #[test]
@@ -166,7 +184,7 @@ on_deployments! {
     #[ignore = "deep: needs builds of the released CLIs"]
     old_and_new_versions_exclude_each_other: any => |kind| {
         let has_it = |it: &&Release| it.has_kubernetes || kind != Kind::Kubernetes;
-        for release in RELEASES.iter().filter(has_it) {
+        for release in RELEASES.iter().rev().filter(has_it) {
             let (old, new) = (&Cli::released(release), &Cli::current());
             // Each version gets to be the one that initialises the store.
             for versions in [[old, new], [new, old]] {
@@ -226,7 +244,7 @@ fn released_versions_respect_and_adopt_a_lock_on_a_reused_etcd_key() {
     let cluster = EtcdCluster::start(1);
     let store = Store::at(&cluster.url());
     let client = Client::connect(&cluster.url()).unwrap();
-    for old in RELEASES.each_ref().map(Cli::released) {
+    for old in RELEASES.iter().rev().map(Cli::released) {
         let mut keys = BTreeSet::new();
         let mut guards = std::iter::repeat_with(|| client.lock("job").acquire().unwrap());
         let reused = guards.find(|it| !keys.insert(it.owner().as_str()[..26].to_owned()));

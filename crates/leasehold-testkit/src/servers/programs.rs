@@ -4,8 +4,8 @@
 use std::{env, fs, path::PathBuf};
 
 /// The released commits, oldest first. `cargo xtask` builds each one's CLI as `leasehold-COMMIT`.
-pub const RELEASES: [&str; 6] = [
-    "be79a49", "fe9baf5", "0b86c38", "0436469", "8b28fc14", "d2362da7",
+pub const RELEASES: [&str; 7] = [
+    "be79a49", "fe9baf5", "0b86c38", "0436469", "8b28fc14", "d2362da7", "a3e4ec07",
 ];
 
 /// Finds a program, jar or library: in the folder that `LEASEHOLD_SERVERS` names (or its `bin`), on

@@ -42,11 +42,16 @@ pub(super) async fn check_notes(client: &Client, expected: &Value, format: &str)
     let records = client.jobs("").await.unwrap();
     let summary = |job: &JobRecord| {
         let run = &job.last_run;
-        json!({
+        let mut summary = json!({
             "name": job.name, "cron": job.cron, "misses": job.last_miss.as_ref().map(|it| it.count),
             "outcome": run.outcome.as_str(), "status": run.status, "waiting_for": run.waiting_for,
             "fencing_token": run.fencing_token.get(),
-        })
+        });
+        if let (Some(run), Some(_)) = (&job.last_finished, expected[0].get("last_finished")) {
+            summary["last_finished"] =
+                json!({ "outcome": run.outcome.as_str(), "status": run.status });
+        }
+        summary
     };
     assert_eq!(Value::from_iter(records.iter().map(summary)), *expected);
     check_markers(client, &records[0], format).await;

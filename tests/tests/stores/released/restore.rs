@@ -24,6 +24,10 @@ pub(super) fn fixture(format: &str) -> Value {
         .replace("$NOW_MS", &now.as_millis().to_string())
         .replace("$LATER_US", &(now.as_micros() + 3_600_000_000).to_string())
         .replace("$LATER_MS", &(now.as_millis() + 3_600_000).to_string())
+        .replace(
+            "$NEXT_WEEK_MS",
+            &(now.as_millis() + 604_800_000).to_string(),
+        )
         .replace("$MINUTE_S", &(*MINUTE * 60).to_string())
         .replace("$BOOT_NS", &Clock::system().now().as_nanos().to_string())
         .replace("$BOOT_ID", boot_id.trim());

@@ -1,27 +1,44 @@
-//! What 0.1.4 has promised about crontabs. A file of that release keeps its meaning, and `import`
+//! What the releases have promised about crontabs. A released file keeps its meaning, and `import`
 //! keeps its names: a crontab that is generated at each deploy would otherwise run twice.
 
 use std::{fs, process::Command};
 
-use leasehold_testkit::servers::require;
+use leasehold_testkit::servers::{RELEASES, released_cli};
 use serde_json::{Value, json};
 
 use super::{FILE, ask, due_now, import, job, write};
 use crate::kit::{Said, Store, finish};
 
 const IMPORTED: &str = include_str!("released/d2362da7.cron");
+const IN_NAMESPACE: &str = include_str!("released/a3e4ec07.cron");
+
+/// The crontab from which `import` made `imported`.
+fn original(imported: &str) -> String {
+    let is_added = |it: &&str| it.starts_with("# leasehold:") || it.starts_with("CRON_TZ=");
+    String::from_iter(imported.split_inclusive('\n').filter(|it| !is_added(it)))
+}
 
 #[test]
 fn import_proposes_the_released_names_and_leaves_a_released_file_as_it_is() {
     let store = &Store::new();
-    let is_added = |it: &&str| it.starts_with("# leasehold:") || it.starts_with("CRON_TZ=");
-    let original = IMPORTED.split_inclusive('\n').filter(|it| !is_added(it));
-    let said = import(store, &original.collect::<String>(), "");
+    let said = import(store, &original(IMPORTED), "");
     // The only option that a later release adds.
     let names = said.stdout.replace(" --allow-overlap\n", "\n");
     assert_eq!((said.code(), &*names), (0, IMPORTED), "{}", said.stderr);
     let said = import(store, IMPORTED, "");
     assert_eq!((said.code(), &*said.stdout), (0, IMPORTED), "{said:?}");
+}
+
+#[test]
+fn import_proposes_the_released_names_in_a_namespace_and_check_passes_them() {
+    let store = &Store::new();
+    for text in [&original(IN_NAMESPACE), IN_NAMESPACE] {
+        let said = import(store, text, " --namespace shop");
+        assert_eq!((said.code(), &*said.stdout), (0, IN_NAMESPACE), "{said:?}");
+    }
+    fs::write(store.path().join(FILE), IN_NAMESPACE).unwrap();
+    let said = ask(store, "crontab check");
+    assert_eq!(said.code(), 0, "{said:?}");
 }
 
 #[test]
@@ -80,9 +97,19 @@ fn a_released_file_runs_with_each_of_its_options_and_settings() {
     assert!(jobs.iter().all(|it| it["summary"] == "succeeded"));
 }
 
-/// `leasehold ARGUMENTS app.cron` on a host that has 0.1.4.
-fn ask_released(store: &Store, arguments: &str) -> Said {
-    let mut command = Command::new(require("leasehold-d2362da7"));
+#[test]
+fn a_released_file_allows_overlaps_and_reports_failures() {
+    let store = &Store::new();
+    let hook = "LEASEHOLD_ON_FAILURE=echo $LEASEHOLD_NAME $LEASEHOLD_STATUS $(cat)";
+    let line = job("a --allow-overlap", "@daily", "echo reason >&2; exit 3");
+    write(store, &format!("{hook}\n{line}"));
+    let said = ask(store, "crontab run --now a");
+    assert_eq!((said.code(), &*said.stdout), (3, "a 3 reason\n"));
+}
+
+/// `leasehold ARGUMENTS app.cron` on a host that has the release `commit`.
+fn ask_released(commit: &str, store: &Store, arguments: &str) -> Said {
+    let mut command = Command::new(released_cli(commit));
     let command = command
         .current_dir(store.path())
         .env_remove("LEASEHOLD_URL");
@@ -90,16 +117,26 @@ fn ask_released(store: &Store, arguments: &str) -> Said {
 }
 
 #[test]
-#[ignore = "deep: needs a build of the released CLI"]
+#[ignore = "deep: needs builds of the released CLIs"]
 fn released_and_current_hosts_share_a_file_in_both_orders() {
+    // The earlier ones have no `crontab`.
+    for commit in RELEASES[5..].iter().rev() {
+        share_a_file(commit);
+    }
+}
+
+fn share_a_file(commit: &str) {
     let (store, due) = (&Store::new(), &due_now());
-    let hosts = [ask, ask_released];
+    let ask_on = |host, arguments| match host {
+        0 => ask(store, arguments),
+        _ => ask_released(commit, store, arguments),
+    };
     for (first, name) in ["a", "b"].into_iter().enumerate() {
         write(store, &job(&format!("{name} --also disk"), due, "echo ran"));
         for (host, output) in [(first, "ran\n"), (1 - first, "")] {
-            let said = hosts[host](store, "crontab run --once");
+            let said = ask_on(host, "crontab run --once");
             assert_eq!((said.code(), &*said.stdout, &*said.stderr), (0, output, ""));
-            assert_eq!(hosts[host](store, "jobs --check --crontab").code(), 0);
+            assert_eq!(ask_on(host, "jobs --check --crontab").code(), 0);
         }
     }
     // The entry that limits the warning about another command is no marker.
@@ -109,7 +146,7 @@ fn released_and_current_hosts_share_a_file_in_both_orders() {
             .stderr
             .contains("another command")
     );
-    let said = ask_released(store, "crontab run --once");
+    let said = ask_released(commit, store, "crontab run --once");
     assert_eq!((said.code(), &*said.stdout, &*said.stderr), (0, "", ""));
 }
 
@@ -119,8 +156,11 @@ fn a_released_host_takes_a_start_for_a_success_sees_its_failure_and_does_not_rep
     let (store, due) = (&Store::new(), &due_now());
     let released = |command| {
         write(store, &job("a", due, command));
-        assert_eq!(ask_released(store, "crontab run --once").stdout, "");
-        let said = ask_released(store, "jobs --check --json --crontab");
+        assert_eq!(
+            ask_released("d2362da7", store, "crontab run --once").stdout,
+            ""
+        );
+        let said = ask_released("d2362da7", store, "jobs --check --json --crontab");
         json!([said.code(), said.json()["jobs"][0]["summary"]])
     };
     for (mode, command, expected) in [

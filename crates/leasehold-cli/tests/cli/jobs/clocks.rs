@@ -264,7 +264,7 @@ on_deployments! {
     #[ignore = "deep: needs faketime, and builds of the released CLIs"]
     released_and_new_clis_share_a_job_in_both_orders: jobs => |kind| {
         // The earlier ones have no `--cron`.
-        for commit in &RELEASES[4..] {
+        for commit in RELEASES[4..].iter().rev() {
             share_a_job(&Store::on(kind), commit);
         }
     };
