@@ -71,7 +71,7 @@ impl<'a> Names<'a> {
         if let Some(namespace) = self.namespace {
             name = format!("{namespace}.{base}");
             if self.wanted.get(base) > Some(&1) || self.taken.contains(&name) {
-                name += &format!("-{:06x}", OncePer::digest(identity));
+                name += &format!("-{:06x}", OncePer::digest(&without_release_times(identity)));
             }
         }
         let (mut unique, mut number) = (name.clone(), 1);
@@ -81,4 +81,16 @@ impl<'a> Names<'a> {
         }
         unique
     }
+}
+
+/// Capistrano deploys to a new `releases/YYYYMMDDHHMMSS` each time, which must not rename a job.
+fn without_release_times(text: &str) -> String {
+    const DIGITS: usize = 14;
+    let mut parts = text.split_inclusive("releases/");
+    let mut kept = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let is_time = part.bytes().take_while(u8::is_ascii_digit).count() == DIGITS;
+        kept += if is_time { &part[DIGITS..] } else { part };
+    }
+    kept
 }

@@ -65,6 +65,37 @@ fn names_in_a_namespace_depend_neither_on_the_order_of_the_lines_nor_show_an_arg
     }
 }
 
+#[test]
+fn a_deploy_to_a_new_release_folder_renames_no_job_and_no_lock() {
+    let names = |folder: &str| {
+        let lines = [
+            "@daily cd DIR && rails runner A >> DIR/log",
+            "@daily cd DIR && rails runner B DIR",
+            "@daily flock DIR/a/index.lock update",
+            "@daily flock DIR/a/index.lock compact",
+            "@daily flock DIR/b/index.lock verify",
+            "@daily flock DIR/b/index.lock repair",
+        ];
+        annotations(&[&lines.join("\n").replace("DIR", folder)])
+    };
+    let first = names("/srv/releases/20270101100000");
+    assert_eq!(first, names("/srv/releases/20270102113000"));
+    // The hashes of these are those of 0.1.5, so a later release must propose the same.
+    assert_eq!(first, names("/srv/releases/"));
+    assert_ne!(first, names("/opt/releases/20270101100000"));
+}
+
+#[test]
+fn hosts_with_different_release_folders_run_a_line_once_and_see_its_failure() {
+    let (store, due) = (&Store::new(), due_now());
+    for (release, output) in [("20270101100000", "ran\n"), ("20270101110000", "")] {
+        let line = format!("{due} echo ran; false /srv/releases/{release}\n0 0 29 2 * false\n");
+        write(store, &import(store, &line, " --namespace shop").stdout);
+        assert_eq!(ask(store, "crontab run --once").stdout, output);
+        assert_eq!(ask(store, "jobs --check --crontab").code(), 1);
+    }
+}
+
 on_deployments! {
     #[ignore = "deep: starts a server"]
     two_files_with_one_name_warn_once_unless_namespaces_keep_them_apart: jobs => |kind| two_files(&Store::on(kind));
