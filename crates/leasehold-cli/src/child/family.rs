@@ -52,11 +52,20 @@ impl Family {
         self.urging = Urging::No;
     }
 
-    /// Decides which daemons may stay, if `signal` asks the command to end. That must precede the
-    /// signal: `su` and `sudo` run their work in a session of its own, which looks like a daemon
-    /// once they have exited. A command may survive INT, HUP and QUIT, and start daemons later.
+    /// The guard process is about to send `signal`, and this process may have to take over. It would
+    /// not know which sessions a TERM has orphaned by then, so it prepares as for a KILL.
     pub(crate) fn expect_signal(&mut self, signal: Signal) {
-        if matches!(signal, Signal::SIGTERM | Signal::SIGKILL) {
+        self.classify_sessions(match signal {
+            Signal::SIGTERM => Signal::SIGKILL,
+            other => other,
+        });
+    }
+
+    /// Tells work from daemons, if `signal` asks the command to end. That must precede the signal:
+    /// `su` and `sudo` run their work in a session of its own, which looks like a daemon once they
+    /// have exited. After any signal but KILL, the command may still start daemons.
+    fn classify_sessions(&mut self, signal: Signal) {
+        if signal == Signal::SIGKILL {
             self.descendants.freeze_daemons();
         } else if TERMINATING.contains(&signal) {
             self.descendants.note_work();
@@ -95,7 +104,7 @@ impl Family {
     ///
     /// Somebody may not be signalled: it runs as another user.
     pub(crate) fn signal(&mut self, signal: Signal) -> io::Result<()> {
-        self.expect_signal(signal);
+        self.classify_sessions(signal);
         match (signal, &self.urging) {
             (Signal::SIGKILL, Urging::Kill(_)) => {}
             (Signal::SIGKILL, _) => self.urging = Urging::Kill(CLOCK.now()),

@@ -353,6 +353,91 @@ fn terminating_a_command_ends_its_work_under_su_and_runuser() {
     require_root();
     for launcher in ["su", "/usr/sbin/runuser"].map(|it| format!("{it} -s /bin/sh nobody -c")) {
         work_in_another_session_ends_and_a_daemon_stays(&launcher, force);
+        work_of_a_trap_ends(&launcher);
+    }
+}
+
+/// Starts a command that runs `cleanup` when it gets TERM.
+fn start_with_trap(store: &Store, grace: &str, cleanup: &str) -> Running {
+    require_linux();
+    let script = format!(
+        "cleanup() {{ {cleanup}; exit; }}; trap cleanup TERM; {}",
+        store.script()
+    );
+    let options = "run j --leave-daemons --ttl 10m --grace".split(' ');
+    let mut command = store.command(options.chain([grace, "-c", &script]));
+    let running = Running::start(command.current_dir(store.path()));
+    store.wait_begun();
+    running
+}
+
+/// The grace period ends while `launcher` waits for its work.
+fn work_of_a_trap_ends(launcher: &str) {
+    let (store, work) = (Store::new(), Marker::new());
+    let cleanup = format!(
+        "{launcher} 'trap \"\" TERM; (sleep {0} &); sleep {0}; true'",
+        work.text()
+    );
+    let running = start_with_trap(&store, "5s", &cleanup);
+    running.signal(Signal::SIGKILL);
+    work.wait_alive(2);
+    assert_eq!(store.ask(["run", "j", "--", "true"]).code(), 0);
+    let alive = work.alive();
+    work.kill();
+    assert_eq!(alive, 0, "{launcher}");
+}
+
+#[test]
+fn work_that_starts_in_another_session_during_the_grace_period_is_killed() {
+    work_of_a_trap_ends("setsid --fork --wait sh -c");
+}
+
+/// `timeout` has its own process group, which gets TERM only once the command has exited.
+#[test]
+fn work_below_a_process_that_is_terminated_later_is_no_daemon() {
+    require_that(!IS_POSIX, "the Linux implementation");
+    let (store, work) = (Store::new(), Marker::new());
+    let launcher = "timeout 1h setsid --fork --wait";
+    let cleanup = format!("{launcher} sleep {} & {}", work.text(), store.script());
+    let mut running = start_with_trap(&store, "1m", &cleanup);
+    running.signal(Signal::SIGTERM);
+    work.wait_alive(1);
+    store.let_end();
+    wait_until("it ends", || running.has_ended());
+    let alive = work.alive();
+    work.kill();
+    assert_eq!(alive, 0);
+}
+
+/// Like `pg_ctl`, the trap stays the server's parent for a while. Meanwhile an orphan gets TERM.
+#[test]
+fn a_daemon_that_a_trap_starts_stays() {
+    require_that(!IS_POSIX, "the Linux implementation");
+    let ends: [fn(&Running); 3] = [
+        |it| it.signal(Signal::SIGTERM),
+        |it| it.signal(Signal::SIGKILL),
+        |it| kill(it.guard(), Signal::SIGKILL).unwrap(),
+    ];
+    for end in ends {
+        let (store, daemon, orphan) = (Store::new(), Marker::new(), Marker::new());
+        let cleanup = format!(
+            "setsid sleep {} >&- 2>&- & \
+             (timeout 1h sleep {} & until [ -e orphan ]; do sleep 0.05; done); {}",
+            daemon.text(),
+            orphan.text(),
+            store.script()
+        );
+        let running = start_with_trap(&store, "1m", &cleanup);
+        end(&running);
+        daemon.wait_alive(1);
+        orphan.wait_alive(1);
+        fs::write(store.path().join("orphan"), "").unwrap();
+        orphan.wait_alive(0);
+        store.let_end();
+        assert_eq!(store.ask(["run", "j", "--", "true"]).code(), 0);
+        let alive = daemon.alive();
+        daemon.kill();
+        assert_eq!(alive, 1);
     }
 }
 

@@ -45,9 +45,9 @@ pub(crate) struct Descendants {
     strangers: HashSet<Pid>,
     /// Whether processes that made a session of their own may stay.
     daemons_stay: bool,
-    /// Once the command is told to stop, the only sessions that may.
+    /// Once the command is being killed, the only sessions that may.
     daemon_sessions: Option<Box<[Pid]>>,
-    /// The sessions that had a parent when a signal was forwarded. They never may.
+    /// The sessions that were below a process when it was signalled. They never may.
     work_sessions: Vec<Pid>,
     /// The caller's session, which the guard process may leave.
     session: Pid,
@@ -110,8 +110,12 @@ impl Descendants {
         }
         self.bury();
         let children = listed().into_iter().filter(|&it| !self.may_stay(it));
-        let work = Vec::from_iter(children.chain(self.leader).flat_map(processes::tree));
-        for session in work.into_iter().filter_map(|it| getsid(Some(it)).ok()) {
+        self.note_sessions_below(&Vec::from_iter(children.chain(self.leader)));
+    }
+
+    fn note_sessions_below(&mut self, roots: &[Pid]) {
+        let work = roots.iter().copied().flat_map(processes::tree);
+        for session in work.filter_map(|it| getsid(Some(it)).ok()) {
             if !self.work_sessions.contains(&session) {
                 self.work_sessions.push(session);
             }
@@ -176,12 +180,23 @@ impl Descendants {
     ) -> io::Result<()> {
         let mut outcome = Ok(());
         let leader = self.leader.filter(|&leader| is_alive(leader));
-        for pid in leader.into_iter().chain(self.living()) {
+        let children = Vec::from_iter(leader.into_iter().chain(self.living()));
+        if self.daemons_stay && signal == Signal::SIGTERM {
+            // Those that were told before get no signal now, and may be starting a daemon.
+            let is_new = |&pid: &Pid| {
+                let group = getpgid(Some(pid)).unwrap_or(pid);
+                !told.contains(&if self.is_own_group(group, pid) {
+                    group
+                } else {
+                    pid
+                })
+            };
+            self.note_sessions_below(&Vec::from_iter(children.iter().copied().filter(is_new)));
+        }
+        for pid in children {
             // Nothing in a process group slips away by forking when all of it is signalled at once.
-            // A group of the command's own has the number of a child or of the command; a child may
-            // have joined one of somebody else's.
             let group = getpgid(Some(pid)).unwrap_or(pid);
-            let is_own = group == pid || Some(group) == self.group;
+            let is_own = self.is_own_group(group, pid);
             let whom = if is_own { group } else { pid };
             if only.is_some_and(|only| only != group) || told.contains(&whom) {
                 continue;
@@ -201,6 +216,12 @@ impl Descendants {
             }
         }
         outcome
+    }
+
+    /// A group of the command's own has the number of a child or of the command; a child may have
+    /// joined one of somebody else's.
+    fn is_own_group(&self, group: Pid, child: Pid) -> bool {
+        group == child || Some(group) == self.group
     }
 
     /// The children among the newest process ids, where they mostly are, and among the next others.
