@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use leasehold_core::{Holder, HolderKind};
+use leasehold_core::{Holder, HolderKind, Label};
 
 use super::{
     cron::{MAX_SKEW, Occurrence, span},
@@ -10,6 +10,7 @@ use super::{
     markers::Marker,
     occurrence::{Call, hold},
     verdict::{MARKER_DELAY, Poll, Run, Sighting, Verdict},
+    writer::Writer,
 };
 use crate::{
     backend::common::duration::rounded,
@@ -67,6 +68,10 @@ impl Call<'_> {
             if self.is_used_up(occurrence, &markers) {
                 return Ok(Attempt::Skipped(markers));
             }
+            // In each poll, because each lock has its own last renewal.
+            if let Some(holder) = &sighting.holder {
+                self.observe_locks_after(name, holder.seems_expired).await;
+            }
             pause = (pause * 2).min(MAX_POLL);
             let poll = self.poll(occurrence, clock.now() - began, pause);
             if sighting.is_known_alive(&poll) {
@@ -115,6 +120,27 @@ impl Call<'_> {
             Err(error) => {
                 release_all(&also).await;
                 Err(error)
+            }
+        }
+    }
+
+    /// A store without server-side expiry counts a crashed run's lease from when this client first
+    /// sees it. So this looks at the locks that are taken after `name`, and takes none of them.
+    /// With `marks_expiry`, the time also counts for later calls, in case this one gives up.
+    pub(super) async fn observe_locks_after(&self, name: &str, marks_expiry: bool) {
+        let shared = &self.job.terms.client.driver().shared;
+        let locks = self.also.iter().chain([&self.spec]);
+        for spec in locks.skip_while(|it| it.name.as_str() != name).skip(1) {
+            let lock = Writer::new(shared, spec.name.clone(), spec.ttl);
+            let observed = if marks_expiry {
+                // Any write request marks the leases that seem expired. This owner holds nothing.
+                lock.release(&lock.owner(&Label::default()), None).await
+            } else {
+                lock.read().await.map(drop)
+            };
+            // The next request for a lock reports the failure, if it lasts.
+            if observed.is_err() {
+                return;
             }
         }
     }

@@ -157,6 +157,9 @@ impl<'a> Call<'a> {
     pub(super) async fn acquire_now(self) -> Result<MultiGuard> {
         let (terms, clock) = (&self.job.terms, self.job.terms.client.clock());
         self.refuse_job_names().await?;
+        if let Some(first) = self.also.first() {
+            self.observe_locks_after(first.name.as_str(), false).await;
+        }
         let mut also = Vec::new();
         let guard = async {
             for spec in &self.also {
