@@ -75,12 +75,13 @@ fn text(locks: &[Status], jobs: &[JobRecord], owners: bool) -> String {
         }
         for holder in &lock.holders {
             let left = holder.remaining;
-            let run = records::run_of(holder, records::find(jobs, &lock.name));
+            let job = records::find(jobs, &lock.name);
+            let run = records::run_of(holder, job);
             rows.push([
                 name.clone(),
                 mode(holder),
                 left.map_or_else(|| "for ever".into(), duration::show),
-                holder.held_for.map(duration::show).unwrap_or_default(),
+                show::age(holder, job),
                 waiting.clone(),
                 holder.to_string(),
                 run.map(records::outcome).unwrap_or_default(),

@@ -4,6 +4,7 @@ use std::{fs, io::Write, time::Duration};
 
 use leasehold::{Client, Cron, HolderKind, Lock, MultiGuard, OncePer, StoreAccess, backend::file};
 
+use super::show;
 use crate::{
     child::Outcome,
     cli::{Global, Run, Schedule, Waiting},
@@ -16,6 +17,10 @@ use crate::{
 };
 
 const OVERLAP_HINT: &str = "; if its runs may overlap, as under cron, add --allow-overlap";
+
+/// A manual run that has not started after this long says what it waits for.
+const NOTE_AFTER: Duration = Duration::from_secs(1);
+const EXPIRY_HINT: &str = "that holder may have crashed; the job starts when its lease has expired";
 
 /// A job's validated options.
 pub(super) struct Timetable<'a> {
@@ -166,10 +171,19 @@ impl Job<'_> {
         &self,
         client: &Client,
     ) -> Result<Result<MultiGuard, Problem>, Problem> {
+        let note = self.waiting_note(client).await?;
+        let explain = async {
+            if let Some(note) = &note {
+                CLOCK.sleep_until(CLOCK.now().after(NOTE_AFTER)).await;
+                self.talk.say_hinted(Level::Note, note, Some(EXPIRY_HINT));
+            }
+            std::future::pending().await
+        };
         let taken = self
             .once_per
             .acquire_with(self.timetable.also, !self.is_scheduled());
-        match taken.await {
+        let taken = tokio::select! { biased; taken = taken => taken, never = explain => never };
+        match taken {
             Ok(Some(held)) => Ok(Ok(held)),
             Ok(None) => Ok(Err(self.skipped(client).await)),
             Err(error) => {
@@ -183,6 +197,25 @@ impl Job<'_> {
                 Err(problem)
             }
         }
+    }
+
+    /// Names a lease in the way of a manual run, which waits for it only to confirm its expiry. It is
+    /// read before the run takes any lock, so it is never the run's own.
+    async fn waiting_note(&self, client: &Client) -> Result<Option<String>, Problem> {
+        if self.is_scheduled() {
+            return Ok(None);
+        }
+        for name in [&self.name].into_iter().chain(self.timetable.also) {
+            match client.inspect(name).await {
+                Ok(status) if status.holders.iter().any(|it| it.kind == HolderKind::Held) => {
+                    let held = show::held(&status.holders);
+                    return Ok(held.map(|it| format!("waiting for {}: {it}", lock(name))));
+                }
+                Err(error) if error.is_retryable() => return Err(error.into()),
+                _ => {}
+            }
+        }
+        Ok(None)
     }
 
     /// Cron reads no shell profile, so a job easily lacks its URL. A file beside the default store

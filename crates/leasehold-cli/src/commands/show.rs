@@ -36,6 +36,17 @@ fn describe(holder: &Holder) -> String {
     }
 }
 
+/// For how long `holder` has held its lock. A store without server-side expiry gives other hosts
+/// the age at the last renewal, and zero before the first. A job's record can know better.
+pub(super) fn age(holder: &Holder, job: Option<&JobRecord>) -> String {
+    let run = records::run_of(holder, job).filter(|_| holder.kind == HolderKind::Held);
+    let recorded = || job?.observed_at.duration_since(run?.started_at).ok();
+    match holder.held_for.max(recorded()) {
+        Some(Duration::ZERO) => "unknown".into(),
+        age => age.map(duration::show).unwrap_or_default(),
+    }
+}
+
 /// `status` for people; with the owners, by which stores tell holders apart, if `owners`.
 pub(crate) fn text(
     status: &Status,
@@ -55,7 +66,7 @@ pub(crate) fn text(
             holder
                 .remaining
                 .map_or_else(|| "for ever".into(), duration::show),
-            holder.held_for.map(duration::show).unwrap_or_default(),
+            age(holder, job),
             holder
                 .token
                 .map(|token| token.to_string())

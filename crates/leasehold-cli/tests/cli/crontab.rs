@@ -12,6 +12,7 @@ use serde_json::json;
 use super::kit::{Said, Store, bare, finish};
 
 mod advice;
+mod crashes;
 mod edits;
 mod failures;
 mod late;
