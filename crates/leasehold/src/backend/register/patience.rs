@@ -100,7 +100,8 @@ impl<'a, R: Register> Patience<'a, R> {
     }
 }
 
-/// Whether `winner` would grant all of `commands` at once, and has not done so already.
+/// Whether `winner` would grant all of `commands` at once, and has not done so already. Half of a
+/// semaphore must stay free, or later callers could take its last permits during a backoff.
 fn has_room(winner: &Entry, commands: &[Command]) -> bool {
     let mut modes = Vec::from_iter(winner.members.iter().map(|it| it.mode));
     for command in commands {
@@ -112,6 +113,7 @@ fn has_room(winner: &Entry, commands: &[Command]) -> bool {
         }
     }
     let permits: u64 = modes.iter().map(|it| u64::from(it.weight())).sum();
-    let fits = |it: &Mode| it.joins(modes[0]) && (it.limit() == 0 || permits <= it.limit().into());
+    let fits =
+        |it: &Mode| it.joins(modes[0]) && (it.limit() == 0 || 2 * permits <= it.limit().into());
     winner.queue.is_empty() && modes.iter().all(fits)
 }

@@ -346,3 +346,27 @@ async fn a_backoff_leaves_no_permit_of_a_swap_that_was_made() {
     let status = client.inspect("x").await.unwrap();
     assert_eq!(status.holders.len(), permits.len() + 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_readers_and_a_semaphore_that_stays_half_free_back_off() {
+    for (limit, backs_off) in [
+        (Some(10), false),
+        (Some(19), false),
+        (Some(20), true),
+        (None, true),
+    ] {
+        let sql = Sql::default();
+        let client = sql.client(1);
+        let acquire = async || match limit {
+            Some(limit) => client.semaphore("x", limit).acquire().await.unwrap(),
+            None => client.rw_lock("x").read().await.unwrap(),
+        };
+        let mut held = Vec::new();
+        for _ in 0..9 {
+            held.push(acquire().await);
+        }
+        sql.0.losses.store(2, Relaxed);
+        let prompt = timeout(10 * ROUND_TRIP, acquire()).await;
+        assert_eq!(prompt.is_err(), backs_off, "{limit:?}");
+    }
+}
