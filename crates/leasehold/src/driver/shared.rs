@@ -220,7 +220,12 @@ impl Shared {
             return Ok(());
         }
         let limit = spare.min(call_limit);
-        match self.clock.within(limit, Box::pin(self.inspect(name))).await {
+        let context = Context {
+            is_connection_check: true,
+            ..Context::current()
+        };
+        let check = Box::pin(context.scope(self.inspect(name)));
+        match self.clock.within(limit, check).await {
             // An outage must not cost the call timeout twice.
             Some(Err(it)) if it.is_passing() && !self.is_worth_a_retry(&it, now) => Err(it),
             None if limit == call_limit && expected < limit => Err(self.no_answer("the request")),

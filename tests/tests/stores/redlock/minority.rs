@@ -173,3 +173,34 @@ async fn b16_a_hung_node_makes_acquiring_no_slower() {
         () = acquire => {}
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: waits until a lease has almost expired"]
+async fn inspect_waits_for_a_slow_node_and_the_renewal_of_a_lease_does_not() {
+    let nodes = Nodes::start(3);
+    let (proxies, url) = nodes.behind_proxies().await;
+    // A busy machine can spoil a try, but none succeeds if the renewal waits for a second.
+    until("the lease is renewed in its last second", async || {
+        proxies[0].recover();
+        let client = connect_with_defaults(&url).await;
+        let lock = client.lock("x").with_ttl(Duration::from_secs(3));
+        let lease = lock.acquire().await.unwrap().into_lease().await.unwrap();
+        proxies[0].black_hole();
+        tokio::time::sleep(Duration::from_millis(2100)).await;
+        client.renew(&lease, TTL).await.is_ok()
+    })
+    .await;
+    proxies[0].recover();
+    let client = connect_with_defaults(&url).await;
+    proxies[0].delay(Duration::from_millis(200));
+    until("the slow node is shown", async || {
+        let status = client.inspect("x").await.unwrap();
+        status
+            .nodes
+            .iter()
+            .filter(|it| it.holders.is_some())
+            .count()
+            == 3
+    })
+    .await;
+}

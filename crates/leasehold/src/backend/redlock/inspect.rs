@@ -9,7 +9,7 @@ use super::{
     round::{Limit, Round},
     seat::Seat,
 };
-use crate::backend::{Failure, Page, node::Session};
+use crate::backend::{Failure, Page, hedge::Context, node::Session};
 
 /// What each node answered, in their order; `None` where there was no answer.
 pub(super) type Answers<T> = Vec<Option<Result<T, Failure>>>;
@@ -32,7 +32,11 @@ where
 pub(super) async fn connected(nodes: &Nodes) -> Vec<Option<Arc<dyn Session>>> {
     /// For those that are being connected to. They are left out afterwards, and go on connecting.
     const COMING: Duration = Duration::from_millis(300);
-    nodes.settle(COMING).await;
+    if Context::current().is_connection_check {
+        nodes.voters(COMING).await;
+    } else {
+        nodes.settle(COMING).await;
+    }
     if nodes.sessions().iter().flatten().count() < nodes.size.majority() {
         nodes.settle(nodes.round_timeout).await;
     }
@@ -57,6 +61,9 @@ where
         said += usize::from(answer.is_ok());
         answers[at] = Some(answer);
         if said >= nodes.size.majority() {
+            if Context::current().is_connection_check && has_quorum(nodes, &answers) {
+                break;
+            }
             limit.shorten();
         }
     }
@@ -72,6 +79,15 @@ where
     let seats = nodes.seats();
     let causes = seats.iter().zip(&answers).map(cause);
     Err(nodes.failure("responds", causes).maybe_sent())
+}
+
+/// Whether a majority has answered, not counting the nodes that are excluded from the quorum.
+fn has_quorum<T>(nodes: &Nodes, answers: &Answers<T>) -> bool {
+    let pairs = nodes.seats().into_iter().zip(answers);
+    pairs
+        .filter(|it| matches!(it, (Ok(_), Some(Ok(_)))))
+        .count()
+        >= nodes.size.majority()
 }
 
 /// The word of each node, of those too that have no vote.
