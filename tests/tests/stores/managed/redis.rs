@@ -161,16 +161,18 @@ async fn renewals_warn_of_nothing_where_one_endpoint_hides_shards() {
     let _logging = tracing::dispatcher::set_default(&logger);
     let server = RedisServer::start();
     let refusals = Arc::new(AtomicU32::new(0));
-    for code in ["CROSSSLOT", "ERR CROSSSLOT"] {
+    for refusal in [
+        "CROSSSLOT Keys in request don't hash to the same slot",
+        "ERR CROSSSLOT Keys in request don't hash to the same slot",
+        "ERR CROSSSLOT Keys in request (first-key='lock:OAUTH', violating-key='lock:READONLY')",
+        "ERR 'EVALSHA' command keys must in same slot",
+    ] {
         let counter = Arc::clone(&refusals);
         let url = speaking(&server, move |command| {
             let has = |name| command.iter().any(|it| it == name);
             if has("lock:a") && has("lock:b") {
                 counter.fetch_add(1, SeqCst);
-                refuse(
-                    command,
-                    &format!("{code} Keys in request don't hash to the same slot"),
-                );
+                refuse(command, refusal);
             }
         });
         let proxy = Proxy::start(url.await["redis://".len()..].parse().unwrap()).await;

@@ -101,6 +101,10 @@ fn from_server(code: &str, detail: Option<&str>) -> Failure {
     if code == "NOPROTO" {
         return unsupported("HELLO 3");
     }
+    // Before the searches for other words, because Azure quotes the keys.
+    if is_cross_slot(&text) {
+        return part_of_cluster(&text);
+    }
     // The client library passes on a denied SELECT without its code.
     if [
         "NOPERM",
@@ -133,8 +137,8 @@ fn from_server(code: &str, detail: Option<&str>) -> Failure {
             return unavailable(message);
         }
     }
-    if matches!(code, "MOVED" | "ASK") || says("CROSSSLOT") {
-        return Failure::unsupported(format!("the server is part of a cluster: {text}"));
+    if matches!(code, "MOVED" | "ASK") {
+        return part_of_cluster(&text);
     }
     // The second is Upstash's.
     if says("max number of clients") || says("max concurrent connections exceeded") {
@@ -151,7 +155,16 @@ fn from_server(code: &str, detail: Option<&str>) -> Failure {
 
 /// Whether a call was refused because its keys are in different slots.
 pub(super) fn spans_slots(failure: &Failure) -> bool {
-    failure.message().contains("CROSSSLOT")
+    is_cross_slot(failure.message())
+}
+
+/// The second wording is that of Alibaba Cloud's proxy.
+fn is_cross_slot(text: &str) -> bool {
+    text.contains("CROSSSLOT") || text.contains("keys must in same slot")
+}
+
+fn part_of_cluster(text: &str) -> Failure {
+    Failure::unsupported(format!("the server is part of a cluster: {text}"))
 }
 
 /// The server answered a request with what no Redis answers.
@@ -165,8 +178,9 @@ fn no_redis(what: &str) -> String {
 
 /// Whether the connection is to be given up: it is broken, or leads to the wrong server.
 pub(super) fn ends_connection(error: &RedisError) -> bool {
+    let is_read_only = |text: &str| text.contains("READONLY") && !is_cross_slot(text);
     let wrong_server = matches!(error.code(), Some("READONLY" | "MASTERDOWN" | "NOAUTH"))
-        || error.detail().is_some_and(|text| text.contains("READONLY"));
+        || error.code() != Some("CROSSSLOT") && error.detail().is_some_and(is_read_only);
     let io = error.is_io_error() || error.kind() == redis::ErrorKind::Parse;
     wrong_server || io || error.is_unrecoverable_error()
 }
