@@ -106,6 +106,12 @@ impl KubernetesServer {
         &self.authority
     }
 
+    /// The etcd that has its data.
+    #[must_use]
+    pub const fn etcd(&self) -> &EtcdCluster {
+        &self.etcd
+    }
+
     /// Creates an empty namespace.
     #[must_use]
     pub fn namespace(&self) -> String {

@@ -10,6 +10,7 @@ use crate::common::connect;
 mod access;
 mod client_go;
 mod leases;
+mod listing;
 mod overwritten;
 
 /// A namespace of one test, as its administrator sees it.

@@ -109,14 +109,24 @@ impl Leases {
         query.extend(
             token.map(|it| format!("&continue={}", utf8_percent_encode(it, NON_ALPHANUMERIC))),
         );
-        let mut page = self.api.get("list", self.api.leases(&query), &[]).await?;
+        // The refusal of an expired token has a new one, which continues on the current data.
+        let mut page = self
+            .api
+            .get("list", self.api.leases(&query), &[410])
+            .await?;
         if let Value::Array(items) = page.body["items"].take() {
             items
                 .into_iter()
                 .for_each(|it| visit(Lease::new(it), page.date));
         }
         let next = page.body["metadata"]["continue"].as_str();
-        Ok(next.filter(|it| !it.is_empty()).map(String::from))
+        let next = next.filter(|it| !it.is_empty());
+        if page.status == 410 && (next.is_none() || next == token) {
+            return Err(
+                Failure::unavailable("the listing of Leases has expired").with_hint("try again")
+            );
+        }
+        Ok(next.map(String::from))
     }
 
     async fn delete(&self, lease: &Lease) -> Result<(), Failure> {
