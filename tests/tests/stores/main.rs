@@ -21,6 +21,7 @@ mod managed;
 mod mysql;
 mod pki;
 mod postgres;
+mod prefixes;
 mod redis;
 mod redlock;
 mod released;

@@ -54,6 +54,9 @@ pub trait Steps: fmt::Debug + Send + Sync + Sized + 'static {
     /// Whether an entry can be moved to another session, and so outlive its process.
     const MOVES: bool;
 
+    /// The prefix of the store's keys, as far as `name` could repeat it.
+    fn prefix_for(&self, name: &Name) -> &str;
+
     /// Rises whenever the store restarts the timeouts of all sessions.
     fn term(&self) -> u64 {
         0
@@ -226,6 +229,18 @@ impl<S: Steps> Line<S> {
 
     pub fn attach(&self, client: &ClientId) -> Events {
         self.listeners.attach(client)
+    }
+
+    /// Warns of names that repeat the prefix. `activities` are those of the store.
+    pub fn check_names(&self, activities: &[super::Activity], requests: &[super::Request]) {
+        let Some(activity) = activities.first() else {
+            return;
+        };
+        for name in requests.iter().map(|it| &it.name) {
+            activity
+                .acknowledged()
+                .check_name(self.steps.prefix_for(name), name.as_str());
+        }
     }
 
     pub fn notify(&self, event: Event) {

@@ -32,6 +32,9 @@ const ACKNOWLEDGE: Check = Check::new(
     "correct it in the URL's option acknowledge, or remove it if the finding is gone",
 );
 
+/// The topic of a warning about a lock's name, for which `doctor` has no finding.
+const DOUBLE_PREFIX: &str = "double prefix";
+
 /// The topics in the URL option `acknowledge`. Their findings are not logged.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Acknowledged(Arc<BTreeSet<String>>);
@@ -55,12 +58,36 @@ impl Acknowledged {
         }
     }
 
+    /// Warns if `name` begins with the store's `prefix`, once for each prefix in this process.
+    pub(crate) fn check_name(&self, prefix: &str, name: &str) {
+        static WARNED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+        let Some(rest) = name.strip_prefix(prefix).filter(|_| !prefix.is_empty()) else {
+            return;
+        };
+        let splits_word =
+            prefix.ends_with(char::is_alphanumeric) && rest.starts_with(char::is_alphanumeric);
+        if splits_word || self.0.contains(DOUBLE_PREFIX) {
+            return;
+        }
+        // Never waits: in a forked child the mutex may stay locked.
+        if (WARNED.try_lock()).is_ok_and(|mut it| !it.contains(prefix) && it.insert(prefix.into()))
+        {
+            tracing::warn!(
+                target: "leasehold",
+                "the name {name:?} begins with the store's prefix {prefix:?}, which is added again, \
+                 so it does not exclude a program that locks the key {name:?}; remove the prefix \
+                 from the name in all clients at once, or add acknowledge=double-prefix to the URL"
+            );
+        }
+    }
+
     /// Marks the findings that it covers, and adds one for the names that match none.
     pub(crate) fn mark(&self, findings: &mut Vec<Finding>) {
         for finding in findings.iter_mut() {
             finding.is_acknowledged = finding.verdict > Verdict::Good && self.covers(finding);
         }
-        let is_unused = |name: &&String| findings.iter().all(|it| it.topic != *name);
+        let is_unused =
+            |name: &&String| *name != DOUBLE_PREFIX && findings.iter().all(|it| it.topic != *name);
         let unused = Vec::from_iter(self.0.iter().filter(is_unused));
         if !unused.is_empty() {
             findings.push(ACKNOWLEDGE.unknown(format!("matches no finding: {unused:?}")));

@@ -18,6 +18,10 @@ impl Prefix {
         }
         Ok(Self(text.into()))
     }
+
+    pub(super) fn as_str(&self) -> &str {
+        &self.0
+    }
 }
 
 impl Default for Prefix {

@@ -52,6 +52,10 @@ impl<T: Transport> Steps for Keys<T> {
 
     const MOVES: bool = true;
 
+    fn prefix_for(&self, _: &Name) -> &str {
+        self.prefix.as_str()
+    }
+
     fn term(&self) -> u64 {
         self.store.term()
     }

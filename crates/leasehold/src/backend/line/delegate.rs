@@ -13,6 +13,7 @@ macro_rules! __delegate_to_line {
         }
 
         async fn acquire(&self, request: &backend::Request) -> Result<backend::Attempt, Failure> {
+            (self.line).check_names(self.activities(), std::slice::from_ref(request));
             line::acquire(&self.line, request).await
         }
 
@@ -20,6 +21,7 @@ macro_rules! __delegate_to_line {
             &self,
             requests: &[backend::Request],
         ) -> Result<Option<Vec<backend::Grant>>, Failure> {
+            self.line.check_names(self.activities(), requests);
             line::acquire_all(&self.line, requests).await
         }
 

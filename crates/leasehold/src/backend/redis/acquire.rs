@@ -23,6 +23,7 @@ const MOST: usize = 256;
 impl Redis {
     /// The lock, a place in its queue, or who has it.
     pub(super) async fn take(&self, request: &Request) -> Result<Attempt, Failure> {
+        self.config.check_name(&request.name);
         self.together.settle(&request.owner).await;
         let giver = self.giver(&request.name).await?;
         self.listen(&request.owner);
@@ -81,6 +82,9 @@ impl Redis {
         requests: &[Request],
     ) -> Result<Option<Vec<Grant>>, Failure> {
         check(requests)?;
+        for request in requests {
+            self.config.check_name(&request.name);
+        }
         let keys: Vec<_> = requests.iter().map(|it| self.keys(&it.name)).collect();
         let Some(first) = keys.first() else {
             return Ok(Some(Vec::new()));

@@ -9,7 +9,7 @@ use super::{
     topology::{self, Address, Sentinels, Topology},
 };
 use crate::backend::{
-    Failure,
+    Failure, Name,
     common::{
         password::{self, Password},
         setters::{config, setters},
@@ -179,6 +179,12 @@ impl Config {
     pub fn with_prefix(mut self, prefix: &str) -> Result<Self, Failure> {
         self.prefix = Prefix::new(prefix).map_err(Failure::invalid)?;
         Ok(self)
+    }
+
+    /// Warns of a name that repeats the prefix.
+    pub(super) fn check_name(&self, name: &Name) {
+        self.acknowledged
+            .check_name(self.prefix.as_str(), name.as_str());
     }
 
     setters!(login clock);

@@ -237,6 +237,7 @@ impl Session for RedisSession {
             let Request {
                 name, owner, ttl, ..
             } = request;
+            self.config.check_name(name);
             let call = self
                 .call(&VOTE, [name].into_iter())
                 .arg(owner.as_str())

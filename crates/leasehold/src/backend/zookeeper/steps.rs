@@ -41,6 +41,15 @@ impl<T: Transport> Steps for Nodes<T> {
 
     const MOVES: bool = false;
 
+    /// The paths of another client leave out the chroot.
+    fn prefix_for(&self, name: &Name) -> &str {
+        let root = self.tree.root();
+        let mut tails = root.match_indices('/').map(|(at, _)| &root[at..]);
+        tails
+            .find(|it| name.as_str().starts_with(it))
+            .unwrap_or(root)
+    }
+
     async fn session(&self, _: Ttl, _: Option<Ttl>) -> Result<T::Session, Failure> {
         self.sessions.current().await
     }

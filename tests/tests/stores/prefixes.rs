@@ -1,0 +1,38 @@
+//! A name that was copied from another program's key, and so repeats the store's prefix.
+
+use leasehold_testkit::{deployments::Kind, on_deployments};
+
+use crate::common::{connect, cycle, logger};
+
+on_deployments! {
+    #[ignore = "deep: it starts servers of its own"]
+    a_name_that_repeats_the_prefix_gets_one_warning: network => |kind| run(kind);
+    except: bucket kubernetes mysql postgres => "they have no default prefix";
+}
+
+/// The runtime has one thread, so the log is complete.
+#[tokio::main(flavor = "current_thread")]
+async fn run(kind: Kind) {
+    let (servers, (logger, log)) = (kind.start(), logger());
+    let _logging = tracing::dispatcher::set_default(&logger);
+    let warnings = || log().matches("begins with the store's prefix").count();
+    // The process warns once for each prefix.
+    let (url, prefix) = (servers.url(), format!("/{}", kind.name()));
+    let separator = if url.contains('?') { '&' } else { '?' };
+    let url = format!("{url}{separator}prefix={prefix}");
+    if kind == Kind::Redlock {
+        crate::common::patient().first_start(&url).await.unwrap();
+    }
+    let client = connect(&url).await;
+    let quiet = connect(&format!("{url}&acknowledge=double-prefix")).await;
+    let name = format!("{prefix}/a");
+    cycle(&quiet.lock(&name)).await;
+    let _plain = client.lock("/a").acquire().await.unwrap();
+    cycle(&client.lock(format!("{prefix}mith"))).await;
+    assert_eq!(warnings(), 0, "{}", log());
+    assert!(client.lock(&name).try_acquire().await.unwrap().is_some());
+    cycle(&client.lock(format!("{prefix}/b"))).await;
+    assert_eq!(warnings(), 1, "{}", log());
+    let findings = quiet.diagnose().await;
+    assert!(findings.iter().all(|it| it.topic != "acknowledge"));
+}
