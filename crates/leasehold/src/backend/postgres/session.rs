@@ -22,7 +22,7 @@ use super::{
 use crate::{
     backend::{
         ClientId, Failure,
-        hedge::Latency,
+        hedge::{self, Latency},
         register::{Listener, catch_panic},
     },
     task::spawn,
@@ -34,6 +34,10 @@ const MOST: usize = 1000;
 /// How often the sequence is read and advanced, which renewals do not do. An idle client does it
 /// before its next statement instead.
 const HEARTBEAT: Duration = Duration::from_secs(30);
+
+/// How long after a slow reply its callers get to add their next statements to the waiting batch.
+/// Otherwise a repeat that has queued up meanwhile would cost its original a whole round trip.
+const LINGER: Duration = Duration::from_millis(10);
 
 /// Between attempts to connect.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
@@ -336,6 +340,10 @@ impl Session {
                 .next()
                 .is_some_and(Listener::take_poll);
             self.hearing.count_transaction(is_polling);
+        }
+        if self.latency.last() >= hedge::DELAY && !self.inbox.is_empty() {
+            let clock = &self.config.clock;
+            clock.sleep_until(clock.now().after(LINGER)).await;
         }
         Ok(())
     }

@@ -69,7 +69,7 @@ impl Inbox {
         self.waiting = kept;
     }
 
-    fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.orders.is_empty()
     }
 }

@@ -85,3 +85,18 @@ async fn a_withdrawal_waits_for_a_grant_that_is_being_committed() {
     until("it has ended", async || db.busy_backends().await == 0).await;
     assert_eq!(db.number(ROWS).await, 0);
 }
+
+/// The call timeout leaves time for a swap and a read, but not for the repeat's read between them.
+/// With one thread, the session would always send that before the original can follow up.
+#[tokio::test]
+#[ignore = "deep: waits for slow replies"]
+async fn a_repeat_on_a_slow_connection_costs_its_original_no_round_trip() {
+    let mut db = Database::new("slow_repeat").await;
+    let (proxy, url) = proxy(&db).await;
+    let holder = crate::common::connect_with_defaults(&url).await;
+    let guard = holder.lock("job").acquire().await.unwrap();
+    db.run("DELETE FROM leasehold.locks WHERE name = 'job'")
+        .await;
+    proxy.delay(Duration::from_millis(850));
+    assert_eq!(guard.release().await.unwrap_err().kind(), ErrorKind::Lost);
+}
