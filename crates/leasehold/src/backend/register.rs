@@ -35,7 +35,7 @@ pub(crate) use interface::SWEEP_STEP;
 pub(crate) use interface::ScannedKeys;
 pub use interface::{Change, Claim, Claimed, Found, Pace, Register, TOKENS_A_WRITE, Written};
 #[doc(hidden)]
-pub use interface::{Swap, Swapped};
+pub use interface::{Swap, Swapped, SweepRange};
 pub use listener::Listener;
 pub use store::{RegisterStore, Settings};
 #[cfg(any(

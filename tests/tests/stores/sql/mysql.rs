@@ -270,6 +270,18 @@ async fn session_defaults_of_the_server_do_not_matter() {
     until("swept", async || db.count(stale).await == 0).await;
 }
 
+/// A short-lived process may exit right after its grant.
+#[tokio::test]
+async fn a_new_process_deletes_expired_notifications_while_it_waits() {
+    let mut db = Database::new("expired_news").await;
+    let (holder, waiter) = (db.client().await, db.client().await);
+    let _guard = holder.lock("x").acquire().await.unwrap();
+    db.run("INSERT INTO leasehold_news VALUES (NULL, 'gone', '2020-01-01', 'old')")
+        .await;
+    let _waiter = enqueue(&holder, waiter.lock("x")).await;
+    until("deleted", async || db.count("leasehold_news").await == 0).await;
+}
+
 const EPOCH: &str = "UPDATE leasehold_locks SET entry = 'restored' WHERE name = '~removed'";
 
 /// The floor as released clients read it.

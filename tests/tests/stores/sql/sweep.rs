@@ -109,3 +109,76 @@ async fn a_sweep_on_mysql_clears_all_expired_rows_and_reads_no_live_one() {
     let count = async || run(copies.into()).await[0].get(0);
     one_pass_clears_all_expired_rows_and_reads_no_live_one(store, &proxy, fill, count).await;
 }
+
+/// `insert` adds 1500 live rows whose names begin with its argument.
+async fn a_walk_ends_beside_rising_names<R: Register>(
+    store: RegisterStore<R>,
+    insert: impl Fn(&str),
+) {
+    insert("order/0");
+    let sweep = tokio::spawn(async move { store.sweep().await.unwrap() });
+    for second in 1000..1090 {
+        if sweep.is_finished() {
+            return sweep.await.unwrap();
+        }
+        insert(&format!("order/{second}"));
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    panic!("the walk does not end");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: waits for a walk"]
+async fn a_walk_on_postgres_ends_beside_rising_names() {
+    let server = PostgresServer::start();
+    let config = postgres::Config::from_url(&server.url()).unwrap();
+    let store = retry("connect", || Postgres::connect(config.clone())).await;
+    let insert = |start: &str| {
+        server.sql(&format!(
+            "INSERT INTO leasehold.locks SELECT '{start}' || at, 1, now(), '' \
+             FROM generate_series(1, 1500) AS at"
+        ));
+    };
+    a_walk_ends_beside_rising_names(store, insert).await;
+}
+
+/// Adds free rows that are so many `minutes` old.
+fn insert_free(server: &MariadbServer, start: &str, count: u32, minutes: u32) {
+    server.sql(&format!(
+        "INSERT INTO leasehold_locks WITH RECURSIVE hundred (at) AS \
+         (SELECT 0 UNION ALL SELECT at + 1 FROM hundred WHERE at < 99), rest (at) AS \
+         (SELECT 100 UNION ALL SELECT at + 100 FROM rest WHERE at < {count}) \
+         SELECT CONCAT('{start}', hundred.at + rest.at), 1, \
+         UTC_TIMESTAMP(6) - INTERVAL {minutes} MINUTE, 1, TRUE, '' FROM hundred, rest"
+    ));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: waits for a walk"]
+async fn a_walk_on_mysql_ends_beside_rising_names() {
+    let server = MariadbServer::start();
+    let config = mysql::Config::from_url(&server.url()).unwrap();
+    let store = retry("connect", || Mysql::connect(config.clone())).await;
+    a_walk_ends_beside_rising_names(store, |start| insert_free(&server, start, 1500, 0)).await;
+}
+
+/// At 1500 names a second, that leaves 40 ms for each request.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: deletes thousands of rows"]
+async fn mysql_purges_sixty_free_rows_per_request() {
+    let server = MariadbServer::start();
+    let proxy = Proxy::start(server.address()).await;
+    let config = mysql::Config::from_url(&server.url_at(proxy.address())).unwrap();
+    let config = config.with_random(late_first_sweep());
+    let store = retry("connect", || Mysql::connect(config.clone())).await;
+    insert_free(&server, "a", 15_000, 11);
+    insert_free(&server, "b", 100, 0);
+    let before = proxy.traffic().1;
+    store.register().purge().await.unwrap();
+    let requests = proxy.traffic().1 - before;
+    assert!(requests <= 250, "{requests} requests");
+    assert_eq!(
+        server.sql("SELECT count(*) FROM leasehold_locks WHERE name < '~'"),
+        "100"
+    );
+}

@@ -4,6 +4,7 @@ use crate::backend::{
     Failure,
     common::text::one_line,
     health::{Check, Finding, Verdict},
+    register::SweepRange,
 };
 
 /// How much a [`Defect`] matters.
@@ -68,4 +69,22 @@ pub(crate) fn table_findings(defects: Vec<Defect>) -> Result<Vec<Finding>, Failu
             .with_mend(format!("run: {fix}")))
     };
     defects.into_iter().map(judge).collect()
+}
+
+/// The condition that selects `range`, and the `ORDER BY` clause of its next step.
+pub(crate) fn sweep_clauses(
+    range: &SweepRange,
+    literal: impl Fn(&str) -> String,
+) -> (String, &'static str) {
+    let mut condition = format!("name > {}", literal(&range.after));
+    condition.extend(
+        range
+            .before
+            .iter()
+            .map(|it| format!(" AND name < {}", literal(it))),
+    );
+    match range.is_descending {
+        true => (condition, "ORDER BY name DESC"),
+        false => (condition, "ORDER BY name"),
+    }
 }

@@ -56,6 +56,10 @@ const EXPIRED: &str = "SELECT id FROM leasehold_news \
     WHERE written < UTC_TIMESTAMP(6) - INTERVAL 5 SECOND ORDER BY id";
 const BATCH: usize = 1000;
 
+/// A process whose first poll ends its wait may exit before the second. One in so many cleans up
+/// at once, which delays its grant.
+const EARLY_CLEANERS: u64 = 16;
+
 impl News {
     /// To be called within a tokio runtime.
     pub(super) fn new() -> Self {
@@ -153,7 +157,7 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
 /// Reads until the store is closed.
 async fn read_on(state: Arc<Mutex<State>>, link: Arc<Link>, wake: Arc<Notify>) {
     let mut known = BTreeSet::new();
-    let mut cleaned = link.config().clock.now();
+    let mut cleaned: Option<Instant> = None;
     let mut failed = false;
     loop {
         pause(&state, &link, &wake).await;
@@ -167,10 +171,16 @@ async fn read_on(state: Arc<Mutex<State>>, link: Arc<Link>, wake: Arc<Notify>) {
             let has_heard = read(&link, &state, &listeners, &mut known).await?;
             // Whoever has just heard of its turn needs the connection.
             let now = link.config().clock.now();
-            if !known.is_empty() && now - cleaned > if has_heard { LAST_SIGN } else { CALM - EAGER }
-            {
+            let interval = if has_heard { LAST_SIGN } else { CALM - EAGER };
+            let is_due = match cleaned {
+                Some(last) => !known.is_empty() && now - last > interval,
+                None if has_heard => link.config().random.bits().is_multiple_of(EARLY_CLEANERS),
+                // A short-lived process has time for it only while it waits.
+                None => !known.is_empty() || lock(&state).has_waiters(now),
+            };
+            if is_due {
                 // One that fails is not repeated with every poll.
-                let before = std::mem::replace(&mut cleaned, now);
+                let before = cleaned.replace(now);
                 if !clean_up(&link).await? {
                     cleaned = before;
                 }

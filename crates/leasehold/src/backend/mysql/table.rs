@@ -29,8 +29,10 @@ use super::{
 use crate::{
     backend::{
         ClientId, Failure, Finding,
-        common::skew,
-        register::{Change, Found, Listener, Register, SWEEP_STEP, Swap, Swapped, Written},
+        common::{skew, sql},
+        register::{
+            Change, Found, Listener, Register, SWEEP_STEP, Swap, Swapped, SweepRange, Written,
+        },
     },
     error::ErrorKind,
 };
@@ -57,7 +59,10 @@ const SEEMS_OVER: &str = "NOT is_free AND written < UTC_TIMESTAMP(6) - INTERVAL 
     SUBSTRING_INDEX(SUBSTRING_INDEX(entry, '\n', 2), '\n', -1), ' ', 5), ' ', -1) + 0";
 
 const UNUSED: &str = "SELECT name, version, token FROM leasehold_locks WHERE is_free = TRUE \
-    AND written < UTC_TIMESTAMP(6) - INTERVAL 10 MINUTE AND name <> '~removed' LIMIT 64";
+    AND written < UTC_TIMESTAMP(6) - INTERVAL 10 MINUTE AND name <> '~removed'";
+
+/// How many free rows one statement deletes. It takes three round trips and two commits.
+const PURGE_BATCH: usize = 256;
 
 /// How often a read is repeated because the epoch had to advance.
 const ADVANCES: u32 = 8;
@@ -227,9 +232,10 @@ impl Table {
     /// Deletes the rows of names that have been free for a while. It holds no row lock between
     /// statements, and a row that was written meanwhile stays.
     async fn sweep(&self) -> Result<(), Error> {
+        let select = format!("{UNUSED} LIMIT {PURGE_BATCH}");
         loop {
             let (mut greatest, mut unchanged) = (0, Vec::new());
-            for row in self.link.query(UNUSED).await?.rows {
+            for row in self.link.query(&select).await?.rows {
                 let (name, version) = (row.bytes(0).unwrap_or_default(), row.get::<i64>(1)?);
                 unchanged.push(format!("name = {} AND version = {version}", binary(name)));
                 greatest = row.get::<i64>(2)?.max(greatest);
@@ -238,9 +244,11 @@ impl Table {
                 return Ok(());
             }
             self.link.execute(&schema::raise_removed(greatest)).await?;
+            // Otherwise it would go on deleting rows one by one, as they come of age.
+            let is_last = unchanged.len() < PURGE_BATCH;
             let unchanged = unchanged.join(" OR ");
             let delete = format!("DELETE FROM leasehold_locks WHERE {unchanged}");
-            if !self.link.commit(|_| vec![delete.clone()]).await? {
+            if !self.link.commit(|_| vec![delete.clone()]).await? || is_last {
                 return Ok(());
             }
         }
@@ -305,21 +313,24 @@ impl Register for Table {
     }
 
     async fn silent(&self) -> Result<Vec<String>, Failure> {
-        Ok(self.silent_after(None).await?.0)
+        self.purge().await?;
+        Ok(self.silent_in(&SweepRange::default()).await?.0)
     }
 
-    async fn silent_after(
+    async fn purge(&self) -> Result<(), Failure> {
+        Ok(self.sweep().await?)
+    }
+
+    async fn silent_in(
         &self,
-        cursor: Option<&str>,
+        range: &SweepRange,
     ) -> Result<(Vec<String>, Option<String>), Failure> {
-        if cursor.is_none() {
-            self.sweep().await?;
-        }
-        let cursor = binary(cursor.unwrap_or("").as_bytes());
-        let rows = format!("SELECT name FROM leasehold_locks WHERE name > {cursor}");
-        let last = format!("{rows} ORDER BY name LIMIT {}, 1", SWEEP_STEP - 1);
+        let (remaining, order) = sql::sweep_clauses(range, |it| binary(it.as_bytes()));
+        let rows = format!("SELECT name FROM leasehold_locks WHERE {remaining}");
+        let last = format!("{rows} {order} LIMIT {}, 1", SWEEP_STEP - 1);
         let last = self.names(&last).await?.pop();
-        let bound = |last: &String| format!("AND name <= {}", binary(last.as_bytes()));
+        let up_to = if range.is_descending { ">=" } else { "<=" };
+        let bound = |last: &String| format!("AND name {up_to} {}", binary(last.as_bytes()));
         let bound = last.as_ref().map(bound).unwrap_or_default();
         let over = format!("{rows} {bound} AND ({SEEMS_OVER}) IS TRUE LIMIT {SWEEP_STEP}");
         Ok((self.names(&over).await?, last))

@@ -26,10 +26,11 @@ use super::{
 };
 use crate::backend::{
     ClientId, Failure, Finding, Sent,
-    common::skew,
+    common::{skew, sql},
     hedge::Context,
     register::{
-        Change, Claim, Claimed, Found, Listener, Register, SWEEP_STEP, Swap, Swapped, Written,
+        Change, Claim, Claimed, Found, Listener, Register, SWEEP_STEP, Swap, Swapped, SweepRange,
+        Written,
     },
 };
 
@@ -257,25 +258,26 @@ impl Register for Table {
     }
 
     async fn silent(&self) -> Result<Vec<String>, Failure> {
-        Ok(self.silent_after(None).await?.0)
+        Ok(self.silent_in(&SweepRange::default()).await?.0)
     }
 
-    async fn silent_after(
+    async fn silent_in(
         &self,
-        cursor: Option<&str>,
+        range: &SweepRange,
     ) -> Result<(Vec<String>, Option<String>), Failure> {
         // Only a filter, which spares the client reading every long minimum hold.
         const LEFT: &str = "split_part(split_part(entry, chr(10), 2), ' ', 5)";
-        let (schema, cursor) = (&self.config.schema, literal(cursor.unwrap_or("")));
+        let schema = &self.config.schema;
+        let (remaining, order) = sql::sweep_clauses(range, literal);
         let step = |tag| {
             Operation::Sql(format!(
                 "SELECT {tag}::int8, name, is_over, at = {SWEEP_STEP} FROM (\
-                 SELECT name, row_number() OVER (ORDER BY name) AS at, CASE \
+                 SELECT name, row_number() OVER ({order}) AS at, CASE \
                  WHEN name = '{EPOCH}' OR written > now() - interval '10 minutes' THEN false \
                  WHEN {LEFT} !~ '^[0-9]{{1,15}}$' THEN true \
                  ELSE written < now() - {LEFT}::int8 * interval '1 microsecond' END AS is_over \
-                 FROM (SELECT name, written, entry FROM {schema}.locks WHERE name > {cursor} \
-                 ORDER BY name LIMIT {SWEEP_STEP}) AS step) AS judged \
+                 FROM (SELECT name, written, entry FROM {schema}.locks WHERE {remaining} \
+                 {order} LIMIT {SWEEP_STEP}) AS step) AS judged \
                  WHERE is_over OR at = {SWEEP_STEP}"
             ))
         };

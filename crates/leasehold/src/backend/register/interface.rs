@@ -150,15 +150,22 @@ pub trait Register: fmt::Debug + Send + Sync + 'static {
         async { Ok(Vec::new()) }
     }
 
-    /// [`silent`](Self::silent) in steps of bounded cost, each of which returns the cursor of the
-    /// next. A store in which many keys can pile up implements this.
+    /// [`silent`](Self::silent) for a bounded number of keys at one end of `range`. Also returns the
+    /// last key that it has examined, unless that was all. A store in which many keys can pile up
+    /// implements this.
     #[doc(hidden)]
-    fn silent_after(
+    fn silent_in(
         &self,
-        cursor: Option<&str>,
+        range: &SweepRange,
     ) -> impl Future<Output = Result<(Vec<String>, Option<String>), Failure>> + Send {
-        let _ = cursor;
+        let _ = range;
         async { Ok((self.silent().await?, None)) }
+    }
+
+    /// Removes the values that have been free for long, unless [`silent_in`](Self::silent_in) does.
+    #[doc(hidden)]
+    fn purge(&self) -> impl Future<Output = Result<(), Failure>> + Send {
+        async { Ok(()) }
     }
 
     /// Whether a client may forget its own minimum holds. That needs ages that are precise to a round
@@ -247,9 +254,21 @@ pub struct Found<V> {
 /// How many fencing tokens one write uses up at most.
 pub const TOKENS_A_WRITE: u64 = 64;
 
-/// How many rows one step of [`Register::silent_after`] examines.
+/// How many rows one step of [`Register::silent_in`] examines.
 #[cfg(any(feature = "mysql-store", feature = "postgres-store"))]
 pub(crate) const SWEEP_STEP: usize = 512;
+
+/// The keys that a sweep has yet to examine. Both bounds are exclusive.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct SweepRange {
+    /// The lower bound.
+    pub after: String,
+    /// The upper bound, if any.
+    pub before: Option<String>,
+    /// Whether the next step begins at the upper end.
+    pub is_descending: bool,
+}
 
 /// One value to be replaced.
 #[derive(Clone, Copy, Debug)]

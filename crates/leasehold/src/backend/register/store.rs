@@ -191,7 +191,8 @@ impl<R: Register> RegisterStore<R> {
     /// Makes one pass of the periodic cleanup now.
     #[doc(hidden)]
     pub async fn sweep(&self) -> Result<(), Failure> {
-        self.shared.sweep().await
+        self.shared.purge().await?;
+        self.shared.walk().await
     }
 
     /// Reads share their connections and credentials with renewals.

@@ -5,7 +5,11 @@ use std::{sync::Arc, time::Duration};
 use leasehold_core::register::Command;
 use tokio::sync::oneshot;
 
-use super::{interface::Register, store::Shared, unwind::catch_panic};
+use super::{
+    interface::{Register, SweepRange},
+    store::Shared,
+    unwind::catch_panic,
+};
 use crate::backend::{Failure, Name};
 
 /// From the end of one pass to the start of the next.
@@ -24,42 +28,58 @@ const CONCURRENCY: usize = 16;
 /// Sweeps now and then until the store is `closed`. The first time comes at random, so that of many
 /// short-lived processes some do it too.
 pub(super) async fn run<R: Register>(shared: Arc<Shared<R>>, closed: oneshot::Receiver<()>) {
-    let passes = async {
-        let mut pause = INTERVAL.mul_f64(shared.random.bits() as f64 / u64::MAX as f64);
-        loop {
-            shared.rest(pause).await;
-            if let Err(failure) = shared.sweep().await {
-                tracing::debug!(%failure, "cleanup of expired locks failed");
-            }
-            pause = INTERVAL;
-        }
-    };
+    let first = INTERVAL.mul_f64(shared.random.bits() as f64 / u64::MAX as f64);
+    // A walk can take hours, so the purge has its own timer.
     tokio::select! { biased;
         _ = closed => {}
-        () = passes => {}
+        () = shared.periodically(first, || shared.purge()) => {}
+        () = shared.periodically(first, || shared.walk()) => {}
     }
 }
 
 impl<R: Register> Shared<R> {
-    /// Walks all keys once.
-    pub(super) async fn sweep(self: &Arc<Self>) -> Result<(), Failure> {
+    /// Removes what can be found without a walk.
+    pub(super) async fn purge(self: &Arc<Self>) -> Result<(), Failure> {
         self.history.prune(self.now());
         self.clear(&self.names.expired(self.now())).await;
-        let (mut cursor, mut pause) = (None, PAUSE.0);
+        catch_panic(self.register.purge()).await?
+    }
+
+    /// Walks all keys once, from both ends. From one end alone, it would never catch up with names
+    /// that rise faster than it advances.
+    pub(super) async fn walk(self: &Arc<Self>) -> Result<(), Failure> {
+        let (mut range, mut pause) = (SweepRange::default(), PAUSE.0);
         loop {
-            let (keys, next) = catch_panic(self.register.silent_after(cursor.as_deref())).await??;
+            let (keys, last) = catch_panic(self.register.silent_in(&range)).await??;
             let own = keys.iter().filter_map(|it| it.strip_prefix(&*self.prefix));
             let names = Vec::from_iter(own.filter_map(|it| Name::new(it).ok()));
             self.clear(&names).await;
-            if next.is_none() {
-                return Ok(());
+            match last {
+                None => return Ok(()),
+                Some(_) if range.is_descending => range.before = last,
+                Some(last) => range.after = last,
             }
-            pause = match names.len() {
-                MANY.. => PAUSE.0,
-                _ => PAUSE.1.min(pause * 2),
-            };
+            if names.len() < MANY {
+                range.is_descending = !range.is_descending;
+                pause = PAUSE.1.min(pause * 2);
+            } else {
+                pause = PAUSE.0;
+            }
             self.rest(pause).await;
-            cursor = next;
+        }
+    }
+
+    /// Runs `pass` after `pause`, and then at every [`INTERVAL`].
+    async fn periodically<F>(&self, mut pause: Duration, pass: impl Fn() -> F + Send)
+    where
+        F: Future<Output = Result<(), Failure>> + Send,
+    {
+        loop {
+            self.rest(pause).await;
+            if let Err(failure) = pass().await {
+                tracing::debug!(%failure, "cleanup of expired locks failed");
+            }
+            pause = INTERVAL;
         }
     }
 

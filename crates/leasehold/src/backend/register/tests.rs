@@ -19,6 +19,7 @@ mod contention;
 mod overflow;
 mod rollback;
 mod slow;
+mod sweep;
 
 /// Values by key, each with the number of its write.
 #[derive(Clone, Debug, Default)]
