@@ -21,7 +21,7 @@ async fn an_idle_client_stops_listening_and_listens_again_within_its_next_transa
     for _ in 0..2 {
         hand_off(&other, &client).await;
         cycle(&client.lock("x")).await;
-        let unlistened = last("*/UNLISTEN");
+        let unlistened = last("; UNLISTEN");
         until("it is idle", async || db.number(&unlistened).await == 1).await;
         let before = proxy.traffic();
         let guard = client.lock("x").with_ttl(SOON * 10).acquire().await;
@@ -74,6 +74,34 @@ async fn a_client_that_starts_behind_a_pooler_occupies_it_briefly() {
         let milliseconds = total("total_exec_time", "").await / (count as u64 + 1);
         assert!(milliseconds < 200, "{milliseconds} ms for each of {count}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: waits until a client is idle"]
+async fn idle_periods_do_not_spread_a_subscription_over_a_pool() {
+    let server = PostgresServer::start();
+    let for_sqlx = "ignore_startup_parameters = extra_float_digits";
+    let pooler = PgBouncer::start_with("postgres", &server, for_sqlx);
+    let url = server.url_at(pooler.address());
+    let (client, mut application) = (connect(&url).await, Vec::new());
+    let unlistened =
+        "SELECT count(*) FROM pg_stat_activity WHERE state = 'idle' AND query ~ 'UNLISTEN'";
+    let mut subscriptions = 0;
+    for _ in 0..3 {
+        cycle(&client.lock("x")).await;
+        // The pooler lends the most recently used backend, which this transaction then keeps.
+        let mut db = Database {
+            admin: PgConnection::connect(&url).await.unwrap(),
+            url: url.clone(),
+        };
+        db.run("BEGIN").await;
+        subscriptions += db
+            .number("SELECT count(*) FROM pg_listening_channels()")
+            .await;
+        application.push(db);
+        until("it is idle", async || server.sql(unlistened).trim() == "1").await;
+    }
+    assert_eq!(subscriptions, 1);
 }
 
 #[tokio::test]

@@ -153,11 +153,17 @@ impl Connection {
     /// Stops listening on `channels` until the next commit after this one. It names them, because
     /// behind a pooler the session also has the application's.
     pub(super) async fn pause_listening(&mut self, channels: &[String]) -> Result<(), Error> {
-        self.deferred.clear();
-        let unlisten = |channel| format!("UNLISTEN \"{channel}\"");
-        let statements = Vec::from_iter(channels.iter().map(unlisten));
-        self.query(&statements.join("; ")).await?;
-        channels.iter().for_each(|it| self.defer_listen(it));
+        let unsent = std::mem::take(&mut self.deferred);
+        let mut statements = vec!["SELECT pg_listening_channels()".to_owned()];
+        statements.extend(channels.iter().map(|it| format!("UNLISTEN \"{it}\"")));
+        let rows = self.query(&statements.join("; ")).await?;
+        // A pooler may have the subscription on another backend, where it stays. Listening again
+        // would spread it over the whole pool.
+        for channel in channels {
+            if unsent.contains(channel) || rows.iter().any(|it| it.text(0) == channel) {
+                self.defer_listen(channel);
+            }
+        }
         Ok(())
     }
 
