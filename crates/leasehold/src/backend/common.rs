@@ -39,5 +39,7 @@ pub(crate) mod stall;
 pub(crate) mod text;
 pub(crate) mod tls;
 pub(crate) mod url;
+#[cfg(any(feature = "mysql-store", feature = "postgres-store"))]
+pub(crate) mod user;
 pub(crate) mod warnings;
 pub(crate) mod wire;

@@ -12,6 +12,7 @@ mod contention;
 mod failover;
 mod mysql;
 mod postgres;
+mod rotation;
 mod sweep;
 
 /// How an attempt ends after the server has failed one of its statements.

@@ -11,6 +11,7 @@ use crate::backend::{
         ssl::Mode,
         tls::Tls,
         url::{Url, show},
+        user::LoginUser,
         warnings::TLS,
     },
 };
@@ -84,18 +85,37 @@ impl Config {
     }
 
     /// The pool's settings and the password as they are now.
-    pub(super) async fn current_endpoint(&self) -> Result<Endpoint, Failure> {
+    pub(super) async fn current_endpoint(&self) -> Result<(Endpoint, LoginUser), Failure> {
         let (source, timeout) = (self.password.as_ref(), self.connect_timeout);
         let credentials = password::current_credentials(source, timeout, &self.activity).await?;
-        let mut endpoint = match &self.pool {
-            Some(settings) => settings(self.endpoint.tls.clone()),
-            None => self.endpoint.clone(),
-        };
+        let (mut endpoint, mut is_from_source) = (self.configured_endpoint(), false);
         if let Some(it) = credentials {
+            is_from_source = it.user.is_some();
             endpoint.user = it.user.unwrap_or(endpoint.user);
             endpoint.password = it.password;
         }
-        Ok(endpoint)
+        let name = endpoint.user.clone();
+        Ok((
+            endpoint,
+            LoginUser {
+                name,
+                is_from_source,
+            },
+        ))
+    }
+
+    /// Whether a new connection would log in as another `user`.
+    pub(super) async fn has_rotated(&self, user: &LoginUser) -> bool {
+        let (configured, source) = (self.configured_endpoint().user, self.password.as_ref());
+        user.is_rotated(configured, source, self.connect_timeout, &self.activity)
+            .await
+    }
+
+    fn configured_endpoint(&self) -> Endpoint {
+        match &self.pool {
+            Some(settings) => settings(self.endpoint.tls.clone()),
+            None => self.endpoint.clone(),
+        }
     }
 }
 

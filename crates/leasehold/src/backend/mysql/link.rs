@@ -16,9 +16,12 @@ use super::{
     server::{Server, Variables},
     statement::{ResultSet, Row},
 };
-use crate::backend::{
-    Failure, Sent,
-    hedge::{self, Context},
+use crate::{
+    backend::{
+        Failure, Sent,
+        hedge::{self, Context},
+    },
+    error::ErrorKind,
 };
 
 /// How long the server waits for a transaction's next request, beyond two round trips. Otherwise a
@@ -204,11 +207,12 @@ impl Link {
         self.pool.take(writes, skips_ping).await
     }
 
-    /// Follows a switchover, and outlasts a short table lock. `None` if a write matched no row.
+    /// Follows a switchover or a rotation of the user, and outlasts a short table lock. `None` if a
+    /// write matched no row.
     async fn request(&self, request: Request<'_>) -> Result<Option<Response>, Error> {
         let config = self.config();
         let begun = config.clock.now();
-        let (mut has_moved, mut has_warned) = (false, false);
+        let (mut has_moved, mut has_warned, mut was_denied) = (false, false, false);
         let mut skips_ping = matches!(request, Request::Open { .. });
         loop {
             let mut lent = self.take(request, mem::take(&mut skips_ping)).await?;
@@ -233,6 +237,17 @@ impl Link {
             }
             if let Some(used) = lent.idle_since.filter(|_| error.completed == 0) {
                 self.pool.clear_until(used);
+                continue;
+            }
+            if error.class == Class::Refused && error.failure.kind() == ErrorKind::Denied {
+                let user = lent.session.user.clone();
+                // This rolls back, so that no row stays locked while the source is called.
+                drop(lent);
+                if mem::replace(&mut was_denied, true) || !Box::pin(config.has_rotated(&user)).await
+                {
+                    return Err(error);
+                }
+                self.pool.clear();
                 continue;
             }
             if error.class != Class::Conflict {

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::backend::{
     Failure,
-    common::{net, warnings},
+    common::{net, user::LoginUser, warnings},
     hedge,
 };
 
@@ -37,6 +37,7 @@ pub(super) struct Session {
     /// `USER@HOST`.
     pub(super) account: String,
     pub(super) database: String,
+    pub(super) user: LoginUser,
     /// The pool counts its open connections by these references.
     _reference: Arc<()>,
 }
@@ -49,14 +50,14 @@ impl Session {
         latency: Duration,
         sessions: &Arc<()>,
     ) -> Result<Self, Error> {
-        let endpoint = &config.current_endpoint().await?;
+        let (endpoint, user) = &config.current_endpoint().await?;
         let password = async { Some(endpoint.password.clone()) };
         let attempt = config
             .activity
             .admit_login(&endpoint.host, password)
             .await?;
         let latency = (!attempt.is_retry()).then_some(latency);
-        let opened = Self::dial(config, endpoint, latency, sessions).await;
+        let opened = Self::dial(config, (endpoint, user), latency, sessions).await;
         attempt.finish(
             &endpoint.password,
             opened.as_ref().err().map(|it| &it.failure),
@@ -68,19 +69,20 @@ impl Session {
     /// refusal would count twice.
     async fn dial(
         config: &Config,
-        endpoint: &Endpoint,
+        (endpoint, user): (&Endpoint, &LoginUser),
         latency: Option<Duration>,
         sessions: &Arc<()>,
     ) -> Result<Self, Error> {
         if endpoint.socket.is_some() {
-            return Self::set_up(config, Connection::open(endpoint, None).await?, sessions).await;
+            let connection = Connection::open(endpoint, None).await?;
+            return Self::set_up(config, connection, user, sessions).await;
         }
         let open = |address| async move {
             let (ticket, endpoint) = (Ticket::new(&config.logins, address), endpoint.clone());
             let login = ticket.run(&config.clock, |ticket| async move {
                 Connection::open(&endpoint, Some(&ticket)).await
             });
-            Self::set_up(config, login.await?, sessions).await
+            Self::set_up(config, login.await?, user, sessions).await
         };
         let attempt = |address| async move {
             match open(address).await {
@@ -98,6 +100,7 @@ impl Session {
     async fn set_up(
         config: &Config,
         mut connection: Connection,
+        user: &LoginUser,
         sessions: &Arc<()>,
     ) -> Result<Self, Error> {
         let script = format!(
@@ -135,6 +138,7 @@ impl Session {
             thread: who.get(0)?,
             account: who.text(1).unwrap_or_default().into(),
             database: who.text(2).unwrap_or_default().into(),
+            user: user.clone(),
             _reference: Arc::clone(sessions),
         })
     }

@@ -17,7 +17,10 @@ use super::{
     schema,
     sequence::{self, Bounds, Sequence},
 };
-use crate::backend::{Failure, Sent, register::catch_panic};
+use crate::{
+    backend::{Failure, Sent, common::user::LoginUser, register::catch_panic},
+    error::ErrorKind,
+};
 
 /// Something to be executed, of which every row begins with `tag`.
 #[derive(Debug)]
@@ -30,6 +33,8 @@ pub(super) struct Statement {
     pub(super) writes: bool,
     /// Whether it is part of a renewal, which outlasts the call timeout.
     pub(super) renews: bool,
+    /// The server has denied it before, so it gets no further connection.
+    pub(super) was_denied: bool,
     pub(super) reply: oneshot::Sender<Result<Vec<Row>, Error>>,
 }
 
@@ -201,6 +206,11 @@ impl Executor {
         if self.composer.falls_back(&error) {
             return Ok(());
         }
+        let is_denied =
+            error.failure.kind() == ErrorKind::Denied && error.failure.sent() == Sent::No;
+        if is_denied && Box::pin(self.needs_new_user(statements, &connection.user)).await {
+            return Err(Lost);
+        }
         if error.remedy == Remedy::Prepare && work.preparations < 2 {
             work.preparations += 1;
             let prepared = catch_panic(self.prepare(connection)).await;
@@ -231,6 +241,18 @@ impl Executor {
             return Err(Lost);
         }
         Ok(())
+    }
+
+    /// Whether `denied` statements are sent again on a new connection, because `user` was rotated.
+    async fn needs_new_user(&self, denied: &mut [Statement], user: &LoginUser) -> bool {
+        let mut is_first = false;
+        for statement in denied {
+            is_first |= !mem::replace(&mut statement.was_denied, true);
+        }
+        let config = &self.config;
+        let (source, timeout) = (config.password.as_ref(), config.connect_timeout);
+        let is_rotated = user.is_rotated(config.server(0).user, source, timeout, &config.activity);
+        is_first && is_rotated.await
     }
 
     /// Runs one transaction, and removes the statements that it has answered.

@@ -82,6 +82,7 @@ impl Table {
             reread,
             writes,
             renews: context.lifetime.is_some(),
+            was_denied: false,
             reply,
         };
         let effect = if statement.is_durable() {

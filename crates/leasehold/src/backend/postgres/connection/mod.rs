@@ -18,7 +18,11 @@ use super::{
     failure::{self, Error},
 };
 use crate::{
-    backend::{Failure, Reply, Sent, common::password, hedge},
+    backend::{
+        Failure, Reply, Sent,
+        common::{password, user::LoginUser},
+        hedge,
+    },
     clock::Clock,
     error::ErrorKind,
 };
@@ -52,6 +56,7 @@ pub(crate) struct Connection {
     pub(super) timeout: Duration,
     /// Queries have no timeout, because a session replaces the connection if it goes silent.
     pub(super) is_supervised: bool,
+    pub(super) user: LoginUser,
     clock: Clock,
 }
 
@@ -78,7 +83,7 @@ impl Connection {
         id: u64,
         latency: Duration,
     ) -> Result<Self, Failure> {
-        let mut server = config.server(server);
+        let (mut server, mut is_from_source) = (config.server(server), false);
         let login = async {
             let (source, activity) = (config.password.as_ref(), &config.activity);
             let own =
@@ -89,6 +94,7 @@ impl Connection {
                         // The default database is the user's, and must not change with the user.
                         let first = std::mem::replace(&mut server.user, user);
                         server.database.get_or_insert(first);
+                        is_from_source = true;
                     }
                     own.password
                 }
@@ -125,6 +131,10 @@ impl Connection {
             ends,
             port: server.port,
             timeout: config.call_timeout,
+            user: LoginUser {
+                name: server.user,
+                is_from_source,
+            },
             clock: config.clock.clone(),
         })
     }
