@@ -2,7 +2,7 @@
 
 use leasehold_testkit::{deployments::Kind, on_deployments};
 
-use crate::common::{connect, cycle, logger};
+use crate::common::{SOON, connect, cycle, logger};
 
 on_deployments! {
     #[ignore = "deep: it starts servers of its own"]
@@ -10,7 +10,6 @@ on_deployments! {
     except: bucket kubernetes mysql postgres => "they have no default prefix";
 }
 
-/// The runtime has one thread, so the log is complete.
 #[tokio::main(flavor = "current_thread")]
 async fn run(kind: Kind) {
     let (servers, (logger, log)) = (kind.start(), logger());
@@ -33,6 +32,17 @@ async fn run(kind: Kind) {
     assert!(client.lock(&name).try_acquire().await.unwrap().is_some());
     cycle(&client.lock(format!("{prefix}/b"))).await;
     assert_eq!(warnings(), 1, "{}", log());
+    // On ZooKeeper, the name without its prefix is `a`, not `/a`.
+    assert_eq!(
+        log().contains(&format!("prefix \"{prefix}/\"")),
+        kind == Kind::ZooKeeper
+    );
+    if kind.has("jobs") {
+        let client = connect(&url.replace(&format!("={prefix}"), "=leasehold-")).await;
+        let job = client.lock("a").once_per(SOON * 100).with_record(true);
+        job.run_fallible(async |guard| guard.check()).await.unwrap();
+        assert_eq!(warnings(), 1, "{}", log());
+    }
     let findings = quiet.diagnose().await;
     assert!(findings.iter().all(|it| it.topic != "acknowledge"));
 }

@@ -55,7 +55,7 @@ pub trait Steps: fmt::Debug + Send + Sync + Sized + 'static {
     const MOVES: bool;
 
     /// The prefix of the store's keys, as far as `name` could repeat it.
-    fn prefix_for(&self, name: &Name) -> &str;
+    fn prefix_for<'a>(&'a self, name: &'a Name) -> &'a str;
 
     /// Rises whenever the store restarts the timeouts of all sessions.
     fn term(&self) -> u64 {

@@ -66,7 +66,9 @@ impl Acknowledged {
         };
         let splits_word =
             prefix.ends_with(char::is_alphanumeric) && rest.starts_with(char::is_alphanumeric);
-        if splits_word || self.0.contains(DOUBLE_PREFIX) {
+        // The user cannot change the names of job records and run markers.
+        let is_reserved = name.starts_with("leasehold-job.") || name.starts_with("leasehold-run.");
+        if splits_word || is_reserved || self.0.contains(DOUBLE_PREFIX) {
             return;
         }
         // Never waits: in a forked child the mutex may stay locked.

@@ -42,12 +42,17 @@ impl<T: Transport> Steps for Nodes<T> {
     const MOVES: bool = false;
 
     /// The paths of another client leave out the chroot.
-    fn prefix_for(&self, name: &Name) -> &str {
+    fn prefix_for<'a>(&'a self, name: &'a Name) -> &'a str {
         let root = self.tree.root();
+        let name = name.as_str();
         let mut tails = root.match_indices('/').map(|(at, _)| &root[at..]);
+        let is_parent = |tail: &&str| {
+            name.strip_prefix(tail)
+                .is_some_and(|it| it.starts_with('/'))
+        };
         tails
-            .find(|it| name.as_str().starts_with(it))
-            .unwrap_or(root)
+            .find(is_parent)
+            .map_or("", |tail| &name[..=tail.len()])
     }
 
     async fn session(&self, _: Ttl, _: Option<Ttl>) -> Result<T::Session, Failure> {
