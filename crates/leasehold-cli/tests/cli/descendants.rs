@@ -8,7 +8,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use leasehold_testkit::platform::{IS_POSIX, require_linux, require_root, require_that};
+use leasehold_testkit::platform::{IS_POSIX, require_linux, require_root, require_that, unshare};
 use nix::sys::signal::{Signal, kill};
 
 use super::kit::{Marker, Running, Store, wait_until};
@@ -403,6 +403,28 @@ fn work_below_a_process_that_is_terminated_later_is_no_daemon() {
     running.signal(Signal::SIGTERM);
     work.wait_alive(1);
     store.let_end();
+    wait_until("it ends", || running.has_ended());
+    let alive = work.alive();
+    work.kill();
+    assert_eq!(alive, 0);
+}
+
+/// Without capabilities, a program that cannot be read is as hidden as `su` is.
+#[test]
+fn work_below_a_process_that_proc_hides_is_no_daemon() {
+    require_root();
+    require_that(!IS_POSIX, "the Linux implementation");
+    let (store, work) = (Store::new(), Marker::new());
+    let host = "install -m 111 \"$(command -v setsid)\" setsid && \
+                mount -t proc -o hidepid=2,gid=65533 proc /proc && \
+                exec setpriv --bounding-set=-all --inh-caps=-all \"$0\" \"$@\"";
+    let mut command = unshare("--mount --mount-proc");
+    command.args(["sh", "-c", host, env!("CARGO_BIN_EXE_leasehold")]);
+    command.args("run j --leave-daemons -- ./setsid --fork --wait sleep".split(' '));
+    command.arg(work.text()).env("LEASEHOLD_URL", store.url());
+    let mut running = Running::start(command.current_dir(store.path()));
+    work.wait_alive(1);
+    running.signal(Signal::SIGTERM);
     wait_until("it ends", || running.has_ended());
     let alive = work.alive();
     work.kill();

@@ -191,7 +191,16 @@ impl Descendants {
                     pid
                 })
             };
-            self.note_sessions_below(&Vec::from_iter(children.iter().copied().filter(is_new)));
+            let new = Vec::from_iter(children.iter().copied().filter(is_new));
+            self.note_sessions_below(&new);
+            if new
+                .into_iter()
+                .flat_map(processes::tree)
+                .any(processes::is_hidden)
+            {
+                // The sessions below it cannot be noted.
+                self.freeze_daemons();
+            }
         }
         for pid in children {
             // Nothing in a process group slips away by forking when all of it is signalled at once.

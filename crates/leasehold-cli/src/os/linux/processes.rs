@@ -4,7 +4,7 @@ use std::{fmt::Display, fs};
 
 use nix::{
     sys::signal::{SigSet, Signal},
-    unistd::{Pid, getpid},
+    unistd::{Pid, getpid, getsid},
 };
 
 /// The signals that `process` ignores.
@@ -28,6 +28,11 @@ pub(crate) fn name(pid: Pid) -> Option<String> {
 /// Whether a signal has stopped `pid`.
 pub(crate) fn is_stopped(pid: Pid) -> bool {
     is_ours() && status(pid, "State:").is_some_and(|state| state.starts_with('T'))
+}
+
+/// Whether `pid` exists although `/proc` does not show it, as with `hidepid` and a setuid program.
+pub(super) fn is_hidden(pid: Pid) -> bool {
+    fs::read_dir(format!("/proc/{pid}/task")).is_err() && getsid(Some(pid)).is_ok()
 }
 
 /// `root` and its descendants, parents first.
