@@ -48,6 +48,11 @@ pub(crate) async fn connect(url: &str) -> Client {
     patient().connect(url).await.expect(url)
 }
 
+/// A [`patient`] client on the test's own runtime, for a test that controls its timers or tasks.
+pub(crate) async fn connect_here(url: &str) -> Client {
+    patient().caller_runtime().connect(url).await.expect(url)
+}
+
 /// A client with the default timeouts, for a test that waits for them.
 pub(crate) async fn connect_with_defaults(url: &str) -> Client {
     retry(url, || Client::connect(url)).await

@@ -10,7 +10,7 @@ use leasehold_tests::cluster::LONG;
 use tokio::time::{Duration, Instant, sleep};
 
 use super::access::with_users;
-use crate::common::{connect, until};
+use crate::common::{connect, connect_here, until};
 
 /// The sum of the member's metrics whose line `matches`.
 fn metric(member: SocketAddr, matches: impl Fn(&str) -> bool) -> u64 {
@@ -124,7 +124,7 @@ async fn a_hand_off_costs_one_read_and_one_move_to_the_longer_lease() {
 #[tokio::test]
 async fn a_holder_sends_a_heartbeat_within_a_minute() {
     let cluster = EtcdCluster::start(1);
-    let lock = connect(&cluster.url()).await.lock("a");
+    let lock = connect_here(&cluster.url()).await.lock("a");
     let _guard = lock
         .with_ttl(Duration::from_secs(3600))
         .acquire()

@@ -17,7 +17,7 @@ use leasehold_testkit::{
 };
 use leasehold_tests::{cluster::LONG, fence};
 
-use crate::common::{connect, cycle, retry};
+use crate::common::{connect, retry};
 
 /// The part of the owner from which the key is derived.
 fn key(guard: &Guard) -> String {
@@ -95,9 +95,9 @@ async fn a_late_release_spares_the_next_owner_of_its_key() {
     let proxy = Proxy::start(cluster.address(0)).await;
     let client = connect(&format!("etcd://{}", proxy.address())).await;
     let lock = client.lock("a").with_ttl(LONG);
-    cycle(&lock).await;
-    let first = lock.acquire().await.unwrap();
-    let reused = key(&first);
+    // A client prefers its first key, whenever the background thread has finished with it.
+    let reused = lock.run(async |guard| key(guard)).await.unwrap();
+    let first = acquire_with(&lock, &reused).await;
     proxy.inject(Fault::RequestLate, 0);
     first.release().await.unwrap();
     assert!(proxy.was_hit());

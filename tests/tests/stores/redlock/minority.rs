@@ -155,7 +155,7 @@ async fn b21_without_a_majority_each_node_s_cause_is_named_and_the_lock_is_lost(
 #[tokio::test]
 async fn b16_a_hung_node_makes_acquiring_no_slower() {
     let mut nodes = Nodes::start(3);
-    let client = nodes.client().await;
+    let client = crate::common::connect_here(&nodes.0.url()).await;
     let early = client.lock("early").acquire().await.unwrap();
     nodes.all_have("early", early.owner().as_str()).await;
     nodes.server(1).pause();

@@ -224,7 +224,7 @@ async fn a_client_cut_off_in_a_transaction_does_not_block_the_name() {
 #[tokio::test]
 async fn a_dropped_client_closes_its_connections_without_a_timer() {
     let mut db = Database::new("dropped").await;
-    let client = db.client().await;
+    let client = crate::common::connect_here(&db.url).await;
     lock_and_release(&client, "x").await;
     // A running blocking task keeps the paused clock from advancing.
     tokio::time::pause();
