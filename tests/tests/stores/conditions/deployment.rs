@@ -270,11 +270,19 @@ pub(super) async fn zookeeper_plain() -> Deployment {
     it.ready(&url, Box::new(move || server.restart(0))).await
 }
 
+/// The password `secret` with one iteration. Unoptimised, the usual 4096 for each of three hosts
+/// block the runtime, and so its proxies, for seconds on a busy machine.
+const SCRAM_VERIFIER: &str = "SCRAM-SHA-256$1:c2FsdA==$\
+    wN56iZgRmJc8bLR+mwOwuVJuCvu3CIrVguKdgdp7J6s=:ywJYVz0nm/y3tcyI3qXB89hBjaX1PJEJLUzrN3+/5aM=";
+
 async fn postgres() -> Deployment {
     let mut it = Deployment::new();
     let server = PostgresServer::with_tls(&it.identity);
     server.set_access("hostssl all app all scram-sha-256");
-    server.sql("CREATE ROLE app LOGIN PASSWORD 'secret'; GRANT CREATE ON DATABASE postgres TO app");
+    server.sql(&format!(
+        "CREATE ROLE app LOGIN PASSWORD '{SCRAM_VERIFIER}'"
+    ));
+    server.sql("GRANT CREATE ON DATABASE postgres TO app");
     let hosts = it.route(&[server.address(); 3]).await;
     let url = format!("postgres://app:secret@{hosts}/postgres?sslmode=verify-full&sslrootcert=$CA");
     let server = it.with_passwords(server, |server, _, new| {
