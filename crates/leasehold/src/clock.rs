@@ -189,6 +189,12 @@ pub(crate) fn is_tokio_paused() -> bool {
     has_ticked && tokio::time::Instant::now() == before
 }
 
+/// Sleeps in real time, for the exit hook, which can use neither a runtime nor thread-locals.
+#[allow(clippy::disallowed_methods)]
+pub(crate) fn block_thread(span: Duration) {
+    std::thread::sleep(span);
+}
+
 /// A tokio timer that also works outside a runtime.
 fn timer(span: Duration) -> tokio::time::Sleep {
     let _context = crate::runtime::fallback().map(tokio::runtime::Handle::enter);

@@ -9,7 +9,10 @@ use std::{
     time::Duration,
 };
 
-use crate::{clock::Clock, process};
+use crate::{
+    clock::{self, Clock},
+    process,
+};
 
 /// For all releases together.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -56,7 +59,6 @@ pub(super) fn install_hook() {
     }
 }
 
-#[allow(clippy::disallowed_methods)] // a condition variable would need a mutex
 extern "C" fn wait_for_releases() {
     // A forked child lacks the threads that send them.
     if PROCESS.load(SeqCst) != process::id() {
@@ -66,6 +68,6 @@ extern "C" fn wait_for_releases() {
     let clock = Clock::system();
     let deadline = clock.now().after(TIMEOUT);
     while QUEUED.load(SeqCst) > 0 && clock.now() < deadline {
-        std::thread::sleep(Duration::from_millis(1));
+        clock::block_thread(Duration::from_millis(1));
     }
 }
