@@ -11,9 +11,12 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collections;
 import java.util.HashMap;
+import java.util.HashSet;
+import java.util.IdentityHashMap;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Set;
 import java.util.TreeSet;
 import java.util.function.BiPredicate;
@@ -44,7 +47,9 @@ final class EntityStates {
   /** How an entity differs from its row. */
   enum Change {
     UPDATED,
-    DELETED
+    DELETED,
+    /** It equals its row, but its {@code PostLoad} callbacks may have read an updated entity. */
+    DEPENDENT
   }
 
   private final SessionFactoryImplementor factory;
@@ -56,6 +61,9 @@ final class EntityStates {
   /** The copy of each entity that still has a row. */
   private final Map<EntityKey, Object> found = new HashMap<>();
 
+  /** The entities with a null collection, which a callback never sees after a load. */
+  private final Set<EntityKey> incomplete = new HashSet<>();
+
   private boolean comparesSortOrder;
 
   private EntityStates(SessionImplementor copies) {
@@ -63,7 +71,10 @@ final class EntityStates {
     factory = copies.getFactory();
   }
 
-  /** Returns those of {@code entities} that differ. None of them may have unsaved changes. */
+  /**
+   * Returns those of {@code entities} that are stale, in the order in which to update them. None of
+   * them may have unsaved changes.
+   */
   @SuppressWarnings({"deprecation", "removal"}) // Hibernate 6 has no open()
   static Map<EntityKey, Change> changes(Session session, Map<EntityKey, Object> entities) {
     try (Session copies = session.sessionWithOptions().connection().openSession()) {
@@ -95,10 +106,20 @@ final class EntityStates {
     entities.forEach(
         (key, entity) -> {
           Set<String> loaded = collections.computeIfAbsent(key, it -> new TreeSet<>());
-          var unused = state(key, entity, (path, it) -> isLoaded(it) && loaded.add(path));
+          Selection recorder =
+              (path, it) -> {
+                if (it == null) {
+                  incomplete.add(key);
+                }
+                return isLoaded(it) && loaded.add(path);
+              };
+          var unused = state(key, entity, recorder);
         });
     var types = entities.keySet().stream().collect(groupingBy(EntityKey::getPersister));
     types.forEach((type, keys) -> load(type, oneToOnes(type), keys));
+    entities.keySet().forEach(key -> found.computeIfAbsent(key, this::find));
+    // At this point, the copies' callbacks have loaded the collections that they read.
+    var order = new PostLoadOrder(copies);
     for (var type : types.entrySet()) {
       var owners = new HashMap<String, List<EntityKey>>();
       for (EntityKey key : type.getValue()) {
@@ -108,11 +129,28 @@ final class EntityStates {
       }
       owners.forEach((path, keys) -> load(type.getKey(), List.of(path), keys));
     }
-    entities.keySet().forEach(key -> found.computeIfAbsent(key, this::find));
     Map<EntityKey, Change> changes = differences(entities);
     // Only a changed element can have moved. Without one, another order is that of a tie.
     comparesSortOrder = true;
-    return changes.isEmpty() ? changes : differences(entities);
+    return changes.isEmpty() ? changes : withDependents(entities, order);
+  }
+
+  private Map<EntityKey, Change> withDependents(
+      Map<EntityKey, Object> entities, PostLoadOrder order) {
+    Map<EntityKey, Change> changes = differences(entities);
+    var keys = new IdentityHashMap<Object, EntityKey>();
+    found.forEach((key, copy) -> keys.put(copy, key));
+    List<Object> changed =
+        changes.keySet().stream().map(found::get).filter(Objects::nonNull).toList();
+    var ordered = new LinkedHashMap<EntityKey, Change>();
+    for (Object copy : order.dependents(changed)) {
+      EntityKey key = keys.get(copy);
+      if (key != null && (changes.containsKey(key) || !incomplete.contains(key))) {
+        ordered.put(key, Change.DEPENDENT);
+      }
+    }
+    ordered.putAll(changes);
+    return ordered;
   }
 
   private Map<EntityKey, Change> differences(Map<EntityKey, Object> entities) {

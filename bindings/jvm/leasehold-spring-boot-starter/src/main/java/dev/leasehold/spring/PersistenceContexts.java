@@ -103,20 +103,29 @@ final class PersistenceContexts {
           .forEach(it -> it.detach(manager));
       List<Managed> detached =
           all.stream().filter(it -> context.getEntry(it.entity) == null).toList();
-      List<Managed> kept = all.stream().filter(it -> context.getEntry(it.entity) != null).toList();
+      var kept = new LinkedHashMap<EntityKey, Managed>();
+      all.stream()
+          .filter(it -> context.getEntry(it.entity) != null)
+          .forEach(it -> kept.put(it.key, it));
       try {
         detached.forEach(it -> it.addPlaceholder(context));
-        kept.stream().filter(it -> changes.containsKey(it.key)).forEach(it -> it.reload(manager));
+        changes.forEach(
+            (key, change) -> {
+              Managed it = kept.get(key);
+              if (it != null && change == Change.DEPENDENT) {
+                it.keepParts();
+                session.getFactory().getEventEngine().getCallbackRegistry().postLoad(it.entity);
+              } else if (it != null) {
+                it.reload(manager);
+              }
+            });
       } finally {
         detached.forEach(it -> context.removeEntry(it.entity));
       }
-      List<Managed> unchanged = kept.stream().filter(it -> !changes.containsKey(it.key)).toList();
-      unchanged.forEach(Managed::keepParts);
-      var factory = session.getFactory();
-      PostLoadOrder.dependents(factory.getMappingMetamodel(), entitiesOf(session), changes.keySet())
-          .forEach(factory.getEventEngine().getCallbackRegistry()::postLoad);
       // A callback can replace an embedded object too.
-      unchanged.forEach(Managed::keepParts);
+      kept.values().stream()
+          .filter(it -> changes.get(it.key) != Change.UPDATED)
+          .forEach(Managed::keepParts);
     }
 
     private static Managed of(EntityKey key, Object entity, PersistenceContext context) {

@@ -8,8 +8,9 @@ import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.function.BiPredicate;
 import org.hibernate.Hibernate;
-import org.hibernate.engine.spi.EntityKey;
+import org.hibernate.engine.spi.SessionImplementor;
 import org.hibernate.metamodel.MappingMetamodel;
 import org.hibernate.type.CollectionType;
 import org.hibernate.type.ComponentType;
@@ -32,40 +33,70 @@ final class PostLoadOrder {
     /** The referrers that have it in a collection or on the inverse side of a one-to-one. */
     final Set<Node> parents = new LinkedHashSet<>();
 
+    /** Whether a change reaches it other than through a parent. */
+    boolean precedesParents;
+
+    /** Whether it has changed, or a change reaches it through a child. */
+    boolean precedesOtherChildren;
+
     Node(Object entity) {
       this.entity = entity;
+    }
+
+    /** Breaks the cycle between a parent and a child in the direction that the change travels. */
+    boolean waitsFor(Node target) {
+      return parents.contains(target)
+          ? followsParent(target)
+          : !(target.parents.contains(this) && target.followsParent(this));
+    }
+
+    private boolean followsParent(Node parent) {
+      return !precedesParents && parent.precedesOtherChildren;
     }
   }
 
   private record Visit(Node node, Iterator<Node> targets) {}
 
-  private PostLoadOrder(MappingMetamodel model) {
-    this.model = model;
+  /** Records the associations that {@code session} has loaded so far. */
+  PostLoadOrder(SessionImplementor session) {
+    model = session.getFactory().getMappingMetamodel();
+    var entries = List.of(session.getPersistenceContext().reentrantSafeEntityEntries());
+    entries.forEach(it -> nodes.put(it.getKey(), new Node(it.getKey())));
+    for (var it : entries) {
+      if (Hibernate.isInitialized(it.getKey())) {
+        var persister = it.getValue().getPersister();
+        scan(node(it.getKey()), persister.getPropertyTypes(), persister.getValues(it.getKey()));
+      }
+    }
   }
 
-  /** Returns each entity that reaches one of {@code changed}, after those that it refers to. */
-  static List<Object> dependents(
-      MappingMetamodel model, Map<EntityKey, Object> entities, Set<EntityKey> changed) {
-    var graph = new PostLoadOrder(model);
-    entities.values().forEach(it -> graph.nodes.put(it, new Node(it)));
-    var queue = new ArrayDeque<Node>();
-    entities.forEach(
-        (key, entity) -> {
-          Node node = graph.nodes.computeIfAbsent(entity, Node::new);
-          graph.scan(
-              node, key.getPersister().getPropertyTypes(), key.getPersister().getValues(entity));
-          if (changed.contains(key)) {
-            queue.add(node);
-          }
-        });
-    var dependents = new LinkedHashSet<Node>();
-    while (!queue.isEmpty()) {
-      queue.remove().referrers.stream().filter(dependents::add).forEach(queue::add);
+  private Node node(Object entity) {
+    return nodes.computeIfAbsent(entity, Node::new);
+  }
+
+  /** Returns {@code changed} and the entities that reach them, each after those that it reads. */
+  List<Object> dependents(List<Object> changed) {
+    List<Node> roots = changed.stream().map(this::node).toList();
+    roots.forEach(it -> it.precedesOtherChildren = true);
+    for (Node it : reaching(roots, (from, to) -> !from.parents.contains(to))) {
+      it.precedesParents = true;
+      it.parents.forEach(parent -> parent.precedesOtherChildren = true);
     }
+    Set<Node> dependents = reaching(roots, (from, to) -> true);
     return postOrder(dependents);
   }
 
-  /** It ignores a child's reference to its parent. A long chain would overflow a recursion. */
+  private static Set<Node> reaching(List<Node> roots, BiPredicate<Node, Node> follows) {
+    var found = new LinkedHashSet<>(roots);
+    var queue = new ArrayDeque<>(roots);
+    while (!queue.isEmpty()) {
+      Node to = queue.remove();
+      to.referrers.stream().filter(it -> follows.test(it, to) && found.add(it)).forEach(queue::add);
+    }
+    return found;
+  }
+
+  /** A long chain would overflow a recursion. */
   private static List<Object> postOrder(Set<Node> unvisited) {
     var order = new ArrayList<Object>();
     var path = new ArrayDeque<Visit>();
@@ -78,7 +109,7 @@ final class PostLoadOrder {
         Node next = visit.targets.hasNext() ? visit.targets.next() : null;
         if (next == null) {
           order.add(path.pop().node.entity);
-        } else if (!visit.node.parents.contains(next) && unvisited.remove(next)) {
+        } else if (visit.node.waitsFor(next) && unvisited.remove(next)) {
           path.push(new Visit(next, next.targets.iterator()));
         }
       }

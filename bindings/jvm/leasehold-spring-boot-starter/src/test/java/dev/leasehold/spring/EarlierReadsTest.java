@@ -11,6 +11,7 @@ import jakarta.persistence.Embeddable;
 import jakarta.persistence.Entity;
 import jakarta.persistence.EntityManager;
 import jakarta.persistence.EntityManagerFactory;
+import jakarta.persistence.FetchType;
 import jakarta.persistence.Id;
 import jakarta.persistence.ManyToOne;
 import jakarta.persistence.OneToMany;
@@ -33,6 +34,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestInstance;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.builder.SpringApplicationBuilder;
@@ -101,6 +103,50 @@ class EarlierReadsTest {
     @Id long id;
     int spent;
     @ManyToOne Budget budget;
+    @Transient int others;
+    @Transient int loads;
+
+    @PostLoad
+    void compare() {
+      others = budget.spent - spent;
+      loads++;
+    }
+  }
+
+  @Entity(name = "invoice")
+  static class Invoice {
+    @Id long id;
+    int fee;
+
+    @ManyToOne(fetch = FetchType.LAZY)
+    Account account;
+
+    @OneToMany(mappedBy = "invoice", fetch = FetchType.EAGER)
+    List<Line> lines;
+
+    @Transient int rate;
+    @Transient int loads;
+
+    @PostLoad
+    void rate() {
+      rate = account.balance() + fee;
+      loads++;
+    }
+  }
+
+  @Entity(name = "line")
+  static class Line {
+    @Id long id;
+    int amount;
+    @ManyToOne Invoice invoice;
+    @Transient int price;
+    @Transient int loads;
+
+    @PostLoad
+    void price() {
+      price = amount * invoice.rate;
+      loads++;
+    }
   }
 
   @Entity(name = "account")
@@ -109,6 +155,10 @@ class EarlierReadsTest {
     @Version long version;
     int balance;
     @Transient int loads;
+
+    int balance() {
+      return balance;
+    }
 
     @PostLoad
     void count() {
@@ -180,7 +230,9 @@ class EarlierReadsTest {
         INSERT INTO project (id) VALUES (1);
         INSERT INTO budget (id, project_id, text) VALUES (1, 1, 'first');
         INSERT INTO item (id, budget_id, spent) VALUES (1, 1, 1), (2, 1, 2);
-        INSERT INTO account (id, version, balance) VALUES (1, 0, 0)
+        INSERT INTO account (id, version, balance) VALUES (1, 0, 0);
+        INSERT INTO invoice (id, account_id, fee) VALUES (1, 1, 1);
+        INSERT INTO line (id, invoice_id, amount) VALUES (1, 1, 1), (2, 1, 1)
         """);
     entities = factory.createEntityManager();
     TransactionSynchronizationManager.bindResource(factory, new EntityManagerHolder(entities));
@@ -199,6 +251,8 @@ class EarlierReadsTest {
         "UPDATE item SET spent = 30; UPDATE project SET name = 'second'",
         "UPDATE item SET spent = 30; UPDATE budget SET text = 'second'",
         "UPDATE item SET spent = 60; DELETE FROM item WHERE id = 1",
+        "INSERT INTO budget (id, project_id) VALUES (2, 1);"
+            + " UPDATE item SET spent = 58, budget_id = 2 WHERE id = 1",
         "INSERT INTO item (id, budget_id, spent) VALUES (3, 1, 57)"
       })
   void derivedValuesAreComputedAgainOnEachLevel(String change) {
@@ -206,6 +260,43 @@ class EarlierReadsTest {
     assertThat(project.spent).isEqualTo(3);
     jdbc.execute(change);
     service.locked(() -> assertThat(project.spent).isEqualTo(60));
+  }
+
+  @Test
+  void aPersistedEntityWithANullCollectionGetsNoCallback() {
+    var budget = new Budget();
+    budget.project = entities.find(Project.class, 1L);
+    var note = new Note();
+    budget.note = note;
+    service.locked(() -> entities.persist(budget));
+    service.locked(() -> note.text = "kept");
+    assertThat(budget.project.budgets).contains(budget);
+    assertThat(select("text FROM budget WHERE id = 0")).isEqualTo("kept");
+  }
+
+  @ParameterizedTest
+  @CsvSource({
+    "UPDATE line SET amount = 5 WHERE id = 1, 5, 0",
+    "UPDATE account SET balance = 6, 7, 1",
+    "UPDATE account SET balance = 6; UPDATE line SET amount = 5, 35, 1",
+    "UPDATE invoice SET fee = 7; UPDATE line SET amount = 5, 35, 1"
+  })
+  void valuesFlowToChildrenWithAtMostOneCallbackEach(String change, int price, int otherCalls) {
+    Invoice invoice = entities.find(Invoice.class, 1L);
+    Line line = entities.find(Line.class, 1L);
+    Line sibling = entities.find(Line.class, 2L);
+    jdbc.execute(change);
+    service.locked(() -> assertThat(line.price).isEqualTo(price));
+    assertThat(List.of(line.loads, sibling.loads, invoice.loads))
+        .containsExactly(2, 1 + otherCalls, 1 + otherCalls);
+  }
+
+  @Test
+  void aSiblingSeesItsParentsNewSum() {
+    List<Item> items = entities.find(Project.class, 1L).budgets.get(0).items;
+    jdbc.update("UPDATE item SET spent = 30 WHERE id = 1");
+    service.locked(() -> assertThat(entities.find(Item.class, 2L).others).isEqualTo(30));
+    assertThat(items).extracting(it -> it.loads).containsExactly(2, 2);
   }
 
   @Test
