@@ -54,6 +54,7 @@ pub(crate) fn flatten<T, E: From<Error>>(
 }
 
 /// [`flatten`] for a job, which may have been skipped.
+#[allow(clippy::type_complexity, reason = "that of `OncePer::run`")]
 pub(crate) fn flatten_job<T, E: From<Error>>(
     outcome: Result<Option<Result<T, E>>, RunError<Result<T, E>>>,
 ) -> Result<Option<T>, E> {

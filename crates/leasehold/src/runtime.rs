@@ -111,6 +111,7 @@ pub(crate) fn boxed<'a, F: Future + Send + 'a>(
     runtime: Option<&'a Handle>,
     make: impl FnOnce() -> F,
 ) -> Pin<Box<dyn Future<Output = F::Output> + Send + 'a>> {
+    #[allow(clippy::redundant_closure, reason = "it shortens the lifetime")]
     let runtime = runtime.or_else(|| fallback());
     let _context = runtime.map(Handle::enter);
     let future: Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(make());

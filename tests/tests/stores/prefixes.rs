@@ -6,7 +6,7 @@ use crate::common::{SOON, connect, cycle, logger};
 
 on_deployments! {
     #[ignore = "deep: it starts servers of its own"]
-    a_name_that_repeats_the_prefix_gets_one_warning: network => |kind| run(kind);
+    a_name_that_repeats_the_prefix_gets_one_warning: network => run;
     except: bucket kubernetes mysql postgres => "they have no default prefix";
 }
 

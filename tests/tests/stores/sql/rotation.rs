@@ -50,7 +50,7 @@ async fn survives(client: &Client, rotate: impl Fn(u32)) {
     waiter.await.unwrap().release().await.unwrap();
 }
 
-async fn follows_a_callback(url: &str, revoke: impl Fn(u32), deny_writes: impl Fn()) {
+async fn follows_a_callback(url: &str, revoke: impl Fn(u32) + Sync, deny_writes: impl Fn()) {
     let user = Arc::new(AtomicU32::new(0));
     let current = Arc::clone(&user);
     survives(&client(url, move || current.load(SeqCst)).await, |old| {

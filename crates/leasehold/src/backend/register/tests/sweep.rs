@@ -1,5 +1,7 @@
 //! The periodic cleanup of a table to which names are added without end.
 
+#![allow(clippy::disallowed_methods)] // the table ages in tokio's paused time
+
 use tokio::time::{Instant, sleep};
 
 use super::*;
