@@ -22,7 +22,8 @@ async fn try_all(
 
 /// A client with spare leases, so that its next 40 transactions start in the same instant.
 async fn warm(url: &str) -> Client {
-    let client = patient().ttl(LONG).connect(url).await.unwrap();
+    let builder = patient().ttl(LONG).caller_runtime();
+    let client = builder.connect(url).await.unwrap();
     for taken in try_all(&client, (0..40).map(|it| format!("ok/warm-{it}"))).await {
         taken.unwrap().unwrap().release().await.unwrap();
     }

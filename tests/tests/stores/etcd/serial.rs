@@ -6,7 +6,7 @@ use leasehold::{Client, Guard, backend::memory::Memory};
 use leasehold_testkit::{servers::EtcdCluster, sim::dice::Dice};
 use tokio::task::JoinSet;
 
-use crate::common::connect;
+use crate::common::connect_here;
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -63,7 +63,7 @@ async fn batched_operations_have_their_serial_outcomes() {
     use Operation::{Cycle, Read, Release, Write};
     let cluster = EtcdCluster::start(1);
     // A timeout has no serial outcome, and a busy machine can stall the server for seconds.
-    let etcd = connect(&cluster.url()).await;
+    let etcd = connect_here(&cluster.url()).await;
     let memory = Client::new(Memory::new()).unwrap();
     // The key range of `n1` includes that of `n1/x`, and borders on that of `n10`.
     let names = (0..20).flat_map(|it| [format!("n{it}"), format!("n{it}/x")]);

@@ -16,7 +16,7 @@ use tokio::{
 };
 
 use super::finding;
-use crate::common::{assert_error, connect, hand_off, logged, patient, retry, until};
+use crate::common::{assert_error, connect, connect_here, hand_off, logged, patient, retry, until};
 
 type Command = Vec<String>;
 
@@ -177,7 +177,7 @@ async fn renewals_warn_of_nothing_where_one_endpoint_hides_shards() {
         });
         let proxy = Proxy::start(url.await["redis://".len()..].parse().unwrap()).await;
         let url = format!("redis://{}", proxy.address());
-        let (client, other) = (connect(&url).await, connect(&url).await);
+        let (client, other) = (connect_here(&url).await, connect_here(&url).await);
         other
             .lock_all(["a", "b"])
             .acquire()
@@ -282,7 +282,7 @@ async fn the_eviction_policy_of_a_new_server_is_checked() {
     let new =
         RedisServer::start_with(&["--maxmemory", "99mb", "--maxmemory-policy", "allkeys-lru"]);
     let proxy = Proxy::start(old.address()).await;
-    let client = connect(&format!("redis://{}", proxy.address())).await;
+    let client = connect_here(&format!("redis://{}", proxy.address())).await;
     proxy.redirect(new.address());
     proxy.cut();
     retry("a new connection", || client.inspect("a")).await;

@@ -24,6 +24,12 @@ const NAMES: [&str; 10] = [
     "NULL", "a,b", "{c}", "d\"e", "f\\", "g'h", "$1", "i j", "ü", "\\\",",
 ];
 
+/// A client on the test's only thread, so that concurrent calls land in one batch.
+async fn batching(server: &PostgresServer) -> Client {
+    let (builder, url) = (Client::builder().ttl(LONG).caller_runtime(), server.url());
+    retry(&url, || builder.clone().connect(&url)).await
+}
+
 async fn take_all(client: &Client) -> Vec<Guard> {
     let locks = NAMES.into_iter().map(|name| client.lock(name));
     let tasks = locks.map(|lock| async move { lock.try_acquire().await.unwrap().unwrap() });
@@ -72,7 +78,7 @@ async fn try_cycle(client: &Client, pool: &PgPool) -> Result<(bool, i64), Vec<St
 #[tokio::test]
 async fn a_batch_is_one_statement_which_is_prepared_while_the_session_keeps_it() {
     let server = PostgresServer::start();
-    let (client, pool) = (on(&server, "a", LONG).await, pool(&server, 1).await);
+    let (client, pool) = (batching(&server).await, pool(&server, 1).await);
     sqlx::raw_sql(SPY).execute(&pool).await.unwrap();
     assert_eq!(cycle(&client, &pool).await, (false, 2));
     for _ in 0..9 {
@@ -89,7 +95,7 @@ async fn a_batch_is_one_statement_which_is_prepared_while_the_session_keeps_it()
 #[tokio::test]
 async fn a_single_row_takes_the_same_names_as_a_batch() {
     let server = PostgresServer::start();
-    let client = on(&server, "a", LONG).await;
+    let client = batching(&server).await;
     for _prepared in [false, true] {
         for guard in take_all(&client).await {
             guard.release().await.unwrap();
@@ -114,7 +120,7 @@ async fn concurrent_acquires_and_releases_share_a_commit() {
         CREATE TRIGGER note AFTER INSERT OR DELETE ON leasehold.locks
             FOR EACH ROW EXECUTE FUNCTION note()";
     let server = PostgresServer::start();
-    let client = on(&server, "a", LONG).await;
+    let client = batching(&server).await;
     let guard = client.lock("old").acquire().await.unwrap();
     server.sql(TRANSACTIONS);
     let (released, acquired) = swap(&client, guard, "new").await;
@@ -127,7 +133,7 @@ async fn concurrent_acquires_and_releases_share_a_commit() {
 #[tokio::test]
 async fn an_acquire_that_a_row_lock_blocks_does_not_fail_a_release() {
     let server = PostgresServer::start();
-    let (client, pool) = (on(&server, "a", LONG).await, pool(&server, 1).await);
+    let (client, pool) = (batching(&server).await, pool(&server, 1).await);
     let guard = client.lock("old").acquire().await.unwrap();
     let mut blocker = pool.begin().await.unwrap();
     let insert = sqlx::raw_sql("INSERT INTO leasehold.locks VALUES ('new', 1, now(), '')");

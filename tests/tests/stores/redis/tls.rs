@@ -271,7 +271,7 @@ async fn a_holder_and_a_waiter_survive_a_new_ca_and_half_a_rotation() {
             tls.server.cli(&["CLIENT", "KILL", "TYPE", kind]);
         }
     };
-    survive(patient(), &url, async || {
+    survive(patient().caller_runtime(), &url, async || {
         tls.present(&next.server());
         tls.server.cli(&[
             "CONFIG",
@@ -285,7 +285,7 @@ async fn a_holder_and_a_waiter_survive_a_new_ca_and_half_a_rotation() {
     })
     .await;
     tls.server.cli(&["FLUSHALL"]);
-    survive(patient(), &url, async || {
+    survive(patient().caller_runtime(), &url, async || {
         fs::copy(next.client("app").cert, &files.cert).unwrap();
         disconnect();
     })

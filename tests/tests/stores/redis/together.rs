@@ -7,9 +7,12 @@ use std::{
     time::Duration,
 };
 
-use leasehold::backend::{
-    Attempt, Backend, Failure, Released, Request,
-    redis::{Keys, Prefix},
+use leasehold::{
+    backend::{
+        Attempt, Backend, Failure, Released, Request,
+        redis::{Config, Keys, Prefix},
+    },
+    clock::Clock,
 };
 use leasehold_testkit::servers::RedisServer;
 
@@ -17,9 +20,19 @@ use super::{
     cost::calls,
     peer::{Peer, name, until},
 };
+use crate::common::retry;
 
 /// More than go one by one, and fewer than fill a command.
 const MANY: usize = 40;
+
+/// A virtual clock keeps the store on the test's only thread, so nothing is sent before an await.
+async fn start() -> (RedisServer, Peer) {
+    let server = RedisServer::start();
+    let config = Config::from_url(&server.url()).unwrap();
+    let config = config.with_clock(Clock::virtual_time());
+    let peer = retry("connect", || Peer::connect(config.clone())).await;
+    (server, peer)
+}
 
 fn requests(peer: &Peer) -> Vec<Request> {
     let request = |number| peer.request(&format!("lock-{number}"));
@@ -61,7 +74,7 @@ fn locks(server: &RedisServer) -> usize {
 
 #[tokio::test]
 async fn many_are_taken_and_given_up_with_few_commands() {
-    let (server, peer) = Peer::start().await;
+    let (server, peer) = start().await;
     let requests = requests(&peer);
     let before = calls(&server);
     for answer in ask(&peer, &requests).await {
@@ -78,7 +91,7 @@ async fn many_are_taken_and_given_up_with_few_commands() {
 
 #[tokio::test]
 async fn what_is_wrong_with_one_lock_is_no_trouble_for_the_others() {
-    let (server, peer) = Peer::start().await;
+    let (server, peer) = start().await;
     let requests = requests(&peer);
     let odd = Keys::new(&Prefix::default(), &name("lock-20"));
     server.cli(&["HSET", odd.fence(), "no", "number"]);
@@ -91,7 +104,7 @@ async fn what_is_wrong_with_one_lock_is_no_trouble_for_the_others() {
 
 #[tokio::test]
 async fn who_may_not_have_one_lock_gets_the_others() {
-    let (server, peer) = Peer::start().await;
+    let (server, peer) = start().await;
     let requests = requests(&peer);
     let rights = ["resetkeys", "~lock:{*", "~lock:lock-1*"];
     server.cli(&[&["ACL", "SETUSER", "default"], &rights[..]].concat());
@@ -107,7 +120,7 @@ async fn who_may_not_have_one_lock_gets_the_others() {
 async fn who_leaves_before_the_answer_can_give_back_what_it_may_have() {
     /// With it a release asks for all at once, and nothing it waits for comes before.
     const MIN_HOLD: Option<Duration> = Some(Duration::from_millis(1));
-    let (server, peer) = Peer::start().await;
+    let (server, peer) = start().await;
     let requests = requests(&peer);
     let begun: Vec<_> = requests.iter().map(|it| begin(peer.try_ask(it))).collect();
     drop(begun);

@@ -93,7 +93,7 @@ async fn a_withdrawal_waits_for_a_grant_that_is_being_committed() {
 async fn a_repeat_on_a_slow_connection_costs_its_original_no_round_trip() {
     let mut db = Database::new("slow_repeat").await;
     let (proxy, url) = proxy(&db).await;
-    let holder = crate::common::connect_with_defaults(&url).await;
+    let holder = retry(&url, || Client::builder().caller_runtime().connect(&url)).await;
     let guard = holder.lock("job").acquire().await.unwrap();
     db.run("DELETE FROM leasehold.locks WHERE name = 'job'")
         .await;
