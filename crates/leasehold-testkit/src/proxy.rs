@@ -28,6 +28,7 @@ use tokio::{
 
 pub use self::trap::Fault;
 use self::trap::{Stage, Trap};
+use crate::servers::Port;
 
 #[cfg(test)]
 mod tests;
@@ -36,7 +37,7 @@ mod trap;
 /// A proxy in front of one server. Its tasks end when it is dropped.
 #[derive(Debug)]
 pub struct Proxy {
-    address: SocketAddr,
+    port: Port,
     state: watch::Sender<State>,
     trap: Arc<Trap>,
     accepting: JoinHandle<()>,
@@ -95,12 +96,10 @@ enum Direction {
 impl Proxy {
     /// Starts a proxy in front of `server`, on a free local port.
     pub async fn start(server: SocketAddr) -> Self {
-        let listener = TcpListener::bind(("127.0.0.1", 0))
+        let port = Port::reserve();
+        let listener = TcpListener::bind(port.address())
             .await
-            .expect("a free port");
-        let address = listener
-            .local_addr()
-            .expect("a bound socket has an address");
+            .expect("a reserved port");
         let state = State {
             server,
             rule: Rule::Pass,
@@ -115,7 +114,7 @@ impl Proxy {
         let trap = Arc::default();
         let accepting = tokio::spawn(accept(listener, watched, Arc::clone(&trap)));
         Self {
-            address,
+            port,
             state,
             trap,
             accepting,
@@ -125,13 +124,13 @@ impl Proxy {
     /// Where clients connect to.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
-        self.address
+        self.port.address()
     }
 
     /// The port clients connect to, on 127.0.0.1.
     #[must_use]
     pub const fn port(&self) -> u16 {
-        self.address.port()
+        self.port.number()
     }
 
     /// Sends new connections to `server`, as when a host name moves. Those that exist stay.

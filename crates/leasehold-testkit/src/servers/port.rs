@@ -1,9 +1,10 @@
 //! Reserves local ports, so that parallel tests never take or dial each other's.
 
 use std::{
+    collections::VecDeque,
     io,
     net::{Ipv4Addr, SocketAddr},
-    sync::LazyLock,
+    sync::{LazyLock, Mutex, PoisonError},
 };
 
 use tokio::net::TcpSocket;
@@ -11,7 +12,7 @@ use tokio::net::TcpSocket;
 /// How far above its client port a Redis Cluster node listens to its peers.
 const BUS_OFFSET: u16 = 10_000;
 
-/// A port on 127.0.0.1, reserved for one server until this is dropped.
+/// A port on 127.0.0.1, reserved for one server until a while after this is dropped.
 ///
 /// It is bound without listening. Linux then assigns it to no other socket and refuses connections
 /// to it, but lets a server listen on it with `SO_REUSEADDR`, which all of them set.
@@ -62,6 +63,18 @@ impl Port {
     #[must_use]
     pub const fn number(&self) -> u16 {
         self.address.port()
+    }
+}
+
+/// A client can still retry a release after its test has ended, and must not reach another's server.
+impl Drop for Port {
+    fn drop(&mut self) {
+        /// Each costs a file descriptor.
+        const MAX_RETIRED: usize = 256;
+        static RETIRED: Mutex<VecDeque<TcpSocket>> = Mutex::new(VecDeque::new());
+        let mut retired = RETIRED.lock().unwrap_or_else(PoisonError::into_inner);
+        self.sockets.drain(..).for_each(|it| retired.push_front(it));
+        retired.truncate(MAX_RETIRED);
     }
 }
 
