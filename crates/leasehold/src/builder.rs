@@ -198,7 +198,7 @@ impl ClientBuilder {
         self
     }
 
-    /// Renews on a dedicated thread instead of [the shared one](Client#threads), also with a custom
+    /// Renews on a dedicated thread instead of [a shared one](Client#threads), also with a custom
     /// backend. Guards are then independent of the runtime that connected.
     pub const fn own_thread(mut self) -> Self {
         self.runtime = RuntimeChoice::OwnThread;

@@ -19,10 +19,10 @@ use crate::{
 ///
 /// # Threads
 ///
-/// One background thread has the connections and renewals of all clients, so a busy application
-/// cannot delay them, and any executor can poll a client's futures. When the runtime that connected
-/// shuts down, the guards that exist then fire their signals and are no longer renewed. The client
-/// stays usable.
+/// A client's connections and renewals are on a background thread, so a busy application cannot
+/// delay them, and any executor can poll its futures. Clients share up to 16 such threads, or one
+/// outside tokio. When the runtime that connected shuts down, the guards that exist then fire their
+/// signals and are no longer renewed. The client stays usable.
 ///
 /// A client stays on the current tokio runtime, and ends with it, if it has a custom backend or a
 /// virtual clock as `memory:` does, if tokio's time is paused when it connects, or after

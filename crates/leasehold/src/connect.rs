@@ -26,6 +26,7 @@ use crate::{
         },
         memory::Memory,
     },
+    clock::Clock,
     error::{Error, ErrorKind, Result},
     random::Random,
     runtime::Placement,
@@ -216,8 +217,15 @@ fn on_nodes<F: Future + Send>(
     if options.connect_timeout != TIMEOUT {
         settings = settings.with_connect_timeout(options.connect_timeout);
     }
-    let start = |config| Arc::new(backend::redis::RedisNode::start(config)) as _;
+    let placement = options.placement.clone();
     Ok(async move {
+        // All nodes share one thread.
+        let runtime = placement.runtime(&Clock::system());
+        let placement = runtime.map_or(Placement::Caller, Placement::Thread);
+        let start = |config: backend::redis::Config| {
+            let config = config.with_placement(placement.clone());
+            Arc::new(backend::redis::RedisNode::start(config)) as _
+        };
         let nodes = nodes.into_iter().map(start).collect();
         work(nodes, settings).await
     })

@@ -21,11 +21,11 @@ use crate::{
 /// Where a built-in store keeps its tasks and connections.
 #[derive(Clone, Debug)]
 pub(crate) enum Placement {
-    /// On the [`background`] runtime, unless time is simulated.
+    /// On a background thread, unless time is simulated.
     Background,
     /// On the runtime that calls it.
     Caller,
-    /// On the runtime of an [`OwnThread`].
+    /// On a thread that has been chosen already.
     Thread(Handle),
 }
 
@@ -35,7 +35,7 @@ impl Placement {
         match self {
             // Simulated time advances when its runtime is idle, and would not wait for another.
             Self::Background if clock.is_system() && !clock::is_tokio_paused() => {
-                background().ok().cloned()
+                for_new_store().cloned()
             }
             Self::Background | Self::Caller => None,
             Self::Thread(runtime) => Some(runtime.clone()),
@@ -64,33 +64,79 @@ impl OwnThread {
     }
 }
 
-/// A forked child lacks its parent's thread and appends its own. Reading takes no mutex, which a
-/// child could inherit locked.
-struct Link(OnceLock<Box<(u32, OwnThread, Self)>>);
+/// How many stores can have a background thread each. Further ones share them.
+const STORE_THREADS: usize = 16;
 
-static FIRST: Link = Link(OnceLock::new());
+/// The background threads of one process, each started on first use.
+#[derive(Default)]
+struct Threads {
+    process: u32,
+    /// For callers without a runtime.
+    fallback: OnceLock<OwnThread>,
+    stores: [OnceLock<OwnThread>; STORE_THREADS],
+    /// A forked child lacks its parent's threads and appends its own. Reading takes no mutex, which
+    /// a child could inherit locked.
+    child: OnceLock<Box<Self>>,
+}
 
-/// The process-wide runtime, started on first use.
-pub(crate) fn background() -> io::Result<&'static Handle> {
-    let mut link = &FIRST;
-    loop {
-        match link.0.get().map(Box::as_ref) {
-            Some((id, thread, next)) if *id == process::id() && next.0.get().is_none() => {
-                return Ok(&thread.runtime);
+impl Threads {
+    fn get() -> &'static Self {
+        static FIRST: OnceLock<Box<Threads>> = OnceLock::new();
+        let process = process::id();
+        let mut link = &FIRST;
+        loop {
+            let threads = link.get_or_init(|| {
+                Box::new(Self {
+                    process,
+                    ..Self::default()
+                })
+            });
+            if threads.process == process && threads.child.get().is_none() {
+                return threads;
             }
-            Some((.., next)) => link = next,
-            None => {
-                let own = (process::id(), OwnThread::start()?, Link(OnceLock::new()));
-                let _ = link.0.set(Box::new(own));
-            }
+            link = &threads.child;
         }
+    }
+
+    fn find(&self, runtime: &Handle) -> Option<&Handle> {
+        let all = self.stores.iter().chain([&self.fallback]);
+        all.filter_map(|it| Some(&it.get()?.runtime))
+            .find(|it| it.id() == runtime.id())
     }
 }
 
-/// Whether `runtime` is the [`background`] one, which this does not start.
+fn started(slot: &OnceLock<OwnThread>) -> io::Result<&Handle> {
+    if let Some(thread) = slot.get() {
+        return Ok(&thread.runtime);
+    }
+    let thread = OwnThread::start()?;
+    Ok(&slot.get_or_init(|| thread).runtime)
+}
+
+/// The runtime for callers that have none.
+pub(crate) fn background() -> io::Result<&'static Handle> {
+    started(&Threads::get().fallback)
+}
+
+/// The current runtime if it is in the background, or else the one with the fewest tasks. That way
+/// the load and the logins of one store do not delay the renewals of another.
+fn for_new_store() -> Option<&'static Handle> {
+    let threads = Threads::get();
+    let current = Handle::try_current().ok();
+    if let Some(current) = current.and_then(|it| threads.find(&it)) {
+        return Some(current);
+    }
+    let tasks = |thread: &OwnThread| thread.runtime.metrics().num_alive_tasks();
+    let slot = threads
+        .stores
+        .iter()
+        .min_by_key(|it| it.get().map_or(0, tasks));
+    started(slot?).ok()
+}
+
+/// Whether `runtime` is on one of the background threads, which last as long as the process.
 pub(crate) fn is_background(runtime: &Handle) -> bool {
-    let mut links = std::iter::successors(FIRST.0.get(), |link| link.2.0.get());
-    links.any(|link| link.1.runtime.id() == runtime.id())
+    Threads::get().find(runtime).is_some()
 }
 
 /// The background runtime, if the caller is outside tokio.

@@ -245,7 +245,7 @@ impl Site {
 
 pub(super) async fn connect(url: &str, call_timeout: Duration) -> Client {
     let _turn = turn(url).await;
-    // On the shared thread, the clients of all parallel tests would make each other time out.
+    // On shared threads, the clients of all parallel tests would make each other time out.
     let builder = || {
         Client::builder()
             .own_thread()

@@ -1,10 +1,11 @@
 //! What a client on the background thread still shares with the application's runtime.
 
-use std::{io, sync::mpsc, time::Duration};
+use std::{collections::HashSet, io, sync::mpsc, time::Duration};
 
 use leasehold::{
     Client,
     backend::{
+        Backend,
         memory::Memory,
         mysql::{self, Mysql},
         postgres::{self, Postgres},
@@ -126,6 +127,18 @@ fn a_password_callback_runs_on_the_connecting_runtime_while_it_lives() {
     assert_eq!(first.block_on(reconnect()), connecting);
     drop(first);
     assert_ne!(single_threaded().block_on(reconnect()), connecting);
+}
+
+#[tokio::test]
+async fn clients_are_spread_over_a_bounded_number_of_threads() {
+    let mut clients = Vec::new();
+    let mut threads = HashSet::new();
+    for _ in 0..200 {
+        let store = Memory::with_clock(Clock::system());
+        threads.insert(store.runtime().unwrap().id());
+        clients.push(Client::new(store).unwrap());
+    }
+    assert!((2..=16).contains(&threads.len()), "{threads:?}");
 }
 
 /// A paused runtime skips a sleep once its own tasks are idle, and would not wait for a thread.
