@@ -96,10 +96,7 @@ enum Direction {
 impl Proxy {
     /// Starts a proxy in front of `server`, on a free local port.
     pub async fn start(server: SocketAddr) -> Self {
-        let port = Port::reserve();
-        let listener = TcpListener::bind(port.address())
-            .await
-            .expect("a reserved port");
+        let (port, listener) = Port::listen().await.expect("a free port");
         let state = State {
             server,
             rule: Rule::Pass,

@@ -2,12 +2,13 @@
 
 use std::{
     collections::VecDeque,
+    env::consts::OS,
     io,
     net::{Ipv4Addr, SocketAddr},
     sync::{LazyLock, Mutex, PoisonError},
 };
 
-use tokio::net::TcpSocket;
+use tokio::net::{TcpListener, TcpSocket};
 
 /// How far above its client port a Redis Cluster node listens to its peers.
 const BUS_OFFSET: u16 = 10_000;
@@ -53,6 +54,16 @@ impl Port {
         (0..1000).find_map(pair).expect("a free pair of ports")
     }
 
+    /// Listens on a free port. Only Linux allows that beside the reservation.
+    pub(crate) async fn listen() -> io::Result<(Self, TcpListener)> {
+        let mut port = Self::reserve();
+        if OS != "linux" {
+            port.sockets.clear();
+        }
+        let listener = TcpListener::bind(port.address).await?;
+        Ok((port, listener))
+    }
+
     /// The reserved address.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
@@ -72,6 +83,9 @@ impl Drop for Port {
         /// Each costs a file descriptor.
         const MAX_RETIRED: usize = 256;
         static RETIRED: Mutex<VecDeque<TcpSocket>> = Mutex::new(VecDeque::new());
+        if OS != "linux" {
+            return;
+        }
         let mut retired = RETIRED.lock().unwrap_or_else(PoisonError::into_inner);
         self.sockets.drain(..).for_each(|it| retired.push_front(it));
         retired.truncate(MAX_RETIRED);
