@@ -85,12 +85,14 @@ impl Threads {
         let process = process::id();
         let mut link = &FIRST;
         loop {
-            let threads = link.get_or_init(|| {
-                Box::new(Self {
+            let Some(threads) = link.get() else {
+                // Allocated first: a fork blocks `malloc`, and the child would inherit a busy cell.
+                let _ = link.set(Box::new(Self {
                     process,
                     ..Self::default()
-                })
-            });
+                }));
+                continue;
+            };
             if threads.process == process && threads.child.get().is_none() {
                 return threads;
             }
@@ -131,7 +133,8 @@ fn for_new_store() -> Option<&'static Handle> {
         .stores
         .iter()
         .min_by_key(|it| it.get().map_or(0, tasks));
-    started(slot?).ok()
+    // At the limit on threads, sharing one is still better than the caller's runtime.
+    started(slot?).or_else(|_| started(&threads.stores[0])).ok()
 }
 
 /// Whether `runtime` is on one of the background threads, which last as long as the process.
