@@ -40,30 +40,27 @@ pub(super) async fn supervise<F: Future>(
         Ok(()) => supervisor.poll(work.as_mut(), context).map(Some),
         Err(_) => Poll::Ready(None),
     });
-    let done = tokio::select! { biased;
+    let mut done = tokio::select! { biased;
         done = checked => done,
         () = CURRENT.scope(None, held.over()) => None,
     };
-    if done.is_some() {
-        return done;
-    }
-    let mut last = Poll::Pending;
-    if supervisor.owes_last_poll(held.guards()).await {
+    if done.is_none() && supervisor.owes_last_poll(held.guards()).await {
         if !has_budget_remaining() {
             // The work has used up tokio's budget, without which `select!` polls nothing.
             yield_now().await;
         }
         supervisor.lock().is_last_poll = true;
-        last = poll_fn(|context| Poll::Ready(supervisor.poll(work.as_mut(), context))).await;
+        let last = poll_fn(|context| Poll::Ready(supervisor.poll(work.as_mut(), context))).await;
+        supervisor.lock().is_last_poll = false;
+        if let Poll::Ready(result) = last {
+            done = Some(result);
+        }
     }
-    if supervisor.outer_is_ending() {
-        // Returning would resume the outer work, which is about to be dropped.
+    // Returning would resume the outer work, which is about to be dropped.
+    while supervisor.outer_is_ending() {
         yield_now().await;
     }
-    match last {
-        Poll::Ready(done) => Some(done),
-        Poll::Pending => None,
-    }
+    done
 }
 
 /// Tells every `run` around the caller that its work waits for the loss of `guard`, until the result
