@@ -4,10 +4,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use leasehold::Client;
-use leasehold_testkit::servers::{ZooKeeperEnsemble, ZooKeeperOptions};
 use tokio::task::JoinSet;
 
-use crate::{etcd, file, mysql, postgres, redis, report::Report};
+use crate::{etcd, file, mysql, postgres, redis, report::Report, zookeeper};
 
 const LOCKS: usize = 50_000;
 const TTL: Duration = Duration::from_secs(10);
@@ -23,7 +22,7 @@ pub(crate) async fn measure(store: &str, report: &mut Report) -> Result<()> {
         "postgres" => row("PostgreSQL", postgres::server().url())?,
         "mysql" => row("MariaDB", mysql::server().url())?,
         "etcd" => row("etcd", etcd::server().url())?,
-        "zookeeper" => row("ZooKeeper", zookeeper().url())?,
+        "zookeeper" => row("ZooKeeper", zookeeper::servers(1).url())?,
         "file" => row("File", file::url(tempfile::tempdir()?.path()))?,
         _ => bail!("unknown store {store:?}"),
     };
@@ -66,13 +65,4 @@ async fn hold(url: String) -> Result<String> {
         "{granted} | {took:.1} s | {} | {lost}",
         LOCKS - granted
     ))
-}
-
-/// With ZooKeeper's default durability.
-fn zookeeper() -> ZooKeeperEnsemble {
-    let options = ZooKeeperOptions {
-        settings: vec!["forceSync=yes".into()],
-        ..ZooKeeperOptions::default()
-    };
-    ZooKeeperEnsemble::start_with(1, &options)
 }

@@ -1,6 +1,8 @@
 //! Many tasks that want one name, behind a network: grants per second, their cost and their fairness.
 
 use std::{
+    io,
+    net::SocketAddr,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
@@ -10,7 +12,7 @@ use std::{
 
 use anyhow::{Result, bail};
 use leasehold::{Client, Guard};
-use leasehold_testkit::servers::PostgresServer;
+use leasehold_testkit::servers::{PgBouncer, PostgresServer, RedisServer};
 use rslock::LockManager;
 use tokio::task::JoinSet;
 
@@ -23,6 +25,7 @@ use crate::{
     network::Route,
     postgres, redis,
     report::Report,
+    zookeeper,
 };
 
 const ROUND_TRIP: Duration = Duration::from_millis(5);
@@ -59,7 +62,7 @@ struct Round {
 struct Bench<'a> {
     store: &'static str,
     url: String,
-    route: &'a Route,
+    routes: &'a [Route],
     report: &'a mut Report,
 }
 
@@ -68,54 +71,105 @@ pub(crate) async fn measure(store: &str, report: &mut Report) -> Result<()> {
     match store {
         "redis" => {
             let server = redis::server();
-            let route = &Route::new(server.address(), ROUND_TRIP)?;
-            let url = format!("redis://{}", route.address);
+            let routes = &routes([server.address()])?;
+            let url = format!("redis://{}", routes[0].address);
             let peer = LockManager::new(vec![url.clone()]);
             let peer = async |_, tasks| run(&vec![peer.clone(); tasks]).await;
-            let bench = Bench::new("Redis", url, route, report);
+            let bench = Bench::new("Redis", url, routes, report);
             bench.against("rslock", peer).await
         }
         "postgres" => {
             let server = PostgresServer::start_with(&["fsync=on", "max_connections=300"]);
-            let route = &Route::new(server.address(), ROUND_TRIP)?;
-            let url = server.url_at(route.address);
+            let routes = &routes([server.address()])?;
+            let url = server.url_at(routes[0].address);
             let peer = postgres::Advisory::connect(&url, 64).await?;
             let peer = async |_, tasks| run(&vec![peer.clone(); tasks]).await;
-            let bench = Bench::new("PostgreSQL", url, route, report);
+            let bench = Bench::new("PostgreSQL", url, routes, report);
             bench.against("`pg_advisory_lock`", peer).await
         }
         "mysql" => {
             let server = mysql::server();
-            let route = &Route::new(server.address(), ROUND_TRIP)?;
-            let url = server.url_at(route.address);
+            let routes = &routes([server.address()])?;
+            let url = server.url_at(routes[0].address);
             let peers = mysql::GetLock::connect(&url, 64).await?;
             let peer = async |_, tasks| run(&peers[..tasks]).await;
-            let bench = Bench::new("MariaDB", url, route, report);
+            let bench = Bench::new("MariaDB", url, routes, report);
             bench.against("`GET_LOCK`", peer).await
         }
         "etcd" => {
             let (go, server) = (etcd::Go::build()?, etcd::server());
-            let route = &Route::new(server.address(0), ROUND_TRIP)?;
+            let routes = &routes([server.address(0)])?;
             let peer =
-                async |clients, tasks| go.queue(route.address, clients, tasks, grants(tasks));
-            let bench = Bench::new("etcd", format!("etcd://{}", route.address), route, report);
+                async |clients, tasks| go.queue(routes[0].address, clients, tasks, grants(tasks));
+            let bench = Bench::new(
+                "etcd",
+                format!("etcd://{}", routes[0].address),
+                routes,
+                report,
+            );
             bench.against(etcd::GO, peer).await
         }
+        "redlock" => redlock(report).await,
+        "pgbouncer" => pgbouncer(report).await,
+        "zookeeper" => ensemble(report).await,
         _ => bail!("unknown store {store:?}"),
     }
+}
+
+async fn redlock(report: &mut Report) -> Result<()> {
+    let servers = [(); 3].map(|()| redis::server());
+    let routes = &routes(servers.iter().map(RedisServer::address))?;
+    let url = format!("redlock://{}", hosts(routes));
+    Client::builder().first_start(&url).await?;
+    let nodes = routes.iter().map(|it| format!("redis://{}", it.address));
+    let peer = LockManager::new(nodes.collect());
+    let peer = async |_, tasks| run(&vec![peer.clone(); tasks]).await;
+    let bench = Bench::new("Redlock, 3 nodes", url, routes, report);
+    bench.against("rslock", peer).await
+}
+
+async fn pgbouncer(report: &mut Report) -> Result<()> {
+    const SETTINGS: &str = "max_client_conn = 1000\nignore_startup_parameters = extra_float_digits";
+    let server = PostgresServer::start_with(&["fsync=on"]);
+    let pooler = PgBouncer::start_with("postgres", &server, SETTINGS);
+    let routes = &routes([pooler.address()])?;
+    let url = server.url_at(routes[0].address);
+    let peer = postgres::TransactionAdvisory::connect(&url, 64).await?;
+    let peer = async |_, tasks| run(&vec![peer.clone(); tasks]).await;
+    let bench = Bench::new("PgBouncer", url, routes, report);
+    bench.against("`pg_advisory_xact_lock`", peer).await
+}
+
+async fn ensemble(report: &mut Report) -> Result<()> {
+    let (kazoo, servers) = (zookeeper::Kazoo::install()?, zookeeper::servers(3));
+    let routes = &routes(servers.addresses())?;
+    let hosts = hosts(routes);
+    let peer = async |clients, tasks| kazoo.queue(&hosts, clients, tasks, grants(tasks));
+    let url = format!("zookeeper://{hosts}");
+    let bench = Bench::new("ZooKeeper, 3 servers", url, routes, report);
+    bench.against("kazoo", peer).await
+}
+
+fn routes(servers: impl IntoIterator<Item = SocketAddr>) -> io::Result<Vec<Route>> {
+    let route = |server| Route::new(server, ROUND_TRIP);
+    servers.into_iter().map(route).collect()
+}
+
+fn hosts(routes: &[Route]) -> String {
+    Vec::from_iter(routes.iter().map(|it| it.address.to_string())).join(",")
 }
 
 impl<'a> Bench<'a> {
     const fn new(
         store: &'static str,
         url: String,
-        route: &'a Route,
+        routes: &'a [Route],
         report: &'a mut Report,
     ) -> Self {
         Self {
             store,
             url,
-            route,
+            routes,
             report,
         }
     }
@@ -183,15 +237,19 @@ impl<'a> Bench<'a> {
 
     #[allow(clippy::future_not_send)] // it runs on the main task
     async fn count(&self, round: impl Future<Output = Result<Waits>>) -> Result<Round> {
-        let before = self.route.requests();
+        let before = self.requests();
         let (waits, elapsed) = round.await?;
         let grants = waits.len() as f64;
         let mean = waits.iter().sum::<Duration>().as_secs_f64() / grants;
         Ok(Round {
             grants_per_second: grants / elapsed.as_secs_f64(),
-            requests_per_grant: (self.route.requests() - before) as f64 / grants,
+            requests_per_grant: (self.requests() - before) as f64 / grants,
             unfairness: waits.iter().max().map_or(0.0, Duration::as_secs_f64) / mean,
         })
+    }
+
+    fn requests(&self) -> u64 {
+        self.routes.iter().map(Route::requests).sum()
     }
 
     fn row(&mut self, workload: &str, ours: &[Round], peer: &str) {

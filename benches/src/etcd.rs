@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use leasehold::Client;
 use leasehold_testkit::servers::{EtcdCluster, EtcdOptions};
 
@@ -112,7 +112,7 @@ impl Go {
         command
             .args([format!("-span={span:?}"), format!("-grants={GRANTS}")])
             .args((workload == "hand-off").then(|| format!("-clients={tasks}")));
-        let (samples, elapsed) = timed(command.arg(workload))?;
+        let (samples, elapsed) = figures::timed(command.arg(workload))?;
         Ok(match workload {
             "hand-off" => Run::of(samples),
             _ => Run::over(samples, elapsed),
@@ -129,7 +129,7 @@ impl Go {
     ) -> Result<Waits> {
         let mut command = self.command(server, tasks);
         command.args([format!("-clients={clients}"), format!("-grants={grants}")]);
-        timed(command.arg("queue"))
+        figures::timed(command.arg("queue"))
     }
 
     fn command(&self, server: SocketAddr, tasks: usize) -> Command {
@@ -139,11 +139,4 @@ impl Go {
             .args([format!("-tasks={tasks}"), format!("-hold={HOLD:?}")]);
         command
     }
-}
-
-/// The latencies that the baseline prints, and its elapsed time.
-fn timed(command: &mut Command) -> Result<Waits> {
-    let mut samples = figures::printed_by(command)?;
-    let elapsed = samples.pop().context("the Go baseline printed nothing")?;
-    Ok((samples, elapsed))
 }

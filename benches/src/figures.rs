@@ -42,6 +42,13 @@ pub(crate) fn printed_by(command: &mut Command) -> Result<Vec<Duration>> {
     Ok(nanos.into_iter().map(Duration::from_nanos).collect())
 }
 
+/// The latencies that a program prints, and its elapsed time, which comes last.
+pub(crate) fn timed(command: &mut Command) -> Result<(Vec<Duration>, Duration)> {
+    let mut samples = printed_by(command)?;
+    let elapsed = samples.pop().context("the program printed nothing")?;
+    Ok((samples, elapsed))
+}
+
 /// The numbers that a program prints, one per line.
 pub(crate) fn numbers_from(command: &mut Command) -> Result<Vec<u64>> {
     let output = command.output();

@@ -31,6 +31,7 @@ mod redis;
 mod redlock;
 mod report;
 mod scale;
+mod zookeeper;
 
 use cycles::TASKS;
 use network::Network::{Delayed, Loopback};
@@ -41,7 +42,7 @@ const DEFAULT_ROUNDS: usize = 7;
 /// How long one subject is measured in one round.
 const SPAN: Duration = Duration::from_millis(300);
 
-const PARTS: [&str; 43] = [
+const PARTS: [&str; 46] = [
     "redis/latency",
     "redis/throughput",
     "redis/network",
@@ -67,9 +68,12 @@ const PARTS: [&str; 43] = [
     "java/memory",
     "java/shedlock",
     "redis/contention",
+    "redlock/contention",
     "postgres/contention",
+    "pgbouncer/contention",
     "mysql/contention",
     "etcd/contention",
+    "zookeeper/contention",
     "redis/history",
     "redlock/history",
     "postgres/history",

@@ -2,7 +2,7 @@
 
 use std::{process::Command, time::Duration};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use leasehold_testkit::servers::require;
 
 use crate::{
@@ -65,8 +65,7 @@ pub(crate) fn measure(package: &Package, report: &mut Report) -> Result<()> {
         for _ in 0..report.rounds {
             for subject in subjects {
                 let mut command = package.command(&server.url(), subject, mode, SPAN.as_millis());
-                let mut samples = figures::printed_by(command.arg(callers.to_string()))?;
-                let elapsed = samples.pop().context("the script printed nothing")?;
+                let (samples, elapsed) = figures::timed(command.arg(callers.to_string()))?;
                 let run = match mode {
                     "hand-off" => Run::of(samples),
                     _ => Run::over(samples, elapsed),

@@ -156,3 +156,31 @@ impl Subject for Advisory {
         Ok(())
     }
 }
+
+/// An advisory lock that ends with its transaction, which works behind a transaction pooler.
+#[derive(Clone)]
+pub(crate) struct TransactionAdvisory(Pool);
+
+impl TransactionAdvisory {
+    pub(crate) async fn connect(url: &str, connections: usize) -> Result<Self> {
+        Pool::connect(url, connections).await.map(Self)
+    }
+}
+
+impl Subject for TransactionAdvisory {
+    type Held = Pooled;
+
+    /// All names share one lock, because a bound parameter would need a prepared statement.
+    async fn acquire(&self, _: &str) -> Result<Pooled> {
+        let mut pooled = self.0.take().await?;
+        let lock = "BEGIN; SELECT pg_advisory_xact_lock(1)";
+        sqlx::Executor::execute(&mut pooled.0, lock).await?;
+        Ok(pooled)
+    }
+
+    async fn release(&self, _: &str, mut pooled: Pooled) -> Result<()> {
+        sqlx::Executor::execute(&mut pooled.0, "COMMIT").await?;
+        self.0.put(pooled);
+        Ok(())
+    }
+}
