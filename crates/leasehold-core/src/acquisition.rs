@@ -92,6 +92,8 @@ pub struct Acquisition {
     seq: u32,
     sent: VecDeque<(u32, Instant)>,
     ticket: Option<u64>,
+    /// The place of a waiter that must poll, and since when it has had it.
+    polled_place: Option<(u32, Instant)>,
     /// The owner has made its only attempt.
     spent: bool,
     /// Attempts answered "ask again at once" in a row.
@@ -131,6 +133,7 @@ impl Acquisition {
             seq: 0,
             sent: VecDeque::new(),
             ticket: None,
+            polled_place: None,
             spent: false,
             repeats: 0,
             backoff: Backoff::new(BASE, CAP),
@@ -198,6 +201,10 @@ impl Acquisition {
             Attempt::Granted(grant) => self.judge(now, *grant, asked, dice),
             Attempt::Queued(queued) => {
                 self.ticket = Some(queued.ticket);
+                let unmoved = self.polled_place.filter(|it| it.0 == queued.place);
+                self.polled_place = queued
+                    .must_poll
+                    .then(|| unmoved.unwrap_or((queued.place, now)));
                 self.rest(now, asked, queued.change_in, queued.place, dice)
             }
             Attempt::Busy(_) if !self.terms.waits => Next::Stop(Stop::Busy),
@@ -306,7 +313,7 @@ impl Acquisition {
     }
 
     /// When a waiter asks again that was told `change_in`: the first few when something can
-    /// change, the others when their sign of life is due.
+    /// change, the others when their heartbeat is due, unless they must poll.
     fn rest(
         &mut self,
         now: Instant,
@@ -324,11 +331,16 @@ impl Acquisition {
         self.repeats = 0;
         let sign_of_life = asked.after(jittered(heartbeat(self.terms.ttl), dice));
         let change = now.after(change_in.max(RANK_STEP)).after(RANK_STEP * place);
-        self.sleep(if place < WATCHFUL {
-            change.min(sign_of_life)
-        } else {
-            sign_of_life
-        })
+        let poll = match self.polled_place {
+            _ if place < WATCHFUL => change,
+            // In time to see the head of a moving queue, and ever more rarely while it stands still.
+            Some((_, since)) => {
+                let interval = change_in.max(RANK_STEP).saturating_mul(place) / WATCHFUL;
+                now.after(interval.max(now - since))
+            }
+            None => sign_of_life,
+        };
+        self.sleep(poll.min(sign_of_life))
     }
 
     fn start_over(&mut self, now: Instant, dice: u64) -> Next {

@@ -129,6 +129,8 @@ pub struct Queued {
     pub change_in: Duration,
     /// One of those that hold the lock, for people.
     pub holder: Option<Holder>,
+    /// No notification will come, and `change_in` is at most the store's polling interval.
+    pub must_poll: bool,
 }
 
 impl Queued {
@@ -140,6 +142,7 @@ impl Queued {
             ticket,
             change_in,
             holder,
+            must_poll: false,
         }
     }
 }

@@ -254,3 +254,19 @@ fn who_is_told_to_ask_at_once_does_so_a_hundred_times_in_a_row() {
     assert!((0..100).all(|_| ask(0) == Next::Call), "counted anew");
     assert!(matches!(ask(0), Next::Sleep(_)));
 }
+
+#[test]
+fn a_waiter_far_back_polls_quickly_only_while_the_queue_moves() {
+    let (mut waiter, mut now) = (acquisition(true, 30_000, 600_000), at(0));
+    let pauses = [8, 8, 8, 8, 8, 8, 6, 4].map(|place| {
+        let mut queued = Queued::new(place, 5, Duration::from_millis(100), None);
+        queued.must_poll = true;
+        waiter.call(now);
+        let Next::Sleep(until) = waiter.answered(now, &Attempt::Queued(queued), 0) else {
+            panic!("it does not wait")
+        };
+        (until - core::mem::replace(&mut now, until)).as_millis()
+    });
+    let heartbeat = jittered(Duration::from_secs(3), 0).as_millis();
+    assert_eq!(pauses, [200, 200, 400, 800, 1600, heartbeat, 150, 100]);
+}

@@ -331,6 +331,7 @@ impl<R: Register> Backend for RegisterStore<R> {
         {
             shared.silence.note_poll();
             queued.change_in = queued.change_in.min(pace.look_every);
+            queued.must_poll = true;
         }
         Ok(attempt)
     }
