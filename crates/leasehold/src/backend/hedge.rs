@@ -50,6 +50,9 @@ pub(crate) struct Context {
     pub(crate) is_repeat: bool,
     /// Until when an acquire can afford to back off from a crowd of concurrent writes.
     pub(crate) backoff_deadline: Option<Instant>,
+    /// When an acquire stops waiting.
+    #[cfg_attr(not(feature = "redlock"), allow(dead_code))]
+    pub(crate) give_up: Option<Instant>,
     /// It only checks the connection, so nobody reads its result.
     pub(crate) is_connection_check: bool,
 }

@@ -109,6 +109,8 @@ struct Acquiring<'a> {
     is_first: bool,
     /// It has had a place in the store's queue.
     is_queued: bool,
+    /// A notification has prompted the next attempt.
+    is_woken: bool,
     hand_off: Option<HandOff>,
     /// The time was up while a request was under way.
     is_cut_off: bool,
@@ -159,6 +161,7 @@ impl<'a> Acquiring<'a> {
             waits,
             is_first: true,
             is_queued: false,
+            is_woken: false,
             hand_off: None,
             is_cut_off: false,
             withdrawn: None,
@@ -201,12 +204,7 @@ impl<'a> Acquiring<'a> {
         let keeps_holds = request.min_hold.is_some() && shared.backend.capabilities().min_hold;
         self.machine.prepare(sent, &mut request, keeps_holds);
         self.caller.report(Event::Send);
-        let mut limit = self.machine.give_up();
-        if self.is_first || self.machine.starts_min_hold() {
-            limit = limit.max(sent.after(FIRST_ANSWER));
-        }
-        self.is_first = false;
-        let limit = limit.min(sent.after(shared.settings.call_limit));
+        let limit = self.begin_attempt(sent);
         let is_admitted = permit.is_some();
         // A few attempts cannot fill the window, and an early timer costs tokio a system call.
         let mut wake = limit;
@@ -216,7 +214,10 @@ impl<'a> Acquiring<'a> {
         // On a slow store a pushed hand-off may have expired, while this request earns a full grant.
         let takes_push = request.wait.is_some() && shared.latencies.last() < hedge::DELAY;
         let answer = {
-            let context = hedge::Context::backing_off_until(self.backoff_deadline());
+            let context = hedge::Context {
+                give_up: Some(self.machine.give_up()),
+                ..hedge::Context::backing_off_until(self.backoff_deadline())
+            };
             let call = context.scope(shared.backend.acquire(&request));
             tokio::pin!(call);
             loop {
@@ -235,7 +236,9 @@ impl<'a> Acquiring<'a> {
                             wake = limit;
                             continue;
                         }
-                        if limit == self.machine.give_up() {
+                        if limit == self.machine.give_up()
+                            || self.is_queued && limit == self.began.after(FIRST_ANSWER)
+                        {
                             return self.cut_off();
                         }
                         break Err(shared.no_answer("the request"));
@@ -253,6 +256,20 @@ impl<'a> Acquiring<'a> {
             self.is_queued = matches!(answer, Attempt::Queued(_));
         }
         self.take_in(answer)
+    }
+
+    /// Returns until when the store may answer the attempt that is `sent` now.
+    fn begin_attempt(&mut self, sent: Instant) -> Instant {
+        let (shared, mut limit) = (&self.driver.shared, self.machine.give_up());
+        if self.is_first || self.machine.starts_min_hold() {
+            limit = limit.max(sent.after(FIRST_ANSWER));
+        }
+        // It may complete a hand-off, and so has as long as a confirming renewal.
+        if self.is_woken && shared.backend.capabilities().hand_off {
+            limit = limit.max(self.began.after(FIRST_ANSWER));
+        }
+        (self.is_first, self.is_woken) = (false, false);
+        limit.min(sent.after(shared.settings.call_limit))
     }
 
     /// A backoff leaves the store at least [`FIRST_ANSWER`] and three quarters of the wait.
@@ -323,7 +340,7 @@ impl<'a> Acquiring<'a> {
         true
     }
 
-    async fn rest(&self, until: Instant) -> Next {
+    async fn rest(&mut self, until: Instant) -> Next {
         let shared = &self.driver.shared;
         let notified = self.caller.wait_for(|it| {
             let inbox = mem::take(it.lifecycle.inbox());
@@ -332,7 +349,10 @@ impl<'a> Acquiring<'a> {
             (inbox.grant.is_some() || inbox.recheck).then_some(inbox.grant)
         });
         let grant = tokio::select! { biased;
-            grant = notified => grant,
+            grant = notified => {
+                self.is_woken = grant.is_none();
+                grant
+            }
             () = shared.clock.sleep_until(until) => None,
         };
         match grant {

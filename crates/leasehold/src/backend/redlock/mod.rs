@@ -1,7 +1,11 @@
 #![doc = include_str!("../rustdoc_links.txt")]
 #![doc = include_str!("README.md")]
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use leasehold_core::{
     Attempt, ClientId, Grant, Mode, Name, Owner, Released, Renewal, Renewed, Request, Status,
@@ -10,7 +14,7 @@ use leasehold_core::{
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 pub use self::config::{Config, Settings};
-use self::{news::Waiters, nodes::Nodes, release::Leave};
+use self::{member::lock, news::Waiters, nodes::Nodes, release::Leave, streaks::Streaks};
 use super::{
     Activity, Backend, Capabilities, Cursor, Event, Events, Failure, Finding, Page, Replies,
     ScanStep, listing,
@@ -32,12 +36,14 @@ mod restore;
 mod round;
 mod scan;
 mod seat;
+mod streaks;
 mod traffic;
 
 /// Locks on a majority of several servers that know nothing of each other.
 pub struct Redlock {
     nodes: Arc<Nodes>,
     waiters: Arc<Waiters>,
+    streaks: Mutex<Streaks>,
     /// Ends the tasks that attend to the nodes.
     _stop: DropGuard,
 }
@@ -89,6 +95,7 @@ impl Redlock {
         let this = Self {
             nodes,
             waiters,
+            streaks: Mutex::default(),
             _stop: stop.drop_guard(),
         };
         this.nodes.gather().await?;
@@ -155,7 +162,20 @@ impl Backend for Redlock {
 
     async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
         self.check(request)?;
-        self.attempt(request).await
+        let Request { name, owner, .. } = request;
+        let now = self.nodes.settings.clock.now();
+        if let Some(give_up) = request.wait.and(super::hedge::Context::current().give_up)
+            && let Some(pause) = lock(&self.streaks).pause(name, now, give_up)
+        {
+            return Ok(Attempt::Undecided(pause));
+        }
+        let attempt = self.attempt(request).await?;
+        if let Attempt::Granted(_) = attempt {
+            let mut streaks = lock(&self.streaks);
+            streaks.granted(name, owner, now);
+            streaks.sweep(now, |owner| self.nodes.leases.contains(owner));
+        }
+        Ok(attempt)
     }
 
     async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
@@ -174,6 +194,7 @@ impl Backend for Redlock {
         _min_hold: Option<Duration>,
     ) -> Result<Released, Failure> {
         self.nodes.resume(self.nodes.round_timeout).await;
+        lock(&self.streaks).released(name, owner, self.nodes.settings.clock.now());
         let leave = Leave {
             nodes: Arc::clone(&self.nodes),
             name: name.clone(),

@@ -1,0 +1,134 @@
+//! Makes a client that keeps retaking a lock pause now and then.
+//!
+//! Redlock has no queue, so the releaser's next request reaches the nodes before that of any waiter
+//! that is further away. The releaser cannot see such waiters, and so it pauses in any case.
+
+use std::{collections::HashMap, time::Duration};
+
+use leasehold_core::{Instant, Name, Owner};
+
+/// For how long the lock is left free.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// After how long. A loop without a competitor thus loses less than 5 % of its time.
+const MAX_STREAK: Duration = Duration::from_secs(1);
+
+/// A call with no more than this left of its wait never pauses.
+const SHORT_WAIT: Duration = Duration::from_secs(1);
+
+/// The names that this client holds, or has just released.
+#[derive(Debug, Default)]
+pub(super) struct Streaks {
+    by_name: HashMap<Name, Streak>,
+    swept: Option<Instant>,
+}
+
+/// Grants of one name with less than [`PAUSE`] between them.
+#[derive(Debug)]
+struct Streak {
+    began: Instant,
+    /// The owner of the last grant, and when its release was sent.
+    owner: Owner,
+    released: Option<Instant>,
+}
+
+impl Streak {
+    /// How much longer the lock must stay free to end the streak; `None` if it is held, or ended.
+    fn ends_in(&self, now: Instant) -> Option<Duration> {
+        Some(self.released?.after(PAUSE) - now).filter(|it| !it.is_zero())
+    }
+}
+
+impl Streaks {
+    /// How long a call that waits until `give_up` has to pause before it asks for `name`.
+    pub(super) fn pause(&self, name: &Name, now: Instant, give_up: Instant) -> Option<Duration> {
+        let streak = self.by_name.get(name)?;
+        let is_due = now - streak.began >= MAX_STREAK && give_up - now > SHORT_WAIT;
+        streak.ends_in(now).filter(|_| is_due)
+    }
+
+    /// Records the grant of a request that was `sent` then.
+    pub(super) fn granted(&mut self, name: &Name, owner: &Owner, sent: Instant) {
+        let last = self
+            .by_name
+            .get(name)
+            .filter(|it| it.ends_in(sent).is_some());
+        // Calls that never pause must not make the others of this client pause for ever.
+        let last = last.filter(|it| sent - it.began < MAX_STREAK);
+        let streak = Streak {
+            began: last.map_or(sent, |it| it.began),
+            owner: owner.clone(),
+            released: None,
+        };
+        self.by_name.insert(name.clone(), streak);
+    }
+
+    pub(super) fn released(&mut self, name: &Name, owner: &Owner, now: Instant) {
+        if let Some(streak) = self.by_name.get_mut(name).filter(|it| it.owner == *owner) {
+            streak.released.get_or_insert(now);
+        }
+    }
+
+    /// Forgets the streaks that have ended, at most once a second.
+    pub(super) fn sweep(&mut self, now: Instant, is_held: impl Fn(&Owner) -> bool) {
+        if self.swept.is_none_or(|swept| now - swept >= MAX_STREAK) {
+            self.swept = Some(now);
+            self.by_name
+                .retain(|_, it| it.ends_in(now).is_some() || is_held(&it.owner));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_core::{ClientId, Label};
+
+    use super::*;
+
+    /// The share of a minute that a loop spends in pauses. The arguments are milliseconds.
+    fn paused(hold: u64, gap: u64, wait: u64) -> f64 {
+        let [hold, gap, wait] = [hold, gap, wait].map(Duration::from_millis);
+        let owner = Owner::new(1, &ClientId::new(1), "host", 1, &Label::default());
+        let (mut streaks, name) = (Streaks::default(), Name::new("a").unwrap());
+        let (mut now, mut paused) = (Instant::ORIGIN, Duration::ZERO);
+        while now - Instant::ORIGIN < Duration::from_secs(60) {
+            while let Some(pause) = streaks.pause(&name, now, now.after(wait)) {
+                (now, paused) = (now.after(pause), paused + pause);
+            }
+            streaks.granted(&name, &owner, now);
+            streaks.sweep(now, |_| true);
+            streaks.released(&name, &owner, now.after(hold));
+            now = now.after(hold + gap);
+        }
+        streaks.sweep(now.after(MAX_STREAK), |_| false);
+        assert!(streaks.by_name.is_empty());
+        paused.div_duration_f64(now - Instant::ORIGIN)
+    }
+
+    #[test]
+    fn a_loop_pauses_for_less_than_a_twentieth_of_its_time() {
+        for hold in [1, 30, 370, 1000, 5000] {
+            let share = paused(hold, 0, 30_000);
+            assert!(share > 0.0 && share < 0.05, "{hold} ms: {share}");
+        }
+    }
+
+    #[test]
+    fn a_loop_of_tries_does_not_keep_a_waiter_paused() {
+        let owner = Owner::new(1, &ClientId::new(1), "host", 1, &Label::default());
+        let (mut streaks, name) = (Streaks::default(), Name::new("a").unwrap());
+        let pauses = (0..100).filter_map(|step| {
+            let now = Instant::ORIGIN.after(PAUSE / 2 * step);
+            let pause = streaks.pause(&name, now, Instant::MAX);
+            streaks.granted(&name, &owner, now);
+            streaks.released(&name, &owner, now);
+            pause
+        });
+        assert_eq!(pauses.count(), 2);
+    }
+
+    #[test]
+    fn a_short_wait_and_a_loop_with_gaps_never_pause() {
+        assert_eq!([paused(370, 0, 1000), paused(370, 50, 30_000)], [0.0; 2]);
+    }
+}
