@@ -4,6 +4,7 @@ use leasehold_tests::schedules::Simulated::{Line, LineSessions};
 
 use super::seeds;
 
+mod claims;
 mod failures;
 mod fixture;
 mod revocations;

@@ -61,7 +61,7 @@ pub async fn the_first_waiter_is_served(store: &Store) {
     let (second, _) = waiter.queue("forced").await;
     assert!(force(&peer, "forced", lease.owner.as_str()).await);
     if waiter.backend.capabilities().hand_off {
-        let (token, _) = waiter.granted_by_event(&first.owner).await;
+        let token = waiter.notified_of_turn(&first, 0).await;
         assert!(token > lease.grant.token);
     }
     waiter.granted_within(&first, SOON).await;

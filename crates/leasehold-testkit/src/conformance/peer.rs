@@ -247,6 +247,27 @@ impl Peer {
         }
     }
 
+    /// Whether an exclusive waiter is only woken at its turn, and its next attempt takes the lock.
+    /// Until then, its entry lasts as a waiter's does.
+    pub fn claims_its_turn(&self) -> bool {
+        ["etcd", "zookeeper"].contains(&self.backend.capabilities().name)
+    }
+
+    /// Waits until the exclusive waiter `request` is notified of its turn, and returns its fencing
+    /// token without another attempt. An event that grants the lock must repeat the number `seq`.
+    pub async fn notified_of_turn(&mut self, request: &Request, seq: u32) -> FencingToken {
+        if self.claims_its_turn() {
+            let owner = request.owner.clone();
+            assert_eq!(self.event(&owner).await, Event::Again { owner });
+            let holder = self.status(request.name.as_str()).await.holders.remove(0);
+            assert_eq!(holder.value, request.owner.as_str());
+            return holder.token.expect("a holder has a token");
+        }
+        let (token, repeated) = self.granted_by_event(&request.owner).await;
+        assert_eq!(repeated, seq);
+        token
+    }
+
     /// Whether those that wait are in a queue of the store's, where others see them. Where an owner
     /// asks once, none waits under its name.
     pub fn keeps_queue(&self) -> bool {

@@ -55,9 +55,8 @@ pub async fn a_release_hands_over_and_tells(store: &Store) {
     holder.release("handed", &lease.owner).await;
     assert_eq!(holder.holders("handed").await, [wait.owner.as_str()]);
     assert!(holder.waiters("handed").await.is_empty());
-    let (token, seq) = waiter.granted_by_event(&wait.owner).await;
+    let token = waiter.notified_of_turn(&wait, 0).await;
     assert!(token > lease.grant.token);
-    assert_eq!(seq, 0);
     assert_eq!(
         waiter.granted(&wait).await.grant.token,
         token,
@@ -79,8 +78,7 @@ pub async fn the_event_repeats_the_last_number(store: &Store) {
             .await;
     }
     holder.release("numbered", &lease.owner).await;
-    let (_, seq) = waiter.granted_by_event(&wait.owner).await;
-    assert_eq!(seq, 3);
+    waiter.notified_of_turn(&wait, 3).await;
 }
 
 /// A lease that was handed over lives until its first renewal is due and longer, but not for its
@@ -91,11 +89,14 @@ pub async fn a_handed_over_lease_lasts_until_it_is_renewed(store: &Store) {
         return;
     }
     let lease = holder.take_for("full", SOON).await;
+    let mut begun = Instant::now();
     let (wait, _) = waiter.queue("full").await;
     sleep(Duration::from_millis(50)).await;
-    let begun = Instant::now();
+    if !waiter.claims_its_turn() {
+        begun = Instant::now();
+    }
     holder.release("full", &lease.owner).await;
-    waiter.granted_by_event(&wait.owner).await;
+    waiter.notified_of_turn(&wait, 0).await;
     let remaining = waiter.status("full").await.holders[0].remaining.unwrap();
     let slack = Duration::from_millis(2); // both round to whole milliseconds
     let first = handed_over(Ttl::new(LONG).unwrap()).get();
@@ -275,9 +276,13 @@ pub async fn a_waiter_that_missed_its_grant_is_served_again(store: &Store) {
     let lease = holder.take("missed").await;
     let mut wait = waiting(request("missed", &waiter.owner()), 0, None);
     wait.ttl = Ttl::new(SHORT).unwrap();
+    if waiter.claims_its_turn() {
+        // Its entry must last until the token has been read.
+        wait.ttl = Ttl::new(Duration::from_secs(5)).unwrap();
+    }
     waiter.queued(&wait).await;
     holder.release("missed", &lease.owner).await;
-    let (token, _) = waiter.granted_by_event(&wait.owner).await;
+    let token = waiter.notified_of_turn(&wait, 0).await;
     let begun = Instant::now();
     while !waiter.status("missed").await.is_free() {
         assert!(begun.elapsed() < SOON, "still held");

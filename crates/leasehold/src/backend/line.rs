@@ -6,7 +6,7 @@
 //! A store implements [`Steps`]. In a client, one task owns each entry and makes all of its writes,
 //! so a cancelled caller cannot interrupt or overlap one. Start with `task.rs`.
 
-use std::{fmt, future::Future, sync::Arc};
+use std::{fmt, future::Future, sync::Arc, time::Duration};
 
 use leasehold_core::{Instant, Name, Ttl};
 use tokio::runtime::Handle;
@@ -26,6 +26,7 @@ use super::{ClientId, Event, Events, Failure, common::listeners::Listeners};
 use crate::clock::Clock;
 
 mod acquire;
+mod claim;
 mod copies;
 mod delegate;
 mod inspect;
@@ -69,6 +70,11 @@ pub trait Steps: fmt::Debug + Send + Sync + Sized + 'static {
         ttl: Ttl,
         waiting: Option<Ttl>,
     ) -> impl Future<Output = Result<Self::Session, Failure>> + Send;
+
+    /// An unused session for `ttl` that lasts for at least `span`, if that takes no request.
+    fn spare_session(&self, _ttl: Ttl, _span: Duration) -> Option<Self::Session> {
+        None
+    }
 
     /// Which of these last for their whole TTL from `since` on. Sends a keepalive if necessary.
     fn keep(
@@ -119,6 +125,19 @@ pub trait Steps: fmt::Debug + Send + Sync + Sized + 'static {
         source: Option<&Entry>,
     ) -> impl Future<Output = Result<Option<Entry>, Failure>> + Send;
 
+    /// Writes `form` on `session`, if the entry is unchanged and first in its queue. Returns the
+    /// queue afterwards, at least up to the entry, and whether a copy of the request may still land.
+    /// Where entries cannot move, it only reads.
+    fn move_if_first(
+        &self,
+        name: &Name,
+        entry: &Entry,
+        _form: &Form,
+        _session: &Self::Session,
+    ) -> impl Future<Output = Result<(Queue, bool), Failure>> + Send {
+        async { Ok((self.find(name, entry).await?, false)) }
+    }
+
     /// Removes an entry, but no later one with its key. With `if_unchanged` it also compares the
     /// version, where another process could have taken the entry over.
     fn remove(
@@ -130,8 +149,10 @@ pub trait Steps: fmt::Debug + Send + Sync + Sized + 'static {
     /// Which of these are there as they were.
     fn check(&self, entries: &[Entry]) -> impl Future<Output = Result<Vec<bool>, Failure>> + Send;
 
-    /// The queue of a name, at least as recent as what this client has written or been told.
-    fn find(&self, name: &Name) -> impl Future<Output = Result<Queue, Failure>> + Send;
+    /// The queue of the waiter `own`, at least as recent as what this client has written or been
+    /// told.
+    fn find(&self, name: &Name, own: &Entry)
+    -> impl Future<Output = Result<Queue, Failure>> + Send;
 
     /// Returns when what is waited for may have changed; a hint, which may come too often.
     fn watch(&self, name: &Name, blocker: &Blocker) -> impl Future<Output = ()> + Send;

@@ -7,7 +7,7 @@ use std::sync::{
 
 use leasehold::{
     Client, ErrorKind,
-    backend::{Backend, Event, Failure, Sent},
+    backend::{Backend, Failure, Sent},
 };
 use leasehold_core::{Attempt, ClientId, Mode, Renewal, Request, Ttl, Wait};
 use leasehold_tests::line::{Cluster, Etcd, Fault, Handle, Protocol, Rpc, ZooKeeper};
@@ -147,16 +147,8 @@ async fn a_key_that_a_retry_recreates_lasts_as_long_as_its_grant() {
         store.acquire(&request).await.unwrap();
     }
     other.release(&held.name, &held.owner, None).await.unwrap();
-    let Some(Event::Granted { token, .. }) = events.recv().await else {
-        panic!("not granted")
-    };
-    let lease = Renewal::new(
-        request.name,
-        request.owner,
-        request.mode,
-        token,
-        request.ttl,
-    );
+    woken(&mut events, &request).await;
+    let lease = take(&store, &request).await;
     assert_renews(&store, &lease).await;
     assert!(remaining(&cluster) >= TTL, "{:?}", remaining(&cluster));
 }

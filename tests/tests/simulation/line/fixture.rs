@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::backend::{Backend, Failure, line::Entry};
+use leasehold::backend::{Backend, Event, Events, Failure, line::Entry};
 use leasehold_core::{
     Attempt, ClientId, Label, Mode, Name, Owner, Renewal, Renewed, Request, Ttl, Wait,
 };
@@ -45,6 +45,12 @@ pub(super) async fn take(store: &impl Backend, request: &Request) -> Renewal {
     };
     let (name, owner) = (request.name.clone(), request.owner.clone());
     Renewal::new(name, owner, request.mode, grant.token, grant.ttl)
+}
+
+/// Waits until an exclusive waiter is told to make its next attempt.
+pub(super) async fn woken(events: &mut Events, waiter: &Request) {
+    let owner = waiter.owner.clone();
+    assert_eq!(events.recv().await, Some(Event::Again { owner }));
 }
 
 pub(super) async fn renew(store: &impl Backend, lease: &Renewal) -> Result<Renewed, Failure> {

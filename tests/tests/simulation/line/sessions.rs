@@ -258,15 +258,8 @@ async fn a_silent_holder_s_entry_is_removed_and_the_next_is_told() {
     next.wait = Some(Wait::new(5, None, TTL * 2));
     let attempt = store.acquire(&next).await.unwrap();
     assert!(matches!(attempt, Attempt::Queued(_)), "{attempt:?}");
-    let event = events.recv().await.unwrap();
-    let Event::Granted {
-        owner, token, seq, ..
-    } = event
-    else {
-        panic!("{event:?}")
-    };
-    assert_eq!((owner, seq), (next.owner, 5));
-    assert!(token > silent.token);
+    woken(&mut events, &next).await;
+    assert!(take(&store, &next).await.token > silent.token);
 }
 
 #[tokio::test(start_paused = true)]

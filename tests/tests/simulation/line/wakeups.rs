@@ -69,7 +69,10 @@ async fn a_release_elsewhere_wakes_a_waiter_that_queued_during_a_hand_over() {
     let (detached, waiter) = tokio::join!(store.detach(&held), enqueue(&store, 2, Mode::Exclusive));
     detached.unwrap();
     other.release(&held.name, &held.owner, None).await.unwrap();
-    assert_granted(&mut events, &waiter).await;
+    timeout(PROMPTLY, woken(&mut events, &waiter))
+        .await
+        .unwrap();
+    take(&store, &waiter).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -49,6 +49,7 @@ macro_rules! table {
     };
 }
 
+mod hand_off;
 mod idle;
 mod logins;
 mod names;

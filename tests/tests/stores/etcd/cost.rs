@@ -83,7 +83,7 @@ async fn a_lock_costs_two_transactions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hand_off_costs_one_read_and_one_move_to_the_longer_lease() {
+async fn a_hand_off_costs_one_move_to_the_longer_lease() {
     let cluster = EtcdCluster::start(1);
     let member = cluster.address(0);
     let clients = [connect(&cluster.url()).await, connect(&cluster.url()).await];
@@ -109,7 +109,7 @@ async fn a_hand_off_costs_one_read_and_one_move_to_the_longer_lease() {
         let is_disturbed = has_heartbeat || released.elapsed() >= Duration::from_millis(250);
         guard.release().await.unwrap();
         if !is_disturbed {
-            assert_eq!(cost, 3, "the release, the read and the move");
+            assert_eq!(cost, 2, "the release and the move");
         }
         !is_disturbed
     };

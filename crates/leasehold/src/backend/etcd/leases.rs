@@ -103,6 +103,14 @@ pub struct Hook {
 }
 
 impl Hook {
+    pub(super) fn new(whole: Lease, waiting: Option<Lease>) -> Self {
+        Self {
+            whole,
+            waiting,
+            waits: Arc::default(),
+        }
+    }
+
     /// The lease that it hangs on, as far as is known.
     pub(super) fn lease(&self) -> &Lease {
         match (&self.waiting, self.waits.get()) {
@@ -203,11 +211,13 @@ impl Leases {
             }
         };
         let (whole, waiting) = try_join!(whole, waiting)?;
-        Ok(Hook {
-            whole,
-            waiting,
-            waits: Arc::default(),
-        })
+        Ok(Hook::new(whole, waiting))
+    }
+
+    /// The spare lease for `ttl` that was retired last, if it lasts for more than `span`.
+    pub(super) fn reuse(&self, clock: &Clock, ttl: Ttl, span: Duration) -> Option<Lease> {
+        let (terms, kept) = self.spare().get_mut(&seconds(ttl))?.pop()?;
+        (kept - clock.now() > span).then(|| self.begin(terms, kept, clock))
     }
 
     /// A lease for `ttl`: the last that was let go, or a new one.
@@ -217,11 +227,10 @@ impl Leases {
         clock: &Clock,
         ttl: Ttl,
     ) -> Result<Lease, Failure> {
-        let seconds = seconds(ttl);
-        let spare = self.spare().get_mut(&seconds).and_then(Vec::pop);
-        if let Some((terms, kept)) = spare.filter(|it| it.1 - clock.now() > SLACK) {
-            return Ok(self.begin(terms, kept, clock));
+        if let Some(spare) = self.reuse(clock, ttl, SLACK) {
+            return Ok(spare);
         }
+        let seconds = seconds(ttl);
         let sent = clock.now();
         let longer = i64::try_from(longer(seconds)).unwrap_or(i64::MAX);
         let (id, granted) = store.grant(longer).await?;

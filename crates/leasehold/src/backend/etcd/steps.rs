@@ -12,8 +12,8 @@ use super::{
     read,
     retry::{Reply, Trouble},
     store::{
-        created_at, delete, first, get, nested, nothing_after, put, range_of, revision, single,
-        txn_of, unchanged, whole,
+        created_at, delete, first, get, nested, nothing_after, nothing_before, put, range_of,
+        revision, single, txn_of, unchanged, whole,
     },
     transport::Transport,
     watch::{News, Watcher},
@@ -63,6 +63,11 @@ impl<T: Transport> Steps for Keys<T> {
     async fn session(&self, ttl: Ttl, waiting: Option<Ttl>) -> Result<Hook, Failure> {
         let Self { store, clock, .. } = self;
         self.leases.hook(&**store, clock, ttl, waiting).await
+    }
+
+    fn spare_session(&self, ttl: Ttl, span: Duration) -> Option<Hook> {
+        let lease = self.leases.reuse(&self.clock, ttl, span)?;
+        Some(Hook::new(lease, None))
     }
 
     async fn keep(&self, sessions: &[Hook], since: Instant) -> Result<Vec<bool>, Failure> {
@@ -169,6 +174,40 @@ impl<T: Transport> Steps for Keys<T> {
         }))
     }
 
+    async fn move_if_first(
+        &self,
+        name: &Name,
+        entry: &Entry,
+        form: &Form,
+        session: &Hook,
+    ) -> Result<(Queue, bool), Failure> {
+        let (key, span) = (entry.key.as_bytes(), self.prefix.queue(name.as_str()));
+        let txn = TxnRequest {
+            compare: vec![
+                unchanged(key, entry.version),
+                nothing_before(&span, entry.created),
+            ],
+            success: vec![
+                put(key, form.write(), session.lease().id()),
+                get(single(key)),
+            ],
+            failure: vec![get(whole(span))],
+        };
+        let answer = match self.store.txn(&txn).await {
+            Err(Trouble::LeaseGone) => {
+                session.lease().end();
+                return Ok((self.find(name, entry).await?, false));
+            }
+            answer => answer?,
+        };
+        let (was_repeated, answer) = (answer.repeated, answer.value);
+        let range = range_of(&answer.responses, usize::from(answer.succeeded))?;
+        Ok((
+            self.queue(name, revision(answer.header.as_ref())?, range),
+            was_repeated,
+        ))
+    }
+
     async fn remove(&self, entry: &Entry, if_unchanged: bool) -> Result<Removed, Failure> {
         let (key, prefix) = (entry.key.as_bytes(), &self.prefix);
         let name = prefix.split(key).map_or("", |(name, _)| name);
@@ -236,7 +275,7 @@ impl<T: Transport> Steps for Keys<T> {
         Ok(there)
     }
 
-    async fn find(&self, name: &Name) -> Result<Queue, Failure> {
+    async fn find(&self, name: &Name, _: &Entry) -> Result<Queue, Failure> {
         let queues = self.read(std::slice::from_ref(name), false).await?;
         Ok(queues.into_iter().next().unwrap_or_default())
     }
@@ -248,23 +287,21 @@ impl<T: Transport> Steps for Keys<T> {
             [entry] => Span::of(entry.key.as_bytes()),
             _ => self.prefix.queue(name.as_str()),
         };
-        let mut news = self
-            .watcher
-            .watch(span, blocker.writes && blocker.entries.len() == 1);
+        let puts = blocker.writes && blocker.entries.len() == 1;
+        let mut news = self.watcher.watch(span.clone(), puts);
         loop {
             match news.next().await {
-                News::Began(now) if now > blocker.revision => {
-                    let there = self.check(&blocker.entries).await;
-                    if !there.is_ok_and(|there| there.into_iter().all(|there| there)) {
-                        return;
-                    }
-                }
-                News::Began(_) => {}
+                News::Began(now) if now > blocker.revision => {}
+                News::Began(_) => continue,
                 News::Changed => return,
                 News::Ended => {
-                    let until = self.clock.now().after(AGAIN);
-                    return self.clock.sleep_until(until).await;
+                    self.clock.sleep_until(self.clock.now().after(AGAIN)).await;
+                    news = self.watcher.watch(span.clone(), puts);
                 }
+            }
+            let there = self.check(&blocker.entries).await;
+            if !there.is_ok_and(|there| there.into_iter().all(|there| there)) {
+                return;
             }
         }
     }

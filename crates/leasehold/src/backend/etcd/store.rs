@@ -257,6 +257,15 @@ pub(super) fn nothing_after(span: &Span, revision: i64) -> Compare {
     }
 }
 
+/// That the span has keys, and none of them was created before this revision.
+pub(super) fn nothing_before(span: &Span, revision: i64) -> Compare {
+    Compare {
+        relation: Relation::Greater.into(),
+        operand: Some(Operand::Created(revision - 1)),
+        ..nothing_after(span, revision)
+    }
+}
+
 pub(super) fn revision(header: Option<&Header>) -> Result<i64, Failure> {
     header
         .map(|header| header.revision)

@@ -10,6 +10,7 @@ use tokio::join;
 
 use super::{
     Entered, Line, New, On, ROUNDS, Session, Steps,
+    claim::NEAR_HEAD,
     queue::{Behind, Queue},
     task::{Holder, Message, Stage, Task, Waiter},
     turn::{Position, first},
@@ -17,7 +18,7 @@ use super::{
     wire::Form,
 };
 use crate::{
-    backend::{Failure, Sent, register::catch_panic},
+    backend::{Failure, Sent, hedge::Context, register::catch_panic},
     task::spawn_on,
 };
 
@@ -75,7 +76,13 @@ impl<S: Steps> Task<S> {
                 let limit = entry.mode.limit();
                 return Ok(Attempt::Conflict { limit });
             }
-            Stage::Waiting(_) => Box::pin(self.heartbeat(request, sent)).await?,
+            Stage::Waiting(_) => {
+                let attempt = Box::pin(self.heartbeat(request, sent)).await?;
+                if matches!(&attempt, Some(Attempt::Queued(it)) if it.place < NEAR_HEAD) {
+                    self.keep_spare_alive();
+                }
+                attempt
+            }
             &Stage::Held(Holder { token, .. }) => self
                 .grant(request, token, sent)
                 .await?
@@ -123,7 +130,10 @@ impl<S: Steps> Task<S> {
                 return Ok(Some(self.queued(request, behind.clone().aged(sent - *at))));
             }
         }
-        let position = self.refresh(None, sent).await?;
+        let position = match self.claim(sent).await? {
+            Some(position) => position,
+            None => self.refresh(None, sent).await?,
+        };
         self.attempt(request, position, sent).await
     }
 
@@ -187,11 +197,12 @@ impl<S: Steps> Task<S> {
         let whole = ttl.covering(min_hold);
         let needed = min_hold.map_or(handed_over(ttl), |_| whole);
         // A waiter's session has been kept alive from `sent` on, a holder's not yet.
-        let is_covered = matches!(&self.stage, Stage::Waiting(it) if it.session.serves(needed));
+        let is_covered = matches!(&self.stage, Stage::Waiting(it) if it.serves(needed));
         self.promote(token, handed_over(ttl));
         if !is_covered {
             let renewal = Renewal::new(self.name.clone(), self.owner.clone(), mode, token, whole);
-            let renewed = Box::pin(self.renew(&renewal, &Edit::None, sent)).await?;
+            let renew = Box::pin(self.renew(&renewal, &Edit::None, sent));
+            let renewed = Context::lasting(ttl.get()).scope(renew).await?;
             if !matches!(renewed, Renewed::Renewed(_)) {
                 self.forget();
             }
@@ -342,6 +353,7 @@ async fn enter<S: Steps>(
                     ttl: request.ttl,
                     seq: request.wait.map_or(0, |wait| wait.seq),
                     blocked: None,
+                    in_doubt: false,
                 };
                 let patience = request.wait.map_or(request.ttl.get(), |wait| wait.patience);
                 tasks[at].set(Stage::Waiting(waiter), line.clock.now().after(patience));

@@ -61,6 +61,8 @@ impl<S: Steps> Task<S> {
         }
         let cause = match &self.stage {
             Stage::Removing(removal) => removal.cause,
+            // Its own claim may have moved the entry, which must not pass for a takeover.
+            Stage::Waiting(waiter) if waiter.in_doubt => Cause::Withdrawn,
             _ => Cause::Expired,
         };
         let _ = self.remove(cause).await;
@@ -86,6 +88,7 @@ impl<S: Steps> Task<S> {
         let entry = self.stage.entry().cloned();
         let may_have_moved = match &self.stage {
             Stage::Held(holder) => S::MOVES && holder.in_doubt,
+            Stage::Waiting(waiter) => waiter.in_doubt,
             Stage::Removing(removal) => removal.may_have_moved,
             _ => false,
         };
@@ -97,7 +100,7 @@ impl<S: Steps> Task<S> {
         };
         self.set(Stage::Removing(removal.clone()), self.line.clock.now());
         let result = self.try_remove(&removal).await;
-        let may_remain = !removal.session.is_over() || (may_have_moved && cause == Cause::Released);
+        let may_remain = !removal.session.is_over() || (may_have_moved && cause != Cause::Expired);
         match result {
             Err(it) if may_remain && (it.is_passing() || it.kind() == ErrorKind::Denied) => {
                 self.prolong(hedge::cleanup_pause(&it));

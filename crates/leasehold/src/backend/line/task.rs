@@ -50,8 +50,11 @@ pub(super) struct Waiter<L> {
     /// The TTL and number of the last attempt.
     pub(super) ttl: Ttl,
     pub(super) seq: u32,
-    /// When the queue was last read, what blocked the entry then, and the watch on that.
+    /// When the queue was last read, what blocked the entry then, and the watch on that. Without
+    /// it, the next attempt has to find the entry's position.
     pub(super) blocked: Option<(Instant, Behind, Watch)>,
+    /// An unanswered claim may have moved the entry to another session, or may still do so.
+    pub(super) in_doubt: bool,
 }
 
 pub(super) struct Holder<L> {
@@ -127,6 +130,13 @@ impl<L> Stage<L> {
             | Self::Kept(entry, _) => Some(entry),
             Self::Removing(removal) => removal.entry.as_ref(),
         }
+    }
+}
+
+impl<L: Session> Waiter<L> {
+    /// Whether the entry is known to stay on a session that is long enough for `ttl`.
+    pub(super) fn serves(&self, ttl: Ttl) -> bool {
+        !self.in_doubt && self.session.serves(ttl)
     }
 }
 

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use leasehold_core::{
-    FencingToken, Instant, Mode, Ttl, acquisition::handed_over, store::line::Turn,
+    FencingToken, Instant, Mode, Ttl,
+    acquisition::{handed_over, patience},
+    store::line::Turn,
 };
 use tokio::join;
 
@@ -77,7 +79,7 @@ impl<S: Steps> Task<S> {
         let queue = async {
             match seen.filter(|queue| queue.place(&waiter.entry).is_some()) {
                 Some(queue) => Ok(queue),
-                None => line.steps.find(&self.name).await,
+                None => line.steps.find(&self.name, &waiter.entry).await,
             }
         };
         let (kept, queue) = join!(line.keeps(&waiter.session, sent), queue);
@@ -89,9 +91,19 @@ impl<S: Steps> Task<S> {
 
     /// Handles a hint that the queue has changed, and notifies the waiter of the outcome.
     pub(super) async fn on_change(&mut self, seen: Option<Queue>) {
-        let Stage::Waiting(waiter) = &self.stage else {
+        let Stage::Waiting(waiter) = &mut self.stage else {
             return;
         };
+        // The caller's next attempt both checks the turn and earns the full TTL. Only a release in
+        // this client, which brings the queue along, can save that request.
+        if waiter.entry.mode == Mode::Exclusive && !(seen.is_some() && waiter.serves(waiter.ttl)) {
+            if waiter.blocked.take().is_some() {
+                self.handle.shared().deadline = self.line.clock.now().after(patience(waiter.ttl));
+                let owner = self.owner.clone();
+                self.line.notify(Event::Again { owner });
+            }
+            return;
+        }
         let (session, ttl, seq) = (waiter.session.clone(), waiter.ttl, waiter.seq);
         let blocked = waiter.blocked.as_ref().map(|it| (it.0, it.1.clone()));
         let (name, owner, sent) = (self.name.clone(), self.owner.clone(), self.line.clock.now());
@@ -132,6 +144,7 @@ impl<S: Steps> Task<S> {
     /// Makes the waiter a holder for `ttl`.
     pub(super) fn promote(&mut self, token: FencingToken, ttl: Ttl) {
         if let Stage::Waiting(waiter) = &self.stage {
+            let in_doubt = waiter.in_doubt;
             self.hold(
                 waiter.entry.clone(),
                 waiter.session.clone(),
@@ -139,6 +152,9 @@ impl<S: Steps> Task<S> {
                 Duration::ZERO,
             );
             self.prolong(ttl.get());
+            if in_doubt {
+                self.begin_write();
+            }
         }
     }
 

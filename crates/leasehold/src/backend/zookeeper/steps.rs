@@ -215,12 +215,14 @@ impl<T: Transport> Steps for Nodes<T> {
 
     /// Whatever is in front was there before the entry, so a server that has the entry has that
     /// too.
-    async fn find(&self, name: &Name) -> Result<Queue, Failure> {
+    async fn find(&self, name: &Name, own: &Entry) -> Result<Queue, Failure> {
+        // An exclusive waiter never writes its node, so the listing says all about it.
+        let known = Some(own).filter(|it| !it.mode.is_shared());
         self.authorized(|| async move {
             let session = self.sessions.current().await?;
             let parent = self.tree.node(name.as_str());
             let children = read::children_of(&session, &parent).await?;
-            let queue = read::queue(&session, &parent, children, None, false);
+            let queue = read::queue(&session, &parent, children, known, false);
             Ok(named(name, queue.await?))
         })
         .await
