@@ -12,11 +12,12 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-pub use self::{calls::*, holders::*, simulated::Simulated};
+pub use self::{calls::*, holders::*, simulated::Simulated, waiters::*};
 
 mod calls;
 mod holders;
 mod simulated;
+mod waiters;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -35,6 +35,8 @@ macro_rules! rules {
             rules!($stage, a_stall_causes_little_traffic);
             rules!($stage, a_late_release_is_no_loss);
             rules!($stage, a_second_outage_costs_no_lock);
+            rules!($stage, a_free_lock_does_not_lie_idle);
+            rules!($stage, a_distant_waiter_gets_its_turn);
 
             #[tokio::test(start_paused = true)]
             #[ignore = "deep: a full queue is slow to simulate"]

@@ -8,8 +8,9 @@ use leasehold_testkit::{
     deployments::Kind,
     proxy::Proxy,
     servers::{
-        Authority, Data, EtcdCluster, EtcdOptions, Identity, KubernetesServer, MariadbServer, Port,
-        PostgresServer, RedisServer, S3Server, SentinelSet, ZooKeeperEnsemble, ZooKeeperOptions,
+        Authority, Data, EtcdCluster, EtcdOptions, Identity, KubernetesServer, MariadbServer,
+        PgBouncer, Port, PostgresServer, RedisServer, S3Server, SentinelSet, ZooKeeperEnsemble,
+        ZooKeeperOptions,
     },
 };
 
@@ -290,6 +291,22 @@ async fn postgres() -> Deployment {
     });
     let restart = move || {
         let mut server = server.borrow_mut();
+        server.kill();
+        server.restart();
+    };
+    it.ready(&url, Box::new(restart)).await
+}
+
+/// In transaction mode, where no notification arrives.
+pub(super) async fn pgbouncer() -> Deployment {
+    let (mut it, mut server) = (Deployment::new(), PostgresServer::start());
+    let pooler = PgBouncer::start(&server);
+    let url = format!(
+        "postgres://postgres@{}/postgres",
+        it.route(&[pooler.address()]).await
+    );
+    let restart = move || {
+        let _keep_running = &pooler;
         server.kill();
         server.restart();
     };

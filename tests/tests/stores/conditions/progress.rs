@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use leasehold::{Client, ClientBuilder};
 use leasehold_testkit::{
+    deployments::Kind,
     progress::{self, Condition, Network, Routes, Symptom, Waiters},
     proxy::Proxy,
 };
@@ -15,6 +16,40 @@ table!(a_stall_causes_little_traffic a_slow_store_keeps_its_connections);
 table!(a_second_outage_costs_no_lock every_call_survives_a_dropped_connection);
 table!(a_late_release_is_no_loss: proxy);
 table!(a_full_queue_costs_no_lock: proxy);
+table!(a_free_lock_does_not_lie_idle);
+table!(a_distant_waiter_gets_its_turn: proxy);
+
+async fn a_free_lock_does_not_lie_idle(store: Deployment) {
+    progress::a_free_lock_does_not_lie_idle(&Proxied::new(&store)).await;
+}
+
+async fn a_distant_waiter_gets_its_turn(store: Deployment) {
+    progress::a_distant_waiter_gets_its_turn(&Proxied::new(&store)).await;
+}
+
+#[test]
+#[ignore = "deep: its waiters poll"]
+fn a_free_lock_does_not_lie_idle_behind_a_pooler() {
+    deployment::run(deployment::pgbouncer(), a_free_lock_does_not_lie_idle);
+}
+
+#[test]
+#[ignore = "deep: its waiters poll"]
+fn a_distant_waiter_gets_its_turn_behind_a_pooler() {
+    deployment::run(deployment::pgbouncer(), a_distant_waiter_gets_its_turn);
+}
+
+#[tokio::test]
+#[ignore = "deep: it measures latency"]
+async fn a_free_lock_does_not_lie_idle_in_a_file() {
+    let store = Kind::File.start();
+    let network = Proxied {
+        url: &store.url(),
+        proxies: Vec::new(),
+        apart: &Default::default(),
+    };
+    progress::a_free_lock_does_not_lie_idle(&network).await;
+}
 
 async fn a_second_outage_costs_no_lock(store: Deployment) {
     progress::a_second_outage_costs_no_lock(&Proxied::new(&store)).await;
