@@ -55,6 +55,7 @@ impl Advice {
         for job in &crontab.jobs {
             advice.syntax(crontab, job);
             advice.meaning(job);
+            advice.overruns(job);
         }
         advice.notes.sort_by_key(|it| it.line);
         advice
@@ -67,7 +68,7 @@ impl Advice {
     fn variables(&mut self, crontab: &Crontab) {
         for variable in crontab.variables.iter().filter(|it| it.name == "MAILTO") {
             let hint = "set it in the crontab that calls leasehold crontab run --once, or use \
-                        LEASEHOLD_ON_FAILURE";
+                        LEASEHOLD_ON_FAILURE, which reacts to the exit status and not to output";
             let note = Finding::new(variable.line, "MAILTO is not followed", hint);
             self.notes
                 .extend((!variable.value.is_empty()).then_some(note));
@@ -91,27 +92,21 @@ impl Advice {
     fn lock_files(&mut self, jobs: &[Job]) {
         let commands = Vec::from_iter(jobs.iter().map(|it| String::from_utf8_lossy(&it.command)));
         let lines = || jobs.iter().zip(commands.iter().map(|it| &**it));
-        let unshared = |find, verb: &str| {
-            let mut findings = Vec::new();
-            for (file, jobs) in shell::shared_lock_files(lines(), find) {
-                let (first, hint) = (
-                    jobs[0],
-                    format!("give both lines --also {}", shell::lock_name(file)),
-                );
-                let message = format!(
-                    "line {} {verb} the same lock file, which excludes only on one host",
-                    first.line
-                );
-                let is_apart =
-                    |job: &&&Job| !job.run.also.iter().any(|it| first.run.also.contains(it));
-                let apart = jobs[1..].iter().filter(is_apart);
-                findings.extend(apart.map(|it| Finding::new(it.line, &message, &hint)));
-            }
-            findings
-        };
-        self.errors.extend(unshared(shell::lock_file, "uses"));
+        self.errors
+            .extend(unshared(lines(), shell::lock_file, "uses"));
         self.notes
-            .extend(unshared(shell::apparent_lock_file, "seems to use"));
+            .extend(unshared(lines(), shell::apparent_lock_file, "seems to use"));
+        // An inner lock file is only a note, because `import` adds no `--also` for it.
+        let wrapped = Vec::from_iter(commands.iter().map(|it| shell::wrapped_commands(it)));
+        let nested = jobs.iter().zip(&wrapped);
+        let nested = nested.flat_map(|(job, all)| all.iter().map(move |it| (job, &**it)));
+        for note in unshared(nested, shell::lock_file, "uses") {
+            let is_same =
+                |it: &Finding| it.line == note.line && it.problem.hint == note.problem.hint;
+            if !self.errors.iter().chain(&self.notes).any(is_same) {
+                self.notes.push(note);
+            }
+        }
         // Once for the file, because it is mostly harmless.
         let mut alone = lines().filter(|it| it.0.run.also.is_empty());
         if let Some((job, wrapper)) = alone.find_map(|it| Some((it.0, shell::lock_wrapper(it.1)?)))
@@ -127,6 +122,21 @@ impl Advice {
                 format!("{wrapper} excludes other processes only on its own host"),
                 hint,
             );
+        }
+    }
+
+    /// The job's own lock is taken first, so a wrapper such as `flock -n` no longer sees an overrun.
+    fn overruns(&mut self, job: &Job) {
+        if job.run.schedule.skip_if_busy || job.run.schedule.allow_overlap {
+            return;
+        }
+        let wrapped = shell::wrapped_commands(&String::from_utf8_lossy(&job.command));
+        let skipping = wrapped.iter().find(|it| shell::skips_if_busy(it));
+        if let Some(wrapper) = skipping.and_then(|it| shell::lock_wrapper(it)) {
+            let message = format!(
+                "{wrapper} skips a run while its lock is busy, but a job waits, and fails at its deadline"
+            );
+            self.note(job, message, "add --skip-if-busy after the job's name");
         }
     }
 
@@ -236,6 +246,29 @@ impl Advice {
             );
         }
     }
+}
+
+/// The lines that share a lock file with an earlier one, but no `--also`.
+fn unshared<'a>(
+    lines: impl Iterator<Item = (&'a Job, &'a str)>,
+    find: fn(&str) -> Option<&str>,
+    verb: &str,
+) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (file, jobs) in shell::shared_lock_files(lines, find) {
+        let first = jobs[0];
+        let message = format!(
+            "line {} {verb} the same lock file, which excludes only on one host",
+            first.line
+        );
+        let hint = format!("give both lines --also {}", shell::lock_name(file));
+        let shares_lock = |job: &Job| job.run.also.iter().any(|it| first.run.also.contains(it));
+        let apart = jobs
+            .iter()
+            .filter(|it| it.line != first.line && !shares_lock(it));
+        findings.extend(apart.map(|it| Finding::new(it.line, &message, &hint)));
+    }
+    findings
 }
 
 pub(super) fn is_user(name: &str) -> bool {

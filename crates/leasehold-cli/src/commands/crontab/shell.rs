@@ -27,6 +27,8 @@ const LOCK_WRAPPERS: [&str; 8] = [
     "solo",
     "with-lock-ex",
 ];
+/// Only so many are examined in one command.
+const MAX_WRAPPERS: usize = 8;
 
 /// With the preliminaries, what can begin a command without being a program.
 const BUILTINS: [&str; 10] = [
@@ -82,6 +84,35 @@ pub(super) fn lock_wrapper(command: &str) -> Option<&str> {
     words(command)
         .map(basename)
         .find(|it| LOCK_WRAPPERS.contains(it))
+}
+
+/// The rest of `command` from each of its lock wrappers on.
+pub(super) fn wrapped_commands(command: &str) -> Vec<String> {
+    let words = Vec::from_iter(words(command));
+    let starts = (0..words.len()).filter(|&it| LOCK_WRAPPERS.contains(&basename(words[it])));
+    starts
+        .take(MAX_WRAPPERS)
+        .map(|it| words[it..].join(" "))
+        .collect()
+}
+
+/// Whether the wrapper that begins `command` gives up on a busy lock, at once or after a timeout.
+pub(super) fn skips_if_busy(command: &str) -> bool {
+    let is_option = |it: &&str| it.starts_with('-') || it.parse::<f64>().is_ok();
+    let has = |letters: &[char], names: &[&str]| {
+        let mut options = words(command).skip(1).take_while(is_option);
+        options.any(|option| match option.strip_prefix("--") {
+            Some(long) => names.iter().any(|it| long.starts_with(it)),
+            None => option.contains(letters),
+        })
+    };
+    match lock_wrapper(command) {
+        Some("flock" | "setlock") => has(&['n', 'w'], &["nb", "nonblock", "timeout", "wait"]),
+        Some("lockf") => has(&['t'], &[]),
+        Some("lckdo" | "with-lock-ex") => !has(&['w'], &[]),
+        Some("lockrun") => !has(&['W'], &["wait"]),
+        wrapper => wrapper.is_some(),
+    }
 }
 
 pub(super) fn calls_leasehold(command: &str) -> bool {

@@ -199,3 +199,51 @@ fn import_allows_overlap_for_laravel_and_magento_unless_they_are_under_flock() {
         }
     }
 }
+
+#[test]
+fn a_wrapper_that_skips_an_overrun_gets_advice_but_no_option() {
+    for (wrapper, skips) in [
+        ("flock -n /a", true),
+        ("flock -E 0 -xn /a", true),
+        ("flock --nonblock /a", true),
+        ("flock -w 5 /a", true),
+        ("flock /a flock --nb /b", true),
+        ("run-one", true),
+        ("lockrun --lockfile=/a --", true),
+        ("lockrun --lockfile=/a --wait --", false),
+        ("flock --no-fork /a", false),
+        ("flock /a nice -n 5", false),
+    ] {
+        let line = format!("@daily /bin/{wrapper} ./sync\n");
+        let [imported, checked] = review(&line);
+        assert!(!imported.stdout.contains("--skip-if-busy"));
+        for said in [imported, checked] {
+            let advises = said.stderr.contains("add --skip-if-busy");
+            assert_eq!((said.code(), advises), (0, skips), "{line}: {said:?}");
+        }
+    }
+    let [_, checked] = review("# leasehold: a --skip-if-busy\n@daily /bin/flock -n /a b");
+    assert!(!checked.stderr.contains("--skip-if-busy"), "{checked:?}");
+}
+
+#[test]
+fn a_shared_inner_lock_file_gets_advice_but_no_option() {
+    let nested = "@daily /bin/flock daily flock events ./nightly\n";
+    let plain = "@hourly /bin/flock events ./scrape\n";
+    for (text, notes) in [
+        (format!("{nested}{plain}"), 1),
+        (format!("{plain}{nested}"), 1),
+        (
+            format!("# leasehold: a --also x\n{nested}# leasehold: b --also x\n{plain}"),
+            0,
+        ),
+        ("@daily /bin/flock events a; flock events b".into(), 0),
+    ] {
+        let [imported, checked] = review(&text);
+        assert!(!imported.stdout.contains("events-lock"));
+        for said in [imported, checked] {
+            let count = said.stderr.matches("--also events-lock").count();
+            assert_eq!((said.code(), count), (0, notes), "{text}: {said:?}");
+        }
+    }
+}
