@@ -17,8 +17,23 @@ const AFTER_HELP: &str = "\
 Example, a crontab with a store, a time zone and one job:
   LEASEHOLD_URL=redis://locks.internal
   CRON_TZ=Europe/Berlin
-  # leasehold: backup
-  30 2 * * *  pg_dump app | gzip > /shared/app.gz";
+  # leasehold: backup --max-hold 2h
+  30 2 * * *  pg_dump --format=custom --file=/shared/app.dump app
+
+Usual options after a job's name:
+  --max-hold DUR   terminate a run that takes longer
+  --deadline DUR   how late an occurrence may still start
+  --also NAME      exclude the other lines that have the same --also
+  --retry-failed   repeat a failed or crashed run until the deadline
+
+If the last run is still going:
+  by default       the next run waits for it, and fails at its deadline
+  --skip-if-busy   the next run is skipped, as under flock -n
+  --allow-overlap  the next run starts beside it, as under cron
+
+Failures:
+  A line LEASEHOLD_ON_FAILURE=COMMAND names a command to run when a job exits with a status
+  other than 0, or cannot start. Unlike MAILTO, it does not react to output.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CrontabAction {
@@ -38,7 +53,8 @@ pub(crate) enum CrontabAction {
     /// Run each line of a crontab on one of the hosts that have the same file
     ///
     /// It stays in the foreground, logs each job's start, output and end, and rereads the file when
-    /// that changes. TERM lets running jobs finish, and a second signal terminates them.
+    /// that changes. TERM lets running jobs finish, and a second signal terminates them. Give your
+    /// supervisor a stop timeout above the longest job: that of Docker and supervisord is 10s.
     ///
     /// Exit status: 0, with --once 1 if a job failed or an invalid line was reported; 2 error; with
     /// --now, that of `leasehold run --now`.
@@ -112,6 +128,10 @@ pub(crate) enum CrontabChild {
         /// Each job's arguments, as JSON.
         jobs: Vec<String>,
     },
+    Probe {
+        /// A job's name, which the store must let this user read.
+        name: Option<String>,
+    },
 }
 
 #[derive(Args, Debug)]
@@ -119,6 +139,9 @@ pub(crate) struct CrontabCall {
     /// The occurrence's own minute is over.
     #[arg(long)]
     pub(crate) late: bool,
+    /// A late call that waits until the deadline and reports a loss, because no other call will.
+    #[arg(long, requires = "late")]
+    pub(crate) last: bool,
     /// A manual run, which the line's options for waiting and skipping do not apply to.
     #[arg(long)]
     pub(crate) by_hand: bool,

@@ -20,7 +20,9 @@ mod manual;
 mod namespaces;
 mod overlap;
 mod released;
+mod restarts;
 mod runner;
+mod startup;
 
 const FILE: &str = "app.cron";
 

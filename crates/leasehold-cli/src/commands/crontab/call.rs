@@ -68,6 +68,7 @@ pub(super) fn prepare(
 pub(super) async fn run(args: CrontabCall, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
     let CrontabCall {
         late,
+        last,
         by_hand,
         once,
         mut run,
@@ -75,6 +76,11 @@ pub(super) async fn run(args: CrontabCall, global: &Global, talk: &Talk) -> Resu
     if by_hand {
         // As under cron, there is no terminal. A prompt would stop the call, with its locks.
         let _ = setsid();
+    }
+    // The last late call replaces that of the occurrence's own minute, and ends only at the deadline.
+    let late = late && !last;
+    if last {
+        run.holding.waiting.wait = None;
     }
     let mut signals = Signals::cancellable()?;
     run.holding.leave_daemons = true;
@@ -112,7 +118,7 @@ pub(super) async fn run(args: CrontabCall, global: &Global, talk: &Talk) -> Resu
     }
     if let Some(cron) = cron.filter(|_| has_given_up && !run.schedule.no_record)
         && let Ok(occurrence) = cron.occurrence_of_call(began)
-        && !occurrence.is_past_deadline(time::now() + minute_of(time::now()).1)
+        && next_minute(time::now()) < occurrence.deadline
     {
         let deadline = cron.local_time(occurrence.deadline);
         problem.message += &format!("; a late start may follow until {deadline}");
@@ -127,6 +133,10 @@ pub(super) fn minute_of(time: SystemTime) -> (u64, Duration) {
         .unwrap_or_default();
     let minute = since.as_secs() / 60;
     (minute, Duration::from_secs((minute + 1) * 60) - since)
+}
+
+fn next_minute(time: SystemTime) -> SystemTime {
+    time + minute_of(time).1
 }
 
 /// Whether the job is due again in a minute, and was already due in this reporting interval.

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use super::{
     advice::Advice,
     file::{self, Crontab, Finding, Job},
-    settings::Settings,
+    settings::{BUCKET_TTL, Settings},
     ttl,
 };
 use crate::{
@@ -22,7 +22,9 @@ use crate::{
 pub(super) fn run(path: &Path, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
     let mut crontab = Crontab::parse(&file::read(path)?.0)?;
     let settings = Settings::of(&crontab, global)?;
-    let (source, advice) = (path.to_string_lossy(), Advice::about(&crontab, path));
+    let source = path.to_string_lossy();
+    let mut advice = Advice::about(&crontab, path);
+    check_graces(&crontab, &settings, &mut advice);
     crontab.errors.extend(advice.errors);
     crontab.errors.sort_by_key(|it| it.line);
     crontab.report_errors(&source, talk);
@@ -79,4 +81,17 @@ pub(super) fn run(path: &Path, global: &Global, talk: &Talk) -> Result<Exit, Pro
     } else {
         Exit::NO
     })
+}
+
+/// If the store is unknown, a grace that fits only a bucket's default TTL is a warning.
+fn check_graces(crontab: &Crontab, settings: &Settings, advice: &mut Advice) {
+    let now = time::now();
+    let in_bucket = ttl::grace_errors(crontab, BUCKET_TTL, now);
+    for error in ttl::grace_errors(crontab, settings.default_ttl(), now) {
+        if settings.require_store().is_ok() || in_bucket.iter().any(|it| it.line == error.line) {
+            advice.errors.push(error);
+        } else {
+            advice.warnings.push(error);
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! The runner's child processes: calls, the question about late starts, and failure hooks.
+//! The runner's child processes: calls, the question about late starts, the probe and failure hooks.
 
 use std::{
     collections::BTreeMap,
@@ -56,6 +56,8 @@ pub(super) struct Loaded {
 pub(super) struct Children<'a> {
     /// Each with the version of the file that it was started from.
     running: BTreeMap<Pid, (Child, Arc<Loaded>)>,
+    /// The calls that have reported their result, until their deadlines.
+    ended: Vec<Call>,
     mode: Mode,
     /// Each relay has a clone until it has logged its child's end.
     pending: Sender<()>,
@@ -70,6 +72,7 @@ enum Child {
     Call(Call, Option<Relay>),
     /// The question whether these calls may start.
     Late(Vec<Call>, Option<ChildStdout>),
+    Probe,
     Hook(Hook),
 }
 
@@ -84,6 +87,7 @@ impl<'a> Children<'a> {
     pub(super) fn new(mode: Mode, pending: Sender<()>, global: &'a Global, talk: &'a Talk) -> Self {
         Self {
             running: BTreeMap::new(),
+            ended: Vec::new(),
             mode,
             pending,
             open_files: exec::raise_open_files(),
@@ -138,6 +142,7 @@ impl<'a> Children<'a> {
         };
         let mut command = settings.child("call", self.global, format)?;
         command.args(call.is_late.then_some("--late"));
+        command.args(self.must_report_loss(call).then_some("--last"));
         command.args((self.mode == Mode::Once).then_some("--once"));
         if self.mode == Mode::ByHand {
             // It starts a session, which the leader of a process group cannot.
@@ -150,6 +155,47 @@ impl<'a> Children<'a> {
         }
         call::prepare(&mut command, crontab, job, style == Some(Style::Job))?;
         self.spawn(command, &call.name, style)
+    }
+
+    /// Whether `call` is late, and this runner has no result for its occurrence, as after a restart.
+    /// Under cron, the runner of the occurrence's own minute may still be waiting, and reports it.
+    fn must_report_loss(&self, call: &Call) -> bool {
+        let is_same = |it: &Call| it.name == call.name && it.occurrence.at == call.occurrence.at;
+        self.mode == Mode::Foreground && call.is_late && !self.ended.iter().any(is_same)
+    }
+
+    /// Tries the store beside the calls. Under cron, that would cost a connection every minute.
+    pub(super) fn probe(&mut self, loaded: &Arc<Loaded>) {
+        if self.mode != Mode::Foreground {
+            return;
+        }
+        let name = loaded.crontab.jobs.first().map(|it| &it.run.name);
+        let command = loaded
+            .settings
+            .child("probe", self.global, self.global.log_format);
+        match command.and_then(|mut it| it.args(name).stdin(Stdio::null()).spawn()) {
+            Ok(child) => self.add(pid_of(&child), Child::Probe, loaded),
+            Err(error) => self
+                .talk
+                .say(Level::Warning, format!("cannot try the store: {error}")),
+        }
+    }
+
+    /// Logs a call that has not started its job. That is no failure, because a later call can.
+    pub(super) fn report_cancelled(&self, call: &Call, is_stopping: bool) {
+        let message = match self.mode {
+            _ if is_stopping => "cancelled before its start, because the runner is stopping",
+            Mode::Foreground => "cancelled, because its line has changed",
+            _ => return,
+        };
+        relay::report(
+            self.talk,
+            &call.name,
+            Level::Note,
+            "cancelled",
+            message,
+            Map::new(),
+        );
     }
 
     /// Asks the store which of `calls` may start, unless the last question is still open.
@@ -207,7 +253,7 @@ impl<'a> Children<'a> {
 
     /// Returns the calls that follow: late starts, and replacements of cancelled calls. As process 1,
     /// it also reaps the orphans of others.
-    pub(super) fn reap(&mut self, current: &Loaded) -> Vec<Call> {
+    pub(super) fn reap(&mut self, current: &Loaded, is_stopping: bool) -> Vec<Call> {
         let mut next = Vec::new();
         while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
             let pid = Pid::from_raw(pid.as_raw_nonzero().get());
@@ -217,23 +263,18 @@ impl<'a> Children<'a> {
             };
             match child {
                 Child::Call(call, _) if exit == CANCELLED => {
-                    if self.mode == Mode::Foreground && !loaded.agrees_on(current, &call.name) {
-                        let (name, message) =
-                            (&call.name, "cancelled, because its line has changed");
-                        relay::report(
-                            self.talk,
-                            name,
-                            Level::Note,
-                            "cancelled",
-                            message,
-                            Map::new(),
-                        );
-                    }
+                    self.report_cancelled(&call, is_stopping);
                     // Another store does not know whether the occurrence has run.
                     let has_store = loaded.settings.has_store_of(&current.settings);
                     next.extend(has_store.then_some(call));
                 }
-                Child::Call(call, relay) => self.end_call(&call, relay, exit, &loaded),
+                Child::Call(call, relay) => {
+                    self.end_call(&call, relay, exit, &loaded);
+                    self.ended
+                        .retain(|it| !it.occurrence.is_past_deadline(time::now()));
+                    self.ended.push(call);
+                }
+                Child::Probe => {}
                 Child::Late(calls, stdout) => {
                     let mut answers = Vec::new();
                     let _ = stdout.map(|mut it| it.read_to_end(&mut answers));

@@ -1,8 +1,8 @@
 //! `leasehold crontab`: the same crontab on every host, with each line run once.
 //!
-//! The [`runner`] is a clock without state or connection. For each job that is due it starts a
-//! [`call`], which is `leasehold run --cron`, so the library alone decides who runs. To find the
-//! occurrences that may still start [`late`], it starts one process that asks the store.
+//! The [`runner`] is a clock without stored state or a connection. For each job that is due it
+//! starts a [`call`], which is `leasehold run --cron`, so the library alone decides who runs. To find
+//! the occurrences that may still start [`late`], it starts one process that asks the store.
 
 pub(crate) use self::{
     exec::{EXEC, exec},
@@ -25,6 +25,7 @@ mod import;
 mod late;
 mod monitor;
 mod names;
+mod probe;
 mod queue;
 mod relay;
 mod runner;
@@ -51,5 +52,6 @@ pub(super) async fn run_child(
     match args {
         CrontabChild::Call(args) => call::run(*args, global, talk).await,
         CrontabChild::Late { jobs } => late::run(&jobs, global, talk).await,
+        CrontabChild::Probe { name } => probe::run(name.as_deref(), global, talk).await,
     }
 }

@@ -1,6 +1,7 @@
 //! `leasehold crontab run`: decides on the calls of each minute, and follows changes of the file.
 
 use std::{
+    mem,
     path::Path,
     sync::Arc,
     time::{Duration, SystemTime},
@@ -19,6 +20,7 @@ use super::{
     file::{self, Crontab, Job},
     queue::{Call, Queue},
     settings::Settings,
+    ttl,
 };
 use crate::{
     cli::{CrontabRun, Global},
@@ -121,6 +123,7 @@ impl<'a> Runner<'a> {
         };
         if mode == Mode::Foreground {
             runner.report_load();
+            runner.children.probe(&runner.loaded);
         } else if mode == Mode::ByHand
             || talk.is_watched()
             || should_report_errors(modified, time::now())
@@ -187,7 +190,8 @@ impl<'a> Runner<'a> {
         match read.and_then(|it| load(&it, self.global)) {
             Ok(loaded) => {
                 if !loaded.settings.has_store_of(&self.loaded.settings) {
-                    self.queue = Queue::default();
+                    self.cancel_queued();
+                    self.children.probe(&loaded);
                 }
                 self.loaded = loaded;
                 self.children.cancel_outdated(&self.loaded);
@@ -203,6 +207,9 @@ impl<'a> Runner<'a> {
     fn report_load(&self) {
         let (source, crontab) = (self.path.to_string_lossy(), &self.loaded.crontab);
         crontab.report_errors(&source, self.talk);
+        for error in ttl::grace_errors(crontab, self.loaded.settings.default_ttl(), time::now()) {
+            error.report(Level::Error, &source, self.talk);
+        }
         let count = crontab.jobs.len();
         let jobs = if count == 1 { "job" } else { "jobs" };
         (self.talk).say(
@@ -257,9 +264,15 @@ impl<'a> Runner<'a> {
     }
 
     fn reap(&mut self) {
-        let calls = self.children.reap(&self.loaded);
+        let calls = self.children.reap(&self.loaded, self.is_stopping);
         if !self.is_stopping {
             self.queue.add(calls, (CLOCK.now(), time::now()));
+        }
+    }
+
+    fn cancel_queued(&mut self) {
+        for call in mem::take(&mut self.queue).calls() {
+            self.children.report_cancelled(call, self.is_stopping);
         }
     }
 
@@ -275,7 +288,8 @@ impl<'a> Runner<'a> {
             };
             self.talk.say(Level::Note, message);
         }
-        (self.is_stopping, self.queue) = (true, Queue::default());
+        self.is_stopping = true;
+        self.cancel_queued();
         (self.children).signal(if terminates { Signal::SIGTERM } else { CANCEL });
     }
 }

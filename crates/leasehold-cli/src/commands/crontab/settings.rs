@@ -22,6 +22,9 @@ use crate::{
     store,
 };
 
+/// The longest default TTL of any store.
+pub(super) const BUCKET_TTL: Duration = Duration::from_secs(60);
+
 /// The `LEASEHOLD_*` variables of a crontab.
 pub(super) struct Settings {
     /// Those that the runner's child processes get.
@@ -109,7 +112,7 @@ impl Settings {
     /// The TTL that the store gives a lock by default.
     pub(super) fn default_ttl(&self) -> Duration {
         match &*store::scheme(&self.get(env::URL).unwrap_or_default()) {
-            "s3" | "gs" | "az" => Duration::from_secs(60),
+            "s3" | "gs" | "az" => BUCKET_TTL,
             _ => Ttl::DEFAULT.get(),
         }
     }

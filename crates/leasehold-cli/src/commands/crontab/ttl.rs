@@ -8,7 +8,7 @@ use std::{
 
 use leasehold::Cron;
 
-use super::file::{Crontab, Job};
+use super::file::{Crontab, Finding, Job};
 use crate::child::{OnLost, plan};
 
 /// Enough to meet the shortest gap between the minutes of an hour.
@@ -32,6 +32,18 @@ pub(super) fn of(job: &Job, crontab: &Crontab, least: Duration, now: SystemTime)
         [it.run.holding.ttl, *tolerated]
     });
     limits.flatten().min().unwrap_or(least).max(least)
+}
+
+/// The lines whose `--grace` does not fit their TTL, so that every call refuses them.
+pub(super) fn grace_errors(crontab: &Crontab, least: Duration, now: SystemTime) -> Vec<Finding> {
+    const HINT: &str = "change --grace, or set a --ttl of at least three times the grace; the default \
+                        TTL follows the schedules of this line and of those that share its --also";
+    let error = |job: &Job| {
+        let grace = job.run.holding.grace?;
+        let message = plan::grace(Some(grace), of(job, crontab, least, now)).err()?;
+        Some(Finding::new(job.line, message, HINT))
+    };
+    crontab.jobs.iter().filter_map(error).collect()
 }
 
 /// The longest outage that cannot terminate a run of `job`; `None` if none can.

@@ -23,7 +23,7 @@ fn add_record(store: &Store, name: &str, schedule: &str) {
 }
 
 /// The same, for a run an hour ago. Readers date it by the time that its entries have left.
-fn add_history(server: &RedisServer, store: &Store, name: &str, schedule: &str) {
+pub(super) fn add_history(server: &RedisServer, store: &Store, name: &str, schedule: &str) {
     add_record(store, name, schedule);
     let key = server.cli(&["KEYS", &format!("*~held:leasehold-job.{name}")]);
     for entry in server.cli(&["ZRANGE", key.trim(), "0", "-1"]).lines() {

@@ -216,9 +216,11 @@ fn term_to_process_1_cancels_a_waiting_call_and_lets_a_running_job_finish() {
         (0, "runs: finished\n"),
         "{said:?}"
     );
-    assert!(
-        said.stderr.contains("runs: succeeded") && !said.stderr.contains("waits"),
-        "{said:?}"
+    assert!(said.stderr.contains("runs: succeeded"), "{said:?}");
+    let waits = Vec::from_iter(said.stderr.lines().filter(|it| it.contains("waits")));
+    assert_eq!(
+        waits,
+        ["note: waits: cancelled before its start, because the runner is stopping"]
     );
 }
 
