@@ -167,3 +167,48 @@ fn the_dashboard_tells_similar_names_apart_and_marks_stale_data() {
     page.server.signal(Signal::SIGCONT);
     browser.wait_for("by('trouble').hidden");
 }
+
+#[test]
+#[ignore = "deep: needs a browser"]
+fn a_jobs_panel_opens_at_its_row_and_leads_with_its_runs() {
+    let store = Store::new();
+    for index in 10..24 {
+        store.ask(format!("run job-{index} --once-per 1d --now -- true").split(' '));
+    }
+    store.ask("acquire plain --ttl 1h".split(' '));
+    let page = Page::start(&store, &[]);
+    let mut browser = Browser::start(1280, 720);
+    let is_open = |name: &str| {
+        format!(
+            "by('one').closest('tr').previousSibling.cells[0].innerText === '{name}' && \
+             /^×\\s+{name}\\s+Last run[^]*Last success[^]*Next due/.test(by('one').innerText)"
+        )
+    };
+    // A link reaches a job beyond the first ten.
+    browser.open(&format!("http://{}/#job-23", page.address));
+    browser.wait_for(&is_open("job-23"));
+    browser.click("#jobs tr:nth-child(2) button");
+    browser.wait_for(&is_open("job-11"));
+    assert_eq!(
+        browser.run("/Holders|token/.test(by('one').innerText)"),
+        false
+    );
+
+    // A failure moves the job to the top.
+    store.ask("run job-11 --once-per 1d --now -- false".split(' '));
+    browser.wait_for("by('jobs').rows[1].innerText.includes('Last run\\nfailed (status 1)')");
+    assert_eq!(browser.run(&is_open("job-11")), true);
+    browser.picture(&pictures().join("job-panel.png"));
+    browser.click("#close");
+    browser.wait_for("by('one').hidden && document.activeElement.innerText === 'job-11'");
+    browser.click("#locks button");
+    browser.wait_for(r"/^×\s+plain\s+Holders/.test(document.querySelector('main #one').innerText)");
+
+    let lines_of_longest_times = "[2, 3, 5, 7].map(index => {
+        const [cell, range] = [by('jobs').rows[0].cells[index], new Range()];
+        cell.textContent = index === 3 ? '23 h 59 m' : '23 h 59 m ago';
+        range.selectNodeContents(cell);
+        return range.getClientRects().length;
+    }).join()";
+    assert_eq!(browser.run(lines_of_longest_times), "1,1,1,1");
+}

@@ -38,7 +38,7 @@ impl Scenario {
         wait_until("watch has polled", || !watch.stdout().is_empty());
         assert_eq!(store.ask(["release", lease.trim()]).code(), 0);
         let page = Page::start(&store, &[]);
-        let mut browser = Browser::start(1280, 720);
+        let mut browser = Browser::start(1280, 800);
         browser.open(&format!("http://{}/", page.address));
         browser.wait_for("!by('none').hidden");
         Self {
@@ -247,12 +247,10 @@ fn the_page_fits_a_phone_and_shows_a_force_release() {
     browser.wait_for(settled);
     browser.wait_for("document.title.startsWith('2 of 4 jobs unhealthy')");
     browser.wait_for("by('sums').textContent.startsWith('2 of 4 jobs unhealthy') && !rows.size");
+    browser.click("#jobs tr:nth-child(3) button");
+    browser.wait_for("!by('one').hidden");
     browser.picture(&pictures().join("jobs.png"));
-    let mut phone = Browser::start(375, 1500);
-    phone.open(&format!("http://{}/", page.address));
-    phone.wait_for(settled);
-    assert_eq!(phone.run("document.documentElement.scrollWidth"), 375);
-    phone.picture(&pictures().join("jobs-phone.png"));
+    assert_fits_a_phone(&page, settled);
 
     wait_until("watch sees the crash", || {
         watch.stdout().contains("crashed")
@@ -269,15 +267,25 @@ fn the_page_fits_a_phone_and_shows_a_force_release() {
     });
     browser.click("#jobs button");
     browser.wait_for("by('holders').textContent.startsWith('failed (status 3): ')");
-    let height = "Math.max(...[...by('jobs').rows].map(it => it.offsetHeight))";
+    let height = "Math.max(...[...jobRows.values()].map(it => it.offsetHeight))";
     let before = browser.run(height);
     ask(
         &store,
         &format!("run {} --once-per 1h -- true", "日次レポート".repeat(20)),
     );
-    browser.wait_for("by('jobs').rows.length === 5");
+    browser.wait_for("document.querySelectorAll('#jobs .job').length === 5");
     assert_eq!(browser.run(height), before);
     browser.click("#find");
     browser.write("db-");
     browser.wait_for("by('jobs').rows.length === 1");
+}
+
+fn assert_fits_a_phone(page: &Page, settled: &str) {
+    let mut phone = Browser::start(375, 1500);
+    phone.open(&format!("http://{}/", page.address));
+    phone.wait_for(settled);
+    phone.click("#jobs button");
+    phone.wait_for("!by('one').hidden");
+    assert_eq!(phone.run("document.documentElement.scrollWidth"), 375);
+    phone.picture(&pictures().join("jobs-phone.png"));
 }

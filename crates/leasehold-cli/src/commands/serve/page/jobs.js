@@ -4,6 +4,11 @@
 const FIRST_JOBS = 10; // the server sends the unhealthy ones first
 let jobReport = {jobs: [], omitted: 0};
 let showsAllJobs = false;
+/** @type {Map<string, HTMLTableRowElement>} */
+let jobRows = new Map();
+const panelRow = document.createElement('tr'); // holds the panel below the chosen job
+panelRow.id = 'job-panel';
+panelRow.insertCell().colSpan = by('job-view').querySelectorAll('th').length;
 
 /** @param {Record<string, any>} job */
 const isUnhealthy = job => job.failed || job.overdue || job.missed;
@@ -28,38 +33,82 @@ function drawJobs() {
   const {jobs, omitted} = jobReport;
   const filter = by('find').value.toLowerCase();
   const matches = jobs.filter(job => `${job.name}\n${job.last_run.host}`.toLowerCase().includes(filter));
-  const visible = showsAllJobs ? matches : matches.slice(0, FIRST_JOBS);
+  const visible = matches.filter((job, index) => showsAllJobs || index < FIRST_JOBS || job.name === chosen);
   const unhealthy = jobs.filter(isUnhealthy).length;
   const health = unhealthy ? `${unhealthy} of ${jobs.length} unhealthy` : `${jobs.length} healthy`;
   set(by('job-sums'), health + (omitted ? `; leasehold jobs lists ${omitted} more` : ''));
   by('job-view').hidden = !matches.length;
   by('all-jobs').hidden = visible.length === matches.length;
-  const body = by('jobs');
-  while (body.rows.length > visible.length) body.deleteRow(-1);
-  visible.forEach((job, index) => fillJob(body.rows[index] ?? body.insertRow(), job));
+  jobRows = new Map(visible.map(job => [job.name, jobRows.get(job.name) ?? document.createElement('tr')]));
+  for (const job of visible) fillJob(jobRows.get(job.name), job);
+  arrangeRows();
+  drawFacts(jobs.find(job => job.name === chosen));
 }
+
+/** Puts the panel below its job, or else beside the locks. It moves only what is out of place, which loses the focus. */
+function arrangeRows() {
+  const [body, panel] = [by('jobs'), by('one')];
+  const open = isChosenAmongLocks ? undefined : jobRows.get(chosen);
+  const parent = open ? panelRow.cells[0] : document.querySelector('main');
+  if (panel.parentElement !== parent) parent.append(panel);
+  for (const row of jobRows.values()) row.querySelector('button').setAttribute('aria-expanded', row === open);
+  const wanted = [...jobRows.values()].flatMap(row => row === open ? [row, panelRow] : [row]);
+  for (const row of [...body.rows]) {
+    if (!wanted.includes(row)) row.remove();
+  }
+  wanted.forEach((row, index) => {
+    if (body.rows[index] !== row) body.insertBefore(row, body.rows[index] ?? null);
+  });
+}
+
+/** Fills the top of the panel. @param {Record<string, any> | undefined} job */
+function drawFacts(job) {
+  const list = by('job-facts');
+  list.hidden = !job;
+  if (!job) return;
+  const when = at => `${relative(at)} (${clock(at)})`;
+  const where = run => `on ${hostOf(run)}` + (run.duration_ms === null ? '' : `, for ${durationOf(run)}`);
+  const {last_run: run, last_success: success} = job;
+  const facts = [
+    ['Last run', [job.summary, when(run.started_at), where(run)]],
+    ['Last success', success ? [when(success.started_at), where(success)] : 'none on record'],
+    [job.overdue ? 'Was due' : 'Next due', [when(job.due_at), scheduleOf(job)]],
+  ];
+  facts.flat().forEach((text, index) => {
+    set(list.children[index] ?? list.appendChild(document.createElement(index % 2 ? 'dd' : 'dt')), text);
+  });
+}
+
+/** For example "5 m ago", by the server's clock. @param {string} at */
+function relative(at) {
+  const past = Date.parse(jobReport.observed_at) - Date.parse(at);
+  return past > -1000 ? `${span(past)} ago` : `in ${span(-past)}`;
+}
+
+/** @param {Record<string, any>} run */
+const hostOf = run => run.host + (run.manual ? ' (by hand)' : '');
+/** @param {Record<string, any>} run */
+const durationOf = ({duration_ms: took}) => took === null ? 'unknown' : took < 1000 ? `${took} ms` : span(took);
+/** @param {Record<string, any>} job */
+const scheduleOf = job => job.cron === null ? `every ${span(job.period_ms)}` : job.cron || 'cron';
 
 /** @param {HTMLTableRowElement} row @param {Record<string, any>} job */
 function fillJob(row, job) {
   const run = job.last_run;
-  const time = at => {
-    const past = Date.parse(jobReport.observed_at) - Date.parse(at); // by the server's clock
-    return at ? [past > -1000 ? `${span(past)} ago` : `in ${span(-past)}`, clock(at)] : ['none'];
-  };
+  const time = at => at ? [relative(at), clock(at)] : ['none'];
   const miss = job.last_miss;
-  const took = run.duration_ms;
   const cells = [
     [job.display_name, job.display_name],
     [miss ? [job.summary, `${miss.count} missed, last ${time(miss.last)[0]}`] : job.summary],
     time(run.started_at),
-    [took === null ? 'unknown' : took < 1000 ? `${took} ms` : span(took)],
-    [run.host + (run.manual ? ' (by hand)' : ''), `process ${run.pid}, fencing token ${run.fencing_token}`],
+    [durationOf(run)],
+    [hostOf(run), `process ${run.pid}, fencing token ${run.fencing_token}`],
     time(job.last_success?.started_at),
-    [job.cron === null ? `every ${span(job.period_ms)}` : job.cron || 'cron'],
+    [scheduleOf(job)],
     time(job.due_at),
   ];
-  const headings = row.closest('table').tHead.rows[0].cells;
-  row.className = isUnhealthy(job) ? 'unhealthy' : run.outcome;
+  const headings = by('jobs').closest('table').tHead.rows[0].cells;
+  row.className = `job ${isUnhealthy(job) ? 'unhealthy' : run.outcome}`;
   cells.forEach(([text, title = ''], index) => {
     const cell = row.cells[index] ?? row.insertCell();
     set(index ? cell : nameButton(cell, job), text);
@@ -68,14 +117,18 @@ function fillJob(row, job) {
   });
 }
 
-/** Opens the job's lock, with its holder and history. @param {HTMLElement} cell @param {Record<string, any>} job */
+/** Opens and closes the job's panel. @param {HTMLElement} cell @param {Record<string, any>} job */
 function nameButton(cell, job) {
   const button = cell.firstElementChild ?? cell.appendChild(document.createElement('button'));
-  button.onclick = () => choose(job.name);
+  button.onclick = () => choose(button.getAttribute('aria-expanded') === 'true' ? null : job.name);
   return button;
 }
 
-by('find').addEventListener('input', drawJobs);
+by('find').addEventListener('input', () => {
+  const wasOpen = panelRow.isConnected;
+  drawJobs();
+  if (wasOpen && !panelRow.isConnected) choose(null);
+});
 by('all-jobs').onclick = () => {
   showsAllJobs = true;
   drawJobs();

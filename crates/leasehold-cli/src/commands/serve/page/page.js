@@ -11,6 +11,7 @@ let title = document.title;
 const STEP = 200; // rows that are added at a time: nobody reads ten thousand
 let shown = STEP;
 let chosen = null;
+let isChosenAmongLocks = false; // a job's lock can be in both tables
 let canEnd = false;
 let frozenAt = null; // while the data is stale, its times stand still
 let events;
@@ -136,7 +137,7 @@ function newRow({name, display_name}) {
   const button = document.createElement('button');
   button.type = 'button';
   button.textContent = display_name;
-  button.onclick = () => choose(name);
+  button.onclick = () => choose(name, true);
   row.cells[0].append(button);
   row.cells[0].title = display_name;
   rows.set(name, row);
@@ -173,12 +174,20 @@ setInterval(() => {
 let detail = null; // the chosen lock with its history
 let requests = 0;
 
-function choose(name) {
+/** @param {string | null} name @param {boolean} amongLocks */
+function choose(name, amongLocks = false) {
+  const isOther = name !== chosen;
   chosen = name;
+  isChosenAmongLocks = amongLocks;
   history.replaceState(null, '', name === null ? '#' : '#' + encodeURIComponent(name));
-  if (name === null) by('one').hidden = true;
+  if (name === null || isOther && !amongLocks) by('one').hidden = true;
   draw();
-  if (name !== null) look().then(() => by('one-name').focus({preventScroll: true}));
+  drawJobs();
+  if (name === null) return;
+  look().then(() => {
+    by('one-name').focus({preventScroll: true});
+    if (!amongLocks) by('job-facts').scrollIntoView({block: 'nearest'});
+  });
 }
 
 async function look() {
@@ -349,7 +358,7 @@ by('more').onclick = () => {
 };
 new IntersectionObserver(([seen]) => seen.isIntersecting && by('more').click()).observe(by('more'));
 by('close').onclick = () => {
-  const row = rows.get(chosen);
+  const row = panelRow.previousElementSibling ?? rows.get(chosen);
   choose(null);
   row?.querySelector('button').focus();
 };
@@ -363,4 +372,7 @@ document.onkeydown = key => {
     by('close').click();
   }
 };
-if (location.hash.length > 1) choose(decodeURIComponent(location.hash.slice(1)));
+// By then jobs.js has run.
+document.addEventListener('DOMContentLoaded', () => {
+  if (location.hash.length > 1) choose(decodeURIComponent(location.hash.slice(1)));
+});
