@@ -18,6 +18,7 @@ mod crontab;
 mod fence;
 mod jobs;
 mod run;
+mod short_help;
 
 /// Run commands under distributed locks
 #[derive(Debug, Parser)]
@@ -40,6 +41,23 @@ const AFTER_HELP: &str = "\
 Exit status: 0 yes, 1 no, 2 error; those of `run` and `elect` are in `leasehold run --help`.
 
 Durations: each needs a unit, as in 250ms, 1.5s, 1m30s, 2h.";
+
+const WAITING: &str = "Waiting";
+
+/// A deferred subcommand gets the global options first, so its help would list them above its own.
+trait GlobalOptionsLast {
+    fn global_options_last(self) -> Self;
+}
+
+impl GlobalOptionsLast for clap::Command {
+    fn global_options_last(self) -> Self {
+        let global = self.get_arguments().filter(|it| it.is_global_set());
+        let ids = Vec::from_iter(global.map(|it| it.get_id().clone()));
+        // `mut_arg` moves an argument to the end.
+        ids.iter()
+            .fold(self, |command, id| command.mut_arg(id, |it| it))
+    }
+}
 
 /// What every command takes.
 #[derive(Args, Debug)]
@@ -113,48 +131,28 @@ pub(crate) enum Command {
     /// they get TERM when only the grace period is left, and KILL shortly before the lease expires.
     /// A guard process does this even if leasehold itself is killed or stopped.
     Run(Run),
-    /// Hold a lock for the program that starts this, in any language
-    ///
-    /// It prints JSON lines: "held" when the work may begin, "stop" when it must end, and at last
-    /// "released" or "lost". The caller releases the lock by writing its exit status as a line.
-    /// The options and exit statuses are those of `run`.
-    Hold(Hold),
-    /// Run a command while elected leader
-    ///
-    /// The command starts when this candidate wins, and is terminated before another can lead, as
-    /// with `run`. The election is the exclusive lock NAME; the term is its fencing token.
-    Elect(Elect),
-    /// Acquire a lock and print its lease, for scripts that cannot use `run`
-    ///
-    /// Nothing renews the lock: call `leasehold renew` within the TTL, and `leasehold release` at
-    /// the end. Anyone who has the lease can do both, so treat it as a secret.
-    Acquire(Acquire),
-    /// Renew a lease and print it
-    ///
-    /// On failure the old lease is printed: `lease=$(leasehold renew "$lease")` never loses it.
-    ///
-    /// Exit status: 0 renewed, 1 the lock was lost, 2 error.
-    Renew(Renew),
-    /// Release a lease, or force-release a lock
-    ///
-    /// Exit status: 0 released, 1 no longer held, 2 error.
-    Release(Release),
-    /// Show a lock's holders and waiters, and a periodic job's last run
-    ///
-    /// Exit status: 0 held, 1 free, 2 error.
-    Status(Status),
-    /// List locks that have holders or waiters
-    List(List),
+    /// Run one crontab on several hosts, each line on only one of them
+    Crontab(Crontab),
+    #[command(skip)]
+    CrontabChild(CrontabChild),
     /// Show when and where periodic jobs last ran, and with what result
     ///
     /// Exit status: 0, or 1 if --check finds a problem or --forget finds no record; 2 error.
     Jobs(Jobs),
-    /// Run the same crontab on several hosts, each line on only one of them
-    Crontab(Crontab),
-    #[command(skip)]
-    CrontabChild(CrontabChild),
-    /// Check a cron schedule, and print its next occurrences
-    Schedule(Preview),
+    /// Show a lock's holders and waiters, and a periodic job's last run
+    ///
+    /// Exit status: 0 held, 1 free, 2 error.
+    Status(Status),
+    /// Check the store for unsafe settings
+    ///
+    /// Each finding comes with its consequence and a fix. A test lock, leasehold-doctor, is
+    /// acquired, renewed, handed over and released, and a job record and a run marker are written
+    /// and removed.
+    ///
+    /// Exit status: 0 healthy, 1 problems found, 2 error.
+    Doctor(Doctor),
+    /// List locks that have holders or waiters
+    List(List),
     /// Show a live table of locks, or stream their events
     ///
     /// On a terminal: arrow keys select a lock, Enter shows its waiters, x force-releases it.
@@ -167,25 +165,48 @@ pub(crate) enum Command {
     /// Read-only and local by default, at http://127.0.0.1:7420. Routes: /api/locks,
     /// /api/lock?name=NAME, /api/jobs, /api/events (server-sent events), /metrics, /healthz.
     Serve(Serve),
-    /// Check the store for unsafe settings
+    /// Run a command while elected leader
     ///
-    /// Each finding comes with its consequence and a fix. A test lock, leasehold-doctor, is
-    /// acquired, renewed, handed over and released, and a job record and a run marker are written
-    /// and removed.
+    /// The command starts when this candidate wins, and is terminated before another can lead, as
+    /// with `run`. The election is the exclusive lock NAME; the term is its fencing token.
+    Elect(Elect),
+    /// Hold a lock for the program that starts this, in any language
     ///
-    /// Exit status: 0 healthy, 1 problems found, 2 error.
-    Doctor(Doctor),
+    /// It prints JSON lines: "held" when the work may begin, "stop" when it must end, and at last
+    /// "released" or "lost". The caller releases the lock by writing its exit status as a line.
+    /// The options and exit statuses are those of `run`.
+    Hold(Hold),
+    /// Acquire a lock and print its lease, for scripts that cannot use `run`
+    ///
+    /// Nothing renews the lock: call `leasehold renew` within the TTL, and `leasehold release` at
+    /// the end. Anyone who has the lease can do both, so treat it as a secret.
+    ///
+    /// Acquiring a job's name pauses that job. This command reads no crontab, so give it the store
+    /// and the prefix that the crontab names.
+    Acquire(Acquire),
+    /// Renew a lease and print it
+    ///
+    /// On failure the old lease is printed: `lease=$(leasehold renew "$lease")` never loses it.
+    ///
+    /// Exit status: 0 renewed, 1 the lock was lost, 2 error.
+    Renew(Renew),
+    /// Release a lease, or force-release a lock
+    ///
+    /// Exit status: 0 released, 1 no longer held, 2 error.
+    Release(Release),
+    /// Check a cron schedule, and print its next occurrences
+    Schedule(Preview),
+    /// Print SQL or scripts that check fencing tokens
+    ///
+    /// `leasehold run` passes the token in LEASEHOLD_FENCING_TOKEN. The resource stores the highest
+    /// token it has seen and rejects lower ones, atomically with the write.
+    Fence(Fence),
     /// Initialise the new nodes of a redlock:// URL
     ///
     /// Run it once after setup. Otherwise the nodes are excluded from the quorum for max_ttl,
     /// because an empty node may have lost locks that are still held. Fails if a node has granted
     /// locks before or is unreachable.
     FirstStart(FirstStart),
-    /// Print SQL or scripts that check fencing tokens
-    ///
-    /// `leasehold run` passes the token in LEASEHOLD_FENCING_TOKEN. The resource stores the highest
-    /// token it has seen and rejects lower ones, atomically with the write.
-    Fence(Fence),
     /// Print shell completions
     Completions(Completions),
     /// Write man pages into a directory
@@ -199,10 +220,10 @@ pub(crate) struct Waiting {
     /// Timeout for connecting and acquiring; a plain number means seconds [default: 10 minutes for
     /// the first connection, a year for the lock; a --cron job waits only with this
     /// option, and at most until its deadline]
-    #[arg(short, long, value_name = "DUR", value_parser = check::wait)]
+    #[arg(short, long, value_name = "DUR", value_parser = check::wait, help_heading = WAITING)]
     pub(crate) wait: Option<Duration>,
     /// Fail at once if the lock has a holder or waiters
-    #[arg(short, long, conflicts_with = "wait")]
+    #[arg(short, long, conflicts_with = "wait", help_heading = WAITING)]
     pub(crate) no_wait: bool,
 }
 
@@ -224,6 +245,7 @@ impl Waiting {
 }
 
 #[derive(Args, Debug)]
+#[command(global_options_last())]
 pub(crate) struct Acquire {
     /// The lock's name: 1 to 512 bytes without control characters
     #[arg(value_parser = check::name)]
@@ -376,7 +398,8 @@ pub(crate) fn parse(arguments: &[OsString]) -> Result<Cli, clap::Error> {
         let command = Command::CrontabChild(child);
         return Ok(Cli { global, command });
     }
-    Cli::from_arg_matches(&definition().try_get_matches_from(arguments)?)
+    let matches = definition().try_get_matches_from(arguments);
+    Cli::from_arg_matches(&matches.map_err(|it| short_help::shorten(it, arguments))?)
 }
 
 /// The definition that help, man pages and completions are made from.

@@ -11,6 +11,7 @@ use leasehold::{Cron, JobRecord};
 use crate::{check, duration, exit::Problem};
 
 #[derive(Args, Clone, Debug)]
+#[command(next_help_heading = "Scheduled jobs")]
 #[command(group = ArgGroup::new("job")
     .conflicts_with_all(["at_least", "shared", "permits", "no_wait"]))]
 pub(crate) struct Schedule {

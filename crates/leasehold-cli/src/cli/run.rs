@@ -10,59 +10,71 @@ use clap::{
     builder::{OsStringValueParser, Resettable, TypedValueParser},
 };
 
-use super::{Schedule, Waiting};
+use super::{GlobalOptionsLast, Schedule, WAITING, Waiting};
 use crate::{caller::Caller, check, child::OnLost, duration, env, exit::Problem};
 
+const LIMITS: &str = "Time limits and termination";
+const LOCK_TYPES: &str = "Lock types";
+
+// The help's headings come in the order of their first fields.
 #[derive(Args, Clone, Debug)]
-#[command(after_help = RUN_AFTER_HELP)]
+#[command(after_help = RUN_AFTER_HELP, global_options_last())]
 pub(crate) struct Run {
     /// The lock's name: 1 to 512 bytes without control characters
     #[arg(value_parser = check::name)]
     pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) holding: Holding,
     /// Take a shared (read) lock instead of an exclusive one
     #[arg(short, long, conflicts_with_all = ["permits", "also", "at_least"])]
+    #[arg(help_heading = LOCK_TYPES)]
     pub(crate) shared: bool,
     /// Semaphore: allow N concurrent runs; all must give the same N
     #[arg(long, value_name = "N", conflicts_with_all = ["also", "at_least"])]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    #[arg(help_heading = LOCK_TYPES)]
     pub(crate) permits: Option<u32>,
     /// Also acquire this lock, all or none; repeatable up to 255 times; with --cron, it must not be
     /// a job's name
     #[arg(long, value_name = "NAME", conflicts_with = "at_least")]
-    #[arg(value_parser = check::name)]
+    #[arg(value_parser = check::name, help_heading = LOCK_TYPES)]
     pub(crate) also: Vec<String>,
     /// Minimum hold: block others this long, even after a release; at most 24h
     #[arg(long, value_name = "DUR", value_parser = check::at_least)]
+    #[arg(help_heading = LOCK_TYPES)]
     pub(crate) at_least: Option<Duration>,
     #[command(flatten)]
     pub(crate) schedule: Schedule,
-    #[command(flatten)]
-    pub(crate) holding: Holding,
 }
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Holding {
-    /// How long the lock lasts without renewal: 100ms to 24h [default: 30s, in a bucket 60s]
-    #[arg(long, value_name = "DUR", value_parser = check::ttl)]
-    pub(crate) ttl: Option<Duration>,
     #[command(flatten)]
     pub(crate) waiting: Waiting,
+    /// How long the lock lasts without renewal: 100ms to 24h [default: 30s, in a bucket 60s]
+    #[arg(long, value_name = "DUR", value_parser = check::ttl)]
+    #[arg(help_heading = LIMITS)]
+    pub(crate) ttl: Option<Duration>,
     /// Terminate the command after this long, with exit status 123
     #[arg(long, value_name = "DUR", value_parser = duration::parse)]
+    #[arg(help_heading = LIMITS)]
     pub(crate) max_hold: Option<Duration>,
     /// Send TERM this long before the lease expires: at most a third of the TTL [default: a quarter
     /// of the TTL, at most 5s]
     #[arg(long, value_name = "DUR", value_parser = duration::parse)]
+    #[arg(help_heading = LIMITS)]
     pub(crate) grace: Option<Duration>,
     /// What to do when the lock is lost or about to be
     #[arg(long, value_name = "WHAT", default_value = "term")]
+    #[arg(help_heading = LIMITS)]
     pub(crate) on_lost: OnLost,
-    /// Do not wait for daemons (processes in their own session) that the command started
-    #[arg(long)]
+    /// Neither wait for nor terminate the command's daemons (processes in their own session), such
+    /// as a server that a deploy starts
+    #[arg(long, help_heading = LIMITS)]
     pub(crate) leave_daemons: bool,
     /// The exit status when the lock was not acquired in time [default: 124]; for a job, that of a
     /// skipped call instead [default: 0]
-    #[arg(short = 'E', long, value_name = "CODE")]
+    #[arg(short = 'E', long, value_name = "CODE", help_heading = WAITING)]
     pub(crate) conflict_exit_code: Option<u8>,
     /// Label shown by `status` and `list` [default: the command's name]
     #[arg(long, value_name = "TEXT", value_parser = check::label)]
@@ -90,11 +102,11 @@ pub(crate) struct Holding {
 #[derive(Args, Debug)]
 #[command(mut_args = without_command, after_help = HOLD_AFTER_HELP)]
 pub(crate) struct Hold {
-    #[command(flatten)]
-    pub(crate) run: Run,
     /// Fail unless --url or LEASEHOLD_URL names the store, instead of using this user's local one
     #[arg(long)]
     pub(crate) require_url: bool,
+    #[command(flatten)]
+    pub(crate) run: Run,
 }
 
 const HOLD_AFTER_HELP: &str = "\
@@ -168,6 +180,12 @@ impl Holding {
 }
 
 const RUN_AFTER_HELP: &str = "\
+If a cron job's last run is still going:
+  by default       the next call exits with 124
+  --wait DUR       the next run waits for it
+  --skip-if-busy   the next run is skipped, with status 0
+  --allow-overlap  the next run starts beside it
+
 Exit status:
   the command's own; 128+n if signal n ended it
   122  the store was unavailable
@@ -187,7 +205,7 @@ Example, the same line in the crontabs of several hosts:
   0 3 * * *  leasehold run nightly --cron '0 3 * * *' --timezone UTC --max-hold 6h -c 'backup'";
 
 #[derive(Args, Debug)]
-#[command(after_help = ELECT_AFTER_HELP)]
+#[command(after_help = ELECT_AFTER_HELP, global_options_last())]
 pub(crate) struct Elect {
     /// The election's name: 1 to 512 bytes without control characters
     #[arg(value_parser = check::name)]

@@ -100,3 +100,89 @@ fn what_is_internal_is_not_shown() {
     assert!(!said.stdout.contains("__"), "{}", said.stdout);
     assert_eq!(finish(bare().arg("__guard")).code(), 125);
 }
+
+#[test]
+fn each_short_help_fits_a_screen_and_has_an_example() {
+    let short = |name: &str| {
+        finish(
+            bare()
+                .args(name.split_whitespace())
+                .arg("-h")
+                .env("COLUMNS", "80"),
+        )
+        .stdout
+    };
+    let overview = short("");
+    for name in subcommands().into_iter().chain([String::new()]) {
+        let text = short(&name);
+        assert!(text.lines().count() < 24, "{text}");
+        assert!(text.lines().all(|it| it.chars().count() <= 80), "{text}");
+        assert!(
+            text.contains(&format!("Example: leasehold {name}")),
+            "{text}"
+        );
+        assert!(text.contains("--help"), "{text}");
+        assert!(name.contains(' ') || overview.contains(&name), "{name}");
+    }
+}
+
+#[test]
+fn the_long_help_groups_options_by_purpose() {
+    for name in ["run", "hold"] {
+        let help = help(name);
+        for (option, heading) in [
+            ("--label <TEXT>", "Options:"),
+            ("--no-wait", "Waiting:"),
+            ("--grace <DUR>", "Time limits and termination:"),
+            ("--permits <N>", "Lock types:"),
+            ("--no-record", "Scheduled jobs:"),
+        ] {
+            let before = help.split_once(option).unwrap().0;
+            let found = before
+                .lines()
+                .rfind(|it| it.starts_with(char::is_alphabetic));
+            assert_eq!(found, Some(heading), "{name} {option}");
+        }
+        assert_eq!(finish(bare().args(["help", name])).stdout, help);
+    }
+    for name in subcommands() {
+        let help = help(&name);
+        let last = help.lines().rfind(|it| it.get(5..8) == Some(" --"));
+        assert_eq!(last, Some("      --log-format <FORMAT>"), "{name}");
+    }
+}
+
+/// The completions come from the parser's definition, and so have every flag that it accepts.
+#[test]
+fn every_flag_is_in_the_long_help_and_has_its_description_in_the_man_page() {
+    let store = Store::new();
+    finish(bare().arg("man").arg(store.path()));
+    let completions = finish(bare().args(["completions", "elvish"])).stdout;
+    let letters = |text: &str| text.replace(|it: char| !it.is_alphanumeric(), "");
+    let refused_by_hold = [
+        "--command",
+        "--on-lost",
+        "--leave-daemons",
+        "--allow-overlap",
+    ];
+    for name in subcommands() {
+        let page = fs::read_to_string(store.path().join(page_name(&name))).unwrap();
+        let page = letters(&page.replace("\\*(Aq", ""));
+        let head = format!("'leasehold;{}'= {{\n", name.replace(' ', ";"));
+        let block = completions.split_once(&head).unwrap().1.lines();
+        let candidates = block.map_while(|it| it.trim().strip_prefix("cand ")?.split_once(' '));
+        let mut flags = BTreeSet::new();
+        for (flag, description) in candidates.filter(|it| it.0.starts_with("--")) {
+            if name != "hold" || !refused_by_hold.contains(&flag) {
+                assert!(
+                    flag == "--help" || page.contains(&letters(description)),
+                    "{name} {flag}"
+                );
+                flags.insert(flag.to_owned());
+            }
+        }
+        let help = help(&name);
+        let entries = help.lines().filter(|it| it.get(5..8) == Some(" --"));
+        assert_eq!(options(&entries.collect::<String>()), flags, "{name}");
+    }
+}
