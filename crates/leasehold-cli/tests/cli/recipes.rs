@@ -5,7 +5,7 @@ use std::{
     time::SystemTime,
 };
 
-use super::kit::{Running, Store, wait_until};
+use super::kit::{Marker, Running, Store, wait_until};
 
 /// The blocks of these pages that begin so.
 fn blocks(language: &str, with: &str) -> Vec<String> {
@@ -98,6 +98,19 @@ fn the_migration_recipe_clears_a_stuck_lock_but_not_that_of_a_live_run() {
     assert!(tools_lock.exists());
     store.let_end();
     assert_eq!((first.end().code(), second.end().code()), (0, 0));
+}
+
+#[test]
+fn a_server_that_the_deploy_recipe_starts_survives_it() {
+    leasehold_testkit::platform::require_linux();
+    let store = Store::new();
+    let server = Marker::new();
+    let deploy = format!("setsid --fork sleep {} > /dev/null 2>&1", server.text());
+    let script = blocks("sh", "migrate:unlock")[0].replace("npx knex migrate:latest", &deploy);
+    let said = shell(&store, &script.replace("npx knex", "true")).end();
+    server.wait_alive(1);
+    server.kill();
+    assert_eq!((said.code(), store.is_held("migrate")), (0, false));
 }
 
 #[test]

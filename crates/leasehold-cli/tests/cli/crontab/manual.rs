@@ -3,7 +3,7 @@
 use std::{fs, os::unix::fs::PermissionsExt};
 
 use super::{FILE, ask, job, write};
-use crate::kit::{Store, finish};
+use crate::kit::{Store, bare, finish};
 
 const PAGE: &str = include_str!("../../../../../docs/crontab.md");
 
@@ -98,4 +98,34 @@ fn the_sample_command_for_failures_sends_the_name_the_status_and_the_output() {
     write(store, &format!("{}\nPATH=.\n{line}", sample.unwrap()));
     let said = ask(store, "crontab run --now a");
     assert_eq!(said.stdout, "Title: a failed with 3\nreason\n", "{said:?}");
+}
+
+#[test]
+fn the_sample_backups_fail_when_the_dump_fails() {
+    let store = &Store::new();
+    let dump = store.path().join("pg_dump");
+    fs::write(&dump, "#!/bin/sh\nexit 3").unwrap();
+    fs::set_permissions(dump, fs::Permissions::from_mode(0o755)).unwrap();
+    for text in [PAGE, &store.ask(["crontab", "--help"]).stdout] {
+        let line = text.lines().find(|it| it.contains("*  pg_dump")).unwrap();
+        let line = line.replace("/shared", ".");
+        write(
+            store,
+            &format!("PATH=.:/usr/bin:/bin\n# leasehold: a\n{line}"),
+        );
+        assert_eq!(ask(store, "crontab run --now a").code(), 3, "{line}");
+    }
+}
+
+#[test]
+fn the_sample_pause_reaches_the_store_that_only_the_file_names() {
+    let store = &Store::new();
+    write(store, &job("shop.backup", "@daily", "true"));
+    let mut calls = PAGE
+        .lines()
+        .filter_map(|it| it.strip_prefix("$ leasehold "));
+    let pause = calls.find(|it| it.contains("acquire ")).unwrap();
+    let pause = pause.replace("redis://locks.internal", &store.url());
+    assert_eq!(finish(bare().args(pause.split(' '))).code(), 0);
+    assert_eq!(ask(store, "crontab run --now shop.backup").code(), 124);
 }
