@@ -12,7 +12,7 @@ use nix::{
     unistd::Pid,
 };
 
-use super::kit::{Marker, Running, Store, assert_in_time, finish, wait_until};
+use super::kit::{Marker, Running, Store, assert_in_time, finish, python, wait_until};
 
 /// Starts a run of two processes under `name`, and waits until they are there.
 fn start(store: &Store, marker: &Marker, ttl: &str, before: &str) -> Running {
@@ -165,7 +165,7 @@ file = os.open(sys.argv[1], os.O_CREAT, 0o755)
 fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
 print('leased', file=sys.stderr, flush=True)
 signal.pause()";
-    let mut python = std::process::Command::new("python3");
+    let mut python = std::process::Command::new(python());
     let blocker = Running::start(python.args(["-c", block]).arg(&program));
     wait_until("it is leased", || blocker.stderr().contains("leased"));
     let (program, begun) = (program.to_str().unwrap(), Instant::now());
@@ -238,9 +238,10 @@ fn without_a_guard_process_a_signal_at_the_commands_end_does_not_hide_its_status
 fn start_session_leader(store: &Store, marker: &Marker) -> Running {
     // As on a terminal, it leads no process group, so it can start a session without a fork.
     let script = format!(
-        "trap '' TERM; exec python3 -c 'import os
+        "trap '' TERM; exec {} -c 'import os
 if os.getpgrp() == os.getpid(): os.setpgid(0, os.getppid())
 os.setsid(); os.execlp(\"sleep\", \"sleep\", \"{}\")'",
+        python(),
         marker.text()
     );
     let running = start_guarded(store, &["--leave-daemons", "--grace", "1s"], &script);
@@ -249,6 +250,7 @@ os.setsid(); os.execlp(\"sleep\", \"sleep\", \"{}\")'",
 }
 
 #[test]
+#[cfg_attr(not(feature = "system-tests"), ignore = "needs Python")]
 fn a_command_that_starts_a_session_is_no_daemon_that_may_outlive_the_lock() {
     let (store, marker) = (Store::new(), Marker::new());
     let running = start_session_leader(&store, &marker);
@@ -258,6 +260,7 @@ fn a_command_that_starts_a_session_is_no_daemon_that_may_outlive_the_lock() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "system-tests"), ignore = "needs Python")]
 fn a_command_that_starts_a_session_is_terminated_when_its_wrapper_is_killed() {
     let (store, marker) = (Store::new(), Marker::new());
     let running = start_session_leader(&store, &marker);
@@ -298,7 +301,7 @@ fn a_daemon_that_reuses_the_commands_process_id_gets_no_signal_and_keeps_no_lock
         command.args([env!("CARGO_BIN_EXE_leasehold"), "run", "j"]);
         command.args(["--leave-daemons", "--on-lost", "warn", "--"]);
         let (stdin, mut proceed) = io::pipe().unwrap();
-        let running = Running::start(command.args(["python3", "-c", script, guard]).stdin(stdin));
+        let running = Running::start(command.args([&python(), "-c", script, guard]).stdin(stdin));
         for message in ["the command ended and left", "suspended"] {
             wait_until(message, || running.stderr().contains(message));
             writeln!(proceed).unwrap();
@@ -321,6 +324,7 @@ fn with_on_lost_warn_a_stopped_guard_process_saves_nobody_from_max_hold() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "system-tests"), ignore = "needs namespaces")]
 fn as_process_1_a_run_that_a_signal_ends_says_so_by_its_status() {
     let store = Store::new();
     let args = ["run", "j", "--", "sh", "-c", "kill -TERM $$"];

@@ -4,6 +4,7 @@ use std::{
     fs::{self, File},
     io::{self, BufRead, BufReader, Lines, Write},
     process::{self, Child, ChildStdout, Command, Stdio},
+    thread,
 };
 
 use leasehold_testkit::{platform::require_linux, servers::RedisServer};
@@ -33,7 +34,14 @@ impl Hold {
 
     fn spawn(command: &mut Command) -> Self {
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut process = command.spawn().unwrap();
+        let mut process = command.stderr(Stdio::piped()).spawn().unwrap();
+        // The test harness captures `eprintln!`, and shows it only if the test fails.
+        let messages = BufReader::new(process.stderr.take().unwrap()).lines();
+        thread::spawn(|| {
+            for message in messages.map_while(Result::ok) {
+                eprintln!("{message}");
+            }
+        });
         let events = BufReader::new(process.stdout.take().unwrap()).lines();
         Self { process, events }
     }
@@ -289,6 +297,7 @@ fn a_lease_that_is_lost_before_its_event_is_never_held() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "system-tests"), ignore = "needs Redis")]
 fn held_names_the_store_and_status_names_the_caller() {
     let redis = RedisServer::start();
     let store = Store::at(&redis.url());
@@ -319,7 +328,7 @@ fn an_early_status_warns_and_waits_only_while_the_output_is_read() {
     let stays = Running::start(command(&store, "job").stdin(early_status()));
     let mut leaves = command(&store, "job");
     leaves.stdin(early_status()).stdout(Stdio::piped());
-    let mut leaves = leaves.spawn().unwrap();
+    let mut leaves = leaves.stderr(Stdio::null()).spawn().unwrap();
     wait_until("both wait", || store.waiters("job") == 2);
     drop(leaves.stdout.take());
     wait_until("one has left", || leaves.try_wait().unwrap().is_some());

@@ -1,6 +1,8 @@
 //! What is wrong is named in one line, with a hint, the documented status, and nothing changed.
 
-use std::{ffi::OsStr, fs, os::unix::ffi::OsStrExt, os::unix::fs::PermissionsExt};
+use std::{
+    ffi::OsStr, fs, os::unix::ffi::OsStrExt, os::unix::fs::PermissionsExt, process::Command,
+};
 
 use leasehold_testkit::servers::refusing_address;
 
@@ -180,12 +182,17 @@ fn files_that_are_no_store() {
 
 #[test]
 fn a_directory_that_may_not_be_written() {
-    if nix::unistd::geteuid().is_root() {
-        return;
-    }
     let store = Store::new();
+    let mut command = bare();
+    if nix::unistd::geteuid().is_root() {
+        // Without its capabilities, root is bound by permissions too.
+        command = Command::new("setpriv");
+        command.args(["--bounding-set=-all", "--inh-caps=-all"]);
+        command.arg(env!("CARGO_BIN_EXE_leasehold"));
+    }
+    command.env("LEASEHOLD_URL", store.url());
     fs::set_permissions(store.path(), fs::Permissions::from_mode(0o500)).unwrap();
-    let said = store.ask(["run", "j", "--", "echo", "ran"]);
+    let said = finish(command.args(["run", "j", "--", "echo", "ran"]));
     fs::set_permissions(store.path(), fs::Permissions::from_mode(0o700)).unwrap();
     let (message, _) = refused(&said, said.code());
     assert_eq!((said.code(), said.stdout.as_str()), (125, ""));

@@ -199,6 +199,12 @@ pub(crate) fn bare() -> Command {
     command
 }
 
+/// The path of Python, which need not be on the `PATH` if `cargo xtask` has installed it.
+pub(crate) fn python() -> String {
+    let path = leasehold_testkit::servers::require("python3");
+    path.display().to_string()
+}
+
 /// Runs `command` to its end.
 pub(crate) fn finish(command: &mut Command) -> Said {
     Running::start(command).end()

@@ -10,11 +10,12 @@ use super::kit::{Running, Store, wait_until};
 
 mod once_per;
 
-/// One store of each kind; the server runs as long as it is there.
-fn stores() -> (RedisServer, [Store; 2]) {
-    let server = RedisServer::start();
-    let redis = Store::at(&server.url());
-    (server, [Store::new(), redis])
+/// The file store, and in the system tests also Redis, which runs until its server is dropped.
+fn stores() -> (Option<RedisServer>, Vec<Store>) {
+    let server = cfg!(feature = "system-tests").then(RedisServer::start);
+    let mut stores = vec![Store::new()];
+    stores.extend(server.iter().map(|it| Store::at(&it.url())));
+    (server, stores)
 }
 
 /// A run that lasts until it is told to end, `OPTIONS` coming before the command.

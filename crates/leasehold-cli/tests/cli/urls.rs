@@ -19,6 +19,7 @@ fn a_line_ending_selects_no_other_file_and_an_odd_prefix_gets_a_warning() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "system-tests"), ignore = "needs Redis")]
 fn an_empty_host_is_reported() {
     let server = RedisServer::start();
     for (host, count) in [("", 1), ("127.0.0.1", 0)] {
@@ -55,7 +56,7 @@ fn security_that_is_not_enforced_gets_one_warning() {
     }
 }
 
-#[cfg(feature = "postgres")]
+#[cfg(feature = "system-tests")]
 #[test]
 fn no_setting_that_asks_for_tls_connects_without() {
     let server = leasehold_testkit::servers::PostgresServer::start();
@@ -102,6 +103,7 @@ fn an_unencoded_password_is_in_no_output() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "system-tests"), ignore = "needs Redis")]
 fn a_password_file_may_come_from_any_editor() {
     let server = RedisServer::start();
     server.cli(&["CONFIG", "SET", "requirepass", "pw"]);

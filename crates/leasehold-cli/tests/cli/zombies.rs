@@ -4,7 +4,7 @@ use std::fs;
 
 use leasehold_testkit::servers::RedisServer;
 
-use super::kit::{Store, finish};
+use super::kit::{Store, finish, python};
 
 /// Runs each of its arguments after the first as a call, and names those that leave a process.
 const CALLER: &str = r#"import os, shlex, subprocess, sys
@@ -42,7 +42,7 @@ fn no_call_leaves_a_process_to_a_caller_that_is_process_1() {
             2,
         ),
     ];
-    let mut caller = store.in_pid_namespace("python3");
+    let mut caller = store.in_pid_namespace(&python());
     caller.args(["-c", CALLER, env!("CARGO_BIN_EXE_leasehold")]);
     let said = finish(caller.args(calls.map(|it| it.0)).current_dir(store.path()));
     let statuses = calls.map(|it| format!("{} ", it.1)).concat();

@@ -9,9 +9,12 @@ pub const RELEASES: [&str; 7] = [
 ];
 
 /// Finds a program, jar or library: in the folder that `LEASEHOLD_SERVERS` names (or its `bin`), on
-/// the `PATH`, or where Debian keeps it.
+/// the `PATH`, or where Debian keeps it. With `LEASEHOLD_NO_SERVERS` set, it finds nothing.
 #[must_use]
 pub fn find(program: &str) -> Option<PathBuf> {
+    if are_hidden() {
+        return None;
+    }
     let own = env::var_os("LEASEHOLD_SERVERS").map(PathBuf::from);
     let path = env::var_os("PATH").unwrap_or_default();
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
@@ -37,5 +40,15 @@ pub fn find(program: &str) -> Option<PathBuf> {
 
 /// The panic message by which `cargo xtask test` recognises a test that lacks `program`.
 pub(crate) fn missing_message(program: &str) -> String {
+    if are_hidden() {
+        return format!(
+            "LEASEHOLD_NO_SERVERS hides `{program}`; see \"Tests without servers\" in CONTRIBUTING.md"
+        );
+    }
     format!("`{program}` is not installed; run `cargo xtask servers install --deep`")
+}
+
+/// Lets CI check that plain `cargo test` needs none of the programs that are installed there.
+fn are_hidden() -> bool {
+    env::var_os("LEASEHOLD_NO_SERVERS").is_some()
 }

@@ -9,7 +9,7 @@ use nix::{
 };
 
 use super::Terminal;
-use crate::kit::{Marker, Store, wait_until};
+use crate::kit::{Marker, Store, python, wait_until};
 
 const CTRL_C: &str = "\u{3}";
 const CTRL_Z: &str = "\u{1a}";
@@ -125,14 +125,16 @@ fn with_tostop_one_fg_is_enough() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "system-tests"), ignore = "needs Python")]
 fn a_command_that_handles_ctrl_c_gets_each_one_once() {
-    let job = "exec python3 -c 'import signal as s
+    let script = "import signal as s
 s.pthread_sigmask(s.SIG_BLOCK, [2])
 print(\"begun\")
 for count in range(3): print(count, \"from\", s.sigwaitinfo([2]).si_pid)
 input()
-print(\"pending\", len(s.sigpending()))'";
-    compare(job, |terminal, _| {
+print(\"pending\", len(s.sigpending()))";
+    let job = format!("exec {} -c '{script}'", python());
+    compare(&job, |terminal, _| {
         terminal.step("$RUN sh job; echo status $?\n", "begun");
         for count in 0..3 {
             terminal.step(CTRL_C, &format!("{count} from 0"));
@@ -181,6 +183,7 @@ fn a_job_that_stays_suspended_ends_before_its_lock_passes_on() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "system-tests"), ignore = "needs Python")]
 fn all_descendants_in_the_caller_s_group_end_and_the_caller_does_not() {
     let (store, marker) = (Store::new(), Marker::new());
     let beat = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/beat.py");
@@ -188,8 +191,9 @@ fn all_descendants_in_the_caller_s_group_end_and_the_caller_does_not() {
     let how = if IS_POSIX { "plain" } else { "chain" };
     // The shell survives TERM, and reports what TERM did to its child.
     let job = format!(
-        "stty -echo; trap : TERM; python3 {beat} begun {how} & sleep {0}; echo child $?; sleep {0}",
-        marker.text()
+        "stty -echo; trap : TERM; {1} {beat} begun {how} & sleep {0}; echo child $?; sleep {0}",
+        marker.text(),
+        python()
     );
     fs::write(store.path().join("job"), job).unwrap();
     let mut terminal = Terminal::new(&store);
