@@ -2,49 +2,18 @@
 
 use std::{fs, process::Command};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
 use crate::{
-    bindings, dist, java, licences, servers, test,
-    workspace::{cargo, read, root, run as run_command},
+    dist, licences, lint, servers, test,
+    workspace::{cargo, root, run as run_command},
 };
 
 /// The libraries that are published, each after those that it needs.
 const LIBRARIES: [&str; 3] = ["leasehold-core", "leasehold", "leasehold-testkit"];
 
-/// Checks formatting and lints, of tests too.
-pub(crate) fn lint() -> Result<()> {
-    run_command(cargo().args(["fmt", "--all", "--check"]))?;
-    let everything = ["clippy", "--workspace", "--all-targets", "--all-features"];
-    run_command(cargo().args(everything).args(["--", "-D", "warnings"]))?;
-    bindings::lint()?;
-    lint_helpers()?;
-    java::lint()
-}
-
-/// Checks the helpers for `hold` with their languages' own tools.
-fn lint_helpers() -> Result<()> {
-    servers::install_linters().deny()?;
-    let tool = |name: &str, arguments: &str| -> Result<Command> {
-        let mut command = Command::new(servers::find(name).context("a linter is missing")?);
-        command.current_dir(root().join("examples/hold"));
-        command.args(arguments.split(' '));
-        Ok(command)
-    };
-    let unformatted = read(&mut tool("gofmt", "-l .")?)?;
-    ensure!(unformatted.is_empty(), "run gofmt -w on {unformatted}");
-    run_command(&mut tool("go", "vet leasehold.go")?)?;
-    run_command(&mut tool(
-        "rubocop",
-        "--force-default-config --cache false",
-    )?)?;
-    // The helper is one file to copy, so it has several classes.
-    let style = "--standard=PSR12 --exclude=PSR1.Classes.ClassDeclaration leasehold.php";
-    run_command(&mut tool("phpcs", style)?)
-}
-
 pub(crate) fn run() -> Result<()> {
-    lint()?;
+    lint::run()?;
     features()?;
     run_command(cargo().args([
         "clippy",
@@ -54,15 +23,8 @@ pub(crate) fn run() -> Result<()> {
         "-D",
         "warnings",
     ]))?;
-    // The command as a fresh clone builds it; all other tests see it with every store.
-    run_command(cargo().args([
-        "test",
-        "--package",
-        "leasehold-cli",
-        "--test",
-        "cli",
-        "left_out",
-    ]))?;
+    // The crates as a fresh clone builds them; all other tests see them with every store.
+    run_command(cargo().arg("test").env("LEASEHOLD_NO_SERVERS", "1"))?;
     let mut documents = cargo();
     documents
         .args(["doc", "--workspace", "--no-deps", "--all-features"])

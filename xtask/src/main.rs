@@ -47,6 +47,7 @@ mod fuzz;
 mod generate;
 mod java;
 mod licences;
+mod lint;
 mod model;
 #[cfg(test)]
 mod neighbours;
@@ -63,7 +64,7 @@ fn main() -> ExitCode {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let outcome = match arguments[..] {
         ["test", ref rest @ ..] => test::run(rest),
-        ["lint"] => ci::lint(),
+        ["lint"] => lint::run(),
         ["ci"] => ci::run(),
         ["tidy"] => tidy::run(false),
         ["tidy", "--fix"] => tidy::run(true),

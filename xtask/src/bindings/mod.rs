@@ -102,10 +102,20 @@ pub(crate) fn prepare(optimized: bool, deep: bool) -> Result<()> {
 
 /// Checks formatting and lints of all files, and the types of the sources.
 pub(crate) fn lint() -> Result<()> {
-    install_tools(false)?;
+    servers::install_interpreters().deny()?;
+    lint_python()?;
+    lint_node()
+}
+
+pub(crate) fn lint_python() -> Result<()> {
+    Language::Python.install_tools()?;
     run(python().args(["-m", "ruff", "format", "--check"]))?;
     run(python().args(["-m", "ruff", "check"]))?;
-    run(python().args(["-m", "mypy", "--strict"]))?;
+    run(python().args(["-m", "mypy", "--strict"]))
+}
+
+pub(crate) fn lint_node() -> Result<()> {
+    Language::Node.install_tools()?;
     run(node("npm")?.args(["exec", "--no", "--", "biome", "ci", "--error-on-warnings"]))?;
     run(node("npm")?.args(["exec", "--no", "--", "tsc", "--strict", "--noEmit"]))
 }

@@ -104,7 +104,7 @@ pub(super) const LINTERS: &[Server] = &[
     Server {
         programs: &["go", "gofmt"],
         debian: None,
-        conda: Some("go-nocgo"),
+        conda: Some("go-nocgo=1.26"),
     },
     Server {
         programs: &["rubocop"],
@@ -186,7 +186,7 @@ pub(super) const DEEP: &[Server] = &[
     Server {
         programs: &["sqlite3"],
         debian: Some("sqlite3"),
-        conda: Some("sqlite"),
+        conda: Some("sqlite=3"),
     },
     Server {
         programs: &["promtool"],
@@ -256,6 +256,14 @@ pub(super) const DEEP: &[Server] = &[
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_conda_package_has_the_version_that_its_installer_needs() {
+        let groups = [SHORT, INTERPRETERS, JAVA, LINTERS, DEEP];
+        for package in groups.into_iter().flatten().filter_map(|it| it.conda) {
+            assert!(package.contains('='), "{package}");
+        }
+    }
 
     /// Servers that only Debian provides have no version here.
     #[test]

@@ -4,7 +4,7 @@
 use std::os::unix::fs::symlink;
 #[cfg(windows)]
 use std::os::windows::fs::symlink_file as symlink;
-use std::{fmt, fs, process::Command};
+use std::{env, fmt, fs, process::Command};
 
 use anyhow::{Context, Result, ensure};
 
@@ -46,13 +46,26 @@ impl Missing {
         self.has(&PACKAGING) || self.has_interpreter() || self.has_java()
     }
 
+    /// Whether `program`, or one that is installed with it, is among them.
+    pub(crate) fn has_program(&self, program: &str) -> bool {
+        self.0.iter().any(|it| it.programs.contains(&program))
+    }
+
     fn has(&self, server: &Server) -> bool {
         self.0.iter().any(|it| it.programs == server.programs)
     }
 
     /// An error unless every server is installed.
     pub(crate) fn deny(&self) -> Result<()> {
-        ensure!(self.is_empty(), "test servers are missing:\n{self}");
+        ensure!(self.is_empty(), "servers or tools are missing:\n{self}");
+        Ok(())
+    }
+
+    /// [`Missing::deny`] if `CI=true`, where nothing may be left out.
+    pub(crate) fn deny_in_ci(&self) -> Result<()> {
+        if env::var("CI").is_ok_and(|it| it == "true") {
+            self.deny()?;
+        }
         Ok(())
     }
 
@@ -64,7 +77,9 @@ impl Missing {
 
     #[cfg(test)]
     pub(crate) fn only(program: &str) -> Self {
-        let all = SHORT.iter().chain(INTERPRETERS).chain(JAVA).chain(DEEP);
+        let all = [SHORT, INTERPRETERS, JAVA, LINTERS, DEEP]
+            .into_iter()
+            .flatten();
         Self(all.filter(|it| it.programs[0] == program).collect())
     }
 }
@@ -74,7 +89,7 @@ impl fmt::Display for Missing {
         for server in &self.0 {
             let apt = server.debian.map(|it| format!("sudo apt-get install {it}"));
             let own = match (server.debian, server.conda) {
-                (_, Some(_)) => Some("cargo xtask servers install, with micromamba on the PATH"),
+                (_, Some(_)) => Some("install micromamba, and repeat this command"),
                 (None, None) => Some("cargo xtask servers install --deep, with Go on the PATH"),
                 (Some(_), None) => None,
             };
@@ -96,9 +111,9 @@ pub(crate) fn install_interpreters() -> Missing {
     install_groups(&[INTERPRETERS])
 }
 
-/// Installs only the linters of Go, Ruby and PHP.
+/// Installs what `lint` needs for the languages other than Rust.
 pub(crate) fn install_linters() -> Missing {
-    install_groups(&[LINTERS])
+    install_groups(&[INTERPRETERS, JAVA, LINTERS])
 }
 
 /// Installs only Maven and a JDK.

@@ -62,7 +62,7 @@ fn run_scope(scope: &Scope) -> Result<Tally> {
         let missing = missing.map_err(|_| anyhow!("the installation of servers panicked"))?;
         anyhow::Ok((built, missing.unwrap_or_default()))
     })?;
-    deny_in_ci(&missing)?;
+    missing.deny_in_ci()?;
     if scope.needs_releases() {
         released::build_clis()?;
     }
@@ -140,7 +140,7 @@ fn check_artifacts(built: &Built, missing: &Missing) -> Result<()> {
 /// Runs a task of `cargo xtask dist`, if its tools are installed.
 fn packaging(task: fn() -> Result<()>) -> Result<()> {
     let missing = servers::install(true);
-    deny_in_ci(&missing)?;
+    missing.deny_in_ci()?;
     if missing.prevents_packaging() {
         println!(
             "skipped: `cargo xtask dist`, which needs musl-gcc, dpkg-deb, Python, Node.js and Maven"
@@ -148,11 +148,4 @@ fn packaging(task: fn() -> Result<()>) -> Result<()> {
         return Ok(());
     }
     task()
-}
-
-fn deny_in_ci(missing: &Missing) -> Result<()> {
-    if env::var("CI").is_ok_and(|it| it == "true") {
-        missing.deny()?;
-    }
-    Ok(())
 }
