@@ -11,7 +11,9 @@ use std::{
 use leasehold_testkit::platform::{IS_POSIX, require_linux};
 use nix::sys::signal::{Signal, kill};
 
-use super::kit::{Marker, Running, Store, wait_until};
+use super::kit::{Marker, Running, Store, python, wait_until};
+
+mod daemons;
 
 mod daemons;
 
@@ -77,7 +79,11 @@ struct Case {
 
 impl Case {
     fn start(what: &str, how: &str) -> Self {
-        let beat = concat!("python3 ", env!("CARGO_MANIFEST_DIR"), "/tests/cli/beat.py");
+        let beat = format!(
+            "{} {}/tests/cli/beat.py",
+            python(),
+            env!("CARGO_MANIFEST_DIR")
+        );
         // On a busy machine the time may be over before there is a sign of life.
         for seconds in [1, 4, 16, 64] {
             let store = Store::new();
@@ -195,17 +201,20 @@ fn check(started: impl IntoIterator<Item = usize>, ended: impl IntoIterator<Item
 }
 
 #[test]
+#[cfg_attr(not(feature = "system-tests"), ignore = "needs Python")]
 fn whatever_is_started_is_gone_before_a_killed_wrapper_s_lock_is_free() {
     check(0..STARTED.len(), [0]);
 }
 
 #[test]
+#[cfg_attr(not(feature = "system-tests"), ignore = "needs Python")]
 fn what_left_its_process_group_is_gone_before_the_lock_passes_on() {
     let deep = std::env::var_os("LEASEHOLD_DEEP").is_some();
     check(if deep { 0..STARTED.len() } else { 1..2 }, 1..ENDED.len());
 }
 
 #[test]
+#[cfg_attr(not(feature = "system-tests"), ignore = "needs namespaces")]
 fn where_proc_shows_other_processes_everything_ends_all_the_same() {
     let store = Store::new();
     let marker = Marker::new();

@@ -118,6 +118,7 @@ fn work_below_a_process_that_is_terminated_later_is_no_daemon() {
 
 /// Without capabilities, a program that cannot be read is as hidden as `su` is.
 #[test]
+#[cfg_attr(not(feature = "system-tests"), ignore = "needs root")]
 fn work_below_a_process_that_proc_hides_is_no_daemon() {
     require_root();
     require_that(!IS_POSIX, "the Linux implementation");
