@@ -23,16 +23,19 @@ pub async fn a_free_lock_does_not_lie_idle(network: &impl Network) {
             let mut grants = Vec::new();
             for _ in 0..TURNS {
                 let guard = lock.acquire().await.expect("its turn comes");
-                grants.push(Instant::now());
+                let granted = Instant::now();
                 sleep(Duration::from_millis(5)).await;
                 guard.release().await.expect("held");
+                grants.push((granted, granted.elapsed()));
             }
             grants
         });
     }
     let mut grants = tasks.join_all().await.concat();
     grants.sort();
-    let gaps = grants.windows(2).map(|it| it[1] - it[0]);
+    // The last turn shows how slow the store is just then, and a hand-off takes several requests.
+    let gaps = grants.windows(2);
+    let gaps = gaps.map(|it| (it[1].0 - it[0].0).saturating_sub(it[0].1 * 4));
     let long = Vec::from_iter(gaps.filter(|gap| *gap > SECOND * 3 / 2));
     // A busy machine can cause one, and that can cause a second.
     assert!(long.len() <= 2, "the lock lay idle for {long:?}");

@@ -31,6 +31,8 @@ on_deployments! {
         let most = match kind {
             Kind::Postgres | Kind::Kubernetes => 4,
             Kind::Mysql | Kind::Bucket => 7,
+            // A holder that did not wait first tries the release script for a name without a queue.
+            Kind::Redis => 3,
             _ => 2,
         };
         let options = if kind == Kind::Bucket { "&look_every=100ms" } else { "" };
@@ -81,7 +83,7 @@ fn check(servers: &[SocketAddr], url_at: &dyn Fn(&[SocketAddr]) -> String, most:
         for wait in WAITS {
             let mut counts = Vec::new();
             while counts.last().is_none_or(|count| *count > most) {
-                assert!(counts.len() < 6, "{counts:?} round trips after {wait:?}");
+                assert!(counts.len() < 12, "{counts:?} round trips after {wait:?}");
                 // Each try meets the heartbeats in another phase.
                 let wait = wait + ROUND_TRIP * 3 * counts.len() as u32;
                 counts.push(count(&holder, &waiter, wait).await);

@@ -19,7 +19,8 @@ table!(a_full_queue_costs_no_lock: proxy);
 table!(a_free_lock_does_not_lie_idle);
 table!(a_distant_waiter_gets_its_turn: proxy);
 
-async fn a_free_lock_does_not_lie_idle(store: Deployment) {
+async fn a_free_lock_does_not_lie_idle(mut store: Deployment) {
+    store.url = store.url.replace("look_every=500ms", "look_every=100ms");
     progress::a_free_lock_does_not_lie_idle(&Proxied::new(&store)).await;
 }
 
