@@ -60,6 +60,10 @@ macro_rules! pass_on {
             self.$store.force(name, observed).await
         }
 
+        fn explain_timeout(&self, name: &Name) -> Option<Failure> {
+            self.$store.explain_timeout(name)
+        }
+
         async fn ping(&self) -> Result<(), Failure> {
             self.$store.ping().await
         }

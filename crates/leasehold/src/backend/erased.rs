@@ -54,6 +54,7 @@ pub(crate) trait ErasedBackend: fmt::Debug + Send + Sync + 'static {
     fn diagnose(&self) -> Reply<'_, Result<Vec<Finding>, Failure>>;
     fn clock(&self) -> Option<Clock>;
     fn session_timeout(&self) -> Option<Duration>;
+    fn explain_timeout(&self, name: &Name) -> Option<Failure>;
     fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff>;
     fn activities(&self) -> &[Activity];
     fn runtime(&self) -> Option<Handle>;
@@ -140,6 +141,9 @@ impl<B: Backend> ErasedBackend for B {
     }
     fn session_timeout(&self) -> Option<Duration> {
         Backend::session_timeout(self)
+    }
+    fn explain_timeout(&self, name: &Name) -> Option<Failure> {
+        Backend::explain_timeout(self, name)
     }
     fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff> {
         Backend::expect_hand_off(self, owner)
@@ -245,6 +249,9 @@ impl Backend for AnyBackend {
     }
     fn session_timeout(&self) -> Option<Duration> {
         self.0.session_timeout()
+    }
+    fn explain_timeout(&self, name: &Name) -> Option<Failure> {
+        self.0.explain_timeout(name)
     }
     fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff> {
         self.0.expect_hand_off(owner)

@@ -278,6 +278,14 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         None
     }
 
+    /// Why an acquire of `name` has no result yet, if the store is responding. The driver reports
+    /// this instead of a timeout.
+    #[doc(hidden)]
+    fn explain_timeout(&self, name: &Name) -> Option<Failure> {
+        let _ = name;
+        None
+    }
+
     /// Says that `owner` waits in this process. If a write of this process hands it the lock, the
     /// store may give it its full TTL at once, and says so through the result.
     #[doc(hidden)]

@@ -192,6 +192,10 @@ impl Backend for TokenBase {
         self.below.session_timeout()
     }
 
+    fn explain_timeout(&self, name: &Name) -> Option<Failure> {
+        self.below.explain_timeout(name)
+    }
+
     fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff> {
         let mut hand_off = self.below.expect_hand_off(owner)?;
         hand_off.token_base += self.base;

@@ -235,10 +235,12 @@ impl<'a> Acquiring<'a> {
                             wake = limit;
                             continue;
                         }
+                        let reason = shared.backend.explain_timeout(&request.name);
                         if limit == self.machine.give_up() {
+                            self.failure = self.failure.take().or(reason);
                             return self.cut_off();
                         }
-                        break Err(shared.no_answer("the request"));
+                        break Err(reason.unwrap_or_else(|| shared.no_answer("the request")));
                     }
                 }
             }
