@@ -48,6 +48,8 @@ struct Slot<V> {
     pacer: Pacer,
     /// The deadline of a claim that got no answer, and may still be granted.
     unsettled: Option<Instant>,
+    /// When a write last lost to another, unless one has succeeded since.
+    overtaken_at: Option<Instant>,
 }
 
 /// Who waits for a command.
@@ -105,6 +107,7 @@ impl<V> Default for Slot<V> {
             desk: Desk::default(),
             pacer: Pacer::default(),
             unsettled: None,
+            overtaken_at: None,
         }
     }
 }
@@ -207,6 +210,16 @@ impl<V: Clone + PartialEq> Names<V> {
         if let Some(slot) = self.lock().get_mut(name) {
             slot.is_passed = true;
             slot.desk.recall();
+        }
+    }
+
+    pub(super) fn overtaken_at(&self, name: &Name) -> Option<Instant> {
+        self.lock().get(name)?.overtaken_at
+    }
+
+    pub(super) fn set_overtaken_at(&self, name: &Name, at: Option<Instant>) {
+        if let Some(slot) = self.lock().get_mut(name) {
+            slot.overtaken_at = at;
         }
     }
 

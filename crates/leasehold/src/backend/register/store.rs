@@ -440,6 +440,16 @@ impl<R: Register> Backend for RegisterStore<R> {
         Some(self.shared.clock.clone())
     }
 
+    fn explain_timeout(&self, name: &Name) -> Option<Failure> {
+        let overtaken_at = self.shared.names.overtaken_at(name)?;
+        // A retry takes a pause, a read and a write. After a longer silence, the store is at fault.
+        let is_recent = self.shared.clock.now() - overtaken_at < 2 * self.shared.latency.overdue();
+        is_recent.then(|| {
+            Failure::no_answer("the lock is contended, and every write lost to a concurrent one")
+                .with_hint("move this client nearer to the store, or use Redis, etcd or ZooKeeper")
+        })
+    }
+
     fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff> {
         Some(self.shared.waiters.add(owner))
     }

@@ -157,6 +157,7 @@ impl<R: Register> Shared<R> {
         // What is on the way to the store may make a write twice, and tell how the second ended.
         let mut maybe_made = false;
         let mut has_retried = false;
+        let mut refused = None;
         loop {
             let (is_fresh, hinted) = (last.is_none(), hinted.take());
             let known = match last.take().or_else(|| first.take()) {
@@ -166,6 +167,9 @@ impl<R: Register> Shared<R> {
                     known => known?,
                 },
             };
+            if refused.take().is_some_and(|it| it != known.version) {
+                self.names.set_overtaken_at(name, Some(self.clock.now()));
+            }
             let last_token = known.value.last_token;
             let draft = self.draft(name, known, commands);
             // A new fencing token needs a fresh floor: the store may have lost commits since.
@@ -188,6 +192,7 @@ impl<R: Register> Shared<R> {
                 return Ok(draft.next.answers);
             }
             maybe_made = true;
+            refused = is_fresh.then(|| draft.next.seen.clone());
             // A value that cannot be parsed fails the next read.
             let winner = winner.and_then(|it| self.parse(Some(it)).ok());
             match winner {
@@ -309,6 +314,7 @@ impl<R: Register> Shared<R> {
         };
         self.latency.record(self.clock.now() - sent);
         for (draft, version) in drafts.iter().zip(versions) {
+            self.names.set_overtaken_at(&draft.name, None);
             let is_finished =
                 self.register.can_forget_holds() && self.has_only_own_holds(&draft.next.entry);
             self.names.at(&draft.name, |desk| match is_finished {

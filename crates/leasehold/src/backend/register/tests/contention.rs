@@ -8,7 +8,7 @@ use tokio::{
 };
 
 use super::{super::hand_off::NEXT_UP, *};
-use crate::{Client, Guard};
+use crate::{Client, ErrorKind, Guard};
 
 const ROUND_TRIP: Duration = Duration::from_millis(50);
 const TTL: Duration = Duration::from_secs(30);
@@ -22,6 +22,8 @@ struct Server {
     losses: AtomicU32,
     /// The next swap that is made reports that it has lost, as its second copy would.
     is_replayed: AtomicBool,
+    /// Requests get no reply.
+    is_silent: AtomicBool,
     listeners: Mutex<BTreeMap<ClientId, Listener>>,
     hint: Mutex<Option<Found<u64>>>,
     next_up: Mutex<Vec<ClientId>>,
@@ -49,6 +51,9 @@ impl Sql {
     async fn send<T: Send>(&self, request: impl Future<Output = T> + Send) -> T {
         self.0.requests.fetch_add(1, Relaxed);
         sleep(ROUND_TRIP / 2).await;
+        if self.0.is_silent.load(Relaxed) {
+            std::future::pending::<()>().await;
+        }
         let reply = request.await;
         sleep(ROUND_TRIP / 2).await;
         reply
@@ -369,4 +374,36 @@ async fn only_readers_and_a_semaphore_that_stays_half_free_back_off() {
         let prompt = timeout(10 * ROUND_TRIP, acquire()).await;
         assert_eq!(prompt.is_err(), backs_off, "{limit:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_that_cannot_enter_the_queue_is_told_of_the_contention() {
+    // These end before the call timeout, after it, and after the round's own time limit.
+    for wait in [2, 7, 10, 30].map(Duration::from_secs) {
+        let sql = Sql::default();
+        let mut holder = request(1);
+        holder.ttl = Ttl::clamped(9 * TTL);
+        sql.store(1).acquire(&holder).await.unwrap();
+        sql.0.losses.store(u32::MAX, Relaxed);
+        let lock = sql.client(2).lock("x").with_wait(wait);
+        let error = lock.acquire().await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Ambiguous, "{error}");
+        assert!(error.to_string().contains("is contended"), "{error}");
+        assert!(error.hint().unwrap().contains("Redis"), "{error:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_falls_silent_after_lost_writes_is_reported_as_a_timeout() {
+    let sql = Sql::default();
+    let _holder = sql.client(1).lock("x").acquire().await.unwrap();
+    sql.0.losses.store(u32::MAX, Relaxed);
+    let lock = sql.client(2).lock("x").with_wait(Duration::from_secs(7));
+    let outage = async {
+        sleep(10 * ROUND_TRIP).await;
+        sql.0.is_silent.store(true, Relaxed);
+    };
+    let error = tokio::join!(lock.acquire(), outage).0.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Ambiguous, "{error}");
+    assert!(error.to_string().contains("timed out"), "{error}");
 }
