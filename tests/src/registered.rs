@@ -13,9 +13,7 @@ use std::{
 use leasehold::{
     backend::{
         Attempt, Backend as _, ClientId, Failure,
-        register::{
-            Change, Found, Listener, Register, RegisterStore, Settings, TOKENS_A_WRITE, Written,
-        },
+        register::{Found, Listener, Pace, RegisterStore, Settings, TOKENS_A_WRITE},
     },
     clock::Clock,
     random::Random,
@@ -27,9 +25,11 @@ use leasehold_testkit::{
 };
 use tokio::{sync::oneshot, task::JoinSet, time::sleep};
 
-pub use self::scenario::Scenario;
 use self::session::Session;
+pub use self::{profile::Profile, scenario::Scenario};
 
+mod profile;
+mod requests;
 mod scenario;
 mod session;
 
@@ -63,6 +63,7 @@ fn adapt(plan: &mut Plan) -> Expect {
 /// How the server differs from a plain register.
 #[derive(Clone, Copy, Debug, Default)]
 struct Server {
+    profile: Profile,
     /// Requests are batched, and each row takes this long.
     batches: Option<Duration>,
     loses_commits: bool,
@@ -80,6 +81,7 @@ pub struct Archive {
 #[derive(Debug)]
 struct Shelf {
     server: Server,
+    pace: Pace,
     clock: Clock,
     /// Whether a read says how old a value is.
     has_clock: bool,
@@ -99,6 +101,9 @@ struct Values {
     floor: u64,
 }
 
+/// A key and its value, as a notification carries them.
+type Hint = (String, Found<u64>);
+
 /// One client's way to the values.
 #[derive(Clone, Debug)]
 pub struct Way {
@@ -109,6 +114,9 @@ pub struct Way {
     dice: Dice,
     patience: Duration,
     session: Arc<Session>,
+    clock: Clock,
+    /// The values that came with hand-offs, by key.
+    hints: Arc<Mutex<BTreeMap<String, Found<u64>>>>,
 }
 
 impl Archive {
@@ -127,8 +135,9 @@ impl Archive {
         Self {
             shelf: Arc::new(Shelf {
                 server,
+                pace: server.profile.pace(&setting.plan),
                 clock: setting.clocks[0].clone(),
-                has_clock: dice.chance(500),
+                has_clock: dice.chance(500) || server.profile != Profile::Plain,
                 values: Mutex::default(),
                 listeners: Mutex::default(),
             }),
@@ -145,6 +154,8 @@ impl Archive {
             dice: Dice::new(self.setting.plan.seed.rotate_left(17) ^ client as u64),
             patience: self.setting.plan.call_timeout,
             session: Arc::default(),
+            clock: self.setting.clocks[client].clone(),
+            hints: Arc::default(),
         }
     }
 
@@ -277,7 +288,7 @@ impl Way {
 
 impl Way {
     /// Hands a message on, or not, or late, or twice.
-    fn hand_on(&self, listener: &Listener, message: &str) {
+    fn hand_on(&self, listener: &Listener, message: &str, hint: Option<&Hint>) {
         let (weather, dice) = (&self.weather, &self.dice);
         let faults = weather.faults();
         let roll = |odds| dice.chance(weather.odds(odds));
@@ -294,86 +305,14 @@ impl Way {
             };
             let pause = dice.millis(faults.latency) + late;
             let (listener, message) = (listener.clone(), message.to_owned());
+            let hints = Arc::clone(&self.hints);
+            let hint = hint.cloned();
             tokio::spawn(async move {
                 sleep(pause).await;
+                hints.lock().unwrap().extend(hint);
                 listener.hear(&message);
             });
         }
-    }
-}
-
-impl Register for Way {
-    type Version = u64;
-
-    fn name(&self) -> &'static str {
-        "simulated"
-    }
-
-    async fn read(&self, key: &str) -> Result<Option<Found<u64>>, Failure> {
-        let key = key.to_owned();
-        self.send(move |shelf| shelf.read(&key)).await
-    }
-
-    async fn open(&self, key: &str) -> Result<Option<Found<u64>>, Failure> {
-        let key = key.to_owned();
-        let open = move |shelf: &Shelf| {
-            if shelf.read(&key).is_none() {
-                shelf.put(&key, "");
-            }
-            shelf.read(&key)
-        };
-        self.send(open).await
-    }
-
-    async fn write(&self, changes: &[Change<'_, u64>]) -> Result<Written<u64>, Failure> {
-        let own = |change: &Change<'_, u64>| {
-            let text = (!change.is_free).then(|| change.text.to_owned());
-            (
-                change.key.to_owned(),
-                change.seen.copied(),
-                text,
-                change.news.to_vec(),
-            )
-        };
-        let changes: Vec<_> = changes.iter().map(own).collect();
-        let write = move |shelf: &Shelf| {
-            let version = |key: &str| shelf.values.lock().unwrap().values.get(key).map(|it| it.0);
-            if changes.iter().any(|(key, seen, ..)| version(key) != *seen) {
-                return Written::Changed;
-            }
-            let mut versions = Vec::new();
-            for (key, _, text, news) in changes {
-                versions.push(text.map(|text| shelf.put(&key, &text)));
-                if versions.last() == Some(&None) {
-                    shelf.values.lock().unwrap().values.remove(&key);
-                }
-                news.iter().for_each(|it| shelf.tell(it));
-            }
-            Written::Done(versions)
-        };
-        self.send(write).await
-    }
-
-    fn writes_several(&self) -> bool {
-        true
-    }
-
-    async fn keys(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, Failure> {
-        let values = self.shelf.values.lock().unwrap();
-        let keys = values.values.keys().filter(|key| key.starts_with(prefix));
-        Ok(keys
-            .filter(|key| Some(key.as_str()) > after)
-            .cloned()
-            .collect())
-    }
-
-    fn tells(&self) -> bool {
-        true
-    }
-
-    fn listen(&self, client: &ClientId, listener: Listener) {
-        let mut listeners = self.shelf.listeners.lock().unwrap();
-        listeners.insert((client.clone(), self.client), (self.clone(), listener));
     }
 }
 
@@ -386,10 +325,14 @@ impl Shelf {
         } else {
             values.floor
         };
+        let age = match self.clock.now() - written {
+            age if self.server.profile == Profile::Bucket => Duration::from_secs(age.as_secs()),
+            age => age,
+        };
         Some(Found {
             version,
             text,
-            age: self.has_clock.then(|| self.clock.now() - written),
+            age: self.has_clock.then_some(age),
             floor,
         })
     }
@@ -403,10 +346,10 @@ impl Shelf {
     }
 
     /// Hands a message on to all that listen.
-    fn tell(&self, (client, message): &(ClientId, String)) {
+    fn tell(&self, (client, message): &(ClientId, String), hint: Option<&Hint>) {
         let listeners = self.listeners.lock().unwrap();
         let those = listeners.iter().filter(|((of, _), _)| of == client);
-        those.for_each(|(_, (way, listener))| way.hand_on(listener, message));
+        those.for_each(|(_, (way, listener))| way.hand_on(listener, message, hint));
     }
 }
 

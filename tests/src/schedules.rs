@@ -8,7 +8,7 @@ use leasehold_testkit::sim::{self, Outcome, Plan};
 
 use crate::{
     line::{self, Etcd, ZooKeeper},
-    registered::{self, Scenario},
+    registered::{Profile, Scenario},
     simulated::Setup,
 };
 
@@ -19,7 +19,7 @@ pub enum Simulated {
     /// The memory store, behind a wire that loses messages.
     Memory,
     /// The register store, on machines without a common clock.
-    Register,
+    Register(Profile),
     /// The Redis backend, over connections to a server that runs the shipped scripts.
     Redis,
     /// The register store, over a connection that batches like PostgreSQL's.
@@ -32,9 +32,12 @@ pub enum Simulated {
 
 impl Simulated {
     /// All of them.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 12] = [
         Self::Memory,
-        Self::Register,
+        Self::Register(Profile::Plain),
+        Self::Register(Profile::Postgres),
+        Self::Register(Profile::MySql),
+        Self::Register(Profile::Bucket),
         Self::Redis,
         Self::Batched(Scenario::Batches),
         Self::Batched(Scenario::Failover),
@@ -49,7 +52,7 @@ impl Simulated {
     pub const fn few(self) -> u64 {
         match self {
             Self::Memory => 2_000,
-            Self::Register => 1_000,
+            Self::Register(_) => 1_000,
             Self::Line => 400,
             Self::Redis | Self::LineSessions => 200,
             Self::Batched(Scenario::Batches | Scenario::Failover) => 30,
@@ -72,7 +75,7 @@ impl Simulated {
     pub fn play(self, plan: Plan) -> Outcome {
         match self {
             Self::Memory => sim::run(plan, None),
-            Self::Register => registered::play(plan, None),
+            Self::Register(profile) => profile.play(plan),
             Self::Redis => Setup::default().play(plan),
             Self::Batched(scenario) => scenario.play(plan),
             Self::Line => line::play::<Etcd>(plan),
@@ -118,7 +121,10 @@ impl fmt::Display for Simulated {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Memory => "memory",
-            Self::Register => "register",
+            Self::Register(Profile::Plain) => "register",
+            Self::Register(Profile::Postgres) => "postgres",
+            Self::Register(Profile::MySql) => "mysql",
+            Self::Register(Profile::Bucket) => "bucket",
             Self::Redis => "redis",
             Self::Batched(Scenario::Batches) => "batches",
             Self::Batched(Scenario::Failover) => "failover",

@@ -6,14 +6,17 @@ use leasehold_testkit::spec::{Differences, Suite};
 
 use crate::{
     line::{Cluster, Etcd, ZooKeeper},
-    registered::Archive,
+    registered::{Archive, Profile},
     simulated::Shore,
 };
 
 /// The stores that run in virtual time with faults.
-pub const SIMULATED: [&str; 5] = [
+pub const SIMULATED: [&str; 8] = [
     "simulated-memory",
     "simulated-register",
+    "simulated-postgres",
+    "simulated-mysql",
+    "simulated-bucket",
     "simulated-redis",
     "simulated-etcd",
     "simulated-zookeeper",
@@ -47,6 +50,9 @@ pub fn simulate(store: &str, seeds: Range<u64>) {
     match store {
         "simulated-memory" => suite.simulate_memory(),
         "simulated-register" => suite.simulate(Archive::plain),
+        "simulated-postgres" => suite.simulate(|it| Profile::Postgres.stage(it)),
+        "simulated-mysql" => suite.simulate(|it| Profile::MySql.stage(it)),
+        "simulated-bucket" => suite.simulate(|it| Profile::Bucket.stage(it)),
         "simulated-redis" => suite.simulate(Shore::plain),
         "simulated-etcd" => suite.simulate(Cluster::<Etcd>::new),
         _ => suite.simulate(Cluster::<ZooKeeper>::new),

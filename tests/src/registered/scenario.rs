@@ -7,7 +7,7 @@ use leasehold_testkit::{
     sim::{self, Event, Outcome, Plan, dice::Dice},
 };
 
-use super::{Archive, LONGEST_PATIENCE, Server, adapt};
+use super::{Archive, LONGEST_PATIENCE, Profile, Server, adapt};
 
 static NAMES: LazyLock<Vec<String>> =
     LazyLock::new(|| (0..3000).map(|it| format!("n{it}")).collect());
@@ -71,8 +71,9 @@ impl Scenario {
             ..Server::default()
         };
         match self {
-            Self::Batches => {}
+            Self::Batches => server.profile = Profile::Postgres,
             Self::Failover => {
+                server.profile = Profile::Postgres;
                 server.loses_commits = true;
                 (expect.exclusion, expect.calm) = (false, false);
                 // Restored holders and waiters have to expire.

@@ -4,18 +4,47 @@ use leasehold_testkit::{
     checker::Check,
     sim::{self, Mutant, Outcome, Plan},
 };
-use leasehold_tests::{registered::play, schedules::Simulated::Register};
+use leasehold_tests::{
+    registered::{Profile, play},
+    schedules::Simulated::Register,
+};
 
 use super::seeds;
 
+fn passes(profile: Profile) {
+    Register(profile).passes(seeds(Register(profile)));
+}
+
 #[test]
 fn schedules_pass() {
-    Register.passes(seeds(Register));
+    passes(Profile::Plain);
+}
+
+#[test]
+fn schedules_pass_with_the_postgres_profile() {
+    passes(Profile::Postgres);
+}
+
+#[test]
+fn schedules_pass_with_the_mysql_profile() {
+    passes(Profile::MySql);
+}
+
+#[test]
+fn schedules_pass_with_the_bucket_profile() {
+    passes(Profile::Bucket);
 }
 
 #[test]
 fn a_seed_replays() {
-    Register.replays();
+    for profile in [
+        Profile::Plain,
+        Profile::Postgres,
+        Profile::MySql,
+        Profile::Bucket,
+    ] {
+        Register(profile).replays();
+    }
 }
 
 /// A waiter asks again, and only finds that it waits. Then it hears of a grant that was made

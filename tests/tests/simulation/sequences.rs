@@ -16,6 +16,21 @@ fn register_follows_the_model() {
     simulate("simulated-register", seeds(60, 10_000));
 }
 
+#[test]
+fn the_postgres_profile_follows_the_model() {
+    simulate("simulated-postgres", seeds(60, 10_000));
+}
+
+#[test]
+fn the_mysql_profile_follows_the_model() {
+    simulate("simulated-mysql", seeds(30, 5_000));
+}
+
+#[test]
+fn the_bucket_profile_follows_the_model() {
+    simulate("simulated-bucket", seeds(10, 1_000));
+}
+
 /// The extended lease looks overdue, because its holder has no need to renew it yet.
 #[test]
 fn on_a_register_a_waiter_may_poll_after_another_has_given_up() {

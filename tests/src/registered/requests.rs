@@ -1,0 +1,200 @@
+//! The requests of the `Register` trait, and how a server with each profile executes them.
+
+use leasehold::backend::{
+    ClientId, Failure,
+    register::{Change, Claim, Claimed, Found, Listener, Pace, Register, Swap, Swapped, Written},
+};
+
+use super::{Profile, Shelf, Way};
+
+/// A [`Change`] in transit.
+struct Update {
+    key: String,
+    seen: Option<u64>,
+    text: String,
+    is_free: bool,
+    news: Vec<(ClientId, String)>,
+}
+
+impl Update {
+    fn new(change: &Change<'_, u64>) -> Self {
+        Self {
+            key: change.key.to_owned(),
+            seen: change.seen.copied(),
+            text: change.text.to_owned(),
+            is_free: change.is_free,
+            news: change.news.to_vec(),
+        }
+    }
+}
+
+impl Way {
+    fn profile(&self) -> Profile {
+        self.shelf.server.profile
+    }
+}
+
+impl Register for Way {
+    type Version = u64;
+
+    fn name(&self) -> &'static str {
+        "simulated"
+    }
+
+    async fn read(&self, key: &str) -> Result<Option<Found<u64>>, Failure> {
+        let key = key.to_owned();
+        self.send(move |shelf| shelf.read(&key)).await
+    }
+
+    async fn open(&self, key: &str) -> Result<Option<Found<u64>>, Failure> {
+        let key = key.to_owned();
+        self.send(move |shelf| shelf.open(&key)).await
+    }
+
+    fn can_claim(&self) -> bool {
+        self.profile() == Profile::Postgres
+    }
+
+    async fn claim(&self, claim: Claim<'_>) -> Result<Claimed<u64>, Failure> {
+        let (key, text) = (claim.key.to_owned(), claim.text.to_owned());
+        let (clock, deadline) = (self.clock.clone(), claim.deadline);
+        let claim = move |shelf: &Shelf| {
+            let is_new = shelf.version(&key).is_none();
+            match shelf.open(&key) {
+                Some(empty) if is_new && clock.now() < deadline => {
+                    let token = empty.floor + 1;
+                    let version = shelf.put(&key, &text.replace(Claim::TOKEN, &token.to_string()));
+                    Claimed::Granted { version, token }
+                }
+                found => Claimed::Found(found),
+            }
+        };
+        self.send(claim).await
+    }
+
+    async fn write(&self, changes: &[Change<'_, u64>]) -> Result<Written<u64>, Failure> {
+        let updates = Vec::from_iter(changes.iter().map(Update::new));
+        self.send(move |shelf| shelf.write(&updates)).await
+    }
+
+    async fn swap(&self, swap: Swap<'_, u64>) -> Result<Swapped<u64>, Failure> {
+        if !self.profile().is_sql() {
+            return Ok((self.write(&[swap.change]).await?, None));
+        }
+        let update = Update::new(&swap.change);
+        let hinted = swap.hinted.map(str::to_owned);
+        // PostgreSQL skips a row that another transaction has locked.
+        let odds = self.weather.odds(self.weather.faults().refused);
+        let is_locked = self.profile() == Profile::Postgres && self.dice.chance(odds);
+        let swap = move |shelf: &Shelf| {
+            let current = shelf.read(&update.key);
+            let differs = |text| current.as_ref().is_none_or(|it| it.text != text);
+            if is_locked || hinted.is_some_and(differs) {
+                return (Written::Changed, current);
+            }
+            let written = shelf.write(&[update]);
+            let winner = current.filter(|_| written == Written::Changed);
+            (written, winner)
+        };
+        self.send(swap).await
+    }
+
+    fn take_hint(&self, key: &str) -> Option<Found<u64>> {
+        self.hints.lock().unwrap().remove(key)
+    }
+
+    fn keeps_free_values(&self) -> bool {
+        self.profile() == Profile::Bucket
+    }
+
+    fn max_in_flight(&self) -> usize {
+        match self.profile() {
+            Profile::MySql => 8,
+            _ => 1 << 20,
+        }
+    }
+
+    fn writes_several(&self) -> bool {
+        self.profile() != Profile::Bucket
+    }
+
+    async fn keys(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, Failure> {
+        let values = self.shelf.values.lock().unwrap();
+        let keys = values.values.keys().filter(|key| key.starts_with(prefix));
+        Ok(keys
+            .filter(|key| Some(key.as_str()) > after)
+            .cloned()
+            .collect())
+    }
+
+    fn can_forget_holds(&self) -> bool {
+        self.profile().is_sql()
+    }
+
+    fn pace(&self) -> Pace {
+        self.shelf.pace
+    }
+
+    fn tells(&self) -> bool {
+        self.profile() != Profile::Bucket
+    }
+
+    fn polls(&self) -> bool {
+        self.profile() == Profile::MySql
+    }
+
+    fn listen(&self, client: &ClientId, listener: Listener) {
+        let mut listeners = self.shelf.listeners.lock().unwrap();
+        listeners.insert((client.clone(), self.client), (self.clone(), listener));
+    }
+}
+
+impl Shelf {
+    fn version(&self, key: &str) -> Option<u64> {
+        self.values.lock().unwrap().values.get(key).map(|it| it.0)
+    }
+
+    fn open(&self, key: &str) -> Option<Found<u64>> {
+        if self.read(key).is_none() && self.server.profile != Profile::Bucket {
+            self.put(key, "");
+        }
+        self.read(key)
+    }
+
+    fn write(&self, updates: &[Update]) -> Written<u64> {
+        // In SQL, only `open` and `claim` create a row.
+        let may_create = !self.server.profile.is_sql();
+        let matches =
+            |it: &Update| self.version(&it.key) == it.seen && (it.seen.is_some() || may_create);
+        if !updates.iter().all(matches) {
+            return Written::Changed;
+        }
+        Written::Done(updates.iter().map(|it| self.apply(it)).collect())
+    }
+
+    fn apply(&self, update: &Update) -> Option<u64> {
+        let profile = self.server.profile;
+        let version = if update.is_free && profile.removes_free_values() {
+            self.values.lock().unwrap().values.remove(&update.key);
+            None
+        } else {
+            Some(self.put(&update.key, &update.text))
+        };
+        let is_grant = |message: &str| message.contains(" granted ");
+        let grants = update.news.iter().filter(|it| is_grant(&it.1)).count();
+        let hinted = version.filter(|_| profile == Profile::Postgres && grants == 1);
+        let hint = hinted.map(|version| {
+            let found = Found {
+                version,
+                text: update.text.clone(),
+                age: None,
+                floor: 0,
+            };
+            (update.key.clone(), found)
+        });
+        for news in &update.news {
+            self.tell(news, hint.as_ref().filter(|_| is_grant(&news.1)));
+        }
+        version
+    }
+}
