@@ -6,7 +6,7 @@ use core::{fmt, ops::Sub, time::Duration};
 /// while the machine sleeps, and a lease does not.
 ///
 /// Arithmetic saturates, so that no duration a caller can name overflows.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Instant(u64);
 
 impl Instant {

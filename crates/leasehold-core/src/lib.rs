@@ -29,6 +29,9 @@ pub mod register;
 #[doc(hidden)] // public only for the driver
 #[allow(clippy::exhaustive_enums)]
 pub mod release;
+#[doc(hidden)] // public only for the register store and the model checker
+#[allow(clippy::exhaustive_enums, clippy::exhaustive_structs)]
+pub mod round;
 pub mod store;
 pub mod validity;
 

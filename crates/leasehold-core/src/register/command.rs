@@ -48,6 +48,9 @@ pub enum Answer {
 }
 
 impl Command {
+    /// Only removes what has expired, as every command does first.
+    pub const EXPIRE: Self = Self::Force(String::new());
+
     pub(super) fn run(&self, entry: &mut Entry, turn: &mut Turn<'_>) -> Answer {
         match self {
             Self::Acquire(it) => Answer::Attempt(acquire(it, entry, turn)),

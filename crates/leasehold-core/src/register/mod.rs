@@ -47,6 +47,18 @@ pub struct Known<V> {
     pub floor: u64,
 }
 
+impl<V> Known<V> {
+    /// The result of reading a name that has no value.
+    pub fn absent() -> Self {
+        Self {
+            version: None,
+            value: Value::default(),
+            age: Some(Age::default()),
+            floor: 0,
+        }
+    }
+}
+
 /// The place and moment at which a value is changed.
 #[derive(Clone, Debug)]
 #[allow(clippy::exhaustive_structs)] // whoever writes fills in every field

@@ -2,10 +2,20 @@
 //!
 //! Implement [`Register`] for a store that has conditional writes, and nothing else: reading,
 //! writing, listing. What a lock is, who waits and who is next is the same everywhere.
+//!
+//! # From an acquire to its write
+//!
+//! 1. [`RegisterStore`] queues the call as a command for its name (`queue.rs`).
+//! 2. The name's task takes all pending commands as one *round* (`work.rs`). That is a state machine
+//!    in `leasehold_core::round`, and `execute.rs` performs its steps.
+//! 3. The round reads the value with [`Register::open`]. If the name seems free, it tries a
+//!    [`Register::claim`] instead, which either grants the lock or returns the value.
+//! 4. It applies the commands to the value. The resulting *draft* has the caller as a holder or waiter.
+//! 5. [`Register::write`] stores the draft if the version is unchanged, and only then does the caller
+//!    get its answer. Otherwise the round applies the commands again, to the newer value.
 
-mod capacity;
-mod claim;
 mod draft;
+mod execute;
 mod hand_off;
 #[cfg(any(feature = "bucket", feature = "kubernetes"))]
 pub(crate) mod http;
@@ -13,11 +23,8 @@ mod interface;
 mod listener;
 mod listing;
 mod overflow;
-mod pacer;
-mod patience;
 mod queue;
 mod renew;
-mod repeat;
 pub(crate) mod rollback;
 mod store;
 mod sweep;

@@ -1,49 +1,42 @@
 //! What is read from a register and written there, as text and messages.
 
-use std::{borrow::Cow, time::Duration};
+use std::time::Duration;
 
 use leasehold_core::{
-    ClientId, Wait,
-    entry::News,
-    register::{self, Age, Answer, Command, Here, Known, Moment},
+    ClientId, Instant,
+    entry::{Entry, News, Notice},
+    register::{Answer, Command, Draft, Here, Known, Moment, Value},
+    round::Conditions,
 };
 
 use super::{
-    capacity::draft_within,
     hand_off::{Extended, NEXT_UP},
     interface::{Change, Found, Register},
-    pacer::has_waiter,
     rollback::stale_token,
     store::Shared,
     wire,
 };
-use crate::{
-    backend::{
-        Attempt, Failure, Grant, Name, Request, Sent,
-        common::wire::Letter,
-        hedge::{self, Context},
-    },
-    error::ErrorKind,
+use crate::backend::{
+    Attempt, Failure, Grant, Name, Request,
+    common::wire::Letter,
+    hedge::{self, Context},
 };
 
-/// What is to be written for a name.
+/// A draft as the register takes it.
 #[derive(Debug)]
-pub(super) struct Draft<V> {
+pub(super) struct Encoded<V> {
     pub(super) name: Name,
-    pub(super) next: register::Draft<V>,
+    pub(super) next: Draft<V>,
     pub(super) extended: Vec<Extended>,
     key: String,
     text: String,
     news: Vec<(ClientId, String)>,
 }
 
-/// From this latency on, a read and a write take half the time between two heartbeats.
-const SLOW: Duration = Duration::from_millis(750);
-
 /// How long a message may be under way before it counts as lost. That only starts polling.
 const LATE: Duration = Duration::from_secs(1);
 
-impl<V> Draft<V> {
+impl<V> Encoded<V> {
     pub(super) fn change(&self) -> Change<'_, V> {
         Change {
             key: &self.key,
@@ -57,10 +50,8 @@ impl<V> Draft<V> {
 
     /// Whether the name has more than one holder or waiter, before or after.
     pub(super) fn is_contended(&self) -> bool {
-        let entries = [&self.next.before, &self.next.entry];
-        entries
-            .iter()
-            .any(|it| it.members.len() + it.queue.len() > 1)
+        let is_shared = |it: &Entry| it.members.len() + it.queue.len() > 1;
+        is_shared(&self.next.before) || is_shared(&self.next.entry)
     }
 
     /// The grant, if the only command was an attempt that had the lock.
@@ -73,24 +64,18 @@ impl<V> Draft<V> {
 }
 
 impl<R: Register> Shared<R> {
-    /// Reads what the register has for `name`; with `opens`, for a grant.
-    pub(super) async fn look(
-        &self,
-        name: &Name,
-        opens: bool,
-    ) -> Result<Known<R::Version>, Failure> {
-        Ok(self.look_with_age(name, opens).await?.0)
+    pub(super) fn key(&self, name: &Name) -> String {
+        format!("{}{name}", self.prefix)
     }
 
-    /// [`look`](Self::look), and the value's age by the store's clock alone.
-    pub(super) async fn look_with_age(
+    /// The value of `name`, and its age by the store's clock. With `opens`, it is for a grant.
+    pub(super) async fn read(
         &self,
         name: &Name,
         opens: bool,
     ) -> Result<(Known<R::Version>, Option<Duration>), Failure> {
-        let key = format!("{}{name}", self.prefix);
         let expected = self.history.position(name, self.now());
-        let found = self.fetch(&key, opens).await?;
+        let found = self.fetch(&self.key(name), opens).await?;
         let age = found.as_ref().and_then(|it| it.age);
         let mut known = self.parse(found)?;
         // Only an acquisition creates a value.
@@ -102,10 +87,8 @@ impl<R: Register> Shared<R> {
 
     /// The greatest token that no new holder of `known` may get.
     pub(super) fn base(&self, known: &Known<R::Version>) -> u64 {
-        let stale = self
-            .register
-            .keeps_free_values()
-            .then(|| stale_token(known));
+        let may_be_restored = self.register.keeps_free_values();
+        let stale = may_be_restored.then(|| stale_token(known));
         self.register.base().max(stale.flatten().unwrap_or(0))
     }
 
@@ -142,108 +125,56 @@ impl<R: Register> Shared<R> {
         hedge::backed_up(&self.clock, latency, first, read).await
     }
 
-    /// The patience of waiters on a store so slow that their heartbeats, if all were written, would
-    /// keep the holder's compare-and-swap from succeeding.
-    pub(super) fn slow_patience(&self) -> Option<Duration> {
-        let latency = self.latency.get();
-        (latency > SLOW).then(|| latency * 48)
-    }
-
     /// What the register has answered, as a value.
     pub(super) fn parse(
         &self,
         found: Option<Found<R::Version>>,
     ) -> Result<Known<R::Version>, Failure> {
         let Some(found) = found else {
-            return Ok(Known {
-                version: None,
-                value: register::Value::default(),
-                age: Some(Age::default()),
-                floor: 0,
-            });
+            return Ok(Known::absent());
         };
-        let Found {
-            version,
-            text,
-            age,
-            floor,
-        } = found;
-        let value = match &*text {
-            "" => register::Value::default(),
+        let value = match &*found.text {
+            "" => Value::default(),
             text => wire::parse(text).ok_or_else(|| {
-                let message = format!(
-                    "the value under this name in {} is not a lock",
-                    self.register.name()
-                );
-                Failure::new(ErrorKind::Invalid, Sent::No, message)
+                let store = self.register.name();
+                let message = format!("the value under this name in {store} is not a lock");
+                Failure::invalid(message)
             })?,
         };
         Ok(Known {
-            age: Some(value.moment.age(&self.moment(), age)),
-            version: Some(version),
+            age: Some(value.moment.age(&self.moment(), found.age)),
+            version: Some(found.version),
             value,
-            floor,
+            floor: found.floor,
         })
     }
 
-    /// What `known` becomes by `commands`. `known` had arrived before this is called.
-    pub(super) fn draft(
-        &self,
-        name: &Name,
-        known: Known<R::Version>,
-        commands: &[Command],
-    ) -> Draft<R::Version> {
-        let patient = self.with_transit_time(commands);
-        let mut commands = patient.map_or(Cow::Borrowed(commands), Cow::Owned);
-        let began = self.clock.now();
-        let mut here = self.here();
-        let (base, limit) = (self.base(&known), self.register.max_value_bytes());
-        let mut next = self.names.with_pacer(name, |desk, pacer| {
-            let mut deferred = Vec::new();
-            if has_waiter(&known.value.entry, &commands) {
-                deferred = pacer.plan((desk, &known), commands.to_mut(), &mut here);
-            }
-            draft_within(limit, desk, base, known, (&commands, deferred), here)
-        });
-        if self.register.tells() {
-            self.note_silence(&next, &commands);
-        }
-        let extended = self.waiters.extend(&mut next, began);
-        Draft {
-            extended,
-            ..self.encode(name, next)
-        }
-    }
-
-    /// After a slow read, `commands` with enough patience that a waiter has not expired by the time
-    /// its entry is written and read back.
-    fn with_transit_time(&self, commands: &[Command]) -> Option<Vec<Command>> {
-        let last = Some(self.latency.last()).filter(|it| *it > SLOW)?;
-        let mut commands = commands.to_vec();
-        for command in &mut commands {
-            if let Command::Acquire(Request {
-                wait: Some(wait), ..
-            }) = command
-            {
-                // The bound is for a process that was paused during the read.
-                wait.patience = (last * 8).clamp(wait.patience, wait.patience.saturating_mul(4));
-            }
-        }
-        Some(commands)
-    }
-
+    /// With `began`, which precedes the draft, a local waiter that it serves gets a full TTL.
     pub(super) fn encode(
         &self,
         name: &Name,
-        next: register::Draft<R::Version>,
-    ) -> Draft<R::Version> {
-        Draft {
-            key: format!("{}{name}", self.prefix),
+        mut next: Draft<R::Version>,
+        began: Option<Instant>,
+    ) -> Encoded<R::Version> {
+        let extended = began.map_or_else(Vec::new, |it| self.waiters.extend(&mut next, it));
+        Encoded {
+            key: self.key(name),
             text: wire::to_text(&next.value),
             news: self.news(name, &next),
             name: name.clone(),
-            extended: Vec::new(),
+            extended,
             next,
+        }
+    }
+
+    pub(super) fn conditions(&self) -> Conditions {
+        Conditions {
+            now: self.clock.now(),
+            latency: self.latency.get(),
+            last_latency: self.latency.last(),
+            waiters_poll: self.silence.is_there(),
+            can_claim: self.register.can_claim(),
+            max_value_bytes: self.register.max_value_bytes(),
         }
     }
 
@@ -253,7 +184,7 @@ impl<R: Register> Shared<R> {
             now: self.now(),
             moment: self.moment(),
             write: self.random.bits(),
-            is_polled: self.silence.is_there() || self.slow_patience().is_some(),
+            is_polled: self.silence.is_there(),
         }
     }
 
@@ -268,35 +199,26 @@ impl<R: Register> Shared<R> {
 
     /// Messages to clients of other processes. One of them may have adopted a lease that was made
     /// here.
-    fn news(&self, name: &Name, draft: &register::Draft<R::Version>) -> Vec<(ClientId, String)> {
-        let others = draft
-            .notices
-            .iter()
-            .filter(|notice| !self.listeners.knows(&notice.owner) || notice.news == News::Revoked);
-        let message = |notice: &leasehold_core::entry::Notice| {
-            let letter = Letter {
-                key: format!("{}{name}", self.prefix),
-                notice: notice.clone(),
-            };
-            (notice.owner.client(), letter.to_text())
+    fn news(&self, name: &Name, draft: &Draft<R::Version>) -> Vec<(ClientId, String)> {
+        let is_remote = |it: &&Notice| !self.listeners.knows(&it.owner) || it.news == News::Revoked;
+        let message = |notice: &Notice| {
+            let (key, notice) = (self.key(name), notice.clone());
+            (notice.owner.client(), Letter { key, notice }.to_text())
         };
-        let next_up = self
-            .next_up(draft)
-            .into_iter()
-            .map(|it| (it, NEXT_UP.into()));
-        others.map(message).chain(next_up).collect()
+        let mut news = Vec::from_iter(draft.notices.iter().filter(is_remote).map(message));
+        let next_up = self.next_up(draft).into_iter();
+        news.extend(next_up.map(|it| (it, NEXT_UP.into())));
+        news
     }
 
     /// Notes waiters that were made holders a while ago and have not heard of it. Polling starts,
     /// but without a warning: a slow server or a paused process looks the same.
-    fn note_silence(&self, draft: &register::Draft<R::Version>, commands: &[Command]) {
+    pub(super) fn note_silence(&self, draft: &Draft<R::Version>, commands: &[Command]) {
         let now = self.now();
         for command in commands {
-            if let Command::Acquire(Request {
-                owner,
-                wait: Some(Wait { seq: 1.., .. }),
-                ..
-            }) = command
+            if let Command::Acquire(Request { owner, wait, .. }) = command
+                && wait.is_some_and(|it| it.seq > 0)
+                && self.register.tells()
                 && let Some(member) = draft.before.members.iter().find(|it| it.owner == *owner)
                 && now - member.granted > LATE
             {

@@ -10,7 +10,7 @@ use std::{
 use leasehold_core::{
     ClientId, Grant, Instant, Owner,
     entry::News,
-    register::{Command, Draft, Known},
+    register::{Draft, Known},
 };
 use tokio::sync::oneshot;
 
@@ -81,26 +81,14 @@ impl Waiters {
 }
 
 impl<R: Register> Shared<R> {
-    /// The value and its text that came with a hand-off, if `commands` are the renewal that follows.
-    pub(super) fn hint(
-        &self,
-        name: &Name,
-        commands: &[Command],
-    ) -> Option<(Known<R::Version>, String)> {
-        let [Command::Renew(_)] = commands else {
-            return None;
-        };
-        let found = self.register.take_hint(&format!("{}{name}", self.prefix))?;
-        let text = found.text.clone();
+    /// Takes the value that came with a recent hand-off, and stores its text in `text`.
+    pub(super) fn hint(&self, name: &Name, text: &mut String) -> Option<Known<R::Version>> {
+        let found = self.register.take_hint(&self.key(name))?;
+        text.clone_from(&found.text);
         let known = self.parse(Some(found)).ok()?;
-        let age = self
-            .clock
-            .wall_micros()
-            .abs_diff(known.value.moment.wall_micros);
-        if Duration::from_micros(age) > HINT_LIFETIME {
-            return None;
-        }
-        Some((self.names.at(name, |desk| desk.hinted(known))?, text))
+        let written = known.value.moment.wall_micros;
+        let age = Duration::from_micros(self.clock.wall_micros().abs_diff(written));
+        (age <= HINT_LIFETIME).then_some(known)
     }
 
     /// Whom to tell [`NEXT_UP`]: the first waiters if `draft` hands the lock off after a brief hold.

@@ -21,24 +21,12 @@ const MESSAGES: Check = Check::new(
 /// Where a [`Register`](super::Register) passes on what other processes wrote for its clients.
 #[derive(Clone, Debug)]
 pub struct Listener {
-    overflow: Arc<Overflow>,
-    prefix: Arc<str>,
-    silence: Arc<Silence>,
+    pub(super) overflow: Arc<Overflow>,
+    pub(super) prefix: Arc<str>,
+    pub(super) silence: Arc<Silence>,
 }
 
 impl Listener {
-    pub(super) const fn new(
-        overflow: Arc<Overflow>,
-        prefix: Arc<str>,
-        silence: Arc<Silence>,
-    ) -> Self {
-        Self {
-            overflow,
-            prefix,
-            silence,
-        }
-    }
-
     /// Passes on a message as it was written. It never blocks.
     pub fn hear(&self, message: &str) {
         self.silence.end();

@@ -7,15 +7,14 @@ use std::{
 };
 
 use leasehold_core::{
-    Instant,
-    register::{Answer, Command, Desk},
+    Instant, Wait,
+    register::{Answer, Command},
+    round::{NameState, Round},
 };
 use tokio::sync::oneshot;
 
-use super::{
-    interface::TOKENS_A_WRITE, pacer::Pacer, patience::backoff_deadline, repeat::is_repeat,
-};
-use crate::backend::{Failure, Name, Owner};
+use super::interface::TOKENS_A_WRITE;
+use crate::backend::{Failure, Name, Owner, hedge::Context};
 
 /// How many commands share one write.
 const ROUND: usize = TOKENS_A_WRITE as usize - 1;
@@ -26,10 +25,10 @@ const REPEATERS: u8 = 3;
 type Reply = oneshot::Sender<Result<Answer, Failure>>;
 
 #[derive(Debug)]
-pub(super) struct Names<V>(Mutex<HashMap<Name, Slot<V>>>);
+pub(super) struct Names<V>(Mutex<HashMap<Name, Slot<NameState<V>>>>);
 
-#[derive(Debug)]
-struct Slot<V> {
+#[derive(Debug, Default)]
+struct Slot<S> {
     calls: VecDeque<(Command, Caller)>,
     /// The earliest time until which one of the calls may back off.
     backoff_deadline: Instant,
@@ -44,12 +43,7 @@ struct Slot<V> {
     repeats: VecDeque<(Command, Caller)>,
     /// How many tasks serve the repeats.
     repeaters: u8,
-    desk: Desk<V>,
-    pacer: Pacer,
-    /// The deadline of a claim that got no answer, and may still be granted.
-    unsettled: Option<Instant>,
-    /// When a write last lost to another, unless one has succeeded since.
-    overtaken_at: Option<Instant>,
+    state: S,
 }
 
 /// Who waits for a command.
@@ -67,17 +61,10 @@ pub(super) struct Pause {
     pub(super) over: oneshot::Receiver<()>,
 }
 
-/// Commands that share one write.
-pub(super) struct Round {
-    pub(super) commands: Arc<[Command]>,
-    pub(super) callers: Callers,
-}
-
 pub(super) struct Callers(Vec<Reply>);
 
-pub(super) enum Step {
-    /// With the time until which it may back off.
-    Round(Round, Instant),
+pub(super) enum Job<V> {
+    Round(Box<Round<V>>, Callers),
     Pause(Pause),
 }
 
@@ -93,62 +80,25 @@ impl<V> Default for Names<V> {
     }
 }
 
-impl<V> Default for Slot<V> {
-    fn default() -> Self {
-        Self {
-            calls: VecDeque::new(),
-            backoff_deadline: Instant::ORIGIN,
-            is_served: false,
-            running: None,
-            overdue_at: Instant::ORIGIN,
-            is_passed: false,
-            repeats: VecDeque::new(),
-            repeaters: 0,
-            desk: Desk::default(),
-            pacer: Pacer::default(),
-            unsettled: None,
-            overtaken_at: None,
-        }
-    }
-}
-
 impl<V: Clone + PartialEq> Names<V> {
     /// Does something with what is known of `name`.
-    pub(super) fn at<T>(&self, name: &Name, act: impl FnOnce(&mut Desk<V>) -> T) -> T {
-        act(&mut self.lock().entry(name.clone()).or_default().desk)
-    }
-
-    /// The same, with the deadline of its unsettled claim.
-    pub(super) fn with_claim<T>(
-        &self,
-        name: &Name,
-        act: impl FnOnce(&mut Desk<V>, &mut Option<Instant>) -> T,
-    ) -> T {
-        let mut names = self.lock();
-        let slot = names.entry(name.clone()).or_default();
-        act(&mut slot.desk, &mut slot.unsettled)
-    }
-
-    /// The same, with its pacer.
-    pub(super) fn with_pacer<T>(
-        &self,
-        name: &Name,
-        act: impl FnOnce(&mut Desk<V>, &mut Pacer) -> T,
-    ) -> T {
-        let mut names = self.lock();
-        let slot = names.entry(name.clone()).or_default();
-        act(&mut slot.desk, &mut slot.pacer)
+    pub(super) fn at<T>(&self, name: &Name, act: impl FnOnce(&mut NameState<V>) -> T) -> T {
+        act(&mut self.lock().entry(name.clone()).or_default().state)
     }
 
     /// The same for a name of which something is known.
-    pub(super) fn known<T>(&self, name: &Name, act: impl FnOnce(&mut Desk<V>) -> T) -> Option<T> {
-        self.lock().get_mut(name).map(|slot| act(&mut slot.desk))
+    pub(super) fn known<T>(
+        &self,
+        name: &Name,
+        act: impl FnOnce(&mut NameState<V>) -> T,
+    ) -> Option<T> {
+        self.lock().get_mut(name).map(|slot| act(&mut slot.state))
     }
 
     /// The names whose holders and waiters have all expired.
     pub(super) fn expired(&self, now: Instant) -> Vec<Name> {
         let names = self.lock();
-        let over = names.iter().filter(|(_, slot)| slot.desk.is_over(now));
+        let over = names.iter().filter(|(_, it)| it.state.desk.is_over(now));
         over.map(|(name, _)| name.clone()).collect()
     }
 
@@ -161,28 +111,26 @@ impl<V: Clone + PartialEq> Names<V> {
     ) {
         let mut names = self.lock();
         for (name, command, caller) in calls {
-            if let Some(worker) = names
-                .entry(name.clone())
-                .or_default()
-                .push(command, caller, now)
-            {
+            let slot = names.entry(name.clone()).or_default();
+            if let Some(worker) = slot.push(command, caller, now) {
                 spawn(name, worker);
             }
         }
     }
 
     /// What the task of `name` does next. After `None` it must end.
-    pub(super) fn next_step(&self, name: &Name, overdue_at: Instant) -> Option<Step> {
+    pub(super) fn next_job(&self, name: &Name, overdue_at: Instant) -> Option<Job<V>> {
         let mut names = self.lock();
         let slot = names.get_mut(name)?;
         (slot.running, slot.overdue_at, slot.is_passed) = (None, overdue_at, false);
-        if let Some(round) = next_round(&mut slot.calls, Command::is_idle_alone) {
-            slot.running = Some(Arc::clone(&round.commands));
-            return Some(Step::Round(round, slot.backoff_deadline));
+        if let Some((commands, callers)) = next_batch(&mut slot.calls, Command::is_idle_alone) {
+            slot.running = Some(Arc::clone(&commands));
+            let round = Round::new(commands, slot.backoff_deadline, None);
+            return Some(Job::Round(Box::new(round), callers));
         }
         if let Some((command, Caller::Multi(pause))) = slot.calls.pop_front() {
             slot.running = Some([command].into());
-            return Some(Step::Pause(pause));
+            return Some(Job::Pause(pause));
         }
         slot.is_served = false;
         if !slot.matters() {
@@ -191,12 +139,13 @@ impl<V: Clone + PartialEq> Names<V> {
         None
     }
 
-    /// What a task that serves the repeats of `name` does next, with a copy of what is known.
-    pub(super) fn next_repeats(&self, name: &Name) -> Option<(Round, Desk<V>)> {
+    /// What a task that serves the repeats of `name` does next. After `None` it must end.
+    pub(super) fn next_repeat(&self, name: &Name) -> Option<(Round<V>, Callers)> {
         let mut names = self.lock();
         let slot = names.get_mut(name)?;
-        if let Some(round) = next_round(&mut slot.repeats, |_| true) {
-            return Some((round, slot.desk.clone()));
+        if let Some((commands, callers)) = next_batch(&mut slot.repeats, |_| true) {
+            let copy = Some(slot.state.clone());
+            return Some((Round::new(commands, Instant::ORIGIN, copy), callers));
         }
         slot.repeaters -= 1;
         if !slot.matters() {
@@ -209,17 +158,7 @@ impl<V: Clone + PartialEq> Names<V> {
     pub(super) fn mark_passed(&self, name: &Name) {
         if let Some(slot) = self.lock().get_mut(name) {
             slot.is_passed = true;
-            slot.desk.recall();
-        }
-    }
-
-    pub(super) fn overtaken_at(&self, name: &Name) -> Option<Instant> {
-        self.lock().get(name)?.overtaken_at
-    }
-
-    pub(super) fn set_overtaken_at(&self, name: &Name, at: Option<Instant>) {
-        if let Some(slot) = self.lock().get_mut(name) {
-            slot.overtaken_at = at;
+            slot.state.desk.recall();
         }
     }
 
@@ -233,17 +172,18 @@ impl<V: Clone + PartialEq> Names<V> {
     }
 
     // Each change is made by one call that cannot panic half-way.
-    fn lock(&self) -> MutexGuard<'_, HashMap<Name, Slot<V>>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<Name, Slot<NameState<V>>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<V: Clone + PartialEq> Slot<V> {
+impl<V: Clone + PartialEq> Slot<NameState<V>> {
     fn push(&mut self, command: Command, caller: Caller, now: Instant) -> Option<Worker> {
         let running = self.running.as_deref().unwrap_or_default();
         let pending = running.iter().chain(self.calls.iter().map(|it| &it.0));
-        // An unsettled claim is a pending acquire, which no version orders.
-        if self.unsettled.is_some() || now < self.overdue_at || !is_repeat(&command, pending) {
+        // An unanswered claim is a pending acquire, which no version orders.
+        let has_claim = self.state.claim_deadline.is_some();
+        if has_claim || now < self.overdue_at || !is_repeat(&command, pending) {
             let deadline = backoff_deadline(&command);
             self.backoff_deadline = match self.calls.is_empty() {
                 true => deadline,
@@ -260,7 +200,8 @@ impl<V: Clone + PartialEq> Slot<V> {
     }
 
     fn matters(&self) -> bool {
-        self.is_served || self.repeaters > 0 || self.desk.matters() || self.unsettled.is_some()
+        let has_task = self.is_served || self.repeaters > 0;
+        has_task || self.state.desk.matters() || self.state.claim_deadline.is_some()
     }
 }
 
@@ -289,10 +230,10 @@ impl Callers {
 }
 
 /// Takes the calls before the next multi-lock, and skips those that need a caller and have none.
-fn next_round(
+fn next_batch(
     calls: &mut VecDeque<(Command, Caller)>,
     needs_caller: fn(&Command) -> bool,
-) -> Option<Round> {
+) -> Option<(Arc<[Command]>, Callers)> {
     let (mut commands, mut replies) = (Vec::new(), Vec::new());
     while commands.len() < ROUND && matches!(calls.front(), Some((_, Caller::Single(_)))) {
         if let Some((command, Caller::Single(reply))) = calls.pop_front()
@@ -302,13 +243,37 @@ fn next_round(
             replies.push(reply);
         }
     }
-    (!commands.is_empty()).then(|| Round {
-        commands: commands.into(),
-        callers: Callers(replies),
-    })
+    (!commands.is_empty()).then(|| (commands.into(), Callers(replies)))
 }
 
-pub(super) const fn owner(command: &Command) -> Option<&Owner> {
+/// Whether `command` repeats the last `pending` one of its owner, and may pass all of those.
+fn is_repeat<'a>(command: &Command, pending: impl Iterator<Item = &'a Command>) -> bool {
+    use Command::{Annotate, Release, Renew};
+    if !matches!(command, Renew(_) | Release(..)) {
+        return false;
+    }
+    let mut repeats = false;
+    for earlier in pending.filter(|it| owner(it) == owner(command)) {
+        match (earlier, command) {
+            (Renew(_), Renew(_)) => repeats = true,
+            (Release(_, old), Release(_, new)) if old == new => repeats = true,
+            (Renew(_) | Annotate(..), _) => {}
+            _ => return false,
+        }
+    }
+    repeats
+}
+
+/// Until when the caller of `command` would back off. Only the first attempt of an owner may,
+/// because a later one can have left something in the store.
+fn backoff_deadline(command: &Command) -> Instant {
+    let is_first = |it: Wait| it.seq == 0 && it.ticket.is_none();
+    let may_back_off = matches!(command, Command::Acquire(it) if it.wait.is_some_and(is_first));
+    let deadline = Context::current().backoff_deadline.filter(|_| may_back_off);
+    deadline.unwrap_or(Instant::ORIGIN)
+}
+
+const fn owner(command: &Command) -> Option<&Owner> {
     use Command::{Acquire, Annotate, Ask, Detach, Downgrade, Force, Release, Renew};
     match command {
         Acquire(it) => Some(&it.owner),

@@ -4,7 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use leasehold_core::{
     Instant,
-    register::{Answer, Command, Desk, Everyone, Known},
+    register::{Answer, Command, Everyone, Known},
+    round::NameState,
 };
 use tokio::{
     runtime::Handle,
@@ -218,10 +219,7 @@ impl<R: Register> RegisterStore<R> {
     }
 
     async fn find(&self, name: &Name, command: Command) -> Result<bool, Failure> {
-        Ok(matches!(
-            self.run(name, command).await?,
-            Answer::Found(true)
-        ))
+        Ok(self.run(name, command).await? == Answer::Found(true))
     }
 }
 
@@ -243,13 +241,16 @@ impl<R: Register> Shared<R> {
         if !self.register.tells() {
             return self.silence.begin();
         }
-        let (overflow, silence) = (Arc::clone(&self.overflow), Arc::clone(&self.silence));
-        let listener = Listener::new(overflow, Arc::clone(&self.prefix), silence);
+        let listener = Listener {
+            overflow: Arc::clone(&self.overflow),
+            prefix: Arc::clone(&self.prefix),
+            silence: Arc::clone(&self.silence),
+        };
         self.register.listen(client, listener);
     }
 
     pub(super) async fn status(self: Arc<Self>, name: Name) -> Result<Status, Failure> {
-        let (known, by_store) = catch_panic(self.look_with_age(&name, false)).await??;
+        let (known, by_store) = catch_panic(self.read(&name, false)).await??;
         Ok(self.status_of(&name, &known, by_store))
     }
 
@@ -261,7 +262,7 @@ impl<R: Register> Shared<R> {
         by_store: Option<Duration>,
     ) -> Status {
         let now = self.now();
-        let look = |desk: &mut Desk<_>| desk.observe(known, now);
+        let look = |it: &mut NameState<_>| it.desk.observe(known, now);
         let entry = if known.value.entry.is_empty() {
             self.names.known(name, look)
         } else {
@@ -309,15 +310,12 @@ impl<R: Register> Backend for RegisterStore<R> {
     }
 
     async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
-        let pace = self.shared.register.pace();
+        let shared = &self.shared;
+        let pace = shared.register.pace();
         let mut request = request.clone();
         if let Some(wait) = &mut request.wait {
-            wait.patience = wait.patience.max(pace.patience);
-            wait.patience = wait
-                .patience
-                .max(self.shared.slow_patience().unwrap_or_default());
+            wait.patience = shared.conditions().patience(wait.patience, pace.patience);
         }
-        let shared = &self.shared;
         if let Some(parked) = shared.overflow.intercept(&mut request, shared.now()) {
             return Ok(parked);
         }
@@ -441,7 +439,7 @@ impl<R: Register> Backend for RegisterStore<R> {
     }
 
     fn explain_timeout(&self, name: &Name) -> Option<Failure> {
-        let overtaken_at = self.shared.names.overtaken_at(name)?;
+        let overtaken_at = self.shared.names.known(name, |it| it.overtaken_at)??;
         // A retry takes a pause, a read and a write. After a longer silence, the store is at fault.
         let is_recent = self.shared.clock.now() - overtaken_at < 2 * self.shared.latency.overdue();
         is_recent.then(|| {

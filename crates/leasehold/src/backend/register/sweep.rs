@@ -87,8 +87,7 @@ impl<R: Register> Shared<R> {
         // Most connections stay free for renewals.
         let concurrency = (self.register.max_in_flight() / 4).clamp(1, CONCURRENCY);
         for some in names.chunks(concurrency) {
-            // Every command begins with clearing away: this one does nothing else.
-            let clear = |name| self.submit(name, Command::Force(String::new()));
+            let clear = |name| self.submit(name, Command::EXPIRE);
             for answer in Vec::from_iter(some.iter().map(clear)) {
                 let _ = answer.await;
             }

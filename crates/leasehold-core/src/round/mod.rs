@@ -1,0 +1,230 @@
+//! A round: the reads and compare-and-swaps that apply one batch of commands to one name.
+
+use alloc::{sync::Arc, vec, vec::Vec};
+use core::{mem, time::Duration};
+
+use crate::{
+    Attempt, Instant,
+    register::{Answer, Command, Desk, Draft, Here, Known},
+};
+
+mod admission;
+mod name;
+mod retry;
+#[cfg(test)]
+mod tests;
+
+pub use admission::Conditions;
+pub use name::NameState;
+pub use retry::{Retries, longest_renewal};
+
+/// How long a claim may take to arrive. A slower one costs a second round trip.
+const CLAIM_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The state machine. Its caller performs each [`Step`], and reports a request that fails to
+/// [`failed`](Self::failed).
+#[derive(Clone, Debug)]
+pub struct Round<V> {
+    pub commands: Arc<[Command]>,
+    backoff_deadline: Instant,
+    /// A repeat's own copy of the name's state.
+    copy: Option<NameState<V>>,
+    pub source: Source,
+    /// The version that the last lost write expected.
+    refused: Option<Option<V>>,
+    /// It has retried since the last pause.
+    has_retried: bool,
+    retries: Retries,
+}
+
+/// Where a round's current value came from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Source {
+    /// Nowhere: a claim assumes that the name is free.
+    Assumed,
+    /// This process wrote it earlier.
+    Remembered,
+    /// A notification carried it, so the write must compare its text too.
+    Hinted,
+    /// The store returned it in this round, to a read, a claim or a lost write.
+    Store,
+}
+
+/// What a round needs next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step<V> {
+    /// Create the value of [`Round::claim`] by this deadline, or pass the existing one to
+    /// [`Round::read`].
+    Claim(Instant),
+    /// Read the value, and call [`Round::read`].
+    Read { at: Option<Instant>, opens: bool },
+    /// Read the clocks, and call [`Round::apply`] with this value.
+    Apply(Known<V>),
+    /// Write the draft, which was made after that instant. If the write wins, the round ends with
+    /// the draft's answers. Otherwise call [`Round::lost`].
+    Write(Draft<V>, Instant),
+    /// The round ends without a write.
+    Done(Vec<Answer>),
+    /// It fails, because every write has lost for so long.
+    Contended(Duration),
+    /// A repeat fails, because the row is locked. Retries would only add load.
+    Locked,
+}
+
+impl<V: Clone + PartialEq> Round<V> {
+    /// With a `copy` of the name's state, the round is a repeat: it runs beside an overdue round as
+    /// another process would, and compare-and-swap orders the two.
+    pub fn new(
+        commands: Arc<[Command]>,
+        backoff_deadline: Instant,
+        copy: Option<NameState<V>>,
+    ) -> Self {
+        Self {
+            retries: Retries::new(&commands),
+            commands,
+            backoff_deadline,
+            copy,
+            source: Source::Store,
+            refused: None,
+            has_retried: false,
+        }
+    }
+
+    /// The first step. `hint` takes the value that came with a hand-off.
+    pub fn begin(
+        &mut self,
+        name: &mut NameState<V>,
+        conditions: &Conditions,
+        hint: impl FnOnce() -> Option<Known<V>>,
+    ) -> Step<V> {
+        if self.is_repeat() {
+            self.retries.start(conditions.now);
+            return self.read_at(None);
+        }
+        // A claim compares no version, so only its deadline stops a late one. After that, an
+        // opening read sees its grant, even one that is still committing.
+        if let at @ Some(_) = name.claim_deadline {
+            return Step::Read { at, opens: true };
+        }
+        // If the client dies, a late grant with a minimum hold would cost a scheduled run.
+        let may_claim = matches!(&*self.commands, [Command::Acquire(it)] if it.min_hold.is_none());
+        if may_claim && conditions.can_claim && !name.desk.matters() {
+            self.source = Source::Assumed;
+            let deadline = conditions.now.after(CLAIM_TIMEOUT);
+            return Step::Claim(*name.claim_deadline.insert(deadline));
+        }
+        self.retries.start(conditions.now);
+        let remembered = name.recall(&self.commands, conditions);
+        let hint = matches!(*self.commands, [Command::Renew(_)]).then(hint);
+        match (hint.and_then(|it| name.desk.hinted(it?)), remembered) {
+            (Some(known), _) => self.take(known, Source::Hinted),
+            (None, Some(known)) => self.take(known, Source::Remembered),
+            (None, None) => self.read_at(None),
+        }
+    }
+
+    /// The value that a claim creates if the store chooses `token`. A free name is always granted.
+    pub fn claim(&self, token: u64, here: Here) -> Draft<V> {
+        let mut free = Known::absent();
+        free.floor = token.saturating_sub(1);
+        Desk::default().draft(free, &self.commands, here)
+    }
+
+    /// A read or a claim has returned `known`.
+    pub fn read(&mut self, name: &mut NameState<V>, known: Known<V>) -> Step<V> {
+        if !self.is_repeat() {
+            name.claim_deadline = None;
+            name.desk.recall();
+        } else if self.refused.as_ref() == Some(&known.version) {
+            return Step::Locked;
+        }
+        self.take(known, Source::Store)
+    }
+
+    /// Runs the commands on `known`. New holders get fencing tokens above `base`.
+    pub fn apply(
+        &mut self,
+        name: &mut NameState<V>,
+        known: Known<V>,
+        base: u64,
+        conditions: &Conditions,
+        here: Here,
+    ) -> Step<V> {
+        let name = self.copy.as_mut().unwrap_or(name);
+        self.retries.start(conditions.now);
+        if self.retries.pauses > 0 && self.refused.as_ref() != Some(&known.version) {
+            name.overtaken_at = Some(conditions.now);
+        }
+        let last_token = known.value.last_token;
+        let draft = name.draft(known, &self.commands, base, conditions, here);
+        let mints_token = draft.value.last_token != last_token;
+        match self.source {
+            Source::Store if draft.matters => Step::Write(draft, conditions.now),
+            Source::Store => Step::Done(draft.answers),
+            // Any other value proves nothing until a write has replaced it. A new token also needs
+            // the store's current floor, because a failover may have lost commits.
+            _ if draft.matters && !mints_token => Step::Write(draft, conditions.now),
+            _ => self.read_at(None),
+        }
+    }
+
+    /// The write that expected the version `seen` has lost, to `winner` if the store returned it.
+    pub fn lost(
+        &mut self,
+        seen: Option<V>,
+        winner: Option<Known<V>>,
+        conditions: &Conditions,
+        random: impl Fn() -> u64,
+    ) -> Step<V> {
+        let seen = self.refused.insert(seen);
+        // An outdated memory or hint is no sign of a race.
+        let is_race = self.source == Source::Store;
+        match winner {
+            None if !is_race => return self.read_at(None),
+            // One retry needs no read. After a pause, the value would be outdated.
+            Some(winner) if !is_race || !mem::replace(&mut self.has_retried, true) => {
+                return self.take(winner, Source::Store);
+            }
+            // With the same version the row was only locked, perhaps by a copy of this write.
+            Some(it) if it.version != *seen && retry::has_room(&it.value.entry, &self.commands) => {
+                let (entry, deadline) = (&it.value.entry, self.backoff_deadline);
+                if let Some(pause) = retry::backoff(entry, deadline, conditions, &random) {
+                    let answer = Answer::Attempt(Attempt::Undecided(pause));
+                    return Step::Done(vec![answer; self.commands.len()]);
+                }
+            }
+            _ => {}
+        }
+        self.has_retried = false;
+        let pause = self.retries.pause(conditions, random);
+        pause.map_or_else(Step::Contended, |until| self.read_at(Some(until)))
+    }
+
+    /// Ends the round after a failure, and returns whether its outcome is unknown. It is after any
+    /// lost write, because a proxy may send a write twice and report how the second ended.
+    pub fn failed(&self, name: &mut NameState<V>, maybe_sent: bool) -> bool {
+        if self.source == Source::Assumed && !maybe_sent {
+            name.claim_deadline = None;
+        }
+        maybe_sent || self.refused.is_some() || self.is_repeat()
+    }
+
+    pub const fn is_repeat(&self) -> bool {
+        self.copy.is_some()
+    }
+
+    /// Whether its reads are for a grant, and so create a missing value.
+    pub fn opens(&self) -> bool {
+        (self.commands.iter()).any(|it| matches!(it, Command::Acquire(_)))
+    }
+
+    fn read_at(&self, at: Option<Instant>) -> Step<V> {
+        let opens = self.opens();
+        Step::Read { at, opens }
+    }
+
+    const fn take(&mut self, known: Known<V>, source: Source) -> Step<V> {
+        self.source = source;
+        Step::Apply(known)
+    }
+}

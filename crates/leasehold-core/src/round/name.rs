@@ -1,0 +1,96 @@
+//! What a process knows of a name between rounds.
+
+use alloc::{borrow::Cow, string::String};
+use core::time::Duration;
+
+use super::{Answer, Command, Conditions, Desk, Draft, Here, Known, admission::Admission};
+use crate::{Attempt, Busy, Instant, register::Everyone};
+
+/// When a refused waiter tries again. No other process knows of it, so none notifies it.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// One name in one process.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct NameState<V> {
+    pub desk: Desk<V>,
+    /// Until when an unanswered claim may still be granted.
+    pub claim_deadline: Option<Instant>,
+    /// When a retry last found another's write, unless a write has succeeded since.
+    pub overtaken_at: Option<Instant>,
+    admission: Admission,
+}
+
+impl<V> Default for NameState<V> {
+    fn default() -> Self {
+        Self {
+            desk: Desk::default(),
+            claim_deadline: None,
+            overtaken_at: None,
+            admission: Admission::default(),
+        }
+    }
+}
+
+impl<V: Clone + PartialEq> NameState<V> {
+    /// As [`Desk::draft_above`], but attempts that are not admitted find the name busy.
+    pub fn draft(
+        &mut self,
+        known: Known<V>,
+        commands: &[Command],
+        base: u64,
+        conditions: &Conditions,
+        mut here: Here,
+    ) -> Draft<V> {
+        let now = here.now;
+        let mut commands = Cow::Borrowed(commands);
+        let stored = &known.value.entry;
+        let observe = || self.desk.observe(&known, now);
+        let refused = (self.admission).admit(stored, observe, &mut commands, conditions, &mut here);
+        for &index in &refused {
+            commands.to_mut()[index] = Command::EXPIRE;
+        }
+        let mut draft = self.desk.draft_above(base, known, &commands, here);
+        if !refused.is_empty() {
+            let status = draft.entry.status(String::new(), now, &mut Everyone);
+            let busy = Busy::new(RETRY_AFTER, status.holders.first().cloned());
+            for index in refused {
+                draft.answers[index] = Answer::Attempt(Attempt::Busy(busy.clone()));
+            }
+        }
+        draft
+    }
+
+    /// The store has granted the claim that `draft` describes.
+    pub fn claimed(&mut self, draft: &Draft<V>, version: V) {
+        self.claim_deadline = None;
+        self.desk.wrote(draft, Some(version));
+    }
+
+    /// The store has written `draft`. With `forget`, the value's age will tell its expiry again.
+    pub fn wrote(&mut self, draft: &Draft<V>, version: Option<V>, forget: bool) {
+        self.overtaken_at = None;
+        match forget {
+            true => self.desk = Desk::default(),
+            false => self.desk.wrote(draft, version),
+        }
+    }
+
+    /// Takes the value that this process wrote last, if `commands` should start from it.
+    pub(super) fn recall(
+        &mut self,
+        commands: &[Command],
+        conditions: &Conditions,
+    ) -> Option<Known<V>> {
+        let last = self.desk.recall()?;
+        let queue = &last.value.entry.queue;
+        let needs_read = |command: &Command| match command {
+            // Otherwise the last writer would win every race.
+            Command::Acquire(_) => true,
+            // Another process has probably handed the lock to this waiter since.
+            Command::Release(owner, _) => queue.iter().any(|it| it.owner == *owner),
+            _ => false,
+        };
+        let has_heartbeats = conditions.waiters_poll && !queue.is_empty();
+        (!has_heartbeats && !commands.iter().any(needs_read)).then_some(last)
+    }
+}

@@ -1,0 +1,194 @@
+//! Performs the steps of a round. The core's [`Round`] makes every decision.
+
+use std::{slice::from_ref, time::Duration};
+
+use leasehold_core::{
+    FencingToken, Instant,
+    entry::{Entry, Member, News},
+    register::{Age, Answer},
+    round::{Round, Source, Step},
+};
+
+use super::{
+    draft::Encoded,
+    interface::{Claim, Claimed, Register, Swap, Swapped, Written},
+    store::Shared,
+    unwind::catch_panic,
+    wire,
+};
+use crate::backend::{Event, Failure, Name, Sent, common::listeners::event};
+
+type Outcome = Result<Vec<Answer>, Failure>;
+
+impl<R: Register> Shared<R> {
+    /// Runs `round` to its end.
+    pub(super) async fn execute(&self, name: &Name, mut round: Round<R::Version>) -> Outcome {
+        self.perform(name, &mut round).await.map_err(|failure| {
+            let maybe_sent = failure.sent() == Sent::Maybe;
+            match self.names.at(name, |it| round.failed(it, maybe_sent)) {
+                true => failure.maybe_sent(),
+                false => failure,
+            }
+        })
+    }
+
+    async fn perform(&self, name: &Name, round: &mut Round<R::Version>) -> Outcome {
+        let conditions = self.conditions();
+        let opens = round.opens();
+        let mut hint_text = String::new();
+        let hint = || self.hint(name, &mut hint_text);
+        let mut step = self.names.at(name, |it| round.begin(it, &conditions, hint));
+        loop {
+            step = match step {
+                Step::Claim(deadline) => self.claim(name, round, deadline).await?,
+                Step::Read { at, opens } => {
+                    if let Some(at) = at {
+                        self.clock.sleep_until(at).await;
+                    }
+                    let (known, _) = self.read(name, opens).await?;
+                    self.names.at(name, |it| round.read(it, known))
+                }
+                Step::Apply(known) => {
+                    let (conditions, here) = (self.conditions(), self.here());
+                    let base = self.base(&known);
+                    (self.names).at(name, |it| round.apply(it, known, base, &conditions, here))
+                }
+                Step::Write(draft, began) => {
+                    self.note_silence(&draft, &round.commands);
+                    let encoded = self.encode(name, draft, (!round.is_repeat()).then_some(began));
+                    let hinted = (round.source == Source::Hinted).then_some(&*hint_text);
+                    let (written, winner) = match round.is_repeat() {
+                        true => (self.register.write(&[encoded.change()]).await?, None),
+                        false => self.write(from_ref(&encoded), hinted, opens).await?,
+                    };
+                    if written != Written::Changed {
+                        self.announce(&encoded);
+                        return Ok(encoded.next.answers);
+                    }
+                    // A value that cannot be parsed fails the next read.
+                    let winner = winner.and_then(|it| self.parse(Some(it)).ok());
+                    let random = || self.random.bits();
+                    round.lost(encoded.next.seen, winner, &self.conditions(), random)
+                }
+                Step::Done(answers) => return Ok(answers),
+                Step::Contended(spent) => return Err(contended(spent)),
+                Step::Locked => {
+                    return Err(Failure::no_answer("an earlier write is still committing"));
+                }
+            };
+        }
+    }
+
+    async fn claim(
+        &self,
+        name: &Name,
+        round: &mut Round<R::Version>,
+        deadline: Instant,
+    ) -> Result<Step<R::Version>, Failure> {
+        let here = self.here();
+        let stand_in = FencingToken::MAX.get();
+        let text = wire::to_text(&round.claim(stand_in, here.clone()).value);
+        let claim = Claim {
+            key: &self.key(name),
+            text: &text.replace(&format!(" {stand_in} "), &format!(" {} ", Claim::TOKEN)),
+            deadline,
+        };
+        let sent = self.clock.now();
+        match self.register.claim(claim).await? {
+            Claimed::Granted { version, token } => {
+                let draft = round.claim(token, here);
+                self.names.at(name, |it| it.claimed(&draft, version));
+                Ok(Step::Done(draft.answers))
+            }
+            Claimed::Found(found) => {
+                self.latency.record(self.clock.now() - sent);
+                let known = self.parse(found)?;
+                Ok(self.names.at(name, |it| round.read(it, known)))
+            }
+        }
+    }
+
+    /// Writes all drafts or none, and records that. `hinted` and `opens` are those of a [`Swap`].
+    pub(super) async fn write(
+        &self,
+        drafts: &[Encoded<R::Version>],
+        hinted: Option<&str>,
+        opens: bool,
+    ) -> Result<Swapped<R::Version>, Failure> {
+        let (mut unanswered, sent) = (Unanswered(self, drafts), self.clock.now());
+        let written = catch_panic(async {
+            match drafts {
+                [only] if hinted.is_some() || only.is_contended() => {
+                    let change = only.change();
+                    Box::pin(self.register.swap(Swap {
+                        change,
+                        hinted,
+                        opens,
+                    }))
+                    .await
+                }
+                _ => {
+                    let changes: Vec<_> = drafts.iter().map(Encoded::change).collect();
+                    Ok((self.register.write(&changes).await?, None))
+                }
+            }
+        });
+        let written = written.await.unwrap_or_else(Err);
+        if !written.as_ref().is_err_and(|it| it.sent() == Sent::Maybe) {
+            unanswered.1 = &[];
+        }
+        let written = written?;
+        if let (Written::Done(versions), _) = &written {
+            self.latency.record(self.clock.now() - sent);
+            for (Encoded { name, next, .. }, version) in drafts.iter().zip(versions) {
+                let forget = self.register.can_forget_holds() && self.only_own_holds(&next.entry);
+                (self.names).at(name, |it| it.wrote(next, version.clone(), forget));
+            }
+        }
+        Ok(written)
+    }
+
+    /// Whether nothing but minimum holds of this process's clients is left.
+    fn only_own_holds(&self, entry: &Entry) -> bool {
+        let is_own_hold = |it: &Member| it.kept && self.listeners.knows(&it.owner);
+        !entry.members.is_empty() && entry.queue.is_empty() && entry.members.iter().all(is_own_hold)
+    }
+
+    /// Records a draft that was written, and notifies this process's clients.
+    pub(super) fn announce(&self, draft: &Encoded<R::Version>) {
+        let Encoded { name, next, .. } = draft;
+        if self.register.keeps_free_values() {
+            (self.history).record(name, &next.value, Age::default(), self.now());
+        }
+        for extended in &draft.extended {
+            self.waiters.confirm(extended);
+        }
+        for notice in &next.notices {
+            self.overflow.tell(event(name.clone(), notice.clone()));
+        }
+    }
+}
+
+pub(super) fn contended(spent: Duration) -> Failure {
+    let secs = spent.as_secs();
+    Failure::unavailable(format!("every write lost to a concurrent one for {secs} s"))
+}
+
+/// When dropped, notes that the outcome of writing these drafts is unknown.
+struct Unanswered<'a, R: Register>(&'a Shared<R>, &'a [Encoded<R::Version>]);
+
+impl<R: Register> Drop for Unanswered<'_, R> {
+    fn drop(&mut self) {
+        let Self(shared, drafts) = *self;
+        for Encoded { name, next, .. } in drafts {
+            shared.names.at(name, |it| it.desk.unanswered(next));
+            // The store notifies only other processes of a hand-off.
+            for notice in &next.notices {
+                if let News::Granted { .. } = notice.news {
+                    let owner = notice.owner.clone();
+                    shared.overflow.tell(Event::Again { owner });
+                }
+            }
+        }
+    }
+}
