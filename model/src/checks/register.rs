@@ -43,6 +43,21 @@ const LOCAL: Register = Register {
     ..HAND_OVER
 };
 
+/// A free name is claimed, as on PostgreSQL.
+const CLAIMS: Register = Register {
+    claims: true,
+    horizon: 2,
+    ..Register::DESIGN
+};
+
+/// The holder repeats a renewal that may still arrive.
+const REPEATS: Register = Register {
+    repeats: true,
+    calls: [3, 2],
+    horizon: 2,
+    ..Register::DESIGN
+};
+
 /// The design, which must hold, as far as `effort` allows.
 pub fn hold(effort: Effort) -> Vec<Report> {
     let mut models = vec![
@@ -50,6 +65,8 @@ pub fn hold(effort: Effort) -> Vec<Report> {
         ("register: a release hands over", HAND_OVER),
         ("register: a waiter renews from a hint", HINTED),
         ("register: a hand-off within one process", LOCAL),
+        ("register: a free name is claimed", CLAIMS),
+        ("register: a repeat passes an unanswered write", REPEATS),
         ("register: clocks are set while processes try", TRIES),
         ("register: clocks are set under a minimum hold", JOBS),
     ];

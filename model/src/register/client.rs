@@ -1,17 +1,16 @@
 //! A client: the machines under test, and what a driver does with them.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use leasehold_core::{
     Attempt, ClientId, Instant, Label, Mode, Name, Owner, Renewal, Renewed, Request, Ttl,
     acquisition::{Acquisition, Next, Terms},
     lease::{Lease, Outcome, Renew},
-    register::{Answer, Command, Desk, Draft, Here, Known},
+    register::{Answer, Command, Draft},
+    round::{NameState, Round},
 };
 
-use super::{
-    Asked, Call, Client, Fate, FullGrant, HandOff, Mutant, Register, Stage, State, TICK, Wish,
-};
+use super::{Asked, Call, Client, HandOff, Mutant, Register, Stage, State, TICK, Wish};
 
 fn name() -> Name {
     Name::new("x").expect("a name")
@@ -19,19 +18,19 @@ fn name() -> Name {
 
 impl Register {
     /// In milliseconds.
-    const fn tick(&self) -> u64 {
+    pub(super) const fn tick(&self) -> u64 {
         match self.hand_off {
             HandOff::Short => TICK,
             HandOff::Hinted | HandOff::Local => 15 * TICK,
         }
     }
 
-    fn ttl(&self) -> Ttl {
+    pub(super) fn ttl(&self) -> Ttl {
         Ttl::from_millis(2 * self.tick()).expect("in range")
     }
 
     /// A client's clock.
-    fn clock(&self, state: &State, at: usize) -> Instant {
+    pub(super) fn clock(&self, state: &State, at: usize) -> Instant {
         let at = if self.hand_off == HandOff::Local {
             0
         } else {
@@ -52,6 +51,7 @@ impl Register {
     pub(super) fn settle(&self, state: &mut State) {
         let version = state.cell.as_ref().map(|it| it.version);
         for (at, client) in state.clients.iter_mut().enumerate() {
+            client.name.overtaken_at = None;
             // No version ever comes back.
             let may_win = |late: &Arc<Draft<u64>>| late.seen == version;
             client.late = client.late.take().filter(may_win);
@@ -64,7 +64,7 @@ impl Register {
             let is_spent = client.calls == self.calls[at] && client.call.is_none();
             if is_spent && client.news.is_none() && !matches!(client.stage, Stage::Holding(..)) {
                 client.stage = Stage::Over;
-                client.desk = Desk::default();
+                client.name = NameState::default();
                 client.first_look = None;
             }
         }
@@ -94,18 +94,12 @@ impl Register {
         let client = &mut state.clients[at];
         client.calls += 1;
         if self.tries || self.mutant == Mutant::ForgetsSights {
-            client.desk = Desk::default();
+            client.name = NameState::default();
         }
-        // Whoever acquires reads first; the others begin with what they remember.
-        let last = client.desk.recall().filter(|_| wish != Wish::Acquire);
-        let hint = client.hint.take_if(|_| wish == Wish::Renew);
-        let hint = hint.and_then(|it| client.desk.hinted(Arc::unwrap_or_clone(it)));
-        let known = hint
-            .or(last)
-            .unwrap_or_else(|| self.read(state, at, wish == Wish::Acquire));
-        let asked = Arc::new(Asked { command, sent });
-        state.clients[at].call = Some(Call::Read(asked, Arc::new(known), state.now));
-        Some(())
+        let is_repeat = self.repeats && wish != Wish::Acquire && client.late.is_some();
+        let copy = is_repeat.then(|| client.name.clone());
+        let round = Round::new([command].into(), Instant::ORIGIN, copy);
+        self.begin(state, at, Asked { round, sent })
     }
 
     fn acquire(&self, state: &mut State, at: usize) -> Option<Command> {
@@ -164,109 +158,13 @@ impl Register {
         Some(Command::Release(self.owner(state, at), None))
     }
 
-    /// It decides what becomes of what it has read, and answers itself or sends that.
-    pub(super) fn decide(&self, state: &mut State, at: usize, fate: Fate) -> Option<()> {
-        let now = self.clock(state, at);
-        let moment = self.moment(state, at);
-        let Some(Call::Read(asked, known, _)) = state.clients[at].call.take() else {
-            return None;
-        };
-        // Anybody may have sent a hint, so no client starts to watch a lease by one.
-        let is_confirming = matches!(state.clients[at].stage, Stage::Confirming(..));
-        let is_hint = self.hand_off == HandOff::Hinted && is_confirming && known.age.is_none();
-        let is_entitled = !is_hint && self.is_entitled(state, at, &known);
-        let client = &mut state.clients[at];
-        let here = Here {
-            now,
-            moment,
-            // No other write of anybody has it.
-            write: u64::from(client.calls) * 10 + at as u64,
-            is_polled: false,
-        };
-        let known = Arc::unwrap_or_clone(known);
-        let is_trusted = is_hint && self.mutant == Mutant::TrustsHints;
-        let commands = std::slice::from_ref(&asked.command);
-        let mut draft = client.desk.draft(known, commands, here);
-        if is_trusted || self.mutant == Mutant::PromisesUnwritten && draft.before == draft.entry {
-            draft.matters = false;
-        }
-        let full_grant = self.extend_hand_off(state, at, &mut draft);
-        state.starved |= is_entitled && draft.before.members.iter().any(|it| it.expires > now);
-        if !draft.matters {
-            self.answered(state, at, asked.sent, &draft.answers[0]);
-        } else if fate == Fate::Heard {
-            state.clients[at].call = Some(Call::Sent(asked, Arc::new(draft), full_grant));
-        } else {
-            self.unanswered(state, at, &asked, Arc::new(draft));
-        }
-        Some(())
-    }
-
-    /// Gives the other client its full TTL, if it is of this process and `draft` hands it the lock.
-    fn extend_hand_off(
-        &self,
-        state: &State,
-        at: usize,
-        draft: &mut Draft<u64>,
-    ) -> Option<FullGrant> {
-        let other = (self.hand_off == HandOff::Local).then(|| self.owner(state, 1 - at))?;
-        let grant = match self.mutant {
-            Mutant::ExtendsUnwritten => draft.clone().extend_hand_off(&other),
-            _ => draft.extend_hand_off(&other),
-        };
-        Some((grant?.token, self.clock(state, at)))
-    }
-
-    /// Whether the lease in `known` must be over for this client: it has watched it for as long as
-    /// it can last by its clock, or clocks have called it over twice.
-    fn is_entitled(&self, state: &mut State, at: usize, known: &Known<u64>) -> bool {
-        let holder = known.value.entry.members.first();
-        let stamp = holder.and_then(|it| known.value.stamps.get(&it.owner));
-        let Some(stamp) = stamp else {
-            return false;
-        };
-        if self.tries {
-            let age = known.age.unwrap_or_default();
-            return stamp.seemed_over && age.claimed >= self.ttl().get();
-        }
-        let first = &mut state.clients[at].first_look;
-        let before = first.filter(|(write, _)| *write == stamp.write);
-        let (_, since) = *first.insert(before.unwrap_or((stamp.write, state.now)));
-        let watched = Duration::from_millis(u64::from(state.now - since) * self.tick());
-        watched * self.rates[at] as u32 / 1_000 >= self.ttl().get()
-    }
-
-    /// The write of `at` arrives, and so does the answer.
-    pub(super) fn write(&self, state: &mut State, at: usize) -> Option<()> {
-        let Some(Call::Sent(asked, draft, full_grant)) = state.clients[at].call.take() else {
-            return None;
-        };
-        if let Some(version) = self.replace(state, &draft) {
-            state.clients[at].desk.wrote(&draft, version);
-            if let Some((token, mut began)) = full_grant {
-                if self.mutant == Mutant::CountsFromReply {
-                    began = self.clock(state, at);
-                }
-                state.clients[1 - at].full_grant = Some((token, began));
-            }
-            self.answered(state, at, asked.sent, &draft.answers[0]);
-            return Some(());
-        }
-        // Another was faster: it begins again, with the value that the lost swap returns.
-        let opens = matches!(asked.command, Command::Acquire(_));
-        let known = Arc::new(self.read(state, at, opens));
-        state.clients[at].call = Some(Call::Read(asked, known, state.now));
-        self.decide(state, at, Fate::Heard)
-    }
-
-    fn unanswered(&self, state: &mut State, at: usize, asked: &Asked, draft: Arc<Draft<u64>>) {
+    /// The call that `at` began at `sent` has an unknown outcome.
+    pub(super) fn failed(&self, state: &mut State, at: usize, sent: Instant) {
         let now = self.clock(state, at);
         let client = &mut state.clients[at];
-        client.desk.unanswered(&draft);
-        client.late = Some(draft);
         match &mut client.stage {
             Stage::Holding(lease, _) => {
-                lease.renewed(now, asked.sent, Outcome::Failed, 0);
+                lease.renewed(now, sent, Outcome::Failed, 0);
             }
             Stage::Asking(acquisition) | Stage::Confirming(acquisition, _) => {
                 Arc::make_mut(acquisition).failed(now, true, 0);
@@ -276,7 +174,7 @@ impl Register {
     }
 
     /// The answer to what `at` began at `sent`.
-    fn answered(&self, state: &mut State, at: usize, sent: Instant, answer: &Answer) {
+    pub(super) fn answered(&self, state: &mut State, at: usize, sent: Instant, answer: &Answer) {
         let now = self.clock(state, at);
         let client = &mut state.clients[at];
         match (&mut client.stage, answer) {
@@ -321,7 +219,7 @@ impl Register {
         }
         // An attempt that is under way is left to itself.
         if let Some(Call::Sent(_, draft, _)) = client.call.take() {
-            client.desk.unanswered(&draft);
+            client.name.desk.unanswered(&draft);
             client.late = Some(draft);
         }
         self.go_on(client, now, next);

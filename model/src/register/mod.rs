@@ -1,7 +1,7 @@
 //! Exclusion where clients carry out the store's part themselves.
 //!
-//! The store has one value and replaces it on condition. Clients read it, decide with
-//! `leasehold_core::register`, and write it back. Their clocks show what they like and run at rates
+//! The store has one value and replaces it on condition. Clients read it and write it back as
+//! the shipped `leasehold_core::round` directs. Their clocks show what they like and run at rates
 //! of their own. Any time can pass between reading, deciding and writing. Writes and their answers
 //! get lost, or arrive when nobody waits for them any more; a client stops at any point, for a
 //! while or for good; a free name is removed and made anew.
@@ -15,6 +15,7 @@ use stateright::{Model, Property};
 pub use self::state::{Asked, Call, Cell, Client, FullGrant, Stage, State};
 
 mod client;
+mod rounds;
 mod state;
 mod store;
 
@@ -86,6 +87,10 @@ pub struct Register {
     pub steps: u8,
     /// How a waiter gets its full TTL.
     pub hand_off: HandOff,
+    /// A free name is acquired in one round trip.
+    pub claims: bool,
+    /// A renewal or release that follows an unanswered write is a repeat.
+    pub repeats: bool,
     /// What is broken.
     pub mutant: Mutant,
 }
@@ -102,6 +107,8 @@ impl Register {
         min_hold: false,
         steps: 0,
         hand_off: HandOff::Short,
+        claims: false,
+        repeats: false,
         mutant: Mutant::None,
     };
 }
@@ -173,7 +180,9 @@ impl Model for Register {
             match &client.call {
                 // Whoever goes on at once might as well not have been stopped.
                 Some(Call::Read(_, _, since)) if *since == state.now => {}
-                Some(Call::Read(..)) => steps.extend(FATES.map(|fate| Step::Decide(at, fate))),
+                Some(Call::Read(..) | Call::Claim(_)) => {
+                    steps.extend(FATES.map(|fate| Step::Decide(at, fate)));
+                }
                 Some(Call::Sent(..)) => steps.push(Step::Write(at)),
                 None if client.calls == self.calls[at] => {}
                 None => {

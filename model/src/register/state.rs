@@ -4,7 +4,8 @@ use leasehold_core::{
     FencingToken, Instant,
     acquisition::Acquisition,
     lease::Lease,
-    register::{Command, Desk, Draft, Known, Value},
+    register::{Draft, Known, Value},
+    round::{NameState, Round},
 };
 
 use super::{CLIENTS, TICK, Wish};
@@ -25,6 +26,8 @@ pub struct Cell {
 pub enum Call {
     /// It has read this for a command at this tick, and has not decided.
     Read(Arc<Asked>, Arc<Known<u64>>, u8),
+    /// It is about to claim the name.
+    Claim(Arc<Asked>),
     /// It has sent this.
     Sent(Arc<Asked>, Arc<Draft<u64>>, Option<FullGrant>),
 }
@@ -32,19 +35,20 @@ pub enum Call {
 /// The token of a hand-off with a full TTL, and from when that counts.
 pub type FullGrant = (FencingToken, Instant);
 
-/// A command, and since when its answer counts.
+/// A round, and since when its answer counts.
 #[derive(Clone, Debug)]
 pub struct Asked {
-    /// What is to be done.
-    pub command: Command,
+    /// The machine under test.
+    pub round: Round<u64>,
     /// The client's clock when it began.
     pub sent: Instant,
 }
 
-// Two commands of one client differ in when they began.
+// The client's stage implies the command. Retry counters stay out of the state: here a pause takes
+// no time, so every way to retry continues with the current value.
 impl PartialEq for Asked {
     fn eq(&self, other: &Self) -> bool {
-        self.sent == other.sent
+        self.sent == other.sent && self.round.is_repeat() == other.round.is_repeat()
     }
 }
 
@@ -87,8 +91,8 @@ impl Stage {
 /// One client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Client {
-    /// The machine under test.
-    pub desk: Desk<u64>,
+    /// What its rounds share.
+    pub name: NameState<u64>,
     /// Where it stands.
     pub stage: Stage,
     /// What it is about to do.

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use leasehold_core::{
     entry::News,
-    register::{Age, Draft, Known, Moment, Value},
+    register::{Draft, Known, Moment, Value},
 };
 
 use super::{CLIENTS, Cell, HandOff, Mutant, Register, State};
@@ -23,12 +23,7 @@ impl Register {
             });
         }
         let Some(cell) = &state.cell else {
-            return Known {
-                version: None,
-                value: Value::default(),
-                age: Some(Age::default()),
-                floor: 0,
-            };
+            return Known::absent();
         };
         let by_store = Duration::from_micros(written - cell.written);
         let now = self.moment(state, at);

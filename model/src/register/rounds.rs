@@ -1,0 +1,217 @@
+//! Performs the steps of the shipped [`Round`](leasehold_core::round::Round) on the model's store.
+
+use std::{sync::Arc, time::Duration};
+
+use leasehold_core::{
+    Instant,
+    register::{Draft, Here, Known},
+    round::{Conditions, Source, Step},
+};
+
+use super::{Asked, Call, Fate, FullGrant, HandOff, Mutant, Register, State};
+
+/// The token that the store chooses for a claim. This model does not check tokens.
+const TOKEN: u64 = 7;
+
+impl Register {
+    /// Starts a round, and stops before the client reads its clock.
+    pub(super) fn begin(&self, state: &mut State, at: usize, mut asked: Asked) -> Option<()> {
+        let client = &mut state.clients[at];
+        let conditions = self.conditions(asked.sent);
+        let hint = || client.hint.take().map(Arc::unwrap_or_clone);
+        let step = asked.round.begin(&mut client.name, &conditions, hint);
+        self.perform(state, at, asked, step, None)
+    }
+
+    /// Continues that round up to its write, which has this `fate`.
+    pub(super) fn decide(&self, state: &mut State, at: usize, fate: Fate) -> Option<()> {
+        match state.clients[at].call.take()? {
+            Call::Read(asked, known, _) => {
+                let step = Step::Apply(Arc::unwrap_or_clone(known));
+                self.perform(state, at, Arc::unwrap_or_clone(asked), step, Some(fate))
+            }
+            Call::Claim(asked) => {
+                let draft = asked.round.claim(TOKEN, self.here(state, at));
+                self.send(state, at, asked, draft, None, fate);
+                Some(())
+            }
+            Call::Sent(..) => None,
+        }
+    }
+
+    /// The write or claim of `at` arrives, and so does the answer.
+    pub(super) fn write(&self, state: &mut State, at: usize) -> Option<()> {
+        let Some(Call::Sent(asked, draft, full_grant)) = state.clients[at].call.take() else {
+            return None;
+        };
+        let mut asked = Arc::unwrap_or_clone(asked);
+        let round = &mut asked.round;
+        let Some(version) = self.replace(state, &draft) else {
+            let winner = self.read(state, at, round.opens());
+            let step = if round.source == Source::Assumed {
+                round.read(&mut state.clients[at].name, winner)
+            } else {
+                // At the round's start time, its retry budget never runs out.
+                let winner = (!round.is_repeat()).then_some(winner);
+                round.lost(draft.seen, winner, &self.conditions(asked.sent), || 0)
+            };
+            return self.perform(state, at, asked, step, Some(Fate::Heard));
+        };
+        let name = &mut state.clients[at].name;
+        match round.source {
+            _ if round.is_repeat() => drop(name.desk.recall()),
+            Source::Assumed => name.claimed(&draft, version?),
+            _ => name.wrote(&draft, version, false),
+        }
+        if let Some((token, mut began)) = full_grant {
+            if self.mutant == Mutant::CountsFromReply {
+                began = self.clock(state, at);
+            }
+            state.clients[1 - at].full_grant = Some((token, began));
+        }
+        self.answered(state, at, asked.sent, &draft.answers[0]);
+        Some(())
+    }
+
+    /// Without a `fate`, the client pauses once it has a value.
+    fn perform(
+        &self,
+        state: &mut State,
+        at: usize,
+        mut asked: Asked,
+        step: Step<u64>,
+        fate: Option<Fate>,
+    ) -> Option<()> {
+        match step {
+            Step::Claim(_) => state.clients[at].call = Some(Call::Claim(Arc::new(asked))),
+            // The same call is explored again at a later tick.
+            Step::Read { at: due, .. } if due > Some(self.clock(state, at)) => return None,
+            Step::Read { opens, .. } => {
+                let known = self.read(state, at, opens);
+                let step = asked.round.read(&mut state.clients[at].name, known);
+                return self.perform(state, at, asked, step, fate);
+            }
+            Step::Apply(known) if fate.is_none() => {
+                let call = Call::Read(Arc::new(asked), Arc::new(known), state.now);
+                state.clients[at].call = Some(call);
+            }
+            Step::Apply(known) => {
+                let step = self.apply(state, at, &mut asked, known);
+                return self.perform(state, at, asked, step, fate);
+            }
+            Step::Write(mut draft, began) => {
+                let full_grant = self.extend_hand_off(state, at, &mut draft, began);
+                self.send(state, at, Arc::new(asked), draft, full_grant, fate?);
+            }
+            Step::Done(answers) => self.answered(state, at, asked.sent, &answers[0]),
+            Step::Contended(_) | Step::Locked => self.failed(state, at, asked.sent),
+        }
+        Some(())
+    }
+
+    fn apply(
+        &self,
+        state: &mut State,
+        at: usize,
+        asked: &mut Asked,
+        known: Known<u64>,
+    ) -> Step<u64> {
+        let here = self.here(state, at);
+        let conditions = self.conditions(here.now);
+        let round = &mut asked.round;
+        // No client starts to watch a lease by a hint, which anybody may have sent, or in a repeat.
+        let is_hint = round.source == Source::Hinted;
+        if !is_hint && !round.is_repeat() && self.is_entitled(state, at, &known) {
+            let mut desk = state.clients[at].name.desk.clone();
+            let holders = desk.observe(&known, here.now).members;
+            state.starved |= holders.iter().any(|it| it.expires > here.now);
+        }
+        let skips_write = |draft: &Draft<u64>| match self.mutant {
+            Mutant::TrustsHints => is_hint,
+            Mutant::PromisesUnwritten => draft.before == draft.entry,
+            _ => false,
+        };
+        match round.apply(&mut state.clients[at].name, known, 0, &conditions, here) {
+            Step::Write(draft, _) if skips_write(&draft) => Step::Done(draft.answers),
+            step => step,
+        }
+    }
+
+    fn send(
+        &self,
+        state: &mut State,
+        at: usize,
+        asked: Arc<Asked>,
+        draft: Draft<u64>,
+        full_grant: Option<FullGrant>,
+        fate: Fate,
+    ) {
+        let client = &mut state.clients[at];
+        if fate == Fate::Heard {
+            client.call = Some(Call::Sent(asked, Arc::new(draft), full_grant));
+            return;
+        }
+        if asked.round.source != Source::Assumed && !asked.round.is_repeat() {
+            client.name.desk.unanswered(&draft);
+        }
+        asked.round.failed(&mut client.name, true);
+        client.late = Some(Arc::new(draft));
+        self.failed(state, at, asked.sent);
+    }
+
+    /// Gives the other client its full TTL, if it is of this process and `draft` hands it the lock.
+    fn extend_hand_off(
+        &self,
+        state: &State,
+        at: usize,
+        draft: &mut Draft<u64>,
+        began: Instant,
+    ) -> Option<FullGrant> {
+        let other = (self.hand_off == HandOff::Local).then(|| self.owner(state, 1 - at))?;
+        let grant = match self.mutant {
+            Mutant::ExtendsUnwritten => draft.clone().extend_hand_off(&other),
+            _ => draft.extend_hand_off(&other),
+        };
+        Some((grant?.token, began))
+    }
+
+    /// Whether the lease in `known` must be over for this client: it has watched it for as long as
+    /// it can last by its clock, or clocks have called it over twice.
+    fn is_entitled(&self, state: &mut State, at: usize, known: &Known<u64>) -> bool {
+        let holder = known.value.entry.members.first();
+        let stamp = holder.and_then(|it| known.value.stamps.get(&it.owner));
+        let Some(stamp) = stamp else {
+            return false;
+        };
+        if self.tries {
+            let age = known.age.unwrap_or_default();
+            return stamp.seemed_over && age.claimed >= self.ttl().get();
+        }
+        let first = &mut state.clients[at].first_look;
+        let before = first.filter(|(write, _)| *write == stamp.write);
+        let (_, since) = *first.insert(before.unwrap_or((stamp.write, state.now)));
+        let watched = Duration::from_millis(u64::from(state.now - since) * self.tick());
+        watched * self.rates[at] as u32 / 1_000 >= self.ttl().get()
+    }
+
+    const fn conditions(&self, now: Instant) -> Conditions {
+        Conditions {
+            now,
+            latency: Duration::ZERO,
+            last_latency: Duration::ZERO,
+            waiters_poll: false,
+            can_claim: self.claims,
+            max_value_bytes: usize::MAX,
+        }
+    }
+
+    fn here(&self, state: &State, at: usize) -> Here {
+        Here {
+            now: self.clock(state, at),
+            moment: self.moment(state, at),
+            // No other write of anybody has it.
+            write: u64::from(state.clients[at].calls) * 10 + at as u64,
+            is_polled: false,
+        }
+    }
+}
