@@ -237,7 +237,7 @@ impl<'a> Acquiring<'a> {
                         }
                         let reason = shared.backend.explain_timeout(&request.name);
                         if limit == self.machine.give_up() {
-                            self.failure = self.failure.take().or(reason);
+                            self.failure = reason.or(self.failure.take());
                             return self.cut_off();
                         }
                         break Err(reason.unwrap_or_else(|| shared.no_answer("the request")));
