@@ -18,7 +18,11 @@ impl Register {
     pub(super) fn begin(&self, state: &mut State, at: usize, mut asked: Asked) -> Option<()> {
         let client = &mut state.clients[at];
         let conditions = self.conditions(asked.sent);
-        let hint = || client.hint.take().map(Arc::unwrap_or_clone);
+        let wants_hint = asked.round.wants_hint(&client.name);
+        let hint = client
+            .hint
+            .take_if(|_| wants_hint)
+            .map(Arc::unwrap_or_clone);
         let step = asked.round.begin(&mut client.name, &conditions, hint);
         self.perform(state, at, asked, step, None)
     }
@@ -48,7 +52,7 @@ impl Register {
         let round = &mut asked.round;
         let Some(version) = self.replace(state, &draft) else {
             let winner = self.read(state, at, round.opens());
-            let step = if round.source == Source::Assumed {
+            let step = if round.source() == Source::Assumed {
                 round.read(&mut state.clients[at].name, winner)
             } else {
                 // At the round's start time, its retry budget never runs out.
@@ -58,7 +62,7 @@ impl Register {
             return self.perform(state, at, asked, step, Some(Fate::Heard));
         };
         let name = &mut state.clients[at].name;
-        match round.source {
+        match round.source() {
             _ if round.is_repeat() => drop(name.desk.recall()),
             Source::Assumed => name.claimed(&draft, version?),
             _ => name.wrote(&draft, version, false),
@@ -120,7 +124,7 @@ impl Register {
         let conditions = self.conditions(here.now);
         let round = &mut asked.round;
         // No client starts to watch a lease by a hint, which anybody may have sent, or in a repeat.
-        let is_hint = round.source == Source::Hinted;
+        let is_hint = round.source() == Source::Hinted;
         if !is_hint && !round.is_repeat() && self.is_entitled(state, at, &known) {
             let mut desk = state.clients[at].name.desk.clone();
             let holders = desk.observe(&known, here.now).members;
@@ -151,7 +155,7 @@ impl Register {
             client.call = Some(Call::Sent(asked, Arc::new(draft), full_grant));
             return;
         }
-        if asked.round.source != Source::Assumed && !asked.round.is_repeat() {
+        if asked.round.source() != Source::Assumed && !asked.round.is_repeat() {
             client.name.desk.unanswered(&draft);
         }
         asked.round.failed(&mut client.name, true);

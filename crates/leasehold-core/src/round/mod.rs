@@ -1,4 +1,8 @@
 //! A round: the reads and compare-and-swaps that apply one batch of commands to one name.
+//!
+//! It goes from `begin` through `read` and `apply` to a write, and through `lost` back to either.
+//! Three shortcuts save the read: a *claim* creates the value of a free name, a *hint* is the value
+//! that came with a hand-off, and a process remembers what it wrote last.
 
 use alloc::{sync::Arc, vec, vec::Vec};
 use core::{mem, time::Duration};
@@ -29,9 +33,9 @@ pub struct Round<V> {
     backoff_deadline: Instant,
     /// A repeat's own copy of the name's state.
     copy: Option<NameState<V>>,
-    pub source: Source,
+    source: Source,
     /// The version that the last lost write expected.
-    refused: Option<Option<V>>,
+    lost_version: Option<Option<V>>,
     /// It has retried since the last pause.
     has_retried: bool,
     retries: Retries,
@@ -53,15 +57,16 @@ pub enum Source {
 /// What a round needs next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step<V> {
-    /// Create the value of [`Round::claim`] by this deadline, or pass the existing one to
-    /// [`Round::read`].
+    /// Create the value of [`Round::claim`] by this deadline, and call [`NameState::claimed`].
+    /// If a value exists, pass it to [`Round::read`].
     Claim(Instant),
-    /// Read the value, and call [`Round::read`].
+    /// Wait until `at`, read the value (for a grant if `opens`), and call [`Round::read`].
     Read { at: Option<Instant>, opens: bool },
     /// Read the clocks, and call [`Round::apply`] with this value.
     Apply(Known<V>),
-    /// Write the draft, which was made after that instant. If the write wins, the round ends with
-    /// the draft's answers. Otherwise call [`Round::lost`].
+    /// Write the draft, which was made after that instant. A win ends the round with the draft's
+    /// answers, and a loss goes to [`Round::lost`]. Except in a repeat, the caller must report a
+    /// win to [`NameState::wrote`], and an unanswered or cancelled write to [`Desk::unanswered`].
     Write(Draft<V>, Instant),
     /// The round ends without a write.
     Done(Vec<Answer>),
@@ -85,17 +90,23 @@ impl<V: Clone + PartialEq> Round<V> {
             backoff_deadline,
             copy,
             source: Source::Store,
-            refused: None,
+            lost_version: None,
             has_retried: false,
         }
     }
 
-    /// The first step. `hint` takes the value that came with a hand-off.
+    /// Whether it may start from a hint, which is for the renewal that follows a hand-off.
+    pub fn wants_hint(&self, name: &NameState<V>) -> bool {
+        let is_renewal = matches!(*self.commands, [Command::Renew(_)]);
+        is_renewal && !self.is_repeat() && name.claim_deadline.is_none()
+    }
+
+    /// The first step.
     pub fn begin(
         &mut self,
         name: &mut NameState<V>,
         conditions: &Conditions,
-        hint: impl FnOnce() -> Option<Known<V>>,
+        hint: Option<Known<V>>,
     ) -> Step<V> {
         if self.is_repeat() {
             self.retries.start(conditions.now);
@@ -115,8 +126,7 @@ impl<V: Clone + PartialEq> Round<V> {
         }
         self.retries.start(conditions.now);
         let remembered = name.recall(&self.commands, conditions);
-        let hint = matches!(*self.commands, [Command::Renew(_)]).then(hint);
-        match (hint.and_then(|it| name.desk.hinted(it?)), remembered) {
+        match (hint.and_then(|it| name.desk.hinted(it)), remembered) {
             (Some(known), _) => self.take(known, Source::Hinted),
             (None, Some(known)) => self.take(known, Source::Remembered),
             (None, None) => self.read_at(None),
@@ -135,7 +145,7 @@ impl<V: Clone + PartialEq> Round<V> {
         if !self.is_repeat() {
             name.claim_deadline = None;
             name.desk.recall();
-        } else if self.refused.as_ref() == Some(&known.version) {
+        } else if self.lost_version.as_ref() == Some(&known.version) {
             return Step::Locked;
         }
         self.take(known, Source::Store)
@@ -152,7 +162,8 @@ impl<V: Clone + PartialEq> Round<V> {
     ) -> Step<V> {
         let name = self.copy.as_mut().unwrap_or(name);
         self.retries.start(conditions.now);
-        if self.retries.pauses > 0 && self.refused.as_ref() != Some(&known.version) {
+        let has_raced = self.has_retried || self.retries.pauses > 0;
+        if has_raced && self.lost_version.as_ref() != Some(&known.version) {
             name.overtaken_at = Some(conditions.now);
         }
         let last_token = known.value.last_token;
@@ -176,7 +187,7 @@ impl<V: Clone + PartialEq> Round<V> {
         conditions: &Conditions,
         random: impl Fn() -> u64,
     ) -> Step<V> {
-        let seen = self.refused.insert(seen);
+        let seen = self.lost_version.insert(seen);
         // An outdated memory or hint is no sign of a race.
         let is_race = self.source == Source::Store;
         match winner {
@@ -206,7 +217,11 @@ impl<V: Clone + PartialEq> Round<V> {
         if self.source == Source::Assumed && !maybe_sent {
             name.claim_deadline = None;
         }
-        maybe_sent || self.refused.is_some() || self.is_repeat()
+        maybe_sent || self.lost_version.is_some() || self.is_repeat()
+    }
+
+    pub const fn source(&self) -> Source {
+        self.source
     }
 
     pub const fn is_repeat(&self) -> bool {

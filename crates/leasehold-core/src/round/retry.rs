@@ -8,6 +8,7 @@ use crate::{Instant, Mode, entry::Entry};
 
 /// How long to retry. A slow store gets [`ROUND_TRIPS`] instead.
 const LIMIT: Duration = Duration::from_secs(10);
+const MIN_LIMIT: Duration = Duration::from_secs(1);
 const ROUND_TRIPS: u32 = 20;
 
 /// Between retries, unless a round trip is longer.
@@ -33,7 +34,7 @@ impl Retries {
     /// try, so a late success gives the holder much less than the waiters see, who yield too late.
     pub fn new(commands: &[Command]) -> Self {
         let only_renews = commands.iter().all(|it| matches!(it, Command::Renew(_)));
-        let brief = |ttl: Duration| ((ttl / 15).clamp(LIMIT / 10, LIMIT), ROUND_TRIPS / 3);
+        let brief = |ttl: Duration| ((ttl / 15).clamp(MIN_LIMIT, LIMIT), ROUND_TRIPS / 3);
         let ttl = longest_renewal(commands).filter(|_| only_renews);
         Self {
             started: None,

@@ -1,6 +1,6 @@
 use super::*;
 use crate::{
-    ClientId, FencingToken, Label, Mode, Name, Owner, Renewal, Request, Ttl, register::Moment,
+    ClientId, FencingToken, Label, Mode, Name, Owner, Renewal, Request, Ttl, Wait, register::Moment,
 };
 
 const NOW: Instant = Instant::from_nanos(1_000_000_000_000);
@@ -43,7 +43,7 @@ fn release(number: u128) -> Command {
 
 fn begin(name: &mut NameState<u64>, command: Command) -> (Round<u64>, Step<u64>) {
     let mut round = Round::new([command].into(), Instant::ORIGIN, None);
-    let step = round.begin(name, &POSTGRES, || None);
+    let step = round.begin(name, &POSTGRES, None);
     (round, step)
 }
 
@@ -129,10 +129,7 @@ fn a_repeat_leaves_the_shared_state_alone_and_stops_at_a_locked_row() {
     let (copy, stored) = holder();
     let mut name = NameState::default();
     let mut round = Round::new([release(1)].into(), Instant::ORIGIN, Some(copy));
-    assert_eq!(
-        round.begin(&mut name, &POSTGRES, || None),
-        read(None, false)
-    );
+    assert_eq!(round.begin(&mut name, &POSTGRES, None), read(None, false));
     let step = round.read(&mut name, stored.clone());
     assert!(matches!(
         apply(&mut round, &mut name, step),
@@ -141,4 +138,29 @@ fn a_repeat_leaves_the_shared_state_alone_and_stops_at_a_locked_row() {
     round.lost(Some(1), None, &POSTGRES, || 0);
     assert_eq!(round.read(&mut name, stored), Step::Locked);
     assert_eq!(name, NameState::default());
+}
+
+#[test]
+fn only_a_value_from_the_store_mints_a_token() {
+    for is_hinted in [false, true] {
+        let (mut name, stored) = holder();
+        let mut waiter = request(2);
+        waiter.wait = Some(Wait::new(0, None, Duration::from_secs(9)));
+        let queued = name.draft(stored, &[Command::Acquire(waiter)], 0, &POSTGRES, here());
+        name.wrote(&queued, Some(2), false);
+        let stored = Known {
+            version: Some(2),
+            value: queued.value,
+            ..Known::absent()
+        };
+        let mut round = Round::new([release(1)].into(), Instant::ORIGIN, None);
+        let step = round.begin(&mut name, &POSTGRES, is_hinted.then(|| stored.clone()));
+        assert_eq!(round.source == Source::Hinted, is_hinted);
+        assert_eq!(apply(&mut round, &mut name, step), read(None, false));
+        let step = round.read(&mut name, stored);
+        assert!(matches!(
+            apply(&mut round, &mut name, step),
+            Step::Write(..)
+        ));
+    }
 }

@@ -1,4 +1,4 @@
-//! Performs the steps of a round. The core's [`Round`] makes every decision.
+//! Performs the steps of the core's [`Round`], and records the outcome of each write.
 
 use std::{slice::from_ref, time::Duration};
 
@@ -35,8 +35,8 @@ impl<R: Register> Shared<R> {
     async fn perform(&self, name: &Name, round: &mut Round<R::Version>) -> Outcome {
         let conditions = self.conditions();
         let opens = round.opens();
-        let mut hint_text = String::new();
-        let hint = || self.hint(name, &mut hint_text);
+        let wants_hint = self.names.at(name, |it| round.wants_hint(it));
+        let (hint, hint_text) = wants_hint.then(|| self.hint(name)).flatten().unzip();
         let mut step = self.names.at(name, |it| round.begin(it, &conditions, hint));
         loop {
             step = match step {
@@ -56,7 +56,8 @@ impl<R: Register> Shared<R> {
                 Step::Write(draft, began) => {
                     self.note_silence(&draft, &round.commands);
                     let encoded = self.encode(name, draft, (!round.is_repeat()).then_some(began));
-                    let hinted = (round.source == Source::Hinted).then_some(&*hint_text);
+                    let is_hinted = round.source() == Source::Hinted;
+                    let hinted = hint_text.as_deref().filter(|_| is_hinted);
                     let (written, winner) = match round.is_repeat() {
                         true => (self.register.write(&[encoded.change()]).await?, None),
                         false => self.write(from_ref(&encoded), hinted, opens).await?,

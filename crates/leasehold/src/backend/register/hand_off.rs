@@ -81,14 +81,14 @@ impl Waiters {
 }
 
 impl<R: Register> Shared<R> {
-    /// Takes the value that came with a recent hand-off, and stores its text in `text`.
-    pub(super) fn hint(&self, name: &Name, text: &mut String) -> Option<Known<R::Version>> {
+    /// Takes the value that came with a recent hand-off, and its text.
+    pub(super) fn hint(&self, name: &Name) -> Option<(Known<R::Version>, String)> {
         let found = self.register.take_hint(&self.key(name))?;
-        text.clone_from(&found.text);
+        let text = found.text.clone();
         let known = self.parse(Some(found)).ok()?;
         let written = known.value.moment.wall_micros;
         let age = Duration::from_micros(self.clock.wall_micros().abs_diff(written));
-        (age <= HINT_LIFETIME).then_some(known)
+        (age <= HINT_LIFETIME).then_some((known, text))
     }
 
     /// Whom to tell [`NEXT_UP`]: the first waiters if `draft` hands the lock off after a brief hold.
