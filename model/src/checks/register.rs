@@ -43,14 +43,15 @@ const LOCAL: Register = Register {
     ..HAND_OVER
 };
 
-/// A free name is claimed, as on PostgreSQL.
+/// A free name is claimed, as on PostgreSQL. [`crate::claim`] checks its token and its withdrawal.
 const CLAIMS: Register = Register {
     claims: true,
     horizon: 2,
     ..Register::DESIGN
 };
 
-/// The holder repeats a renewal that may still arrive.
+/// The holder repeats a renewal that may still arrive. Here the original round has ended, so only
+/// the simulation has both retry side by side.
 const REPEATS: Register = Register {
     repeats: true,
     calls: [3, 2],

@@ -50,10 +50,14 @@ impl Register {
     /// Leaves out what makes no difference any more.
     pub(super) fn settle(&self, state: &mut State) {
         let version = state.cell.as_ref().map(|it| it.version);
+        let clocks = [0, 1].map(|at| self.clock(state, at));
         for (at, client) in state.clients.iter_mut().enumerate() {
             client.name.overtaken_at = None;
-            // No version ever comes back.
-            let may_win = |late: &Arc<Draft<u64>>| late.seen == version;
+            // No version ever comes back. A claim expects none, and may win until its deadline.
+            let deadline = client.name.claim_deadline;
+            let may_win = |late: &Arc<Draft<u64>>| {
+                deadline.map_or(late.seen == version, |it| clocks[at] < it)
+            };
             client.late = client.late.take().filter(may_win);
             if !matches!(client.stage, Stage::Asking(_)) {
                 (client.news, client.full_grant) = (None, None);
@@ -65,6 +69,7 @@ impl Register {
             if is_spent && client.news.is_none() && !matches!(client.stage, Stage::Holding(..)) {
                 client.stage = Stage::Over;
                 client.name = NameState::default();
+                client.name.claim_deadline = deadline.filter(|_| client.late.is_some());
                 client.first_look = None;
             }
         }

@@ -230,6 +230,15 @@ impl Model for Register {
         vec![
             Property::always(EXCLUSION, |_: &Self, state: &State| state.holders() <= 1),
             Property::always(PROGRESS, |_: &Self, state: &State| !state.starved),
+            Property::sometimes("a claim is unanswered", |model: &Self, state: &State| {
+                !model.claims
+                    || state.clients[0].name.claim_deadline.is_some()
+                        && state.clients[0].late.is_some()
+            }),
+            Property::sometimes("a repeat writes", |model: &Self, state: &State| {
+                let call = &state.clients[0].call;
+                !model.repeats || matches!(call, Some(Call::Sent(it, ..)) if it.round.is_repeat())
+            }),
             Property::sometimes("the second holds", |_: &Self, state: &State| {
                 matches!(state.clients[1].stage, Stage::Holding(..))
             }),

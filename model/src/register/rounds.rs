@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use leasehold_core::{
     Instant,
+    entry::Entry,
     register::{Draft, Here, Known},
     round::{Conditions, Source, Step},
 };
@@ -125,17 +126,20 @@ impl Register {
         let round = &mut asked.round;
         // No client starts to watch a lease by a hint, which anybody may have sent, or in a repeat.
         let is_hint = round.source() == Source::Hinted;
-        if !is_hint && !round.is_repeat() && self.is_entitled(state, at, &known) {
+        let is_entitled = !is_hint && !round.is_repeat() && self.is_entitled(state, at, &known);
+        let is_held = |entry: &Entry| entry.members.iter().any(|it| it.expires > conditions.now);
+        if is_entitled {
             let mut desk = state.clients[at].name.desk.clone();
-            let holders = desk.observe(&known, here.now).members;
-            state.starved |= holders.iter().any(|it| it.expires > here.now);
+            state.starved |= is_held(&desk.observe(&known, here.now));
         }
         let skips_write = |draft: &Draft<u64>| match self.mutant {
             Mutant::TrustsHints => is_hint,
             Mutant::PromisesUnwritten => draft.before == draft.entry,
             _ => false,
         };
-        match round.apply(&mut state.clients[at].name, known, 0, &conditions, here) {
+        let step = round.apply(&mut state.clients[at].name, known, 0, &conditions, here);
+        state.starved |= is_entitled && matches!(&step, Step::Write(it, _) if is_held(&it.before));
+        match step {
             Step::Write(draft, _) if skips_write(&draft) => Step::Done(draft.answers),
             step => step,
         }
