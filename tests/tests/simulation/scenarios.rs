@@ -34,7 +34,7 @@ fn schedules_pass_under_overload() {
 #[test]
 fn waiters_keep_their_order_when_a_full_queue_expires() {
     // In the second, a writer waits behind a reader.
-    for seed in [81, 114] {
+    for seed in [81, 114, 116] {
         Simulated::Batched(Scenario::Overflow).passes(seed..seed + 1);
     }
 }
