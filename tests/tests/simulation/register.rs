@@ -4,18 +4,51 @@ use leasehold_testkit::{
     checker::Check,
     sim::{self, Mutant, Outcome, Plan},
 };
-use leasehold_tests::{registered::play, schedules::Simulated::Register};
+use leasehold_tests::{
+    registered::{Profile, play},
+    schedules::Simulated::Register,
+};
 
 use super::seeds;
 
+/// The deep tier divides its additional schedules among the three shipped profiles.
+fn passes(profile: Profile) {
+    let store = Register(profile);
+    let count = seeds(store).end;
+    store.passes(0..count.min(store.few() + count / 3));
+}
+
 #[test]
 fn schedules_pass() {
-    Register.passes(seeds(Register));
+    let store = Register(Profile::Plain);
+    store.passes(seeds(store));
+}
+
+#[test]
+fn schedules_pass_with_the_postgres_profile() {
+    passes(Profile::Postgres);
+}
+
+#[test]
+fn schedules_pass_with_the_mysql_profile() {
+    passes(Profile::MySql);
+}
+
+#[test]
+fn schedules_pass_with_the_bucket_profile() {
+    passes(Profile::Bucket);
 }
 
 #[test]
 fn a_seed_replays() {
-    Register.replays();
+    for profile in [
+        Profile::Plain,
+        Profile::Postgres,
+        Profile::MySql,
+        Profile::Bucket,
+    ] {
+        Register(profile).replays();
+    }
 }
 
 /// A waiter asks again, and only finds that it waits. Then it hears of a grant that was made

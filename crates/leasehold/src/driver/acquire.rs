@@ -236,12 +236,13 @@ impl<'a> Acquiring<'a> {
                             wake = limit;
                             continue;
                         }
-                        if limit == self.machine.give_up()
-                            || self.is_queued && limit == self.began.after(FIRST_ANSWER)
-                        {
+                        let reason = shared.backend.explain_timeout(&request.name);
+                        let was_extended = self.is_queued && limit == self.began.after(FIRST_ANSWER);
+                        if limit == self.machine.give_up() || was_extended {
+                            self.failure = reason.or(self.failure.take());
                             return self.cut_off();
                         }
-                        break Err(shared.no_answer("the request"));
+                        break Err(reason.unwrap_or_else(|| shared.no_answer("the request")));
                     }
                 }
             }
