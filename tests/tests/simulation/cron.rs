@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 use self::fleet::{Fleet, new_year};
 
 mod crontab;
+mod endings;
 mod expiry;
 mod fleet;
 mod misses;

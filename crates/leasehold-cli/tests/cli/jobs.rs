@@ -15,6 +15,7 @@ mod clocks;
 mod cron;
 mod crontab;
 mod daemon;
+mod endings;
 mod mistakes;
 #[cfg(feature = "serve")]
 mod on_call;

@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed},
     },
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -55,6 +55,8 @@ struct Faults {
     /// The process lives on when no requests are left.
     is_outage: AtomicBool,
     hides_ages: AtomicBool,
+    /// `None` until a test asks for it.
+    trace: Mutex<Option<Vec<(Instant, String)>>>,
 }
 
 impl Fleet {
@@ -92,6 +94,7 @@ impl Fleet {
             requests_left: AtomicI64::new(i64::MAX),
             is_outage: AtomicBool::new(false),
             hides_ages: AtomicBool::new(false),
+            trace: Mutex::default(),
         });
         let (builder, left) = (
             Client::builder().random(Random::seeded(seed)),
@@ -134,6 +137,16 @@ impl Process {
         self.faults.hides_ages.store(true, Relaxed);
     }
 
+    /// The requests since the last call, without renewals. `&` joins concurrent ones.
+    pub(super) fn trace(&self) -> String {
+        let trace = self.faults.trace.lock().unwrap().replace(Vec::new());
+        let mut trace = trace.unwrap_or_default();
+        trace.sort();
+        let steps = trace.chunk_by(|a, b| a.0 == b.0);
+        let steps = steps.map(|step| Vec::from_iter(step.iter().map(|it| &*it.1)).join(" & "));
+        Vec::from_iter(steps).join(", ")
+    }
+
     pub(super) fn has_crashed(&self) -> bool {
         self.faults.requests_left.load(Relaxed) <= 0
     }
@@ -147,6 +160,20 @@ impl Process {
 struct Mortal<B>(B, Clock, Arc<Faults>);
 
 impl<B: Backend> Mortal<B> {
+    fn trace(&self, operation: char, name: &Name, owner: &str, hold: Option<Duration>) {
+        let Some(trace) = &mut *self.2.trace.lock().unwrap() else {
+            return;
+        };
+        let label = Owner::parse(owner).map(|it| it.label()).unwrap_or_default();
+        let subject = label.split(',').nth(1).unwrap_or(match name.as_str() {
+            "leasehold-run.job" => "markers",
+            "leasehold-job.job" => "record",
+            _ => "lock",
+        });
+        let hold = hold.map_or_else(String::new, |it| format!("({})", it.as_secs()));
+        trace.push((Instant::now(), format!("{operation}{subject}{hold}")));
+    }
+
     async fn send<T>(
         &self,
         request: impl Future<Output = Result<T, Failure>> + Send,
@@ -179,6 +206,7 @@ impl<B: Backend> Backend for Mortal<B> {
     }
 
     async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
+        self.trace('+', &request.name, request.owner.as_str(), request.min_hold);
         self.send(self.0.acquire(request)).await
     }
 
@@ -193,6 +221,7 @@ impl<B: Backend> Backend for Mortal<B> {
         owner: &Owner,
         hold: Option<Duration>,
     ) -> Result<Released, Failure> {
+        self.trace('-', name, owner.as_str(), hold);
         self.send(self.0.release(name, owner, hold)).await
     }
 
@@ -201,6 +230,7 @@ impl<B: Backend> Backend for Mortal<B> {
     }
 
     async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
+        self.trace('?', name, "", None);
         let mut status = self.send(self.0.inspect(name)).await?;
         if self.2.hides_ages.load(Relaxed) {
             for holder in &mut status.holders {
@@ -215,6 +245,7 @@ impl<B: Backend> Backend for Mortal<B> {
     }
 
     async fn force(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+        self.trace('!', name, observed, None);
         self.send(self.0.force(name, observed)).await
     }
 
