@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold::OncePer;
-
 use super::{
     file, shell,
     syntax::{self, Entry, Line},
@@ -71,7 +69,7 @@ impl<'a> Names<'a> {
         if let Some(namespace) = self.namespace {
             name = format!("{namespace}.{base}");
             if self.wanted.get(base) > Some(&1) || self.taken.contains(&name) {
-                name += &format!("-{:06x}", OncePer::digest(&without_release_times(identity)));
+                name += &format!("-{:06x}", digest(&without_release_times(identity)));
             }
         }
         let (mut unique, mut number) = (name.clone(), 1);
@@ -81,6 +79,12 @@ impl<'a> Names<'a> {
         }
         unique
     }
+}
+
+/// The low 24 bits of FNV-1a with 128 bits. Changing it would rename imported jobs.
+fn digest(text: &str) -> u32 {
+    let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x13b);
+    text.bytes().fold(0x6295_c58d, mix) & 0xff_ffff
 }
 
 /// Capistrano deploys to a new `releases/YYYYMMDDHHMMSS` each time, which must not rename a job.
