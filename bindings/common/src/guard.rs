@@ -7,7 +7,7 @@ use std::{
     time::UNIX_EPOCH,
 };
 
-use leasehold::{MultiGuard, OncePer};
+use leasehold::{JobEnding, JobGuard, MultiGuard};
 use serde_json::json;
 use tokio::sync::oneshot;
 
@@ -47,9 +47,18 @@ pub enum Ending {
 }
 
 /// What the store granted.
-pub(crate) struct Grant {
-    pub(crate) guards: MultiGuard,
-    pub(crate) job: Option<Box<OncePer>>,
+pub(crate) enum Grant {
+    Locks(MultiGuard),
+    Job(Box<JobGuard>),
+}
+
+impl Grant {
+    fn locks(&self) -> &MultiGuard {
+        match self {
+            Self::Locks(locks) => locks,
+            Self::Job(run) => run.locks(),
+        }
+    }
 }
 
 struct Held {
@@ -69,15 +78,15 @@ impl Guard {
     ) -> Self {
         let token = |it: &leasehold::Guard| (it.name().as_str().into(), it.fencing_token().get());
         let occurrence = grant
-            .guards
+            .locks()
             .guards()
             .first()
             .and_then(leasehold::Guard::occurrence);
         let occurrence = occurrence.and_then(|it| it.duration_since(UNIX_EPOCH).ok());
         Self {
             occurrence: occurrence.map(|it| client.language.number(it)),
-            tokens: grant.guards.guards().iter().map(token).collect(),
-            ttl: client.language.number(grant.guards.ttl().get()),
+            tokens: grant.locks().guards().iter().map(token).collect(),
+            ttl: client.language.number(grant.locks().ttl().get()),
             client,
             held: ProcessLocal::new(Mutex::new(Some(Arc::new(Held {
                 grant,
@@ -96,12 +105,12 @@ impl Guard {
         let delivered = self
             .check()
             .map(|()| deliver())
-            .and_then(|()| match &held.grant.job {
+            .and_then(|()| match &held.grant {
                 // A loss just before the delivery has removed the marker of the occurrence.
-                Some(job) => self
+                Grant::Job(run) => self
                     .check()
-                    .inspect_err(|_| held.each().for_each(|it| job.withdraw(it))),
-                None => Ok(()),
+                    .inspect_err(|_| run.set_ending(JobEnding::NotStarted(None))),
+                Grant::Locks(_) => Ok(()),
             });
         if let Err(mut lost) = delivered {
             // Only `close` releases a guard that nobody has yet.
@@ -150,13 +159,13 @@ impl Guard {
 
     /// The validity left, in the host's unit; zero unless the lock is held.
     pub fn remaining(&self) -> f64 {
-        let left = self.held().map(|it| it.grant.guards.remaining());
+        let left = self.held().map(|it| it.grant.locks().remaining());
         self.client.language.number(left.unwrap_or_default())
     }
 
     /// Fails unless the lock is held.
     pub fn check(&self) -> Result<()> {
-        Ok(self.held()?.grant.guards.check()?)
+        Ok(self.held()?.grant.locks().check()?)
     }
 
     /// Reports progress, and fails unless the lock is held.
@@ -171,8 +180,8 @@ impl Guard {
         let held = self.held();
         Call::spawn(async {
             let held = held?;
-            held.grant.guards.lost().await;
-            held.grant.guards.check()?;
+            held.grant.locks().lost().await;
+            held.grant.locks().check()?;
             Ok(Output::Nothing)
         })
     }
@@ -208,7 +217,7 @@ impl Guard {
         let held = self.held();
         Call::spawn(async move {
             let held = held?;
-            held.grant.guards.proclaim(&value).await?;
+            held.grant.locks().proclaim(&value).await?;
             Ok(Output::Nothing)
         })
     }
@@ -220,14 +229,17 @@ impl Guard {
             let Some(held) = held? else {
                 return Ok(Output::Nothing);
             };
-            let Grant { guards, job } = &held.grant;
-            match (job, guards.guards(), ending) {
-                (Some(job), [guard], Ending::Succeeded) => job.complete(guard),
-                (Some(job), [guard], Ending::Interrupted) => job.abort(guard),
+            match (&held.grant, ending) {
+                (Grant::Job(run), Ending::Succeeded) => run.set_ending(JobEnding::Succeeded),
+                (Grant::Job(run), Ending::Interrupted) => run.set_ending(JobEnding::Terminated {
+                    status: None,
+                    is_complete: false,
+                }),
+                // Without an ending, a run has failed, or is terminated if its client is closing.
                 _ => {}
             }
             let timeline = held.take_timeline();
-            let outcome = guards.finish().await.map_err(Failure::from);
+            let outcome = held.grant.locks().finish().await.map_err(Failure::from);
             report_end(timeline, outcome.as_ref().err(), None, is_renewed);
             outcome.map(|()| Output::Nothing)
         };
@@ -238,7 +250,7 @@ impl Guard {
     /// If this fails at once, the guard is as it was. Otherwise the lock is released unless the
     /// caller takes the lease before it cancels the call or closes the client.
     pub fn hand_over(&self) -> Result<Call> {
-        if self.tokens.len() > 1 || self.held()?.grant.job.is_some() {
+        if self.tokens.len() > 1 || matches!(self.held()?.grant, Grant::Job(_)) {
             let message = "a multi-lock or a periodic job cannot be handed to another process";
             let hint = "acquire a plain lock for each name, and hand over each of them";
             return Err(Failure::new("invalid", message).with("hint", hint));
@@ -254,7 +266,7 @@ impl Guard {
             let timeline = held.take_timeline();
             // First, because only a hand-over that has been polled releases when it is dropped.
             let outcome = tokio::select! { biased;
-                outcome = held.grant.guards.guards()[0].hand_over() => Some(outcome),
+                outcome = held.grant.locks().guards()[0].hand_over() => Some(outcome),
                 _ = &mut taken => None,
                 () = connection.closed.cancelled() => None,
             };
@@ -302,9 +314,9 @@ impl Guard {
         // The client must stay registered for the cleanup at exit.
         let (client, is_renewed) = (Arc::clone(&self.client), self.is_renewed);
         let keeper = async move {
-            held.grant.guards.lost().await;
+            held.grant.locks().lost().await;
             if let timeline @ Some(_) = held.take_timeline() {
-                let lost = held.grant.guards.check().map_err(Failure::from).err();
+                let lost = held.grant.locks().check().map_err(Failure::from).err();
                 report_end(timeline, lost.as_ref(), None, is_renewed);
             }
             drop(client);
@@ -359,7 +371,7 @@ impl std::fmt::Debug for Guard {
 
 impl Held {
     fn each(&self) -> impl Iterator<Item = &leasehold::Guard> + Send {
-        self.grant.guards.guards().iter()
+        self.grant.locks().guards().iter()
     }
 
     fn take_timeline(&self) -> Option<Timeline> {

@@ -25,8 +25,7 @@ impl Client {
         Ok(self.acquisition(request, move |it, _| async move {
             let client = it.lazy.get().await?;
             let guard = client.adopt_with(lease, renew.unwrap_or_default()).await?;
-            let (guards, job) = (guard.into(), None);
-            Ok(Outcome::Granted(Grant { guards, job }))
+            Ok(Outcome::Granted(Grant::Locks(guard.into())))
         }))
     }
 

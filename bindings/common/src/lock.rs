@@ -156,7 +156,7 @@ impl Lock {
                     (None, None) => Box::pin(it.lazy.acquire(&request)).await,
                 };
                 match acquired {
-                    Ok(guards) => Ok(Outcome::Granted(Grant { guards, job: None })),
+                    Ok(guards) => Ok(Outcome::Granted(Grant::Locks(guards))),
                     Err(error) if !blocking && error.kind() == ErrorKind::Busy => {
                         Ok(Outcome::Declined("busy"))
                     }

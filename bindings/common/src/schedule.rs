@@ -101,14 +101,13 @@ impl Schedule {
         let job = self
             .job(client, name, request)
             .with_wait(wait.saturating_sub(CLOCK.now() - began));
-        let guard = if self.is_manual {
-            Some(job.acquire_now().await?)
+        let run = if self.is_manual {
+            Some(job.call_now().await?)
         } else {
-            job.acquire().await?
+            job.call().await?.into_run()
         };
-        Ok(guard.map_or(Outcome::Declined("skipped"), |guard| {
-            let (guards, job) = (guard.into(), Some(Box::new(job)));
-            Outcome::Granted(Grant { guards, job })
+        Ok(run.map_or(Outcome::Declined("skipped"), |run| {
+            Outcome::Granted(Grant::Job(Box::new(run)))
         }))
     }
 

@@ -29,6 +29,9 @@ pub mod register;
 #[doc(hidden)] // public only for the driver
 #[allow(clippy::exhaustive_enums)]
 pub mod release;
+#[doc(hidden)] // public only for the library's jobs
+#[allow(clippy::exhaustive_enums, clippy::exhaustive_structs)]
+pub mod run;
 pub mod store;
 pub mod validity;
 
@@ -47,5 +50,6 @@ pub use instant::Instant;
 pub use mode::{Mode, ModeError};
 pub use name::{Name, NameError};
 pub use owner::{ClientId, Label, LabelError, Owner, OwnerError};
+pub use run::JobEnding;
 pub use status::{Holder, HolderKind, NodeView, Status, Waiting};
 pub use ttl::{Ttl, TtlError};

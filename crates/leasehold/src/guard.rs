@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     driver::{caller::Caller, convert, extend, release},
     error::{Error, Result},
-    jobs::Recording,
+    jobs::RunState,
     lease::Lease,
     run::{self, Hold, RunError},
     shared_guard::SharedGuard,
@@ -53,8 +53,8 @@ pub struct Guard {
     token: FencingToken,
     mode: Mode,
     ended: OnceLock<CancellationToken>,
-    /// Only for the run of a periodic job that keeps a record.
-    pub(crate) recording: Option<Arc<Recording>>,
+    /// Only for the lock of a scheduled job.
+    pub(crate) run: Option<Arc<RunState>>,
 }
 
 impl Guard {
@@ -71,7 +71,7 @@ impl Guard {
             token,
             mode,
             ended: OnceLock::new(),
-            recording: None,
+            run: None,
         }
     }
 
@@ -79,8 +79,8 @@ impl Guard {
     #[doc(hidden)]
     pub fn deliver(&self) {
         self.caller.report(Event::Deliver);
-        if let Some(recording) = &self.recording {
-            recording.delivered.cancel();
+        if let Some(run) = &self.run {
+            run.report(&self.caller, leasehold_core::run::Event::Deliver);
         }
     }
 
@@ -324,7 +324,9 @@ impl Guard {
         if self.mode().is_shared() {
             return Ok(self);
         }
-        Ok(Self::new(convert::downgrade(self.caller).await?))
+        let mut reader = Self::new(convert::downgrade(self.caller).await?);
+        reader.run = self.run.filter(|it| it.survives_downgrade());
+        Ok(reader)
     }
 
     /// Stops renewal without releasing the lock, so that another process can
@@ -380,10 +382,10 @@ impl Hold for Guard {
     }
 
     async fn flush(&self) {
-        if let Some(recording) = &self.recording
+        if let Some(run) = &self.run
             && !self.caller.driver.shared.is_forked()
         {
-            recording.flushed.cancelled().await;
+            run.flushed().await;
         }
     }
 

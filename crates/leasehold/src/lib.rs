@@ -130,11 +130,15 @@ pub use error::{Error, ErrorKind, Result};
 pub use guard::Guard;
 #[cfg(feature = "cron")]
 pub use jobs::{Cron, Occurrence, StoreAccess};
-pub use jobs::{JobMiss, JobOutcome, JobRecord, JobRun, OncePer, Overview};
+pub use jobs::{
+    JobCall, JobGuard, JobMiss, JobOutcome, JobRecord, JobRun, JobSkip, OncePer, Overview,
+    SkipReason,
+};
 pub use lazy::LazyClient;
 pub use lease::Lease;
 pub use leasehold_core::{
-    FencingToken, Holder, HolderKind, Instant, Mode, Name, NodeView, Owner, Status, Ttl, Waiting,
+    FencingToken, Holder, HolderKind, Instant, JobEnding, Mode, Name, NodeView, Owner, Status, Ttl,
+    Waiting,
     lease::{Loss, Renew},
     validity::Drift,
 };

@@ -7,7 +7,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use leasehold::{Client, Cron, ErrorKind, HolderKind, JobOutcome, JobRecord, OncePer};
+use leasehold::{
+    Client, Cron, ErrorKind, HolderKind, JobEnding, JobGuard, JobOutcome, JobRecord, OncePer,
+};
 use tokio::time::{sleep, timeout};
 
 use self::fleet::{Fleet, new_year};
@@ -51,6 +53,20 @@ async fn call(job: &OncePer) -> Option<Duration> {
     let since = |at: SystemTime| at.duration_since(new_year()).unwrap();
     let work = job.run(async |guard| Ok::<_, ()>(guard.occurrence().map(since)));
     Some(work.await.unwrap()?.unwrap().unwrap_or(Duration::MAX))
+}
+
+async fn start(job: &OncePer, manual: bool) -> leasehold::Result<Option<JobGuard>> {
+    match manual {
+        true => job.call_now().await.map(Some),
+        false => Ok(job.call().await?.into_run()),
+    }
+}
+
+const fn terminated(status: Option<i32>, is_complete: bool) -> JobEnding {
+    JobEnding::Terminated {
+        status,
+        is_complete,
+    }
 }
 
 impl Fleet {

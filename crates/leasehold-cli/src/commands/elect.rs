@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::LockRequest;
 
-use super::under::{Under, Work};
+use super::under::{LockedCommand, Work};
 use crate::{
     child::Ready,
     cli::{Elect, Global},
@@ -27,21 +27,21 @@ const PACE: Duration = Duration::from_secs(1);
 pub(crate) async fn run(args: &Elect, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
     let mut signals = Signals::for_command()?;
     let names = [args.name.clone()];
-    let under = Under {
+    let command = LockedCommand {
         names: &names,
         holding: &args.holding,
         global,
         talk,
         begun: CLOCK.now(),
-        timetable: None,
+        job: None,
     };
-    under.check()?;
+    command.check()?;
     let mut ready = Ready::start(&args.holding.command())?;
-    let client = Box::pin(under.connect(&mut signals)).await?;
+    let client = Box::pin(command.connect(&mut signals)).await?;
     let mut request = LockRequest::new(&names);
     request.leader_value = Some(args.value.clone());
     loop {
-        let outcome = under
+        let outcome = command
             .run(&client, &request, Work::Command(ready), &mut signals)
             .await?;
         // A command that cannot be executed will not be the next time either.

@@ -2,7 +2,7 @@
 
 use leasehold::ErrorKind;
 
-use super::{periodic::Timetable, run::run_work};
+use super::{periodic::Job, run::run_work};
 use crate::{
     caller::Caller,
     child::{Remote, events},
@@ -55,7 +55,7 @@ async fn hold(args: Hold, global: &Global, talk: &Talk) -> Result<Exit, Problem>
     let mut signals = Signals::for_command()?;
     let mut remote = Remote::start(address, talk)?;
     let outcome = run_work(&run, Some(&mut remote), global, talk, &mut signals).await?;
-    let event = match (remote.was_granted(), Timetable::of(&run)?) {
+    let event = match (remote.was_granted(), Job::of(&run, talk)?) {
         _ if outcome.lost => "lost",
         (true, _) => "released",
         (false, Some(_)) => "skipped",

@@ -3,8 +3,8 @@
 use leasehold::{LockRequest, Mode, StoreAccess};
 
 use super::{
-    periodic::Timetable,
-    under::{Under, Work},
+    periodic::Job,
+    under::{LockedCommand, Work},
 };
 use crate::{
     child::{Outcome, Ready, Remote},
@@ -37,39 +37,39 @@ pub(super) async fn run_work(
 ) -> Result<Outcome, Problem> {
     let mut names = vec![args.name.clone()];
     names.extend(args.also.iter().cloned());
-    let under = Under {
+    let command = LockedCommand {
         names: &names,
         holding: &args.holding,
         global,
         talk,
         begun: CLOCK.now(),
-        timetable: Timetable::of(args)?,
+        job: Job::of(args, talk)?,
     };
-    under.check()?;
-    let timetable = under.timetable.as_ref();
-    let skip = timetable.and_then(|it| it.past_deadline(&args.name));
+    command.check()?;
+    let job = command.job.as_ref();
+    let skip = job.and_then(Job::past_deadline);
     let work = match remote {
         Some(remote) => Ok(Work::Remote(remote)),
         None => Ready::start(&args.holding.command()).map(Work::Command),
     };
-    let work = match (work, timetable) {
-        (Err(problem), Some(timetable)) if skip.is_none() => {
-            let record = timetable.record_failure(&args.name, &problem, global, talk);
+    let work = match (work, job) {
+        (Err(problem), Some(job)) if skip.is_none() => {
+            let record = job.record_failure(&problem, global);
             wait::unless_signalled(signals, Box::pin(record)).await;
             return Err(problem);
         }
         (work, _) => work?,
     };
-    let client = match skip.zip(timetable.map(Timetable::store_access)) {
+    let client = match skip.zip(job.map(Job::store_access)) {
         // Most calls of a job that is called every minute end here, without the store.
-        Some((skip, StoreAccess::Unneeded)) => return under.busy(skip),
-        Some((skip, StoreAccess::Optional)) => match Box::pin(under.connect(signals)).await {
+        Some((skip, StoreAccess::Unneeded)) => return command.conflict(skip),
+        Some((skip, StoreAccess::Optional)) => match Box::pin(command.connect(signals)).await {
             Err(problem) if !matches!(problem.exit(Scheme::Run), Exit::Signal(_)) => {
-                return under.busy(skip);
+                return command.conflict(skip);
             }
             client => client?,
         },
-        _ => Box::pin(under.connect(signals)).await?,
+        _ => Box::pin(command.connect(signals)).await?,
     };
     let mut request = LockRequest::new(&names);
     request.min_hold = args.at_least;
@@ -78,5 +78,5 @@ pub(super) async fn run_work(
         None if args.shared => Mode::Read,
         None => Mode::Exclusive,
     };
-    under.run(&client, &request, work, signals).await
+    command.run(&client, &request, work, signals).await
 }

@@ -1,11 +1,11 @@
-//! Running a command, once, under whatever is to be held.
+//! Runs a command once: acquires its locks, supervises it, and releases them.
 
 use std::time::Duration;
 
-use leasehold::{Client, ErrorKind, LockRequest, MultiGuard, Renew, Ttl};
+use leasehold::{Client, ErrorKind, JobCall, JobGuard, LockRequest, MultiGuard, Renew, Ttl};
 use nix::sys::signal::Signal;
 
-use super::periodic::{Job, Timetable};
+use super::periodic::Job;
 use crate::{
     child::{self, OnLost, Options, Outcome, Ready, Remote, plan},
     cli::{Global, Holding, Waiting},
@@ -28,32 +28,40 @@ pub(super) enum Work<'a> {
     Remote(&'a mut Remote),
 }
 
-/// What a command is run under.
-pub(super) struct Under<'a> {
-    /// The lock that is named first, and all others.
+/// A command, with its locks and options.
+pub(super) struct LockedCommand<'a> {
+    /// The main lock, followed by those of `--also`.
     pub(super) names: &'a [String],
     pub(super) holding: &'a Holding,
     pub(super) global: &'a Global,
     pub(super) talk: &'a Talk,
-    /// From when on it waits, for the store and then for the lock.
+    /// When `--wait` began, which covers both connecting and acquiring.
     pub(super) begun: Instant,
     /// Only for a scheduled job.
-    pub(super) timetable: Option<Timetable<'a>>,
+    pub(super) job: Option<Job<'a>>,
 }
 
-impl Under<'_> {
-    /// Refuses what cannot be before anyone waits.
+/// The result of an acquisition.
+enum Acquired<'a> {
+    Locks(MultiGuard),
+    Run(&'a Job<'a>, JobGuard),
+    /// The lock is busy or the job is skipped. `-E` sets the exit status.
+    Conflict(Problem),
+}
+
+impl LockedCommand<'_> {
+    /// Validates the options before any wait.
     ///
     /// # Errors
     ///
-    /// It cannot be.
+    /// The grace period does not fit into the TTL.
     pub(super) fn check(&self) -> Result<(), Problem> {
         // Without --ttl it is the store's own, which is not known yet.
         let longest = self.holding.ttl.unwrap_or(Ttl::MAX.get());
         self.grace(longest).map(drop)
     }
 
-    /// Connects to the store, and refuses what would wait for itself.
+    /// Connects to the store, and checks for a self-deadlock.
     ///
     /// # Errors
     ///
@@ -64,7 +72,7 @@ impl Under<'_> {
             store = store.held_by(process);
         }
         store.note(self.talk);
-        // On the heap: what connects, over TLS too, is large.
+        // Boxed, because the future is large.
         let ready = Box::pin(async {
             let client = store.wait_for(self.waiting(), self.talk).await?;
             let ttl = self.holding.ttl.unwrap_or(client.capabilities().ttl.get());
@@ -78,7 +86,7 @@ impl Under<'_> {
         }
     }
 
-    /// Takes what is wanted, runs the command, gives back what was taken.
+    /// Acquires the locks, runs the command, and releases them.
     ///
     /// # Errors
     ///
@@ -90,92 +98,92 @@ impl Under<'_> {
         work: Work<'_>,
         signals: &mut Signals,
     ) -> Result<Outcome, Problem> {
-        let talk = self.talk;
-        let lock = client.lock(&self.names[0]).with_label(self.holding.label());
         let mut request = request.clone();
         request.renew = self.renewal_limit(client, &work);
-        let (lock, request) = (lock.with_renew(request.renew.unwrap_or_default()), &request);
-        let job = self.timetable.as_ref().map(|it| it.job(&lock, talk));
-        let held = match Box::pin(self.acquire(client, request, job.as_ref(), signals)).await? {
-            Ok(held) => held,
-            Err(busy) => {
+        let result = match Box::pin(self.acquire(client, &request, signals)).await? {
+            Acquired::Locks(held) => {
+                Box::pin(self.run_locked((client, held), &request, work, signals)).await
+            }
+            Acquired::Run(job, run) => {
+                Box::pin(self.run_job((client, run), job, work, signals)).await
+            }
+            Acquired::Conflict(problem) => {
                 let nested = nested::find_ancestor(client, self.names).await;
-                return nested.map_or_else(|| self.busy(busy), Err);
+                return nested.map_or_else(|| self.conflict(problem), Err);
             }
         };
-        if let Some(job) = &job {
-            job.warn_of_local_store(self.global);
-        }
-        if let Some(job) = job.as_ref().filter(|it| it.is_detached()) {
-            return Box::pin(self.run_detached((client, &held), work, job, signals)).await;
-        }
-        match (self.supervise((client, &held), work, job.as_ref(), signals)).await {
-            Ok(outcome) => {
-                let job = job.inspect(|job| job.report(&held, outcome));
-                let released = give_back(held, outcome, signals, talk).await;
-                // A job's result is reported by now, so a signal no longer changes it.
-                Ok(if job.is_some() && !released.lost {
-                    outcome
-                } else {
-                    released
-                })
-            }
-            Err(problem) => {
-                // The hold of a manual run is that of the run before it.
-                let keeps =
-                    request.min_hold.is_some() || job.as_ref().is_some_and(Job::is_scheduled);
-                let kept = held.guards().iter().filter(|_| keeps);
-                let kept: Vec<_> = kept
-                    .map(|guard| (guard.name().to_string(), guard.owner().to_string()))
-                    .collect();
-                let outcome = Outcome::of(problem.exit(Scheme::Run));
-                job.inspect(|job| job.report_unstarted(&held, outcome));
-                give_back(held, outcome, signals, talk).await;
-                // Nothing ran, so a minimum hold keeps nobody out.
-                for (name, owner) in kept {
-                    let _ = client.force_release(&name, &owner).await;
-                }
-                if outcome.exit != Exit::LOST {
-                    return Err(problem);
-                }
-                // As if it had been lost a moment later: who stands again does so.
+        match result {
+            // Treated like a loss just after the start, so that `elect --again` campaigns again.
+            Err(problem) if problem.exit(Scheme::Run) == Exit::LOST => {
                 self.talk.problem(&problem);
                 Ok(Outcome {
                     lost: true,
-                    ..outcome
+                    ..Outcome::of(Exit::LOST)
                 })
             }
+            result => result,
         }
     }
 
-    /// Releases `held`, and then has `work` done.
-    async fn run_detached(
+    async fn run_locked(
         &self,
-        (client, held): (&Client, &MultiGuard),
+        (client, held): (&Client, MultiGuard),
+        request: &LockRequest,
         work: Work<'_>,
-        job: &Job<'_>,
         signals: &mut Signals,
     ) -> Result<Outcome, Problem> {
-        // The occurrence is used up, so a signal waits for the command.
-        job.detach(held).await;
-        let ran = self.supervise((client, held), work, Some(job), signals);
-        let ran = ran.await;
-        let unstarted = |it: &Problem| Outcome::of(it.exit(Scheme::Run));
-        let outcome = ran.as_ref().map_or_else(unstarted, |it| *it);
-        wait::unless_signalled(signals, job.report_detached(held, outcome)).await;
-        ran
+        let result = self.supervise((client, &held), work, None, signals).await;
+        // A command that never started earns no minimum hold.
+        let mut unearned = Vec::new();
+        if result.is_err() && request.min_hold.is_some() {
+            let guards = held.guards().iter();
+            unearned.extend(guards.map(|it| (it.name().clone(), it.owner().clone())));
+        }
+        let left = held.remainder();
+        let outcome = await_release(held.release(), left, &result, signals, self.talk).await;
+        for (name, owner) in unearned {
+            let _ = client.force_release(name.as_str(), owner.as_str()).await;
+        }
+        result.map(|_| outcome)
     }
 
-    /// Has `work` done under `held`. An error means that it has not begun.
+    async fn run_job(
+        &self,
+        (client, run): (&Client, JobGuard),
+        job: &Job<'_>,
+        work: Work<'_>,
+        signals: &mut Signals,
+    ) -> Result<Outcome, Problem> {
+        job.warn_of_local_store(self.global);
+        if job.is_detached() {
+            // The occurrence is used up, so a signal waits for the command.
+            run.detach().await;
+        }
+        let supervised = self.supervise((client, run.locks()), work, Some(&run), signals);
+        let result = supervised.await;
+        let ending = job.ending(&result);
+        if job.is_detached() {
+            wait::unless_signalled(signals, run.finish(ending)).await;
+            return result;
+        }
+        // First, because the ending can add a minimum hold.
+        run.set_ending(ending);
+        let left = run.locks().remainder();
+        let released = await_release(run.finish(ending), left, &result, signals, self.talk).await;
+        // The ending is reported by now, so a signal no longer changes the exit status.
+        result.map(|outcome| if released.lost { released } else { outcome })
+    }
+
+    /// Runs `work` under `held`. An error proves that it has not started.
     async fn supervise(
         &self,
         (client, held): (&Client, &MultiGuard),
         work: Work<'_>,
-        job: Option<&Job<'_>>,
+        run: Option<&JobGuard>,
         signals: &mut Signals,
     ) -> Result<Outcome, Problem> {
         // The granted TTL may rule the grace period out.
-        let options = self.options(held, job.is_some_and(Job::is_detached))?;
+        let options = self.options(held, self.job.as_ref().is_some_and(Job::is_detached))?;
         let ready = match work {
             Work::Command(ready) => ready,
             Work::Remote(remote) => {
@@ -187,9 +195,9 @@ impl Under<'_> {
             (env::for_command(held, self.names), self.holding.command());
         environment.retain(|it| !(options.is_detached && it.0 == env::HELD));
         let (lock, command, talk) = ((client, held), (ready, &*command), self.talk);
-        let on_exit = |exit, descendants: &str| {
-            if let Some(job) = job {
-                job.report_descendants(held, exit, descendants);
+        let on_exit = |exit: Exit, descendants: &str| {
+            if let Some(run) = run {
+                run.command_exited(exit.get().into(), descendants);
             }
         };
         child::run(lock, command, environment, options, signals, talk, &on_exit).await
@@ -202,16 +210,14 @@ impl Under<'_> {
         max_hold.map(|it| Renew::AtMost(it.saturating_add(ttl)))
     }
 
-    /// The inner error is a conflict, whose exit status `-E` sets.
     async fn acquire(
         &self,
         client: &Client,
         request: &LockRequest,
-        job: Option<&Job<'_>>,
         signals: &mut Signals,
-    ) -> Result<Result<MultiGuard, Problem>, Problem> {
+    ) -> Result<Acquired<'_>, Problem> {
         // Cron would mail the notes of a job that waits.
-        let is_silent = job.is_some() && !self.talk.is_watched();
+        let is_silent = self.job.is_some() && !self.talk.is_watched();
         let waiting = if is_silent {
             Waiting::NOT
         } else {
@@ -223,8 +229,8 @@ impl Under<'_> {
         request.wait = Some(waiting.less(CLOCK.now() - self.begun));
         // The outer error gets a description of the holders; the inner one is final.
         let taking = async {
-            if let Some(job) = job {
-                return Ok(job.acquire(client).await);
+            if let Some(job) = &self.job {
+                return Ok(self.call_job(client, job, request.renew).await);
             }
             let nested = async {
                 CLOCK.sleep_until(CLOCK.now().after(CONTENDED)).await;
@@ -232,7 +238,7 @@ impl Under<'_> {
             };
             tokio::select! {
                 biased;
-                held = client.acquire(&request) => held.map(|held| Ok(Ok(held))),
+                held = client.acquire(&request) => held.map(|held| Ok(Acquired::Locks(held))),
                 Some(problem) = nested => Ok(Err(problem)),
             }
         };
@@ -241,20 +247,32 @@ impl Under<'_> {
         ))
         .await
         {
-            Ok(Ok(held)) => Ok(held),
+            Ok(Ok(acquired)) => Ok(acquired),
             Ok(Err(problem)) => {
                 wait::leave(client, signals, self.talk).await;
                 Err(problem)
             }
-            Err(problem) if problem.is_busy() => Ok(Err(problem)),
+            Err(problem) if problem.is_busy() => Ok(Acquired::Conflict(problem)),
             Err(problem) => Err(problem),
         }
     }
 
+    async fn call_job<'a>(
+        &self,
+        client: &Client,
+        job: &'a Job<'a>,
+        renew: Option<Renew>,
+    ) -> Result<Acquired<'a>, Problem> {
+        let lock = client.lock(&self.names[0]).with_label(self.holding.label());
+        let lock = lock.with_renew(renew.unwrap_or_default());
+        Ok(match job.call(client, &lock).await? {
+            JobCall::Run(run) => Acquired::Run(job, run),
+            JobCall::Skipped(skip) => Acquired::Conflict(job.explain(client, &skip).await),
+        })
+    }
+
     fn waiting(&self) -> Waiting {
-        self.timetable
-            .as_ref()
-            .map_or(self.holding.waiting, Timetable::waiting)
+        self.job.as_ref().map_or(self.holding.waiting, Job::waiting)
     }
 
     fn options(&self, held: &MultiGuard, is_detached: bool) -> Result<Options, Problem> {
@@ -279,16 +297,16 @@ impl Under<'_> {
         })
     }
 
-    /// It was not to be had in time. With `-E 0` that is as it should be, and no word is said.
-    pub(super) fn busy(&self, problem: Problem) -> Result<Outcome, Problem> {
+    /// Reports a busy lock or a skipped job. With status 0, cron gets no output to mail.
+    pub(super) fn conflict(&self, problem: Problem) -> Result<Outcome, Problem> {
         match self
             .holding
             .conflict_exit_code
-            .or(self.timetable.as_ref().map(|_| 0))
+            .or(self.job.as_ref().map(|_| 0))
         {
             None => Err(problem),
             Some(code) => {
-                if code == 0 && self.timetable.is_some() && self.talk.is_watched() {
+                if code == 0 && self.job.is_some() && self.talk.is_watched() {
                     self.talk
                         .say_hinted(Level::Note, &problem.message, problem.hint.as_deref());
                 } else if code == 0 {
@@ -302,15 +320,18 @@ impl Under<'_> {
     }
 }
 
-/// Releases what is held, which a signal does not keep from being done.
-async fn give_back(
-    held: MultiGuard,
-    outcome: Outcome,
+/// Waits for `release`, unless two signals arrive, and adjusts the command's outcome. Without the
+/// release, the locks stay taken for `left`.
+async fn await_release(
+    release: impl Future<Output = leasehold::Result<()>>,
+    left: Duration,
+    result: &Result<Outcome, Problem>,
     signals: &mut Signals,
     talk: &Talk,
 ) -> Outcome {
-    let left = held.remainder();
-    let mut release = std::pin::pin!(held.release());
+    let unstarted = |it: &Problem| Outcome::of(it.exit(Scheme::Run));
+    let outcome = result.as_ref().map_or_else(unstarted, |it| *it);
+    let mut release = std::pin::pin!(release);
     let mut signal: Option<Signal> = None;
     loop {
         tokio::select! {
@@ -324,7 +345,7 @@ async fn give_back(
             released = &mut release => {
                 match released {
                     Ok(()) => {}
-                    // Said already, and the others are given back.
+                    // The loss is reported already.
                     Err(_) if outcome.lost => {}
                     Err(error) if error.kind() == ErrorKind::Lost => {
                         talk.say(Level::Warning, error.to_string());
@@ -339,7 +360,7 @@ async fn give_back(
         }
     }
     let Some(signal) = signal else { return outcome };
-    // Interrupted is never success.
+    // An interrupted run never exits with 0.
     let exit = match outcome.exit {
         Exit::YES => Exit::Signal(signal as i32),
         exit => exit,

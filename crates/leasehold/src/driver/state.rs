@@ -3,10 +3,9 @@
 use std::{
     fmt,
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
-    time::Duration,
 };
 
 use leasehold_core::{
@@ -35,8 +34,6 @@ pub(crate) struct LockState {
     scheduled: AtomicU64,
     inner: Mutex<Inner>,
     pub(super) changed: Notify,
-    /// The minimum hold that a periodic job earns when it completes.
-    pub(crate) completion_hold: OnceLock<Duration>,
 }
 
 pub(crate) struct Inner {
@@ -97,7 +94,6 @@ impl LockState {
                 held_since: None,
             }),
             changed: Notify::new(),
-            completion_hold: OnceLock::new(),
         }
     }
 

@@ -5,10 +5,12 @@ use std::time::{Duration, SystemTime};
 use leasehold_core::{Holder, HolderKind, Label};
 
 use super::{
+    claim::hold,
     cron::{MAX_SKEW, Occurrence, span},
+    guard::JobGuard,
     job::current_holder,
     markers::Marker,
-    occurrence::{Call, hold},
+    occurrence::Call,
     verdict::{MARKER_DELAY, Poll, Run, Sighting, Verdict},
     writer::Writer,
 };
@@ -17,16 +19,15 @@ use crate::{
     driver::{acquire::acquire, caller::Caller, release},
     error::{Error, ErrorKind, Result},
     guard::Guard,
-    multi_guard::MultiGuard,
 };
 
 pub(super) const MAX_POLL: Duration = Duration::from_secs(1);
 
 /// How an attempt ends, unless an error ends it that waiting might overcome.
 pub(super) enum Attempt {
-    Started(MultiGuard),
-    /// With the markers that it has read.
-    Skipped(Vec<Marker>),
+    Started(JobGuard),
+    /// With the markers that it has read, and the holder that counts as the run if none of them does.
+    Skipped(Vec<Marker>, Option<Holder>),
     PastDeadline,
     /// The job may have started, so this call must never run it.
     Unconfirmed(Error),
@@ -43,7 +44,7 @@ impl Call<'_> {
         if span(occurrence.at, clock.wall()) > occurrence.skew / 2 {
             let markers = self.read_markers().await?;
             if self.is_used_up(occurrence, &markers) {
-                return Ok(Attempt::Skipped(markers));
+                return Ok(Attempt::Skipped(markers, None));
             }
         }
         self.refuse_job_names().await?;
@@ -66,7 +67,7 @@ impl Call<'_> {
             let seen = clock.wall();
             let markers = self.read_markers().await?;
             if self.is_used_up(occurrence, &markers) {
-                return Ok(Attempt::Skipped(markers));
+                return Ok(Attempt::Skipped(markers, None));
             }
             // In each poll, because each lock has its own last renewal.
             if let Some(holder) = &sighting.holder {
@@ -87,7 +88,7 @@ impl Call<'_> {
                 verdict => verdict,
             };
             match (verdict, &sighting.holder) {
-                (Verdict::Skip, _) => return Ok(Attempt::Skipped(markers)),
+                (Verdict::Skip, holder) => return Ok(skipped(occurrence, markers, holder.clone())),
                 (Verdict::Unconfirmed, _) => {
                     return Ok(self.confirm(own_lock, busy, occurrence).await);
                 }
@@ -175,7 +176,7 @@ impl Call<'_> {
                 || has_marker(occurrence, &markers)
                 || sighting.judge(Run::Unmarked, &poll) == Verdict::Skip
             {
-                return Attempt::Skipped(markers);
+                return skipped(occurrence, markers, Some(holder));
             }
             if poll.is_last || poll.waited > limit {
                 break;
@@ -261,6 +262,11 @@ pub(super) async fn release_all(guards: &[Guard]) {
     for guard in guards {
         let _ = release::release(&guard.caller).await;
     }
+}
+
+fn skipped(occurrence: &Occurrence, markers: Vec<Marker>, holder: Option<Holder>) -> Attempt {
+    let holder = holder.filter(|_| !has_marker(occurrence, &markers));
+    Attempt::Skipped(markers, holder)
 }
 
 fn has_marker(occurrence: &Occurrence, markers: &[Marker]) -> bool {

@@ -11,7 +11,7 @@ use jiff::{
     tz::{self, TimeZone, TimeZoneDatabase},
 };
 
-use super::job::enclosing_owners;
+use super::{job::enclosing_owners, skip::JobSkip};
 use crate::error::{Error, ErrorKind, Result};
 
 mod syntax;
@@ -78,8 +78,7 @@ pub struct Occurrence {
     pub skew: Duration,
 }
 
-/// For the CLI and language bindings, which connect only if a scheduled call needs the store.
-#[doc(hidden)]
+/// Whether a scheduled call needs the store. See [`Cron::store_access`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "its users must handle every case")]
 pub enum StoreAccess {
@@ -174,8 +173,20 @@ impl Cron {
         syntax::advice(&self.calendar.expression)
     }
 
-    /// What a scheduled call at `time` needs, if its job may `wait`.
-    #[doc(hidden)]
+    /// Why a scheduled call at `time` is skipped, if it is past the deadline. It needs no store.
+    #[must_use]
+    pub fn skip_at(&self, time: SystemTime) -> Option<JobSkip> {
+        let latest = self.occurrence_of_call(time).ok()?;
+        (latest.is_past_deadline(time)).then(|| self.past_deadline(&latest))
+    }
+
+    pub(super) fn past_deadline(&self, occurrence: &Occurrence) -> JobSkip {
+        let [at, next] = [occurrence.at, occurrence.next].map(|it| self.local_time(it));
+        JobSkip::past_deadline(&at, span(occurrence.at, occurrence.deadline), &next)
+    }
+
+    /// What a scheduled call at `time` needs, if its job may `wait`. A short-lived process that is
+    /// called every minute can ask this before it connects.
     #[must_use]
     pub fn store_access(&self, time: SystemTime, wait: Duration) -> StoreAccess {
         match self.occurrence_of_call(time) {

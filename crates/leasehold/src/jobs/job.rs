@@ -1,18 +1,19 @@
 //! Decides which of several hosts runs a periodic job.
 
-use std::{env, time::Duration};
+use std::{env, sync::Arc, time::Duration};
 
-use leasehold_core::{Holder, HolderKind, lifecycle::Event};
+use leasehold_core::{Holder, HolderKind, JobEnding, run};
 
 #[cfg(feature = "cron")]
 use super::occurrence;
 use super::{
-    JobOutcome, Recording, period,
-    wire::{self, Plan},
+    channel::{Flush, RunChannel},
+    guard::{JobCall, JobGuard},
+    period,
+    wire::Plan,
 };
 use crate::{
     client::Client,
-    driver::release,
     error::{Error, ErrorKind, Result},
     guard::Guard,
     terms::Terms,
@@ -52,9 +53,10 @@ pub struct OncePer {
     pub(super) overdue_after: Option<Duration>,
     pub(super) wait: Duration,
     pub(super) skip_if_busy: bool,
+    pub(super) also: Vec<String>,
     #[cfg(feature = "cron")]
     pub(super) skips_at_once: bool,
-    /// The digest of a crontab line's command.
+    /// The digest of the job's command.
     #[cfg(feature = "cron")]
     pub(super) command: Option<u16>,
 }
@@ -78,6 +80,7 @@ impl OncePer {
             overdue_after: None,
             wait: Duration::ZERO,
             skip_if_busy: false,
+            also: Vec::new(),
             #[cfg(feature = "cron")]
             skips_at_once: false,
             #[cfg(feature = "cron")]
@@ -152,26 +155,51 @@ impl OncePer {
         self
     }
 
-    /// For the CLI's crontab: the markers of this job name its `command`, and a call that another
-    /// command's marker skips warns. With `skips_at_once`, the [wait](Self::with_wait) does not
-    /// delay a [skip](Self::with_skip_if_busy).
-    #[doc(hidden)]
+    /// With `true`, a call that [skips a busy lock](Self::with_skip_if_busy) does so as soon as the
+    /// holder is known to be alive. Its [wait](Self::with_wait) then only covers outages and crashes.
+    /// Default: `false`.
     #[cfg(feature = "cron")]
-    pub fn for_crontab(mut self, command: &str, skips_at_once: bool) -> Self {
-        let [.., high, low] = Self::digest(command).to_be_bytes();
-        (self.command, self.skips_at_once) = (Some(u16::from_be_bytes([high, low])), skips_at_once);
+    pub const fn with_skip_at_once(mut self, at_once: bool) -> Self {
+        self.skips_at_once = at_once;
         self
     }
 
-    /// For the CLI's crontab: 24 bits that stand for `text` in every version.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn digest(text: &str) -> u32 {
-        wire::digest(text)
+    /// Stores a 16-bit digest of `command` in the markers of a cron job. A call that is skipped
+    /// because another command has run under the same name then warns, at most once an hour.
+    #[cfg(feature = "cron")]
+    pub fn with_command(mut self, command: &str) -> Self {
+        let [.., high, low] = super::wire::digest(command).to_be_bytes();
+        self.command = Some(u16::from_be_bytes([high, low]));
+        self
     }
 
-    /// Acquires the lock for this period; `None` if the job has run or is running elsewhere, or if
-    /// the occurrence is past its deadline.
+    /// Makes each run of a cron job hold these locks too, so that jobs can exclude each other. A busy
+    /// one blocks the call as an earlier run does. A call fails with `Invalid` if one is a job's name,
+    /// or if this job has a period.
+    pub fn with_also(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.also = names.into_iter().map(Into::into).collect();
+        self
+    }
+
+    /// Makes a scheduled call, which gives this period's run or the reason why it is skipped.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> leasehold::Result<()> {
+    /// # let client = leasehold::Client::connect("memory:").await?;
+    /// use leasehold::{JobCall, JobEnding};
+    ///
+    /// let job = client.lock("report").once_per(std::time::Duration::from_secs(3600));
+    /// match job.call().await? {
+    ///     JobCall::Run(run) => {
+    ///         println!("reporting with token {}", run.guard().fencing_token());
+    ///         run.finish(JobEnding::Succeeded).await?;
+    ///     }
+    ///     JobCall::Skipped(why) => println!("{why}"),
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     ///
     /// It never queues. If the holder may have crashed, it waits about one TTL to find out.
     ///
@@ -188,21 +216,18 @@ impl OncePer {
     /// # Cancel safety
     ///
     /// Safe: a grant is undone in the background, and does not use up the period.
-    pub async fn acquire(&self) -> Result<Option<Guard>> {
+    pub async fn call(&self) -> Result<JobCall> {
         match &self.timing {
             &Timing::Period(period) => {
                 self.refuse_nested_call().await?;
                 period::Call { job: self, period }.acquire().await
             }
             #[cfg(feature = "cron")]
-            Timing::Cron(cron) => {
-                let held = Box::pin(occurrence::Call::new(self, cron, &[])?.acquire()).await?;
-                Ok(held.map(own_guard))
-            }
+            Timing::Cron(cron) => Box::pin(occurrence::Call::new(self, cron)?.acquire()).await,
         }
     }
 
-    /// Acquires the job's lock for a manual run, even if the job has run in this period.
+    /// Starts a manual run, even if the job has run in this period.
     ///
     /// A free name is taken without a minimum hold, so the next scheduled run is not affected. The
     /// hold of a finished run is taken over, and still ends at about the same time. A scheduled
@@ -214,51 +239,54 @@ impl OncePer {
     /// # Errors
     ///
     /// `Busy` if the lock has waiters or is held, even by a run that is recorded as crashed: its
-    /// process may only be paused. Otherwise as [`acquire`](Self::acquire).
+    /// process may only be paused. Otherwise as [`call`](Self::call).
     ///
     /// # Cancel safety
     ///
     /// Not safe: the finished run's hold may be gone, so that a late host runs the job again.
-    pub async fn acquire_now(&self) -> Result<Guard> {
+    pub async fn call_now(&self) -> Result<JobGuard> {
         self.refuse_enclosing_run().await?;
-        let guard = match &self.timing {
+        let run = match &self.timing {
             &Timing::Period(period) => {
                 Box::pin(period::Call { job: self, period }.acquire_now()).await?
             }
             #[cfg(feature = "cron")]
             Timing::Cron(cron) => {
-                own_guard(Box::pin(occurrence::Call::new(self, cron, &[])?.acquire_now()).await?)
+                Box::pin(occurrence::Call::new(self, cron)?.acquire_now()).await?
             }
         };
-        self.terms.client.driver().shared.manual_runs.add(&guard);
-        Ok(guard)
+        let manual_runs = &self.terms.client.driver().shared.manual_runs;
+        manual_runs.add(run.guard());
+        Ok(run)
     }
 
-    /// For the CLI: [`acquire`](Self::acquire), or [`acquire_now`](Self::acquire_now) if `manual`,
-    /// together with the locks `also`, which only a cron job takes.
-    #[doc(hidden)]
-    #[cfg(feature = "cron")]
-    pub async fn acquire_with(
-        &self,
-        also: &[String],
-        manual: bool,
-    ) -> Result<Option<crate::MultiGuard>> {
-        match &self.timing {
-            _ if also.is_empty() && manual => Ok(Some(self.acquire_now().await?.into())),
-            _ if also.is_empty() => Ok(self.acquire().await?.map(Into::into)),
-            Timing::Period(_) => Err(Error::new(
-                ErrorKind::Invalid,
-                "only a cron job takes other locks",
-            )),
-            Timing::Cron(cron) => {
-                let call = occurrence::Call::new(self, cron, also)?;
-                if manual {
-                    self.refuse_enclosing_run().await?;
-                    return Box::pin(call.acquire_now()).await.map(Some);
-                }
-                Box::pin(call.acquire()).await
-            }
-        }
+    /// [`call`](Self::call) with a plain guard; `None` if the call is skipped. Report the ending
+    /// with [`complete`](Self::complete), [`fail`](Self::fail) or [`abort`](Self::abort).
+    ///
+    /// # Errors
+    ///
+    /// As [`call`](Self::call), and `Invalid` after [`with_also`](Self::with_also).
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`call`](Self::call).
+    pub async fn acquire(&self) -> Result<Option<Guard>> {
+        self.require_single_lock()?;
+        Ok(self.call().await?.into_run().map(JobGuard::into_guard))
+    }
+
+    /// [`call_now`](Self::call_now) with a plain guard, as from [`acquire`](Self::acquire).
+    ///
+    /// # Errors
+    ///
+    /// As [`call_now`](Self::call_now), and `Invalid` after [`with_also`](Self::with_also).
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`call_now`](Self::call_now).
+    pub async fn acquire_now(&self) -> Result<Guard> {
+        self.require_single_lock()?;
+        Ok(self.call_now().await?.into_guard())
     }
 
     /// Instead of a scheduled call whose work cannot start, records a failure with an exit status.
@@ -285,21 +313,29 @@ impl OncePer {
             match &self.timing {
                 &Timing::Period(period) => Ok(Some(self.plan(period, false))),
                 #[cfg(feature = "cron")]
-                Timing::Cron(cron) => occurrence::Call::new(self, cron, &[])?.plan_if_due().await,
+                Timing::Cron(cron) => occurrence::Call::new(self, cron)?.plan_if_due().await,
             }
         };
         client.record_unstarted(name, plan, Some(status)).await
     }
 
-    /// For the CLI's crontab: whether the current occurrence of a cron job may start after its own
-    /// minute. It takes no lock.
-    #[doc(hidden)]
+    /// Whether a scheduler should catch up on the latest occurrence of a cron job: it is within its
+    /// deadline, nobody has run or skipped it, and the record shows an earlier run on this schedule.
+    /// Without that run, the job may be new or the store emptied. It is `false` for a period.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::job`](crate::Client::job).
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: it changes nothing.
     #[cfg(feature = "cron")]
     pub async fn is_due(&self) -> Result<bool> {
         let Timing::Cron(cron) = &self.timing else {
             return Ok(false);
         };
-        let call = occurrence::Call::new(self, cron, &[])?;
+        let call = occurrence::Call::new(self, cron)?;
         call.may_start_late().await
     }
 
@@ -307,63 +343,30 @@ impl OncePer {
     /// needed after [`with_retry_failed`](Self::with_retry_failed) or
     /// [`with_record`](Self::with_record).
     pub fn complete(&self, guard: &Guard) {
-        set_result(guard, JobOutcome::Succeeded, None);
-        if let Some(&hold) = guard.caller.completion_hold.get() {
-            guard.caller.report(Event::Complete(hold));
-        }
-        #[cfg(feature = "cron")]
-        occurrence::complete(guard);
+        set_ending(guard, JobEnding::Succeeded);
     }
 
     /// Records the run under `guard` as failed with an exit status. A run that is released without
     /// any result is recorded as failed too.
     pub fn fail(&self, guard: &Guard, status: i32) {
-        set_result(guard, JobOutcome::Failed, Some(status));
+        set_ending(guard, JobEnding::Failed(Some(status)));
     }
 
     /// Records the run under `guard` as terminated, as by a signal or a time limit.
     pub fn abort(&self, guard: &Guard) {
-        set_result(guard, JobOutcome::Terminated, None);
+        let ending = JobEnding::Terminated {
+            status: None,
+            is_complete: false,
+        };
+        set_ending(guard, ending);
     }
 
-    /// For the CLI: the command under `guard` has exited with `status`, but `descendants` remain.
-    #[doc(hidden)]
-    pub fn await_descendants(&self, guard: &Guard, status: i32, descendants: &str) {
-        if let Some(recording) = &guard.recording {
-            let _ = recording.exited.set((status, descendants.into()));
-        }
-    }
-
-    /// For the CLI: [`abort`](Self::abort) after the command itself has exited with `status`.
-    #[doc(hidden)]
-    pub fn abort_descendants(&self, guard: &Guard, status: i32) {
-        set_result(guard, JobOutcome::Terminated, Some(status));
-    }
-
-    /// For the CLI: records the run under `guard` as [started](JobOutcome::Started), and releases
-    /// its lock. Its marker has used up the occurrence, so the work may begin whatever the store says.
-    #[doc(hidden)]
-    pub async fn detach(&self, guard: &Guard) {
-        set_result(guard, JobOutcome::Started, None);
-        let _ = release::release(&guard.caller).await;
-        if let Some(recording) = &guard.recording {
-            recording.flushed.cancelled().await;
-        }
-    }
-
-    /// For the CLI: a [detached](Self::detach) run has failed with `status`, or was terminated.
-    #[doc(hidden)]
-    pub async fn fail_detached(&self, guard: &Guard, status: Option<i32>) {
-        Recording::replace_start(guard, status).await;
-    }
-
-    /// For the CLI and language bindings: the work under `guard` never started, so its release
-    /// removes the marker of its occurrence.
-    #[doc(hidden)]
-    pub fn withdraw(&self, guard: &Guard) {
-        if let Some(recording) = &guard.recording {
-            recording.withdrawn.cancel();
-        }
+    /// The state of a run that has just got its lock.
+    pub(super) fn new_run(&self, is_manual: bool) -> (Arc<RunChannel>, Flush) {
+        RunChannel::new(run::Terms {
+            is_manual,
+            retry_failed: self.retry_failed,
+        })
     }
 
     /// What to record about a run that starts now.
@@ -381,6 +384,14 @@ impl OncePer {
         self.refuse_enclosing_run().await?;
         let manual_runs = &self.terms.client.driver().shared.manual_runs;
         manual_runs.refuse_call(&self.terms).await
+    }
+
+    fn require_single_lock(&self) -> Result<()> {
+        if self.also.is_empty() {
+            return Ok(());
+        }
+        let error = Error::new(ErrorKind::Invalid, "one guard cannot hold several locks");
+        Err(error.with_hint("after with_also, use call, call_now or a run method"))
     }
 
     /// A job inside `leasehold run NAME` would skip because of its own wrapper, which would then
@@ -421,16 +432,9 @@ pub(super) async fn current_holder(
     })
 }
 
-/// The guard of a job that takes no other locks.
-#[cfg(feature = "cron")]
-fn own_guard(mut held: crate::MultiGuard) -> Guard {
-    held.guards.swap_remove(0)
-}
-
-/// The first result of a run counts.
-fn set_result(guard: &Guard, outcome: JobOutcome, status: Option<i32>) {
-    if let Some(recording) = &guard.recording {
-        let _ = recording.result.set((outcome, status));
+fn set_ending(guard: &Guard, ending: JobEnding) {
+    if let Some(state) = &guard.run {
+        state.report(&guard.caller, run::Event::End(ending));
     }
 }
 

@@ -9,12 +9,15 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use leasehold_core::{FencingToken, Holder, HolderKind, Label, Name, Owner, Ttl};
+use leasehold_core::{
+    FencingToken, Holder, HolderKind, Label, Name, Owner, Ttl,
+    run::{MarkerAction, Run},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    channel::{Flush, RunChannel},
     cron::span,
-    recorder::{Flush, Recording},
     wire::{self, MARKER_PREFIX, MARKER_VERSION, ScheduleId},
     writer::Writer,
 };
@@ -115,12 +118,12 @@ impl Markers {
 
     /// Prepares `marker` for the run under `caller`. From here on, a background task removes it
     /// unless the guard is delivered, and otherwise keeps it `until` then.
-    pub(crate) fn prepare(
+    pub(super) fn prepare(
         &self,
         caller: &Caller,
         marker: Marker,
         until: SystemTime,
-        (recording, flush): (&Arc<Recording>, &Flush),
+        (run, flush): (&Arc<RunChannel>, &Flush),
     ) -> Arc<OwnMarker> {
         let retention = span(self.0.shared.clock.wall(), until);
         let own = Arc::new(OwnMarker {
@@ -129,8 +132,8 @@ impl Markers {
             marker,
             retention: retention.min(Ttl::MAX_HOLD),
         });
-        let (task, recording, flush) = (Arc::clone(&own), Arc::clone(recording), Arc::clone(flush));
-        caller.observe(|observer| task.follow(recording, observer, flush));
+        let (task, run, flush) = (Arc::clone(&own), Arc::clone(run), Arc::clone(flush));
+        caller.observe(|observer| task.follow(run, observer, flush));
         own
     }
 
@@ -168,10 +171,10 @@ impl OwnMarker {
         self.markers.0.release(&self.owner, None).await
     }
 
-    async fn follow(self: Arc<Self>, recording: Arc<Recording>, observer: Observer, flush: Flush) {
+    async fn follow(self: Arc<Self>, run: Arc<RunChannel>, observer: Observer, flush: Flush) {
         let shared = &self.markers.0.shared;
         let ended = CancellationToken::new();
-        let mut update = pin!(self.update(&recording, &ended));
+        let mut update = pin!(self.update(&run, &ended));
         let timeout = async {
             observer.ended().await;
             ended.cancel();
@@ -184,9 +187,12 @@ impl OwnMarker {
         shared.clock.within(self.retention, update).await;
     }
 
-    async fn update(&self, run: &Recording, ended: &CancellationToken) {
+    async fn update(&self, run: &RunChannel, ended: &CancellationToken) {
         let (writer, owner) = (&self.markers.0, &self.owner);
-        if !happens_before(&run.delivered, ended).await {
+        let is_kept = |it: Run| it.marker() != MarkerAction::Cancel;
+        let is_final = |it: Run| it.marker() == MarkerAction::Finalize;
+        let is_removed = |it: Run| it.marker() == MarkerAction::Remove;
+        if !run.reaches(is_kept, ended.cancelled()).await {
             writer.retry(|| self.cancel()).await;
             return;
         }
@@ -198,7 +204,7 @@ impl OwnMarker {
             }
         };
         let complete = async {
-            if !self.marker.is_final && happens_before(&run.completed, ended).await {
+            if !self.marker.is_final && run.reaches(is_final, ended.cancelled()).await {
                 let marker = Marker {
                     is_final: true,
                     ..self.marker.clone()
@@ -208,7 +214,7 @@ impl OwnMarker {
             }
         };
         tokio::join!(biased; keep, complete);
-        if happens_before(&run.withdrawn, ended).await {
+        if run.reaches(is_removed, ended.cancelled()).await {
             writer
                 .retry(|| async { writer.remove(&[owner]).await })
                 .await;
@@ -232,9 +238,4 @@ impl OwnMarker {
         let owners: Vec<_> = attempts.iter().skip(1).map(|it| &it.1).collect();
         self.markers.0.remove(&owners).await
     }
-}
-
-async fn happens_before(event: &CancellationToken, end: &CancellationToken) -> bool {
-    tokio::select! { biased; () = event.cancelled() => {} () = end.cancelled() => {} }
-    event.is_cancelled()
 }

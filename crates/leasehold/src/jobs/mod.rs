@@ -7,6 +7,8 @@
 //! | What does a busy lock mean for an occurrence? | `attempt` polls it, and `verdict` decides |
 //! | Has an occurrence started? | `markers` |
 //! | May a crontab's runner still start it? | `late` |
+//! | What does the caller get? | a `guard`, or the reason for a `skip` |
+//! | What does a run's ending mean? | the core's `run` decides; `state` and `channel` pass that on |
 //! | How did its runs end? | `recorder` writes a `record`, and `query` reads it |
 //! | Was one missed, or does the name have two schedules? | `review` finds out, and adds `notes` |
 //! | How is that stored? | `wire` and `writer`, as read locks with minimum holds |
@@ -14,22 +16,28 @@
 #[cfg(feature = "cron")]
 pub use self::cron::{Cron, Occurrence, StoreAccess};
 pub use self::{
+    guard::{JobCall, JobGuard},
     job::OncePer,
     notes::JobMiss,
     query::Overview,
     record::{JobOutcome, JobRecord, JobRun},
+    skip::{JobSkip, SkipReason},
 };
 pub(crate) use self::{
     job::{Timing, longest_lifetime},
     manual::ManualRuns,
-    recorder::Recording,
+    state::RunState,
     wire::is_companion,
 };
 
 #[cfg(feature = "cron")]
 mod attempt;
+mod channel;
+#[cfg(feature = "cron")]
+mod claim;
 #[cfg(feature = "cron")]
 mod cron;
+mod guard;
 mod job;
 #[cfg(feature = "cron")]
 mod late;
@@ -46,6 +54,8 @@ mod recorder;
 #[cfg(feature = "cron")]
 mod review;
 mod run;
+mod skip;
+mod state;
 #[cfg(feature = "cron")]
 mod verdict;
 mod wire;

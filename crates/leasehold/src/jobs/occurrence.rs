@@ -10,18 +10,23 @@ use std::{
 };
 
 use leasehold_core::{
-    FencingToken, Holder, HolderKind, Mode, Name, Ttl, backoff::Backoff, lifecycle::Event,
+    FencingToken, Holder, HolderKind, JobEnding, Mode, Name, Ttl, backoff::Backoff,
+    lifecycle::Event, run,
 };
 
 use super::{
     attempt::{Attempt, MAX_POLL, release_all},
+    channel::{Flush, RunChannel},
+    claim::{ClaimedOccurrence, hold},
     cron::{Cron, Occurrence, span},
+    guard::{JobCall, JobGuard},
     job::OncePer,
     manual,
     markers::{Marker, Markers},
-    recorder::{Flush, Recording},
+    recorder::Recorder,
     review::Review,
-    verdict::MARKER_DELAY,
+    skip::JobSkip,
+    state::{Claim, RunState},
     wire::{Plan, ScheduleId},
 };
 use crate::{
@@ -30,7 +35,6 @@ use crate::{
     error::{Error, ErrorKind, Result},
     expiry::take_if_free,
     guard::Guard,
-    multi_guard::MultiGuard,
     request::LockRequest,
 };
 
@@ -51,7 +55,7 @@ pub(super) struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    pub(super) fn new(job: &'a OncePer, cron: &'a Cron, also: &[String]) -> Result<Self> {
+    pub(super) fn new(job: &'a OncePer, cron: &'a Cron) -> Result<Self> {
         if job.unaligned {
             let error = Error::new(ErrorKind::Invalid, "a cron schedule cannot be unaligned");
             return Err(error.with_hint("use a period for interval timers"));
@@ -60,7 +64,7 @@ impl<'a> Call<'a> {
         client.require_jobs()?;
         client.driver().check_accepting()?;
         cron.advice().into_iter().for_each(warnings::advise);
-        let also = LockRequest::new(also);
+        let also = LockRequest::new(&job.also);
         let also = also.names().map(|name| {
             if name == spec.name.as_str() {
                 return Err(job_name_error(name));
@@ -85,14 +89,16 @@ impl<'a> Call<'a> {
     }
 
     /// Waiting repeats the attempt. A waiter in the lock's queue would follow this occurrence's run.
-    pub(super) async fn acquire(mut self) -> Result<Option<MultiGuard>> {
+    pub(super) async fn acquire(mut self) -> Result<JobCall> {
         let client = &self.job.terms.client;
         let clock = client.clock();
         let occurrence = self.cron.occurrence_of_call(clock.wall())?;
+        let too_late = || Ok(JobCall::Skipped(self.cron.past_deadline(&occurrence)));
+        let when = || format!("for {}", self.cron.local_time(occurrence.at));
         if occurrence.is_past_deadline(clock.wall()) {
             self.job.refuse_nested_call().await?;
             self.check_zone(&occurrence).await;
-            return Ok(None);
+            return too_late();
         }
         let early = span(clock.wall(), occurrence.at);
         clock.sleep_until(clock.now().after(early)).await;
@@ -109,14 +115,17 @@ impl<'a> Call<'a> {
                 Err(error) => Err(error),
             };
             let error = match (attempt, obstacle) {
-                (Ok(Attempt::Started(guards)), _) => return Ok(Some(guards)),
-                (Ok(Attempt::Skipped(markers)), _) => {
+                (Ok(Attempt::Started(run)), _) => return Ok(JobCall::Run(run)),
+                (Ok(Attempt::Skipped(markers, holder)), _) => {
                     self.check_command(&occurrence, &markers).await;
                     self.report_skip(occurrence, markers).await;
-                    return Ok(None);
+                    return Ok(JobCall::Skipped(match holder {
+                        Some(holder) => JobSkip::taken(&when(), holder),
+                        None => JobSkip::already_started(&when()),
+                    }));
                 }
                 (Ok(Attempt::Unconfirmed(error)), _) => return Err(error),
-                (Ok(Attempt::PastDeadline), None) => return Ok(None),
+                (Ok(Attempt::PastDeadline), None) => return too_late(),
                 (Ok(Attempt::PastDeadline), Some(error)) => break error,
                 (Err(error), _) => error,
             };
@@ -131,13 +140,14 @@ impl<'a> Call<'a> {
                 .await;
             (obstacle, self.is_repeated) = (Some(error), true);
         };
-        match self.is_live_overrun(&error) {
+        match self.is_live_overrun(&error).zip(error.holder().cloned()) {
             None => return Err(error),
-            Some(true) => {
+            Some((true, holder)) => {
                 self.note_skip(occurrence).await;
-                return Ok(None);
+                let lock = error.lock_name().unwrap_or(self.spec.name.as_str());
+                return Ok(JobCall::Skipped(JobSkip::busy(&when(), lock, holder)));
             }
-            Some(false) => {}
+            Some((false, _)) => {}
         }
         Err(error.with_hint(
             "the holder was not seen to renew, so it may have crashed: check its host; if it is \
@@ -154,7 +164,7 @@ impl<'a> Call<'a> {
     }
 
     /// A manual run belongs to the latest occurrence, whatever its deadline and markers say.
-    pub(super) async fn acquire_now(self) -> Result<MultiGuard> {
+    pub(super) async fn acquire_now(self) -> Result<JobGuard> {
         let (terms, clock) = (&self.job.terms, self.job.terms.client.clock());
         self.refuse_job_names().await?;
         if let Some(first) = self.also.first() {
@@ -174,7 +184,7 @@ impl<'a> Call<'a> {
             self.start_by_hand(caller.await?).await
         };
         match guard.await {
-            Ok(guard) => Ok(combine(guard, also)),
+            Ok((state, guard)) => Ok(JobGuard::new(&terms.client, state, guard, also)),
             Err(error) => {
                 release_all(&also).await;
                 Err(error)
@@ -198,7 +208,7 @@ impl<'a> Call<'a> {
         also: Vec<Guard>,
         occurrence: Occurrence,
     ) -> Result<Attempt> {
-        let (run, flush) = Recording::new();
+        let (run, flush) = self.job.new_run(false);
         let marker = self.marker(&caller, &occurrence, !self.job.retry_failed);
         self.abandoned.push(marker.token);
         // Whatever deadline another host has, it ends before the next occurrence.
@@ -215,16 +225,18 @@ impl<'a> Call<'a> {
             let _ = release::release(&caller).await;
             release_all(&also).await;
             return Ok(if is_used_up {
-                Attempt::Skipped(others)
+                Attempt::Skipped(others, None)
             } else {
                 Attempt::PastDeadline
             });
         }
-        let guard = self.deliver(caller, (run, flush), self.review(occurrence, others), false)?;
-        Ok(Attempt::Started(combine(guard, also)))
+        let review = self.review(occurrence, others);
+        let (state, guard) = self.deliver(caller, (run, flush), review, false)?;
+        let run = JobGuard::new(&self.job.terms.client, state, guard, also);
+        Ok(Attempt::Started(run))
     }
 
-    async fn start_by_hand(&self, caller: Caller) -> Result<Guard> {
+    async fn start_by_hand(&self, caller: Caller) -> Result<(Arc<RunState>, Guard)> {
         let clock = self.job.terms.client.clock();
         let markers = self.read_markers().await?;
         let mut occurrence = self.cron.latest(clock.wall())?;
@@ -237,7 +249,7 @@ impl<'a> Call<'a> {
         // A run that starts just before the next occurrence must not pass for that one's run.
         let next = self.cron.next_after(occurrence.at).unwrap_or(occurrence);
         let until = occurrence.next.max(next.deadline) + next.skew;
-        let (run, flush) = Recording::new();
+        let (run, flush) = self.job.new_run(true);
         let marker = self.marker(&caller, &occurrence, false);
         let own = self.markers.prepare(&caller, marker, until, (&run, &flush));
         own.write().await?;
@@ -247,10 +259,10 @@ impl<'a> Call<'a> {
     fn deliver(
         &self,
         caller: Caller,
-        (run, flush): (Arc<Recording>, Flush),
+        run: (Arc<RunChannel>, Flush),
         review: Review,
         manual: bool,
-    ) -> Result<Guard> {
+    ) -> Result<(Arc<RunState>, Guard)> {
         caller.apply(Event::Check)?;
         let (schedule, Review { occurrence, .. }) = (self.cron, &review);
         if self.job.record && span(occurrence.at, occurrence.next) >= Ttl::MAX_HOLD {
@@ -260,12 +272,20 @@ impl<'a> Call<'a> {
             ));
         }
         let plan = self.job.record.then(|| self.plan(occurrence, manual));
-        let _ = run.cron.set((review, self.job.terms.client.clock().now()));
+        let claim = Claim::Occurrence(ClaimedOccurrence {
+            occurrence: *occurrence,
+            began: self.job.terms.client.clock().now(),
+        });
         let mut guard = Guard::new(caller);
-        Recording::attach(&mut guard, (run, flush), plan);
+        let recorder = plan.and_then(|plan| Recorder::new(&guard, plan));
+        let recorder = recorder.map(|it| it.with_review(review));
+        let state = RunState::attach(&mut guard, run, claim, recorder);
         // A loss before the delivery removes the marker, so the work must not start after one.
-        guard.check().inspect_err(|_| self.job.withdraw(&guard))?;
-        Ok(guard)
+        if let Err(lost) = guard.check() {
+            state.report(&guard.caller, run::Event::End(JobEnding::NotStarted(None)));
+            return Err(lost);
+        }
+        Ok((state, guard))
     }
 
     pub(super) async fn read_markers(&self) -> Result<Vec<Marker>> {
@@ -401,34 +421,11 @@ impl Guard {
     /// other guards. It is the same for every retry, so it can serve as an idempotency key.
     #[must_use]
     pub fn occurrence(&self) -> Option<SystemTime> {
-        Some(self.recording.as_ref()?.cron.get()?.0.occurrence.at)
+        match &self.run.as_ref()?.claim {
+            Claim::Occurrence(claim) => Some(claim.occurrence.at),
+            Claim::Period(_) => None,
+        }
     }
-}
-
-/// Keeps the name taken after a success, while its final marker is on the way.
-pub(super) fn complete(guard: &Guard) {
-    let Some(run) = &guard.recording else { return };
-    let Some((Review { occurrence, .. }, began)) = run.cron.get() else {
-        return;
-    };
-    let clock = &guard.caller.driver.shared.clock;
-    if clock.wall() <= occurrence.deadline + occurrence.skew {
-        let hold = hold(occurrence, clock.wall()).unwrap_or_default();
-        let since_grant = (clock.now() - *began) + hold.max(MARKER_DELAY);
-        guard.caller.report(Event::Complete(since_grant));
-    }
-    run.completed.cancel();
-}
-
-/// The minimum hold from `now`. It covers the skew, and ends before any host's next occurrence.
-pub(super) fn hold(occurrence: &Occurrence, now: SystemTime) -> Option<Duration> {
-    let room = span(now, occurrence.next).saturating_sub(occurrence.skew);
-    Some(room.min(occurrence.skew)).filter(|it| !it.is_zero())
-}
-
-fn combine(job: Guard, mut guards: Vec<Guard>) -> MultiGuard {
-    guards.insert(guards.partition_point(|it| it.name() < job.name()), job);
-    MultiGuard::new(guards)
 }
 
 fn job_name_error(name: &str) -> Error {

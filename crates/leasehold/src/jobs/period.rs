@@ -5,9 +5,12 @@ use std::time::Duration;
 use leasehold_core::{Holder, HolderKind, Mode, Ttl};
 
 use super::{
-    Recording,
+    guard::{JobCall, JobGuard},
     job::{OncePer, current_holder, has_heartbeat, longest_lifetime},
     manual,
+    recorder::Recorder,
+    skip::JobSkip,
+    state::{Claim, RunState},
 };
 use crate::{
     backend::common::warnings,
@@ -35,7 +38,7 @@ enum Verdict {
 }
 
 impl Call<'_> {
-    pub(super) async fn acquire(&self) -> Result<Option<Guard>> {
+    pub(super) async fn acquire(&self) -> Result<JobCall> {
         let client = &self.job.terms.client;
         let mut ask = self.job.terms.ask(Mode::Exclusive)?;
         self.check_schedule(ask.ttl.get())?;
@@ -49,10 +52,7 @@ impl Call<'_> {
             ask.min_hold = Some(hold).filter(|hold| !defers && !hold.is_zero());
             let looked = clock.now();
             let busy = match terms::take(client, &ask, Duration::ZERO).await {
-                Ok(guard) => {
-                    let _ = guard.caller.completion_hold.set(hold);
-                    return Ok(Some(self.recorded(guard, false)));
-                }
+                Ok(guard) => return Ok(JobCall::Run(self.start(guard, Some(hold)))),
                 Err(error) if error.kind() == ErrorKind::Busy => error,
                 Err(error) => return Err(error),
             };
@@ -71,7 +71,7 @@ impl Call<'_> {
                 None => Verdict::Blocked,
             };
             let pause = match verdict {
-                Verdict::Skip => return Ok(None),
+                Verdict::Skip => return Ok(JobCall::Skipped(skip(holder))),
                 Verdict::Blocked => return Err(self.blocked(busy, holder).await),
                 // Any longer, and the delay would add up from period to period. Stores round down.
                 Verdict::Expiring(left) if !left.is_zero() => left + Duration::from_millis(1),
@@ -90,21 +90,27 @@ impl Call<'_> {
         }
     }
 
-    pub(super) async fn acquire_now(&self) -> Result<Guard> {
+    pub(super) async fn acquire_now(&self) -> Result<JobGuard> {
         let spec = self.job.terms.ask(Mode::Exclusive)?;
         self.check_schedule(spec.ttl.get())?;
         self.job.terms.client.require_jobs()?;
         let rest_of_hold = |kept: &Holder| self.rest_of_hold(kept);
         let caller = manual::take(&self.job.terms, spec, self.poll(), rest_of_hold).await?;
-        Ok(self.recorded(Guard::new(caller), true))
+        Ok(self.start(Guard::new(caller), None))
     }
 
-    fn recorded(&self, mut guard: Guard, manual: bool) -> Guard {
-        if self.job.record {
-            let plan = self.job.plan(self.period, manual);
-            Recording::attach(&mut guard, Recording::new(), Some(plan));
-        }
-        guard
+    /// `hold` is the minimum hold of a scheduled run, and `None` for a manual one.
+    fn start(&self, mut guard: Guard, hold: Option<Duration>) -> JobGuard {
+        let (job, manual) = (self.job, hold.is_none());
+        let plan = job.record.then(|| job.plan(self.period, manual));
+        let recorder = plan.and_then(|plan| Recorder::new(&guard, plan));
+        let state = RunState::attach(
+            &mut guard,
+            job.new_run(manual),
+            Claim::Period(hold),
+            recorder,
+        );
+        JobGuard::new(&job.terms.client, state, guard, Vec::new())
     }
 
     /// A hold that outlasts its period makes every call miss, so it fails the job's check too.
@@ -173,6 +179,10 @@ impl Call<'_> {
             let message = "a job with a period can neither wait nor skip a busy lock";
             return Err(Error::new(ErrorKind::Invalid, message)
                 .with_hint("use a cron schedule, whose deadline says how late a run may start"));
+        }
+        if !self.job.also.is_empty() {
+            let error = Error::new(ErrorKind::Invalid, "only a cron job takes other locks");
+            return Err(error.with_hint("use a cron schedule, or acquire them in the job's work"));
         }
         if self.job.unaligned && period > Ttl::MAX_HOLD {
             let message = "an unaligned period must be at most 366 days";
@@ -272,6 +282,14 @@ impl Call<'_> {
 
     fn poll(&self) -> Duration {
         (self.period / 40).clamp(Duration::from_millis(10), Duration::from_secs(1))
+    }
+}
+
+fn skip(holder: Option<Holder>) -> JobSkip {
+    const WHEN: &str = "in this period";
+    match holder.filter(|it| it.kind != HolderKind::Kept) {
+        Some(holder) => JobSkip::taken(WHEN, holder),
+        None => JobSkip::already_started(WHEN),
     }
 }
 

@@ -3,18 +3,25 @@
 use std::{
     pin::pin,
     sync::{
-        Arc, Mutex, OnceLock, PoisonError,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
-use leasehold_core::{Instant, Owner, lease::Loss};
+use leasehold_core::{
+    Instant, Owner,
+    lease::Loss,
+    run::{Outcome, Run},
+};
 use tokio::sync::SetOnce;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 
+#[cfg(feature = "cron")]
+use super::review::Review;
 use super::{
     JobOutcome,
+    channel::{Flush, RunChannel},
     record::Entries,
     wire::{self, Entry, Kind, Note, Plan},
     writer::Writer,
@@ -27,73 +34,62 @@ use crate::{
 /// An entry that took longer to store is written again, because readers date a run by its age.
 const MAX_LAG: Duration = Duration::from_secs(3);
 
-/// What a guard shares with the tasks that write its run's record and markers.
-#[derive(Debug, Default)]
-pub(crate) struct Recording {
-    /// The guard has reached its caller. Until then, nothing has run.
-    pub(crate) delivered: CancellationToken,
-    /// What the work reported, with its exit status.
-    pub(crate) result: OnceLock<(JobOutcome, Option<i32>)>,
-    /// The work never started, although the guard was delivered.
-    pub(crate) withdrawn: CancellationToken,
-    /// The result is stored, or no longer worth waiting for.
-    pub(crate) flushed: CancellationToken,
+pub(super) struct Recorder {
+    writer: Writer,
+    /// The run's first entry.
+    run: Entry,
+    began: Instant,
+    /// The latest heartbeat that may be in the store.
+    heartbeat: Mutex<Option<Owner>>,
     /// The status of a command that has exited, and the descendants that keep its run alive.
-    pub(crate) exited: SetOnce<(i32, String)>,
-    /// The first entry of a recorded run, and when that began.
-    run: OnceLock<(Entry, Instant)>,
-    /// What a cron job's call knew, and when its run started.
+    exited: SetOnce<(i32, String)>,
     #[cfg(feature = "cron")]
-    pub(super) cron: OnceLock<(super::review::Review, Instant)>,
-    /// The work has used up its occurrence.
-    #[cfg(feature = "cron")]
-    pub(crate) completed: CancellationToken,
+    review: Option<Review>,
+    /// The notes about the time since the previous run are stored.
+    is_reviewed: AtomicBool,
 }
 
-/// Held by each task that a release waits for. It is made outside of them, because a runtime that
-/// shuts down may never poll a task.
-pub(crate) type Flush = Arc<DropGuard>;
-
-impl Recording {
-    pub(crate) fn new() -> (Arc<Self>, Flush) {
-        let recording = Arc::new(Self::default());
-        let flush = Arc::new(recording.flushed.clone().drop_guard());
-        (recording, flush)
-    }
-
-    /// Ties a recording to `guard`. With a `plan`, it records the run until the guard ends.
-    pub(crate) fn attach(
-        guard: &mut Guard,
-        (recording, flush): (Arc<Self>, Flush),
-        plan: Option<Plan>,
-    ) {
+impl Recorder {
+    /// For the run that starts now under `guard`.
+    pub(super) fn new(guard: &Guard, plan: Plan) -> Option<Self> {
         let shared = &guard.caller.driver.shared;
-        if !shared.settings.defers_delivery {
-            recording.delivered.cancel();
-        }
-        if let Some(plan) = plan {
-            let run = Entry::new(Kind::Started, guard.fencing_token(), plan);
-            let _ = recording.run.set((run, shared.clock.now()));
-        }
-        guard.recording = Some(recording);
-        if let Some(recorder) = Recorder::of(guard) {
-            guard
-                .caller
-                .observe(|observer| recorder.record(observer, flush));
+        let name = wire::companion(wire::PREFIX, guard.name()).ok()?;
+        let writer = Writer::new(shared, name, guard.ttl());
+        let run = Entry::new(Kind::Started, guard.fencing_token(), plan);
+        Some(Self::of(writer, run, shared.clock.now()))
+    }
+
+    fn of(writer: Writer, run: Entry, began: Instant) -> Self {
+        Self {
+            writer,
+            run,
+            began,
+            heartbeat: Mutex::default(),
+            exited: SetOnce::new(),
+            #[cfg(feature = "cron")]
+            review: None,
+            is_reviewed: AtomicBool::new(false),
         }
     }
 
-    /// Replaces the [start](JobOutcome::Started) of the run under `guard` with its failure.
-    pub(super) async fn replace_start(guard: &Guard, status: Option<i32>) {
-        let Some(recorder) = Recorder::of(guard) else {
-            return;
-        };
-        // The start has done that.
-        recorder.is_reviewed.store(true, Ordering::Relaxed);
-        let outcome = status.map_or(JobOutcome::Terminated, |_| JobOutcome::Failed);
-        let mut ended = recorder.entry(Kind::Ended(outcome));
+    /// Also records the misses and other schedules since the previous run.
+    #[cfg(feature = "cron")]
+    pub(super) fn with_review(mut self, review: Review) -> Self {
+        self.review = Some(review);
+        self
+    }
+
+    pub(super) fn command_exited(&self, status: i32, descendants: &str) {
+        let _ = self.exited.set((status, descendants.into()));
+    }
+
+    /// Replaces the [start](JobOutcome::Started) of a detached run with its `failure`.
+    pub(super) async fn replace_start(&self, failure: Outcome) {
+        // The heartbeat and the review stay with the task that records the start.
+        let recorder = Self::of(self.writer.clone(), self.run.clone(), self.began);
+        let mut ended = with_outcome(self.entry(Kind::Started), failure);
         // Of two results with one token, readers take the later.
-        (ended.status, ended.elapsed) = (status, ended.elapsed.max(Duration::from_millis(1)));
+        ended.elapsed = ended.elapsed.max(Duration::from_millis(1));
         let note = Entry {
             kind: Kind::Note(Note::Failed),
             ..ended.clone()
@@ -110,39 +106,16 @@ impl Recording {
             recorder.warn_of_missing_result(&ended, "not show that");
         }
     }
-}
 
-struct Recorder {
-    writer: Writer,
-    run: Entry,
-    began: Instant,
-    /// The latest heartbeat that may be in the store.
-    heartbeat: Mutex<Option<Owner>>,
-    /// The notes about the time since the previous run are stored.
-    is_reviewed: AtomicBool,
-    recording: Arc<Recording>,
-}
-
-impl Recorder {
-    /// `None` if the run under `guard` keeps no record.
-    fn of(guard: &Guard) -> Option<Self> {
-        let recording = Arc::clone(guard.recording.as_ref()?);
-        let (run, began) = recording.run.get()?.clone();
-        let name = wire::companion(wire::PREFIX, guard.name()).ok()?;
-        Some(Self {
-            writer: Writer::new(&guard.caller.driver.shared, name, guard.ttl()),
-            run,
-            began,
-            heartbeat: Mutex::default(),
-            is_reviewed: AtomicBool::new(false),
-            recording,
-        })
-    }
-
-    async fn record(self, observer: Observer, flush: Flush) {
-        tokio::select! { biased;
-            () = self.recording.delivered.cancelled() => {}
-            _ = observer.ended() => return,
+    /// Records the run from its delivery until its guard ends.
+    pub(super) async fn record(
+        self: Arc<Self>,
+        channel: Arc<RunChannel>,
+        observer: Observer,
+        flush: Flush,
+    ) {
+        if !channel.reaches(Run::is_delivered, observer.ended()).await {
+            return;
         }
         let running = async {
             loop {
@@ -153,15 +126,9 @@ impl Recorder {
             loss = observer.ended() => loss,
             (never, ()) = async { tokio::join!(biased; running, self.show_exited()) } => never,
         };
-        let (outcome, status) = match self.recording.result.get() {
-            Some(&result) => result,
-            None if observer.is_closing() => (JobOutcome::Terminated, None),
-            None => (JobOutcome::Failed, None),
-        };
-        let mut ended = Entry {
-            status,
-            ..self.entry(Kind::Ended(outcome))
-        };
+        // Read now, because the release may take a while.
+        let (run, is_closing) = (channel.get(), observer.is_closing());
+        let entry = self.entry(Kind::Started);
         let shared = &self.writer.shared;
         let (clock, limit) = (&shared.clock, shared.settings.call_limit);
         let until = clock.now().after(limit);
@@ -169,12 +136,12 @@ impl Recorder {
             None => clock.within(limit, observer.released()).await.flatten(),
             loss => loss,
         };
-        if outcome == JobOutcome::Started {
+        let mut ended = with_outcome(entry, run.outcome(loss.is_some(), is_closing));
+        if run.is_detached() {
             // Its work needs no lock, and begins only now.
             ended.elapsed = Duration::ZERO;
-        } else if let Some(loss) = loss {
-            (ended.kind, ended.status) = (Kind::Ended(JobOutcome::Terminated), None);
-            ended.revoked = loss == Loss::Revoked;
+        } else {
+            ended.revoked = loss == Some(Loss::Revoked);
         }
         let is_stored = CancellationToken::new();
         let mut write = pin!(self.show_ended(&ended, &is_stored));
@@ -254,7 +221,7 @@ impl Recorder {
     }
 
     async fn show_exited(&self) {
-        let (status, descendants) = self.recording.exited.wait().await.clone();
+        let (status, descendants) = self.exited.wait().await.clone();
         let mut note = self.entry(Kind::Note(Note::Exited));
         (note.status, note.descendants) = (Some(status), Some(descendants));
         // The schedule would leave no room for the names.
@@ -329,7 +296,7 @@ impl Recorder {
     #[cfg_attr(not(feature = "cron"), allow(unused_variables))]
     async fn notes(&self, entries: &Entries<'_>) -> Vec<Entry> {
         #[cfg(feature = "cron")]
-        if let Some((review, _)) = self.recording.cron.get() {
+        if let Some(review) = &self.review {
             return review
                 .notes(entries, &self.entry(Kind::Started), self.writer.now())
                 .await;
@@ -345,5 +312,19 @@ impl Recorder {
             elapsed,
             ..self.run.clone()
         }
+    }
+}
+
+fn with_outcome(entry: Entry, outcome: Outcome) -> Entry {
+    let (outcome, status) = match outcome {
+        Outcome::Started => (JobOutcome::Started, None),
+        Outcome::Succeeded => (JobOutcome::Succeeded, None),
+        Outcome::Failed(status) => (JobOutcome::Failed, status),
+        Outcome::Terminated(status) => (JobOutcome::Terminated, status),
+    };
+    Entry {
+        kind: Kind::Ended(outcome),
+        status,
+        ..entry
     }
 }

@@ -1,9 +1,10 @@
 //! Runs a closure as a job.
 
-use super::OncePer;
+use super::{JobCall, JobGuard, OncePer};
 use crate::{
     error::{Error, Result},
     guard::Guard,
+    multi_guard::MultiGuard,
     run::{self, RunError},
 };
 
@@ -14,7 +15,7 @@ impl OncePer {
     ///
     /// # Errors
     ///
-    /// As [`Lock::run`](crate::Lock::run), with the errors of [`acquire`](Self::acquire).
+    /// As [`Lock::run`](crate::Lock::run), with the errors of [`call`](Self::call).
     ///
     /// # Cancel safety
     ///
@@ -26,29 +27,27 @@ impl OncePer {
     where
         F: AsyncFnOnce(&Guard) -> Result<T, E>,
     {
-        let Some(guard) = self.acquire().await.map_err(RunError::NotAcquired)? else {
-            return Ok(None);
-        };
-        let work = async move |guard: &Guard| work(guard).await.inspect(|_| self.complete(guard));
-        guard.run(work).await.map(Some)
+        match self.call().await.map_err(RunError::NotAcquired)? {
+            JobCall::Run(run) => self.supervise(run, work).await.map(Some),
+            JobCall::Skipped(_) => Ok(None),
+        }
     }
 
-    /// [`run`](Self::run) as a [manual run](Self::acquire_now), which is never skipped.
+    /// [`run`](Self::run) as a [manual run](Self::call_now), which is never skipped.
     ///
     /// # Errors
     ///
-    /// As [`Lock::run`](crate::Lock::run), with the errors of [`acquire_now`](Self::acquire_now).
+    /// As [`Lock::run`](crate::Lock::run), with the errors of [`call_now`](Self::call_now).
     ///
     /// # Cancel safety
     ///
-    /// As [`acquire_now`](Self::acquire_now). Cancelled work counts as failed.
+    /// As [`call_now`](Self::call_now). Cancelled work counts as failed.
     pub async fn run_now<T, E, F>(&self, work: F) -> Result<Result<T, E>, RunError<Result<T, E>>>
     where
         F: AsyncFnOnce(&Guard) -> Result<T, E>,
     {
-        let guard = self.acquire_now().await.map_err(RunError::NotAcquired)?;
-        let work = async move |guard: &Guard| work(guard).await.inspect(|_| self.complete(guard));
-        guard.run(work).await
+        let run = self.call_now().await.map_err(RunError::NotAcquired)?;
+        self.supervise(run, work).await
     }
 
     /// [`run`](Self::run) for work that returns a `Result`, with one error type for both.
@@ -83,5 +82,21 @@ impl OncePer {
         F: AsyncFnOnce(&Guard) -> Result<T, E>,
     {
         run::flatten(self.run_now(work).await)
+    }
+
+    async fn supervise<T, E, F>(
+        &self,
+        run: JobGuard,
+        work: F,
+    ) -> Result<Result<T, E>, RunError<Result<T, E>>>
+    where
+        F: AsyncFnOnce(&Guard) -> Result<T, E>,
+    {
+        let JobGuard { locks, index, .. } = run;
+        let work = async move |locks: &MultiGuard| {
+            let guard = &locks.guards[index];
+            work(guard).await.inspect(|_| self.complete(guard))
+        };
+        locks.run(work).await
     }
 }

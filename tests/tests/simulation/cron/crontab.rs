@@ -88,7 +88,7 @@ async fn a_line_waits_through_an_outage_and_then_skips_at_the_first_renewal_unle
         let _overrun = fleet.overrun().await;
         fleet.at(HOUR).await;
         let process = fleet.process(fleet.now());
-        let line = job(&process.client, "@hourly").for_crontab("true", at_once);
+        let line = job(&process.client, "@hourly").with_skip_at_once(at_once);
         let line = line.with_skip_if_busy(true).with_wait(MINUTE * 10);
         let ((), ran) = tokio::join!(biased; process.disconnect_after(0, MINUTE * 2), call(&line));
         let minutes = fleet
@@ -107,7 +107,7 @@ async fn a_line_that_another_command_skips_warns_once_an_hour_and_fails_no_check
         let mut warnings = Vec::new();
         for minute in (0..140).step_by(5) {
             let line = async |command| {
-                job(&fleet.at(MINUTE * minute).await, "*/5 * * * *").for_crontab(command, true)
+                job(&fleet.at(MINUTE * minute).await, "*/5 * * * *").with_command(command)
             };
             assert!(call(&line("shop").await).await.is_some());
             assert!(

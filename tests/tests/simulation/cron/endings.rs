@@ -51,19 +51,15 @@ impl Setting {
         let process = fleet.process(fleet.now());
         let job = self.job(&process.client);
         process.trace();
-        let run = job.acquire_with(&[], self.manual).await.unwrap().unwrap();
+        let run = start(&job, self.manual).await.unwrap().unwrap();
         sleep(SECOND).await;
         let start = process.trace();
         if ending == "force-released" {
-            let owner = run.guards()[0].owner().as_str();
+            let owner = run.guard().owner().as_str();
             other.force_release("job", owner).await.unwrap();
             sleep(SECOND).await;
         }
-        let owner = run.guards()[0].owner().to_string();
         end(&job, run, ending).await;
-        if ending == "not started" && !self.manual {
-            process.client.force_release("job", &owner).await.unwrap();
-        }
         let mut end = process.trace();
         sleep(SECOND).await;
         let background = process.trace();
@@ -79,37 +75,30 @@ impl Setting {
     }
 }
 
-async fn end(job: &OncePer, run: leasehold::MultiGuard, ending: &str) {
-    let guard = &run.guards()[0];
+async fn end(job: &OncePer, run: JobGuard, ending: &str) {
     if ending.starts_with("detached") {
-        job.detach(guard).await;
+        run.detach().await;
     }
-    match ending {
-        "success" | "force-released" => job.complete(guard),
-        "failure" => job.fail(guard, 3),
+    let reported = match ending {
+        "success" | "force-released" | "detached success" => JobEnding::Succeeded,
+        "failure" | "detached failure" => JobEnding::Failed(Some(3)),
         "failure, then complete()" => {
-            job.fail(guard, 3);
-            job.complete(guard);
+            job.fail(run.guard(), 3);
+            job.complete(run.guard());
+            return run.locks().finish().await.unwrap();
         }
-        "stopped" => job.abort(guard),
-        "stopped with status 0" => {
-            job.abort(guard);
-            job.complete(guard);
-        }
+        "stopped" => terminated(None, false),
+        "stopped with status 0" => terminated(None, true),
         "descendants stopped" => {
-            job.await_descendants(guard, 0, "sleep");
+            run.command_exited(0, "sleep");
             sleep(SECOND).await;
-            job.abort_descendants(guard, 0);
+            terminated(Some(0), false)
         }
-        "not started" => {
-            job.fail(guard, 127);
-            job.withdraw(guard);
-        }
-        "detached failure" => return job.fail_detached(guard, Some(3)).await,
-        "detached, not started" => return job.fail_detached(guard, Some(127)).await,
+        "not started" | "detached, not started" => JobEnding::NotStarted(Some(127)),
         _ => return,
-    }
-    assert_eq!(run.release().await.is_err(), ending == "force-released");
+    };
+    let finished = run.finish(reported).await;
+    assert_eq!(finished.is_err(), ending == "force-released");
 }
 
 #[tokio::test(start_paused = true)]

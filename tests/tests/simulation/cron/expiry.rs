@@ -48,11 +48,10 @@ async fn a_confirming_attempt_does_not_wait_for_a_live_holder() {
 }
 
 /// Calls a job with three further locks, whose deadline is 30 s.
-async fn call_with_locks(client: &Client, ttl: Duration, manual: bool) -> Option<MultiGuard> {
+async fn call_with_locks(client: &Client, ttl: Duration, manual: bool) -> Option<JobGuard> {
     let cron = Cron::new("* * * * *", "UTC").unwrap();
     let job = client.lock("job").with_ttl(ttl).cron(cron).with_wait(HOUR);
-    let also = ["a", "b", "z"].map(String::from);
-    match job.acquire_with(&also, manual).await {
+    match start(&job.with_also(["a", "b", "z"]), manual).await {
         Err(error) if error.kind() == ErrorKind::Busy => None,
         acquired => acquired.unwrap(),
     }
@@ -60,7 +59,7 @@ async fn call_with_locks(client: &Client, ttl: Duration, manual: bool) -> Option
 
 impl Fleet {
     /// The cleanup task of its store lives on, and removes the locks after some minutes.
-    async fn crash_with_locks(&self, ttl: Duration, at: Duration) -> MultiGuard {
+    async fn crash_with_locks(&self, ttl: Duration, at: Duration) -> JobGuard {
         let process = self.process(self.now());
         let held = call_with_locks(&process.client, ttl, false).await.unwrap();
         self.at(at).await;

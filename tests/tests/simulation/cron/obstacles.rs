@@ -1,13 +1,13 @@
 //! Calls that meet an outage, an earlier run, a silent holder or another busy lock.
 
-use leasehold::{Error, MultiGuard};
+use leasehold::Error;
 
 use super::*;
 
 /// The host's job also takes the lock `data`.
-async fn call_with_data(client: &Client, name: &str) -> Result<Option<MultiGuard>, Error> {
+async fn call_with_data(client: &Client, name: &str) -> Result<Option<JobGuard>, Error> {
     let job = client.lock(name).cron(Cron::new("@hourly", "UTC").unwrap());
-    job.acquire_with(&["data".into()], false).await
+    start(&job.with_also(["data"]), false).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -146,14 +146,14 @@ async fn jobs_with_a_common_lock_exclude_each_other_and_their_own_hosts_skip() {
         let [one, other] = clients.each_ref().map(|it| call_with_data(it, "hourly"));
         let (one, other) = tokio::join!(biased; one, other);
         let held = one.unwrap().xor(other.unwrap()).unwrap();
-        assert_eq!(held.guard("hourly").unwrap().occurrence(), Some(new_year()));
+        assert_eq!(held.guard().occurrence(), Some(new_year()));
         let blocked = call_with_data(&fleet.client(), "full").await.unwrap_err();
         assert_eq!(
             (blocked.kind(), blocked.lock_name()),
             (ErrorKind::Busy, Some("data"))
         );
         assert!(fleet.client().inspect("full").await.unwrap().is_free());
-        held.release().await.unwrap();
+        held.finish(JobEnding::Failed(None)).await.unwrap();
         // Neither a run nor a skipped call keeps the common lock.
         assert!(
             call_with_data(&clients[0], "hourly")
@@ -186,7 +186,7 @@ async fn a_jobs_name_is_refused_as_another_lock() {
         .lock("other")
         .cron(Cron::new("@hourly", "UTC").unwrap());
     for name in ["job", "other"] {
-        let error = other.acquire_with(&[name.into()], false).await.unwrap_err();
+        let error = other.clone().with_also([name]).call().await.unwrap_err();
         assert_eq!(
             (error.kind(), error.lock_name()),
             (ErrorKind::Invalid, Some(name))
@@ -244,11 +244,12 @@ async fn a_jobs_name_is_refused_as_another_lock_after_an_outage() {
             call(&job(&fleet.client(), "@daily")).await.unwrap();
             fleet.at(HOUR).await;
             let process = fleet.process(fleet.now());
-            let (cron, also) = (Cron::new("@hourly", "UTC").unwrap(), ["job".into()]);
+            let cron = Cron::new("@hourly", "UTC").unwrap();
             let other = process.client.lock("other").cron(cron).with_wait(HOUR);
+            let other = other.with_also(["job"]);
             let (_, result) = tokio::join!(biased;
                 process.disconnect_after(0, outage),
-                other.acquire_with(&also, false),
+                other.call(),
             );
             assert_eq!(result.unwrap_err().kind(), ErrorKind::Invalid, "{outage:?}");
         }
@@ -269,10 +270,10 @@ async fn a_dead_holder_is_no_overrun_to_skip_and_its_occurrence_is_missed() {
         let dead = fleet.process(fleet.now());
         dead.crash_after(if has_also { 4 } else { 1 });
         let (crashed, healthy) = (every(&dead.client), every(&fleet.client()));
-        crashed.acquire_with(&also, false).await.unwrap_err();
+        crashed.with_also(&also).call().await.unwrap_err();
         let client = fleet.client();
         let holder = client.inspect("job").await.unwrap().holders.remove(0);
-        let error = healthy.acquire_with(&also, false).await.unwrap_err();
+        let error = healthy.with_also(&also).call().await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Busy);
         assert!(error.hint().unwrap().contains("crashed"), "{error}");
         client.force_release("job", &holder.value).await.unwrap();

@@ -1,16 +1,14 @@
 //! Runs that release the lock before their work begins, as with `--allow-overlap`.
 
-use leasehold::Guard;
-
 use super::*;
 
 impl Fleet {
     /// A call of a job that is due every minute.
-    async fn start(&self, minute: u32) -> Option<(OncePer, Guard)> {
+    async fn start(&self, minute: u32) -> Option<JobGuard> {
         let job = job(&self.at(MINUTE * minute).await, "* * * * *");
-        let guard = job.acquire().await.unwrap()?;
-        job.detach(&guard).await;
-        Some((job, guard))
+        let run = job.call().await.unwrap().into_run()?;
+        run.detach().await;
+        Some(run)
     }
 }
 
@@ -38,9 +36,13 @@ async fn each_occurrence_starts_once_beside_the_earlier_runs_and_a_gap_is_a_miss
 #[tokio::test(start_paused = true)]
 async fn a_failure_replaces_its_own_start_and_keeps_the_success_before_it() {
     for (has_status, fleet) in both_ways() {
-        let (_, first) = fleet.start(0).await.unwrap();
-        let (job, guard) = fleet.start(1).await.unwrap();
-        job.fail_detached(&guard, has_status.then_some(3)).await;
+        let first = fleet.start(0).await.unwrap();
+        let run = fleet.start(1).await.unwrap();
+        let ending = match has_status {
+            true => JobEnding::Failed(Some(3)),
+            false => terminated(None, false),
+        };
+        run.finish(ending).await.unwrap();
         let record = fleet.record().await;
         let expected = match has_status {
             true => (JobOutcome::Failed, Some(3)),
@@ -48,7 +50,7 @@ async fn a_failure_replaces_its_own_start_and_keeps_the_success_before_it() {
         };
         assert_eq!((record.last_run.outcome, record.last_run.status), expected);
         let success = record.last_success.unwrap();
-        assert_eq!(success.fencing_token, first.fencing_token());
+        assert_eq!(success.fencing_token, first.guard().fencing_token());
         assert!(fleet.start(2).await.is_some());
         let failure = fleet.record().await.last_finished.unwrap();
         assert_eq!((failure.outcome, failure.status), expected);
@@ -58,17 +60,19 @@ async fn a_failure_replaces_its_own_start_and_keeps_the_success_before_it() {
 #[tokio::test(start_paused = true)]
 async fn the_failure_of_an_overtaken_run_alerts_for_fifteen_minutes_after_its_end() {
     for fleet in fleets() {
-        let (slow, slow_guard) = fleet.start(0).await.unwrap();
+        let mut slow = fleet.start(0).await;
+        let fail = |run: JobGuard, status| run.finish(JobEnding::Failed(Some(status)));
         let mut alerts = Vec::new();
         for minute in 1..40 {
-            let (job, guard) = fleet.start(minute).await.unwrap();
+            let run = fleet.start(minute).await.unwrap();
+            let token = run.guard().fencing_token();
             match minute {
-                3..6 => job.fail_detached(&guard, Some(1)).await,
-                10 => slow.fail_detached(&slow_guard, Some(2)).await,
+                3..6 => fail(run, 1).await.unwrap(),
+                10 => fail(slow.take().unwrap(), 2).await.unwrap(),
                 _ => {}
             }
             let record = fleet.record().await;
-            assert_eq!(record.last_run.fencing_token, guard.fencing_token());
+            assert_eq!(record.last_run.fencing_token, token);
             let status = record.last_finished.as_ref().unwrap().status;
             alerts.extend(record.has_failed().then(|| (minute, status.unwrap())));
             assert!(fleet.entries().await <= 4, "{minute}");
@@ -85,11 +89,11 @@ async fn an_outage_at_any_step_starts_no_occurrence_twice_and_delays_the_work_br
         let process = fleet.process(fleet.now());
         let first = job(&process.client, "@daily");
         let start = async {
-            let guard = first.acquire().await.ok()??;
+            let run = first.call().await.ok()?.into_run()?;
             let began = fleet.now();
-            first.detach(&guard).await;
+            run.detach().await;
             assert!(fleet.now() < began + SECOND * 15, "{requests}");
-            Some(guard)
+            Some(run)
         };
         let ((), started) = tokio::join!(biased; process.disconnect_after(requests, MINUTE), start);
         let again = call(&job(&fleet.at(MINUTE * 10).await, "@daily")).await;

@@ -1,0 +1,152 @@
+//! The caller's handle on a run.
+
+use std::{fmt, sync::Arc};
+
+use leasehold_core::{JobEnding, run::Event};
+
+use super::{skip::JobSkip, state::RunState};
+use crate::{client::Client, error::Result, guard::Guard, multi_guard::MultiGuard, run::Hold};
+
+/// The result of a [scheduled call](crate::OncePer::call).
+#[derive(Debug)]
+#[must_use = "a run that is dropped counts as failed"]
+#[allow(clippy::exhaustive_enums, reason = "a call either runs or does not")]
+pub enum JobCall {
+    /// This call runs the job.
+    Run(JobGuard),
+    /// It does not, for this reason.
+    Skipped(JobSkip),
+}
+
+/// One run of a job, with its locks. Do the work, and then [`finish`](Self::finish) it.
+///
+/// Dropping it releases the locks in the background. Without an ending, the run counts as failed.
+#[must_use = "a run that is dropped counts as failed"]
+pub struct JobGuard {
+    pub(super) locks: MultiGuard,
+    /// The position of the job's own lock.
+    pub(super) index: usize,
+    state: Arc<RunState>,
+    client: Client,
+}
+
+impl JobCall {
+    /// The run; `None` if the call was skipped.
+    #[must_use]
+    pub fn into_run(self) -> Option<JobGuard> {
+        match self {
+            Self::Run(run) => Some(run),
+            Self::Skipped(_) => None,
+        }
+    }
+}
+
+impl JobGuard {
+    /// `also` is sorted by name.
+    pub(super) fn new(
+        client: &Client,
+        state: Arc<RunState>,
+        guard: Guard,
+        mut also: Vec<Guard>,
+    ) -> Self {
+        let index = also.partition_point(|it| it.name() < guard.name());
+        also.insert(index, guard);
+        Self {
+            locks: MultiGuard::new(also),
+            index,
+            state,
+            client: client.clone(),
+        }
+    }
+
+    /// The guard of the job's own lock.
+    pub fn guard(&self) -> &Guard {
+        &self.locks.guards[self.index]
+    }
+
+    /// All locks of the run, including those of [`with_also`](crate::OncePer::with_also).
+    pub const fn locks(&self) -> &MultiGuard {
+        &self.locks
+    }
+
+    /// Records the run as [started](crate::JobOutcome::Started) and releases its locks, so that later
+    /// runs can overlap its work. Begin the work afterwards; it needs no store.
+    ///
+    /// The occurrence or period is used up, even with retries, and a crash goes unnoticed. With
+    /// retries, an outage during this call can let another host start the job too.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: once polled, the release goes on in the background.
+    pub async fn detach(&self) {
+        self.state.report(&self.guard().caller, Event::Detach);
+        let _ = self.release().await;
+    }
+
+    /// Records that the run's command has exited with `status`, and that the processes named in
+    /// `descendants` keep the run alive. Only the first call counts.
+    pub fn command_exited(&self, status: i32, descendants: &str) {
+        if let Some(recorder) = &self.state.recorder {
+            recorder.command_exited(status, descendants);
+        }
+    }
+
+    /// Sets the ending of a shared run, which [`MultiGuard::finish`] or a drop will release. The
+    /// first ending is recorded. Only [`finish`](Self::finish) also records the failure of a detached
+    /// run, and removes the minimum hold of work that never started.
+    pub fn set_ending(&self, ending: JobEnding) {
+        self.state.report(&self.guard().caller, Event::End(ending));
+    }
+
+    /// Ends the run: releases its locks, and stores its marker and its record.
+    ///
+    /// # Errors
+    ///
+    /// As [`Guard::release`]. A [detached](Self::detach) run has none.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: dropping the future, even unpolled, is [`set_ending`](Self::set_ending) and a drop.
+    pub fn finish(self, ending: JobEnding) -> impl Future<Output = Result<()>> + Send {
+        self.set_ending(ending);
+        self.store_ending()
+    }
+
+    /// The guard of a run that has no other locks.
+    pub(super) fn into_guard(mut self) -> Guard {
+        self.locks.guards.swap_remove(self.index)
+    }
+
+    async fn store_ending(self) -> Result<()> {
+        if self.client.driver().shared.is_forked() {
+            return self.locks.check();
+        }
+        let run = self.state.channel.get();
+        let released = match run.is_detached() {
+            true => Ok(()),
+            false => self.release().await,
+        };
+        if let (Some(failure), Some(recorder)) = (run.detached_failure(), &self.state.recorder) {
+            Box::pin(recorder.replace_start(failure)).await;
+        }
+        if run.removes_hold() {
+            for guard in self.locks.guards() {
+                let (name, owner) = (guard.name().as_str(), guard.owner().as_str());
+                let _ = self.client.force_release(name, owner).await;
+            }
+        }
+        released
+    }
+
+    async fn release(&self) -> Result<()> {
+        let released = self.locks.give_back().await;
+        self.locks.flush().await;
+        released
+    }
+}
+
+impl fmt::Debug for JobGuard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("JobGuard").field(&self.locks).finish()
+    }
+}

@@ -1,0 +1,77 @@
+//! What the guard of a job's lock knows about its run.
+
+use std::{sync::Arc, time::Duration};
+
+use leasehold_core::{lifecycle, run::Event};
+
+use super::{
+    channel::{Flush, RunChannel},
+    recorder::Recorder,
+};
+use crate::{driver::caller::Caller, guard::Guard};
+
+pub(crate) struct RunState {
+    pub(super) channel: Arc<RunChannel>,
+    pub(super) claim: Claim,
+    /// `None` if the job keeps no record.
+    pub(super) recorder: Option<Arc<Recorder>>,
+}
+
+/// What a run has claimed.
+pub(super) enum Claim {
+    /// With the minimum hold of a complete run. A manual run earns none.
+    Period(Option<Duration>),
+    #[cfg(feature = "cron")]
+    Occurrence(super::claim::ClaimedOccurrence),
+}
+
+impl RunState {
+    /// Makes `guard` that of a run, and starts the task of its `recorder`.
+    pub(super) fn attach(
+        guard: &mut Guard,
+        (channel, flush): (Arc<RunChannel>, Flush),
+        claim: Claim,
+        recorder: Option<Recorder>,
+    ) -> Arc<Self> {
+        if !guard.caller.driver.shared.settings.defers_delivery {
+            channel.apply(Event::Deliver);
+        }
+        let recorder = recorder.map(Arc::new);
+        if let Some(recorder) = recorder.clone() {
+            let channel = Arc::clone(&channel);
+            (guard.caller).observe(|observer| recorder.record(channel, observer, flush));
+        }
+        let state = Self {
+            channel,
+            claim,
+            recorder,
+        };
+        Arc::clone(guard.run.insert(Arc::new(state)))
+    }
+
+    /// Applies `event` to the run, and to the lock of `caller`.
+    pub(crate) fn report(&self, caller: &Caller, event: Event) {
+        let shared = &caller.driver.shared;
+        // In a forked child, the channel's mutex may stay locked.
+        if shared.is_forked() || !self.channel.apply(event) {
+            return;
+        }
+        let hold = match &self.claim {
+            Claim::Period(hold) => *hold,
+            #[cfg(feature = "cron")]
+            Claim::Occurrence(claim) => claim.completion_hold(&shared.clock),
+        };
+        if let Some(hold) = hold {
+            caller.report(lifecycle::Event::Complete(hold));
+        }
+    }
+
+    /// A period needs no marker, so a downgraded guard can still complete it.
+    pub(crate) const fn survives_downgrade(&self) -> bool {
+        matches!(self.claim, Claim::Period(_))
+    }
+
+    pub(crate) async fn flushed(&self) {
+        self.channel.flushed().await;
+    }
+}
