@@ -141,7 +141,7 @@ impl Run {
         match self.ending {
             _ if !self.is_delivered() => MarkerAction::Cancel,
             _ if self.is_complete => MarkerAction::Finalize,
-            Some(JobEnding::NotStarted(_)) if !self.is_detached() => MarkerAction::Remove,
+            Some(JobEnding::NotStarted(_)) => MarkerAction::Remove,
             _ => MarkerAction::Keep,
         }
     }

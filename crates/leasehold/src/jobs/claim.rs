@@ -1,11 +1,15 @@
 //! The occurrence that a cron run has claimed, and how long its lock stays taken for it.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use leasehold_core::Instant;
 
 use super::{
     cron::{Occurrence, span},
+    markers::OwnMarker,
     verdict::MARKER_DELAY,
 };
 use crate::clock::Clock;
@@ -13,6 +17,7 @@ use crate::clock::Clock;
 pub(super) struct ClaimedOccurrence {
     pub(super) occurrence: Occurrence,
     pub(super) began: Instant,
+    pub(super) marker: Arc<OwnMarker>,
 }
 
 impl ClaimedOccurrence {

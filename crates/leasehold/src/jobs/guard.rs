@@ -92,7 +92,7 @@ impl JobGuard {
     }
 
     /// Sets the ending of a shared run, which [`MultiGuard::finish`] or a drop will release. The
-    /// first ending is recorded. Only [`finish`](Self::finish) also records the failure of a detached
+    /// first ending is recorded. Only [`finish`](Self::finish) also stores the ending of a detached
     /// run, and removes the minimum hold of work that never started.
     pub fn set_ending(&self, ending: JobEnding) {
         self.state.report(&self.guard().caller, Event::End(ending));
@@ -118,17 +118,17 @@ impl JobGuard {
     }
 
     async fn store_ending(self) -> Result<()> {
-        if self.client.driver().shared.is_forked() {
+        let shared = &self.client.driver().shared;
+        if shared.is_forked() {
             return self.locks.check();
         }
         let run = self.state.channel.get();
-        let released = match run.is_detached() {
-            true => Ok(()),
-            false => self.release().await,
+        let released = if run.is_detached() {
+            Box::pin(self.state.finish_detached(shared)).await;
+            Ok(())
+        } else {
+            self.release().await
         };
-        if let (Some(failure), Some(recorder)) = (run.detached_failure(), &self.state.recorder) {
-            Box::pin(recorder.replace_start(failure)).await;
-        }
         if run.removes_hold() {
             for guard in self.locks.guards() {
                 let (name, owner) = (guard.name().as_str(), guard.owner().as_str());

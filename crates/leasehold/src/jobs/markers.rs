@@ -171,6 +171,12 @@ impl OwnMarker {
         self.markers.0.release(&self.owner, None).await
     }
 
+    /// Removes the marker of work that never started, with retries.
+    pub(super) async fn remove(&self) {
+        let (writer, owners) = (&self.markers.0, [&self.owner]);
+        writer.retry(|| writer.remove(&owners)).await;
+    }
+
     async fn follow(self: Arc<Self>, run: Arc<RunChannel>, observer: Observer, flush: Flush) {
         let shared = &self.markers.0.shared;
         let ended = CancellationToken::new();
@@ -215,9 +221,7 @@ impl OwnMarker {
         };
         tokio::join!(biased; keep, complete);
         if run.reaches(is_removed, ended.cancelled()).await {
-            writer
-                .retry(|| async { writer.remove(&[owner]).await })
-                .await;
+            self.remove().await;
         }
     }
 

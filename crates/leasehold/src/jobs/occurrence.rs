@@ -22,7 +22,7 @@ use super::{
     guard::{JobCall, JobGuard},
     job::OncePer,
     manual,
-    markers::{Marker, Markers},
+    markers::{Marker, Markers, OwnMarker},
     recorder::Recorder,
     review::Review,
     skip::JobSkip,
@@ -231,7 +231,7 @@ impl<'a> Call<'a> {
             });
         }
         let review = self.review(occurrence, others);
-        let (state, guard) = self.deliver(caller, (run, flush), review, false)?;
+        let (state, guard) = self.deliver(caller, (run, flush), own, review, false)?;
         let run = JobGuard::new(&self.job.terms.client, state, guard, also);
         Ok(Attempt::Started(run))
     }
@@ -253,13 +253,15 @@ impl<'a> Call<'a> {
         let marker = self.marker(&caller, &occurrence, false);
         let own = self.markers.prepare(&caller, marker, until, (&run, &flush));
         own.write().await?;
-        self.deliver(caller, (run, flush), self.review(occurrence, markers), true)
+        let review = self.review(occurrence, markers);
+        self.deliver(caller, (run, flush), own, review, true)
     }
 
     fn deliver(
         &self,
         caller: Caller,
         run: (Arc<RunChannel>, Flush),
+        marker: Arc<OwnMarker>,
         review: Review,
         manual: bool,
     ) -> Result<(Arc<RunState>, Guard)> {
@@ -275,6 +277,7 @@ impl<'a> Call<'a> {
         let claim = Claim::Occurrence(ClaimedOccurrence {
             occurrence: *occurrence,
             began: self.job.terms.client.clock().now(),
+            marker,
         });
         let mut guard = Guard::new(caller);
         let recorder = plan.and_then(|plan| Recorder::new(&guard, plan));

@@ -2,13 +2,18 @@
 
 use std::{sync::Arc, time::Duration};
 
+#[cfg(feature = "cron")]
+use leasehold_core::run::MarkerAction;
 use leasehold_core::{lifecycle, run::Event};
 
 use super::{
     channel::{Flush, RunChannel},
     recorder::Recorder,
 };
-use crate::{driver::caller::Caller, guard::Guard};
+use crate::{
+    driver::{Shared, caller::Caller},
+    guard::Guard,
+};
 
 pub(crate) struct RunState {
     pub(super) channel: Arc<RunChannel>,
@@ -64,6 +69,25 @@ impl RunState {
         if let Some(hold) = hold {
             caller.report(lifecycle::Event::Complete(hold));
         }
+    }
+
+    /// Stores the ending of a detached run, whose tasks have ended with its lock.
+    #[cfg_attr(not(feature = "cron"), allow(unused_variables))]
+    pub(super) async fn finish_detached(&self, shared: &Shared) {
+        let run = self.channel.get();
+        let marker = async {
+            #[cfg(feature = "cron")]
+            if let (Claim::Occurrence(claim), MarkerAction::Remove) = (&self.claim, run.marker()) {
+                let limit = shared.settings.call_limit;
+                shared.clock.within(limit, claim.marker.remove()).await;
+            }
+        };
+        let record = async {
+            if let (Some(failure), Some(recorder)) = (run.detached_failure(), &self.recorder) {
+                recorder.replace_start(failure).await;
+            }
+        };
+        tokio::join!(biased; marker, record);
     }
 
     /// A period needs no marker, so a downgraded guard can still complete it.

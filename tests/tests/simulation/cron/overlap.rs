@@ -100,3 +100,27 @@ async fn an_outage_at_any_step_starts_no_occurrence_twice_and_delays_the_work_br
         assert_eq!(started.is_some(), again.is_none(), "{requests}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn work_that_never_started_frees_only_its_own_claim() {
+    for (is_overtaken, fleet) in both_ways() {
+        let unstarted = fleet.start(0).await.unwrap();
+        if is_overtaken {
+            let manual = job(&fleet.client(), "* * * * *").call_now().await;
+            manual.unwrap().detach().await;
+        }
+        unstarted.finish(JobEnding::NotStarted(None)).await.unwrap();
+        assert_eq!(fleet.start(0).await.is_some(), !is_overtaken);
+        assert!(fleet.start(0).await.is_none());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_detached_run_is_not_retried() {
+    for fleet in fleets() {
+        let retried = |client| job(&client, "@hourly").with_retry_failed(true);
+        let run = start(&retried(fleet.client()), false).await.unwrap();
+        run.as_ref().unwrap().detach().await;
+        assert_eq!(call(&retried(fleet.at(MINUTE * 10).await)).await, None);
+    }
+}

@@ -83,5 +83,6 @@ fn with_retries_only_status_0_uses_up_the_occurrence() {
 fn an_overlapping_run_that_has_started_is_never_repeated() {
     let daily = Daily::minutes_ago(1).expression;
     let options = ["--cron", &daily, "--timezone=UTC", "--allow-overlap"];
-    assert_eq!(repeated_endings(&options), ["no program"]);
+    let repeated = repeated_endings(&options);
+    assert_eq!(repeated, ["no program", "no interpreter"]);
 }
