@@ -21,6 +21,15 @@ impl Client {
             Ok(Output::Text(jobs.to_string()))
         })
     }
+
+    /// Reports whether the job `name` has a record, and is healthy.
+    pub fn is_job_healthy(&self, name: String) -> Call {
+        self.call(move |it| async move {
+            let job = it.lazy.get().await?.job(&name).await?;
+            let is_healthy = job.is_some_and(|it| it.is_healthy());
+            Ok(Output::Text(is_healthy.to_string()))
+        })
+    }
 }
 
 fn record(language: Language, job: &JobRecord) -> Value {
@@ -47,6 +56,7 @@ fn record(language: Language, job: &JobRecord) -> Value {
     json!({
         "name": job.name,
         "period": language.number(job.period),
+        "healthy": job.is_healthy(),
         "failed": job.has_failed(),
         "overdue": job.is_overdue(),
         "missed": job.has_missed(),

@@ -36,6 +36,8 @@ export interface JobRecord {
   /** Whether a run has noticed missed occurrences in the last 15 minutes. `jobs` always sets it. */
   missed?: boolean
   lastMiss?: JobMiss | null
+  /** The verdict of `leasehold jobs --check`: neither failed, overdue nor missed. `jobs` always sets it. */
+  healthy?: boolean
 }
 
 /** @internal */

@@ -32,6 +32,9 @@ test('a record reports missed occurrences', async (locks) => {
   await locks.cron('job', hourly, { timezone: 'UTC', record: true }).run(() => {})
   const [{ missed, lastMiss }] = await locks.jobs()
   assert.deepEqual([missed, lastMiss], [true, { count: 2, last: new Date(at.getTime() - HOUR) }])
+  await locks.cron('other', hourly, { timezone: 'UTC', record: true }).run(() => {})
+  const verdicts = (await locks.jobs()).map((it) => it.healthy)
+  assert.deepEqual(verdicts, [false, true])
 })
 
 test('a run without the lock is a success with a flag', async (locks) => {

@@ -29,6 +29,7 @@ class Cron(Case):
         job = self.locks.cron("job", expression, timezone="UTC", deadline="2h", record=True)
         self.assertEqual([job.run(occurrence), job.run(occurrence)], [at, None])
         self.assertEqual(self.locks.jobs()[0].due_at, at + timedelta(days=1))
+        self.assertTrue(self.locks.jobs()[0].healthy)
         self.assertEqual(job.run_now(occurrence), at)
         self.assertIsNone(self.locks.once_per("other", "1h").run_now(occurrence))
 
@@ -58,6 +59,7 @@ class Cron(Case):
         [record] = self.locks.jobs()
         self.assertEqual((record.missed, record.last_miss), (True, (2, at - timedelta(hours=1))))
         self.assertEqual(len(record), 7)
+        self.assertEqual((record.failed, record.overdue, record.healthy), (False, False, False))
 
     def test_a_run_without_the_lock_is_a_success_with_a_flag(self) -> None:
         label = "job1,succeeded,token=1,start=0,elapsed=0,period=60000,detached"

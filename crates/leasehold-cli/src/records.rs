@@ -67,10 +67,6 @@ pub(crate) fn run_of<'a>(holder: &Holder, job: Option<&'a JobRecord>) -> Option<
     Some(&job?.last_run).filter(|run| !run.unstarted && holder.token == Some(run.fencing_token))
 }
 
-pub(crate) fn is_healthy(job: &JobRecord) -> bool {
-    !job.has_failed() && !job.is_overdue() && !job.has_missed()
-}
-
 /// For example `failed (status 3)`.
 pub(crate) fn outcome(run: &JobRun) -> String {
     match run.status {
@@ -221,6 +217,7 @@ pub(crate) fn object(job: &JobRecord) -> Value {
         "period_ms": millis(job.period),
         "cron": job.cron,
         "overdue_after_ms": millis(job.grace),
+        "healthy": job.is_healthy(),
         "failed": job.has_failed(),
         "overdue": job.is_overdue(),
         "missed": job.has_missed(),

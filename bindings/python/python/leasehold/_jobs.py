@@ -52,9 +52,11 @@ class _JobTuple(NamedTuple):
 class JobRecord(_JobTuple):
     """The last run and the last success of a periodic job.
 
-    `missed` and `last_miss` are attributes only, so the tuple keeps its seven items.
+    `healthy`, `missed` and `last_miss` are attributes only, so the tuple keeps its seven items.
     """
 
+    healthy: bool = False
+    """The verdict of `leasehold jobs --check`: neither `failed`, `overdue` nor `missed`."""
     missed: bool = False
     """Whether a run has noticed missed occurrences in the last 15 minutes."""
     last_miss: JobMiss | None = None
@@ -75,4 +77,5 @@ def _convert(fields: dict[str, Any]) -> JobRecord | JobRun | JobMiss:
         return JobMiss(fields["count"], fields["last"])
     record = JobRecord(*(fields[key] for key in JobRecord._fields))
     record.missed, record.last_miss = fields["missed"], fields["last_miss"]
+    record.healthy = fields["healthy"]
     return record

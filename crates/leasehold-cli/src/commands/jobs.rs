@@ -52,7 +52,7 @@ pub(crate) async fn run(args: &Jobs, global: &Global, talk: &Talk) -> Result<Exi
     let is_complete =
         missing.is_empty() && damaged.is_empty() && !(args.fail_if_empty && jobs.is_empty());
     let has_errors = crontab.as_ref().is_some_and(|it| it.has_errors);
-    let is_healthy = is_complete && !has_errors && jobs.iter().all(records::is_healthy);
+    let is_healthy = is_complete && !has_errors && jobs.iter().all(JobRecord::is_healthy);
     if global.json {
         let mut object = store.object();
         object.insert("healthy".into(), is_healthy.into());

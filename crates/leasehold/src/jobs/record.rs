@@ -110,6 +110,13 @@ pub enum JobOutcome {
 }
 
 impl JobRecord {
+    /// The verdict of `leasehold jobs --check`: the job has not [failed](Self::has_failed), is not
+    /// [overdue](Self::is_overdue), and has no [recent miss](Self::has_missed).
+    #[must_use]
+    pub fn is_healthy(&self) -> bool {
+        !self.has_failed() && !self.is_overdue() && !self.has_missed()
+    }
+
     /// Whether the latest run that is over did not succeed. A retry clears this only by succeeding.
     #[must_use]
     pub fn has_failed(&self) -> bool {

@@ -90,7 +90,7 @@ const GAUGES: [Gauge; 13] = [
 
 pub(super) fn object(jobs: &[JobRecord]) -> Value {
     let shown: Vec<_> = select(jobs).into_iter().map(records::object).collect();
-    let unhealthy = jobs.iter().filter(|it| !records::is_healthy(it)).count();
+    let unhealthy = jobs.iter().filter(|it| !it.is_healthy()).count();
     json!({ "version": 1, "omitted": jobs.len() - shown.len(), "unhealthy": unhealthy, "jobs": shown })
 }
 
@@ -138,7 +138,7 @@ pub(super) fn metrics(jobs: &[JobRecord], is_denied: bool) -> String {
 /// Unhealthy jobs come first, so that the limit hides no alert.
 fn select(jobs: &[JobRecord]) -> Vec<&JobRecord> {
     let mut jobs: Vec<_> = jobs.iter().collect();
-    jobs.sort_by_key(|job| records::is_healthy(job));
+    jobs.sort_by_key(|job| job.is_healthy());
     jobs.truncate(MAX_JOBS);
     jobs
 }

@@ -129,6 +129,19 @@ public final class Leasehold implements AutoCloseable {
     return records(prefix).future(connection.executor);
   }
 
+  /**
+   * Returns the verdict of {@code leasehold jobs --check NAME}: whether the job has a record, has
+   * not failed, is not overdue, and has no recent miss.
+   */
+  public boolean isJobHealthy(String name) throws InterruptedException {
+    return connection.report(Json::isTrue, "isJobHealthy", name).await();
+  }
+
+  /** See {@link #isJobHealthy}. */
+  public CompletableFuture<Boolean> isJobHealthyAsync(String name) {
+    return connection.report(Json::isTrue, "isJobHealthy", name).future(connection.executor);
+  }
+
   /** Reports the latest miss of each recorded cron job whose name begins with {@code prefix}. */
   public List<JobMiss> jobMisses(String prefix) throws InterruptedException {
     return connection.report(JobMiss::allOf, "jobs", prefix).await();

@@ -113,6 +113,9 @@ class JobsTest extends Fixture {
     assertThat(locks.jobMisses(""))
         .containsExactly(new JobMiss("late", 2, due.minus(ofHours(1)), true))
         .isEqualTo(locks.jobMissesAsync("late").get());
+    assertThat(locks.isJobHealthy("late")).isFalse();
+    assertThat(locks.isJobHealthy("rep")).isFalse();
+    assertThat(locks.isJobHealthyAsync("report").get()).isTrue();
   }
 
   private Job daily(Instant at) {
