@@ -1,4 +1,4 @@
-//! Queues the library's warnings for the host's logging. Whoever logs never waits for the host.
+//! Queues the library's warnings and skipped jobs for the host's logging, without waiting for it.
 //! The warning about a failing renewal also becomes an event for the client's hook.
 
 use std::{
@@ -24,6 +24,8 @@ use crate::{
     fork::{ProcessLocal, lock},
 };
 
+const CAPACITY: usize = 256;
+
 pub(crate) fn subscribe() -> Receiver<String> {
     static INSTALL: Once = Once::new();
     INSTALL.call_once(|| {
@@ -40,7 +42,7 @@ pub(crate) async fn next(records: &mut Receiver<String>) -> String {
 fn sender() -> Sender<String> {
     static SENDER: Mutex<ProcessLocal<Sender<String>>> = Mutex::new(ProcessLocal::EMPTY);
     lock(&SENDER)
-        .get_or_insert_with(|| Sender::new(256))
+        .get_or_insert_with(|| Sender::new(CAPACITY))
         .clone()
 }
 
@@ -53,6 +55,7 @@ struct Forward;
 impl Layer<Registry> for Forward {
     fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, Registry>) -> bool {
         *metadata.level() <= Level::WARN && metadata.target().starts_with("leasehold")
+            || metadata.target() == "leasehold::skip"
     }
 
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, Registry>) {
@@ -73,6 +76,10 @@ impl Layer<Registry> for Forward {
     }
 
     fn on_event(&self, event: &Event<'_>, context: Context<'_, Registry>) {
+        // Many skipped jobs must not push a warning out of the queue.
+        if *event.metadata().level() > Level::WARN && sender().len() >= CAPACITY / 4 {
+            return;
+        }
         let span = context.event_span(event);
         let fields = span.and_then(|it| it.extensions().get::<Fields>().cloned());
         let mut fields = fields.unwrap_or_default();

@@ -81,9 +81,9 @@ impl Schedule {
         request: &LockRequest,
     ) -> Result<Outcome> {
         let (began, wait) = (CLOCK.now(), self.wait);
+        let now = UNIX_EPOCH + Duration::from_micros(CLOCK.wall_micros());
         let access = match &self.timing {
             Timing::Cron(cron) if !self.is_manual && !connection.closed.is_cancelled() => {
-                let now = UNIX_EPOCH + Duration::from_micros(CLOCK.wall_micros());
                 cron.store_access(now, wait)
             }
             _ => StoreAccess::Required(Duration::ZERO),
@@ -94,10 +94,15 @@ impl Schedule {
             // Most calls of a job that is called every minute end here.
             StoreAccess::Unneeded => connection.lazy.connected(),
         };
+        let name = request.names().next().unwrap_or_default();
         let Some(client) = client else {
+            if let Timing::Cron(cron) = &self.timing
+                && let Some(skip) = cron.skip_at(now)
+            {
+                skip.log(name);
+            }
             return Ok(Outcome::Declined("skipped"));
         };
-        let name = request.names().next().unwrap_or_default();
         let job = self
             .job(client, name, request)
             .with_wait(wait.saturating_sub(CLOCK.now() - began));

@@ -128,3 +128,9 @@ export interface LogRecord {
   level: 'warn' | 'error'
   message: string
 }
+
+/** What a `verbose` logger gets. The two lower levels say why a job's call was skipped. */
+export interface VerboseLogRecord {
+  level: 'debug' | 'info' | 'warn' | 'error'
+  message: string
+}

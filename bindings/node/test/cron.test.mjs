@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { redis, testOn } from './support.mjs'
+import { exec, redis, testOn } from './support.mjs'
 
 const test = testOn(redis)
 const HOUR = 3_600_000
@@ -42,4 +42,20 @@ test('a run without the lock is a success with a flag', async (locks) => {
   await (await locks.lock('leasehold-job.job', { shared: true, label }).acquire()).intoLease()
   const [{ lastRun }] = await locks.jobs()
   assert.deepEqual([lastRun.outcome, lastRun.duration, lastRun.detached], ['succeeded', 0, true])
+})
+
+test('only a verbose logger learns why a call was skipped', async (_, script) => {
+  for (const verbose of [false, true]) {
+    // The warning about the last job's TTL comes after any record of the skip.
+    const code = script(`
+      setInterval(() => {}, 1000)
+      setLogger(({ level, message }) => {
+        console.log(level, message)
+        if (message.includes('a TTL of')) process.exit()
+      }${verbose ? ', { verbose: true }' : ''})
+      for (const _ of [1, 2]) await locks.oncePer('job', '1d').run(() => {})
+      await locks.oncePer('short', '10m').run(() => {})`)
+    const { stdout } = await exec(process.execPath, ['-e', code])
+    assert.equal(stdout.includes('debug lock "job": the job already started'), verbose, stdout)
+  }
 })

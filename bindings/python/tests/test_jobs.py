@@ -48,6 +48,26 @@ class Cron(Case):
             waiting = earlier.run(overrun)
             self.assertEqual(waiting and waiting.result(), at)
 
+    def test_a_skipped_call_logs_its_reason_below_the_warning_level(self) -> None:
+        job = partial(self.locks.cron, timezone="UTC", skip_if_busy=True)
+        with self.assertLogs("leasehold", "DEBUG") as logs:
+            job("late", daily(90)[0]).run(occurrence)  # before the client has connected
+            done = job("done", daily(30)[0])
+            done.run(occurrence)
+            done.run(occurrence)
+            with self.locks.lock("paused", ttl="1h"):
+                job("paused", daily(30)[0]).run(occurrence)
+            earlier = job("busy", daily(30)[0], ttl="1h")
+            earlier.run(job("busy", daily(0)[0]).run, occurrence)
+            until(lambda: any('lock "busy"' in line for line in logs.output))
+        for expected in [
+            'DEBUG:leasehold:lock "late": the job is not due',
+            'DEBUG:leasehold:lock "done": the job already started',
+            'DEBUG:leasehold:lock "paused": process .* took the job',
+            'INFO:leasehold:lock "busy": the run for .* is skipped, because process',
+        ]:
+            self.assertRegex("\n".join(logs.output), expected)
+
     def test_a_miss_is_reported_beside_the_items_of_the_record(self) -> None:
         _, at = daily(0)
         expression, start = f"{at.minute} * * * *", int(at.timestamp() - 3 * 3600) * 1000

@@ -21,6 +21,7 @@ mod fleet;
 mod misses;
 mod obstacles;
 mod overlap;
+mod skips;
 mod verdicts;
 mod year;
 

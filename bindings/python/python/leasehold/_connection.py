@@ -139,7 +139,7 @@ def _read(feed: _native.Feed) -> Iterator[Any]:
 
 def _forward_logs(feed: _native.Feed, logger: "logging.Logger") -> None:
     for record in _read(feed):
-        log = logger.error if record["level"] == "error" else logger.warning
+        log = getattr(logger, "warning" if record["level"] == "warn" else record["level"])
         _attempt(log, "%s", record["message"])
 
 

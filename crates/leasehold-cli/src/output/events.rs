@@ -76,7 +76,9 @@ struct Listener(Talk);
 impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Listener {
     fn enabled(&self, metadata: &tracing::Metadata<'_>, _: Context<'_, S>) -> bool {
         let ours = metadata.target().split("::").next() == Some("leasehold");
-        ours && *metadata.level() <= tracing::Level::DEBUG
+        // The CLI reports a skipped job itself.
+        let is_skip = metadata.target() == "leasehold::skip";
+        ours && !is_skip && *metadata.level() <= tracing::Level::DEBUG
     }
 
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {

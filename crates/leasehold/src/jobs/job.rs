@@ -217,14 +217,18 @@ impl OncePer {
     ///
     /// Safe: a grant is undone in the background, and does not use up the period.
     pub async fn call(&self) -> Result<JobCall> {
-        match &self.timing {
+        let call = match &self.timing {
             &Timing::Period(period) => {
                 self.refuse_nested_call().await?;
                 period::Call { job: self, period }.acquire().await
             }
             #[cfg(feature = "cron")]
             Timing::Cron(cron) => Box::pin(occurrence::Call::new(self, cron)?.acquire()).await,
+        };
+        if let Ok(JobCall::Skipped(skip)) = &call {
+            skip.log(self.terms.name());
         }
+        call
     }
 
     /// Starts a manual run, even if the job has run in this period.

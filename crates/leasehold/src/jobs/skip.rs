@@ -80,6 +80,15 @@ impl JobSkip {
     pub fn holder(&self) -> Option<&Holder> {
         self.holder.as_deref()
     }
+
+    /// Logs it under the target `leasehold::skip`, as [a call](crate::OncePer::call) does: at the
+    /// level INFO if the reason is `Busy`, and otherwise at DEBUG, because most calls are skipped.
+    pub fn log(&self, job: &str) {
+        match self.reason {
+            SkipReason::Busy => tracing::info!(target: "leasehold::skip", name = %job, "{self}"),
+            _ => tracing::debug!(target: "leasehold::skip", name = %job, "{self}"),
+        }
+    }
 }
 
 impl fmt::Display for JobSkip {

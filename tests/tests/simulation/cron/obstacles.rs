@@ -302,3 +302,23 @@ async fn an_overrun_is_skipped_only_if_it_renews_before_the_deadline() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn other_locks_are_held_during_a_closure_and_never_silently_dropped() {
+    let client = Fleet::new(false, new_year()).client();
+    let job = job(&client, "@hourly").with_also(["data"]);
+    let period = client.lock("job").once_per(HOUR).with_also(["data"]);
+    for error in [
+        job.acquire().await.err(),
+        job.acquire_now().await.err(),
+        period.call().await.err(),
+    ] {
+        assert_eq!(error.unwrap().kind(), ErrorKind::Invalid);
+    }
+    let data = job.run_fallible(async |guard| {
+        assert_eq!(guard.name().as_str(), "job");
+        client.inspect("data").await
+    });
+    assert!(!data.await.unwrap().unwrap().is_free());
+    assert!(client.inspect("data").await.unwrap().is_free());
+}

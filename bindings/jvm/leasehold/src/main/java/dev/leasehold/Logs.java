@@ -49,10 +49,11 @@ final class Logs {
 
   private static void log(Json record) {
     String message = record.get("message").text();
-    if (record.get("level").text().equals("error")) {
-      LOG.error("{}", message);
-    } else {
-      LOG.warn("{}", message);
+    switch (record.get("level").text()) {
+      case "error" -> LOG.error("{}", message);
+      case "info" -> LOG.info("{}", message);
+      case "debug" -> LOG.debug("{}", message);
+      default -> LOG.warn("{}", message);
     }
   }
 }

@@ -16,6 +16,8 @@ import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.logging.Level;
+import java.util.logging.Logger;
 import org.junit.jupiter.api.Test;
 
 class JobsTest extends Fixture {
@@ -116,6 +118,30 @@ class JobsTest extends Fixture {
     assertThat(locks.isJobHealthy("late")).isFalse();
     assertThat(locks.isJobHealthy("rep")).isFalse();
     assertThat(locks.isJobHealthyAsync("report").get()).isTrue();
+  }
+
+  @Test
+  void aSkippedCallLogsItsReason() throws Exception {
+    var level = new CompletableFuture<Level>();
+    Logger logger = Logger.getLogger("dev.leasehold");
+    Level before = logger.getLevel();
+    logger.setLevel(Level.FINE);
+    logger.setFilter(
+        it -> {
+          if (it.getMessage().startsWith("lock \"report\": the job already started")) {
+            level.complete(it.getLevel());
+          }
+          return true;
+        });
+    try {
+      job.run(Guard::check);
+      job.run(Guard::check);
+      until(level::isDone);
+      assertThat(level.get()).isEqualTo(Level.FINE);
+    } finally {
+      logger.setFilter(null);
+      logger.setLevel(before);
+    }
   }
 
   private Job daily(Instant at) {
