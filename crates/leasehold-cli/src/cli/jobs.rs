@@ -66,6 +66,9 @@ pub(crate) struct Schedule {
     /// For a crontab's line: its command, and whether it skips without waiting.
     #[arg(skip)]
     pub(crate) line: Option<(String, bool)>,
+    /// For a line of the foreground runner, whose output is a log and not mail.
+    #[arg(skip)]
+    pub(crate) logs_busy_skips: bool,
 }
 
 impl Schedule {

@@ -13,7 +13,7 @@ use crate::{
     cli::{Global, Run, Schedule, Waiting},
     duration,
     exit::{Exit, Problem, Scheme},
-    output::{Level, Talk, lock, word},
+    output::{Level, Talk, escape, lock, word},
     records::{self, State},
     store::{self, Store},
     time::{self, CLOCK, Instant},
@@ -246,6 +246,11 @@ impl<'a> Job<'a> {
     /// Describes `skip`. How the other run went costs requests, so only a terminal gets that.
     pub(super) async fn explain(&self, client: &Client, skip: &JobSkip) -> Problem {
         let problem = self.describe(skip);
+        // With `-v`, every skip is printed later.
+        let is_silent = !self.talk.says(Level::Info);
+        if skip.reason() == SkipReason::Busy && self.options.logs_busy_skips && is_silent {
+            self.talk.say(Level::Note, escape(&skip.to_string()));
+        }
         let has_run = matches!(
             skip.reason(),
             SkipReason::AlreadyStarted | SkipReason::Taken

@@ -14,6 +14,7 @@ use super::kit::{Said, Store, bare, finish};
 mod advice;
 mod crashes;
 mod edits;
+mod endings;
 mod failures;
 mod late;
 mod manual;

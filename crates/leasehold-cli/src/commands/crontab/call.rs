@@ -79,6 +79,7 @@ pub(super) async fn run(args: CrontabCall, global: &Global, talk: &Talk) -> Resu
     let mut signals = Signals::cancellable()?;
     run.holding.leave_daemons = true;
     run.schedule.now = by_hand;
+    run.schedule.logs_busy_skips = !once;
     let command = run.holding.command().pop().unwrap_or_default();
     let wait = &mut run.holding.waiting.wait;
     run.schedule.line = Some((command.to_string_lossy().into(), wait.is_none()));
