@@ -390,7 +390,10 @@ impl Hold for Guard {
     }
 
     async fn give_back(&self) -> Result<()> {
-        release::release(&self.caller).await
+        match &self.run {
+            Some(run) => Box::pin(run.release(&self.caller)).await,
+            None => release::release(&self.caller).await,
+        }
     }
 }
 

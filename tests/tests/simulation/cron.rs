@@ -20,6 +20,7 @@ mod expiry;
 mod fleet;
 mod misses;
 mod obstacles;
+mod outages;
 mod overlap;
 mod skips;
 mod verdicts;

@@ -108,6 +108,11 @@ impl<'a> Job<'a> {
         self.options.allow_overlap
     }
 
+    /// Whether it is a crontab's line, which waits through an outage to store its ending.
+    pub(super) const fn is_line(&self) -> bool {
+        self.options.line.is_some()
+    }
+
     /// Makes the scheduled or manual call, with the settings of `lock`.
     pub(super) async fn call(&self, client: &Client, lock: &Lock) -> Result<JobCall, Problem> {
         let job = self.configure(lock).with_also(self.also);

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use leasehold::{Client, ErrorKind, JobCall, JobGuard, LockRequest, MultiGuard, Renew, Ttl};
+use leasehold::{
+    CancellationToken, Client, ErrorKind, JobCall, JobGuard, LockRequest, MultiGuard, Renew, Ttl,
+};
 use nix::sys::signal::Signal;
 
 use super::periodic::Job;
@@ -140,7 +142,7 @@ impl LockedCommand<'_> {
             unearned.extend(guards.map(|it| (it.name().clone(), it.owner().clone())));
         }
         let left = held.remainder();
-        let outcome = await_release(held.release(), left, &result, signals, self.talk).await;
+        let outcome = await_release(held.release(), None, left, &result, signals, self.talk).await;
         for (name, owner) in unearned {
             let _ = client.force_release(name.as_str(), owner.as_str()).await;
         }
@@ -169,7 +171,15 @@ impl LockedCommand<'_> {
         // First, because the ending can add a minimum hold.
         run.set_ending(ending);
         let left = run.locks().remainder();
-        let released = await_release(run.finish(ending), left, &result, signals, self.talk).await;
+        let stop = CancellationToken::new();
+        let retries = job.is_line() && !result.as_ref().is_ok_and(|it| it.told_to_end);
+        let finish = async {
+            match retries {
+                true => run.finish_with_retries(ending, stop.clone()).await,
+                false => run.finish(ending).await,
+            }
+        };
+        let released = await_release(finish, Some(&stop), left, &result, signals, self.talk).await;
         // The ending is reported by now, so a signal no longer changes the exit status.
         result.map(|outcome| if released.lost { released } else { outcome })
     }
@@ -320,10 +330,11 @@ impl LockedCommand<'_> {
     }
 }
 
-/// Waits for `release`, unless two signals arrive, and adjusts the command's outcome. Without the
-/// release, the locks stay taken for `left`.
+/// Waits for `release`, unless two signals arrive, and adjusts the command's outcome. The first signal
+/// cancels `stop`. Without the release, the locks stay taken for `left`.
 async fn await_release(
     release: impl Future<Output = leasehold::Result<()>>,
+    stop: Option<&CancellationToken>,
     left: Duration,
     result: &Result<Outcome, Problem>,
     signals: &mut Signals,
@@ -337,6 +348,7 @@ async fn await_release(
         tokio::select! {
             biased;
             another = signals.next() => {
+                stop.inspect(|it| it.cancel());
                 if signal.replace(another).is_some() {
                     talk.say(Level::Warning, unreleased(left));
                     break;

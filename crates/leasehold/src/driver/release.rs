@@ -28,15 +28,33 @@ use crate::{
 };
 
 /// Releases a guard's lock, and waits for the store's reply.
-pub(crate) async fn release(guard: &Caller) -> Result<()> {
+pub(crate) fn release(guard: &Caller) -> impl Future<Output = Result<()>> + Send {
+    release_after(guard, std::future::ready(()))
+}
+
+/// [`release`], which ends the guard at once, but tells the store only when `ready` has completed.
+pub(crate) async fn release_after(
+    guard: &Caller,
+    ready: impl Future<Output = ()> + Send,
+) -> Result<()> {
     let call = guard.call(Event::Release)?;
     let deadline = guard.deadline();
     guard.lock().await_verdict(deadline);
+    ready.await;
     let answer = send(&call, guard.driver.shared.settings.call_limit).await;
     if let State::Lost(loss) = guard.lock().lifecycle.lease().state() {
         return Err(lost(&guard.name, loss));
     }
     outcome(&guard.driver.shared, guard, answer)
+}
+
+/// Waits for a release that goes on in the background, and returns whether the store has answered.
+pub(crate) async fn settled(guard: &Caller) -> bool {
+    let answered = |it: &mut Inner| {
+        let is_done = !it.lifecycle.phase().is_pending();
+        is_done.then_some(matches!(it.release, Some(Ok(_))))
+    };
+    guard.wait_for(answered).await
 }
 
 /// What a caller is told of the store's reply to its release.

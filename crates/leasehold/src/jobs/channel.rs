@@ -1,16 +1,41 @@
 //! Publishes a run's state to the tasks that write its marker and its record.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use leasehold_core::run::{Event, Run, Terms};
+use leasehold_core::{
+    Instant,
+    run::{Event, Run, Terms},
+};
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::clock::Clock;
 
 /// Unlike tokio's `watch`, it wakes its tasks in a fixed order, so that simulations replay.
 pub(super) struct RunChannel {
     run: Mutex<Run>,
     changed: Notify,
     flushed: CancellationToken,
+    pub(super) retries: OnceLock<Retries>,
+}
+
+/// How long a caller waits for the store beyond the call timeout, once its work has ended.
+pub(super) struct Retries {
+    pub(super) clock: Clock,
+    /// The lease's deadline.
+    pub(super) until: Instant,
+    pub(super) stop: CancellationToken,
+}
+
+impl Retries {
+    /// The output of `future`, unless the retries end first.
+    pub(super) async fn allow<T>(&self, future: impl Future<Output = T> + Send) -> Option<T> {
+        tokio::select! { biased;
+            output = future => Some(output),
+            () = self.stop.cancelled() => None,
+            () = self.clock.sleep_until(self.until) => None,
+        }
+    }
 }
 
 /// Held by each task that a release waits for. It is made outside of them, because a runtime that
@@ -23,6 +48,7 @@ impl RunChannel {
             run: Mutex::new(Run::new(terms)),
             changed: Notify::new(),
             flushed: CancellationToken::new(),
+            retries: OnceLock::new(),
         };
         let flush = Arc::new(channel.flushed.clone().drop_guard());
         (Arc::new(channel), flush)

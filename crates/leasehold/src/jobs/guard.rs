@@ -3,9 +3,17 @@
 use std::{fmt, sync::Arc};
 
 use leasehold_core::{JobEnding, run::Event};
+use tokio_util::sync::CancellationToken;
 
-use super::{skip::JobSkip, state::RunState};
-use crate::{client::Client, error::Result, guard::Guard, multi_guard::MultiGuard, run::Hold};
+use super::{channel::Retries, skip::JobSkip, state::RunState};
+use crate::{
+    client::Client,
+    driver::release,
+    error::{Error, ErrorKind, Result},
+    guard::Guard,
+    multi_guard::MultiGuard,
+    run::Hold,
+};
 
 /// The result of a [scheduled call](crate::OncePer::call).
 #[derive(Debug)]
@@ -112,6 +120,33 @@ impl JobGuard {
         self.store_ending()
     }
 
+    /// [`finish`](Self::finish) for a process that exits afterwards, and so cannot retry in the
+    /// background. In an outage, it retries the marker, the release and the record until the lease's
+    /// deadline, or until `stop` is cancelled. A last attempt at the release can follow.
+    ///
+    /// # Errors
+    ///
+    /// As [`finish`](Self::finish).
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`finish`](Self::finish).
+    pub fn finish_with_retries(
+        self,
+        ending: JobEnding,
+        stop: CancellationToken,
+    ) -> impl Future<Output = Result<()>> + Send {
+        if self.guard().is_held() {
+            let (clock, until) = (self.client.clock().clone(), self.guard().deadline());
+            let _ = self
+                .state
+                .channel
+                .retries
+                .set(Retries { clock, until, stop });
+        }
+        self.finish(ending)
+    }
+
     /// The guard of a run that has no other locks.
     pub(super) fn into_guard(mut self) -> Guard {
         self.locks.guards.swap_remove(self.index)
@@ -141,7 +176,17 @@ impl JobGuard {
     async fn release(&self) -> Result<()> {
         let released = self.locks.give_back().await;
         self.locks.flush().await;
-        released
+        let is_outage =
+            |it: &Error| matches!(it.kind(), ErrorKind::Unavailable | ErrorKind::Ambiguous);
+        let retries = self.state.channel.retries.get();
+        let Some(retries) = retries.filter(|_| released.as_ref().is_err_and(is_outage)) else {
+            return released;
+        };
+        let mut is_answered = true;
+        for guard in self.locks.guards() {
+            is_answered &= retries.allow(release::settled(&guard.caller)).await == Some(true);
+        }
+        if is_answered { Ok(()) } else { released }
     }
 }
 

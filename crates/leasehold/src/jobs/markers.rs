@@ -91,6 +91,8 @@ pub(crate) struct OwnMarker {
     marker: Marker,
     owner: Owner,
     retention: Duration,
+    /// No final marker is on the way.
+    finalized: CancellationToken,
 }
 
 impl Markers {
@@ -131,6 +133,7 @@ impl Markers {
             owner: self.0.owner(&marker.label()),
             marker,
             retention: retention.min(Ttl::MAX_HOLD),
+            finalized: CancellationToken::new(),
         });
         let (task, run, flush) = (Arc::clone(&own), Arc::clone(run), Arc::clone(flush));
         caller.observe(|observer| task.follow(run, observer, flush));
@@ -177,6 +180,11 @@ impl OwnMarker {
         writer.retry(|| writer.remove(&owners)).await;
     }
 
+    /// Waits until a run that has ended needs no further marker.
+    pub(super) async fn finalized(&self) {
+        self.finalized.cancelled().await;
+    }
+
     async fn follow(self: Arc<Self>, run: Arc<RunChannel>, observer: Observer, flush: Flush) {
         let shared = &self.markers.0.shared;
         let ended = CancellationToken::new();
@@ -188,6 +196,11 @@ impl OwnMarker {
             shared.clock.sleep_until(until).await;
         };
         tokio::select! { biased; () = &mut update => return, () = timeout => {} }
+        if let Some(retries) = run.retries.get()
+            && retries.allow(&mut update).await.is_some()
+        {
+            return;
+        }
         // The caller waits no longer, but a process that lives on can still get through.
         drop((observer, flush));
         shared.clock.within(self.retention, update).await;
@@ -218,6 +231,7 @@ impl OwnMarker {
                 let owner = writer.owner(&marker.label());
                 writer.retry(|| writer.store(&owner, self.retention)).await;
             }
+            self.finalized.cancel();
         };
         tokio::join!(biased; keep, complete);
         if run.reaches(is_removed, ended.cancelled()).await {

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::review::Review;
 use super::{
     JobOutcome,
-    channel::{Flush, RunChannel},
+    channel::{Flush, Retries, RunChannel},
     record::Entries,
     wire::{self, Entry, Kind, Note, Plan},
     writer::Writer,
@@ -147,9 +147,12 @@ impl Recorder {
         let mut write = pin!(self.show_ended(&ended, &is_stored));
         // A slow release must leave time for the write.
         let left = (until - clock.now()).max(limit / 2);
-        let written = clock.within(left, &mut write).await;
+        let mut written = clock.within(left, &mut write).await;
         if written.is_none() && !is_stored.is_cancelled() {
             self.warn_of_missing_result(&ended, "show the run as crashed or missed");
+            if let Some(retries) = channel.retries.get() {
+                written = self.keep_writing(retries, &mut write, &is_stored).await;
+            }
         }
         drop((observer, flush));
         if written.is_none() {
@@ -158,9 +161,31 @@ impl Recorder {
         }
     }
 
+    /// Waits for a `write` that is overdue. Its messages are warnings, like the one that they amend.
+    async fn keep_writing<T>(
+        &self,
+        retries: &Retries,
+        write: impl Future<Output = T> + Send,
+        is_stored: &CancellationToken,
+    ) -> Option<T> {
+        let (job, left) = (self.job(), (retries.until - retries.clock.now()).as_secs());
+        if left > 0 && !retries.stop.is_cancelled() {
+            tracing::warn!(target: "leasehold", "retrying the record of job {job:?} for up to {left}s");
+        }
+        let written = retries.allow(write).await;
+        if is_stored.is_cancelled() {
+            tracing::warn!(target: "leasehold", "the store is back, and has the result of job {job:?}");
+        }
+        written
+    }
+
+    fn job(&self) -> &str {
+        &self.writer.name.as_str()[wire::PREFIX.len()..]
+    }
+
     /// Otherwise an operator would believe the record, and run a successful job again.
     fn warn_of_missing_result(&self, ended: &Entry, effect: &str) {
-        let job = &self.writer.name.as_str()[wire::PREFIX.len()..];
+        let job = self.job();
         if let Kind::Ended(outcome) = ended.kind {
             tracing::warn!(
                 target: "leasehold",

@@ -11,7 +11,8 @@ use super::{
     recorder::Recorder,
 };
 use crate::{
-    driver::{Shared, caller::Caller},
+    driver::{Shared, caller::Caller, release},
+    error::{ErrorKind, Result},
     guard::Guard,
 };
 
@@ -68,6 +69,28 @@ impl RunState {
         };
         if let Some(hold) = hold {
             caller.report(lifecycle::Event::Complete(hold));
+        }
+    }
+
+    /// Releases the job's own lock.
+    #[cfg_attr(not(feature = "cron"), allow(unused_variables))]
+    pub(crate) async fn release(&self, caller: &Caller) -> Result<()> {
+        let Some(retries) = self.channel.retries.get() else {
+            return release::release(caller).await;
+        };
+        let shared = &caller.driver.shared;
+        let timeout = shared.clock.now().after(shared.settings.call_limit);
+        // An outage can outlast the minimum hold, and a free lock without a final marker is retried.
+        let marker = async {
+            #[cfg(feature = "cron")]
+            if let Claim::Occurrence(claim) = &self.claim {
+                retries.allow(claim.marker.finalized()).await;
+            }
+        };
+        match release::release_after(caller, marker).await {
+            // The work ended under its lease. What the store has lost since then does not fail it.
+            Err(error) if error.kind() == ErrorKind::Lost && shared.clock.now() > timeout => Ok(()),
+            released => released,
         }
     }
 

@@ -1,6 +1,8 @@
 //! What a line leaves in the log and the record when it is skipped, or ends during an outage.
 
+use leasehold_testkit::{proxy::Proxy, servers::RedisServer};
 use nix::sys::signal::Signal;
+use tokio::runtime::Runtime;
 
 use super::{ask, command, due_now, job, write};
 use crate::kit::{Running, Store, wait_until};
@@ -21,4 +23,81 @@ fn a_busy_skip_is_logged_in_the_foreground_and_silent_under_cron() {
     runner.signal(Signal::SIGTERM);
     let said = runner.end();
     assert_eq!((said.code(), &*said.stdout), (0, ""), "{said:?}");
+}
+
+/// A line with retries that has succeeded during an outage, and has warned of that.
+struct Outage {
+    runner: Running,
+    schedule: String,
+    proxy: Proxy,
+    server: RedisServer,
+    _host: (Store, Runtime),
+}
+
+impl Outage {
+    fn begin() -> Self {
+        let (server, runtime) = (RedisServer::start(), Runtime::new().unwrap());
+        let proxy = runtime.block_on(Proxy::start(server.address()));
+        let (host, schedule) = (
+            Store::at(&format!("redis://{}", proxy.address())),
+            due_now(),
+        );
+        write(&host, &job("job --retry-failed", &schedule, &host.script()));
+        let runner = Running::start(&mut command(&host, "crontab run --once"));
+        host.wait_begun();
+        proxy.refuse();
+        host.let_end();
+        wait_until("it retries", || {
+            runner.stderr().contains("retrying the record")
+        });
+        Self {
+            runner,
+            schedule,
+            proxy,
+            server,
+            _host: (host, runtime),
+        }
+    }
+}
+
+#[test]
+#[ignore = "deep: waits through an outage"]
+fn a_success_during_an_outage_is_recorded_and_not_retried_on_another_host() {
+    for loses_data in [false, true] {
+        let outage = Outage::begin();
+        let other = &Store::at(&outage.server.url());
+        let line = "run job --retry-failed --ttl 5m --timezone UTC -c false --cron";
+        let call = || other.start(line.split(' ').chain([&*outage.schedule]));
+        let waiting = (!loses_data).then(call);
+        if loses_data {
+            outage.server.cli(&["FLUSHALL"]);
+        }
+        outage.proxy.recover();
+        let said = outage.runner.end();
+        assert!(
+            said.code() == 0 && said.stderr.contains("the store is back"),
+            "{said:?}"
+        );
+        let skipped = waiting.unwrap_or_else(call).end();
+        assert_eq!(skipped.code(), 0, "{skipped:?}");
+        let record = other.ask(["jobs", "--json"]).json()["jobs"][0].take();
+        assert!(
+            record["summary"] == "succeeded" && record["healthy"] == true,
+            "{record}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "deep: waits through an outage"]
+fn a_signal_ends_the_retries_and_leaves_the_lines_status() {
+    let outage = Outage::begin();
+    // The runner passes only its second signal on.
+    outage.runner.signal(Signal::SIGINT);
+    outage.runner.signal(Signal::SIGTERM);
+    let log = outage.runner.end().stderr;
+    assert!(
+        log.contains("not confirmed") && !log.contains("job: failed"),
+        "{log}"
+    );
 }
