@@ -30,7 +30,8 @@ pub enum Event {
     Deliver,
     /// Its work will run without the lock.
     Detach,
-    /// Its work has ended. The first ending is recorded, but any can complete the run.
+    /// Its work has ended. The first ending other than `NotStarted` is recorded, but any can
+    /// complete the run.
     End(JobEnding),
 }
 
@@ -99,6 +100,11 @@ impl Run {
 
     /// Applies `event`, and returns whether it earns the minimum hold of a complete run.
     pub fn apply(&mut self, event: Event) -> bool {
+        if event != Event::Deliver {
+            // The work may have started after all.
+            self.ending
+                .take_if(|it| matches!(it, JobEnding::NotStarted(_)));
+        }
         let completes = match event {
             Event::Deliver => {
                 self.phase = self.phase.max(Phase::Delivered);

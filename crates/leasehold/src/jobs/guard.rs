@@ -81,7 +81,8 @@ impl JobGuard {
     /// runs can overlap its work. Begin the work afterwards; it needs no store.
     ///
     /// The occurrence or period is used up, even with retries, and a crash goes unnoticed. With
-    /// retries, an outage during this call can let another host start the job too.
+    /// retries, an outage during this call can let another host start the job too, and an ending
+    /// of `NotStarted` frees nothing.
     ///
     /// # Cancel safety
     ///
@@ -101,7 +102,8 @@ impl JobGuard {
 
     /// Sets the ending of a shared run, which [`MultiGuard::finish`] or a drop will release. The
     /// first ending is recorded. Only [`finish`](Self::finish) also stores the ending of a detached
-    /// run, and removes the minimum hold of work that never started.
+    /// run, and removes the minimum hold of work that never started. Start no work after setting
+    /// `NotStarted`: if the lock is then lost, another host can run the job too.
     pub fn set_ending(&self, ending: JobEnding) {
         self.state.report(&self.guard().caller, Event::End(ending));
     }

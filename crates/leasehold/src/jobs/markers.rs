@@ -210,7 +210,6 @@ impl OwnMarker {
         let (writer, owner) = (&self.markers.0, &self.owner);
         let is_kept = |it: Run| it.marker() != MarkerAction::Cancel;
         let is_final = |it: Run| it.marker() == MarkerAction::Finalize;
-        let is_removed = |it: Run| it.marker() == MarkerAction::Remove;
         if !run.reaches(is_kept, ended.cancelled()).await {
             writer.retry(|| self.cancel()).await;
             return;
@@ -234,7 +233,9 @@ impl OwnMarker {
             self.finalized.cancel();
         };
         tokio::join!(biased; keep, complete);
-        if run.reaches(is_removed, ended.cancelled()).await {
+        // Until then, another ending can follow.
+        ended.cancelled().await;
+        if run.get().marker() == MarkerAction::Remove {
             self.remove().await;
         }
     }

@@ -131,3 +131,17 @@ async fn each_ending_sends_the_requests_of_the_snapshot() {
         "compare {snapshot:?} with {new:?}, and replace it if the change is intended"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_later_ending_replaces_not_started_and_keeps_the_marker() {
+    for ending in [JobEnding::Succeeded, JobEnding::Failed(None)] {
+        let fleet = Fleet::new(false, new_year());
+        let run = start(&job(&fleet.client(), "@hourly"), false).await;
+        let run = run.unwrap().unwrap();
+        run.set_ending(JobEnding::NotStarted(None));
+        sleep(SECOND).await;
+        run.finish(ending).await.unwrap();
+        let late = job(&fleet.at(MINUTE * 10).await, "@hourly");
+        assert_eq!(call(&late).await, None, "{ending:?}");
+    }
+}
