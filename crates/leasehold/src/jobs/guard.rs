@@ -1,6 +1,6 @@
 //! The caller's handle on a run.
 
-use std::{fmt, sync::Arc};
+use std::{convert::Infallible, fmt, sync::Arc};
 
 use leasehold_core::{JobEnding, run::Event};
 use tokio_util::sync::CancellationToken;
@@ -164,7 +164,10 @@ impl JobGuard {
             Box::pin(self.state.finish_detached(shared)).await;
             Ok(())
         } else {
-            self.release().await
+            tokio::select! { biased;
+                released = self.release() => released,
+                never = self.explain_retries() => match never {},
+            }
         };
         if run.removes_hold() {
             for guard in self.locks.guards() {
@@ -173,6 +176,27 @@ impl JobGuard {
             }
         }
         released
+    }
+
+    /// Without a record, nothing else says why the caller waits.
+    async fn explain_retries(&self) -> Infallible {
+        if let (Some(retries), None) = (self.state.channel.retries.get(), &self.state.recorder) {
+            let (clock, limit) = (
+                &retries.clock,
+                self.client.driver().shared.settings.call_limit,
+            );
+            let timeout = clock.sleep_until(clock.now().after(limit));
+            if retries.allow(timeout).await.is_some() {
+                let job = self.guard().name().as_str();
+                let left = (retries.until - clock.now()).as_secs();
+                tracing::warn!(
+                    target: "leasehold",
+                    "the run of job {job:?} has ended, but the store is unavailable: retrying the \
+                     release for up to {left}s"
+                );
+            }
+        }
+        std::future::pending().await
     }
 
     async fn release(&self) -> Result<()> {

@@ -89,7 +89,14 @@ impl RunState {
         };
         match release::release_after(caller, marker).await {
             // The work ended under its lease. What the store has lost since then does not fail it.
-            Err(error) if error.kind() == ErrorKind::Lost && shared.clock.now() > timeout => Ok(()),
+            Err(error) if error.kind() == ErrorKind::Lost && shared.clock.now() > timeout => {
+                tracing::warn!(
+                    target: "leasehold", %error,
+                    "the job's lock was gone when the store answered again, so another host may \
+                     have run it too"
+                );
+                Ok(())
+            }
             released => released,
         }
     }

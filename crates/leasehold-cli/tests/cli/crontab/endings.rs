@@ -35,21 +35,20 @@ struct Outage {
 }
 
 impl Outage {
-    fn begin() -> Self {
+    fn begin(options: &str) -> Self {
         let (server, runtime) = (RedisServer::start(), Runtime::new().unwrap());
         let proxy = runtime.block_on(Proxy::start(server.address()));
         let (host, schedule) = (
             Store::at(&format!("redis://{}", proxy.address())),
             due_now(),
         );
-        write(&host, &job("job --retry-failed", &schedule, &host.script()));
+        let annotation = format!("job --retry-failed {options}");
+        write(&host, &job(&annotation, &schedule, &host.script()));
         let runner = Running::start(&mut command(&host, "crontab run --once"));
         host.wait_begun();
         proxy.refuse();
         host.let_end();
-        wait_until("it retries", || {
-            runner.stderr().contains("retrying the record")
-        });
+        wait_until("it retries", || runner.stderr().contains("retrying the "));
         Self {
             runner,
             schedule,
@@ -64,7 +63,7 @@ impl Outage {
 #[ignore = "deep: waits through an outage"]
 fn a_success_during_an_outage_is_recorded_and_not_retried_on_another_host() {
     for loses_data in [false, true] {
-        let outage = Outage::begin();
+        let outage = Outage::begin("");
         let other = &Store::at(&outage.server.url());
         let line = "run job --retry-failed --ttl 5m --timezone UTC -c false --cron";
         let call = || other.start(line.split(' ').chain([&*outage.schedule]));
@@ -76,6 +75,11 @@ fn a_success_during_an_outage_is_recorded_and_not_retried_on_another_host() {
         let said = outage.runner.end();
         assert!(
             said.code() == 0 && said.stderr.contains("the store is back"),
+            "{said:?}"
+        );
+        assert_eq!(
+            said.stderr.contains("lock was gone"),
+            loses_data,
             "{said:?}"
         );
         let skipped = waiting.unwrap_or_else(call).end();
@@ -91,7 +95,7 @@ fn a_success_during_an_outage_is_recorded_and_not_retried_on_another_host() {
 #[test]
 #[ignore = "deep: waits through an outage"]
 fn a_signal_ends_the_retries_and_leaves_the_lines_status() {
-    let outage = Outage::begin();
+    let outage = Outage::begin("--no-record");
     // The runner passes only its second signal on.
     outage.runner.signal(Signal::SIGINT);
     outage.runner.signal(Signal::SIGTERM);
