@@ -19,6 +19,7 @@ use crate::{
     time::{self, CLOCK, Instant},
 };
 
+const SKIP_HINT: &str = "; to skip such a call, as flock -n does, add --skip-if-busy";
 const OVERLAP_HINT: &str = "; if its runs may overlap, as under cron, add --allow-overlap";
 
 /// A manual run that has not started after this long says what it waits for.
@@ -156,9 +157,15 @@ impl<'a> Job<'a> {
         let name = word(error.lock_name().unwrap_or(self.name));
         let mut problem = Problem::from(error);
         if problem.is_busy() {
-            let suggests = self.could_overlap && !self.options.now;
+            let options = self.options;
+            let could_skip = self.cron.is_some()
+                && !(options.now || options.skip_if_busy || options.allow_overlap);
+            let skip = if could_skip { SKIP_HINT } else { "" };
+            let suggests = self.could_overlap && !options.now;
             let overlap = if suggests { OVERLAP_HINT } else { "" };
-            problem.hint = problem.hint.map(|it| it.replace("NAME", &name) + overlap);
+            problem.hint = problem
+                .hint
+                .map(|it| it.replace("NAME", &name) + skip + overlap);
         }
         problem
     }
@@ -274,6 +281,8 @@ impl<'a> Job<'a> {
         };
         let details = match (job.zip(records::run_of(&holder, job)), holder.held_for) {
             (Some((job, run)), _) => records::describe(job, run),
+            // The message names that holder already.
+            (None, _) if skip.holder().is_some() => "it has left no record".into(),
             (None, Some(age)) => format!("{holder}, {} ago", duration::show(age)),
             (None, None) => holder.to_string(),
         };
@@ -281,7 +290,7 @@ impl<'a> Job<'a> {
             (HolderKind::Kept, _) => rerun.into(),
             (_, State::Running) => "to run it again, wait for its end and add --now".into(),
             _ => format!(
-                "if that run is dead, free the lock with leasehold release --force {} --yes; {rerun}",
+                "if its holder is dead, free the lock with leasehold release --force {} --yes; {rerun}",
                 word(self.name)
             ),
         };

@@ -127,6 +127,7 @@ fn a_blocked_line_and_one_that_waits_for_its_background_process_name_the_option(
     wait_until("both name it", || {
         runner.stderr().matches("--allow-overlap").count() == 2
     });
+    assert!(runner.stderr().contains("--skip-if-busy"));
     worker.kill();
     store.let_end();
     assert!(!runner.end().stderr.contains("--leave-daemons"));
