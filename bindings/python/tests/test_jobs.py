@@ -29,6 +29,7 @@ class Cron(Case):
         job = self.locks.cron("job", expression, timezone="UTC", deadline="2h", record=True)
         self.assertEqual([job.run(occurrence), job.run(occurrence)], [at, None])
         self.assertEqual(self.locks.jobs()[0].due_at, at + timedelta(days=1))
+        self.assertTrue(self.locks.jobs()[0].healthy)
         self.assertEqual(job.run_now(occurrence), at)
         self.assertIsNone(self.locks.once_per("other", "1h").run_now(occurrence))
 
@@ -47,6 +48,26 @@ class Cron(Case):
             waiting = earlier.run(overrun)
             self.assertEqual(waiting and waiting.result(), at)
 
+    def test_a_skipped_call_logs_its_reason_below_the_warning_level(self) -> None:
+        job = partial(self.locks.cron, timezone="UTC", skip_if_busy=True)
+        with self.assertLogs("leasehold", "DEBUG") as logs:
+            job("late", daily(90)[0]).run(occurrence)  # before the client has connected
+            done = job("done", daily(30)[0])
+            done.run(occurrence)
+            done.run(occurrence)
+            with self.locks.lock("paused", ttl="1h"):
+                job("paused", daily(30)[0]).run(occurrence)
+            earlier = job("busy", daily(30)[0], ttl="1h")
+            earlier.run(job("busy", daily(0)[0]).run, occurrence)
+            until(lambda: any('lock "busy"' in line for line in logs.output))
+        for expected in [
+            'DEBUG:leasehold:lock "late": the job is not due',
+            'DEBUG:leasehold:lock "done": the job already started',
+            'DEBUG:leasehold:lock "paused": process .* took the job',
+            'INFO:leasehold:lock "busy": the run for .* is skipped, because process',
+        ]:
+            self.assertRegex("\n".join(logs.output), expected)
+
     def test_a_miss_is_reported_beside_the_items_of_the_record(self) -> None:
         _, at = daily(0)
         expression, start = f"{at.minute} * * * *", int(at.timestamp() - 3 * 3600) * 1000
@@ -58,6 +79,7 @@ class Cron(Case):
         [record] = self.locks.jobs()
         self.assertEqual((record.missed, record.last_miss), (True, (2, at - timedelta(hours=1))))
         self.assertEqual(len(record), 7)
+        self.assertEqual((record.failed, record.overdue, record.healthy), (False, False, False))
 
     def test_a_run_without_the_lock_is_a_success_with_a_flag(self) -> None:
         label = "job1,succeeded,token=1,start=0,elapsed=0,period=60000,detached"

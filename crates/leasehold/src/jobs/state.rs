@@ -1,0 +1,131 @@
+//! What the guard of a job's lock knows about its run.
+
+use std::{sync::Arc, time::Duration};
+
+#[cfg(feature = "cron")]
+use leasehold_core::run::MarkerAction;
+use leasehold_core::{lifecycle, run::Event};
+
+use super::{
+    channel::{Flush, RunChannel},
+    recorder::Recorder,
+};
+use crate::{
+    driver::{Shared, caller::Caller, release},
+    error::{ErrorKind, Result},
+    guard::Guard,
+};
+
+pub(crate) struct RunState {
+    pub(super) channel: Arc<RunChannel>,
+    pub(super) claim: Claim,
+    /// `None` if the job keeps no record.
+    pub(super) recorder: Option<Arc<Recorder>>,
+}
+
+/// What a run has claimed.
+pub(super) enum Claim {
+    /// With the minimum hold of a complete run. A manual run earns none.
+    Period(Option<Duration>),
+    #[cfg(feature = "cron")]
+    Occurrence(super::claim::ClaimedOccurrence),
+}
+
+impl RunState {
+    /// Makes `guard` that of a run, and starts the task of its `recorder`.
+    pub(super) fn attach(
+        guard: &mut Guard,
+        (channel, flush): (Arc<RunChannel>, Flush),
+        claim: Claim,
+        recorder: Option<Recorder>,
+    ) -> Arc<Self> {
+        if !guard.caller.driver.shared.settings.defers_delivery {
+            channel.apply(Event::Deliver);
+        }
+        let recorder = recorder.map(Arc::new);
+        if let Some(recorder) = recorder.clone() {
+            let channel = Arc::clone(&channel);
+            (guard.caller).observe(|observer| recorder.record(channel, observer, flush));
+        }
+        let state = Self {
+            channel,
+            claim,
+            recorder,
+        };
+        Arc::clone(guard.run.insert(Arc::new(state)))
+    }
+
+    /// Applies `event` to the run, and to the lock of `caller`.
+    pub(crate) fn report(&self, caller: &Caller, event: Event) {
+        let shared = &caller.driver.shared;
+        // In a forked child, the channel's mutex may stay locked.
+        if shared.is_forked() || !self.channel.apply(event) {
+            return;
+        }
+        let hold = match &self.claim {
+            Claim::Period(hold) => *hold,
+            #[cfg(feature = "cron")]
+            Claim::Occurrence(claim) => claim.completion_hold(&shared.clock),
+        };
+        if let Some(hold) = hold {
+            caller.report(lifecycle::Event::Complete(hold));
+        }
+    }
+
+    /// Releases the job's own lock.
+    #[cfg_attr(not(feature = "cron"), allow(unused_variables))]
+    pub(crate) async fn release(&self, caller: &Caller) -> Result<()> {
+        let Some(retries) = self.channel.retries.get() else {
+            return release::release(caller).await;
+        };
+        let shared = &caller.driver.shared;
+        let timeout = shared.clock.now().after(shared.settings.call_limit);
+        // An outage can outlast the minimum hold, and a free lock without a final marker is retried.
+        let marker = async {
+            #[cfg(feature = "cron")]
+            if let Claim::Occurrence(claim) = &self.claim {
+                retries.allow(claim.marker.finalized()).await;
+            }
+        };
+        match release::release_after(caller, marker).await {
+            // The work ended under its lease. What the store has lost since then does not fail it.
+            Err(error) if error.kind() == ErrorKind::Lost && shared.clock.now() > timeout => {
+                tracing::warn!(
+                    target: "leasehold", %error,
+                    "the job's lock was gone when the store answered again, so another host may \
+                     have run it too"
+                );
+                Ok(())
+            }
+            released => released,
+        }
+    }
+
+    /// Stores the ending of a detached run, whose tasks have ended with its lock.
+    #[cfg_attr(not(feature = "cron"), allow(unused_variables))]
+    pub(super) async fn finish_detached(&self, shared: &Shared) {
+        let run = self.channel.get();
+        let marker = async {
+            #[cfg(feature = "cron")]
+            if let (Claim::Occurrence(claim), MarkerAction::Remove) = (&self.claim, run.marker()) {
+                let limit = shared.settings.call_limit;
+                shared.clock.within(limit, claim.marker.remove()).await;
+            }
+        };
+        let record = async {
+            if let (Some(failure), Some(recorder)) = (run.detached_failure(), &self.recorder) {
+                recorder.replace_start(failure).await;
+            }
+        };
+        tokio::join!(biased; marker, record);
+    }
+
+    /// A period needs no marker, so a downgraded guard can still complete it.
+    pub(crate) const fn survives_downgrade(&self) -> bool {
+        matches!(self.claim, Claim::Period(_))
+    }
+
+    pub(crate) async fn flushed(&self) {
+        self.channel.flushed().await;
+    }
+}
