@@ -45,6 +45,21 @@ struct Credentials;
 #[doc = include_str!("../../docs/getting-started/rust.md")]
 struct GettingStarted;
 
+/// The samples of the memory store's page.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/stores/memory.md")]
+struct MemoryStore;
+
+/// The samples of the MySQL store's page.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/stores/mysql.md")]
+struct MysqlStore;
+
+/// The samples of the PostgreSQL store's page.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/stores/postgres.md")]
+struct PostgresStore;
+
 /// The README's example.
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]

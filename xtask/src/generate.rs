@@ -73,7 +73,7 @@ const MEANINGS: &[(&str, &str)] = &[
     ("asks", "graceful force-release"),
     ("tells", "immediate notice of a force-release"),
     ("detach", "leases that outlive their process"),
-    ("min_hold", "minimum hold, once per period"),
+    ("min_hold", "scheduled jobs and minimum holds"),
     ("shared", "read-write lock"),
     ("permits", "semaphore"),
     ("downgrade", "downgrade to reader"),

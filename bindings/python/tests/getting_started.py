@@ -93,7 +93,7 @@ class GettingStarted(unittest.TestCase):
     def save(self, title):
         """Saves a section's program, and returns its command."""
         (self.folder / quoted(title, "Save this as")).write_text(blocks(title)[-1])
-        return quoted(title, "Its command is")
+        return quoted(title, "You will start it with")
 
     def stores(self):
         """Points both terminals at each store in turn."""

@@ -76,6 +76,7 @@ fn package(dist: &Path, program: &Path, arch: &str, launch: Launch<'_>) -> Resul
         put(&format!("{docs}/{name}"), &own(name)?)?;
     }
     put(&format!("{docs}/NEWS.md"), &own("CHANGELOG.md")?)?;
+    put(&format!("{docs}/upgrading.md"), &own("docs/upgrading.md")?)?;
     put(
         &format!("{docs}/changelog"),
         changelog(&control)?.as_bytes(),
@@ -84,7 +85,7 @@ fn package(dist: &Path, program: &Path, arch: &str, launch: Launch<'_>) -> Resul
     put("usr/share/lintian/overrides/leasehold", &overrides)?;
     // The modes must not depend on the umask. Only systemd reads the store's URL and password.
     let finish = format!(
-        "gzip -9n usr/share/man/man1/* {docs}/NEWS.md {docs}/changelog && chmod -R u=rwX,go=rX . && \
+        "gzip -9n usr/share/man/man1/* {docs}/*.md {docs}/changelog && chmod -R u=rwX,go=rX . && \
          chmod 755 usr/bin/leasehold && chmod 600 etc/default/leasehold && \
          find usr -type f -exec md5sum {{}} + > DEBIAN/md5sums && chmod 644 DEBIAN/md5sums"
     );

@@ -108,7 +108,7 @@ fn files<'a>(tree: &'a Tree, folders: Option<&[&str]>) -> Vec<&'a File> {
     let counts = |file: &&File| {
         let name = file.path.rsplit('/').next().unwrap_or_default();
         let optional = OPTIONAL.iter().find(|it| file.path.starts_with(**it));
-        // A manifest can change the features of any package, and a store's page is compiled.
+        // A manifest can change the features of any package, and a crate's README is compiled.
         is_own(file)
             || name == "Cargo.toml"
             || match optional {

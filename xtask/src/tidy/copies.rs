@@ -15,7 +15,7 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
 /// A store's page shows its `schema.sql`, for migration tools.
 fn schema(tree: &Tree, store: &str) -> Option<Finding> {
     let source = tree.get(&format!("{BACKENDS}{store}/schema.sql"))?;
-    let page = tree.get(&format!("{BACKENDS}{store}/README.md"))?;
+    let page = tree.get(&format!("docs/stores/{store}.md"))?;
     let lines = source.text.lines();
     let statements: Vec<&str> = lines.filter(|it| !it.trim().starts_with("--")).collect();
     // A migration has no start value at hand, so the page calls `setval` instead.
@@ -49,11 +49,11 @@ mod tests {
     #[test]
     fn a_stale_schema_is_found() {
         let source = format!("{BACKENDS}postgres/schema.sql");
-        let page = format!("{BACKENDS}postgres/README.md");
+        let page = "docs/stores/postgres.md";
         let sql = "-- Why.\nCREATE TABLE {schema}.a (\n    -- Why.\n    b text\n);\n";
         for (column, found) in [("b text", 0), ("b int", 1)] {
             let text = format!("# A\nCREATE TABLE leasehold.a (\n    {column}\n);\n");
-            let tree = Tree::of(&[(source.as_str(), sql), (page.as_str(), text.as_str())]);
+            let tree = Tree::of(&[(source.as_str(), sql), (page, text.as_str())]);
             assert_eq!(check(&tree).len(), found, "{column}");
         }
     }

@@ -1,11 +1,7 @@
-//! A link between documents leads somewhere, also in the pages that rustdoc includes.
+//! A link between documents leads somewhere.
 
 use super::Finding;
-use crate::tree::{BACKENDS, File, Tree};
-
-/// Each store's module includes these definitions before its page. The first definition wins.
-const OVERRIDES: &str = "crates/leasehold/src/backend/rustdoc_links.txt";
-const INCLUDE: &str = "#![doc = include_str!(\"../rustdoc_links.txt\")]";
+use crate::tree::{File, Tree};
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     let pages = tree.ending(".md");
@@ -24,20 +20,12 @@ fn dead(tree: &Tree, page: &File) -> Vec<Finding> {
         let mut find = |what: String, instead: &'static str| {
             findings.push(Finding::new(&page.path, at, what, instead));
         };
-        let inline = between(line, "](", ')').map(|target| (None, target));
-        let defined = definition(line).map(|(label, target)| (Some(label), target));
-        for (label, target) in inline.chain(defined).filter(|it| is_relative(it.1)) {
+        let inline = between(line, "](", ')');
+        let defined = definition(line).map(|(_, target)| target);
+        for target in inline.chain(defined).filter(|it| is_relative(it)) {
             if !exists(tree, folder, target) {
                 let what = format!("a link to `{target}`, which is not there");
                 find(what, "fix it, or write the page");
-            } else if folder.starts_with(BACKENDS)
-                && !label.is_some_and(|label| is_overridden(tree, folder, label))
-            {
-                let what = format!("a link to `{target}`, which is dead in rustdoc");
-                find(
-                    what,
-                    "use a label from `rustdoc_links.txt`, and include that file first",
-                );
             }
         }
         let prose: String = line.split('`').step_by(2).collect();
@@ -64,12 +52,6 @@ fn definition(line: &str) -> Option<(&str, &str)> {
 fn defines(file: &File, label: &str) -> bool {
     let mut definitions = file.text.lines().filter_map(definition);
     definitions.any(|(defined, _)| defined == label)
-}
-
-fn is_overridden(tree: &Tree, folder: &str, label: &str) -> bool {
-    let module = tree.get(&format!("{folder}/mod.rs"));
-    module.is_some_and(|it| it.text.starts_with(INCLUDE))
-        && tree.get(OVERRIDES).is_some_and(|it| defines(it, label))
 }
 
 fn is_relative(target: &str) -> bool {
@@ -131,24 +113,5 @@ mod tests {
         let found = check(&Tree::of(&[("a.md", page)]));
         let lines: Vec<usize> = found.iter().map(|it| it.line).collect();
         assert_eq!(lines, [2, 7]);
-    }
-
-    #[test]
-    fn a_relative_link_of_a_store_page_needs_an_override() {
-        let page = format!("{BACKENDS}x/README.md");
-        let module = format!("{BACKENDS}x/mod.rs");
-        for (text, source, found) in [
-            ("[a]: mod.rs", INCLUDE, 0),
-            ("[a]: mod.rs", "", 1),
-            ("[b]: mod.rs", INCLUDE, 1),
-            ("[a](mod.rs)", INCLUDE, 1),
-        ] {
-            let tree = Tree::of(&[
-                (OVERRIDES, "[a]: crate#manual"),
-                (page.as_str(), text),
-                (module.as_str(), source),
-            ]);
-            assert_eq!(check(&tree).len(), found, "{text} {source}");
-        }
     }
 }

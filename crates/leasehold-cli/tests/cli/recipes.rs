@@ -209,8 +209,8 @@ fn every_documented_run_command_is_accepted() {
         let entries = fs::read_dir(root.join(folder)).unwrap();
         entries.map(|entry| entry.unwrap().path())
     };
-    let crates = entries("crates").chain(entries("crates/leasehold/src/backend"));
-    let pages = entries("docs").chain(crates.map(|it| it.join("README.md")));
+    let readmes = entries("crates").map(|it| it.join("README.md"));
+    let pages = entries("docs").chain(entries("docs/stores")).chain(readmes);
     let text: String = pages.filter_map(|it| fs::read_to_string(it).ok()).collect();
     let commands: BTreeSet<String> = text.lines().filter_map(run_arguments).collect();
     assert!(commands.len() >= 8, "{commands:?}");

@@ -45,7 +45,7 @@ fn with_jwt() -> (EtcdCluster, String) {
         "role add root",
         "user grant-role root root",
     ];
-    let page = include_str!("../../../leasehold/src/backend/etcd/README.md");
+    let page = include_str!("../../../../docs/stores/etcd.md");
     let documented = page.lines().filter_map(|it| it.strip_prefix("etcdctl "));
     for command in root.into_iter().chain(documented) {
         let command = command.replace("PASSWORD", "secret");

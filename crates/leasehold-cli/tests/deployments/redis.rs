@@ -10,8 +10,8 @@ use leasehold_testkit::{
 
 use crate::harness::{Deployment, Workload, block_on, doctor, proxy};
 
-const REDIS: &str = include_str!("../../../leasehold/src/backend/redis/README.md");
-const REDLOCK: &str = include_str!("../../../leasehold/src/backend/redlock/README.md");
+const REDIS: &str = include_str!("../../../../docs/stores/redis.md");
+const REDLOCK: &str = include_str!("../../../../docs/stores/redlock.md");
 const LOGIN: &str = "://locks:PASSWORD@";
 /// Of [`sentinels`]: the shipped settings, and a replica that need not acknowledge.
 const WARNINGS: [&str; 3] = [

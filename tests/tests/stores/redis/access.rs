@@ -10,7 +10,7 @@ use super::peer::{LONG, Peer, name, until};
 
 /// What the README tells to allow.
 pub(super) fn documented() -> Vec<&'static str> {
-    let readme = include_str!("../../../../crates/leasehold/src/backend/redis/README.md");
+    let readme = include_str!("../../../../docs/stores/redis.md");
     let rules = readme.split_once("ACL SETUSER locks on ").unwrap().1;
     let rules = rules.split_once("```").unwrap().0;
     rules.split_whitespace().collect()

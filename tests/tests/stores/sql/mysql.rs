@@ -17,7 +17,7 @@ use crate::common::connect_with_defaults;
 
 mod round_trips;
 
-const PAGE: &str = include_str!("../../../../crates/leasehold/src/backend/mysql/README.md");
+const PAGE: &str = include_str!("../../../../docs/stores/mysql.md");
 
 /// One test's database, with an administrator's session.
 struct Database {
@@ -122,7 +122,8 @@ async fn the_documented_mysql_migration_is_enough() {
 
 #[tokio::test]
 async fn the_documented_statement_makes_tokens_jump() {
-    let (_, statement) = PAGE.rsplit_once("```sql").unwrap();
+    let runbook = include_str!("../../../../docs/operations.md");
+    let (_, statement) = runbook.rsplit_once("```sql").unwrap();
     let mut db = Database::new("announced").await;
     let before = lock_and_release(&db.client().await, "x").await.get();
     db.run(statement.split_once("```").unwrap().0.trim()).await;

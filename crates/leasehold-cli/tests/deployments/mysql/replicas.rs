@@ -9,7 +9,7 @@ use crate::harness::doctor;
 
 /// A primary with the documented settings, so commits are invisible until a replica has them.
 pub(super) fn lossless_primary() -> MariadbServer {
-    let page = include_str!("../../../../leasehold/src/backend/mysql/README.md");
+    let page = include_str!("../../../../../docs/stores/mysql.md");
     let settings = page.lines().filter(|it| it.starts_with("rpl_semi_sync"));
     let options: Vec<_> = settings
         .map(|it| format!("--{}", it.replace(' ', "")))

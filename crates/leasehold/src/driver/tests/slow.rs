@@ -160,9 +160,9 @@ async fn a_ttl_tolerates_what_the_manual_says() {
             .try_into()
             .ok()
     };
-    let rows: Vec<[Duration; 3]> = page.lines().filter_map(row).collect();
+    let rows: Vec<[Duration; 4]> = page.lines().filter_map(row).collect();
     assert_eq!(rows.len(), 4);
-    for [ttl, outage, latency] in rows {
+    for [ttl, outage, _outage_of_run, latency] in rows {
         for fate in [Fate::Unsent, Fate::Swallowed] {
             assert!(survives(ttl, fate, outage).await, "{ttl:?} {fate:?}");
             assert!(!survives(ttl, fate, ttl * 7 / 10).await);

@@ -200,7 +200,7 @@ async fn fencing_tokens_rise_after_lost_commits() {
 
 #[tokio::test]
 async fn the_documented_migration_is_enough() {
-    let page = include_str!("../../../../../crates/leasehold/src/backend/postgres/README.md");
+    let page = include_str!("../../../../../docs/stores/postgres.md");
     let mut db = Database::new("migrated").await;
     // All databases of the server share their roles, and another test has `app`.
     db.run("CREATE ROLE migrated LOGIN").await;

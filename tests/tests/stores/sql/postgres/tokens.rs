@@ -46,8 +46,7 @@ async fn a_connected_client_notices_a_sequence_that_went_back() {
 
 #[tokio::test]
 async fn the_documented_statement_raises_tokens_after_any_restore() {
-    const PAGE: &str =
-        include_str!("../../../../../crates/leasehold/src/backend/postgres/README.md");
+    const PAGE: &str = include_str!("../../../../../docs/operations.md");
     let statement = PAGE.split("```").find(|it| it.contains("INSERT INTO"));
     let statement = statement.unwrap().trim_start_matches("sql");
     let mut db = Database::new("announced").await;
