@@ -86,8 +86,7 @@
 //! # Manual
 //!
 //! The manual is in the folder `docs` of Leasehold's repository, whose `README.md` lists the pages.
-//! It is not part of this reference, so links to it lead here. To follow one, open the store's page
-//! in the repository: `crates/leasehold/src/backend/STORE/README.md`.
+//! Each store has a page in `docs/stores`, with its setup, options and limits.
 
 pub mod backend;
 #[cfg(feature = "blocking")]

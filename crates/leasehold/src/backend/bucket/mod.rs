@@ -1,5 +1,26 @@
-#![doc = include_str!("../rustdoc_links.txt")]
-#![doc = include_str!("README.md")]
+//! Locks in Amazon S3, Google Cloud Storage or Azure Blob Storage.
+//!
+//! The URL is `s3://BUCKET/FOLDER`, `gs://BUCKET/FOLDER` or `az://CONTAINER/FOLDER`, and
+//! credentials come from the environment.
+//!
+//! ```no_run
+//! # async fn example() -> leasehold::Result<()> {
+//! let url = "s3://company/locks";
+//! let client = leasehold::Client::connect(url).await?;
+//! let guard = client.lock("invoices/42").acquire().await?;
+//! println!("token {}", guard.fencing_token());
+//! guard.release().await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Guarantees
+//!
+//! Mutual exclusion holds as long as the provider keeps acknowledged writes, and nobody deletes or
+//! restores a held lock's object. Fencing tokens rise with every grant; after a deletion, that
+//! depends on the clients' clocks.
+//!
+//! `docs/stores/bucket.md` in Leasehold's repository has the setup, the options and all limits.
 
 pub use self::{config::Config, objects::Objects};
 use crate::backend::{Failure, common::warnings, hedge::Context, register::RegisterStore};

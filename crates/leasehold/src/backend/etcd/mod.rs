@@ -1,5 +1,26 @@
-#![doc = include_str!("../rustdoc_links.txt")]
-#![doc = include_str!("README.md")]
+//! Locks on an etcd cluster, in one queue with `etcdctl lock`.
+//!
+//! The URL lists the members. For TLS, use `etcds://` and the feature `etcd-tls`. The cluster
+//! needs auto-compaction.
+//!
+//! ```no_run
+//! # async fn example() -> leasehold::Result<()> {
+//! let url = "etcd://10.0.0.1,10.0.0.2,10.0.0.3";
+//! let client = leasehold::Client::connect(url).await?;
+//! let guard = client.lock("invoices/42").acquire().await?;
+//! println!("token {}", guard.fencing_token());
+//! guard.release().await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Guarantees
+//!
+//! Mutual exclusion holds and fencing tokens rise across leader changes and restarts, as long as a
+//! majority keeps its data. A deleted key, a restored backup, or a server version with known bugs
+//! can admit a second holder.
+//!
+//! `docs/stores/etcd.md` in Leasehold's repository has the setup, the options and all limits.
 
 use std::{fmt, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! The paths of all RPCs that this store uses. The README says what happens without each.
+//! The paths of all RPCs that this store uses. The store's page says what happens without each.
 
 pub(super) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 pub(super) const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";

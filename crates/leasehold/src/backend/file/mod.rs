@@ -1,5 +1,26 @@
-#![doc = include_str!("../rustdoc_links.txt")]
-#![doc = include_str!("README.md")]
+//! Locks in an SQLite file, for the processes of one machine.
+//!
+//! The URL is `file:PATH`, in an existing directory on a local file system. Plain `file:` is the
+//! user's default store.
+//!
+//! ```no_run
+//! # async fn example() -> leasehold::Result<()> {
+//! let url = "file:/var/lib/locks/locks.db";
+//! let client = leasehold::Client::connect(url).await?;
+//! let guard = client.lock("invoices/42").acquire().await?;
+//! println!("token {}", guard.fencing_token());
+//! guard.release().await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Guarantees
+//!
+//! Processes exclude each other as long as they open the same file, and nobody deletes its
+//! directory. A dead process's locks are free at once. Fencing tokens rise across all names and
+//! reboots.
+//!
+//! `docs/stores/file.md` in Leasehold's repository has the setup, the options and all limits.
 
 use std::{fmt, path::Path, sync::Arc, thread, time::Duration};
 

@@ -1,5 +1,26 @@
-#![doc = include_str!("../rustdoc_links.txt")]
-#![doc = include_str!("README.md")]
+//! Locks in the Leases of a Kubernetes namespace.
+//!
+//! The URL is `kubernetes://` or `kubernetes://NAMESPACE`. The client logs in with the pod's
+//! service account or a kubeconfig.
+//!
+//! ```no_run
+//! # async fn example() -> leasehold::Result<()> {
+//! let url = "kubernetes://";
+//! let client = leasehold::Client::connect(url).await?;
+//! let guard = client.lock("invoices/42").acquire().await?;
+//! println!("token {}", guard.fencing_token());
+//! guard.release().await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Guarantees
+//!
+//! Mutual exclusion holds as long as nobody deletes, replaces or restores a held Lease. Fencing
+//! tokens rise with every grant; after such a change, that depends on the clocks.
+//!
+//! `docs/stores/kubernetes.md` in Leasehold's repository has the setup, the options and all
+//! limits.
 
 pub use self::{config::Config, leases::Leases};
 use crate::backend::{Failure, common::warnings, hedge::Context, register::RegisterStore};

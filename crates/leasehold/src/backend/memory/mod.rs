@@ -1,5 +1,28 @@
-#![doc = include_str!("../rustdoc_links.txt")]
-#![doc = include_str!("README.md")]
+//! Locks within one process, for tests.
+//!
+//! Each connection to `memory:` opens a new, empty store. Create a [`Memory`] to share one between
+//! clients, or to inject faults.
+//!
+//! ```
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> leasehold::Result<()> {
+//! use leasehold::{Client, Loss, backend::memory::Memory};
+//!
+//! let memory = Memory::new();
+//! let client = Client::new(memory.clone())?;
+//! let guard = client.lock("invoices/42").acquire().await?;
+//! memory.revoke("invoices/42");
+//! assert_eq!(guard.lost().await, Loss::Revoked);
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Guarantees
+//!
+//! Only clones of one [`Memory`] share locks. Every operation is atomic, waiters are served in
+//! FIFO order, and fencing tokens rise with every grant.
+//!
+//! `docs/stores/memory.md` in Leasehold's repository has the setup, the options and all limits.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},

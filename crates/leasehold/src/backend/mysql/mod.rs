@@ -1,5 +1,25 @@
-#![doc = include_str!("../rustdoc_links.txt")]
-#![doc = include_str!("README.md")]
+//! Locks in a MySQL or MariaDB database.
+//!
+//! The URL must lead to the primary. The first client creates the tables if its user may.
+//!
+//! ```no_run
+//! # async fn example() -> leasehold::Result<()> {
+//! let url = "mysql://app@db.example/shop?ssl-mode=VERIFY_IDENTITY&ssl-ca=ca.pem";
+//! let client = leasehold::Client::connect(url).await?;
+//! let guard = client.lock("invoices/42").acquire().await?;
+//! println!("token {}", guard.fencing_token());
+//! guard.release().await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Guarantees
+//!
+//! Mutual exclusion holds as long as the server keeps its commits. A restore, a failover to an
+//! asynchronous replica, or a former primary that stays writable can admit a second holder.
+//! Fencing tokens rise with every grant; across a failover or restore, that depends on the clocks.
+//!
+//! `docs/stores/mysql.md` in Leasehold's repository has the setup, the options and all limits.
 
 use std::sync::Arc;
 

@@ -1,5 +1,25 @@
-#![doc = include_str!("../rustdoc_links.txt")]
-#![doc = include_str!("README.md")]
+//! Locks in a PostgreSQL database.
+//!
+//! The URL follows libpq. The first client creates the schema `leasehold` if its role may.
+//!
+//! ```no_run
+//! # async fn example() -> leasehold::Result<()> {
+//! let url = "postgres://app@db.example/shop?sslmode=verify-full&sslrootcert=ca.pem";
+//! let client = leasehold::Client::connect(url).await?;
+//! let guard = client.lock("invoices/42").acquire().await?;
+//! println!("token {}", guard.fencing_token());
+//! guard.release().await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Guarantees
+//!
+//! Mutual exclusion holds as long as the server keeps its commits. A restore, a failover to an
+//! asynchronous replica, or a former primary that stays writable can admit a second holder.
+//! Fencing tokens rise with every grant; across a failover or restore, that depends on the clocks.
+//!
+//! `docs/stores/postgres.md` in Leasehold's repository has the setup, the options and all limits.
 
 use std::sync::Arc;
 

@@ -226,7 +226,7 @@ pub(super) fn unsupported(commands: &str) -> Failure {
 /// The user's ACL does not allow `what`.
 pub(super) fn lacks(what: &str) -> Failure {
     denied(&format!("{LACKS}: {what}"))
-        .with_hint("grant the permissions under \"Server requirements\" on the Redis store's page")
+        .with_hint("grant the permissions under \"Permissions (ACL)\" on the Redis store's page")
 }
 
 fn denied(message: &str) -> Failure {

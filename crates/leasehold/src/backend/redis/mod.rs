@@ -1,5 +1,26 @@
-#![doc = include_str!("../rustdoc_links.txt")]
-#![doc = include_str!("README.md")]
+//! Locks on Redis or Valkey: standalone, behind Sentinel, or on a cluster.
+//!
+//! The URL is `redis://HOST`, `redis-sentinel://HOST,HOST/NAME` or `redis-cluster://HOST,HOST`.
+//! For TLS, write `rediss` and enable the feature `redis-tls`.
+//!
+//! ```no_run
+//! # async fn example() -> leasehold::Result<()> {
+//! let url = "redis://10.0.0.1:6379";
+//! let client = leasehold::Client::connect(url).await?;
+//! let guard = client.lock("invoices/42").acquire().await?;
+//! println!("token {}", guard.fencing_token());
+//! guard.release().await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Guarantees
+//!
+//! Mutual exclusion holds as long as the server keeps its data and its clock is not stepped.
+//! Eviction, a failover, or a restart without persistence can admit a second holder. Fencing
+//! tokens rise even then, unless the clock goes back by more than the outage.
+//!
+//! `docs/stores/redis.md` in Leasehold's repository has the setup, the options and all limits.
 
 use std::{
     fmt,

@@ -1,5 +1,27 @@
-#![doc = include_str!("../rustdoc_links.txt")]
-#![doc = include_str!("README.md")]
+//! Exclusive locks on a quorum of independent Redis or Valkey servers.
+//!
+//! The URL lists the nodes. For TLS, use `redlocks://` and the feature `redis-tls`. New servers
+//! grant no lock for about 72 s, unless you call
+//! [`first_start`](crate::ClientBuilder::first_start) once.
+//!
+//! ```no_run
+//! # async fn example() -> leasehold::Result<()> {
+//! let url = "redlock://10.0.0.1,10.0.0.2,10.0.0.3";
+//! let client = leasehold::Client::connect(url).await?;
+//! let guard = client.lock("invoices/42").acquire().await?;
+//! println!("token {}", guard.fencing_token());
+//! guard.release().await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Guarantees
+//!
+//! Locks stay safe and available while a minority of the nodes fails. Evicted keys, a stepped
+//! clock, or clients that list different nodes can admit a second holder. Fencing tokens rise;
+//! after a node has lost its data, that needs clocks within 5 s. Waiters have no FIFO order.
+//!
+//! `docs/stores/redlock.md` in Leasehold's repository has the setup, the options and all limits.
 
 use std::{
     fmt,

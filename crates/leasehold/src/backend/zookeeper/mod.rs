@@ -1,5 +1,25 @@
-#![doc = include_str!("../rustdoc_links.txt")]
-#![doc = include_str!("README.md")]
+//! Locks on Apache ZooKeeper, compatible with the recipes of Curator and kazoo.
+//!
+//! The URL lists the servers. For TLS, use `zookeepers://` and the feature `zookeeper-tls`.
+//!
+//! ```no_run
+//! # async fn example() -> leasehold::Result<()> {
+//! let url = "zookeeper://10.0.0.1,10.0.0.2,10.0.0.3";
+//! let client = leasehold::Client::connect(url).await?;
+//! let guard = client.lock("invoices/42").acquire().await?;
+//! println!("token {}", guard.fencing_token());
+//! guard.release().await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Guarantees
+//!
+//! Mutual exclusion holds through server crashes and partitions, and fencing tokens rise with
+//! every grant. If the servers' `syncLimit` or session limits were changed, exclusion also needs
+//! the URL option `sync_window`. A crashed holder keeps its lock for the session timeout.
+//!
+//! `docs/stores/zookeeper.md` in Leasehold's repository has the setup, the options and all limits.
 
 use std::{fmt, sync::Arc, time::Duration};
 
