@@ -129,3 +129,21 @@ fn the_sample_pause_reaches_the_store_that_only_the_file_names() {
     assert_eq!(finish(bare().args(pause.split(' '))).code(), 0);
     assert_eq!(ask(store, "crontab run --now shop.backup").code(), 124);
 }
+
+#[test]
+fn check_prints_the_outages_of_the_table_of_ttls() {
+    let store = &Store::new();
+    let page = include_str!("../../../../../docs/operations.md");
+    let seconds = |cell: &str| cell.trim().strip_suffix(" s")?.parse::<u64>().ok();
+    let rows: Vec<[u64; 4]> = page
+        .lines()
+        .map(|line| Vec::from_iter(line.split('|').filter_map(seconds)))
+        .filter_map(|cells| cells.try_into().ok())
+        .collect();
+    assert_eq!(rows.len(), 4);
+    for [ttl, _, outage, _] in rows {
+        write(store, &job(&format!("a --ttl {ttl}s"), "@daily", "true"));
+        let report = ask(store, "crontab check --json").json();
+        assert_eq!(report["jobs"][0]["survives_outage_ms"], outage * 1000);
+    }
+}
