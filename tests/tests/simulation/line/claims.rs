@@ -143,6 +143,18 @@ async fn a_waiter_far_back_keeps_no_second_lease() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_wake_up_in_a_long_queue_costs_no_write() {
+    let mut scene = Scene::behind(70).await;
+    let requests = scene.record_requests();
+    let Request { name, owner, .. } = scene.ahead.pop().unwrap();
+    scene.other.release(&name, &owner, None).await.unwrap();
+    sleep(secs(1)).await;
+    scene.wait(1).await;
+    let requests = requests.lock().unwrap().clone();
+    assert!(requests.contains(&Rpc::Read) && !requests.contains(&Rpc::Write));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_retry_after_a_failed_claim_gets_the_full_ttl() {
     let late = Fault::Delayed(secs(5));
     for fault in [Fault::ReplyLost, Fault::RequestLost, Fault::NoSpace, late] {

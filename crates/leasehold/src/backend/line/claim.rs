@@ -22,11 +22,26 @@ use crate::{
 /// How many waiters at the head of a queue keep a spare lease alive.
 pub(super) const NEAR_HEAD: u32 = 4;
 
+/// From this place on, a wake-up is probably not the turn, and a failed claim would read a long
+/// queue inside a Raft entry.
+const FAR_BACK: u32 = 64;
+
 /// What a spare lease must have left for a claim: two heartbeats, like a waiter's own lease. So a
 /// lost keepalive does not cost the place.
 const MIN_REMAINING: Duration = Duration::from_secs(6);
 
 impl<L: Session> Waiter<L> {
+    /// Whether a wake-up is left to the caller's next attempt, which both checks the turn and earns
+    /// the full TTL. Otherwise the task checks it, without a request if it `knows_queue`.
+    pub(super) fn checks_turn_itself(&self, knows_queue: bool) -> bool {
+        let is_far_back = matches!(&self.blocked, Some((_, it, _)) if it.place >= FAR_BACK);
+        let task_is_cheaper = match knows_queue {
+            true => self.serves(self.ttl),
+            false => is_far_back && self.needs_claim(),
+        };
+        self.entry.mode == Mode::Exclusive && !task_is_cheaper
+    }
+
     /// Whether it is exclusive, and known to be on a session that is too short for its TTL.
     fn needs_claim(&self) -> bool {
         self.entry.mode == Mode::Exclusive && !self.in_doubt && !self.session.serves(self.ttl)

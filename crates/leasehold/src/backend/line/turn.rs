@@ -94,9 +94,7 @@ impl<S: Steps> Task<S> {
         let Stage::Waiting(waiter) = &mut self.stage else {
             return;
         };
-        // The caller's next attempt both checks the turn and earns the full TTL. Only a release in
-        // this client, which brings the queue along, can save that request.
-        if waiter.entry.mode == Mode::Exclusive && !(seen.is_some() && waiter.serves(waiter.ttl)) {
+        if waiter.checks_turn_itself(seen.is_some()) {
             if waiter.blocked.take().is_some() {
                 self.handle.shared().deadline = self.line.clock.now().after(patience(waiter.ttl));
                 let owner = self.owner.clone();
