@@ -15,8 +15,6 @@ use super::kit::{Marker, Running, Store, python, wait_until};
 
 mod daemons;
 
-mod daemons;
-
 /// What is started. `$beat` is a program that ignores TERM and shows signs of life, in the way that
 /// the next word says.
 const STARTED: [(&str, &str); 9] = [

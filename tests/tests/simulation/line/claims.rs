@@ -180,13 +180,14 @@ async fn a_cancellation_after_an_unanswered_claim_frees_the_lock() {
     for outage in [Duration::ZERO, secs(15)] {
         let mut scene = Scene::behind(1).await;
         scene.fail_claim(Rpc::Write, Fault::ReplyLost).await;
-        let end = tokio::time::Instant::now() + outage;
-        let refusals = move |_| (tokio::time::Instant::now() < end).then_some(Fault::Refused);
+        let refusals = move |_| (!outage.is_zero()).then_some(Fault::Refused);
         scene.store.link.script(refusals);
         let Request { name, owner, .. } = &scene.request;
         let released = scene.store.release(name, owner, None).await;
         assert_eq!(released.is_ok(), outage.is_zero());
-        sleep(outage + secs(2)).await;
+        sleep(outage).await;
+        scene.store.link.script(|_| None);
+        sleep(secs(2)).await;
         assert_eq!(entries(&scene.cluster), []);
     }
 }
