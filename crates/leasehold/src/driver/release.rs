@@ -54,7 +54,12 @@ pub(crate) async fn settled(guard: &Caller) -> bool {
         let is_done = !it.lifecycle.phase().is_pending();
         is_done.then_some(matches!(it.release, Some(Ok(_))))
     };
-    guard.wait_for(answered).await
+    let is_answered = guard.wait_for(answered).await;
+    let answer = guard.lock().release.clone().filter(|_| is_answered);
+    if let Some(Err(error)) = answer.map(|it| outcome(&guard.driver.shared, guard, it)) {
+        tracing::warn!(target: "leasehold", %error, "the lock was gone when the store answered again");
+    }
+    is_answered
 }
 
 /// What a caller is told of the store's reply to its release.

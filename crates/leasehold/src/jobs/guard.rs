@@ -101,7 +101,9 @@ impl JobGuard {
     }
 
     /// Sets the ending of a shared run, which [`MultiGuard::finish`] or a drop will release. The
-    /// first ending is recorded. Only [`finish`](Self::finish) also stores the ending of a detached
+    /// first ending other than `NotStarted` is recorded.
+    ///
+    /// Only [`finish`](Self::finish) also stores the ending of a detached
     /// run, and removes the minimum hold of work that never started. Start no work after setting
     /// `NotStarted`: if the lock is then lost, another host can run the job too.
     pub fn set_ending(&self, ending: JobEnding) {
