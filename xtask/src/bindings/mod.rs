@@ -109,8 +109,14 @@ pub(crate) fn lint() -> Result<()> {
 
 pub(crate) fn lint_python() -> Result<()> {
     Language::Python.install_tools()?;
-    run(python().args(["-m", "ruff", "format", "--check"]))?;
-    run(python().args(["-m", "ruff", "check"]))?;
+    let benches = "../../benches";
+    let files = ["--config", "pyproject.toml", ".", benches];
+    run(python()
+        .args(["-m", "ruff", "format", "--check"])
+        .args(files))?;
+    run(python().args(["-m", "ruff", "check"]).args(files))?;
+    // The benchmark installs its baseline by itself.
+    run(python().args(["-m", "mypy", "--ignore-missing-imports", benches]))?;
     run(python().args(["-m", "mypy", "--strict"]))
 }
 
