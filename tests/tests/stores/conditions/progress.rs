@@ -16,11 +16,10 @@ table!(a_stall_causes_little_traffic a_slow_store_keeps_its_connections);
 table!(a_second_outage_costs_no_lock every_call_survives_a_dropped_connection);
 table!(a_late_release_is_no_loss: proxy);
 table!(a_full_queue_costs_no_lock: proxy);
-table!(a_free_lock_does_not_lie_idle);
+table!(a_free_lock_does_not_lie_idle: network, except bucket => "SeaweedFS delays concurrent writes by seconds");
 table!(a_distant_waiter_gets_its_turn: proxy);
 
-async fn a_free_lock_does_not_lie_idle(mut store: Deployment) {
-    store.url = store.url.replace("look_every=500ms", "look_every=100ms");
+async fn a_free_lock_does_not_lie_idle(store: Deployment) {
     progress::a_free_lock_does_not_lie_idle(&Proxied::new(&store)).await;
 }
 
