@@ -61,3 +61,10 @@ pub(crate) fn set_user_timeout(
     _socket.set_tcp_user_timeout(Some(_timeout))?;
     Ok(())
 }
+
+/// Sends a delayed ACK at once, where `TCP_QUICKACK` exists. A failure costs only latency.
+#[cfg(feature = "zookeeper")]
+pub(crate) fn acknowledge_now(_stream: &tokio::net::TcpStream) {
+    #[cfg(any(target_os = "linux", target_os = "android"))]
+    let _ = _stream.set_quickack(true);
+}

@@ -27,6 +27,7 @@ use crate::{
 
 mod dialer;
 mod ensemble;
+mod forward;
 mod login;
 mod relay;
 mod requests;

@@ -10,13 +10,14 @@ use std::{
 };
 
 use tokio::{
-    io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, split},
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt},
     net::TcpStream,
     time::{sleep, timeout},
 };
 
 use super::{
     dialer::{Refusals, silence_timeout},
+    forward::forward,
     relay::{frame, read_frame},
     timeout::SessionTimeout,
     window,
@@ -136,7 +137,7 @@ impl Upstream {
             let mut server = stalls.observe(server);
             let Some((asked, _)) = resumed else {
                 let response = self.greet(at, exchange(&mut server, hello)).await?;
-                return join(client, server, &response).await.map(|()| None);
+                return forward(client, server, &response).await.map(|()| None);
             };
             let offered = self.greet(at, try_session(&mut server, asked)).await?;
             let wait = self.session_timeout.lower(offered);
@@ -148,7 +149,7 @@ impl Upstream {
             // Servers limit the connections from one address.
             drop(server);
             let (server, response) = self.resume(at, &stalls, hello).await?;
-            join(client, server, &response).await.map(|()| None)
+            forward(client, server, &response).await.map(|()| None)
         };
         tokio::select! { biased;
             ended = joined => ended,
@@ -274,18 +275,6 @@ impl Upstream {
         } else if let Some(refusal) = refusal {
             let _ = self.refusals.send(refusal);
         }
-    }
-}
-
-/// Passes on the connect `response`, and then all bytes in both directions.
-async fn join(client: &mut TcpStream, server: impl Stream, response: &[u8]) -> io::Result<()> {
-    client.set_nodelay(true)?;
-    client.write_all(&frame(response)).await?;
-    let (mut from_client, mut to_client) = client.split();
-    let (mut from_server, mut to_server) = split(server);
-    tokio::select! { biased;
-        ended = copy(&mut from_server, &mut to_client) => ended.map(drop),
-        ended = copy(&mut from_client, &mut to_server) => ended.map(drop),
     }
 }
 
