@@ -7,6 +7,7 @@ use std::{
         Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
+    thread,
     time::{Duration, Instant},
 };
 
@@ -14,7 +15,7 @@ use anyhow::{Result, bail};
 use leasehold::{Client, Guard};
 use leasehold_testkit::servers::{PgBouncer, PostgresServer, RedisServer};
 use rslock::LockManager;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking};
 
 use crate::{
     cycles::{self, Subject},
@@ -291,7 +292,8 @@ async fn run(subjects: &[impl Subject]) -> Result<Waits> {
                 let asked = Instant::now();
                 let held = subject.acquire(NAME).await?;
                 waits.push(asked.elapsed());
-                tokio::time::sleep(HOLD).await;
+                // tokio's timers round up, which would hold longer than the peers in Go and Python.
+                spawn_blocking(|| thread::sleep(HOLD)).await?;
                 subject.release(NAME, held).await?;
             }
             anyhow::Ok(waits)
