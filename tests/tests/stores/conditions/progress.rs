@@ -8,6 +8,7 @@ use leasehold_testkit::{
     progress::{self, Condition, Network, Routes, Symptom, Waiters},
     proxy::Proxy,
 };
+use tokio::sync::Semaphore;
 
 use super::deployment::{self, Deployment};
 
@@ -60,6 +61,9 @@ async fn a_late_release_is_no_loss(store: Deployment) {
 }
 
 async fn a_full_queue_costs_no_lock(store: Deployment) {
+    // Each needs over half a core. All at once would starve the servers, which is an outage.
+    static RUNNING: Semaphore = Semaphore::const_new(2);
+    let _permit = RUNNING.acquire().await.unwrap();
     let (ttl, waiters) = (Duration::from_secs(30), Waiters::patient(256));
     progress::waiters_cost_no_lock(&Proxied::new(&store), ttl, waiters).await;
 }
