@@ -25,7 +25,7 @@ fn a_busy_skip_is_logged_in_the_foreground_and_silent_under_cron() {
     assert_eq!((said.code(), &*said.stdout), (0, ""), "{said:?}");
 }
 
-/// A line with retries that has succeeded during an outage, and has warned of that.
+/// A line that has succeeded during an outage, and has warned of that.
 struct Outage {
     runner: Running,
     schedule: String,
@@ -42,7 +42,7 @@ impl Outage {
             Store::at(&format!("redis://{}", proxy.address())),
             due_now(),
         );
-        let annotation = format!("job --retry-failed {options}");
+        let annotation = format!("job {options}");
         write(&host, &job(&annotation, &schedule, &host.script()));
         let runner = Running::start(&mut command(&host, "crontab run --once"));
         host.wait_begun();
@@ -63,7 +63,7 @@ impl Outage {
 #[ignore = "deep: waits through an outage"]
 fn a_success_during_an_outage_is_recorded_and_not_retried_on_another_host() {
     for loses_data in [false, true] {
-        let outage = Outage::begin("");
+        let outage = Outage::begin("--retry-failed");
         let other = &Store::at(&outage.server.url());
         let line = "run job --retry-failed --ttl 5m --timezone UTC -c false --cron";
         let call = || other.start(line.split(' ').chain([&*outage.schedule]));
@@ -95,7 +95,7 @@ fn a_success_during_an_outage_is_recorded_and_not_retried_on_another_host() {
 #[test]
 #[ignore = "deep: waits through an outage"]
 fn a_signal_ends_the_retries_and_leaves_the_lines_status() {
-    let outage = Outage::begin("--no-record");
+    let outage = Outage::begin("--retry-failed --no-record");
     // The runner passes only its second signal on.
     outage.runner.signal(Signal::SIGINT);
     outage.runner.signal(Signal::SIGTERM);
@@ -103,5 +103,18 @@ fn a_signal_ends_the_retries_and_leaves_the_lines_status() {
     assert!(
         log.contains("not confirmed") && !log.contains("job: failed"),
         "{log}"
+    );
+}
+
+#[test]
+#[ignore = "deep: waits through an outage"]
+fn a_retried_release_warns_that_its_lock_is_gone() {
+    let outage = Outage::begin("");
+    outage.server.cli(&["FLUSHALL"]);
+    outage.proxy.recover();
+    let said = outage.runner.end();
+    assert!(
+        said.code() == 0 && said.stderr.contains("the lock was gone"),
+        "{said:?}"
     );
 }
