@@ -188,10 +188,14 @@ impl<'a> Children<'a> {
             Mode::Foreground => "cancelled, because its line has changed",
             _ => return,
         };
+        let level = match self.mode {
+            Mode::Once => Level::Info,
+            _ => Level::Note,
+        };
         relay::report(
             self.talk,
             &call.name,
-            Level::Note,
+            level,
             "cancelled",
             message,
             Map::new(),

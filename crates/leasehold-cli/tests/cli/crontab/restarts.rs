@@ -42,6 +42,18 @@ fn a_stop_logs_each_waiting_or_queued_call_and_runs_no_hook() {
 }
 
 #[test]
+fn under_cron_a_stop_logs_its_cancelled_calls_only_when_verbose() {
+    let store = &Store::new();
+    store.ask("acquire disk --ttl 1h".split(' '));
+    write(store, &job("job --also disk", &due_now(), "true"));
+    let runner = Running::start(&mut command(store, "crontab run --once -v"));
+    wait_until("the call has begun", || runner.stderr().contains("using "));
+    let log = stop(runner).stderr;
+    assert!(log.contains("job: cancelled before its start"), "{log}");
+    assert!(log.lines().all(|it| it.starts_with("info: ")), "{log}");
+}
+
+#[test]
 #[ignore = "deep: waits for a deadline"]
 fn after_a_restart_each_host_reports_a_lost_occurrence_but_none_that_was_run_or_skipped() {
     let server = &RedisServer::start();
