@@ -32,6 +32,10 @@ const MAX_ABORT_DELAY: Duration = Duration::from_secs(600);
 /// How long a login stays pending once a later one has succeeded, which resets the server's count.
 const OVERTAKEN: Duration = Duration::from_secs(60);
 
+/// How long an abandoned login may take to connect. The kernel establishes a connection before the
+/// client learns of it, so dropping a recent attempt could abort a handshake.
+const CONNECT_GRACE: Duration = Duration::from_millis(500);
+
 /// The logins of one `Config` and its clones, which outlast a failed attempt to connect.
 #[derive(Debug, Default)]
 pub(super) struct Logins {
@@ -109,8 +113,8 @@ impl Ticket {
         });
     }
 
-    /// Runs `login` when the backoff allows it. Dropping the future cancels it only until its
-    /// connection is established.
+    /// Runs `login` when the backoff allows it. Dropping the future cancels it only if it has no
+    /// connection after [`CONNECT_GRACE`].
     pub(super) async fn run<T, F>(
         mut self,
         clock: &Clock,
@@ -163,6 +167,7 @@ impl Ticket {
 
     /// Returns when dropping the login does no harm.
     async fn obsolete(&self, clock: &Clock) {
+        clock.sleep_until(clock.now().after(CONNECT_GRACE)).await;
         let Some(&round) = self.round.get() else {
             return;
         };
@@ -242,6 +247,24 @@ mod tests {
         assert_eq!(aborted, FREE_ABORTS + 14);
         let closed = || Box::pin(async { Err(Failure::unavailable("closed").into()) }) as _;
         assert_eq!(connections(closed).await, 3600);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_abandoned_login_completes_if_its_connect_was_about_to_succeed() {
+        for (connect_millis, completes) in [(50, true), (5000, false)] {
+            let clock = Clock::virtual_time();
+            let connected = clock.now().after(Duration::from_millis(connect_millis));
+            let (timer, (handshake, completed)) = (clock.clone(), oneshot::channel());
+            let ticket = Ticket::new(&Arc::default(), ([127, 0, 0, 1], 1).into());
+            let login = ticket.run(&clock, |ticket| async move {
+                timer.sleep_until(connected).await;
+                ticket.established();
+                timer.sleep_until(connected.after(hedge::DELAY)).await;
+                Ok(handshake.send(()))
+            });
+            clock.within(Duration::from_millis(1), login).await;
+            assert_eq!(completed.await.is_ok(), completes, "{connect_millis} ms");
+        }
     }
 
     #[test]
