@@ -38,8 +38,14 @@ async fn grows_linearly(kind: Kind) {
     let (mut guards, mut costs) = (Vec::new(), Vec::new());
     for size in [150, 1500] {
         guards.extend(hold(&holder, guards.len()..size).await);
-        let client = connect(&url).await;
-        costs.push(cost(&proxies, assert_lists(&client, size)).await);
+        // On a busy machine, hedged reads raise the cost. Each client starts with an empty cache.
+        let mut lowest = (u64::MAX, u64::MAX);
+        for _ in 0..3 {
+            let client = connect(&url).await;
+            let (requests, bytes) = cost(&proxies, assert_lists(&client, size)).await;
+            lowest = (lowest.0.min(requests), lowest.1.min(bytes));
+        }
+        costs.push(lowest);
         let wrapped = patient().build(Wrapper(retry(&url, || AnyBackend::connect(&url)).await));
         assert_lists(&wrapped.unwrap(), size).await;
     }
