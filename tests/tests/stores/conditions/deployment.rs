@@ -2,7 +2,7 @@
 //!
 //! Where a URL takes several hosts it has three. Except for Redlock, they lead to one server.
 
-use std::{cell::RefCell, fs, net::SocketAddr, pin::Pin, rc::Rc};
+use std::{cell::RefCell, fs, net::SocketAddr, pin::Pin, rc::Rc, sync::RwLock};
 
 use leasehold_testkit::{
     deployments::Kind,
@@ -117,8 +117,21 @@ impl Deployment {
 /// Boxed, so that the runtime is compiled once for all rows.
 type Local<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
+/// Shared by the rows that are running. A poisoned guard still holds it.
+static CORES: RwLock<()> = RwLock::new(());
+
 /// Runs `row` on a runtime and a deployment of its own.
 pub(super) fn run(store: impl Future<Output = Deployment>, row: impl AsyncFnOnce(Deployment)) {
+    let _shared = CORES.read();
+    block_on(Box::pin(async { row(store.await).await }));
+}
+
+/// The same, while no other row runs.
+pub(super) fn run_alone(
+    store: impl Future<Output = Deployment>,
+    row: impl AsyncFnOnce(Deployment),
+) {
+    let _exclusive = CORES.write();
     block_on(Box::pin(async { row(store.await).await }));
 }
 

@@ -8,7 +8,6 @@ use leasehold_testkit::{
     progress::{self, Condition, Network, Routes, Symptom, Waiters},
     proxy::Proxy,
 };
-use tokio::sync::Semaphore;
 
 use super::deployment::{self, Deployment};
 
@@ -16,9 +15,15 @@ table!(releases_are_confirmed holders_reconnect calls_survive_a_dropped_connecti
 table!(a_stall_causes_little_traffic a_slow_store_keeps_its_connections);
 table!(a_second_outage_costs_no_lock every_call_survives_a_dropped_connection);
 table!(a_late_release_is_no_loss: proxy);
-table!(a_full_queue_costs_no_lock: proxy);
 table!(a_free_lock_does_not_lie_idle: network, except bucket => "SeaweedFS delays concurrent writes by seconds");
 table!(a_distant_waiter_gets_its_turn: proxy);
+
+// Its waiters and server need most of a core. With less, the server is overloaded, and so cannot renew.
+leasehold_testkit::on_deployments! {
+    #[ignore = "deep: it waits for renewals"]
+    a_full_queue_costs_no_lock: proxy => |kind| deployment::run_alone(deployment::start(kind), a_full_queue_costs_no_lock);
+    also: zookeeper_plain => deployment::run_alone(deployment::zookeeper_plain(), a_full_queue_costs_no_lock);
+}
 
 async fn a_free_lock_does_not_lie_idle(store: Deployment) {
     progress::a_free_lock_does_not_lie_idle(&Proxied::new(&store)).await;
@@ -61,9 +66,6 @@ async fn a_late_release_is_no_loss(store: Deployment) {
 }
 
 async fn a_full_queue_costs_no_lock(store: Deployment) {
-    // Each needs over half a core. All at once would starve the servers, which is an outage.
-    static RUNNING: Semaphore = Semaphore::const_new(2);
-    let _permit = RUNNING.acquire().await.unwrap();
     let (ttl, waiters) = (Duration::from_secs(30), Waiters::patient(256));
     progress::waiters_cost_no_lock(&Proxied::new(&store), ttl, waiters).await;
 }
