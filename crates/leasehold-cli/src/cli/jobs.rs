@@ -70,6 +70,9 @@ pub(crate) struct Schedule {
     /// For a line of the foreground runner, whose output is a log and not mail.
     #[arg(skip)]
     pub(crate) logs_busy_skips: bool,
+    /// For a line that is called after its occurrence's own minute.
+    #[arg(skip)]
+    pub(crate) is_late_start: bool,
 }
 
 impl Schedule {

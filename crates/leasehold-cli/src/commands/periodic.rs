@@ -143,6 +143,7 @@ impl<'a> Job<'a> {
             .with_record(!options.no_record)
             .with_wait(self.give_up - CLOCK.now())
             .with_skip_if_busy(options.skip_if_busy)
+            .with_late_start(options.is_late_start)
             .unaligned(options.unaligned);
         if let Some((command, skips_at_once)) = &options.line {
             job = job.with_command(command).with_skip_at_once(*skips_at_once);
@@ -155,8 +156,9 @@ impl<'a> Job<'a> {
 
     fn problem(&self, error: Error) -> Problem {
         let name = word(error.lock_name().unwrap_or(self.name));
+        let lacks_record = self.options.is_late_start && error.holder().is_none();
         let mut problem = Problem::from(error);
-        if problem.is_busy() {
+        if problem.is_busy() && !lacks_record {
             let options = self.options;
             let could_skip = self.cron.is_some()
                 && !(options.now || options.skip_if_busy || options.allow_overlap);

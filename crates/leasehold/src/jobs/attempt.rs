@@ -51,6 +51,11 @@ impl Call<'_> {
         let (began, mut pause) = (clock.now(), Duration::from_millis(25));
         let (mut own_lock, mut other_lock) = (Sighting::default(), Sighting::default());
         loop {
+            if self.job.is_late_start
+                && let Some(ending) = self.recheck_late_start(occurrence).await?
+            {
+                return Ok(ending);
+            }
             let busy = match self.take(occurrence).await {
                 Ok((caller, also)) => return self.start(caller, also, *occurrence).await,
                 Err(error) if error.kind() == ErrorKind::Busy => error,

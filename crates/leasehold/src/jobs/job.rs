@@ -56,6 +56,8 @@ pub struct OncePer {
     pub(super) also: Vec<String>,
     #[cfg(feature = "cron")]
     pub(super) skips_at_once: bool,
+    #[cfg(feature = "cron")]
+    pub(super) is_late_start: bool,
     /// The digest of the job's command.
     #[cfg(feature = "cron")]
     pub(super) command: Option<u16>,
@@ -83,6 +85,8 @@ impl OncePer {
             also: Vec::new(),
             #[cfg(feature = "cron")]
             skips_at_once: false,
+            #[cfg(feature = "cron")]
+            is_late_start: false,
             #[cfg(feature = "cron")]
             command: None,
         }
@@ -161,6 +165,15 @@ impl OncePer {
     #[cfg(feature = "cron")]
     pub const fn with_skip_at_once(mut self, at_once: bool) -> Self {
         self.skips_at_once = at_once;
+        self
+    }
+
+    /// Set this for a call that follows [`is_due`](Self::is_due). The call then reads the job's
+    /// record again while it waits. If the record is gone, another host may have run the occurrence
+    /// before the store was emptied, so the call fails as busy. Default: `false`.
+    #[cfg(feature = "cron")]
+    pub const fn with_late_start(mut self, is_late_start: bool) -> Self {
+        self.is_late_start = is_late_start;
         self
     }
 

@@ -51,7 +51,7 @@ pub(super) struct Call<'a> {
     pub(super) live_holder: Option<Holder>,
     markers: Markers,
     /// The grants under which it did not start. Their markers are removed in the background.
-    abandoned: Vec<FencingToken>,
+    pub(super) abandoned: Vec<FencingToken>,
 }
 
 impl<'a> Call<'a> {

@@ -58,6 +58,38 @@ async fn a_late_start_retries_a_failure_but_no_success_whose_marker_is_lost() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_late_start_that_waits_through_an_outage_repeats_no_run_whatever_the_store_loses() {
+    let (markers, record) = ("leasehold-run.job", "leasehold-job.job");
+    for (other_runs, lost, expected) in [
+        (false, vec![], Ok(true)),
+        (true, vec![], Ok(false)),
+        (true, vec!["job", markers], Ok(false)),
+        (true, vec!["job", markers, record], Err(ErrorKind::Busy)),
+    ] {
+        for fleet in fleets() {
+            call(&fleet.hourly(Duration::ZERO).await).await.unwrap();
+            assert!(fleet.starts_late(HOUR + MINUTE * 2, false).await);
+            let process = fleet.process(fleet.now());
+            let line = job(&process.client, "@hourly").with_wait(MINUTE * 20);
+            let line = line.with_late_start(true);
+            let meanwhile = async {
+                let other = fleet.hourly(HOUR + MINUTE * 3).await;
+                if other_runs {
+                    call(&other).await.unwrap();
+                }
+                for lock in &lost {
+                    fleet.remove(lock).await;
+                }
+            };
+            let outage = process.disconnect_after(0, MINUTE * 5);
+            let ((), (), run) = tokio::join!(biased; outage, meanwhile, line.acquire());
+            let outcome = run.map(|it| it.is_some()).map_err(|it| it.kind());
+            assert_eq!(outcome, expected, "{other_runs} {lost:?}");
+        }
+    }
+}
+
 /// Cron may have run the occurrence, on a host that has the command.
 #[tokio::test(start_paused = true)]
 async fn a_call_that_did_not_start_is_no_history_for_a_late_start() {

@@ -77,6 +77,7 @@ pub(super) async fn run(args: CrontabCall, global: &Global, talk: &Talk) -> Resu
         // As under cron, there is no terminal. A prompt would stop the call, with its locks.
         let _ = setsid();
     }
+    run.schedule.is_late_start = late;
     // The last late call replaces that of the occurrence's own minute, and ends only at the deadline.
     let late = late && !last;
     if last {
@@ -117,7 +118,7 @@ pub(super) async fn run(args: CrontabCall, global: &Global, talk: &Talk) -> Resu
         let hint = || "another host may have run it; see leasehold jobs".into();
         problem.hint.get_or_insert_with(hint);
     }
-    if let Some(cron) = cron.filter(|_| has_given_up && !run.schedule.no_record)
+    if let Some(cron) = cron.filter(|_| has_given_up && !last && !run.schedule.no_record)
         && let Ok(occurrence) = cron.occurrence_of_call(began)
         && next_minute(time::now()) < occurrence.deadline
     {

@@ -54,6 +54,24 @@ fn under_cron_a_stop_logs_its_cancelled_calls_only_when_verbose() {
 }
 
 #[test]
+fn a_late_call_that_waits_gives_up_and_reports_when_the_record_is_gone() {
+    let server = &RedisServer::start();
+    let (store, schedule) = (&Store::at(&server.url()), &daily(seconds() / 60 - 2));
+    add_history(server, store, "job", schedule);
+    store.ask("acquire disk --ttl 1h".split(' '));
+    let line = job("job --also disk", schedule, "true");
+    write(store, &(HOOK.to_owned() + &line));
+    let runner = start(store, 1);
+    store.ask("release --force leasehold-job.job --all --yes".split(' '));
+    wait_until("the host reports", || reports(store) == "job 124\n");
+    let log = stop(runner).stderr;
+    assert!(log.contains("the job's record is gone"), "{log}");
+    for useless in ["a late start may follow", "--skip-if-busy"] {
+        assert!(!log.contains(useless), "{log}");
+    }
+}
+
+#[test]
 #[ignore = "deep: waits for a deadline"]
 fn after_a_restart_each_host_reports_a_lost_occurrence_but_none_that_was_run_or_skipped() {
     let server = &RedisServer::start();
