@@ -54,6 +54,7 @@ pub(crate) struct Context {
     #[cfg_attr(not(feature = "redlock"), allow(dead_code))]
     pub(crate) give_up: Option<Instant>,
     /// It only checks the connection, so nobody reads its result.
+    #[cfg_attr(not(feature = "redlock"), allow(dead_code))]
     pub(crate) is_connection_check: bool,
 }
 
