@@ -81,7 +81,7 @@ fn packages() -> Result<()> {
 
 /// Code that builds with a released version still builds, whatever the version numbers say.
 fn compatibility() -> Result<()> {
-    for commit in servers::RELEASES {
+    for commit in servers::RELEASED_COMMITS {
         let mut check = cargo();
         check.args(["semver-checks", "--baseline-rev", commit]);
         check.args(["--release-type", "minor", "--all-features"]);

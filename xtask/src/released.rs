@@ -5,7 +5,7 @@ use std::{fs, process::Command};
 use anyhow::{Context, Result};
 
 use crate::{
-    servers::{RELEASES, find},
+    servers::{RELEASED_COMMITS, find},
     workspace::{cargo, root, run, servers},
 };
 
@@ -14,7 +14,7 @@ pub(crate) fn build_clis() -> Result<()> {
     let folder = root().join("target/released");
     let bin = servers().join("bin");
     fs::create_dir_all(&bin)?;
-    for commit in RELEASES {
+    for commit in RELEASED_COMMITS {
         let name = format!("leasehold-{commit}");
         if find(&name).is_some() {
             continue;

@@ -8,7 +8,7 @@ use std::{env, fmt, fs, process::Command};
 
 use anyhow::{Context, Result, ensure};
 
-pub(crate) use self::programs::{RELEASES, find};
+pub(crate) use self::programs::{RELEASED_COMMITS, find};
 use self::{
     catalog::{
         CURRENT_ETCD, CURRENT_JAVA, DEEP, INTERPRETERS, JAVA, LINTERS, PACKAGING, SHORT, Server,

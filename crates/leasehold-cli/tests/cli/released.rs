@@ -30,7 +30,7 @@ struct Release {
 }
 
 /// Oldest first.
-const RELEASES: [Release; servers::RELEASES.len()] = [
+const RELEASES: [Release; servers::RELEASED_COMMITS.len()] = [
     Release {
         commit: "be79a49",
         calls: &CALLS,

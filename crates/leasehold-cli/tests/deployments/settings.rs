@@ -7,7 +7,7 @@ use std::{
 };
 
 use leasehold_testkit::servers::{
-    EtcdCluster, KubernetesServer, MariadbServer, PostgresServer, RELEASES, RedisServer,
+    EtcdCluster, KubernetesServer, MariadbServer, PostgresServer, RELEASED_COMMITS, RedisServer,
     ZooKeeperEnsemble, refusing_address, released_cli, require,
 };
 use serde_json::json;
@@ -192,7 +192,7 @@ macro_rules! tests {
             #[test]
             #[ignore = "deep: needs builds of the released CLIs"]
             fn released_and_new_clis_agree_on_each_row() {
-                let releases = RELEASES.map(released_cli).into();
+                let releases = RELEASED_COMMITS.map(released_cli).into();
                 $store(&Table { store: stringify!($store), releases });
             }
         }

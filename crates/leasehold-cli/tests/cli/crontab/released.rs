@@ -3,7 +3,7 @@
 
 use std::{fs, process::Command};
 
-use leasehold_testkit::servers::{RELEASES, released_cli};
+use leasehold_testkit::servers::{RELEASED_COMMITS, released_cli};
 use serde_json::{Value, json};
 
 use super::{FILE, ask, due_now, import, job, write};
@@ -120,7 +120,7 @@ fn ask_released(commit: &str, store: &Store, arguments: &str) -> Said {
 #[ignore = "deep: needs builds of the released CLIs"]
 fn released_and_current_hosts_share_a_file_in_both_orders() {
     // The earlier ones have no `crontab`.
-    for commit in RELEASES[5..].iter().rev() {
+    for commit in RELEASED_COMMITS[5..].iter().rev() {
         share_a_file(commit);
     }
 }

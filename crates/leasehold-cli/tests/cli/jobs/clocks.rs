@@ -11,7 +11,7 @@ use leasehold_testkit::{
     on_deployments,
     platform::require_linux,
     proxy::Proxy,
-    servers::{PostgresServer, RELEASES, released_cli, require},
+    servers::{PostgresServer, RELEASED_COMMITS, released_cli, require},
 };
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -264,7 +264,7 @@ on_deployments! {
     #[ignore = "deep: needs faketime, and builds of the released CLIs"]
     released_and_new_clis_share_a_job_in_both_orders: jobs => |kind| {
         // The earlier ones have no `--cron`.
-        for commit in RELEASES[4..].iter().rev() {
+        for commit in RELEASED_COMMITS[4..].iter().rev() {
             share_a_job(&Store::on(kind), commit);
         }
     };

@@ -7,7 +7,7 @@ use std::{
 
 use leasehold_testkit::{
     on_deployments,
-    servers::{RELEASES, released_cli},
+    servers::{RELEASED_COMMITS, released_cli},
 };
 
 use super::Cli;
@@ -38,8 +38,8 @@ fn switch(store: &Store, first: u64) {
             let start = |commit| call(commit, is_old);
             // SeaweedFS delays clients that connect together beyond their connect timeout.
             let results = match store.url().starts_with("s3:") {
-                true => RELEASES.map(|commit| start(commit).end()),
-                false => RELEASES.map(start).map(Running::end),
+                true => RELEASED_COMMITS.map(|commit| start(commit).end()),
+                false => RELEASED_COMMITS.map(start).map(Running::end),
             };
             for said in results {
                 let context = format!("{} {} {is_old}: {said:?}", store.url(), minute - first);

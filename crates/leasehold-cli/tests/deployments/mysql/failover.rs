@@ -58,7 +58,7 @@ fn a_failover_to_a_semi_synchronous_replica_loses_no_lock() {
 #[test]
 #[ignore = "deep: needs builds of the released CLIs"]
 fn released_and_new_clients_exclude_each_other_across_a_mysql_failover() {
-    for release in leasehold_testkit::servers::RELEASES {
+    for release in leasehold_testkit::servers::RELEASED_COMMITS {
         let primary = primary(&[]);
         let replica = replica(&primary, &[]);
         user(&primary);
@@ -183,7 +183,7 @@ fn tokens_rise_when_a_mysql_failover_is_undone() {
 #[test]
 #[ignore = "deep: needs builds of the released CLIs"]
 fn released_and_new_clients_exclude_each_other_when_a_mysql_failover_is_undone() {
-    for release in leasehold_testkit::servers::RELEASES {
+    for release in leasehold_testkit::servers::RELEASED_COMMITS {
         let primary = primary(&[]);
         let replica = replica(&primary, &[]);
         let (first, (_endpoint, second)) = (user(&primary), endpoint(&replica));

@@ -144,7 +144,7 @@ fn a_connected_client_creates_dropped_tables_again() {
 #[test]
 #[ignore = "deep: needs builds of the released CLIs"]
 fn released_and_new_clients_exclude_each_other_across_a_failover() {
-    for release in leasehold_testkit::servers::RELEASES {
+    for release in leasehold_testkit::servers::RELEASED_COMMITS {
         let (mut primary, standby) = with_standby(&[]);
         reconfigure(&primary, "synchronous_standby_names = '*'");
         let url = url(&[primary.address(), standby.address()]);
@@ -177,7 +177,7 @@ fn released_and_new_clients_exclude_each_other_across_a_failover() {
 #[test]
 #[ignore = "deep: needs builds of the released CLIs"]
 fn released_and_new_clients_exclude_each_other_when_a_failover_is_undone() {
-    for release in leasehold_testkit::servers::RELEASES {
+    for release in leasehold_testkit::servers::RELEASED_COMMITS {
         let (primary, standby) = with_standby(&[]);
         let [first, second] = [&primary, &standby].map(|it| url(&[it.address()]));
         let mut tokens = vec![token(&first, "a")];
