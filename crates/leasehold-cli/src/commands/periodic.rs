@@ -156,14 +156,15 @@ impl<'a> Job<'a> {
 
     fn problem(&self, error: Error) -> Problem {
         let name = word(error.lock_name().unwrap_or(self.name));
-        let lacks_record = self.options.is_late_start && error.holder().is_none();
+        // No option helps a late start whose record is gone.
+        let has_no_remedy = self.options.is_late_start && error.holder().is_none();
         let mut problem = Problem::from(error);
-        if problem.is_busy() && !lacks_record {
+        if problem.is_busy() {
             let options = self.options;
             let could_skip = self.cron.is_some()
-                && !(options.now || options.skip_if_busy || options.allow_overlap);
+                && !(options.now || options.skip_if_busy || options.allow_overlap || has_no_remedy);
             let skip = if could_skip { SKIP_HINT } else { "" };
-            let suggests = self.could_overlap && !options.now;
+            let suggests = self.could_overlap && !options.now && !has_no_remedy;
             let overlap = if suggests { OVERLAP_HINT } else { "" };
             problem.hint = problem
                 .hint

@@ -44,14 +44,16 @@ impl Call<'_> {
         let status = client.inspect(record.name.as_str()).await?;
         let entries = Entries::of(&status);
         let Some(last) = entries.started_runs().next() else {
+            let [at, deadline] = [open.at, open.deadline].map(|it| self.cron.local_time(it));
             let message = format!(
-                "the run of {} is not started late: the job's record is gone, so another host may \
-                 have run it",
-                self.cron.local_time(open.at)
+                "the run of {at} is not started late: the job's record is gone, so another host \
+                 may have run it"
             );
+            // An earlier run that still works writes the record again, which allows a late start.
+            let hint = format!("if no host's log shows that run by {deadline}, run it by hand");
             let error = Error::new(ErrorKind::Busy, message)
                 .with_lock_name(name)
-                .with_hint("check the other hosts' logs; if none has run the job, run it by hand");
+                .with_hint(hint);
             return Ok(Some(Attempt::Unconfirmed(error)));
         };
         if self.abandoned.contains(&last.entry.token) || self.may_follow(last, open, record.now()) {
