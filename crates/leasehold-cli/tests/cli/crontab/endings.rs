@@ -47,6 +47,10 @@ impl Outage {
         let runner = Running::start(&mut command(&host, "crontab run --once"));
         host.wait_begun();
         proxy.refuse();
+        // A release that is still sent on the old connection has an unknown outcome.
+        wait_until("it notices", || {
+            runner.stderr().contains("lost the connection")
+        });
         host.let_end();
         wait_until("it retries", || runner.stderr().contains("retrying the "));
         Self {
