@@ -38,28 +38,21 @@ async fn grows_linearly(kind: Kind) {
     let (mut guards, mut costs) = (Vec::new(), Vec::new());
     for size in [150, 1500] {
         guards.extend(hold(&holder, guards.len()..size).await);
-        // On a busy machine, hedged reads raise the cost, mostly that of the large listing.
-        // Nothing lowers it, because each client starts with an empty cache.
-        let samples = if costs.is_empty() { 3 } else { 30 };
+        // On a busy machine, hedged reads raise the cost. Each client starts with an empty cache.
         let mut lowest = (u64::MAX, u64::MAX);
-        for _ in 0..samples {
+        for _ in 0..3 {
             let client = connect(&url).await;
             let (requests, bytes) = cost(&proxies, assert_lists(&client, size)).await;
             lowest = (lowest.0.min(requests), lowest.1.min(bytes));
-            if costs.first().is_some_and(|&small| is_linear(small, lowest)) {
-                break;
-            }
         }
         costs.push(lowest);
         let wrapped = patient().build(Wrapper(retry(&url, || AnyBackend::connect(&url)).await));
         assert_lists(&wrapped.unwrap(), size).await;
     }
-    assert!(is_linear(costs[0], costs[1]), "requests, bytes: {costs:?}");
-}
-
-/// The bounds exceed ten, because a small listing fills its batches better.
-const fn is_linear((requests, bytes): (u64, u64), large: (u64, u64)) -> bool {
-    large.0 <= requests * 20 && large.1 <= bytes * 16
+    let [(requests, bytes), large] = [costs[0], costs[1]];
+    // A small listing fills its batches better.
+    assert!(large.0 <= requests * 20, "requests: {costs:?}");
+    assert!(large.1 <= bytes * 16, "bytes: {costs:?}");
 }
 
 #[test]
