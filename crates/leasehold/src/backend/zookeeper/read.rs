@@ -17,6 +17,10 @@ use crate::backend::{
 /// How many nodes one request reads: its answer stays far below what servers and clients take.
 const BATCH: usize = 200;
 
+/// From how many nodes on a round trip takes no further queue. A session answers in order, so its
+/// renewals wait behind these reads.
+const IN_FLIGHT: usize = 2 * BATCH;
+
 /// How many of those that hold are read, if one of them says what their fencing token is.
 const ENOUGH: usize = 32;
 
@@ -95,60 +99,102 @@ pub(super) async fn queue(
     own: Option<&Entry>,
     in_full: bool,
 ) -> Result<Queue, Failure> {
-    let mut claims: Vec<Child> = children.into_iter().filter_map(Child::read).collect();
-    let all = in_full || claims.iter().any(Child::is_past_counting);
-    claims.sort_by_key(|child| child.number);
-    let entry = |child: Child| {
-        let key = format!("{parent}/{}", child.node);
-        match own.filter(|own| own.key == key) {
-            Some(own) => own.clone(),
-            None => unread(key, &child),
-        }
-    };
-    let mut entries: Vec<Entry> = claims.into_iter().map(entry).collect();
+    let draft = Draft::new(parent, children, own, in_full);
+    Ok(queues(session, vec![draft]).await?.remove(0))
+}
+
+/// A [`queue`] for each of `drafts`, in their order. They share their round trips.
+pub(super) async fn queues(
+    session: &impl Requests,
+    mut drafts: Vec<Draft>,
+) -> Result<Vec<Queue>, Failure> {
     loop {
-        let modes: Vec<Mode> = entries.iter().map(|entry| entry.mode).collect();
-        let count = if all {
-            modes.len()
-        } else {
-            line::holders(&modes)
-        };
-        let is_unread = |entry: &Entry| entry.who == Who::Unread;
-        let unread: Vec<String> = entries[..count]
-            .iter()
-            .filter(|entry| is_unread(entry))
-            .map(|entry| entry.key.clone())
-            .collect();
-        let phase = |entry: &Entry| entry.form().is_some_and(|form| form.phase.is_some());
-        let is_enough = !all && count - unread.len() >= ENOUGH && entries.iter().any(phase);
-        if unread.is_empty() || is_enough {
-            break;
+        let (mut counts, mut paths) = (Vec::new(), Vec::new());
+        for next in drafts.iter().map(Draft::next_paths) {
+            counts.push(next.len());
+            paths.extend(next);
+            if paths.len() >= IN_FLIGHT {
+                break;
+            }
         }
-        let step = if all {
-            unread.len()
-        } else {
-            ENOUGH.min(unread.len())
-        };
-        for (path, seen) in unread[..step]
-            .iter()
-            .zip(nodes(session, &unread[..step]).await?)
-        {
-            let at = entries.iter().position(|entry| entry.key == *path);
-            match (at, seen) {
-                (Some(at), Some(seen)) => seen.put_into(&mut entries[at]),
-                // It has left since.
-                (Some(at), None) => drop(entries.remove(at)),
-                (None, _) => {}
+        if paths.is_empty() {
+            return Ok(drafts.into_iter().map(Draft::finish).collect());
+        }
+        let mut results = paths.iter().zip(nodes(session, &paths).await?);
+        for (draft, count) in drafts.iter_mut().zip(counts) {
+            for (path, seen) in results.by_ref().take(count) {
+                draft.fill(path, seen);
             }
         }
     }
-    if all {
-        entries.sort_by_key(|entry| entry.created);
+}
+
+/// A queue whose nodes are being read.
+pub(super) struct Draft {
+    entries: Vec<Entry>,
+    reads_all: bool,
+}
+
+impl Draft {
+    pub(super) fn new(
+        parent: &str,
+        children: Vec<String>,
+        own: Option<&Entry>,
+        in_full: bool,
+    ) -> Self {
+        let mut claims: Vec<Child> = children.into_iter().filter_map(Child::read).collect();
+        let reads_all = in_full || claims.iter().any(Child::is_past_counting);
+        claims.sort_by_key(|child| child.number);
+        let entry = |child: Child| {
+            let key = format!("{parent}/{}", child.node);
+            match own.filter(|own| own.key == key) {
+                Some(own) => own.clone(),
+                None => unread(key, &child),
+            }
+        };
+        let entries = claims.into_iter().map(entry).collect();
+        Self { entries, reads_all }
     }
-    Ok(Queue {
-        entries,
-        ..Queue::default()
-    })
+
+    /// The nodes to read next; none once enough is known.
+    fn next_paths(&self) -> Vec<String> {
+        let unread = |entries: &[Entry]| -> Vec<String> {
+            let unread = entries.iter().filter(|entry| entry.who == Who::Unread);
+            unread.map(|entry| entry.key.clone()).collect()
+        };
+        if self.reads_all {
+            return unread(&self.entries);
+        }
+        let modes: Vec<Mode> = self.entries.iter().map(|entry| entry.mode).collect();
+        let holders = line::holders(&modes);
+        let mut paths = unread(&self.entries[..holders]);
+        let phase = |entry: &Entry| entry.form().is_some_and(|form| form.phase.is_some());
+        if holders - paths.len() >= ENOUGH && self.entries.iter().any(phase) {
+            return Vec::new();
+        }
+        paths.truncate(ENOUGH);
+        paths
+    }
+
+    fn fill(&mut self, path: &str, seen: Option<Seen>) {
+        let at = self.entries.iter().position(|entry| entry.key == path);
+        match (at, seen) {
+            (Some(at), Some(seen)) => seen.put_into(&mut self.entries[at]),
+            // It has left since.
+            (Some(at), None) => drop(self.entries.remove(at)),
+            (None, _) => {}
+        }
+    }
+
+    fn finish(mut self) -> Queue {
+        if self.reads_all {
+            self.entries.sort_by_key(|entry| entry.created);
+        }
+        Queue {
+            entries: self.entries,
+            ..Queue::default()
+        }
+    }
 }
 
 fn unread(key: String, child: &Child) -> Entry {

@@ -9,7 +9,7 @@ use super::{
     failure::{from_error, is_no_auth, protocol},
     inspect,
     keys::{Layout, Tree, stem},
-    read::{self, Seen},
+    read::{self, Draft, Seen},
     transport::{Requests, Transport},
 };
 use crate::{
@@ -96,13 +96,12 @@ impl<T: Transport> Steps for Nodes<T> {
             let lists = self.children(&session, names);
             let (sync, lists) = tokio::join!(sync, lists);
             sync.map_err(from_error)?;
-            let mut queues = Vec::with_capacity(names.len());
-            for (name, children) in names.iter().zip(lists?) {
-                let parent = self.tree.node(name.as_str());
-                let queue = read::queue(&session, &parent, children, None, in_full);
-                queues.push(named(name, queue.await?));
-            }
-            Ok(queues)
+            let drafts = names.iter().zip(lists?).map(|(name, children)| {
+                Draft::new(&self.tree.node(name.as_str()), children, None, in_full)
+            });
+            let queues = read::queues(&session, drafts.collect()).await?;
+            let queues = names.iter().zip(queues);
+            Ok(queues.map(|(name, queue)| named(name, queue)).collect())
         })
         .await
     }
