@@ -28,10 +28,11 @@ use super::{
 };
 use crate::{
     backend::{
-        ClientId, Failure, Finding,
+        ClientId, Cursor, Failure, Finding,
         common::{skew, sql},
         register::{
-            Change, Found, Listener, Register, SWEEP_STEP, Swap, Swapped, SweepRange, Written,
+            Change, Found, Listener, Register, SWEEP_STEP, ScannedKeys, Swap, Swapped, SweepRange,
+            Written,
         },
     },
     error::ErrorKind,
@@ -51,6 +52,10 @@ pub struct Table {
 }
 
 const NOW: &str = "SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
+
+/// The columns that [`found`] reads.
+const VALUE: &str =
+    "it.version, it.entry, TIMESTAMPDIFF(MICROSECOND, it.written, UTC_TIMESTAMP(6))";
 
 /// Whether a row's first holder or waiter seems to have expired. It is only a filter, which spares
 /// the client reading every long minimum hold.
@@ -125,7 +130,7 @@ impl Table {
                     Err(error) => return Err(error),
                 }
             }
-            return found(row, floor, server);
+            return found(row, 5, floor, server);
         }
         Err(Failure::unavailable("the primary keeps changing").into())
     }
@@ -224,7 +229,7 @@ impl Table {
             let (floor, Standing::Current) = judged.await.ok()? else {
                 return None;
             };
-            found(row, floor, server).ok()?
+            found(row, 5, floor, server).ok()?
         };
         Ok((Written::Changed, winner.await))
     }
@@ -299,13 +304,26 @@ impl Register for Table {
     }
 
     async fn keys(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, Failure> {
-        let (length, prefix) = (prefix.len(), binary(prefix.as_bytes()));
-        let after = binary(after.unwrap_or("").as_bytes());
-        self.names(&format!(
-            "SELECT name FROM leasehold_locks WHERE NOT is_free AND name > {after} \
-             AND name >= {prefix} AND LEFT(name, {length}) = {prefix} ORDER BY name LIMIT 256"
-        ))
-        .await
+        self.names(&page("name", prefix, after)).await
+    }
+
+    /// With the values, because reading each would take many round trips on a small pool.
+    async fn scan_keys(
+        &self,
+        prefix: &str,
+        cursor: Option<&Cursor>,
+    ) -> Result<ScannedKeys<i64>, Failure> {
+        let select = page(&format!("name, {VALUE}"), prefix, Cursor::text(cursor)?);
+        let reply = schema::with_tables(&self.link, || self.link.query(&select)).await?;
+        let mut keys = Vec::new();
+        for row in &reply.rows {
+            if let Some(key) = row.text(0) {
+                // A listing grants no token, so it needs no floor.
+                keys.push((key.to_owned(), found(row, 1, 0, &reply.server)?));
+            }
+        }
+        let next = keys.last().map(|(key, _)| Cursor::new(key.clone()));
+        Ok((keys, next))
     }
 
     fn can_forget_holds(&self) -> bool {
@@ -370,8 +388,7 @@ fn query(key: &str, identifies: bool, unless: Option<&str>) -> String {
         )
     };
     format!(
-        "SELECT {}, it.version, it.entry, \
-         TIMESTAMPDIFF(MICROSECOND, it.written, UTC_TIMESTAMP(6)), it.is_free, ({created}) \
+        "SELECT {}, {VALUE}, it.is_free, ({created}) \
          FROM {} LEFT JOIN leasehold_locks AS it ON it.name = {}{}",
         epoch::COLUMNS,
         epoch::FROM,
@@ -380,16 +397,32 @@ fn query(key: &str, identifies: bool, unless: Option<&str>) -> String {
     )
 }
 
-fn found(row: &Row, floor: u64, server: &Server) -> Result<Option<Found<i64>>, Error> {
-    if row.bytes(5).is_none() {
+/// The query for `columns` of the next rows that are in use and whose names begin with `prefix`.
+fn page(columns: &str, prefix: &str, after: Option<&str>) -> String {
+    let (length, prefix) = (prefix.len(), binary(prefix.as_bytes()));
+    let after = binary(after.unwrap_or("").as_bytes());
+    format!(
+        "SELECT {columns} FROM leasehold_locks AS it WHERE NOT is_free AND name > {after} \
+         AND name >= {prefix} AND LEFT(name, {length}) = {prefix} ORDER BY name LIMIT 256"
+    )
+}
+
+/// The [`VALUE`] that begins at `column`.
+fn found(
+    row: &Row,
+    column: usize,
+    floor: u64,
+    server: &Server,
+) -> Result<Option<Found<i64>>, Error> {
+    if row.bytes(column).is_none() {
         return Ok(None);
     }
     // A clock that was set back gives less than nothing.
     let age = |micros: i64| Duration::from_micros(micros.try_into().unwrap_or(0));
     Ok(Some(Found {
-        version: row.get::<i64>(5)? ^ server.salt,
-        text: row.get(6)?,
-        age: row.get(7).ok().map(age),
+        version: row.get::<i64>(column)? ^ server.salt,
+        text: row.get(column + 1)?,
+        age: row.get(column + 2).ok().map(age),
         floor,
     }))
 }
