@@ -10,13 +10,14 @@ use std::{
 
 use leasehold::{
     backend::{
-        bucket, etcd, file, kubernetes, memory, mysql, node::Node, postgres, redis, redlock,
-        zookeeper,
+        AnyBackend, Failure, bucket, etcd, file, kubernetes, memory, mysql, node::Node, postgres,
+        redis, redlock, zookeeper,
     },
     clock::Clock,
 };
 use leasehold_testkit::{
     conformance::{SOON, Topology, client::patient},
+    deployments::Kind,
     servers::redis::RedisServer,
 };
 use object_store::memory::InMemory;
@@ -28,6 +29,49 @@ macro_rules! patient {
     ($config:expr) => {
         $config.with_connect_timeout(SOON).with_call_timeout(SOON)
     };
+}
+
+/// [`AnyBackend::connect`] with the timeouts of a [`patient()`] client, which does not pass its own
+/// to a backend that it is given.
+///
+/// # Errors
+///
+/// If the store cannot be reached.
+///
+/// # Panics
+///
+/// If `kind` lacks the capability `proxy`.
+pub async fn patient_backend(kind: Kind, url: &str) -> Result<AnyBackend, Failure> {
+    macro_rules! connect {
+        ($store:ident::$type:ident) => {{
+            let config = patient!($store::Config::from_url(url)?);
+            Box::pin($store::$type::connect(config))
+                .await
+                .map(AnyBackend::new)
+        }};
+    }
+    match kind {
+        Kind::Bucket => connect!(bucket::Bucket),
+        Kind::Etcd => connect!(etcd::Etcd),
+        Kind::Kubernetes => connect!(kubernetes::Kubernetes),
+        Kind::Mysql => connect!(mysql::Mysql),
+        Kind::Postgres => connect!(postgres::Postgres),
+        Kind::Redis => connect!(redis::Redis),
+        Kind::ZooKeeper => connect!(zookeeper::ZooKeeper),
+        Kind::Redlock => {
+            let config = redlock::Config::from_url(url)?;
+            let mut nodes: Vec<Arc<dyn Node>> = Vec::new();
+            for url in &config.nodes {
+                let node = patient!(redis::Config::from_url(url)?);
+                nodes.push(Arc::new(redis::RedisNode::start(node)));
+            }
+            let settings = config.settings.with_connect_timeout(SOON);
+            redlock::Redlock::connect(nodes, settings)
+                .await
+                .map(AnyBackend::new)
+        }
+        _ => panic!("{kind:?} has no proxy"),
+    }
 }
 
 /// The memory store, in paused time.

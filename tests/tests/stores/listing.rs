@@ -7,52 +7,96 @@ use std::{ops::Range, time::Duration};
 use leasehold::{
     Client, Guard,
     backend::{
-        AnyBackend, Attempt, Backend, Capabilities, ClientId, Events, Failure, Name, Owner, Page,
-        Released, Renewal, Renewed, Request, Status, health::Verdict,
+        AnyBackend, Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Name, Owner,
+        Page, Released, Renewal, Renewed, Request, ScanStep, Status, health::Verdict,
     },
 };
 use leasehold_testkit::{
-    deployments::Kind,
+    deployments::{Kind, Servers},
     on_deployments,
     proxy::{Fault, Proxy},
     servers::{RedisCluster, RedisServer},
 };
-use leasehold_tests::topology::Redlock;
-use tokio::{runtime::Runtime, task::JoinSet};
+use leasehold_tests::topology::{Redlock, patient_backend};
+use tokio::{runtime::Runtime, sync::Mutex, task::JoinSet};
 
-use crate::common::{connect, cycle, patient, retry, until};
+use crate::common::{SOON, connect, cycle, patient, until};
 
 on_deployments! {
     #[ignore = "deep: it takes 1500 locks"]
     the_cost_grows_linearly: proxy => |kind| block_on(grows_linearly(kind));
 }
 
+on_deployments! {
+    #[ignore = "deep: it waits for slow replies"]
+    a_distant_store_is_listed: proxy => |kind| block_on(is_listed_from_afar(kind));
+}
+
 async fn grows_linearly(kind: Kind) {
     let servers = kind.start();
-    let mut proxies = Vec::new();
-    for &address in servers.addresses() {
-        proxies.push(Proxy::start(address).await);
-    }
-    let url = servers.url_at(&Vec::from_iter(proxies.iter().map(Proxy::address)));
+    let (proxies, url) = proxied(&servers).await;
     let holder = connect(&servers.url()).await;
     let (mut guards, mut costs) = (Vec::new(), Vec::new());
+    let backend = async || patient_backend(kind, &url).await.unwrap();
     for size in [150, 1500] {
         guards.extend(hold(&holder, guards.len()..size).await);
-        // On a busy machine, hedged reads raise the cost. Each client starts with an empty cache.
+        // On a busy machine, a store repeats single reads. Each client starts with an empty cache.
         let mut lowest = (u64::MAX, u64::MAX);
         for _ in 0..3 {
-            let client = connect(&url).await;
+            let unhedged = Unhedged(backend().await, Mutex::default());
+            let client = patient().build(unhedged).unwrap();
             let (requests, bytes) = cost(&proxies, assert_lists(&client, size)).await;
             lowest = (lowest.0.min(requests), lowest.1.min(bytes));
         }
         costs.push(lowest);
-        let wrapped = patient().build(Wrapper(retry(&url, || AnyBackend::connect(&url)).await));
+        let wrapped = patient().build(Wrapper(backend().await));
         assert_lists(&wrapped.unwrap(), size).await;
     }
     let [(requests, bytes), large] = [costs[0], costs[1]];
     // A small listing fills its batches better.
     assert!(large.0 <= requests * 20, "requests: {costs:?}");
     assert!(large.1 <= bytes * 16, "bytes: {costs:?}");
+}
+
+/// The call timeout allows a step 25 round trips.
+async fn is_listed_from_afar(kind: Kind) {
+    let servers = kind.start();
+    let (proxies, url) = proxied(&servers).await;
+    let _guards = hold(&connect(&servers.url()).await, 0..300).await;
+    let client = connect(&url).await;
+    proxies.iter().for_each(|it| it.distance(SOON / 25));
+    assert_lists(&client, 300).await;
+}
+
+/// The queues have more nodes than one round trip reads, and different lengths.
+#[test]
+#[ignore = "deep: it takes 1275 locks"]
+fn zookeeper_lists_each_holder_under_its_own_name() {
+    let servers = Kind::ZooKeeper.start();
+    block_on(async {
+        let client = connect(&servers.url()).await;
+        let mut tasks = JoinSet::new();
+        for count in 1..=50 {
+            let lock = client
+                .rw_lock(name(count))
+                .with_label(format!("of-{count}-readers"));
+            tasks.spawn(async move {
+                let mut guards = Vec::new();
+                for _ in 0..count {
+                    guards.push(lock.read().await.unwrap());
+                }
+                guards
+            });
+        }
+        let _guards = tasks.join_all().await;
+        let listed = client.list("").await.unwrap();
+        assert_eq!(listed.len(), 50);
+        for (status, count) in listed.iter().zip(1..) {
+            let label = format!("of-{count}-readers");
+            let own = status.holders.iter().filter(|it| it.value.contains(&label));
+            assert_eq!(own.count(), count, "{status:?}");
+        }
+    });
 }
 
 #[test]
@@ -193,6 +237,16 @@ fn block_on(test: impl Future<Output = ()>) {
     Runtime::new().unwrap().block_on(test);
 }
 
+/// A proxy for each server, and the URL that leads through them.
+async fn proxied(servers: &Servers) -> (Vec<Proxy>, String) {
+    let mut proxies = Vec::new();
+    for &address in servers.addresses() {
+        proxies.push(Proxy::start(address).await);
+    }
+    let url = servers.url_at(&Vec::from_iter(proxies.iter().map(Proxy::address)));
+    (proxies, url)
+}
+
 /// Long, so that listing the names again shows in the bytes.
 fn name(number: usize) -> String {
     format!("lock-{number:0120}")
@@ -255,44 +309,64 @@ fn scans(server: &RedisServer) -> usize {
     calls.split(',').next().unwrap().parse().unwrap()
 }
 
+macro_rules! forward_required_methods {
+    () => {
+        fn capabilities(&self) -> Capabilities {
+            self.0.capabilities()
+        }
+        fn attach(&self, client: &ClientId) -> Events {
+            self.0.attach(client)
+        }
+        async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
+            self.0.acquire(request).await
+        }
+        async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
+            self.0.renew(renewals).await
+        }
+        async fn release(
+            &self,
+            name: &Name,
+            owner: &Owner,
+            min_hold: Option<Duration>,
+        ) -> Result<Released, Failure> {
+            self.0.release(name, owner, min_hold).await
+        }
+        async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
+            self.0.detach(renewal).await
+        }
+        async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
+            self.0.inspect(name).await
+        }
+        async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
+            self.0.list(prefix, after).await
+        }
+        async fn force(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+            self.0.force(name, observed).await
+        }
+        async fn ping(&self) -> Result<(), Failure> {
+            self.0.ping().await
+        }
+    };
+}
+
 /// A wrapper as written against version 0.1.4, which is listed in pages.
 #[derive(Debug)]
 struct Wrapper(AnyBackend);
 
 impl Backend for Wrapper {
-    fn capabilities(&self) -> Capabilities {
-        self.0.capabilities()
-    }
-    fn attach(&self, client: &ClientId) -> Events {
-        self.0.attach(client)
-    }
-    async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
-        self.0.acquire(request).await
-    }
-    async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
-        self.0.renew(renewals).await
-    }
-    async fn release(
-        &self,
-        name: &Name,
-        owner: &Owner,
-        min_hold: Option<Duration>,
-    ) -> Result<Released, Failure> {
-        self.0.release(name, owner, min_hold).await
-    }
-    async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        self.0.detach(renewal).await
-    }
-    async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
-        self.0.inspect(name).await
-    }
-    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
-        self.0.list(prefix, after).await
-    }
-    async fn force(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        self.0.force(name, observed).await
-    }
-    async fn ping(&self) -> Result<(), Failure> {
-        self.0.ping().await
+    forward_required_methods!();
+}
+
+/// Runs one step of a scan at a time. The client hedges a step that takes over a second, so the
+/// cost would otherwise depend on the machine's load.
+#[derive(Debug)]
+struct Unhedged(AnyBackend, Mutex<()>);
+
+impl Backend for Unhedged {
+    forward_required_methods!();
+
+    async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
+        let _turn = self.1.lock().await;
+        self.0.scan(prefix, cursor).await
     }
 }
