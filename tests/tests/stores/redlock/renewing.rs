@@ -1,6 +1,9 @@
 //! Renewal by a majority, and what is done about the rest.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use leasehold::Renew;
 use leasehold_testkit::servers::Data;
@@ -113,7 +116,7 @@ async fn a_lease_that_needs_a_slow_node_is_renewed_there() {
     needy.extend(SOON).await.unwrap();
 }
 
-/// The procedure of the store's page: each node is restarted a second after the last has rejoined.
+/// The procedure of the store's page: each node is restarted once the last has the leases again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "deep: each restarted node is excluded for 26 s"]
 async fn a_rolling_restart_under_load_costs_no_lock() {
@@ -125,11 +128,16 @@ async fn a_rolling_restart_under_load_costs_no_lock() {
         let client = connect_with_defaults(&url).await;
         for _ in 0..100 {
             let lock = client.lock(guards.len().to_string()).with_ttl(ttl);
-            guards.push(lock.acquire().await.unwrap());
+            guards.push(Arc::new(lock.acquire().await.unwrap()));
         }
         // Waiters vote on the node that lacks a lease, and contenders split the votes.
         let waiting = client.lock("0").with_ttl(ttl);
-        load.spawn(async move { panic!("not held: {:?}", waiting.acquire().await) });
+        let holder = Arc::downgrade(&guards[0]);
+        load.spawn(async move {
+            let rival = waiting.acquire().await;
+            let holder = holder.upgrade().map(|it| it.check());
+            panic!("the waiter got {rival:?}, and the holder has {holder:?}")
+        });
         let contended = client.lock("contended").with_ttl(ttl);
         load.spawn(async move {
             loop {
@@ -142,16 +150,24 @@ async fn a_rolling_restart_under_load_costs_no_lock() {
     let operator = connect_with_defaults(&url).await;
     let is_excluded = async || format!("{:?}", operator.inspect("0").await).contains("excluded");
     for at in 0..3 {
-        // The last grants may have missed a node, and need this second too.
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        for (name, guard) in guards.iter().enumerate() {
+            nodes
+                .all_have(&name.to_string(), guard.owner().as_str())
+                .await;
+        }
         nodes.server(at).restart(Data::Lost);
         until("it is excluded", &is_excluded).await;
-        tokio::time::sleep(ttl).await;
+        tokio::time::sleep(Duration::from_secs(22)).await;
+        // Granted shortly before the node rejoins, it shows that a restoration needs no renewal.
+        let name = format!("unrenewed-{at}");
+        let lock = operator.lock(&name).with_ttl(ttl).with_renew(Renew::Never);
+        let unrenewed = lock.acquire().await.unwrap();
+        nodes.all_have(&name, unrenewed.owner().as_str()).await;
         until("it has rejoined", async || !is_excluded().await).await;
     }
     assert!(load.try_join_next().is_none(), "a client has failed");
-    load.abort_all();
+    load.shutdown().await;
     for guard in guards {
-        guard.release().await.unwrap();
+        Arc::into_inner(guard).unwrap().release().await.unwrap();
     }
 }
