@@ -14,7 +14,7 @@ use leasehold_core::{
     lease::Loss,
     run::{Outcome, Run},
 };
-use tokio::sync::SetOnce;
+use tokio::sync::{OnceCell, SetOnce};
 use tokio_util::sync::CancellationToken;
 
 #[cfg(feature = "cron")]
@@ -45,7 +45,10 @@ pub(super) struct Recorder {
     exited: SetOnce<(i32, String)>,
     #[cfg(feature = "cron")]
     review: Option<Review>,
-    /// The notes about the time since the previous run are stored.
+    /// The notes about the time since the previous run, with their retention. The run's end may
+    /// interrupt a write, which only the same owner can complete.
+    notes: OnceCell<Vec<(Owner, Duration)>>,
+    /// The notes are stored.
     is_reviewed: AtomicBool,
 }
 
@@ -68,6 +71,7 @@ impl Recorder {
             exited: SetOnce::new(),
             #[cfg(feature = "cron")]
             review: None,
+            notes: OnceCell::new(),
             is_reviewed: AtomicBool::new(false),
         }
     }
@@ -307,12 +311,14 @@ impl Recorder {
         if self.is_reviewed.load(Ordering::Relaxed) {
             return false;
         }
-        let (writer, notes) = (&self.writer, self.notes(entries).await);
-        for note in &notes {
-            let owner = writer.owner(&note.label());
-            writer
-                .retry(|| writer.store(&owner, note.plan.retention()))
-                .await;
+        let writer = &self.writer;
+        let prepare = || async {
+            let owned = |note: Entry| (writer.owner(&note.label()), note.plan.retention());
+            self.notes(entries).await.into_iter().map(owned).collect()
+        };
+        let notes = self.notes.get_or_init(prepare).await;
+        for (owner, retention) in notes {
+            writer.retry(|| writer.store(owner, *retention)).await;
         }
         self.is_reviewed.store(true, Ordering::Relaxed);
         !notes.is_empty()

@@ -42,6 +42,30 @@ async fn a_missed_day_alerts_although_the_deadline_is_a_day() {
     }
 }
 
+/// The end of a run may interrupt the write of its note, and only a complete note has a true age.
+#[tokio::test(start_paused = true)]
+async fn a_monitor_with_a_wrong_clock_sees_a_miss_however_short_the_run() {
+    for fleet in fleets() {
+        fleet.run(SECOND, "@hourly").await;
+        for round in 1..=120 {
+            let (at, length) = (HOUR * 2 * round, SECOND / 1000 * (round % 60));
+            let job = job(&fleet.at(at).await, "@hourly");
+            let work = job.run(async |_| {
+                sleep(length).await;
+                Ok::<_, ()>(())
+            });
+            assert_eq!(work.await.unwrap(), Some(Ok(())));
+            let monitor = fleet.process(fleet.now() + HOUR * 3).client;
+            let record = monitor.job("job").await.unwrap().unwrap();
+            assert!(record.has_missed(), "{length:?}");
+            fleet.at(at + MINUTE * 10).await;
+            let missed = HOUR * (2 * round - 1);
+            assert_eq!(fleet.alert().await, Some((1, missed)), "{length:?}");
+            assert_eq!(fleet.entries().await, 2, "{length:?}");
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_miss_alerts_for_fifteen_minutes_whatever_the_length_of_the_schedule() {
     let minutes: Vec<_> = (0..60).map(|it| it.to_string()).collect();
