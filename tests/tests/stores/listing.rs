@@ -33,6 +33,9 @@ on_deployments! {
 }
 
 async fn grows_linearly(kind: Kind) {
+    // All stores at once would overload a small machine, and other tests would time out too.
+    static TURN: Mutex<()> = Mutex::const_new(());
+    let _turn = TURN.lock().await;
     let servers = kind.start();
     let (proxies, url) = proxied(&servers).await;
     let holder = connect(&servers.url()).await;
