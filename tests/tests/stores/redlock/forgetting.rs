@@ -16,18 +16,21 @@ async fn b20_a_node_that_restarted_empty_has_no_vote_until_all_it_forgot_is_over
     let holder = Client::new(nodes.store(max_ttl).await).unwrap();
     let rival = Client::new(nodes.store(max_ttl).await).unwrap();
     let lock = holder.lock("forgotten").with_ttl(TTL);
+    // A grant can skip any one node. This makes the first two its majority.
+    nodes.0.0[2].cli(&["SET", "lock:forgotten", "a rival's vote"]);
     // A renewal would be told by two nodes that it is lost.
     let guard = lock.with_renew(Renew::Never).acquire().await.unwrap();
-    // As if the third node had never heard of it, and the first forgets: two are free now.
-    nodes.0.0[2].cli(&["DEL", "lock:forgotten"]);
     nodes.server(0).restart(Data::Lost);
     let restarted = Instant::now();
+    // Two nodes are free now. Before the restart, the holder could have restored its lease here.
+    nodes.0.0[2].cli(&["DEL", "lock:forgotten"]);
     for _ in 0..20 {
         // Held, or no majority that may vote: never granted.
         let asked = rival.lock("forgotten").with_ttl(TTL).try_acquire().await;
         assert!(
             !matches!(asked, Ok(Some(_))),
-            "granted by a node that forgot"
+            "granted by a node that forgot: the nodes have {:?}, and the holder has {guard:?}",
+            nodes.values("forgotten")
         );
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -55,6 +58,7 @@ async fn a_lease_survives_as_many_restarts_as_there_are_nodes() {
         nodes.all_have("rolling", &owner).await;
         nodes.server(at).restart(Data::Lost);
         until("it is given the lease again", async || {
+            guard.check().unwrap();
             nodes.values("rolling")[at].starts_with(&owner)
         })
         .await;
