@@ -1,4 +1,7 @@
 //! What a listing costs, at a usual size and at ten times that.
+//!
+//! Holders run on the test's runtime, so that they end with it. On the shared background threads,
+//! thousands of releases would be retried against stopped servers, and starve later tests.
 
 #![allow(clippy::large_futures, clippy::future_not_send)]
 
@@ -20,7 +23,7 @@ use leasehold_testkit::{
 use leasehold_tests::topology::{Redlock, patient_backend};
 use tokio::{runtime::Runtime, sync::Mutex, task::JoinSet};
 
-use crate::common::{SOON, connect, cycle, patient, until};
+use crate::common::{SOON, connect, connect_here, cycle, patient, until};
 
 on_deployments! {
     #[ignore = "deep: it takes 1500 locks"]
@@ -38,7 +41,7 @@ async fn grows_linearly(kind: Kind) {
     let _turn = TURN.lock().await;
     let servers = kind.start();
     let (proxies, url) = proxied(&servers).await;
-    let holder = connect(&servers.url()).await;
+    let holder = connect_here(&servers.url()).await;
     let (mut guards, mut costs) = (Vec::new(), Vec::new());
     let backend = async || patient_backend(kind, &url).await.unwrap();
     for size in [150, 1500] {
@@ -65,7 +68,7 @@ async fn grows_linearly(kind: Kind) {
 async fn is_listed_from_afar(kind: Kind) {
     let servers = kind.start();
     let (proxies, url) = proxied(&servers).await;
-    let _guards = hold(&connect(&servers.url()).await, 0..300).await;
+    let _guards = hold(&connect_here(&servers.url()).await, 0..300).await;
     let client = connect(&url).await;
     proxies.iter().for_each(|it| it.distance(SOON / 25));
     assert_lists(&client, 300).await;
@@ -77,7 +80,7 @@ async fn is_listed_from_afar(kind: Kind) {
 fn zookeeper_lists_each_holder_under_its_own_name() {
     let servers = Kind::ZooKeeper.start();
     block_on(async {
-        let client = connect(&servers.url()).await;
+        let client = connect_here(&servers.url()).await;
         let mut tasks = JoinSet::new();
         for count in 1..=50 {
             let lock = client
@@ -126,7 +129,7 @@ fn each_redlock_node_is_scanned_once() {
 
 /// There are more locks than fit on a page. Each server gets foreign keys with its hash tag.
 async fn is_scanned_once(url: &str, servers: &[(&RedisServer, &str)], usual: usize) {
-    let client = connect(url).await;
+    let client = connect_here(url).await;
     let _guards = hold(&client, 0..1100).await;
     for size in [usual, usual * 10] {
         for (server, tag) in servers {
@@ -169,7 +172,7 @@ fn a_redis_scan_restarts_on_a_new_connection() {
     let server = RedisServer::start();
     fill(&server, "a", 50_000);
     block_on(async {
-        let _guards = hold(&connect(&server.url()).await, 0..100).await;
+        let _guards = hold(&connect_here(&server.url()).await, 0..100).await;
         let proxy = Proxy::start(server.address()).await;
         let client = connect(&format!("redis://{}", proxy.address())).await;
         proxy.inject(Fault::ReplyLost, 6);
@@ -185,7 +188,7 @@ fn a_redlock_scan_goes_on_without_a_silent_node() {
     let nodes = Redlock::of(3);
     nodes.0.iter().for_each(|it| fill(it, "a", 200_000));
     block_on(async {
-        let client = connect(&nodes.url()).await;
+        let client = connect_here(&nodes.url()).await;
         let _guards = hold(&client, 0..100).await;
         nodes.0[0].pause();
         let listed = tokio::time::timeout(Duration::from_secs(20), assert_lists(&client, 100));
@@ -200,7 +203,7 @@ fn a_bucket_lists_only_the_prefix_and_reads_only_what_has_changed() {
     block_on(async {
         let proxy = [Proxy::start(servers.addresses()[0]).await];
         let url = servers.url_at(&[proxy[0].address()]);
-        let holder = connect(&servers.url()).await;
+        let holder = connect_here(&servers.url()).await;
         // The prefix is a name too, and most objects come behind it.
         let job = holder.lock("job").with_ttl(TTL).acquire().await.unwrap();
         cycle(&holder.lock("free")).await;
