@@ -216,6 +216,13 @@ impl Proxy {
         (count(&self.trap.connections), count(&self.trap.requests))
     }
 
+    /// How many bytes the clients have sent. Unlike the count of [`Proxy::traffic`], it does not
+    /// depend on how many pipelined requests arrive together.
+    #[must_use]
+    pub fn request_bytes(&self) -> u64 {
+        self.trap.request_bytes.load(Ordering::Relaxed)
+    }
+
     /// How many bytes the server has sent.
     #[must_use]
     pub fn reply_bytes(&self) -> u64 {
@@ -474,7 +481,7 @@ impl Pipe {
                     self.held.push_back((Instant::now() + late, buffer[..read].to_vec()));
                     if self.direction == Direction::Replies {
                         trap.reply_bytes.fetch_add(read as u64, Ordering::Relaxed);
-                    } else if let Some(fault) = trap.count() {
+                    } else if let Some(fault) = trap.count(read) {
                         return Ok(Some(fault));
                     }
                 }

@@ -51,17 +51,17 @@ async fn grows_linearly(kind: Kind) {
         for _ in 0..3 {
             let unhedged = Unhedged(backend().await, Mutex::default());
             let client = patient().build(unhedged).unwrap();
-            let (requests, bytes) = cost(&proxies, assert_lists(&client, size)).await;
-            lowest = (lowest.0.min(requests), lowest.1.min(bytes));
+            let (sent, received) = cost(&proxies, assert_lists(&client, size)).await;
+            lowest = (lowest.0.min(sent), lowest.1.min(received));
         }
         costs.push(lowest);
         let wrapped = patient().build(Wrapper(backend().await));
         assert_lists(&wrapped.unwrap(), size).await;
     }
-    let [(requests, bytes), large] = [costs[0], costs[1]];
+    let [small, large] = [costs[0], costs[1]];
     // A small listing fills its batches better.
-    assert!(large.0 <= requests * 20, "requests: {costs:?}");
-    assert!(large.1 <= bytes * 16, "bytes: {costs:?}");
+    assert!(large.0 <= small.0 * 20, "bytes sent: {costs:?}");
+    assert!(large.1 <= small.1 * 16, "bytes received: {costs:?}");
 }
 
 /// The call timeout allows a step 25 round trips.
@@ -201,8 +201,8 @@ fn a_redlock_scan_goes_on_without_a_silent_node() {
 fn a_bucket_lists_only_the_prefix_and_reads_only_what_has_changed() {
     let servers = Kind::Bucket.start();
     block_on(async {
-        let proxy = [Proxy::start(servers.addresses()[0]).await];
-        let url = servers.url_at(&[proxy[0].address()]);
+        let proxy = Proxy::start(servers.addresses()[0]).await;
+        let url = servers.url_at(&[proxy.address()]);
         let holder = connect_here(&servers.url()).await;
         // The prefix is a name too, and most objects come behind it.
         let job = holder.lock("job").with_ttl(TTL).acquire().await.unwrap();
@@ -211,8 +211,9 @@ fn a_bucket_lists_only_the_prefix_and_reads_only_what_has_changed() {
         for size in [120, 1200] {
             guards.extend(hold(&holder, guards.len()..size).await);
             let requests = async |poller: &Client, prefix: &str, expected: usize| {
-                let list = async { assert_eq!(poller.list(prefix).await.unwrap().len(), expected) };
-                cost(&proxy, list).await.0
+                let before = proxy.traffic().1;
+                assert_eq!(poller.list(prefix).await.unwrap().len(), expected);
+                proxy.traffic().1 - before
             };
             // On a busy machine, a try may repeat an overdue request.
             let is_narrow = async || requests(&connect(&url).await, "job", 1).await == 2;
@@ -291,13 +292,13 @@ async fn assert_lists(client: &Client, count: usize) {
     );
 }
 
-/// The requests and the bytes of the replies.
+/// The bytes sent and received.
 async fn cost(proxies: &[Proxy], work: impl Future<Output = ()>) -> (u64, u64) {
-    let requests = || proxies.iter().map(|it| it.traffic().1).sum::<u64>();
-    let bytes = || proxies.iter().map(Proxy::reply_bytes).sum::<u64>();
-    let before = (requests(), bytes());
+    let sent = || proxies.iter().map(Proxy::request_bytes).sum::<u64>();
+    let received = || proxies.iter().map(Proxy::reply_bytes).sum::<u64>();
+    let before = (sent(), received());
     work.await;
-    (requests() - before.0, bytes() - before.1)
+    (sent() - before.0, received() - before.1)
 }
 
 fn fill(server: &RedisServer, tag: &str, count: usize) {

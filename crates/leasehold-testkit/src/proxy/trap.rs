@@ -51,6 +51,7 @@ pub(super) struct Trap {
     /// How many of them are being served.
     pub(super) open: AtomicU64,
     pub(super) requests: AtomicU64,
+    pub(super) request_bytes: AtomicU64,
     pub(super) reply_bytes: AtomicU64,
     late: Mutex<Option<Request>>,
 }
@@ -61,7 +62,9 @@ struct Request(Vec<u8>, OwnedWriteHalf, OwnedReadHalf);
 
 impl Trap {
     /// Counts a request, and returns the fault that hits it.
-    pub(super) fn count(&self) -> Option<Fault> {
+    pub(super) fn count(&self, bytes: usize) -> Option<Fault> {
+        self.request_bytes
+            .fetch_add(bytes as u64, Ordering::Relaxed);
         self.requests.fetch_add(1, Ordering::Relaxed);
         let mut hit = None;
         self.stage.send_modify(|stage| match *stage {
