@@ -53,6 +53,9 @@ pub(crate) struct Context {
     /// When an acquire stops waiting.
     #[cfg_attr(not(feature = "redlock"), allow(dead_code))]
     pub(crate) give_up: Option<Instant>,
+    /// When a release stops waiting for a reconnect. If it were cancelled, it would count as sent.
+    #[cfg_attr(not(feature = "redis"), allow(dead_code))]
+    pub(crate) send_by: Option<Instant>,
     /// It only checks the connection, so nobody reads its result.
     #[cfg_attr(not(feature = "redlock"), allow(dead_code))]
     pub(crate) is_connection_check: bool,

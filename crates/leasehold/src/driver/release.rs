@@ -282,13 +282,18 @@ impl<'a> Attempts<'a> {
 
     /// Sends the release, and repeats it while its reply is overdue.
     async fn request(&self, limit: Instant) -> Result<Released, Failure> {
+        const TIMER_SLACK: Duration = Duration::from_millis(5);
         let shared = self.shared;
         let (began, is_answered) = (shared.clock.now(), &AtomicBool::new(false));
         let failure = &Mutex::new(None);
         let failed = &Notify::new();
         let mut copies = pin!(shared.hedged(Instant::MAX, "the release", || {
             Box::pin(async {
-                let is_repeat = hedge::Context::current().is_repeat;
+                let context = hedge::Context {
+                    send_by: Some(limit.before(TIMER_SLACK)),
+                    ..hedge::Context::current()
+                };
+                let is_repeat = context.is_repeat;
                 let failure = || failure.lock().unwrap_or_else(PoisonError::into_inner);
                 if is_repeat && !self.state.lock().copies.is_undecided() {
                     // A repeat that is still unsent must not hide the end of an earlier copy.
@@ -297,7 +302,7 @@ impl<'a> Attempts<'a> {
                         _ = self.wait_for_turn(Instant::MAX) => {}
                     }
                 }
-                let answer = self.copy().await;
+                let answer = context.scope(self.copy()).await;
                 is_answered.fetch_or(!is_repeat, Relaxed);
                 if let Err(cause) = &answer {
                     *failure() = Some(cause.clone());

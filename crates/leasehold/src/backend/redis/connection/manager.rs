@@ -105,7 +105,11 @@ impl ConnectionManager {
 
     async fn reconnected(&self) -> Result<Arc<Connection>, Failure> {
         let (mut seen, calls) = (None, self.activity.calls());
-        let limit = hedge::Context::current().timeout(self.call_timeout);
+        let context = hedge::Context::current();
+        let mut limit = context.timeout(self.call_timeout);
+        if let (Some(send_by), State::Down(..)) = (context.send_by, self.shared.state()) {
+            limit = limit.min(send_by - self.clock.now());
+        }
         let found = self.clock.within(limit, async {
             loop {
                 let change = self.shared.change();
