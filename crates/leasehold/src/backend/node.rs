@@ -168,6 +168,8 @@ pub struct Queueing {
     /// It is refused while the lock is reserved.
     pub(crate) yields: bool,
     pub(crate) place: Option<Place>,
+    /// How much longer the waiter could use a turn. Its place expires by then.
+    pub(crate) usable_for: Duration,
 }
 
 /// A waiter's place, which is the same on all nodes.

@@ -273,3 +273,34 @@ async fn a_queue_that_never_empties_leaves_the_lock_free_now_and_then() {
     let gaps = gaps(&quorum).await.iter().filter(|it| **it >= 45).count();
     assert!((7..=12).contains(&gaps), "{gaps} gaps in 10 s");
 }
+
+/// Calls arrive faster than the lock changes hands, so the first waiter is always about to leave.
+#[tokio::test(start_paused = true)]
+async fn a_hot_lock_keeps_granting_while_waits_expire() {
+    const HOLD: Duration = ms(20);
+    for (count, round_trip) in [(1, 10), (4, 20)] {
+        let (quorum, mut clients) = (Quorum::new(1, 3, ms(60_000)), Vec::new());
+        for _ in 0..count {
+            clients.push(quorum.connect(Link::new(round_trip, 1)).await);
+        }
+        let mut calls = JoinSet::new();
+        for (number, client) in clients.iter().cycle().take(220).enumerate() {
+            let lock = client.lock(NAME).with_wait(ms(600));
+            calls.spawn(async move {
+                let guard = lock.acquire().await.ok()?;
+                sleep(HOLD).await;
+                guard.release().await.unwrap();
+                Some(number)
+            });
+            sleep(ms(8)).await;
+        }
+        let granted = calls.join_all().await.into_iter().flatten();
+        let grants = granted.filter(|it| (40..160).contains(it)).count() as u64;
+        let best = 120 * 8 / (20 + 2 * round_trip);
+        let cost = quorum.take_requests().len() / 220;
+        assert!(
+            grants * 4 >= best * 3 && cost <= 17,
+            "{count}: {grants} of {best}, {cost} requests per call"
+        );
+    }
+}

@@ -80,7 +80,8 @@ impl Redlock {
             true => Err(loss.failure(&self.nodes)),
             false => Ok(self.refused(&call, &loss)),
         };
-        self.queue.lost(name, call.ticket);
+        self.queue
+            .lost(name, call.ticket, loss.took.unwrap_or_default());
         answer
     }
 
@@ -100,7 +101,7 @@ impl Redlock {
             is_first: ticket.is_none(),
             queueing: Queueing {
                 yields: !is_urgent(began, give_up),
-                place: None,
+                ..Queueing::default()
             },
             chosen_at: None,
         }

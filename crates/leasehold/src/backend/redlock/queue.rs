@@ -73,8 +73,11 @@ impl WaitQueue {
     }
 
     /// Ends a waiter's attempt, and delivers a wake-up that came during it.
-    pub(super) fn lost(&self, name: &Name, ticket: u64) {
-        let woken = self.waiters().group(name).and_then(|it| it.lost(ticket));
+    pub(super) fn lost(&self, name: &Name, ticket: u64, round_trip: Duration) {
+        let woken = self
+            .waiters()
+            .group(name)
+            .and_then(|it| it.lost(ticket, round_trip));
         if let Some(owner) = woken {
             self.listeners.tell(Event::Again { owner });
         }

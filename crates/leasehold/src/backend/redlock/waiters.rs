@@ -55,6 +55,7 @@ pub(super) struct Group {
 struct Waiter {
     /// Of its last attempt.
     owner: Owner,
+    round_trip: Duration,
     give_up: Instant,
     /// When it has certainly made another attempt, if it still waits.
     expiry: Instant,
@@ -77,6 +78,13 @@ impl Waiter {
 
     fn yields(&self, now: Instant) -> bool {
         self.place.is_some() && !self.has_turn(now) && !is_urgent(now, self.give_up)
+    }
+
+    /// A turn takes a notification, a vote and a raise. If most waits expire, the oldest
+    /// waiter never has that much time left.
+    fn usable_for(&self, now: Instant) -> Duration {
+        const SLACK: Duration = Duration::from_millis(10);
+        (self.give_up - now).saturating_sub((SLACK + self.round_trip * 3).min(TURN * 2))
     }
 
     fn has_turn(&self, now: Instant) -> bool {
@@ -108,6 +116,7 @@ impl Waiters {
         let last = group.by_ticket.get(&ticket);
         let waiter = Waiter {
             owner: owner.clone(),
+            round_trip: last.map(|it| it.round_trip).unwrap_or_default(),
             give_up,
             expiry,
             place: last.and_then(|it| it.place),
@@ -174,18 +183,23 @@ impl Group {
         now: Instant,
     ) -> Option<(Queueing, Option<Instant>)> {
         let waiter = self.by_ticket.get_mut(&ticket)?;
-        let (yields, place) = (waiter.yields(now), waiter.place);
-        Some((Queueing { yields, place }, waiter.chosen_at.take()))
+        let queueing = Queueing {
+            yields: waiter.yields(now),
+            place: waiter.place,
+            usable_for: waiter.usable_for(now),
+        };
+        Some((queueing, waiter.chosen_at.take()))
     }
 
     /// A waiter's attempt has ended without the lock. Returns its owner if it is to retry at once.
-    pub(super) fn lost(&mut self, ticket: u64) -> Option<Owner> {
+    pub(super) fn lost(&mut self, ticket: u64, round_trip: Duration) -> Option<Owner> {
         let waiter = self.by_ticket.get_mut(&ticket)?;
-        waiter.is_voting = false;
+        (waiter.is_voting, waiter.round_trip) = (false, round_trip);
         waiter.has_missed_wake_up.then(|| waiter.owner.clone())
     }
 
-    /// A node reports a release. If the lock `is_reserved`, only waiters that do not yield wake now.
+    /// A node reports a release. If the lock `is_reserved`, only the waiters without a place
+    /// and the [`racer`](Self::racer) wake now.
     pub(super) fn released(
         &mut self,
         by: Owner,
@@ -199,9 +213,24 @@ impl Group {
         }
         if is_new {
             self.released_by = Some(by);
-            let races = |it: &Waiter| !it.yields(now) && !it.has_turn(now);
-            self.wake(now, jitter, |it| !is_reserved || races(it));
+            let racer = self.racer(now);
+            self.wake(now, jitter, |ticket, it| {
+                !is_reserved || it.place.is_none() || racer == Some(ticket)
+            });
         }
+    }
+
+    /// The urgent waiter that votes in spite of another client's turn, because that client may be
+    /// frozen. More than one would only split the votes.
+    fn racer(&self, now: Instant) -> Option<u64> {
+        if !self.own_turns.is_empty() || self.by_ticket.values().any(|it| it.has_turn(now)) {
+            return None;
+        }
+        let urgent = self
+            .by_ticket
+            .iter()
+            .filter(|it| it.1.place.is_some() && is_urgent(now, it.1.give_up));
+        urgent.max_by_key(|it| it.1.give_up).map(|it| *it.0)
     }
 
     /// A node has reserved the lock for a waiter, which is to vote after the `delay`.
@@ -240,7 +269,7 @@ impl Group {
             }
         }
         if self.turn_ends.take_if(|it| *it <= now).is_some() {
-            self.wake(now, jitter, |_| true);
+            self.wake(now, jitter, |_, _| true);
         }
         while let Some((_, ticket)) = self.to_wake.pop_front_if(|it| it.0 <= now) {
             owners.extend(self.by_ticket.get_mut(&ticket).and_then(Waiter::wake));
@@ -261,12 +290,12 @@ impl Group {
         &mut self,
         now: Instant,
         jitter: impl Fn(u64) -> Duration,
-        selected: impl Fn(&Waiter) -> bool,
+        selected: impl Fn(u64, &Waiter) -> bool,
     ) {
         let tickets = self
             .by_ticket
             .iter()
-            .filter(|it| selected(it.1))
+            .filter(|it| selected(*it.0, it.1))
             .map(|it| *it.0);
         let to_wake = VecDeque::from_iter((0..).zip(tickets).map(|(rank, ticket)| {
             let delay = STAGGER.saturating_mul(rank).min(MAX_STAGGER);
@@ -306,7 +335,7 @@ mod tests {
         let (mut waiters, name) = (Waiters::default(), Name::new("a").unwrap());
         for &ticket in tickets {
             waiters.update(&name, ticket, &owner(ticket), Instant::MAX, at(9000));
-            waiters.group(&name).unwrap().lost(ticket);
+            waiters.group(&name).unwrap().lost(ticket, STAGGER);
         }
         (waiters, name)
     }
@@ -348,7 +377,7 @@ mod tests {
         let group = waiters.group(&name).unwrap();
         group.released(owner(90), false, at(0), no_jitter);
         assert_eq!(group.due(at(9), no_jitter), [], "it is voting");
-        assert_eq!(group.lost(5), Some(owner(8)));
+        assert_eq!(group.lost(5, STAGGER), Some(owner(8)));
         waiters.sweep(at(11_000));
         assert!(waiters.by_name.is_empty() && waiters.arrivals.is_empty());
     }

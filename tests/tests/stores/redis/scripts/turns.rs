@@ -35,6 +35,13 @@ pub(super) const CASES: &[Case] = &[
         &[("GET LOCK", "A~1")],
     ),
     (
+        "a waiter with no time for a turn loses its place",
+        &[MARK, PLACES, ALIVE, "SET LOCK A~1 PX 60000"],
+        "vote r1@5 B 60000 77 1 3:ear 3 0",
+        "A~1 1..60000 * 2 0",
+        &[("ZCARD QUEUE", "2")],
+    ),
+    (
         "a reservation that lasts too long is ignored",
         &[MARK, "SET HELD 1:ear@5 PX 60000"],
         "vote r1@5 B 60000 77 1",

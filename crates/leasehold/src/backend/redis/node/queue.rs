@@ -70,7 +70,8 @@ impl Queue for RedisSession {
             if let Some(place) = how.place {
                 call = call
                     .arg(waiter(&request.owner, place.ticket))
-                    .number(place.number);
+                    .number(place.number)
+                    .number(how.usable_for.as_millis().try_into().unwrap_or(u64::MAX));
             }
             match self.run(&call).await {
                 Ok(answer) => Ok((reply::vote(&answer)?, reply::queue_state(&answer))),

@@ -35,10 +35,11 @@ if KEYS[5] and (tonumber(try('EXISTS', KEYS[3], KEYS[5])) or 0) > 0 then
     try('ZREM', KEYS[4], waiter)
   end
 
-  -- False if the waiter has expired, or its client is disconnected or has let a turn expire.
+  -- False if the waiter expires too soon, or its client is disconnected or has let a turn expire.
   local function notify(waiter)
     local ticket, client = string.match(waiter, '^(%d+):(.+)$')
-    if not ticket or (tonumber(try('ZSCORE', KEYS[4], waiter)) or 0) <= now then return false end
+    local expiry = tonumber(try('ZSCORE', KEYS[4], waiter)) or 0
+    if not ticket or expiry <= now + ARGV[8] then return false end
     local unanswered = tonumber(try('ZSCORE', KEYS[4], client))
     if unanswered and unanswered - PLACE + TURN <= now then return false end
     local message = table.concat({ 'turn', ticket, ARGV[8], ARGV[7] }, ' ')

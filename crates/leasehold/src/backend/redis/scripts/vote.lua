@@ -2,7 +2,7 @@
 --
 -- KEYS[1]  lock     as common.lua has it; here always held by one alone
 -- KEYS[2]  votes    mark.lua
--- KEYS[3]  queue    waiters by their numbers; only waiting calls pass KEYS[3..5] and ARGV[5..7]
+-- KEYS[3]  queue    waiters by their numbers; only waiting calls pass KEYS[3..5] and ARGV[5..8]
 -- KEYS[4]  waiters  the same by their expiries, in ms since 1970; also each client that has been
 --                   given a turn and has not been heard from since
 -- KEYS[5]  turn     exists while the lock is reserved; leave.lua writes it
@@ -13,6 +13,7 @@
 -- ARGV[5]  yields   1 to be refused while the lock is reserved; else empty
 -- ARGV[6]  waiter   `TICKET:CLIENT`, to enter the queue or stay in it; else absent
 -- ARGV[7]  number   its place
+-- ARGV[8]  usable   ms for which it can still use a turn; the place lasts no longer
 --
 -- Returns  token    granted
 --          {value, remaining, now}  another has it: the lock's value, empty if it is no string; ms
@@ -35,7 +36,8 @@ local value = try('GET', KEYS[1])
 local time = call('TIME')
 
 -- A grant keeps the place too, because the other nodes may refuse. The release removes it.
-local function enter(lifetime)
+local function enter(limit)
+  local lifetime = math.min(PLACE, limit, tonumber(ARGV[8]) or PLACE)
   local now = time[1] * 1000 + math.floor(time[2] / 1000)
   try('ZADD', KEYS[3], ARGV[7], ARGV[6])
   try('ZADD', KEYS[4], string.format('%.0f', now + lifetime), ARGV[6])
@@ -74,5 +76,5 @@ token = string.format('%.0f', math.min(token, 9007199254740992))
 -- The counter first: what a full server refuses, it refuses at the first write.
 call('HSET', KEYS[2], ARGV[4], token)
 call('SET', KEYS[1], ARGV[2] .. token, 'PX', ARGV[3])
-if ARGV[6] then enter(math.min(PLACE, tonumber(ARGV[3]))) end
+if ARGV[6] then enter(tonumber(ARGV[3])) end
 return token
