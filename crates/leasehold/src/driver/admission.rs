@@ -27,6 +27,7 @@ mod baseline;
 mod congestion;
 mod probe;
 mod queue;
+mod spike;
 mod timeouts;
 mod window;
 

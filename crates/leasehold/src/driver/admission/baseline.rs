@@ -50,6 +50,13 @@ impl Baseline {
         self.has_timed_out = true;
     }
 
+    /// Forgets a baseline that cannot explain this `latency`.
+    pub(super) fn check(&mut self, latency: Duration) {
+        if self.latency.is_none_or(|it| latency >= it * 2) {
+            *self = Self::default();
+        }
+    }
+
     /// Whether the latency is a large part of `budget`, and load has not raised it.
     pub(super) fn explains_timeout(&self, budget: Duration) -> bool {
         // A stall inflates one interval.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_core::Instant;
 
-use super::{Sample, probe};
+use super::{Sample, probe, spike::SpikeTest};
 
 const MIN_LIMIT: usize = 2;
 
@@ -28,6 +28,8 @@ pub(super) struct Congestion {
     /// Throttling has brought a reply within a third of its timeout.
     has_helped: bool,
     began_in_silence: bool,
+    /// Present if a late probe began it, and no rising latency preceded that.
+    pub(super) spike: Option<SpikeTest>,
     samples: u32,
     pub(super) smoothed: Duration,
     /// The smoothed latency while the limit was small.
@@ -48,6 +50,7 @@ impl Congestion {
             first_reply_at: None,
             has_helped: false,
             began_in_silence,
+            spike: None,
             samples: 0,
             smoothed: Duration::ZERO,
             unloaded: Duration::ZERO,
@@ -135,6 +138,7 @@ impl Congestion {
             // The store may have become slower, so it is measured anew.
             *self = Self {
                 first_reply_at: self.first_reply_at.filter(|_| !self.has_helped),
+                spike: self.spike.take(),
                 ..Self::new(now, self.began_in_silence)
             };
         }

@@ -28,9 +28,9 @@ pub(super) fn start(driver: &Driver, name: &Name, budget: Duration) {
             if let Some(Ok(_)) = clock.within(TIMEOUT, read).await {
                 let now = clock.now();
                 shared.replied(sent..now);
-                if now - sent > budget {
-                    shared.admission.state().window.late_probe(now);
-                }
+                shared
+                    .admission
+                    .update(|it| it.window.probed(sent..now, budget));
             }
             clock.sleep_until(sent.after(hedge::DELAY)).await;
         };

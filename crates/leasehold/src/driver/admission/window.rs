@@ -3,13 +3,13 @@
 //! From [`BASE_WINDOW`] up, the size follows the queueing delay. Only [`Timeouts`] lead below that,
 //! because by latency alone a client cannot tell a slow store from one that others have filled.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use leasehold_core::{Instant, Name, Ttl};
 
 use super::{
     BASE_WINDOW, FEW_CALLS, MAX_WINDOW, Sample, baseline::Baseline, congestion::Congestion,
-    timeouts::Timeouts,
+    spike::SpikeTest, timeouts::Timeouts,
 };
 use crate::driver::latency::Load;
 
@@ -64,6 +64,7 @@ impl Window {
     pub(super) fn answered(&mut self, sample: &Sample, concurrent: Option<usize>, load: Load) {
         let is_congested = self.is_congested(sample.ended());
         self.timeouts.answered(sample, load, is_congested);
+        self.test_for_spike(sample.sent..sample.ended(), sample.budget, true);
         let had_room = !is_congested && concurrent.is_none_or(|it| it < BASE_WINDOW);
         self.baseline.answered(sample, had_room);
         if concurrent.is_none_or(|it| it <= BASE_WINDOW) {
@@ -101,6 +102,7 @@ impl Window {
     }
 
     pub(super) fn timed_out(&mut self, sample: &Sample, name: &Name) {
+        self.test_for_spike(sample.sent..sample.ended(), sample.budget, false);
         let is_congested = self.is_congested(sample.ended());
         self.baseline.timed_out();
         let is_full = self.in_flight >= self.limit().min(BASE_WINDOW);
@@ -112,17 +114,26 @@ impl Window {
         } else if !self.baseline.explains_timeout(sample.budget) {
             self.size = BASE_WINDOW;
             let is_silent = self.timeouts.is_silent_since(sample.sent);
-            self.congestion = Some(Congestion::new(sample.ended(), is_silent));
+            let mut congestion = Congestion::new(sample.ended(), is_silent);
+            if self.has_late_probe() && self.timeouts.recent < sample.budget / 4 {
+                congestion.spike = Some(SpikeTest::new(sample.ended()));
+            }
+            self.congestion = Some(congestion);
         }
     }
 
-    /// One late probe may have outlasted a stall. A second in the same silence outdates the baseline.
-    pub(super) fn late_probe(&mut self, now: Instant) {
-        let previous = self.late_probe_at.replace(now);
-        if previous.is_some_and(|it| self.timeouts.is_silent_since(it)) {
-            self.baseline = Baseline::default();
+    /// The store has answered a probe, which is late after `budget`.
+    pub(super) fn probed(&mut self, span: Range<Instant>, budget: Duration) {
+        let took = span.end - span.start;
+        if took > budget {
+            // The first late probe of a silence may only have outlasted a stall.
+            if self.has_late_probe() {
+                self.baseline.check(took);
+            }
+            self.late_probe_at = Some(span.end);
+            self.timeouts.replied_late(span.end);
         }
-        self.timeouts.replied_late(now);
+        self.test_for_spike(span, budget, true);
     }
 
     /// Whether a slow attempt that was `sent` then may stop counting.
@@ -135,6 +146,24 @@ impl Window {
     pub(super) fn slow_renewal(&mut self, took: Duration, ttl: Ttl) {
         if !self.is_slow_but_not_full(took, ttl) {
             self.resize(self.size / 2);
+        }
+    }
+
+    /// Whether a probe was late, and no attempt has been answered since.
+    fn has_late_probe(&self) -> bool {
+        self.late_probe_at
+            .is_some_and(|it| self.timeouts.is_silent_since(it))
+    }
+
+    fn test_for_spike(&mut self, span: Range<Instant>, budget: Duration, is_answered: bool) {
+        let Some(Congestion { limit, spike, .. }) = &mut self.congestion else {
+            return;
+        };
+        if let Some(latency) = spike
+            .as_mut()
+            .and_then(|it| it.record(span, budget, is_answered, *limit))
+        {
+            (self.baseline, self.congestion) = (Baseline::at(latency), None);
         }
     }
 

@@ -238,3 +238,22 @@ async fn throttling_ends_if_it_does_not_lower_the_latency() {
     // Two replies in five come before the timeout.
     assert!(goodput >= 3.5, "{goodput}");
 }
+
+/// A spike may cost the two round trips that tell it from a backlog, if it ends during them.
+#[tokio::test(start_paused = true)]
+async fn throttling_ends_within_two_round_trips_of_a_spike() {
+    for (seconds, recovery) in [(4, 2), (8, 3), (20, 0)] {
+        let service = Service::start(1).await;
+        let spike = async {
+            sleep(10 * SECOND).await;
+            service.store.state().latency = 2500 * MILLISECOND;
+            sleep(seconds * SECOND).await;
+            service.store.state().latency = 1400 * MILLISECOND;
+        };
+        let mut calls = calls_near_their_wait(&service, spike).await;
+        calls
+            .0
+            .retain(|it| it.began > (10 + seconds + recovery) * SECOND);
+        assert_all_granted(&format!("after a spike of {seconds} s"), &calls, WAIT);
+    }
+}
