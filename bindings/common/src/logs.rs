@@ -7,11 +7,9 @@ use std::{
     time::Duration,
 };
 
+use leasehold::CancellationToken;
 use serde_json::json;
-use tokio::sync::{
-    broadcast::{Receiver, Sender},
-    watch,
-};
+use tokio::sync::broadcast::{Receiver, Sender};
 use tracing::{
     Event, Level, Metadata,
     field::{Field, Visit},
@@ -32,22 +30,27 @@ const CAPACITY: usize = 256;
 /// With more records in the queue, the host's logging is too slow to wait for.
 const MAX_AWAITED: usize = 4;
 
-/// A record, and a guard that each reader holds until it has logged that record.
-type Queued = (String, watch::Receiver<()>);
+/// A record, and a token that the first reader to log it cancels. A busy worker delays nobody else.
+type Queued = (String, CancellationToken);
+
+/// The token of the latest record.
+static LATEST: Mutex<ProcessLocal<CancellationToken>> = Mutex::new(ProcessLocal::EMPTY);
 
 /// One host's end of the queue.
 pub(crate) struct Reader {
     records: Receiver<Queued>,
-    unlogged: Option<watch::Receiver<()>>,
+    unlogged: Option<CancellationToken>,
 }
 
 impl Reader {
     /// A host asks for a record only when it has logged the previous one.
     pub(crate) async fn next(&mut self) -> String {
-        drop(self.unlogged.take());
+        if let Some(logged) = self.unlogged.take() {
+            logged.cancel();
+        }
         match self.records.recv().await {
-            Ok((text, guard)) => {
-                self.unlogged = Some(guard);
+            Ok((text, logged)) => {
+                self.unlogged = Some(logged);
                 text
             }
             Err(why) => record(Level::WARN, &format!("log records were dropped: {why}")),
@@ -66,19 +69,20 @@ pub(crate) fn subscribe() -> Reader {
     }
 }
 
-/// Waits until all records are logged, unless there is a backlog.
+/// Waits until the records so far are logged, unless there is a backlog. It ignores later ones.
 pub(crate) async fn flush() {
-    if sender().len() <= MAX_AWAITED {
-        guards().closed().await;
+    let latest = lock(&LATEST).get().cloned();
+    if let Some(logged) = latest.filter(|_| sender().len() <= MAX_AWAITED) {
+        logged.cancelled().await;
     }
 }
 
-/// Its receivers are the guards of the records that are not logged yet.
-fn guards() -> watch::Sender<()> {
-    static GUARDS: Mutex<ProcessLocal<watch::Sender<()>>> = Mutex::new(ProcessLocal::EMPTY);
-    lock(&GUARDS)
-        .get_or_insert_with(|| watch::Sender::new(()))
-        .clone()
+fn send(text: String) {
+    let (mut latest, logged) = (lock(&LATEST), CancellationToken::new());
+    if sender().send((text, logged.clone())).is_err() {
+        logged.cancel();
+    }
+    *latest = ProcessLocal::new(logged);
 }
 
 fn sender() -> Sender<Queued> {
@@ -126,8 +130,7 @@ impl Layer<Registry> for Forward {
         let fields = span.and_then(|it| it.extensions().get::<Fields>().cloned());
         let mut fields = fields.unwrap_or_default();
         event.record(&mut fields);
-        let text = record(*event.metadata().level(), &fields.line());
-        let _ = sender().send((text, guards().subscribe()));
+        send(record(*event.metadata().level(), &fields.line()));
         if let ("renewal failing", Some(sink)) = (&*fields.message, fields.sink.upgrade()) {
             let mut event = events::Event::new("renewal_failing", None);
             event.message = Some(&fields.error);

@@ -71,3 +71,43 @@ test('a script that exits after a skipped call has logged the reason', async (_,
   const { stdout } = await exec(process.execPath, ['-e', code])
   assert.match(stdout, /the job already started/)
 })
+
+test('a blocked worker does not delay a skipped call', async (_, script) => {
+  const worker = script(`
+    await locks.oncePer('job', '1d').run(() => {})
+    require('node:worker_threads').parentPort.postMessage('ready')
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0)`)
+  const code = script(`
+    const { Worker } = require('node:worker_threads')
+    const worker = new Worker(${JSON.stringify(worker)}, { eval: true })
+    await require('node:events').once(worker, 'message')
+    let fastest = Infinity
+    for (const _ of [1, 2, 3]) {
+      const began = performance.now()
+      await locks.oncePer('job', '1d').run(() => {})
+      fastest = Math.min(fastest, performance.now() - began)
+    }
+    console.log(String(fastest))
+    process.exit()`)
+  const { stdout } = await exec(process.execPath, ['-e', code])
+  assert.ok(Number(stdout) < 450, stdout)
+})
+
+test('a skipped call does not wait for the records of later calls', async (_, script) => {
+  const code = script(`
+    const job = locks.oncePer('job', '1d')
+    await job.run(() => {})
+    let records = 0
+    let logged = 0
+    setLogger(async () => {
+      if (++records > 1) await new Promise(() => {})
+      void job.run(() => {})
+      await new Promise((resolve) => setTimeout(resolve, 100))
+      logged = Date.now()
+    }, { verbose: true })
+    await job.run(() => {})
+    console.log(String(logged && Date.now() - logged))
+    process.exit()`)
+  const { stdout } = await exec(process.execPath, ['-e', code])
+  assert.ok(Number(stdout) < 300, stdout)
+})
