@@ -103,19 +103,19 @@ impl Advice {
         let nested = nested.flat_map(|(job, all)| all.iter().map(move |it| (job, &**it)));
         let shared = shell::shared_lock_files(nested, shell::lock_file);
         for (file, users) in shell::shared_lock_files(lines(), shell::lock_file) {
-            let lock = lock_for(file, shared.get(file).unwrap_or(&users));
+            let lock = lock_for(file, shared.get(file).unwrap_or(&users), jobs);
             self.errors
                 .extend(unshared(&users, &users[..1], &lock, "uses"));
         }
         for (file, users) in shell::shared_lock_files(lines(), shell::apparent_lock_file) {
-            let lock = lock_for(file, &users);
+            let lock = lock_for(file, &users, jobs);
             self.notes
                 .extend(unshared(&users, &users, &lock, "seems to use"));
         }
         // An inner lock file is only a note, because `import` adds no `--also` for it.
         let notes = shared
             .iter()
-            .flat_map(|(file, users)| unshared(users, users, &lock_for(file, users), "uses"));
+            .flat_map(|(file, users)| unshared(users, users, &lock_for(file, users, jobs), "uses"));
         for note in notes {
             let is_same =
                 |it: &Finding| it.line == note.line && it.problem.hint == note.problem.hint;
@@ -288,19 +288,33 @@ fn unshared(users: &[&Job], others: &[&Job], lock: &str, verb: &str) -> Vec<Find
 }
 
 /// The lock that replaces `file`: the one that `import` has given to some of its `users`, or else
-/// a new one in their namespace.
-fn lock_for(file: &str, users: &[&Job]) -> String {
+/// a new one in their namespace. Among all `jobs`, another file may have the same base name.
+fn lock_for(file: &str, users: &[&Job], jobs: &[Job]) -> String {
     let base = shell::lock_name(file);
+    let has_namesake = |job: &Job| {
+        let command = String::from_utf8_lossy(&job.command);
+        users.iter().all(|it| it.run.name != job.run.name)
+            && shell::lock_file(&command)
+                .is_some_and(|it| it != file && shell::lock_name(it) == base)
+    };
+    let is_taken = |lock: &String| {
+        jobs.iter()
+            .any(|it| it.run.also.contains(lock) && has_namesake(it))
+    };
     let mut locks = users.iter().flat_map(|it| &it.run.also);
     // `import` can append a hash or a number.
-    if let Some(lock) = locks.find(|it| split_namespace(it).1.starts_with(&base)) {
+    if let Some(lock) = locks.find(|it| split_namespace(it).1.starts_with(&base) && !is_taken(it)) {
         return lock.clone();
     }
     let namespace = split_namespace(&users[0].run.name).0;
-    match users.iter().all(|it| it.run.name.starts_with(namespace)) {
+    let mut lock = match users.iter().all(|it| it.run.name.starts_with(namespace)) {
         true => format!("{namespace}{base}"),
-        false => base,
+        false => base.clone(),
+    };
+    while is_taken(&lock) {
+        lock.push_str("-2");
     }
+    lock
 }
 
 /// The namespace of `name` with its dot, and the rest.

@@ -305,6 +305,18 @@ fn the_advice_for_an_inner_lock_file_names_the_lock_of_its_namespace() {
 }
 
 #[test]
+fn the_advice_for_an_inner_lock_file_does_not_name_the_lock_of_another_file() {
+    let text = "@daily /bin/flock a/data flock b/data ./one\n\
+                @daily /bin/flock a/data ./two\n@daily /bin/flock b/data ./three\n";
+    let said = import(&Store::new(), text, " --namespace shop");
+    assert!(said.stdout.contains("--also shop.data-lock\n"), "{said:?}");
+    assert!(
+        said.stderr.contains("--also shop.data-lock-2\n"),
+        "{said:?}"
+    );
+}
+
+#[test]
 fn every_pair_of_lines_with_one_lock_file_needs_a_common_lock() {
     let lines = ["a --also x --also y", "b --also x", "c --also y"];
     let lines = lines.map(|it| super::job(it, "@daily", "/bin/flock data true"));
