@@ -9,7 +9,7 @@ import { invalid, Stale, tokensOf } from './claims'
 import type { Guard } from './guard'
 
 /** A client of ioredis or node-redis, without a `keyPrefix`. */
-export type RedisClient = { evalsha: CallableFunction } | { evalSha: CallableFunction }
+type RedisClient = { evalsha: CallableFunction } | { evalSha: CallableFunction }
 
 /** A command's name and arguments, such as `['HSET', 'invoices/42', 'total', 250]`. */
 export type RedisCommand = readonly (string | number | bigint | Uint8Array)[]

@@ -8,7 +8,7 @@ import type { Guard } from './guard'
 import { type Connection, type Session, sessionOf } from './sessions'
 
 export { Stale } from './claims'
-export { claimRedis, type RedisClaim, type RedisClient, type RedisCommand } from './fence-redis'
+export { claimRedis, type RedisClaim, type RedisCommand } from './fence-redis'
 export type { Connection, QueryCallback } from './sessions'
 
 export interface ClaimOptions {

@@ -67,7 +67,7 @@ class _Claim:
 
 
 class RedisClaim(_Claim):
-    """A claimed resource in Redis, from `claim_redis`. It needs no release."""
+    """A claimed resource in Redis. Only `claim_redis` creates one. It needs no release."""
 
     __module__ = "leasehold.fence"
 
@@ -94,7 +94,7 @@ class RedisClaim(_Claim):
 
 
 class AsyncRedisClaim(_Claim):
-    """A claimed resource in Redis, from `claim_redis_async`. It needs no release."""
+    """A claimed resource in Redis. Only `claim_redis_async` creates one. It needs no release."""
 
     __module__ = "leasehold.fence"
 
