@@ -1,4 +1,4 @@
-//! Collects results, prints them as they come, and writes the marked sections of the docs page.
+//! Collects results, prints them as they come, and writes the marked sections of the docs.
 
 use std::{collections::BTreeMap, fmt::Display, fs, thread};
 
@@ -9,6 +9,8 @@ use crate::{
     figures::{LEASEHOLD, Table},
     root,
 };
+
+const PAGE: &str = "docs/performance.md";
 
 #[derive(Debug)]
 pub(crate) struct Report {
@@ -86,16 +88,39 @@ impl Report {
         ))
     }
 
+    fn readme_table(&self) -> Result<String> {
+        let mut text =
+            "| Store | Latency, 1 task | Throughput, 64 tasks |\n|---|--:|--:|".to_owned();
+        for store in [
+            "Redis",
+            "Redis, 1 ms round trip",
+            "PostgreSQL",
+            "PostgreSQL, 1 ms round trip",
+        ] {
+            text += &format!("\n| {store} |");
+            for tasks in ["1 task", "64 tasks"] {
+                let title = format!("{store}, {tasks}");
+                let table = self.headlines.iter().find(|it| it.title == title);
+                let table = table.with_context(|| format!("no table {title:?}"))?;
+                let [own, baseline] =
+                    [LEASEHOLD, table.baseline()].map(|it| table.figure(it, table.metric));
+                text += &format!(" {own} ({baseline}) |");
+            }
+        }
+        Ok(text)
+    }
+
     pub(crate) fn publish(&mut self) -> Result<()> {
-        write_section("summary", &self.summary()?)?;
-        write_section("details", &self.details)?;
+        write_section(PAGE, "summary", &self.summary()?)?;
+        write_section(PAGE, "details", &self.details)?;
         self.picture("performance", chart::svg(&self.headlines));
-        self.publish_sections()
+        self.publish_sections()?;
+        write_section("README.md", "speed", &self.readme_table()?)
     }
 
     pub(crate) fn publish_sections(&self) -> Result<()> {
         for (name, table) in &self.sections {
-            write_section(name, table)?;
+            write_section(PAGE, name, table)?;
         }
         for (name, svg) in &self.pictures {
             fs::write(root().join(format!("docs/pictures/{name}.svg")), svg)?;
@@ -104,9 +129,9 @@ impl Report {
     }
 }
 
-/// Replaces one marked section of the docs page.
-fn write_section(name: &str, text: &str) -> Result<()> {
-    let path = root().join("docs/performance.md");
+/// Replaces one marked section of a page.
+fn write_section(page: &str, name: &str, text: &str) -> Result<()> {
+    let path = root().join(page);
     let mut page = fs::read_to_string(&path)?;
     let (open, close) = (format!("<!-- bench: {name} -->"), "<!-- /bench -->");
     let missing = || format!("{} lacks {open} ... {close}", path.display());
