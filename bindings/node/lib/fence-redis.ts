@@ -116,12 +116,15 @@ async function send(
   if (isIoredis)
     return client[command.toLowerCase() + (isBinary ? 'Buffer' : '')](script, 1, key, args)
   const options = { keys: [key], arguments: args }
-  if (!isBinary) return client[command](script, options)
+  // The cluster of node-redis 4 sends its own EVAL to a random node, also after a redirection.
+  const needsRoute = client.getSlotMaster && !client.withTypeMapping
+  if (!isBinary && !needsRoute) return client[command](script, options)
   if (client.withTypeMapping)
     return client.withTypeMapping(STRINGS_AS_BUFFERS)[command](script, options)
-  // This is node-redis 4, whose cluster also takes the key and whether the command only reads.
-  const route = client.getSlotMaster ? [key, false] : []
-  return client.sendCommand(...route, [command, script, '1', key, ...args], { returnBuffers: true })
+  // The route is the key, and whether the command only reads.
+  const route = needsRoute ? [key, false] : []
+  const words = [command, script, '1', key, ...args]
+  return client.sendCommand(...route, words, { returnBuffers: isBinary })
 }
 
 function checkClient(client: Driver): void {

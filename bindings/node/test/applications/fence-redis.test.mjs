@@ -89,6 +89,16 @@ for (const kind of Object.keys(clients)) {
   })
 }
 
+test("a cluster's client sends each script to the key's node", async (t) => {
+  for (const library of [nodeRedis, nodeRedis4]) {
+    const client = library.createCluster({ rootNodes, maxCommandRedirections: 0 })
+    await client.connect()
+    t.after(() => (client.destroy ? client.destroy() : client.disconnect()))
+    const claim = await claimRedis(client, { [randomUUID()]: 1 })
+    for (let count = 0; count < 20; count++) assert.deepEqual(await claim.run(['PING']), ['PONG'])
+  }
+})
+
 test('a client with a keyPrefix is refused', async (t) => {
   for (const kind of ['ioredis', 'ioredis cluster', 'node-redis', 'node-redis cluster']) {
     const client = await open(t, kind, { keyPrefix: 'app:' })
