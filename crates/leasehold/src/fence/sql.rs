@@ -150,7 +150,8 @@ pub(super) fn crowded(resource: &str) -> Error {
 /// Decides whether a claim that you ran yourself, with the token `shown`, was accepted.
 ///
 /// `kept` is the `fence` column that [`Statements::seen`] returns after [`Statements::claim`], in
-/// the same transaction, or `None` if it returns no row. A row that the claim returns serves too.
+/// the same transaction, or `None` if it returns no row. If the claim itself returns a row, you can
+/// pass that instead. A refused claim returns none, so run `seen` then.
 ///
 /// ```
 /// use leasehold::{FencingToken, fence::sql::check_claim};
