@@ -11,11 +11,12 @@ use leasehold_core::{
 use tracing::Instrument;
 
 use super::{
-    Driver, admission::FIRST_ANSWER, caller::Caller, release, spec::LockSpec, telemetry::Telemetry,
+    Driver, admission::FIRST_ANSWER, caller::Caller, queued::Retries, release, spec::LockSpec,
+    telemetry::Telemetry,
 };
 use crate::{
     backend::{Failure, HandOff, Sent},
-    error::{ErrorKind, Result},
+    error::{Error, ErrorKind, Result},
 };
 
 mod attempt;
@@ -51,11 +52,21 @@ pub(crate) async fn acquire(
     let shared = &driver.shared;
     shared.count_call();
     let telemetry = Telemetry::begin(&spec.name, &shared.settings.meter, shared.clock.now());
-    if wait.is_zero() {
-        shared.await_own_releases(slice::from_ref(spec)).await;
-    }
-    let acquired = run(driver, spec, wait, &telemetry).instrument(telemetry.span.clone());
-    acquired.await.map_err(|error| {
+    let is_try = wait.is_zero();
+    let mut retries = is_try.then(|| shared.permit_retries(spec)).flatten();
+    let acquired = loop {
+        if is_try && retries.is_none() {
+            shared.await_own_releases(slice::from_ref(spec)).await;
+        }
+        let attempt = run(driver, spec, wait, &telemetry).instrument(telemetry.span.clone());
+        let outcome = attempt.await;
+        let kind = outcome.as_ref().err().map(Error::kind);
+        let is_refused = matches!(kind, Some(ErrorKind::Busy | ErrorKind::Conflict));
+        if !is_refused || !retries.take().is_some_and(Retries::take) {
+            break outcome;
+        }
+    };
+    acquired.map_err(|error| {
         let error = error.with_lock_name(spec.name.as_str());
         telemetry.not_acquired(&error, shared.clock.now());
         error

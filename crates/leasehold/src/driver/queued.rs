@@ -1,11 +1,11 @@
 //! Keeps a call without a wait from overtaking its own client's release of the same name, which a
-//! drop has left to the background.
+//! drop has left to the background. For a semaphore, this applies to the retry after a refusal.
 
 use std::{
     collections::BTreeMap,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -40,6 +40,24 @@ pub(super) struct Key {
 struct Entry {
     state: Arc<LockState>,
     queued_at: Instant,
+    /// Shared by the permits of one name; `None` for other lock types.
+    retries: Option<Retries>,
+}
+
+/// One retry for each dropped permit, so that a full semaphore does not get every try twice.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Retries(Arc<AtomicU32>);
+
+impl Retries {
+    fn add(&self, weight: u32, limit: u32) {
+        let add = |left: u32| Some(left.saturating_add(weight).min(limit));
+        let _ = self.0.fetch_update(Relaxed, Relaxed, add);
+    }
+
+    pub(super) fn take(self) -> bool {
+        let take = |left: u32| left.checked_sub(1);
+        self.0.fetch_update(Relaxed, Relaxed, take).is_ok()
+    }
 }
 
 impl QueuedReleases {
@@ -49,11 +67,23 @@ impl QueuedReleases {
             is_reader: mode == Mode::Read,
             ticket: self.next_ticket.fetch_add(1, Relaxed),
         };
+        let mut entries = self.lock();
+        let retries = match mode {
+            Mode::Permit { limit, weight } => {
+                let earlier = first(&entries, &key.name, false, u64::MAX);
+                let retries = earlier.and_then(|it| it.1.retries.clone());
+                let retries = retries.unwrap_or_default();
+                retries.add(weight, limit);
+                Some(retries)
+            }
+            _ => None,
+        };
         let entry = Entry {
             state: Arc::clone(state),
             queued_at: now,
+            retries,
         };
-        self.lock().insert(key.clone(), entry);
+        entries.insert(key.clone(), entry);
         key
     }
 
@@ -69,14 +99,7 @@ impl QueuedReleases {
     /// A release with a ticket below `end` that can be in the way of `spec`.
     fn conflicting(&self, spec: &LockSpec, end: u64) -> Option<(Key, Entry)> {
         let entries = self.lock();
-        let first = |is_reader| {
-            let key = |ticket| Key {
-                name: spec.name.clone(),
-                is_reader,
-                ticket,
-            };
-            entries.range(key(0)..key(end)).next()
-        };
+        let first = |is_reader| first(&entries, &spec.name, is_reader, end);
         let (key, entry) = match spec.mode {
             Mode::Read => first(false),
             _ => first(false).or_else(|| first(true)),
@@ -89,7 +112,32 @@ impl QueuedReleases {
     }
 }
 
+/// The oldest entry of that name and kind with a ticket below `end`.
+fn first<'a>(
+    entries: &'a BTreeMap<Key, Entry>,
+    name: &Name,
+    is_reader: bool,
+    end: u64,
+) -> Option<(&'a Key, &'a Entry)> {
+    let key = |ticket| Key {
+        name: name.clone(),
+        is_reader,
+        ticket,
+    };
+    entries.range(key(0)..key(end)).next()
+}
+
 impl Shared {
+    /// `Some` if `spec` asks for part of a semaphore while a permit's release is queued. Other
+    /// permits are often free, so such a try waits for the release only after a refusal.
+    pub(super) fn permit_retries(&self, spec: &LockSpec) -> Option<Retries> {
+        let is_partial = matches!(spec.mode, Mode::Permit { limit, weight } if weight < limit);
+        if !is_partial || self.is_forked() {
+            return None;
+        }
+        self.queued.conflicting(spec, u64::MAX)?.1.retries
+    }
+
     /// Waits for the first attempt of each release that is queued now and can be in the way of
     /// `specs`. It fails nothing: the store still decides whether they are free.
     pub(crate) async fn await_own_releases(&self, specs: &[LockSpec]) {

@@ -158,6 +158,13 @@ fn try_after_drop(kind: Kind) {
             let both = client.lock_all([lock.name(), "other"]);
             assert!(both.try_acquire().await.unwrap().is_some(), "{round}");
         }
+        if client.capabilities().permits {
+            let pool = client.semaphore("pool", 2);
+            let _other = pool.acquire().await.unwrap();
+            for round in 0..20 {
+                assert!(pool.try_acquire().await.unwrap().is_some(), "{round}");
+            }
+        }
     });
 }
 

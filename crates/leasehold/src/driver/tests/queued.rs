@@ -56,3 +56,41 @@ async fn a_try_waits_for_no_release_that_is_not_in_its_way() {
     assert!(client.lock("b").try_acquire().await.unwrap().is_some());
     assert_eq!(client.clock().now(), begun);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_try_takes_a_free_permit_without_waiting_for_a_release() {
+    let client = client_with_releases(Fate::Swallowed);
+    let pool = client.semaphore("a", 2);
+    drop(pool.acquire().await.unwrap());
+    let begun = client.clock().now();
+    assert!(pool.try_acquire().await.unwrap().is_some());
+    assert_eq!(client.clock().now(), begun);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_semaphore_retries_one_try_for_each_dropped_permit() {
+    let client = client_with_releases(Fate::Swallowed);
+    let pool = client.semaphore("a", 3);
+    let one = pool.acquire().await.unwrap();
+    drop((one, pool.acquire_many(2).await.unwrap()));
+    let begun = client.clock().now();
+    let waits = async || {
+        assert!(pool.try_acquire().await.unwrap().is_none());
+        client.clock().now() > begun
+    };
+    let waited = tokio::join!(biased; waits(), waits(), waits(), waits());
+    assert_eq!(waited, (true, true, true, false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_try_follows_a_dropped_permit_that_is_in_its_way() {
+    let client = client(&Memory::new());
+    let pool = client.semaphore("a", 2);
+    let held = pool.acquire().await.unwrap();
+    for _ in 0..5 {
+        assert!(pool.try_acquire().await.unwrap().is_some());
+    }
+    drop(held);
+    let resized = client.semaphore("a", 3);
+    assert!(resized.try_acquire().await.unwrap().is_some());
+}
