@@ -83,6 +83,8 @@ fn packages() -> Result<()> {
 fn compatibility() -> Result<()> {
     for commit in servers::RELEASED_COMMITS {
         let mut check = cargo();
+        // Otherwise each crate of each release compiles all its dependencies again.
+        check.env("CARGO_BUILD_BUILD_DIR", root().join("target/semver-build"));
         check.args(["semver-checks", "--baseline-rev", commit]);
         check.args(["--release-type", "minor", "--all-features"]);
         for name in LIBRARIES {
