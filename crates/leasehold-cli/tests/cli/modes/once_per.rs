@@ -44,8 +44,9 @@ fn runs(store: &Store, job: &str, hosts: usize) -> usize {
 /// Kills a run of `job` that has worked for `time`.
 fn crash(store: &Store, job: &str, time: Duration) {
     let marker = Marker::new();
-    let run = start(store, &format!("{job} -- sleep {}", marker.text()));
-    marker.wait_alive(1);
+    let mut run = start(store, &format!("{job} -- sleep {}", marker.text()));
+    wait_until("it starts", || marker.alive() == 1 || run.has_ended());
+    assert!(!run.has_ended(), "{job}: {:?}", run.end());
     thread::sleep(time);
     run.signal(Signal::SIGKILL);
     marker.wait_alive(0);
