@@ -10,7 +10,7 @@ use std::{
 use leasehold_testkit::{deployments::Kind, on_deployments};
 use nix::sys::signal::Signal;
 
-use crate::kit::{Marker, Running, Store, wait_until};
+use crate::kit::{Marker, Running, Said, Store, wait_until};
 
 /// Starts `leasehold ARGUMENTS` as a pod would: on a machine with a boot id of its own.
 fn start(store: &Store, arguments: &str) -> Running {
@@ -31,25 +31,51 @@ fn start(store: &Store, arguments: &str) -> Running {
     )
 }
 
+/// A stall of the server can outlast a TTL of 3 s. The call then fails, but must leave its period to
+/// the next one, so the scenarios retry it once.
+fn is_granted_too_late(said: &Said) -> bool {
+    said.code() == 122 && said.stderr.contains("granted too late")
+}
+
+/// Runs `leasehold ARGUMENTS` on `hosts` machines at once.
+fn outcomes(store: &Store, arguments: &str, hosts: usize) -> Vec<Said> {
+    let all: Vec<_> = (0..hosts).map(|_| start(store, arguments)).collect();
+    let end = |run: Running| match run.end() {
+        said if is_granted_too_late(&said) => start(store, arguments).end(),
+        said => said,
+    };
+    all.into_iter().map(end).collect()
+}
+
 /// Starts `job` on `hosts` machines at once; how many ran it.
 fn runs(store: &Store, job: &str, hosts: usize) -> usize {
-    let all: Vec<_> = (0..hosts)
-        .map(|_| start(store, &format!("{job} -- echo")))
-        .collect();
-    let all = all.into_iter().map(Running::end);
+    let all = outcomes(store, &format!("{job} -- echo"), hosts).into_iter();
     let all = all.inspect(|said| assert_eq!(said.code(), 0, "{said:?}"));
     all.map(|said| said.stdout.len()).sum()
 }
 
-/// Kills a run of `job` that has worked for `time`.
-fn crash(store: &Store, job: &str, time: Duration) {
+/// Kills a run of `job` that has worked for `time`. Returns the time of its call.
+fn crash(store: &Store, job: &str, time: Duration) -> Instant {
     let marker = Marker::new();
-    let mut run = start(store, &format!("{job} -- sleep {}", marker.text()));
-    wait_until("it starts", || marker.alive() == 1 || run.has_ended());
-    assert!(!run.has_ended(), "{job}: {:?}", run.end());
+    let launch = || {
+        let called = Instant::now();
+        let mut run = start(store, &format!("{job} -- sleep {}", marker.text()));
+        wait_until("it starts", || marker.alive() == 1 || run.has_ended());
+        if run.has_ended() {
+            Err(run.end())
+        } else {
+            Ok((run, called))
+        }
+    };
+    let launched = match launch() {
+        Err(said) if is_granted_too_late(&said) => launch(),
+        other => other,
+    };
+    let (run, called) = launched.unwrap_or_else(|said| panic!("{job}: {said:?}"));
     thread::sleep(time);
     run.signal(Signal::SIGKILL);
     marker.wait_alive(0);
+    called
 }
 
 fn hours_left(store: &Store, name: &str) -> u64 {
@@ -60,8 +86,7 @@ fn hours_left(store: &Store, name: &str) -> u64 {
 fn a_crash_costs_no_later_period(store: &Store, name: &str, work: Duration) {
     const PERIOD: Duration = Duration::from_secs(20);
     let job = format!("run {name} --ttl 3s --once-per 20s");
-    let first = Instant::now();
-    crash(store, &job, work);
+    let first = crash(store, &job, work);
     for period in 1..3 {
         thread::sleep((PERIOD * period).saturating_sub(first.elapsed()));
         assert_eq!(runs(store, &job, 3), 1, "{name} in period {period}");
@@ -80,7 +105,8 @@ fn a_monthly_job_uses_up_its_period_even_if_it_fails(store: &Store) {
 
 fn a_failed_or_crashed_run_can_be_retried(store: &Store) {
     let job = "run retried --ttl 3s --once-per 7d --retry-failed";
-    assert_eq!(start(store, &format!("{job} -- false")).end().code(), 1);
+    let failed = &outcomes(store, &format!("{job} -- false"), 1)[0];
+    assert_eq!(failed.code(), 1, "{failed:?}");
     crash(store, job, Duration::ZERO);
     assert_eq!(runs(store, job, 3), 1);
     assert_eq!(runs(store, job, 1), 0);
@@ -97,8 +123,7 @@ fn an_unaligned_job_holds_for_a_full_period(store: &Store) {
 fn staggered_timers_start_a_period_apart(store: &Store) {
     const PERIOD: Duration = Duration::from_secs(12);
     let job = "run staggered --ttl 3s --once-per 12s --unaligned";
-    let first = Instant::now();
-    crash(store, job, Duration::ZERO);
+    let first = crash(store, job, Duration::ZERO);
     let mut starts = vec![Duration::ZERO];
     for tick in 1..10 {
         thread::sleep((PERIOD / 3 * tick).saturating_sub(first.elapsed()));
