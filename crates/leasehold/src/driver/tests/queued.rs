@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use tokio::task::JoinSet;
+
 use super::{
     client,
     shaky::{Call, Fate, Shaky},
 };
-use crate::{Client, backend::memory::Memory};
+use crate::{Client, Semaphore, backend::memory::Memory};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -15,6 +17,21 @@ fn client_with_releases(fate: Fate) -> Client {
     let store = Shaky::new(&Memory::new());
     (0..100).for_each(|_| store.plan(Call::Release, fate));
     Client::new(store).unwrap()
+}
+
+/// Makes `count` concurrent tries for `permits` each, which must all be refused. Returns how many
+/// of them have waited.
+async fn waiting_tries(client: &Client, pool: &Semaphore, permits: u32, count: usize) -> usize {
+    let begun = client.clock().now();
+    let mut tries = JoinSet::new();
+    for _ in 0..count {
+        let (client, pool) = (client.clone(), pool.clone());
+        tries.spawn(async move {
+            assert!(pool.try_acquire_many(permits).await.unwrap().is_none());
+            usize::from(client.clock().now() > begun)
+        });
+    }
+    tries.join_all().await.into_iter().sum()
 }
 
 #[tokio::test(start_paused = true)]
@@ -73,13 +90,26 @@ async fn a_full_semaphore_retries_one_try_for_each_dropped_permit() {
     let pool = client.semaphore("a", 3);
     let one = pool.acquire().await.unwrap();
     drop((one, pool.acquire_many(2).await.unwrap()));
-    let begun = client.clock().now();
-    let waits = async || {
-        assert!(pool.try_acquire().await.unwrap().is_none());
-        client.clock().now() > begun
-    };
-    let waited = tokio::join!(biased; waits(), waits(), waits(), waits());
-    assert_eq!(waited, (true, true, true, false));
+    assert_eq!(waiting_tries(&client, &pool, 1, 4).await, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropped_permits_allow_no_more_retries_than_the_limit() {
+    let client = client_with_releases(Fate::NoAnswer);
+    let pool = client.semaphore("a", 2);
+    for _ in 0..3 {
+        drop(pool.acquire().await.unwrap());
+    }
+    let _full = pool.acquire_many(2).await.unwrap();
+    assert_eq!(waiting_tries(&client, &pool, 1, 3).await, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_try_for_all_permits_waits_for_a_dropped_one() {
+    let client = client_with_releases(Fate::Swallowed);
+    let pool = client.semaphore("a", 2);
+    drop(pool.acquire().await.unwrap());
+    assert_eq!(waiting_tries(&client, &pool, 2, 2).await, 2);
 }
 
 #[tokio::test(start_paused = true)]
