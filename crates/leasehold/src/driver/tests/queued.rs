@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use tokio::task::JoinSet;
-
 use super::{
     client,
     shaky::{Call, Fate, Shaky},
@@ -19,19 +17,23 @@ fn client_with_releases(fate: Fate) -> Client {
     Client::new(store).unwrap()
 }
 
-/// Makes `count` concurrent tries for `permits` each, which must all be refused. Returns how many
-/// of them have waited.
-async fn waiting_tries(client: &Client, pool: &Semaphore, permits: u32, count: usize) -> usize {
+/// Makes `count` concurrent tries for `permits` each, which must all be refused. Returns which of
+/// them have waited.
+async fn waiting_tries(client: &Client, pool: &Semaphore, permits: u32, count: usize) -> Vec<bool> {
     let begun = client.clock().now();
-    let mut tries = JoinSet::new();
+    let mut tries = Vec::new();
     for _ in 0..count {
         let (client, pool) = (client.clone(), pool.clone());
-        tries.spawn(async move {
+        tries.push(tokio::spawn(async move {
             assert!(pool.try_acquire_many(permits).await.unwrap().is_none());
-            usize::from(client.clock().now() > begun)
-        });
+            client.clock().now() > begun
+        }));
     }
-    tries.join_all().await.into_iter().sum()
+    let mut waited = Vec::new();
+    for task in tries {
+        waited.push(task.await.unwrap());
+    }
+    waited
 }
 
 #[tokio::test(start_paused = true)]
@@ -90,7 +92,8 @@ async fn a_full_semaphore_retries_one_try_for_each_dropped_permit() {
     let pool = client.semaphore("a", 3);
     let one = pool.acquire().await.unwrap();
     drop((one, pool.acquire_many(2).await.unwrap()));
-    assert_eq!(waiting_tries(&client, &pool, 1, 4).await, 3);
+    let waited = waiting_tries(&client, &pool, 1, 4).await;
+    assert_eq!(waited, [true, true, true, false]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -101,7 +104,8 @@ async fn dropped_permits_allow_no_more_retries_than_the_limit() {
         drop(pool.acquire().await.unwrap());
     }
     let _full = pool.acquire_many(2).await.unwrap();
-    assert_eq!(waiting_tries(&client, &pool, 1, 3).await, 2);
+    let waited = waiting_tries(&client, &pool, 1, 3).await;
+    assert_eq!(waited, [true, true, false]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -109,7 +113,8 @@ async fn every_try_for_all_permits_waits_for_a_dropped_one() {
     let client = client_with_releases(Fate::Swallowed);
     let pool = client.semaphore("a", 2);
     drop(pool.acquire().await.unwrap());
-    assert_eq!(waiting_tries(&client, &pool, 2, 2).await, 2);
+    let waited = waiting_tries(&client, &pool, 2, 2).await;
+    assert_eq!(waited, [true, true]);
 }
 
 #[tokio::test(start_paused = true)]
