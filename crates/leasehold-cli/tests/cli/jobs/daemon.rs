@@ -82,19 +82,24 @@ fn three_cron_daemons_run_each_minute_once_on_every_store() {
 
 /// The occurrences of 2026 in UTC, as `2026-01-01T06:00:00Z`.
 fn ours(expression: &str, zone: &str, count: usize) -> BTreeSet<String> {
-    let options = format!("--timezone {zone} --after 2026-01-01 --json -n {count}");
-    let said = finish(
-        bare()
-            .args(["schedule", expression])
-            .args(options.split(' ')),
-    );
-    let all = said.json()["occurrences"].take();
-    let all = all
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|it| it["at"].as_str().unwrap().to_owned());
-    all.filter(|it| it.starts_with("2026")).collect()
+    // A debug build takes seconds for the longest list, which a busy machine stretches to a minute.
+    const PAGE: usize = 2000;
+    let mut all = BTreeSet::<String>::new();
+    for listed in (0..count).step_by(PAGE) {
+        let after = all.last().map_or("2026-01-01", String::as_str);
+        let size = PAGE.min(count - listed);
+        let options = format!("--timezone {zone} --after {after} --json -n {size}");
+        let said = finish(
+            bare()
+                .args(["schedule", expression])
+                .args(options.split(' ')),
+        );
+        let page = said.json()["occurrences"].take();
+        let page = page.as_array().unwrap().iter();
+        all.extend(page.map(|it| it["at"].as_str().unwrap().to_owned()));
+    }
+    all.retain(|it| it.starts_with("2026"));
+    all
 }
 
 fn systemds(calendar: &str, zone: &str, count: usize) -> BTreeSet<String> {
