@@ -42,9 +42,11 @@ fn the_warning_of_an_unconfirmed_release_counts_the_session_timeout() {
 #[ignore = "deep: it needs strace"]
 fn a_direct_session_that_is_shortened_stops_its_command_at_once() {
     let mut server = ZooKeeperEnsemble::start(1);
+    let runtime = Runtime::new().unwrap();
+    let proxy = runtime.block_on(Proxy::start(server.address(0)));
     let store = Store::at(&format!(
         "zookeeper://{}?session_timeout=300s",
-        server.address(0)
+        proxy.address()
     ));
     let mut command = Command::new(require("strace"));
     command.args([
@@ -57,10 +59,14 @@ fn a_direct_session_that_is_shortened_stops_its_command_at_once() {
     command.args(["--url", &store.url(), "run", "job", "--ttl", "290s", "--"]);
     let mut running = Running::start(command.args(["sh", "-c", &store.script()]));
     store.wait_begun();
+    // A server that is starting can leave a connection unanswered, and the session with its old
+    // timeout. Without the relay, the client would wait two minutes for that answer.
+    proxy.refuse();
     server.restart_with(&ZooKeeperOptions {
         max_session: 20_000,
         ..ZooKeeperOptions::default()
     });
+    proxy.recover();
     wait_until("the command is stopped", || running.has_ended());
     let said = running.end();
     assert_eq!(said.code(), 123, "{said:?}");
