@@ -70,4 +70,5 @@ fn a_direct_session_that_is_shortened_stops_its_command_at_once() {
     wait_until("the command is stopped", || running.has_ended());
     let said = running.end();
     assert_eq!(said.code(), 123, "{said:?}");
+    assert!(said.stderr.contains("shortened the session"), "{said:?}");
 }
