@@ -23,18 +23,18 @@ use crate::{
 
 type Command = Vec<String>;
 
-/// The URL of a proxy that passes each command through `dialect`. It closes the connection at a
-/// command that `dialect` has emptied.
+/// The URL of a proxy that passes each command through the connection's own copy of `dialect`. It
+/// closes the connection at a command that `dialect` has emptied.
 async fn speaking(
     server: &RedisServer,
-    dialect: impl Fn(&mut Command) + Send + Sync + 'static,
+    dialect: impl FnMut(&mut Command) + Clone + Send + 'static,
 ) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("redis://{}", listener.local_addr().unwrap());
-    let (address, dialect) = (server.address(), Arc::new(dialect));
+    let address = server.address();
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            let dialect = Arc::clone(&dialect);
+            let mut dialect = dialect.clone();
             tokio::spawn(async move {
                 let (requests, mut to_client) = client.into_split();
                 let (mut replies, mut to_server) = TcpStream::connect(address).await?.into_split();
@@ -153,16 +153,20 @@ async fn a_proxy_may_refuse_tracking_or_close_the_connection_at_it() {
     let _logging = tracing::dispatcher::set_default(&logger);
     let server = RedisServer::start();
     let asks = !is_redis_6(&server);
-    for closes in [false, true] {
+    for (refuses, closes) in [(true, false), (false, true), (true, true)] {
+        let mut is_closing = false;
         let asked = Arc::new(AtomicU32::new(0));
         let counter = Arc::clone(&asked);
         let url = speaking(&server, move |command| {
             if command.get(1).is_some_and(|it| it == "TRACKING") {
                 counter.fetch_add(1, SeqCst);
-                match closes {
-                    true => command.clear(),
-                    false => refuse(command, "ERR unknown subcommand 'TRACKING'"),
+                is_closing = closes;
+                if refuses {
+                    return refuse(command, "ERR unknown subcommand 'TRACKING'");
                 }
+            }
+            if is_closing {
+                command.clear();
             }
         });
         let url = url.await;

@@ -229,7 +229,11 @@ impl Connection {
         let _settled = self.settled.drop_guard_ref();
         if is_wanted && self.listener.is_none() && self.server.missing.allows_tracking() {
             let mut track = redis::cmd("CLIENT");
-            self.ask(track.arg(&["TRACKING", "ON", "OPTIN"])).await?;
+            if let Err(fault) = self.ask(track.arg(&["TRACKING", "ON", "OPTIN"])).await {
+                // A proxy may close the connection just after it has sent the error.
+                let _ = self.ask(&redis::cmd("PING")).await;
+                return Err(fault);
+            }
         }
         Ok(())
     }
