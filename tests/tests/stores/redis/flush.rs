@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use super::{
     access::{documented, user},
     cost::calls_of,
-    peer::is_redis_6,
+    peer::{is_redis_6, require_redis_7},
 };
 use crate::common::{SOON, connect, cycle, patient, until};
 
@@ -65,10 +65,13 @@ async fn a_holder_notices_a_flush_of_its_shard() {
 #[tokio::test]
 async fn a_flush_of_another_database_costs_no_lock() {
     let server = RedisServer::start();
+    require_redis_7(&server, "to report a flush");
     let guard = hold(&connect(&(server.url() + "/1")).await).await;
-    for _ in 0..20 {
-        server.cli(&["FLUSHDB"]);
-    }
+    until("it tracks", async || tracking_clients(&server) > 0).await;
+    let scripts = || calls_of(&server, &["evalsha"]);
+    let before = scripts();
+    server.cli(&["FLUSHDB"]);
+    until("it renews", async || scripts() > before).await;
     guard.release().await.unwrap();
 }
 
