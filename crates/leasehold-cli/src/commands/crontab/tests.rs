@@ -361,7 +361,7 @@ fn any_bytes_are_parsed_and_imported_or_refused() {
 }
 
 mod generated {
-    use proptest::{collection::vec, prelude::*, sample::select, test_runner::RngSeed};
+    use proptest::{collection::vec, prelude::*, sample::select};
 
     use super::*;
 
@@ -388,7 +388,7 @@ mod generated {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
         fn import_keeps_every_line_and_is_idempotent(text in crontab()) {
