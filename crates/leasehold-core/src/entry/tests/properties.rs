@@ -248,6 +248,11 @@ impl Run {
                 }
                 Some(held.change_in)
             }
+            // A conflict ends the caller's acquisition, so it expects no notification any more.
+            Attempt::Conflict { .. } if before.is_some_and(|it| it.mode == mode) => {
+                self.wakes.remove(&request.owner);
+                None
+            }
             Attempt::Conflict { .. } | Attempt::Ended | Attempt::Undecided(_) => None,
         };
         if let Some(change_in) = change_in {
@@ -431,6 +436,32 @@ impl Member {
     fn is_same_grant(&self, other: &Self) -> bool {
         self.owner == other.owner && self.token == other.token && self.granted == other.granted
     }
+}
+
+/// Random operations rarely reach this case.
+#[test]
+fn a_waiter_whose_try_ends_in_a_conflict_needs_no_notification() {
+    let wait = |number, session| Op::Wait {
+        number,
+        session,
+        old_place: false,
+    };
+    let ops = [
+        wait(5, true),
+        wait(4, false),
+        Op::Release {
+            number: 4,
+            min_hold: Some(1),
+        },
+        wait(6, false),
+        Op::End { number: 5 },
+        Op::Try {
+            number: 6,
+            session: false,
+        },
+    ];
+    let mut run = Run::new();
+    ops.iter().try_for_each(|op| run.step(op)).unwrap();
 }
 
 proptest! {
