@@ -52,7 +52,7 @@ impl Register {
         let version = state.cell.as_ref().map(|it| it.version);
         let clocks = [0, 1].map(|at| self.clock(state, at));
         for (at, client) in state.clients.iter_mut().enumerate() {
-            client.name.overtaken_at = None;
+            (client.name.overtaken_at, client.name.last_read) = (None, None);
             // No version ever comes back. A claim expects none, and may win until its deadline.
             let deadline = client.name.claim_deadline;
             let may_win = |late: &Arc<Draft<u64>>| {

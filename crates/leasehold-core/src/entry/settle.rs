@@ -119,7 +119,7 @@ impl Entry {
     }
 
     /// Whether one of `mode` can hold together with those that hold now.
-    pub(super) fn fits(&self, mode: Mode) -> bool {
+    pub(crate) fn fits(&self, mode: Mode) -> bool {
         let Some(phase) = self.phase() else {
             return true;
         };

@@ -13,6 +13,7 @@ use crate::{
 };
 
 mod admission;
+mod last_read;
 mod name;
 mod poll;
 mod retry;
@@ -20,6 +21,7 @@ mod retry;
 mod tests;
 
 pub use admission::Conditions;
+pub use last_read::LastRead;
 pub use name::NameState;
 pub use poll::Holds;
 pub use retry::{Retries, longest_renewal};
@@ -170,6 +172,11 @@ impl<V: Clone + PartialEq> Round<V> {
         }
         let last_token = known.value.last_token;
         let draft = name.draft(known, &self.commands, base, conditions, here);
+        if self.source == Source::Store {
+            // A holder's renewal can cause one pause. After more, the contention is what to report.
+            let is_starved = self.retries.pauses > 1;
+            name.last_read = (!is_starved).then(|| LastRead::new(conditions.now, &draft));
+        }
         let mints_token = draft.value.last_token != last_token;
         match self.source {
             Source::Store if draft.matters => Step::Write(draft, conditions.now),

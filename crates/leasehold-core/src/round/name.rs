@@ -3,7 +3,9 @@
 use alloc::{borrow::Cow, string::String};
 use core::time::Duration;
 
-use super::{Answer, Command, Conditions, Desk, Draft, Here, Holds, Known, admission::Admission};
+use super::{
+    Answer, Command, Conditions, Desk, Draft, Here, Holds, Known, LastRead, admission::Admission,
+};
 use crate::{Attempt, Busy, Instant, register::Everyone};
 
 /// When a refused waiter tries again. No other process knows of it, so none notifies it.
@@ -17,6 +19,7 @@ pub struct NameState<V> {
     pub claim_deadline: Option<Instant>,
     /// When a retry last found another's write, unless a write has succeeded since.
     pub overtaken_at: Option<Instant>,
+    pub last_read: Option<LastRead>,
     pub holds: Holds,
     admission: Admission,
 }
@@ -27,6 +30,7 @@ impl<V> Default for NameState<V> {
             desk: Desk::default(),
             claim_deadline: None,
             overtaken_at: None,
+            last_read: None,
             holds: Holds::default(),
             admission: Admission::default(),
         }

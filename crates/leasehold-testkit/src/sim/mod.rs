@@ -64,6 +64,14 @@ macro_rules! pass_on {
             self.$store.explain_timeout(name)
         }
 
+        fn known_blocker(
+            &self,
+            request: &leasehold::backend::Request,
+            since: leasehold_core::Instant,
+        ) -> Option<leasehold::backend::Holder> {
+            self.$store.known_blocker(request, since)
+        }
+
         async fn ping(&self) -> Result<(), Failure> {
             self.$store.ping().await
         }

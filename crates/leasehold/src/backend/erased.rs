@@ -3,12 +3,13 @@
 
 use std::{fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
 
+use leasehold_core::Instant;
 use tokio::runtime::Handle;
 
 use super::{
     Activity, Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Finding, Grant,
-    HandOff, Name, Owner, Page, Released, Renewal, Renewed, Replies, Request, ScanStep, Status,
-    common::activity::InUse,
+    HandOff, Holder, Name, Owner, Page, Released, Renewal, Renewed, Replies, Request, ScanStep,
+    Status, common::activity::InUse,
 };
 use crate::{clock::Clock, runtime::boxed};
 
@@ -55,6 +56,7 @@ pub(crate) trait ErasedBackend: fmt::Debug + Send + Sync + 'static {
     fn clock(&self) -> Option<Clock>;
     fn session_timeout(&self) -> Option<Duration>;
     fn explain_timeout(&self, name: &Name) -> Option<Failure>;
+    fn known_blocker(&self, request: &Request, since: Instant) -> Option<Holder>;
     fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff>;
     fn activities(&self) -> &[Activity];
     fn runtime(&self) -> Option<Handle>;
@@ -144,6 +146,9 @@ impl<B: Backend> ErasedBackend for B {
     }
     fn explain_timeout(&self, name: &Name) -> Option<Failure> {
         Backend::explain_timeout(self, name)
+    }
+    fn known_blocker(&self, request: &Request, since: Instant) -> Option<Holder> {
+        Backend::known_blocker(self, request, since)
     }
     fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff> {
         Backend::expect_hand_off(self, owner)
@@ -252,6 +257,9 @@ impl Backend for AnyBackend {
     }
     fn explain_timeout(&self, name: &Name) -> Option<Failure> {
         self.0.explain_timeout(name)
+    }
+    fn known_blocker(&self, request: &Request, since: Instant) -> Option<Holder> {
+        self.0.known_blocker(request, since)
     }
     fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff> {
         self.0.expect_hand_off(owner)

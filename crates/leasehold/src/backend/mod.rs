@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use leasehold_core::Instant;
 pub use leasehold_core::{
     Attempt, Busy, ClientId, FencingToken, Grant, Holder, HolderKind, Mode, Name, NodeView, Owner,
     Queued, Released, Renewal, Renewed, Request, Status, Ttl, Wait, Waiting,
@@ -283,6 +284,14 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     #[doc(hidden)]
     fn explain_timeout(&self, name: &Name) -> Option<Failure> {
         let _ = name;
+        None
+    }
+
+    /// A holder that keeps `request` out, if the store has shown one `since` that was sent. The
+    /// driver asks this when a waiter's first attempt has no result by the end of its wait.
+    #[doc(hidden)]
+    fn known_blocker(&self, request: &Request, since: Instant) -> Option<Holder> {
+        let _ = (request, since);
         None
     }
 

@@ -5,6 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use leasehold_core::Instant;
 use tokio::{runtime::Handle, sync::mpsc};
 
 use super::{
@@ -194,6 +195,12 @@ impl Backend for TokenBase {
 
     fn explain_timeout(&self, name: &Name) -> Option<Failure> {
         self.below.explain_timeout(name)
+    }
+
+    fn known_blocker(&self, request: &Request, since: Instant) -> Option<Holder> {
+        let mut holder = self.below.known_blocker(request, since)?;
+        self.holder(&mut holder);
+        Some(holder)
     }
 
     fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff> {

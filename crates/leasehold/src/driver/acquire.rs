@@ -143,7 +143,7 @@ struct Acquiring<'a> {
     withdrawn: Option<Caller>,
     /// The store has accepted this client's credentials.
     was_answered: bool,
-    /// The store's last answer was not a grant.
+    /// The store's last answer was not a grant, or it has shown a holder before its first.
     was_refused: bool,
     /// The first denial since the last answer.
     denied_at: Option<Instant>,

@@ -26,8 +26,8 @@ use super::{
 use crate::{
     backend::{
         Activity, Attempt, Backend, Capabilities, ClientId, Cursor, Events, Failure, Finding,
-        Grant, HandOff, Name, Owner, Page, Released, Renewal, Renewed, Replies, Reply, Request,
-        ScanStep, Status,
+        Grant, HandOff, Holder, Name, Owner, Page, Released, Renewal, Renewed, Replies, Reply,
+        Request, ScanStep, Status,
         common::{listeners::Listeners, setters::setters},
         hedge::Latency,
     },
@@ -448,6 +448,11 @@ impl<R: Register> Backend for RegisterStore<R> {
             Failure::no_answer("the lock is contended, and every write lost to a concurrent one")
                 .with_hint("move this client nearer to the store, or use Redis, etcd or ZooKeeper")
         })
+    }
+
+    fn known_blocker(&self, request: &Request, since: Instant) -> Option<Holder> {
+        let last_read = (self.shared.names).known(&request.name, |it| it.last_read.clone())??;
+        last_read.blocker(request, since, self.shared.now())
     }
 
     fn expect_hand_off(&self, owner: &Owner) -> Option<HandOff> {

@@ -49,6 +49,7 @@ impl<'a> Acquiring<'a> {
         self.machine.prepare(sent, &mut request, keeps_holds);
         self.caller.report(Event::Send);
         let may_complete_hand_off = self.is_queued && self.is_woken;
+        let was_first = self.is_first;
         let limit = self.begin_attempt(sent);
         let is_admitted = permit.is_some();
         // A few attempts cannot fill the window, and an early timer costs tokio a system call.
@@ -92,6 +93,10 @@ impl<'a> Acquiring<'a> {
             self.is_queued = matches!(answer, Ok(Ok(Attempt::Queued(_))));
         }
         let give_up = self.machine.give_up();
+        if answer.is_err() && was_first && limit >= give_up {
+            self.holder = shared.backend.known_blocker(&request, sent);
+            self.was_refused = self.holder.is_some();
+        }
         let was_extended = may_complete_hand_off && limit == self.hand_off_deadline(sent);
         match answer {
             // The store has answered that the lock is held, and the wait is over.

@@ -66,7 +66,14 @@ impl Acquiring<'_> {
         let shared = &self.driver.shared;
         let store = shared.settings.store.as_ref();
         let busy = |holder| Error::busy(elapsed, holder).with_store(store);
-        let is_silent = match self.withdraw().await {
+        let withdrawal = self.withdraw().await;
+        // The only attempt has read a holder, and had no time to join the queue.
+        let has_read_holder = self.was_refused && !self.was_answered;
+        let stop = match has_read_holder && withdrawal != Withdrawal::Failed {
+            true => Stop::TimedOut,
+            false => stop,
+        };
+        let is_silent = match withdrawal {
             Withdrawal::Needless | Withdrawal::Confirmed => false,
             Withdrawal::Failed => true,
             // If a slow store has said that the lock is held, that answer still stands.

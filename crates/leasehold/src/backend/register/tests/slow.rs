@@ -10,6 +10,8 @@ use tokio::{
 use super::*;
 use crate::{Client, backend::hedge::Context};
 
+mod unfinished_join;
+
 const SECOND: Duration = Duration::from_secs(1);
 
 /// One process's connections to the cells.
