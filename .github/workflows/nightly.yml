@@ -11,6 +11,8 @@ permissions:
 env:
   # The oldest Rust that Leasehold supports. Only the job `newest` tries the newest.
   RUSTUP_TOOLCHAIN: 1.95.0
+  # Each night tries new cases. To replay a failure, set this to the run's number.
+  PROPTEST_RNG_SEED: ${{ github.run_number }}
 
 jobs:
   plan:
