@@ -12,23 +12,24 @@ use crate::{
     register::Everyone,
 };
 
-/// The holders in a value that the store has returned, and when it did.
+/// The holders in a value that the store has returned.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct LastRead {
-    at: Instant,
+    /// The request for the value was not sent before this.
+    asked_at: Instant,
     holders: Vec<Member>,
 }
 
 impl LastRead {
     /// Leaves out the holders that `draft` removes, and those that have expired by wall clocks.
-    pub(super) fn new<V>(at: Instant, draft: &Draft<V>) -> Self {
+    pub(super) fn new<V>(asked_at: Instant, draft: &Draft<V>) -> Self {
         let stamps = &draft.value.stamps;
         let stays = |it: &&Member| stamps.get(&it.owner).is_some_and(|it| !it.seemed_over);
         let holders = draft.before.members.iter().filter(stays).cloned().collect();
-        Self { at, holders }
+        Self { asked_at, holders }
     }
 
-    /// A holder that still keeps `request` out, unless the read was before `since`.
+    /// A holder that still keeps `request` out, unless the read may be older than `since`.
     /// `since` is on the clock of [`Conditions`](super::Conditions), and `now` on that of
     /// [`Here`](super::Here).
     pub fn blocker(mut self, request: &Request, since: Instant, now: Instant) -> Option<Holder> {
@@ -36,10 +37,58 @@ impl LastRead {
         let is_granted = self.holders.iter().any(|it| it.owner == request.owner);
         let (members, queue) = (self.holders, Vec::new());
         let entry = Entry { members, queue };
-        if self.at < since || is_granted || entry.fits(request.mode) {
+        if self.asked_at < since || is_granted || entry.fits(request.mode) {
             return None;
         }
         let status = entry.status(String::new(), now, &mut Everyone);
         status.holders.into_iter().next()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use core::time::Duration;
+
+    use super::*;
+    use crate::{
+        Mode, Ttl,
+        register::{Command, Desk, Known},
+        round::tests::{NOW, here, request},
+    };
+
+    fn permit(number: u128) -> Request {
+        let mut request = request(number);
+        request.mode = Mode::permits(2, 1).unwrap();
+        request
+    }
+
+    /// What `commands` make of a semaphore whose two permits are taken. The first lasts a second.
+    fn draft(commands: &[Command]) -> Draft<u64> {
+        let mut brief = permit(1);
+        brief.ttl = Ttl::from_millis(1000).unwrap();
+        let (mut known, mut desk) = (Known::absent(), Desk::default());
+        let acquires = [brief, permit(2)].map(Command::Acquire);
+        known.value = desk.draft(known.clone(), &acquires, here()).value;
+        desk.draft(known, commands, here())
+    }
+
+    #[test]
+    fn only_the_lasting_holds_of_others_count() {
+        let blocks = |draft: &Draft<u64>, number, now| {
+            let blocker = LastRead::new(NOW, draft).blocker(&permit(number), NOW, now);
+            blocker.is_some()
+        };
+        let mut full = draft(&[]);
+        assert!(blocks(&full, 3, NOW));
+        assert!(!blocks(&full, 2, NOW), "it holds a permit itself");
+        let later = NOW.after(Duration::from_secs(1));
+        assert!(!blocks(&full, 3, later), "a permit has expired");
+        let releasing = draft(&[Command::Release(permit(1).owner, None)]);
+        assert!(!blocks(&releasing, 3, NOW), "a permit is being released");
+        let stamp = full.value.stamps.get_mut(&permit(1).owner).unwrap();
+        stamp.seemed_over = true;
+        assert!(!blocks(&full, 3, NOW), "a permit seems expired");
     }
 }

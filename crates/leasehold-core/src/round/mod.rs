@@ -42,6 +42,8 @@ pub struct Round<V> {
     lost_version: Option<Option<V>>,
     /// It has retried since the last pause.
     has_retried: bool,
+    /// When it began or last made a draft. Its next request is sent after that.
+    stepped_at: Instant,
     retries: Retries,
 }
 
@@ -96,6 +98,7 @@ impl<V: Clone + PartialEq> Round<V> {
             source: Source::Store,
             lost_version: None,
             has_retried: false,
+            stepped_at: Instant::ORIGIN,
         }
     }
 
@@ -112,6 +115,7 @@ impl<V: Clone + PartialEq> Round<V> {
         conditions: &Conditions,
         hint: Option<Known<V>>,
     ) -> Step<V> {
+        self.stepped_at = conditions.now;
         if self.is_repeat() {
             self.retries.start(conditions.now);
             return self.read_at(None);
@@ -172,10 +176,11 @@ impl<V: Clone + PartialEq> Round<V> {
         }
         let last_token = known.value.last_token;
         let draft = name.draft(known, &self.commands, base, conditions, here);
+        let asked_at = mem::replace(&mut self.stepped_at, conditions.now);
         if self.source == Source::Store {
             // A holder's renewal can cause one pause. After more, the contention is what to report.
             let is_starved = self.retries.pauses > 1;
-            name.last_read = (!is_starved).then(|| LastRead::new(conditions.now, &draft));
+            name.last_read = (!is_starved).then(|| LastRead::new(asked_at, &draft));
         }
         let mints_token = draft.value.last_token != last_token;
         match self.source {

@@ -3,7 +3,7 @@ use crate::{
     ClientId, FencingToken, Label, Mode, Name, Owner, Renewal, Request, Ttl, Wait, register::Moment,
 };
 
-const NOW: Instant = Instant::from_nanos(1_000_000_000_000);
+pub(super) const NOW: Instant = Instant::from_nanos(1_000_000_000_000);
 
 const POSTGRES: Conditions = Conditions {
     now: NOW,
@@ -18,7 +18,7 @@ const fn read(at: Option<Instant>, opens: bool) -> Step<u64> {
     Step::Read { at, opens }
 }
 
-fn here() -> Here {
+pub(super) fn here() -> Here {
     Here {
         now: NOW,
         moment: Moment::default(),
@@ -27,7 +27,7 @@ fn here() -> Here {
     }
 }
 
-fn request(number: u128) -> Request {
+pub(super) fn request(number: u128) -> Request {
     let owner = Owner::new(number, &ClientId::new(1), "host", 1, &Label::default());
     Request::new(
         Name::new("x").unwrap(),

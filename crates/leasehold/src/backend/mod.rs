@@ -287,8 +287,8 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         None
     }
 
-    /// A holder that keeps `request` out, if the store has shown one `since` that was sent. The
-    /// driver asks this when a waiter's first attempt has no result by the end of its wait.
+    /// A holder that keeps `request` out, by a read that was sent at or after `since`. The driver
+    /// asks this when a waiter's first attempt has no result by the end of its wait.
     #[doc(hidden)]
     fn known_blocker(&self, request: &Request, since: Instant) -> Option<Holder> {
         let _ = (request, since);

@@ -139,11 +139,13 @@ struct Acquiring<'a> {
     overstay: Option<Duration>,
     /// The time was up while a request was under way.
     is_cut_off: bool,
+    /// The first attempt has outlasted the wait.
+    is_join_unfinished: bool,
     /// The owner of a failed first attempt, if a call without a wait has made a second.
     withdrawn: Option<Caller>,
     /// The store has accepted this client's credentials.
     was_answered: bool,
-    /// The store's last answer was not a grant, or it has shown a holder before its first.
+    /// The store's last answer was not a grant.
     was_refused: bool,
     /// The first denial since the last answer.
     denied_at: Option<Instant>,
@@ -192,6 +194,7 @@ impl<'a> Acquiring<'a> {
             hand_off: None,
             overstay: None,
             is_cut_off: false,
+            is_join_unfinished: false,
             withdrawn: None,
             was_answered: false,
             was_refused: false,

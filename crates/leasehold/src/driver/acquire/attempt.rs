@@ -93,10 +93,7 @@ impl<'a> Acquiring<'a> {
             self.is_queued = matches!(answer, Ok(Ok(Attempt::Queued(_))));
         }
         let give_up = self.machine.give_up();
-        if answer.is_err() && was_first && limit >= give_up {
-            self.holder = shared.backend.known_blocker(&request, sent);
-            self.was_refused = self.holder.is_some();
-        }
+        self.is_join_unfinished = answer.is_err() && was_first && limit >= give_up;
         let was_extended = may_complete_hand_off && limit == self.hand_off_deadline(sent);
         match answer {
             // The store has answered that the lock is held, and the wait is over.

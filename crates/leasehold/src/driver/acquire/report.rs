@@ -60,19 +60,19 @@ impl Acquiring<'_> {
         next.map(|it| self.says_so_at = it).is_some()
     }
 
-    pub(super) async fn stop(&mut self, stop: Stop) -> Error {
+    pub(super) async fn stop(&mut self, mut stop: Stop) -> Error {
         let elapsed = self.driver.shared.clock.now() - self.began;
         let waited = rounded(elapsed);
         let shared = &self.driver.shared;
         let store = shared.settings.store.as_ref();
         let busy = |holder| Error::busy(elapsed, holder).with_store(store);
         let withdrawal = self.withdraw().await;
-        // The only attempt has read a holder, and had no time to join the queue.
-        let has_read_holder = self.was_refused && !self.was_answered;
-        let stop = match has_read_holder && withdrawal != Withdrawal::Failed {
-            true => Stop::TimedOut,
-            false => stop,
-        };
+        if self.is_join_unfinished && withdrawal != Withdrawal::Failed {
+            let request = self.spec.request(&self.caller.owner);
+            if let Some(holder) = shared.backend.known_blocker(&request, self.began) {
+                (stop, self.was_refused, self.holder) = (Stop::TimedOut, true, Some(holder));
+            }
+        }
         let is_silent = match withdrawal {
             Withdrawal::Needless | Withdrawal::Confirmed => false,
             Withdrawal::Failed => true,

@@ -56,10 +56,9 @@ async fn the_lock_is_busy_only_if_its_holders_keep_the_waiter_out() {
 
 #[tokio::test(start_paused = true)]
 async fn the_read_counts_if_it_ends_after_a_short_wait() {
-    let (near, far, client) = near_and_far().await;
+    let (near, _, client) = near_and_far().await;
     let _held = near.lock("x").acquire().await.unwrap();
-    // A first attempt always has a second.
-    far.delay(LATENCY / 2);
+    // A first attempt always has a second, and the withdrawal has another.
     assert_eq!(wait_for(&client, SECOND / 5).await, ErrorKind::Busy);
 }
 
@@ -90,33 +89,31 @@ async fn a_fast_store_whose_writes_stall_is_unavailable() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_read_of_an_earlier_call_does_not_count() {
+async fn a_distant_waiter_that_keeps_losing_is_told_of_the_contention() {
+    let (near, _, client) = near_and_far().await;
+    let held = near.lock("x").acquire().await.unwrap();
+    tokio::spawn(async move {
+        while held.extend(60 * SECOND).await.is_ok() {
+            sleep(SECOND / 2).await;
+        }
+    });
+    let lock = client.lock("x").with_wait(15 * SECOND);
+    let error = lock.acquire().await.unwrap_err();
+    assert!(error.to_string().contains("is contended"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_that_was_sent_before_the_call_does_not_count() {
     let (near, far, client) = near_and_far().await;
     let held = near.lock("x").acquire().await.unwrap();
-    assert!(client.lock("x").try_acquire().await.unwrap().is_none());
-    held.release().await.unwrap();
-    sleep(SECOND).await;
-    far.1.lock().unwrap().silent_key = Some("x");
-    assert_eq!(wait_for(&client, WAIT).await, ErrorKind::Ambiguous);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_holder_that_has_expired_since_the_read_does_not_count() {
-    let (_, far, client) = near_and_far().await;
-    let mut crashes = request(1);
-    crashes.ttl = Ttl::clamped(SECOND / 2);
-    let holder = Remote(far.0.clone(), Arc::default(), None).store(3);
-    holder.acquire(&crashes).await.unwrap();
-    assert_eq!(wait_for(&client, WAIT).await, ErrorKind::Ambiguous);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_holder_whose_release_is_being_written_does_not_count() {
-    let (_, far, client) = near_and_far().await;
-    let (holder, store) = (request(1), far.store(3));
-    far.store(4).acquire(&holder).await.unwrap();
-    let (waiter, since) = (request(2), client.clock().now());
-    let release = store.release(&holder.name, &holder.owner, None);
-    timeout(LATENCY * 3 / 2, release).await.unwrap_err();
-    assert_eq!(store.known_blocker(&waiter, since), None);
+    let lock = client.lock("x");
+    let later_call = async {
+        sleep(LATENCY * 3 / 4).await;
+        held.release().await.unwrap();
+        far.1.lock().unwrap().silent_key = Some("x");
+        wait_for(&client, WAIT).await
+    };
+    let (tried, kind) = tokio::join!(lock.try_acquire(), later_call);
+    assert!(tried.unwrap().is_none());
+    assert_eq!(kind, ErrorKind::Ambiguous);
 }
