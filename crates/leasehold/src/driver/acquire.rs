@@ -145,7 +145,7 @@ struct Acquiring<'a> {
     withdrawn: Option<Caller>,
     /// The store has accepted this client's credentials.
     was_answered: bool,
-    /// The store's last answer was not a grant.
+    /// The store's last answer was not a grant, or an unfinished join has read a holder.
     was_refused: bool,
     /// The first denial since the last answer.
     denied_at: Option<Instant>,

@@ -60,18 +60,26 @@ impl Acquiring<'_> {
         next.map(|it| self.says_so_at = it).is_some()
     }
 
+    /// A holder that the store has shown to a waiter that had no time to join the queue.
+    fn known_blocker(&self) -> Option<Holder> {
+        let request = || self.spec.request(&self.caller.owner);
+        let request = self.is_join_unfinished.then(request)?;
+        (self.driver.shared.backend).known_blocker(&request, self.began)
+    }
+
     pub(super) async fn stop(&mut self, mut stop: Stop) -> Error {
         let elapsed = self.driver.shared.clock.now() - self.began;
         let waited = rounded(elapsed);
         let shared = &self.driver.shared;
         let store = shared.settings.store.as_ref();
         let busy = |holder| Error::busy(elapsed, holder).with_store(store);
+        let blocker = self.known_blocker();
         let withdrawal = self.withdraw().await;
-        if self.is_join_unfinished && withdrawal != Withdrawal::Failed {
-            let request = self.spec.request(&self.caller.owner);
-            if let Some(holder) = shared.backend.known_blocker(&request, self.began) {
-                (stop, self.was_refused, self.holder) = (Stop::TimedOut, true, Some(holder));
-            }
+        // A read may have ended during the withdrawal.
+        if let Some(holder) = blocker.or_else(|| self.known_blocker())
+            && withdrawal != Withdrawal::Failed
+        {
+            (stop, self.was_refused, self.holder) = (Stop::TimedOut, true, Some(holder));
         }
         let is_silent = match withdrawal {
             Withdrawal::Needless | Withdrawal::Confirmed => false,

@@ -63,6 +63,19 @@ async fn the_read_counts_if_it_ends_after_a_short_wait() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_release_after_the_end_of_the_wait_changes_nothing() {
+    let (near, far, client) = near_and_far().await;
+    far.delay(SECOND * 6 / 10);
+    let held = near.lock("x").acquire().await.unwrap();
+    let release = async {
+        sleep(SECOND * 13 / 10).await;
+        held.release().await.unwrap();
+    };
+    let (kind, ()) = tokio::join!(wait_for(&client, SECOND), release);
+    assert_eq!(kind, ErrorKind::Busy);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_write_that_loses_to_one_renewal_is_no_contention() {
     // Two reads and two writes take at least 5.6 seconds.
     for wait in [3000, 4000, 5000, 5500].map(Duration::from_millis) {
