@@ -95,10 +95,11 @@ impl<V: Clone + PartialEq> Names<V> {
         self.lock().get_mut(name).map(|slot| act(&mut slot.state))
     }
 
-    /// The names whose holders and waiters have all expired.
+    /// The names that have no call in flight, and whose holders and waiters have all expired.
     pub(super) fn expired(&self, now: Instant) -> Vec<Name> {
         let names = self.lock();
-        let over = names.iter().filter(|(_, it)| it.state.desk.is_over(now));
+        let idle = names.iter().filter(|(_, it)| !it.is_served);
+        let over = idle.filter(|(_, it)| it.state.desk.is_over(now));
         over.map(|(name, _)| name.clone()).collect()
     }
 

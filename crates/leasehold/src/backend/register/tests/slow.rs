@@ -455,3 +455,17 @@ async fn a_late_request_that_a_repeat_has_passed_blocks_no_hand_over() {
     assert!(last.remaining() < 21 * SECOND, "it shares the batch");
     last.into_lease().await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_sweep_sends_no_request_for_a_name_that_is_being_acquired() {
+    let remote = Remote::default();
+    remote.delay(SECOND / 10);
+    let (store, request) = (remote.store(1), request(1));
+    let sweep = async {
+        sleep(SECOND / 20).await;
+        store.sweep().await
+    };
+    let (granted, swept) = tokio::join!(store.acquire(&request), sweep);
+    assert!(matches!(granted, Ok(Attempt::Granted(_))) && swept.is_ok());
+    assert_eq!(remote.0.0.lock().unwrap().reads, 1);
+}
