@@ -101,6 +101,13 @@ impl Failure {
         self
     }
 
+    /// The same failure of a step that precedes the request, which was therefore not sent.
+    #[cfg(feature = "etcd")]
+    pub(crate) const fn unsent(mut self) -> Self {
+        self.0.sent = Sent::No;
+        self
+    }
+
     /// What went wrong.
     #[must_use]
     pub const fn kind(&self) -> ErrorKind {

@@ -66,6 +66,11 @@ pub(crate) fn share_of(timeout: Duration) -> Duration {
     timeout / 10 * 9
 }
 
+/// Whether the task that reports this `outcome` is still running.
+pub(crate) fn is_pending<T>(outcome: &watch::Receiver<Option<T>>) -> bool {
+    outcome.has_changed().is_ok() && outcome.borrow().is_none()
+}
+
 impl<T: Clone + Send + Sync + 'static> Fetcher<T> {
     pub(crate) fn new(name: String, clock: Clock) -> Self {
         let shared = Arc::new(Shared {
@@ -146,7 +151,7 @@ impl<T: Clone + Send + Sync + 'static> Call<T> {
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        self.outcome.has_changed().is_ok() && self.outcome.borrow().is_none()
+        is_pending(&self.outcome)
     }
 }
 

@@ -62,7 +62,7 @@ impl ClusterIds {
         began: Instant,
         read: impl Future<Output = Result<(), Failure>> + Send,
     ) -> Result<(), Failure> {
-        if members.config.members.len() < 2 {
+        if members.config().members.len() < 2 {
             return read.await;
         }
         let start = CancellationToken::new();
@@ -79,7 +79,7 @@ impl ClusterIds {
         start: &CancellationToken,
     ) -> Result<Vec<(usize, Header)>, Failure> {
         let (mut tasks, mut answers) = (JoinSet::new(), Vec::new());
-        for at in 0..members.config.members.len() {
+        for at in 0..members.config().members.len() {
             let (member, start) = (members.only(at)?, start.clone());
             let header = async move { Some((at, identify_from(&member, &start).await?)) };
             tasks.spawn(Context::current().scope(header));
@@ -129,7 +129,7 @@ impl ClusterIds {
 
 /// How long a silent host may delay a client.
 fn patience(members: &Members) -> Duration {
-    members.config.connect_timeout / 10
+    members.config().connect_timeout / 10
 }
 
 /// Asks at once, and again after `start` if that failed or is still silent. An outage that ends before
@@ -157,7 +157,7 @@ async fn identify(member: &Members) -> Option<Header> {
         Ok(Reply::<StatusResponse> { value, .. }) => value.header,
         Err(Trouble::Failed(failure)) if failure.is_passing() => None,
         Err(_) => {
-            let read = empty_read(&member.config.prefix);
+            let read = empty_read(&member.config().prefix);
             let reply: Reply<RangeResponse> = member.call(rpc::RANGE, &read).await.ok()?;
             reply.value.header
         }
@@ -250,7 +250,7 @@ async fn grant_unique(host: &Host) -> Result<i64, Trouble> {
 
 fn names(members: &Members, first: usize, second: usize) -> String {
     let [first, second] =
-        [first.min(second), first.max(second)].map(|at| &members.config.members[at]);
+        [first.min(second), first.max(second)].map(|at| &members.config().members[at]);
     format!("{first} and {second}")
 }
 

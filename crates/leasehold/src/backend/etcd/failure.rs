@@ -94,12 +94,6 @@ pub(super) fn naming(status: Status, path: &str) -> Status {
     Status::unimplemented(format!("the RPC {name} is not available ({text})"))
 }
 
-/// `failure` of a login or a lease request, which keeps the request proper from being sent.
-pub(super) fn unsent(failure: &Failure) -> Failure {
-    let unsent = Failure::new(failure.kind(), Sent::No, failure.message());
-    failure.hint().into_iter().fold(unsent, Failure::with_hint)
-}
-
 /// Whether a request was refused because its lease is gone: then nothing of it was executed.
 pub(super) fn is_lease_gone(status: &Status) -> bool {
     status.message().contains("requested lease not found")

@@ -109,7 +109,7 @@ pub(super) async fn check(store: &Store) -> Result<(), Failure> {
     let ((), (status, renewal)) = try_join!(biased; hosts, others)?;
     // Not every user may ask.
     if let Ok(status) = status {
-        let (finding, acknowledged) = (version(&status.version), &members.config.acknowledged);
+        let (finding, acknowledged) = (version(&status.version), &members.config().acknowledged);
         match weakness(&status.version) {
             _ if acknowledged.covers(&finding) => {}
             Some(DIVERGES) => acknowledged.log(&finding, &"etcd"),
@@ -127,7 +127,7 @@ pub(super) async fn check(store: &Store) -> Result<(), Failure> {
 /// releases that demand a token for them also demand one for a lease's TTL, which fails at once.
 async fn check_proxy(store: &Store) -> Result<(), Failure> {
     store.times_to_live(&[NO_LEASE]).await?;
-    if store.members.config.username.is_none() {
+    if store.members.config().username.is_none() {
         return Ok(());
     }
     let (anonymous, request) = (
@@ -167,7 +167,7 @@ pub(super) async fn examine(keys: &Keys<Store>) -> Vec<Finding> {
 }
 
 async fn each_member(members: &Arc<Members>) -> Vec<Finding> {
-    let (config, mut tasks) = (&members.config, JoinSet::new());
+    let (config, mut tasks) = (members.config(), JoinSet::new());
     for at in 0..config.members.len() {
         let only = members.only(at);
         tasks.spawn(async move { (at, async { status(&*only?).await }.await) });
@@ -271,7 +271,7 @@ async fn compaction(store: &Store) -> Finding {
 async fn watch(keys: &Keys<Store>) -> Finding {
     let key = empty_read(&keys.store.prefix).key;
     let mut watched = keys.watcher.watch(Span::of(&key), false);
-    let limit = keys.store.members.config.call_timeout / 2;
+    let limit = keys.store.members.config().call_timeout / 2;
     match timeout(limit, watched.next()).await {
         Ok(News::Ended) => WATCH.risk("the server refuses watches"),
         Ok(_) => WATCH.good("accepted"),

@@ -21,7 +21,7 @@ use std::{
 use leasehold_core::{Instant, Ttl};
 use tokio::{sync::mpsc, try_join};
 
-use super::{failure, lease_limit::LeaseLimit, revoker::Abandoned, transport::Transport};
+use super::{lease_limit::LeaseLimit, revoker::Abandoned, transport::Transport};
 use crate::{
     backend::{Failure, Sent, line::Session},
     clock::Clock,
@@ -229,10 +229,7 @@ impl Leases {
             let hook = self.hook(store, clock, ttl, waiting).await;
             permit.finish(hook.is_ok().then(|| clock.now() - sent));
             // An empty lease needs no withdrawal.
-            let hook = hook.map_err(|it| match it.sent() {
-                Sent::No => it,
-                _ => failure::unsent(&it),
-            })?;
+            let hook = hook.map_err(Failure::unsent)?;
             tokio::select! { biased;
                 () = give_up => {
                     hook.leases().for_each(|it| self.keep_for_later(it));

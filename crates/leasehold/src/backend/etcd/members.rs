@@ -43,7 +43,6 @@ const HEARTBEAT: Duration = Duration::from_secs(30);
 
 /// The members, one of which is in use.
 pub(super) struct Members {
-    pub(super) config: Config,
     router: Arc<Router>,
     pub(super) logins: Logins,
 }
@@ -54,7 +53,6 @@ impl Members {
         config.check()?;
         let router = Arc::new(Router::new(config, first)?);
         let members = Arc::new(Self {
-            config: config.clone(),
             logins: Logins::new(Arc::clone(&router)),
             router,
         });
@@ -67,12 +65,16 @@ impl Members {
         Ok(members)
     }
 
+    pub(super) fn config(&self) -> &Config {
+        &self.router.config
+    }
+
     /// A client of the member `at` alone, with half the timeout.
     pub(super) fn only(&self, at: usize) -> Result<Arc<Self>, Failure> {
         let config = Config {
-            members: vec![self.config.members[at].clone()],
-            call_timeout: self.config.call_timeout / 2,
-            ..self.config.clone()
+            members: vec![self.config().members[at].clone()],
+            call_timeout: self.config().call_timeout / 2,
+            ..self.config().clone()
         };
         let member = Self::new(&config, 0)?;
         member.logins.take_password_from(&self.logins);
@@ -83,7 +85,7 @@ impl Members {
     pub(super) fn anonymous(&self) -> Result<Arc<Self>, Failure> {
         let config = Config {
             username: None,
-            ..self.config.clone()
+            ..self.config().clone()
         };
         Self::new(&config, 0)
     }
@@ -136,7 +138,7 @@ impl Members {
     {
         // Less than the call timeout, so that a release can still find the lock gone and succeed.
         let clock = Clock::system();
-        let end = clock.now().after(self.config.call_timeout / 5 * 4);
+        let end = clock.now().after(self.config().call_timeout / 5 * 4);
         let (tries, overtaken) = (&AtomicU32::new(0), &Mutex::new(None));
         let once = |limit| {
             self.authorized(request.clone(), limit, move |request| {
@@ -202,7 +204,7 @@ impl Members {
         Q: Message + 'static,
         A: Message + Default + 'static,
     {
-        let limit = self.config.call_timeout;
+        let limit = self.config().call_timeout;
         let send = |request: Request<Outgoing<Q>>| {
             let open = |mut grpc: Grpc<Channel>, path| async move {
                 let codec = ProstCodec::<Q, A>::default();
@@ -220,7 +222,7 @@ impl Members {
         &self,
         once: impl Fn(Duration) -> F + Send,
     ) -> Result<(Reply<A>, Route), Trouble> {
-        let mut tries = Tries::new(&self.config);
+        let mut tries = Tries::new(self.config());
         let all = async move {
             loop {
                 let outcome = Box::pin(once(tries.limit)).await;
@@ -238,7 +240,7 @@ impl Members {
 
     /// How long a call may take, with all its tries.
     pub(super) fn timeout(&self) -> Duration {
-        Context::current().timeout(self.config.call_timeout)
+        Context::current().timeout(self.config().call_timeout)
     }
 
     /// Makes one try with the auth token, after a login if there is none.
@@ -260,7 +262,7 @@ impl Members {
 /// Without the password.
 impl std::fmt::Debug for Members {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("Members").field(&self.config).finish()
+        f.debug_tuple("Members").field(self.config()).finish()
     }
 }
 

@@ -43,6 +43,7 @@ mod batch;
 mod cluster;
 mod config;
 mod connection;
+mod enter;
 mod failure;
 mod health;
 mod inspect;

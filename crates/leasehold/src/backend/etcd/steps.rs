@@ -8,27 +8,24 @@ use super::{
     batch::Batcher,
     inspect,
     keys::{Prefix, Span},
-    leases::{Hook, Lease, Leases},
+    leases::{Hook, Leases},
     read,
     retry::{Reply, Trouble},
     store::{
-        created_at, delete, first, get, nested, nothing_after, nothing_before, put, range_of,
-        revision, single, txn_of, unchanged, whole,
+        created_at, delete, first, get, nothing_before, put, range_of, revision, single, unchanged,
+        whole,
     },
     transport::Transport,
     watch::{News, Watcher},
-    wire::{RangeRequest, RangeResponse, TxnRequest, TxnResponse},
+    wire::{RangeResponse, TxnRequest},
 };
 use crate::{
     backend::{
-        Failure, Sent,
-        line::{Blocker, Entered, Entry, Form, New, On, Queue, Removed, Steps, Who, unique},
+        Failure,
+        line::{Blocker, Entered, Entry, Form, New, On, Queue, Removed, Steps, Who},
     },
     clock::Clock,
 };
-
-/// What servers take in one transaction by default: comparisons, and operations of each branch.
-const LIMIT: usize = 128;
 
 /// How soon it is looked again where a watch is refused.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -72,17 +69,12 @@ impl<T: Transport> Steps for Keys<T> {
         waiting: Option<Ttl>,
         abandoned: impl Future<Output = ()> + Send,
     ) -> Result<Hook, Failure> {
-        let Self { store, clock, .. } = self;
+        let (store, clock) = (&*self.store, &self.clock);
         let give_up = async {
-            clock
-                .within(self.call_timeout, abandoned)
-                .await
-                .unwrap_or(())
+            clock.within(self.call_timeout, abandoned).await;
         };
-        (self
-            .leases
-            .hook_within_limit(&**store, clock, ttl, waiting, give_up))
-        .await
+        let hook = (self.leases).hook_within_limit(store, clock, ttl, waiting, give_up);
+        hook.await
     }
 
     fn spare_session(&self, ttl: Ttl, span: Duration) -> Option<Hook> {
@@ -118,52 +110,8 @@ impl<T: Transport> Steps for Keys<T> {
         Ok(queues)
     }
 
-    /// One transaction creates all, on condition that nobody is there, or came since.
     async fn enter(&self, new: &[New<Hook>], on: On<'_>) -> Result<Entered, Failure> {
-        if new.len() >= LIMIT {
-            return Err(Failure::unsupported(
-                "etcd acquires at most 127 locks atomically; redis has no such limit",
-            ));
-        }
-        if matches!(on, On::Since(seen) if is_key_taken(seen, new)) {
-            return Ok(Entered::Orphaned);
-        }
-        let answer = self.submit(new, &self.entry_into(new, on)).await?;
-        let now = revision(answer.header.as_ref())?;
-        let names: Vec<Name> = new.iter().map(|new| new.name.clone()).collect();
-        let mut queues = self.queues_after(new, &names, on, &answer, now)?;
-        if matches!(on, On::Any | On::Tail) && is_key_taken(&queues, new) {
-            return Ok(Entered::Orphaned);
-        }
-        let has_ended = |(queue, new): (&Queue, &New<Hook>)| queue.is_kept_by(&new.form.owner);
-        if matches!(on, On::Free) && queues.iter().zip(new).any(has_ended) {
-            return Ok(Entered::Out(queues));
-        }
-        // The condition also covers the names below, which may be busy for ever.
-        if let On::Since(seen) = on
-            && !queues.iter().zip(seen).any(has_newcomer)
-        {
-            queues = Box::pin(self.append(new, &names)).await?;
-        }
-        let own = |(queue, new): (&Queue, &New<Hook>)| {
-            let mut entries = queue.entries.iter();
-            entries.find(|entry| entry.is_of(&new.form.owner)).cloned()
-        };
-        let own: Option<Vec<Entry>> = queues.iter().zip(new).map(own).collect();
-        for (own, new) in own.iter().flatten().zip(new) {
-            match new.session.settle(own.session) {
-                Ok(None) => {}
-                Ok(Some(other)) => {
-                    let left = self.leases.retire(&*self.store, other).await;
-                    left.map_err(Failure::maybe_sent)?;
-                }
-                Err(()) => return Ok(Entered::Orphaned),
-            }
-        }
-        Ok(match own {
-            Some(own) => Entered::In(own.into_iter().zip(queues).collect()),
-            None => Entered::Out(queues),
-        })
+        self.create_entries(new, on).await
     }
 
     async fn write(
@@ -348,165 +296,12 @@ impl<T: Transport> Steps for Keys<T> {
     }
 }
 
-fn has_newcomer((now, before): (&Queue, &Queue)) -> bool {
-    now.entries.iter().any(|it| it.created > before.revision)
-}
-
-/// Whether another owner has one of the keys, as a clone of this process's machine would.
-fn is_key_taken(queues: &[Queue], new: &[New<Hook>]) -> bool {
-    queues.iter().zip(new).any(|(queue, new)| {
-        let owner = &new.form.owner;
-        let is_rival = |it: &Entry| it.unique.as_deref() == Some(unique(owner)) && !it.is_of(owner);
-        queue.entries.iter().any(is_rival)
-    })
-}
-
-/// All leases that something of these may hang on.
-fn leases(new: &[New<Hook>]) -> impl Iterator<Item = &Lease> {
-    new.iter().flat_map(|new| new.session.leases())
-}
-
-impl<T: Transport> Keys<T> {
-    /// Sends a transaction that may create these entries.
-    async fn submit(&self, new: &[New<Hook>], txn: &TxnRequest) -> Result<TxnResponse, Failure> {
-        let answer = match new {
-            [one] => self.batcher.txn(one.name.as_str(), txn).await,
-            _ => self.store.txn(txn).await,
-        };
-        let is_unclear = match &answer {
-            Ok(answer) => answer.repeated,
-            Err(Trouble::Failed(failure)) => failure.sent() == Sent::Maybe,
-            Err(_) => false,
-        };
-        if is_unclear {
-            leases(new).for_each(Lease::taint);
-        }
-        match answer {
-            Err(Trouble::LeaseGone) => {
-                leases(new).for_each(Lease::end);
-                Err(Failure::unavailable("the lease has expired"))
-            }
-            answer => Ok(answer?.value),
-        }
-    }
-
-    /// Creates the entries whoever is in front, and reads their queues.
-    async fn append(&self, new: &[New<Hook>], names: &[Name]) -> Result<Vec<Queue>, Failure> {
-        let mut txn = TxnRequest::default();
-        for new in new {
-            let key = self.prefix.entry(&new.name, &new.form.owner);
-            let value = self.holding(&new.form).write();
-            txn.compare.push(created_at(&key, 0));
-            txn.success.push(put(&key, value, new.session.whole.id()));
-        }
-        self.submit(new, &txn).await?;
-        let queues = self.read(names, false).await.map_err(Failure::maybe_sent)?;
-        let is_in = |(queue, new): (&Queue, &New<Hook>)| {
-            queue.entries.iter().any(|it| it.is_of(&new.form.owner))
-        };
-        if !queues.iter().zip(new).all(is_in) {
-            return Err(Failure::no_answer("the new entry was deleted"));
-        }
-        Ok(queues)
-    }
-
-    fn entry_into(&self, new: &[New<Hook>], on: On<'_>) -> TxnRequest {
-        let prefix = &self.prefix;
-        let mut txn = TxnRequest::default();
-        for (at, new) in new.iter().enumerate() {
-            let span = prefix.queue(new.name.as_str());
-            let key = prefix.entry(&new.name, &new.form.owner);
-            let enqueue = |read: RangeRequest| TxnRequest {
-                compare: vec![created_at(&key, 0)],
-                success: vec![
-                    put(&key, new.form.write(), new.session.waiting().id()),
-                    get(read.clone()),
-                ],
-                failure: vec![get(read)],
-            };
-            let (seen, otherwise) = match on {
-                On::Tail => return enqueue(single(&key)),
-                On::Any => (0, nested(enqueue(whole(span.clone())))),
-                On::Free => (0, get(whole(span.clone()))),
-                On::Since(queues) => (queues[at].revision, get(whole(span.clone()))),
-            };
-            txn.compare.push(nothing_after(&span, seen));
-            txn.success.push(put(
-                &key,
-                self.holding(&new.form).write(),
-                new.session.whole.id(),
-            ));
-            txn.failure.push(otherwise);
-        }
-        txn
-    }
-
-    /// The queues as they are after a transaction of [`entry_into`](Self::entry_into).
-    fn queues_after(
-        &self,
-        new: &[New<Hook>],
-        names: &[Name],
-        on: On<'_>,
-        answer: &TxnResponse,
-        now: i64,
-    ) -> Result<Vec<Queue>, Failure> {
-        if answer.succeeded && !matches!(on, On::Tail) {
-            let mut queues = match on {
-                On::Since(seen) => seen.to_vec(),
-                _ => names.iter().map(|name| self.empty(name)).collect(),
-            };
-            for (queue, new) in queues.iter_mut().zip(new) {
-                queue.revision = now;
-                queue.entries.push(self.created(new, now));
-            }
-            return Ok(queues);
-        }
-        let inner = match on {
-            On::Free | On::Since(_) => return self.queues(names, answer),
-            On::Any => txn_of(&answer.responses, 0)?,
-            On::Tail => answer,
-        };
-        let range = range_of(&inner.responses, usize::from(inner.succeeded))?;
-        Ok(vec![self.queue(&names[0], now, range)])
-    }
-
-    /// What one says that holds from the moment it is there.
-    fn holding(&self, form: &Form) -> Form {
-        let since = Some(self.clock.wall_micros());
-        Form {
-            since,
-            ..form.clone()
-        }
-    }
-
-    fn created(&self, new: &New<Hook>, now: i64) -> Entry {
-        let key = self.prefix.entry(&new.name, &new.form.owner);
-        Entry {
-            key: String::from_utf8_lossy(&key).into_owned(),
-            unique: Some(unique(&new.form.owner).into()),
-            mode: new.form.mode,
-            created: now,
-            version: now,
-            session: new.session.whole.id(),
-            who: Who::Ours(self.holding(&new.form)),
-            left: None,
-        }
-    }
-
-    fn empty(&self, name: &Name) -> Queue {
+impl<T> Keys<T> {
+    pub(super) fn empty(&self, name: &Name) -> Queue {
         self.queue(name, 0, &RangeResponse::default())
     }
 
-    fn queue(&self, name: &Name, revision: i64, range: &RangeResponse) -> Queue {
+    pub(super) fn queue(&self, name: &Name, revision: i64, range: &RangeResponse) -> Queue {
         read::queue(&self.prefix, name.as_str(), revision, range.kvs.clone())
-    }
-
-    /// The queues that a transaction has read, name by name.
-    fn queues(&self, names: &[Name], answer: &TxnResponse) -> Result<Vec<Queue>, Failure> {
-        let now = revision(answer.header.as_ref())?;
-        let queue = |(at, name): (usize, &Name)| {
-            Ok(self.queue(name, now, range_of(&answer.responses, at)?))
-        };
-        names.iter().enumerate().map(queue).collect()
     }
 }

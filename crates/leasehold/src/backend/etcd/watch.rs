@@ -254,7 +254,7 @@ impl Hearer {
 
     /// Until the stream ends; `None` when the handle is gone.
     async fn follow(&mut self, mut stream: Stream) -> Option<End> {
-        let activity = self.store.members.config.activity.clone();
+        let activity = self.store.members.config().activity.clone();
         loop {
             tokio::select! { biased;
                 command = self.commands.recv() => {

@@ -20,7 +20,7 @@ use super::{
 use crate::{
     backend::{
         Failure, Reply,
-        common::{password, tls},
+        common::{fetcher::is_pending, password, tls},
         etcd::{
             failure,
             retry::Outcome,
@@ -86,7 +86,7 @@ impl Logins {
         let mut login = {
             let mut last = lock(&self.last);
             // First, because a login stores its token before it ends.
-            let running = last.clone().filter(is_running);
+            let running = last.clone().filter(is_pending);
             if let Some(ticket) = self.current() {
                 return Ok(Some(ticket));
             }
@@ -211,7 +211,7 @@ impl Login {
                 String::new()
             }
             // Whatever became of it, the request proper was not sent.
-            Err(status) => return Err(failure::unsent(&failure::from_status(&status).0)),
+            Err(status) => return Err(failure::from_status(&status).0.unsent()),
         };
         let mut ticket: Ticket = answer
             .parse()
@@ -228,10 +228,6 @@ async fn fetch_password(router: &Router, last: &Mutex<Option<String>>) -> Result
     let password = password::current(source, config.connect_timeout, &config.activity).await?;
     lock(last).clone_from(&password);
     Ok(password.unwrap_or_default())
-}
-
-fn is_running(login: &SharedOutcome) -> bool {
-    login.has_changed().is_ok() && login.borrow().is_none()
 }
 
 fn timed_out() -> Failure {
