@@ -27,7 +27,7 @@ pub(crate) struct DialLimiter {
     clock: Clock,
     /// How many dials may usually be pending.
     limit: usize,
-    /// At the limit, each pending dial delays the next by this much, up to a second in all. It cannot
+    /// At the limit, a pending dial delays the next by this much while the store is silent. It cannot
     /// block the next, because it may have gone to a dead server.
     pause: Duration,
     state: Mutex<State>,
@@ -42,6 +42,7 @@ struct State {
     pending: BTreeMap<u64, Instant>,
     /// Dials before this one are presumed dead, because it has passed them.
     last_success: u64,
+    last_reply: Instant,
     cautious_until: Instant,
 }
 
@@ -60,6 +61,7 @@ impl DialLimiter {
             waiting: BTreeSet::new(),
             pending: BTreeMap::new(),
             last_success: 0,
+            last_reply: Instant::ORIGIN,
             cautious_until: Instant::ORIGIN,
         };
         Arc::new(Self {
@@ -93,6 +95,11 @@ impl DialLimiter {
         self.lock().cautious_until = self.clock.now().after(CAUTION);
     }
 
+    /// Notes that a connection works, so that the pool can wait longer for another.
+    pub(crate) fn report_reply(&self) {
+        self.lock().last_reply = self.clock.now();
+    }
+
     /// Turns a waiting `permit` into a pending one, or returns when to try again.
     fn try_begin(&self, permit: &mut DialPermit) -> Result<(), Instant> {
         let (mut state, now) = (self.lock(), self.clock.now());
@@ -118,11 +125,14 @@ impl DialLimiter {
             return now;
         };
         let is_full = state.pending.len() >= self.limit
-            || now < state.cautious_until && live.clone().count() >= self.limit / CAUTION_DIVISOR;
+            || now < state.cautious_until && live.count() >= self.limit / CAUTION_DIVISOR;
         if !is_full && now - oldest < hedge::DELAY {
             return now;
         }
-        newest.after(live.map(|_| self.pause).sum::<Duration>().min(hedge::DELAY))
+        match state.last_reply > newest {
+            true => newest.after(hedge::DELAY),
+            false => newest.after(self.pause),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -210,12 +220,26 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn unanswered_dials_slow_down_to_one_a_second_until_another_passes_them() {
+    async fn unanswered_dials_are_paced_until_another_passes_them() {
         let limiter = limiter();
         limiter.report_loss();
-        let durations = [NEVER, NEVER, NEVER, NEVER, NEVER, NEVER, NEVER, 50, 50];
-        let expected = [0, 250, 750, 1500, 2500, 3500, 4500, 5500, 5550];
+        let durations = [NEVER, NEVER, NEVER, NEVER, NEVER, 50, 50];
+        let expected = [0, 250, 500, 750, 1000, 1250, 1300];
         assert_eq!(starts(&limiter, &durations).await, expected);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn they_are_a_second_apart_while_other_connections_deliver_replies() {
+        let limiter = limiter();
+        limiter.report_loss();
+        let replies = async {
+            for _ in 0..15 {
+                sleep(Duration::from_millis(100)).await;
+                limiter.report_reply();
+            }
+        };
+        let (starts, ()) = tokio::join!(starts(&limiter, &[NEVER; 4]), replies);
+        assert_eq!(starts, [0, 1000, 2000, 2250]);
     }
 
     #[tokio::test(start_paused = true)]
