@@ -309,11 +309,17 @@ fn is_repeat<'a>(command: &Command, pending: impl Iterator<Item = &'a Command>) 
     repeats
 }
 
-/// Until when the caller of `command` would back off. Only the first attempt of an owner may,
+/// Whether `command` is a try, or the attempt with which a wait begins.
+pub(super) fn is_first_attempt(command: &Command) -> bool {
+    let is_first = |it: Wait| it.seq == 0 && it.ticket.is_none();
+    matches!(command, Command::Acquire(it) if it.wait.is_none_or(is_first))
+}
+
+/// Until when the caller of `command` would back off. Only the first attempt of a waiter may,
 /// because a later one can have left something in the store.
 fn backoff_deadline(command: &Command) -> Instant {
-    let is_first = |it: Wait| it.seq == 0 && it.ticket.is_none();
-    let may_back_off = matches!(command, Command::Acquire(it) if it.wait.is_some_and(is_first));
+    let waits = matches!(command, Command::Acquire(it) if it.wait.is_some());
+    let may_back_off = waits && is_first_attempt(command);
     let deadline = Context::current().backoff_deadline.filter(|_| may_back_off);
     deadline.unwrap_or(Instant::ORIGIN)
 }

@@ -12,7 +12,7 @@ use super::{
     draft::Encoded,
     execute::{Outcome, contended},
     interface::{Register, Written},
-    queue::{Caller, Callers, Job, Pause, Worker},
+    queue::{Caller, Callers, Job, Pause, Worker, is_first_attempt},
     store::{Shared, closed},
     unwind::catch_panic,
 };
@@ -92,8 +92,16 @@ impl<R: Register> Shared<R> {
 
     /// Runs `round` to its end. After each pause, it takes in the calls that have arrived since.
     async fn run(&self, name: &Name, mut round: Round<R::Version>, mut callers: Callers) {
-        let mut resumed = None;
+        let (mut permit, mut resumed) = (None, None);
+        // In the pool's queue they could not be cancelled, and would cost a write and a release each.
+        if round.commands.iter().all(is_first_attempt) {
+            permit = tokio::select! { biased;
+                permit = self.first_attempts.acquire() => permit.ok(),
+                () = callers.gone() => return,
+            };
+        }
         while let Some(outcome) = self.advance(name, &mut round, resumed, &mut callers).await {
+            drop(permit.take());
             let until = match outcome {
                 Ok(Outcome::Paused(until)) => until,
                 Ok(Outcome::Answered(answers)) => return callers.answer(answers),

@@ -2,14 +2,17 @@
 
 #![allow(clippy::disallowed_methods)] // a stopwatch in virtual time
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::{cell::Cell, sync::atomic::Ordering::Relaxed};
 
+use leasehold_core::register::Command;
 use tokio::{
+    sync::oneshot,
     task::JoinSet,
     time::{Instant, sleep, timeout},
 };
 
 use super::{
+    super::queue::{Caller, Job, Names, Pause, Worker},
     sql::{ROUND_TRIP, Sql},
     *,
 };
@@ -95,4 +98,58 @@ async fn b05_a_withdrawal_that_joins_a_retry_stops_the_copy_of_the_lost_write() 
     let copy = sql.0.cells.0.lock().unwrap().kept.remove(0);
     assert_eq!(sql.0.cells.0.lock().unwrap().make(copy), Written::Changed);
     assert!(store.inspect(&name()).await.unwrap().waiters.is_empty());
+}
+
+/// Queues a call that nobody cancels, and returns the task that it needs.
+fn push(names: &Names<u64>, command: Command, is_multi: bool) -> Option<Worker> {
+    let ((reply, answer), (begun, _), (_, over)) =
+        (oneshot::channel(), oneshot::channel(), oneshot::channel());
+    std::mem::forget(answer);
+    let caller = match is_multi {
+        true => Caller::Multi(Pause { begun, over }),
+        false => Caller::Single(reply),
+    };
+    let (needed, now) = (Cell::new(None), leasehold_core::Instant::ORIGIN);
+    names.push([(name(), command, caller)], now, |_, it| {
+        needed.set(Some(it))
+    });
+    needed.take()
+}
+
+/// Starts a round with one acquire, and resumes it after these `calls` have arrived. Returns how
+/// many commands it has then.
+fn resume_after(names: &Names<u64>, calls: Vec<(Command, bool)>) -> usize {
+    let now = leasehold_core::Instant::ORIGIN;
+    push(names, Command::Acquire(reader(1)), false);
+    let Some(Job::Round(mut round, mut callers)) = names.next_job(&name(), now) else {
+        panic!("the acquire is pending")
+    };
+    for (command, is_multi) in calls {
+        push(names, command, is_multi);
+    }
+    names.resume(&name(), &mut round, &mut callers, now);
+    round.commands.len()
+}
+
+#[test]
+fn a_retry_takes_in_no_call_behind_a_multi_lock() {
+    let names = Names::default();
+    let call = |number| (Command::Acquire(reader(number)), number == 3);
+    assert_eq!(resume_after(&names, [2, 3, 4].map(call).into()), 2);
+    let next = names.next_job(&name(), leasehold_core::Instant::ORIGIN);
+    assert!(matches!(next, Some(Job::Pause(_))));
+}
+
+#[test]
+fn a_repeat_passes_a_round_that_has_taken_in_its_renewal() {
+    let (names, token) = (Names::default(), crate::FencingToken::MAX);
+    let renew = Command::Renew(Renewal::new(
+        name(),
+        owner(0),
+        Mode::Read,
+        token,
+        Ttl::DEFAULT,
+    ));
+    assert_eq!(resume_after(&names, vec![(renew.clone(), false)]), 2);
+    assert!(matches!(push(&names, renew, false), Some(Worker::Repeats)));
 }

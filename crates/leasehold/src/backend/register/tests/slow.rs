@@ -10,6 +10,7 @@ use tokio::{
 use super::*;
 use crate::{Client, backend::hedge::Context};
 
+mod overload;
 mod unfinished_join;
 
 const SECOND: Duration = Duration::from_secs(1);
