@@ -79,10 +79,22 @@ impl Activity {
         server: &'a str,
         password: impl Future<Output = Option<String>> + Send,
     ) -> Result<Login<'a>, Failure> {
+        self.admit_login_for(u64::MAX, server, password).await
+    }
+
+    /// The same for a login that serves only the first so many [`calls`](Self::calls). Its password
+    /// may be older than the later ones, so it must not use up their attempt.
+    pub(crate) async fn admit_login_for<'a>(
+        &'a self,
+        calls: u64,
+        server: &'a str,
+        password: impl Future<Output = Option<String>> + Send,
+    ) -> Result<Login<'a>, Failure> {
+        let calls = || self.calls().min(calls);
         let admit = |skips, turn| Login {
             activity: self,
             server,
-            calls: self.calls(),
+            calls: calls(),
             skips,
             turn,
         };
@@ -92,7 +104,7 @@ impl Activity {
         };
         let turn = Some(turn.lock_owned().await);
         let pause = || {
-            let is_due = |it: &Streak| self.calls() > it.calls || self.now() >= it.next_attempt();
+            let is_due = |it: &Streak| calls() > it.calls || self.now() >= it.next_attempt();
             let pause = |it: &Streak| (it.failure.clone(), it.password, it.has_skipped);
             self.streak(server, |it| (!is_due(it)).then(|| pause(it)))?
         };
@@ -308,6 +320,16 @@ mod tests {
         admit(&activity, "new").await.unwrap().finish("new", None);
         *demand.lock().unwrap() = Demand::Pending;
         assert!(is_sent(&activity, "new").await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_earlier_login_leaves_a_new_call_its_attempt() {
+        let (activity, _demand) = reporting(Demand::Pending);
+        assert!(is_sent(&activity, "same").await);
+        let earlier = activity.admit_login_for(activity.calls(), "a", ready(None));
+        activity.count_call();
+        assert!(earlier.await.is_err());
+        assert!(is_sent(&activity, "same").await);
     }
 
     #[tokio::test(start_paused = true)]

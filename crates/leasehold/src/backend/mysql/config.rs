@@ -111,7 +111,7 @@ impl Config {
             .await
     }
 
-    pub(super) fn configured_endpoint(&self) -> Endpoint {
+    fn configured_endpoint(&self) -> Endpoint {
         match &self.pool {
             Some(settings) => settings(self.endpoint.tls.clone()),
             None => self.endpoint.clone(),

@@ -50,11 +50,13 @@ impl Session {
         latency: Option<Duration>,
         sessions: &Arc<()>,
     ) -> Result<Self, Error> {
-        let host = config.configured_endpoint().host;
-        let password = async { Some(config.current_endpoint().await.ok()?.0.password) };
-        let attempt = config.activity.admit_login(&host, password).await?;
-        // An attempt that a new call has earned must not use a password from before that call.
+        let calls = config.activity.calls();
         let (endpoint, user) = &config.current_endpoint().await?;
+        let password = async { Some(endpoint.password.clone()) };
+        let attempt = config
+            .activity
+            .admit_login_for(calls, &endpoint.host, password)
+            .await?;
         let latency = latency.filter(|_| !attempt.is_retry());
         let opened = Self::dial(config, (endpoint, user), latency, sessions).await;
         attempt.finish(

@@ -151,9 +151,13 @@ impl Checkout<'_> {
     pub(crate) fn finish<T, E>(mut self, outcome: &Result<T, E>, is_reset: impl Fn(&E) -> bool) {
         let was_reset = outcome.as_ref().is_err_and(is_reset);
         if let (Some(sent), Some(request)) = (self.unanswered_since.take(), &self.request) {
+            let dials = &request.dials;
             match outcome {
-                Ok(_) => request.record_reply(self.pools.clock.now() - sent),
-                Err(_) => request.dials.limiter.report_loss(),
+                Ok(_) => {
+                    dials.congestion.record(self.pools.clock.now() - sent);
+                    dials.limiter.report_reply();
+                }
+                Err(_) => dials.limiter.report_loss(),
             }
         }
         let mut state = self.pools.lock();

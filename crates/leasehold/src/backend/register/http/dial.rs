@@ -2,14 +2,11 @@
 //!
 //! A request that dials takes another connection if that becomes idle first. hyper then finishes the
 //! dial in the background, where nothing else limits it or ends it.
-//!
-//! A dial counts as pending until its request has a reply. A kernel or a load balancer accepts
-//! connections also for a server that has no room for them.
 
 use std::{
     io,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     task::{self, Poll},
@@ -24,10 +21,7 @@ use super::REPEATS;
 use crate::{
     backend::{
         Reply,
-        common::{
-            congestion::Congestion,
-            dials::{DialLimiter, DialPermit},
-        },
+        common::{congestion::Congestion, dials::DialLimiter},
         hedge::{self, Context},
     },
     clock::Clock,
@@ -56,10 +50,6 @@ pub(super) struct Request {
     /// Its dial has not been allowed to begin.
     is_queued: Arc<AtomicBool>,
     ended: CancellationToken,
-    /// It has had a reply, or has ended.
-    settled: CancellationToken,
-    /// The permit of its connection, until the reply arrives.
-    permit: Arc<Mutex<Option<DialPermit>>>,
 }
 
 /// A connector that obeys the [`Dials`] of the current request.
@@ -80,13 +70,10 @@ impl Dials {
 
     /// Limits the dials of `request`.
     pub(crate) async fn scope<T>(&self, request: impl Future<Output = T>) -> T {
-        let ended = CancellationToken::new();
         let current = Request {
             dials: self.clone(),
             is_queued: Arc::default(),
-            settled: ended.child_token(),
-            ended,
-            permit: Arc::default(),
+            ended: CancellationToken::new(),
         };
         let _end = current.ended.clone().drop_guard();
         REQUEST.scope(current, request).await
@@ -102,28 +89,6 @@ impl Request {
     /// Whether its lack of a reply suggests that connections are dead.
     pub(super) fn suggests_stall(&self) -> bool {
         !self.is_queued.load(Relaxed) && !self.dials.congestion.is_present()
-    }
-
-    /// Notes its reply, which has taken `latency`.
-    pub(super) fn record_reply(&self, latency: Duration) {
-        self.dials.congestion.record(latency);
-        self.dials.limiter.report_reply();
-        self.settled.cancel();
-        let permit = self.permit().take();
-        permit.into_iter().for_each(DialPermit::succeed);
-    }
-
-    /// Keeps `permit` for the reply, unless all replies are slow: a pool must grow then too.
-    fn record_connection(&self, permit: DialPermit) {
-        let mut kept = self.permit();
-        match self.settled.is_cancelled() || self.dials.congestion.is_present() {
-            true => permit.succeed(),
-            false => *kept = Some(permit),
-        }
-    }
-
-    fn permit(&self) -> MutexGuard<'_, Option<DialPermit>> {
-        self.permit.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Runs `dial` when it is allowed. Once the request has ended, it no longer begins, and has the
@@ -157,7 +122,7 @@ impl Request {
             () = expired => return Err(abandoned()),
         };
         if let Some(permit) = permit {
-            self.record_connection(permit);
+            permit.succeed();
         }
         Ok(connection)
     }
@@ -234,27 +199,5 @@ mod tests {
         repeat.is_repeat = true;
         let _also_hung = dials.limiter.acquire().await;
         assert_eq!(blocked(repeat).await, Some(9));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_connection_is_pending_until_its_first_reply_unless_all_replies_are_slow() {
-        for (is_congested, is_answered) in [(false, false), (false, true), (true, false)] {
-            let dials = Dials::new(&Clock::virtual_time(), 8, hedge::DELAY * 7);
-            dials.limiter.report_loss();
-            dials
-                .congestion
-                .record(hedge::DELAY * u32::from(is_congested));
-            let request = async {
-                let request = Request::current().unwrap();
-                let connected = request.clone().dial(Context::default(), async { Ok(()) });
-                connected.await.unwrap();
-                if is_answered {
-                    request.record_reply(Duration::ZERO);
-                }
-                let next = dials.limiter.acquire();
-                dials.clock.within(hedge::DELAY / 10, next).await.is_some()
-            };
-            assert_eq!(dials.scope(request).await, is_congested || is_answered);
-        }
     }
 }

@@ -5,7 +5,7 @@ use tokio::task::JoinSet;
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn acquires_that_time_out_in_the_client_cost_no_request() {
+async fn acquires_that_time_out_in_the_client_are_not_sent() {
     let pool = Some(Arc::new(POOL.map(Semaphore::new)));
     let remote = Remote(Cells::default(), Arc::default(), pool);
     remote.delay(SECOND / 5);
