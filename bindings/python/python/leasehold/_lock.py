@@ -4,7 +4,7 @@ import sys
 import threading
 from collections.abc import Mapping
 from types import FrameType
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Any
 
 from . import _native
 from ._calls import wait, wait_async
@@ -50,13 +50,6 @@ class Lock:
         """See `try_acquire`."""
         native = await wait_async(self._acquire(blocking=False))
         return Guard(native) if native else None
-
-    if not TYPE_CHECKING:  # type checkers must still reject the call
-
-        def __call__(self, *args: object, **kwargs: object) -> NoReturn:
-            raise TypeError(
-                "a Lock is not a decorator: write @locks.locked(name) instead of @locks.lock(name)"
-            )
 
     def _acquire(self, *, blocking: bool) -> _native.Call:
         client, native = self._native

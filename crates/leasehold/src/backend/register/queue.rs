@@ -179,6 +179,13 @@ impl<V: Clone + PartialEq> Names<V> {
         None
     }
 
+    /// Until `overdue_at`, a repeat joins the running round instead of passing it.
+    pub(super) fn postpone_repeats(&self, name: &Name, overdue_at: Instant) {
+        if let Some(slot) = self.lock().get_mut(name) {
+            slot.overdue_at = overdue_at;
+        }
+    }
+
     /// A repeat has succeeded, so the remembered value is outdated too.
     pub(super) fn mark_passed(&self, name: &Name) {
         if let Some(slot) = self.lock().get_mut(name) {

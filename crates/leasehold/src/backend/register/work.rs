@@ -107,6 +107,10 @@ impl<R: Register> Shared<R> {
                 Ok(Outcome::Answered(answers)) => return callers.answer(answers),
                 Err(failure) => return callers.fail(&failure),
             };
+            // The store answers, so a repeat would only compete with the retry. On PostgreSQL they
+            // would take turns on one connection, and both lose to every other process.
+            let overdue_at = until.after(4 * self.latency.get());
+            self.names.postpone_repeats(name, overdue_at);
             let before_pause = self.conditions();
             self.clock.sleep_until(until).await;
             callers.prune(&mut round, &before_pause);

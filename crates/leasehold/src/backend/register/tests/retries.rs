@@ -153,3 +153,28 @@ fn a_repeat_passes_a_round_that_has_taken_in_its_renewal() {
     assert_eq!(resume_after(&names, vec![(renew.clone(), false)]), 2);
     assert!(matches!(push(&names, renew, false), Some(Worker::Repeats)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_repeat_sends_nothing_beside_a_round_that_gets_replies() {
+    let mut requests = Vec::new();
+    for repeats in [0, 3] {
+        let sql = Sql::default();
+        let store = Arc::new(sql.store(1));
+        for number in 0..2 {
+            store.acquire(&reader(number)).await.unwrap();
+        }
+        sql.take_requests();
+        sql.0.losses.store(40, Relaxed);
+        let mut releases = JoinSet::new();
+        let began = Instant::now();
+        for _ in 0..=repeats {
+            let store = Arc::clone(&store);
+            releases.spawn(async move { store.release(&name(), &owner(0), None).await });
+            sleep(SECOND / 2).await;
+        }
+        tokio::time::sleep_until(began + 2 * SECOND).await;
+        requests.push(sql.take_requests());
+        assert!(releases.join_all().await.iter().all(Result::is_ok));
+    }
+    assert_eq!(requests[0], requests[1]);
+}
