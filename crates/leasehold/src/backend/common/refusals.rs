@@ -26,6 +26,10 @@ const PAUSES: [u64; 6] = [1, 3, 7, 25, 45, 60];
 const LIMIT: usize = 7;
 const WINDOW: Duration = Duration::from_secs(181);
 
+/// How often even a holder tries a refused password while its source is still running. Waiting calls
+/// retry meanwhile, and each of them would cost a refusal.
+const OUTDATED_PAUSE: Duration = Duration::from_secs(2);
+
 #[derive(Default)]
 pub(super) struct Refusals {
     /// The servers that have refused the last login, by address.
@@ -98,6 +102,13 @@ impl Activity {
             skips,
             turn,
         };
+        let last = self.streak(server, |it| (it.failure.clone(), it.password, it.times[0]));
+        if let Some((failure, refused, at)) = last
+            && self.now() - at < OUTDATED_PAUSE
+            && self.refusals().fallback().is_being_replaced(refused)
+        {
+            return Err(self.refusals().excuse(refused, failure));
+        }
         let turn = self.streak(server, |it| Arc::clone(&it.turn));
         let Some(turn) = turn.filter(|_| !self.is_holding()) else {
             return Ok(admit(false, None));
@@ -179,6 +190,12 @@ impl Login<'_> {
     }
 }
 
+impl Fallback {
+    fn is_being_replaced(&self, password: u64) -> bool {
+        self.password == password && self.call.as_ref().is_some_and(Call::is_running)
+    }
+}
+
 impl Streak {
     fn next_attempt(&self) -> Instant {
         let pause = PAUSES[self.steps.clamp(1, PAUSES.len()) - 1];
@@ -239,9 +256,15 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
-    use crate::backend::{
-        Sent,
-        common::activity::{Demand, tests::reporting},
+    use crate::{
+        backend::{
+            Sent,
+            common::{
+                activity::{Demand, tests::reporting},
+                fetcher::Fetcher,
+            },
+        },
+        clock::Clock,
     };
 
     fn refusal() -> Failure {
@@ -330,6 +353,24 @@ mod tests {
         activity.count_call();
         assert!(earlier.await.is_err());
         assert!(is_sent(&activity, "same").await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_holder_rarely_repeats_a_refused_password_while_its_source_is_running() {
+        let (activity, _demand) = reporting(Demand::Holding);
+        let source = Fetcher::new("the source".into(), Clock::virtual_time());
+        let call = source.call(WINDOW, async || {
+            sleep(Duration::from_millis(5050)).await;
+            Ok(String::from("new").into())
+        });
+        activity.note_password("old", Some(call));
+        let mut refused = 0;
+        for _ in 0..51 {
+            refused += usize::from(is_sent(&activity, "old").await);
+            sleep(Duration::from_millis(100)).await;
+        }
+        assert_eq!(refused, 3);
+        assert!(admit(&activity, "new").await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
