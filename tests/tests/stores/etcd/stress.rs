@@ -13,7 +13,10 @@ use leasehold::{
     },
 };
 use leasehold_core::Label;
-use leasehold_testkit::servers::{EtcdCluster, EtcdOptions};
+use leasehold_testkit::{
+    proxy::Proxy,
+    servers::{EtcdCluster, EtcdOptions},
+};
 use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
@@ -238,4 +241,23 @@ async fn a_lagging_connection_that_delivers_replies_is_replaced_only_once() {
             .is_some()
     };
     until("a run has no stall", is_undisturbed).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_try_that_needs_a_new_lease_outlasts_a_short_outage() {
+    let cluster = EtcdCluster::start(1);
+    let proxy = Proxy::start(cluster.address(0)).await;
+    let client = connect(&format!("etcd://{}", proxy.address)).await;
+    proxy.refuse();
+    let outage = async {
+        sleep(Duration::from_secs(1)).await;
+        proxy.recover();
+    };
+    let lock = client.lock("a");
+    assert!(
+        tokio::join!(lock.try_acquire(), outage)
+            .0
+            .unwrap()
+            .is_some()
+    );
 }

@@ -3,7 +3,7 @@
 //! etcd cannot batch lease requests, and one that times out leaves the pool of spare leases empty.
 //! Without a limit, they would keep an overloaded store from doing anything else. A fixed limit
 //! would slow down a burst on a distant store, so it grows as TCP's slow start does: it doubles in
-//! each round trip while acquires wait and the latency does not rise.
+//! each round trip while acquires wait and the latency is low or does not rise.
 
 use std::{
     pin::pin,
@@ -21,6 +21,10 @@ const INITIAL: usize = 16;
 
 /// A rise of the latency that says nothing about a queue, in addition to half of the lowest.
 const JITTER: Duration = Duration::from_millis(20);
+
+/// A lower latency always raises the limit. Replies can be this uneven without any queue, and a queue
+/// of twice this length still causes no repeats.
+const HARMLESS: Duration = Duration::from_millis(400);
 
 /// After each such silence, one more acquire may pass. etcd drops requests when its leader changes,
 /// and those must not keep everybody waiting until they time out.
@@ -89,7 +93,7 @@ impl Permit<'_> {
         let is_prompt = latency.is_some_and(|latency| {
             let lowest = burst.lowest_latency.map_or(latency, |it| it.min(latency));
             burst.lowest_latency = Some(lowest);
-            latency <= lowest + lowest / 2 + JITTER
+            latency <= HARMLESS.max(lowest + lowest / 2 + JITTER)
         });
         if is_prompt {
             burst.extra += 1;
@@ -160,8 +164,18 @@ mod tests {
         // The lowest latency of one burst does not count for the next.
         peak(&limit, 1, |_| Some(Duration::ZERO)).await;
         assert_eq!(peak(&limit, 16 + 32 + 64, |_| Some(ROUND_TRIP)).await, 64);
+        peak(&limit, 1, |_| Some(Duration::ZERO)).await;
+        assert!(peak(&limit, 16 + 32 + 64, |_| Some(HARMLESS * 2)).await > 40);
         // The next burst starts slowly, and failures raise no limit.
         assert_eq!(peak(&limit, 200, |_| None).await, 16);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_fast_reply_does_not_keep_the_limit_low() {
+        let limit = Arc::new(LeaseLimit::new());
+        let latency = |in_flight| Some(ROUND_TRIP * if in_flight == 1 { 0 } else { 3 });
+        let peak = peak(&limit, 500, latency).await;
+        assert!(peak > 128, "{peak}");
     }
 
     #[tokio::test(start_paused = true)]
@@ -183,7 +197,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_limit_stays_low_if_requests_queue_in_the_store() {
         let limit = Arc::new(LeaseLimit::new());
-        let latency = |in_flight: u32| Some(ROUND_TRIP * in_flight.max(16) / 16);
+        let latency = |in_flight: u32| Some(HARMLESS * 3 / 5 * in_flight.max(16) / 16);
         let peak = peak(&limit, 1000, latency).await;
         // The latency shows a queue at about 30, and the limit doubles once more before it does.
         assert!(peak < 80, "{peak}");

@@ -228,8 +228,12 @@ impl Leases {
             let sent = clock.now();
             let hook = self.hook(store, clock, ttl, waiting).await;
             permit.finish(hook.is_ok().then(|| clock.now() - sent));
-            // An empty lease needs no withdrawal.
-            let hook = hook.map_err(Failure::unsent)?;
+            // An empty lease needs no withdrawal. A try still makes one, because it waits for that
+            // before its only retry, and so outlasts an election.
+            let hook = match waiting {
+                Some(_) => hook.map_err(Failure::unsent)?,
+                None => hook?,
+            };
             tokio::select! { biased;
                 () = give_up => {
                     hook.leases().for_each(|it| self.keep_for_later(it));

@@ -2,7 +2,7 @@
 //!
 //! A linearizable read on the request's connection races reads on new connections to the members.
 
-use std::{convert::Infallible, future::pending, sync::Mutex, time::Duration};
+use std::{convert::Infallible, future::pending, time::Duration};
 
 use http::uri::PathAndQuery;
 use leasehold_core::Instant;
@@ -29,7 +29,7 @@ use crate::{
     clock::Clock,
 };
 
-/// After a connection that still delivered replies was replaced, the next such one is kept this long.
+/// In this time, a client replaces at most one connection for each member that still delivers replies.
 const HOLD_DOWN: Duration = Duration::from_secs(60);
 
 /// The last probe of a connection and its time, which all its requests share.
@@ -90,7 +90,7 @@ impl Router {
     pub(super) async fn end_hold_down_if_overdue(&self) -> Infallible {
         if let Some(ttl) = Context::current().shortest_ttl {
             sleep(ttl / 4).await;
-            *lock(&self.left_busy_at) = None;
+            lock(&self.left_busy_at).clear();
         }
         pending().await
     }
@@ -98,13 +98,20 @@ impl Router {
     /// Whether `used` is probably slow because of this client's own requests.
     ///
     /// A new connection has no queue, so it overtakes a busy one as it does one to a lagging member.
-    /// Only in the second case does a replacement help, so the client tries one, and then stays.
+    /// Only in the second case does a replacement help, so the client tries each member, and then stays.
     fn is_busy(&self, used: &InUse, interval: Duration) -> bool {
-        is_within(&self.left_busy_at, HOLD_DOWN) && self.delivers_replies(used, interval)
+        self.is_held_down() && self.delivers_replies(used, interval)
+    }
+
+    fn is_held_down(&self) -> bool {
+        let mut left = lock(&self.left_busy_at);
+        left.retain(|at| Clock::system().now() - *at < HOLD_DOWN);
+        left.len() >= self.endpoints.len()
     }
 
     fn delivers_replies(&self, used: &InUse, interval: Duration) -> bool {
-        is_within(&used.last_reply, interval.max(self.normal_silence()))
+        let span = interval.max(self.normal_silence());
+        lock(&used.last_reply).is_some_and(|at| Clock::system().now() - at < span)
     }
 
     /// Switches to a new connection that overtakes `used`.
@@ -140,7 +147,7 @@ impl Router {
             other = other => {
                 self.switch(used.route.moves, |_| other);
                 if self.delivers_replies(used, interval) {
-                    *lock(&self.left_busy_at) = Some(clock.now());
+                    lock(&self.left_busy_at).push(clock.now());
                 }
                 Health::Dead
             }
@@ -165,10 +172,6 @@ impl Router {
     }
 }
 
-fn is_within(event: &Mutex<Option<Instant>>, span: Duration) -> bool {
-    lock(event).is_some_and(|at| Clock::system().now() - at < span)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -185,10 +188,20 @@ mod tests {
             (renewal, ttl / 3, false),
         ];
         for (context, pending_for, is_kept) in cases {
-            *lock(&router.left_busy_at) = Some(Clock::system().now());
+            lock(&router.left_busy_at).push(Clock::system().now());
             let call = context.scope(router.end_hold_down_if_overdue());
             Clock::virtual_time().within(pending_for, call).await;
-            assert_eq!(is_within(&router.left_busy_at, HOLD_DOWN), is_kept);
+            assert_eq!(router.is_held_down(), is_kept);
+        }
+    }
+
+    #[tokio::test]
+    async fn the_hold_down_begins_after_a_replacement_for_each_member() {
+        let config = Config::from_url("etcd://a.invalid,b.invalid,c.invalid").unwrap();
+        let router = Router::new(&config, 0).unwrap();
+        for is_held_down in [false, false, true] {
+            lock(&router.left_busy_at).push(Clock::system().now());
+            assert_eq!(router.is_held_down(), is_held_down);
         }
     }
 

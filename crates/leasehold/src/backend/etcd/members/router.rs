@@ -47,8 +47,8 @@ pub(super) struct Router {
     in_use: Mutex<InUse>,
     pub(super) moved: watch::Sender<u64>,
     pub(super) latency: Latency,
-    /// When a probe last replaced a connection that still delivered replies.
-    pub(super) left_busy_at: Mutex<Option<Instant>>,
+    /// When probes have replaced connections that still delivered replies.
+    pub(super) left_busy_at: Mutex<Vec<Instant>>,
     /// The token of the last login, until a member refuses it.
     pub(super) ticket: Mutex<Option<Ticket>>,
 }
@@ -97,7 +97,7 @@ impl Router {
             endpoints,
             moved: watch::Sender::new(0),
             latency: Latency::default(),
-            left_busy_at: Mutex::new(None),
+            left_busy_at: Mutex::default(),
             ticket: Mutex::new(None),
         })
     }
