@@ -198,10 +198,11 @@ impl Settings {
 
 /// Validates `url`, and says whether it is valid only with a password from elsewhere.
 fn needs_password(url: &str) -> Result<bool, Problem> {
-    if Client::builder().connect_lazy(url).is_ok() {
-        return Ok(false);
-    }
     // A lazy client sends nothing, so any password will do.
-    Client::builder().password("unused").connect_lazy(url)?;
-    Ok(true)
+    let with_password = || Client::builder().password("unused").connect_lazy(url);
+    match Client::builder().connect_lazy(url) {
+        Ok(_) => Ok(false),
+        Err(_) if with_password().is_ok() => Ok(true),
+        Err(error) => Err(error.into()),
+    }
 }

@@ -79,3 +79,14 @@ fn a_user_without_a_password_is_refused_and_check_only_notes_it() {
     let said = ask(store, "crontab check");
     assert!(said.code() == 2 && said.stderr.contains("typo"), "{said:?}");
 }
+
+#[test]
+fn the_error_for_an_invalid_url_mentions_no_password() {
+    let store = &Store::at("file://var/locks");
+    write(store, &job("a", "@daily", "true"));
+    let said = ask(store, "crontab check");
+    assert!(
+        said.code() == 2 && !said.stderr.contains("password"),
+        "{said:?}"
+    );
+}
