@@ -39,10 +39,12 @@ export async function log(record: VerboseLogRecord): Promise<void> {
 export async function forwardLogs(): Promise<void> {
   const feed = dispatcher.host.logs()
   if (!feed) return
-  process.once('beforeExit', () => {
-    const flush = dispatcher.host.flushLogs()
-    if (flush !== null) void settle(flush)
-  })
+  if (process.env.LEASEHOLD_DEBUG) {
+    process.once('beforeExit', () => {
+      const flush = dispatcher.host.flushLogs()
+      if (flush !== null) void settle(flush)
+    })
+  }
   while (true) {
     const batch = (await settle(feed.read(), undefined, false)) as string
     for (const record of JSON.parse(batch)) await log(record)

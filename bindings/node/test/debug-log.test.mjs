@@ -40,3 +40,8 @@ test('the debug log needs both the variable and a verbose logger', async (_, scr
   assert.equal(await logOf(script, { variable: undefined, verbose: true }), '')
   assert.equal(await logOf(script, { variable: '1', verbose: false }), '')
 })
+
+test('without the debug log, the application has all of its exit listeners', async (_, script) => {
+  const ending = "console.log(process.listenerCount('beforeExit'))"
+  assert.equal(await logOf(script, { variable: undefined, verbose: true, ending }), '0\n')
+})

@@ -412,3 +412,8 @@ class Released019(unittest.TestCase):
         [record] = locks.jobs()
         failure: leasehold.JobRun | None = record.last_failure
         self.assertEqual((failure, len(record)), (record.last_run, 7))
+
+    def test_a_lock_is_not_callable(self) -> None:
+        """Django's templates call whatever is."""
+        locks = self.enterContext(leasehold.connect("memory:", prefix=self.id()))
+        self.assertFalse(callable(locks.lock("a")))

@@ -67,5 +67,3 @@ class SkipIfBusy(Case):
     def test_mistakes_name_their_fix(self) -> None:
         with self.assertRaisesRegex(TypeError, "True or False"):
             self.locks.locked("job", skip_if_busy="false")
-        with self.assertRaisesRegex(TypeError, r"write @locks\.locked\(name\)"):
-            self.locks.lock("job")(abs)
