@@ -107,9 +107,13 @@ impl Context {
         self.is_repeat && renewal_spacing(ttl) > DELAY * 2
     }
 
-    /// Whether it repeats a request that has a deadline of its own, as a renewal has.
+    /// Whether it has a deadline of its own, as a renewal has.
+    pub(crate) fn is_urgent(self) -> bool {
+        self.lifetime.is_some_and(|it| !it.is_zero())
+    }
+
     pub(crate) fn is_urgent_repeat(self) -> bool {
-        self.is_repeat && self.lifetime.is_some_and(|it| !it.is_zero())
+        self.is_repeat && self.is_urgent()
     }
 
     /// Which share of a store's requests in flight it belongs to: that of first requests, of repeats,

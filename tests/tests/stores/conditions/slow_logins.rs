@@ -90,6 +90,25 @@ async fn renewals_pass_the_callers_after_a_reset(store: Deployment) {
     }
 }
 
+table!(many_locks_outlast_a_reset: swap);
+
+/// The store is distant, so one connection cannot renew them all in time.
+async fn many_locks_outlast_a_reset(store: Deployment) {
+    let client = connect_with_defaults(&store.url).await;
+    let mut kept = Vec::new();
+    for name in 0..30 {
+        kept.push(hold(&client, &name.to_string(), LONG_TTL / 10).await);
+    }
+    store.each_proxy(|it| it.distance(Duration::from_millis(150)));
+    for _ in 0..3 {
+        renewed(&kept[0]).await;
+        store.each_proxy(Proxy::cut);
+    }
+    for guard in &kept {
+        renewed(guard).await;
+    }
+}
+
 /// Tasks that each take and release a lock of their own, until this is dropped.
 struct Callers {
     grants: Arc<AtomicU32>,

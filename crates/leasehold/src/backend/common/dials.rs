@@ -2,7 +2,8 @@
 //!
 //! A request that finds no idle connection wants a new one, so a slow server would get more
 //! handshakes the slower it is. A pool therefore dials freely only while nothing has gone wrong.
-//! Otherwise it dials few connections at a time, and its requests share those that it has.
+//! Otherwise it dials few connections at a time, and its requests share those that it has. That
+//! ends when a dial is as fast as ever, because the server then has room, however distant it is.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,6 +19,9 @@ use crate::{backend::hedge, clock::Clock};
 /// For how long the lower limit applies after a lost connection, or a failed or overdue dial.
 const CAUTION: Duration = Duration::from_secs(5);
 
+/// How much longer than the fastest dial a prompt one may take, in addition to half of that.
+const JITTER: Duration = Duration::from_millis(20);
+
 /// The lower limit is the usual one divided by this.
 const CAUTION_DIVISOR: usize = 8;
 
@@ -27,8 +31,8 @@ pub(crate) struct DialLimiter {
     clock: Clock,
     /// How many dials may usually be pending.
     limit: usize,
-    /// At the limit, a pending dial delays the next by this much while the store is silent. It cannot
-    /// block the next, because it may have gone to a dead server.
+    /// At the limit, a pending dial delays the next by this much, or by a second beside fast replies.
+    /// It cannot block the next, because it may have gone to a dead server.
     pause: Duration,
     state: Mutex<State>,
     changed: Notify,
@@ -43,6 +47,7 @@ struct State {
     /// Dials before this one are presumed dead, because it has passed them.
     last_success: u64,
     last_reply: Instant,
+    fastest: Option<Duration>,
     cautious_until: Instant,
 }
 
@@ -62,6 +67,7 @@ impl DialLimiter {
             pending: BTreeMap::new(),
             last_success: 0,
             last_reply: Instant::ORIGIN,
+            fastest: None,
             cautious_until: Instant::ORIGIN,
         };
         Arc::new(Self {
@@ -90,12 +96,19 @@ impl DialLimiter {
         }
     }
 
+    /// Begins a dial that cannot wait. It counts like any other.
+    pub(crate) fn acquire_now(self: &Arc<Self>) -> DialPermit {
+        let id = self.lock().begin(self.clock.now());
+        let limiter = Arc::clone(self);
+        DialPermit { limiter, id }
+    }
+
     /// Notes that a connection has broken or timed out. Other clients have probably lost theirs too.
     pub(crate) fn report_loss(&self) {
         self.lock().cautious_until = self.clock.now().after(CAUTION);
     }
 
-    /// Notes that a connection works, so that the pool can wait longer for another.
+    /// Notes that a connection is fast, so that the pool can wait longer for another.
     pub(crate) fn report_reply(&self) {
         self.lock().last_reply = self.clock.now();
     }
@@ -112,8 +125,7 @@ impl DialLimiter {
             return Err(due);
         }
         state.waiting.remove(&permit.id);
-        permit.id = state.new_id();
-        state.pending.insert(permit.id, now);
+        permit.id = state.begin(now);
         drop(state);
         self.changed.notify_waiters();
         Ok(())
@@ -126,7 +138,7 @@ impl DialLimiter {
         };
         let is_full = state.pending.len() >= self.limit
             || now < state.cautious_until && live.count() >= self.limit / CAUTION_DIVISOR;
-        if !is_full && now - oldest < hedge::DELAY {
+        if !is_full && now - oldest < state.overdue_after() {
             return now;
         }
         match state.last_reply > newest {
@@ -145,14 +157,28 @@ impl State {
         self.last_id += 1;
         self.last_id
     }
+
+    fn begin(&mut self, now: Instant) -> u64 {
+        let id = self.new_id();
+        self.pending.insert(id, now);
+        id
+    }
+
+    fn overdue_after(&self) -> Duration {
+        hedge::delay(1, self.fastest.unwrap_or_default())
+    }
 }
 
 impl DialPermit {
     pub(crate) fn succeed(self) {
         let (mut state, now) = (self.limiter.lock(), self.limiter.clock.now());
         state.last_success = state.last_success.max(self.id);
-        let begun = state.pending.remove(&self.id);
-        if begun.is_some_and(|it| now - it >= hedge::DELAY) {
+        let took = now - state.pending.remove(&self.id).unwrap_or(now);
+        let fastest = state.fastest.map_or(took, |it| it.min(took));
+        state.fastest = Some(fastest);
+        if took <= fastest + fastest / 2 + JITTER {
+            state.cautious_until = now;
+        } else if took >= state.overdue_after() {
             state.cautious_until = now.after(CAUTION);
         }
     }
@@ -213,10 +239,27 @@ mod tests {
                 "a failed dial" => drop(limiter.acquire().await),
                 _ => drop(starts(&limiter, &[1000]).await),
             }
-            assert_eq!(starts(&limiter, &[50; 3]).await, [0, 50, 100], "{trouble}");
+            assert_eq!(
+                starts(&limiter, &[200; 3]).await,
+                [0, 200, 400],
+                "{trouble}"
+            );
             sleep(CAUTION).await;
-            assert_eq!(starts(&limiter, &[50; 3]).await, [0; 3], "{trouble}");
+            assert_eq!(starts(&limiter, &[200; 3]).await, [0; 3], "{trouble}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_dial_that_is_as_fast_as_ever_ends_the_lower_limit() {
+        let limiter = DialLimiter::new(Clock::virtual_time(), 8, hedge::DELAY);
+        starts(&limiter, &[1500]).await;
+        assert_eq!(
+            starts(&limiter, &[1500; 4]).await,
+            [0; 4],
+            "it is only distant"
+        );
+        limiter.report_loss();
+        assert_eq!(starts(&limiter, &[1500; 4]).await, [0, 1000, 1500, 1500]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -144,7 +144,7 @@ impl Pool {
             return Err(Error::timed_out());
         };
         let mut idle_since = None;
-        let is_next = context.is_urgent_repeat() || self.queue(context).available_permits() > 0;
+        let is_next = context.is_urgent() || self.queue(context).available_permits() > 0;
         let session = match self.take_idle(context, |_| is_next) {
             Some(idle) if self.is_fresh(&idle) => idle.session,
             Some(idle) if skips_ping && lock(&self.abandoned).is_empty() => {
@@ -266,18 +266,18 @@ impl Pool {
     }
 
     /// A new connection, or one that becomes idle before a login may begin, while the login is
-    /// overdue, or just after its refusal. The repeat of a renewal passes the other requests.
+    /// overdue, or just after its refusal. A renewal and its repeats wait for no other login.
     async fn open(self: &Arc<Self>, context: Context) -> Result<Session, Error> {
         let (clock, begun) = (&self.config.clock, self.config.clock.now());
         let deadline = begun.after(context.timeout(self.config.connect_timeout));
         let next = async {
-            if context.is_urgent_repeat() {
-                return Continue(None);
+            if context.is_urgent() {
+                return Continue(self.logins.acquire_now());
             }
             let _first = self.queue(context).acquire().await;
             tokio::select! { biased;
                 session = self.next_returned(context, |it| self.is_fresh(it)) => Break(session),
-                permit = self.logins.acquire() => Continue(Some(permit)),
+                permit = self.logins.acquire() => Continue(permit),
             }
         };
         let permit = match clock.within(deadline - begun, next).await {
@@ -334,7 +334,7 @@ impl Pool {
     /// Goes on for a while if the caller leaves: the pool must grow on a slow server too.
     async fn log_in(
         self: Arc<Self>,
-        permit: Option<DialPermit>,
+        permit: DialPermit,
         mut caller: oneshot::Sender<Result<Session, Error>>,
         by_repeat: bool,
     ) {
@@ -356,9 +356,7 @@ impl Pool {
         let opened = opened.unwrap_or_else(|panic| Err(panic.into()));
         match &opened {
             Ok(session) => {
-                if let Some(permit) = permit {
-                    permit.succeed();
-                }
+                permit.succeed();
                 self.server.store(session.server.salt, Ordering::Relaxed);
                 self.has_warned.store(false, Ordering::Relaxed);
             }

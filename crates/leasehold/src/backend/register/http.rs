@@ -155,7 +155,9 @@ impl Checkout<'_> {
             match outcome {
                 Ok(_) => {
                     dials.congestion.record(self.pools.clock.now() - sent);
-                    dials.limiter.report_reply();
+                    if !dials.congestion.is_present() {
+                        dials.limiter.report_reply();
+                    }
                 }
                 Err(_) => dials.limiter.report_loss(),
             }
