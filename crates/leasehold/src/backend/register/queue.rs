@@ -38,6 +38,8 @@ struct Slot<S> {
     running: Option<Arc<[Command]>>,
     /// From then on they may be passed. Earlier, a repeat would only compete with them.
     overdue_at: Instant,
+    /// The same for the repeat of a release, if they have lost a write. That of a renewal cannot wait.
+    retry_overdue_at: Instant,
     /// A repeat has succeeded since they began.
     is_passed: bool,
     repeats: VecDeque<(Command, Caller)>,
@@ -179,10 +181,10 @@ impl<V: Clone + PartialEq> Names<V> {
         None
     }
 
-    /// Until `overdue_at`, a repeat joins the running round instead of passing it.
+    /// Until `overdue_at`, the repeat of a release joins the running round instead of passing it.
     pub(super) fn postpone_repeats(&self, name: &Name, overdue_at: Instant) {
         if let Some(slot) = self.lock().get_mut(name) {
-            slot.overdue_at = overdue_at;
+            slot.retry_overdue_at = overdue_at;
         }
     }
 
@@ -215,7 +217,11 @@ impl<V: Clone + PartialEq> Slot<NameState<V>> {
         let pending = running.iter().chain(self.calls.iter().map(|it| &it.0));
         // An unanswered claim is a pending acquire, which no version orders.
         let has_claim = self.state.claim_deadline.is_some();
-        if has_claim || now < self.overdue_at || !is_repeat(&command, pending) {
+        let overdue_at = match command {
+            Command::Release(..) => self.overdue_at.max(self.retry_overdue_at),
+            _ => self.overdue_at,
+        };
+        if has_claim || now < overdue_at || !is_repeat(&command, pending) {
             let deadline = backoff_deadline(&command);
             self.backoff_deadline = match self.calls.is_empty() {
                 true => deadline,

@@ -136,7 +136,7 @@ fn the_documented_deploy_warns_of_a_wrong_store_and_may_replace_the_crontab() {
     fs::rename(store.path().join("old"), store.path().join(FILE)).unwrap();
     assert_eq!(paused(store), json!([]));
 
-    let said = start_deploy(store, "rm \"$copy\"", 600).end();
+    let said = start_deploy(store, "export TMPDIR=removed", 600).end();
     assert_eq!((said.code(), paused(store)), (0, json!([])), "{said:?}");
 
     // A failed resume must not look like a lost lock, and a deploy may find nothing to pause.

@@ -16,7 +16,7 @@ use super::{
     sql::{ROUND_TRIP, Sql},
     *,
 };
-use crate::backend::Renewal;
+use crate::backend::{Released, Renewal};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -127,6 +127,7 @@ fn resume_after(names: &Names<u64>, calls: Vec<(Command, bool)>) -> usize {
     for (command, is_multi) in calls {
         push(names, command, is_multi);
     }
+    names.postpone_repeats(&name(), leasehold_core::Instant::MAX);
     names.resume(&name(), &mut round, &mut callers, now);
     round.commands.len()
 }
@@ -174,7 +175,30 @@ async fn a_repeat_sends_nothing_beside_a_round_that_gets_replies() {
         }
         tokio::time::sleep_until(began + 2 * SECOND).await;
         requests.push(sql.take_requests());
-        assert!(releases.join_all().await.iter().all(Result::is_ok));
+        let answers = releases.join_all().await.into_iter().map(Result::unwrap);
+        assert_eq!(answers.filter(|it| *it == Released::Released).count(), 1);
     }
     assert_eq!(requests[0], requests[1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeat_passes_a_retry_that_gets_no_reply() {
+    let sql = Sql::default();
+    let (store, name, holder) = (sql.store(1), name(), owner(0));
+    for number in 0..2 {
+        store.acquire(&reader(number)).await.unwrap();
+    }
+    sql.0.losses.store(u32::MAX, Relaxed);
+    let repeat = async {
+        sleep(SECOND / 2).await;
+        sql.0.is_silent.store(true, Relaxed);
+        sleep(SECOND / 2).await;
+        sql.0.is_silent.store(false, Relaxed);
+        sql.0.losses.store(0, Relaxed);
+        timeout(SECOND, store.release(&name, &holder, None)).await
+    };
+    tokio::select! { biased;
+        _ = store.release(&name, &holder, None) => panic!("its request was lost"),
+        repeat = repeat => assert_eq!(repeat.unwrap().unwrap(), Released::Released),
+    }
 }
