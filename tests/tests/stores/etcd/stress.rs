@@ -247,7 +247,7 @@ async fn a_lagging_connection_that_delivers_replies_is_replaced_only_once() {
 async fn a_try_that_needs_a_new_lease_outlasts_a_short_outage() {
     let cluster = EtcdCluster::start(1);
     let proxy = Proxy::start(cluster.address(0)).await;
-    let client = connect(&format!("etcd://{}", proxy.address)).await;
+    let client = connect(&format!("etcd://{}", proxy.address())).await;
     proxy.refuse();
     let outage = async {
         sleep(Duration::from_secs(1)).await;

@@ -106,6 +106,19 @@ impl<V: Clone + PartialEq> Names<V> {
         over.map(|(name, _)| name.clone()).collect()
     }
 
+    /// Removes the attempt with which `waiter` began, if it was abandoned before it was sent. The
+    /// store then has nothing to withdraw.
+    pub(super) fn cancel_unsent(&self, name: &Name, waiter: &Owner) -> bool {
+        let is_it = |(command, caller): &(Command, Caller)| {
+            let is_abandoned = matches!(caller, Caller::Single(it) if it.is_closed());
+            is_abandoned && begins_wait(command) && owner(command) == Some(waiter)
+        };
+        let mut names = self.lock();
+        let calls = names.get_mut(name).map(|it| &mut it.calls);
+        let removed = calls.and_then(|it| it.remove(it.iter().position(is_it)?));
+        removed.is_some()
+    }
+
     /// Queues `calls` atomically, and has `spawn` start the tasks that they need.
     pub(super) fn push(
         &self,
@@ -120,6 +133,17 @@ impl<V: Clone + PartialEq> Names<V> {
                 spawn(name, worker);
             }
         }
+    }
+
+    /// Whether `name` has pending calls, and each is a try or begins a wait.
+    pub(super) fn has_only_first_attempts(&self, name: &Name) -> bool {
+        let is_first = |(command, caller): &(Command, Caller)| {
+            let is_try = matches!(command, Command::Acquire(it) if it.wait.is_none());
+            matches!(caller, Caller::Single(_)) && (is_try || begins_wait(command))
+        };
+        let names = self.lock();
+        let calls = names.get(name).map(|it| &it.calls);
+        calls.is_some_and(|it| !it.is_empty() && it.iter().all(is_first))
     }
 
     /// What the task of `name` does next. After `None` it must end.
@@ -322,18 +346,17 @@ fn is_repeat<'a>(command: &Command, pending: impl Iterator<Item = &'a Command>) 
     repeats
 }
 
-/// Whether `command` is a try, or the attempt with which a wait begins.
-pub(super) fn is_first_attempt(command: &Command) -> bool {
+/// Whether `command` is a waiter's first attempt. A later one can have left something in the store.
+fn begins_wait(command: &Command) -> bool {
     let is_first = |it: Wait| it.seq == 0 && it.ticket.is_none();
-    matches!(command, Command::Acquire(it) if it.wait.is_none_or(is_first))
+    matches!(command, Command::Acquire(it) if it.wait.is_some_and(is_first))
 }
 
-/// Until when the caller of `command` would back off. Only the first attempt of a waiter may,
-/// because a later one can have left something in the store.
+/// Until when the caller of `command` would back off.
 fn backoff_deadline(command: &Command) -> Instant {
-    let waits = matches!(command, Command::Acquire(it) if it.wait.is_some());
-    let may_back_off = waits && is_first_attempt(command);
-    let deadline = Context::current().backoff_deadline.filter(|_| may_back_off);
+    let deadline = Context::current()
+        .backoff_deadline
+        .filter(|_| begins_wait(command));
     deadline.unwrap_or(Instant::ORIGIN)
 }
 

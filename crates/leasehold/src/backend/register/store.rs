@@ -372,6 +372,9 @@ impl<R: Register> Backend for RegisterStore<R> {
         if min_hold.is_none() {
             self.shared.history.forget(name, owner);
         }
+        if self.shared.names.cancel_unsent(name, owner) {
+            return Ok(Released::NotOurs);
+        }
         let release = Command::Release(owner.clone(), min_hold);
         let answer = self.shared.submit(name, release);
         // In this order, those who are woken find the room that the release makes.

@@ -6,13 +6,13 @@ use leasehold_core::{
     register::{Answer, Command, Known},
     round::{Retries, Round, Step, longest_renewal},
 };
-use tokio::sync::oneshot;
+use tokio::sync::{SemaphorePermit, oneshot};
 
 use super::{
     draft::Encoded,
     execute::{Outcome, contended},
     interface::{Register, Written},
-    queue::{Caller, Callers, Job, Pause, Worker, is_first_attempt},
+    queue::{Caller, Callers, Job, Pause, Worker},
     store::{Shared, closed},
     unwind::catch_panic,
 };
@@ -78,10 +78,19 @@ impl<R: Register> Shared<R> {
     async fn serve(self: Arc<Self>, name: Name) {
         // A round can take a write, a read and another write.
         let overdue_at = || self.clock.now().after(3 * self.latency.get());
-        while let Some(job) = self.names.next_job(&name, overdue_at()) {
+        loop {
+            // In the pool's queue they could not be cancelled, and would each cost a write and a release.
+            let permit = match self.names.has_only_first_attempts(&name) {
+                true => self.first_attempts.acquire().await.ok(),
+                false => None,
+            };
+            let Some(job) = self.names.next_job(&name, overdue_at()) else {
+                return;
+            };
             match job {
-                Job::Round(round, callers) => self.run(&name, *round, callers).await,
+                Job::Round(round, callers) => self.run(&name, *round, callers, permit).await,
                 Job::Pause(Pause { begun, over }) => {
+                    drop(permit);
                     if begun.send(()).is_ok() {
                         let _ = over.await;
                     }
@@ -90,16 +99,16 @@ impl<R: Register> Shared<R> {
         }
     }
 
-    /// Runs `round` to its end. After each pause, it takes in the calls that have arrived since.
-    async fn run(&self, name: &Name, mut round: Round<R::Version>, mut callers: Callers) {
-        let (mut permit, mut resumed) = (None, None);
-        // In the pool's queue they could not be cancelled, and would cost a write and a release each.
-        if round.commands.iter().all(is_first_attempt) {
-            permit = tokio::select! { biased;
-                permit = self.first_attempts.acquire() => permit.ok(),
-                () = callers.gone() => return,
-            };
-        }
+    /// Runs `round` to its end. After each pause, it takes in the calls that have arrived since. It
+    /// keeps its `permit` until the first.
+    async fn run(
+        &self,
+        name: &Name,
+        mut round: Round<R::Version>,
+        mut callers: Callers,
+        mut permit: Option<SemaphorePermit<'_>>,
+    ) {
+        let mut resumed = None;
         while let Some(outcome) = self.advance(name, &mut round, resumed, &mut callers).await {
             drop(permit.take());
             let until = match outcome {
