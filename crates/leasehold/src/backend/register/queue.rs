@@ -34,6 +34,8 @@ struct Slot<S> {
     backoff_deadline: Instant,
     /// A task serves the calls.
     is_served: bool,
+    /// Dropping it ends that task's wait for a permit.
+    on_other_call: Option<oneshot::Sender<()>>,
     /// The commands that it has in flight.
     running: Option<Arc<[Command]>>,
     /// From then on they may be passed. Earlier, a repeat would only compete with them.
@@ -135,15 +137,16 @@ impl<V: Clone + PartialEq> Names<V> {
         }
     }
 
-    /// Whether `name` has pending calls, and each is a try or begins a wait.
-    pub(super) fn has_only_first_attempts(&self, name: &Name) -> bool {
-        let is_first = |(command, caller): &(Command, Caller)| {
-            let is_try = matches!(command, Command::Acquire(it) if it.wait.is_none());
-            matches!(caller, Caller::Single(_)) && (is_try || begins_wait(command))
-        };
-        let names = self.lock();
-        let calls = names.get(name).map(|it| &it.calls);
-        calls.is_some_and(|it| !it.is_empty() && it.iter().all(is_first))
+    /// Between two jobs, if `name` has only first attempts pending. The result completes when
+    /// another call arrives, which must not wait for them.
+    pub(super) fn hold_first_attempts(&self, name: &Name) -> Option<oneshot::Receiver<()>> {
+        let mut names = self.lock();
+        let slot = names.get_mut(name).filter(|it| !it.calls.is_empty())?;
+        slot.calls.iter().all(is_first_attempt).then(|| {
+            let (sender, other_call) = oneshot::channel();
+            (slot.running, slot.on_other_call) = (None, Some(sender));
+            other_call
+        })
     }
 
     /// What the task of `name` does next. After `None` it must end.
@@ -251,7 +254,9 @@ impl<V: Clone + PartialEq> Slot<NameState<V>> {
                 true => deadline,
                 false => deadline.min(self.backoff_deadline),
             };
-            self.calls.push_back((command, caller));
+            let call = (command, caller);
+            self.on_other_call.take_if(|_| !is_first_attempt(&call));
+            self.calls.push_back(call);
             return (!mem::replace(&mut self.is_served, true)).then_some(Worker::Calls);
         }
         self.repeats.push_back((command, caller));
@@ -344,6 +349,12 @@ fn is_repeat<'a>(command: &Command, pending: impl Iterator<Item = &'a Command>) 
         }
     }
     repeats
+}
+
+/// Whether a call is a try, or begins a wait.
+fn is_first_attempt((command, caller): &(Command, Caller)) -> bool {
+    let is_try = matches!(command, Command::Acquire(it) if it.wait.is_none());
+    matches!(caller, Caller::Single(_)) && (is_try || begins_wait(command))
 }
 
 /// Whether `command` is a waiter's first attempt. A later one can have left something in the store.

@@ -79,11 +79,7 @@ impl<R: Register> Shared<R> {
         // A round can take a write, a read and another write.
         let overdue_at = || self.clock.now().after(3 * self.latency.get());
         loop {
-            // In the pool's queue they could not be cancelled, and would each cost a write and a release.
-            let permit = match self.names.has_only_first_attempts(&name) {
-                true => self.first_attempts.acquire().await.ok(),
-                false => None,
-            };
+            let permit = self.admit(&name).await;
             let Some(job) = self.names.next_job(&name, overdue_at()) else {
                 return;
             };
@@ -96,6 +92,16 @@ impl<R: Register> Shared<R> {
                     }
                 }
             }
+        }
+    }
+
+    /// Waits for a permit while `name` has only first attempts. In the pool's queue they could not be
+    /// cancelled, and would each cost a write and a release.
+    async fn admit(&self, name: &Name) -> Option<SemaphorePermit<'_>> {
+        let other_call = self.names.hold_first_attempts(name)?;
+        tokio::select! { biased;
+            permit = self.first_attempts.acquire() => permit.ok(),
+            _ = other_call => None,
         }
     }
 

@@ -6,32 +6,43 @@ use super::*;
 
 #[tokio::test(start_paused = true)]
 async fn acquires_that_time_out_in_the_client_are_not_sent() {
-    let pool = Some(Arc::new(POOL.map(Semaphore::new)));
-    let remote = Remote(Cells::default(), Arc::default(), pool);
-    remote.delay(SECOND / 5);
-    let store = Arc::new(remote.store(1));
-    let acquire = |number: u128| {
-        let (store, mut request) = (Arc::clone(&store), request(number));
-        request.name = Name::new(&number.to_string()).unwrap();
-        request.wait = Some(Wait::new(0, None, 9 * SECOND));
-        async move {
-            let answer = timeout(SECOND * 9 / 10, store.acquire(&request)).await;
-            if answer.is_err() {
-                store
-                    .release(&request.name, &request.owner, None)
-                    .await
-                    .unwrap();
+    // Each connection has time for two grants, and begins a third that must be withdrawn. The store
+    // cannot know that a try is its owner's first, so the other 40 are withdrawn with a read.
+    for (wait, reads) in [(Some(Wait::new(0, None, 9 * SECOND)), 24), (None, 64)] {
+        let pool = Some(Arc::new(POOL.map(Semaphore::new)));
+        let remote = Remote(Cells::default(), Arc::default(), pool);
+        remote.delay(SECOND / 10);
+        let store = Arc::new(remote.store(1));
+        let acquire = |number: u128| {
+            let (store, mut request) = (Arc::clone(&store), request(number));
+            (request.name, request.wait) = (Name::new(&number.to_string()).unwrap(), wait);
+            async move {
+                let answer = timeout(SECOND * 45 / 100, store.acquire(&request)).await;
+                if answer.is_err() {
+                    let release = store.release(&request.name, &request.owner, None);
+                    release.await.unwrap();
+                }
+                answer
             }
-            answer
-        }
-    };
-    let calls = JoinSet::from_iter((0..64).map(acquire)).join_all().await;
-    sleep(60 * SECOND).await;
+        };
+        let calls = JoinSet::from_iter((0..64).map(acquire)).join_all().await;
+        sleep(60 * SECOND).await;
 
-    // Each connection has time for two grants. It begins a third, which must be withdrawn.
-    assert_eq!(calls.iter().flatten().count(), 2 * POOL[0]);
-    let cells = remote.0.0.lock().unwrap();
-    assert_eq!((cells.reads, cells.writes), (24, 32));
+        assert_eq!(calls.iter().flatten().count(), 2 * POOL[0]);
+        let cells = remote.0.0.lock().unwrap();
+        assert_eq!((cells.reads, cells.writes), (reads, 32), "{wait:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_does_not_wait_for_a_permit_behind_a_try() {
+    let remote = Remote::default();
+    let (store, holder, rival) = (remote.store(1), request(1), request(2));
+    store.acquire(&holder).await.unwrap();
+    let _all = store.shared.first_attempts.acquire_many(1000).await;
+    timeout(SECOND, store.acquire(&rival)).await.unwrap_err();
+    let release = store.release(&holder.name, &holder.owner, None);
+    timeout(SECOND, release).await.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]
