@@ -1,4 +1,4 @@
-"""The decorator `locked` with `skip_if_busy`, and the decorator that `lock` is not."""
+"""The decorator `locked` with `skip_if_busy`."""
 
 import asyncio
 import socket
