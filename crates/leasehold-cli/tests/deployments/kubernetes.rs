@@ -37,7 +37,9 @@ impl Cluster {
         let server = KubernetesServer::start();
         let (namespace, run) = (server.namespace(), TempDir::new().unwrap());
         let blocks = PAGE.split("```yaml\n").skip(1);
-        let blocks: Vec<_> = blocks.map(|it| it.split("```").next().unwrap()).collect();
+        let blocks = blocks.map(|it| it.split("```").next().unwrap());
+        // The pages also have rules for Prometheus.
+        let blocks = Vec::from_iter(blocks.filter(|it| it.contains("apiVersion:")));
         let manifests = run.path().join("manifests.yaml");
         // The documented job must be due.
         let now = humantime::format_rfc3339(std::time::SystemTime::now()).to_string();
