@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold::Client;
+use leasehold::{Client, Guard};
 use leasehold_testkit::proxy::Proxy;
 use tokio::{
     io::copy_bidirectional,
@@ -90,22 +90,30 @@ async fn renewals_pass_the_callers_after_a_reset(store: Deployment) {
     }
 }
 
-table!(many_locks_outlast_a_reset: swap);
+table!(many_locks_outlast_a_short_outage: swap);
 
 /// The store is distant, so one connection cannot renew them all in time.
-async fn many_locks_outlast_a_reset(store: Deployment) {
+async fn many_locks_outlast_a_short_outage(store: Deployment) {
     let client = connect_with_defaults(&store.url).await;
     let mut kept = Vec::new();
     for name in 0..30 {
-        kept.push(hold(&client, &name.to_string(), LONG_TTL / 10).await);
+        kept.push(hold(&client, &name.to_string(), LONG_TTL / 6).await);
     }
     store.each_proxy(|it| it.distance(Duration::from_millis(150)));
-    for _ in 0..3 {
-        renewed(&kept[0]).await;
-        store.each_proxy(Proxy::cut);
-    }
-    for guard in &kept {
-        renewed(guard).await;
+    renewed(&kept[0]).await;
+    // The outage begins shortly before the next renewals.
+    sleep(Duration::from_millis(2500)).await;
+    store.each_proxy(Proxy::refuse);
+    sleep(Duration::from_secs(2)).await;
+    store.each_proxy(Proxy::recover);
+    store.each_proxy(|it| it.distance(Duration::from_millis(150)));
+    let deadlines = Vec::from_iter(kept.iter().map(Guard::deadline));
+    for (guard, deadline) in kept.iter().zip(deadlines) {
+        until("it is renewed", async || {
+            guard.check().unwrap();
+            guard.deadline() > deadline
+        })
+        .await;
     }
 }
 
