@@ -173,7 +173,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn one_fast_reply_does_not_keep_the_limit_low() {
         let limit = Arc::new(LeaseLimit::new());
-        let latency = |in_flight| Some(ROUND_TRIP * if in_flight == 1 { 0 } else { 3 });
+        let latency = |in_flight| Some(ROUND_TRIP / 10 * if in_flight == 1 { 1 } else { 30 });
         let peak = peak(&limit, 500, latency).await;
         assert!(peak > 128, "{peak}");
     }
