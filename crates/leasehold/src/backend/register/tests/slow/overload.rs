@@ -15,7 +15,7 @@ async fn acquires_that_time_out_in_the_client_are_not_sent() {
         let store = Arc::new(remote.store(1));
         let acquire = |number: u128| {
             let (store, mut request) = (Arc::clone(&store), request(number));
-            (request.name, request.wait) = (Name::new(&number.to_string()).unwrap(), wait);
+            (request.name, request.wait) = (Name::new(number.to_string()).unwrap(), wait);
             async move {
                 let answer = timeout(SECOND * 45 / 100, store.acquire(&request)).await;
                 if answer.is_err() {
