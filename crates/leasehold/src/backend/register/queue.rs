@@ -351,9 +351,11 @@ fn is_repeat<'a>(command: &Command, pending: impl Iterator<Item = &'a Command>) 
     repeats
 }
 
-/// Whether a call is a try, or begins a wait.
+/// Whether a call is a try, or begins a wait. A try with a minimum hold does not count, because a
+/// waiter that has been granted the lock sends the same request.
 fn is_first_attempt((command, caller): &(Command, Caller)) -> bool {
-    let is_try = matches!(command, Command::Acquire(it) if it.wait.is_none());
+    let is_try =
+        matches!(command, Command::Acquire(it) if it.wait.is_none() && it.min_hold.is_none());
     matches!(caller, Caller::Single(_)) && (is_try || begins_wait(command))
 }
 

@@ -46,6 +46,17 @@ async fn a_release_does_not_wait_for_a_permit_behind_a_try() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_granted_waiter_adds_its_minimum_hold_without_a_permit() {
+    let (store, mut waiter) = (Remote::default().store(1), request(1));
+    waiter.wait = Some(Wait::new(0, None, 9 * SECOND));
+    store.acquire(&waiter).await.unwrap();
+    let _all = store.shared.first_attempts.acquire_many(1000).await;
+    (waiter.wait, waiter.min_hold) = (None, Some(60 * SECOND));
+    let attempt = timeout(SECOND, store.acquire(&waiter)).await.unwrap();
+    assert!(matches!(attempt, Ok(Attempt::Granted(_))), "{attempt:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_unsent_heartbeat_leaves_a_waiter_to_withdraw() {
     let remote = Remote::default();
     let (store, holder, mut waiter) = (remote.store(1), request(1), request(2));
