@@ -320,7 +320,7 @@ fn share_a_job(new: &Store, commit: &str) {
 
 on_deployments! {
     #[ignore = "deep: needs faketime, and a build of the released CLI"]
-    a_released_host_obeys_a_pause_and_its_end: jobs => |kind| {
+    released_and_new_hosts_share_a_pause_and_its_end: jobs => |kind| {
         share_a_pause(&Store::on(kind));
     };
 }
