@@ -10,7 +10,7 @@ use std::{
 };
 
 use leasehold::{Client, Guard};
-use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::proxy::{Fault, Proxy};
 use tokio::{
     io::copy_bidirectional,
     net::{TcpListener, TcpStream},
@@ -32,7 +32,37 @@ const ACCEPT_DELAY: Duration = Duration::from_millis(2500);
 
 table!(a_reset_under_load_opens_few_connections);
 
+/// An HTTP client replaces closed idle connections without an error. Kubernetes and buckets therefore
+/// have their usual limit until the first request fails.
 async fn a_reset_under_load_opens_few_connections(store: Deployment) {
+    let limits = match store.url.split_once(':').unwrap().0 {
+        "kubernetes" => (48, 70),
+        "s3" => (80, 160),
+        "mysql" => (9, 30),
+        _ => (5, 15),
+    };
+    reconnect_under_load(&store, Proxy::cut, limits).await;
+}
+
+table!(a_failed_request_lowers_the_limit_on_dials: swap, except mysql postgres
+    => "only an HTTP client replaces its whole pool");
+
+/// One connection breaks during a request, so every later request needs a new one.
+async fn a_failed_request_lowers_the_limit_on_dials(store: Deployment) {
+    let limits = match store.url.split_once(':').unwrap().0 {
+        "kubernetes" => (20, 70),
+        _ => (32, 160),
+    };
+    reconnect_under_load(&store, |it| it.inject(Fault::ReplyLost, 0), limits).await;
+}
+
+/// A busy holder meets `fault`, after which new connections are slow. The limits say how many
+/// connections to one host may be pending at once, and how many may be opened in all.
+async fn reconnect_under_load(
+    store: &Deployment,
+    fault: fn(&Proxy),
+    (most_pending, most_opened): (u32, u32),
+) {
     let client = connect_with_defaults(&store.url).await;
     let kept = hold(&client, "kept", LONG_TTL / 2).await;
     let callers = Callers::start(&client).await;
@@ -41,28 +71,17 @@ async fn a_reset_under_load_opens_few_connections(store: Deployment) {
     for (proxy, server) in store.proxies().zip(&store.servers) {
         servers.push(slow_down(proxy, *server).await);
     }
-    store.each_proxy(Proxy::cut);
-    // The second renewal follows the reset by at least ten seconds.
+    store.each_proxy(fault);
+    // The second renewal follows the fault by at least ten seconds.
     renewed(&kept).await;
     renewed(&kept).await;
     callers.granted(CALLERS).await;
     kept.check().unwrap();
 
-    let (most_pending, most_opened) = limits(&store.url);
     for counts in servers {
         let (pending, opened) = (counts.peak.load(SeqCst), counts.opened.load(SeqCst));
         assert!(pending <= most_pending, "{pending} were pending at once");
         assert!(opened <= most_opened, "{opened} were opened");
-    }
-}
-
-/// How many connections to one host may be pending at once, and how many may be opened in all.
-fn limits(url: &str) -> (u32, u32) {
-    match url.split_once(':').unwrap().0 {
-        "kubernetes" => (20, 70),
-        "s3" => (32, 160),
-        "mysql" => (9, 30),
-        _ => (5, 15),
     }
 }
 
