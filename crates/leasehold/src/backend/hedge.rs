@@ -48,6 +48,8 @@ pub(crate) struct Context {
     pub(crate) shortest_ttl: Option<Duration>,
     /// It repeats an unanswered request, so the usual connections may be dead.
     pub(crate) is_repeat: bool,
+    /// No caller and no lease waits for it, whatever its lifetime is.
+    pub(crate) is_background: bool,
     /// Until when an acquire can afford to back off from a crowd of concurrent writes.
     pub(crate) backoff_deadline: Option<Instant>,
     /// When an acquire stops waiting.
@@ -109,7 +111,7 @@ impl Context {
 
     /// Whether it has a deadline of its own, as a renewal has.
     pub(crate) fn is_urgent(self) -> bool {
-        self.lifetime.is_some_and(|it| !it.is_zero())
+        !self.is_background && self.lifetime.is_some_and(|it| !it.is_zero())
     }
 
     pub(crate) fn is_urgent_repeat(self) -> bool {

@@ -14,6 +14,7 @@ use leasehold_testkit::proxy::{Fault, Proxy};
 use tokio::{
     io::copy_bidirectional,
     net::{TcpListener, TcpStream},
+    sync::Semaphore,
     task::JoinSet,
     time::sleep,
 };
@@ -67,10 +68,7 @@ async fn reconnect_under_load(
     let kept = hold(&client, "kept", LONG_TTL / 2).await;
     let callers = Callers::start(&client).await;
 
-    let mut servers = Vec::new();
-    for (proxy, server) in store.proxies().zip(&store.servers) {
-        servers.push(slow_down(proxy, *server).await);
-    }
+    let servers = slow_down_all(store, Semaphore::MAX_PERMITS).await;
     store.each_proxy(fault);
     // The second renewal follows the fault by at least ten seconds.
     renewed(&kept).await;
@@ -82,6 +80,44 @@ async fn reconnect_under_load(
         let (pending, opened) = (counts.peak.load(SeqCst), counts.opened.load(SeqCst));
         assert!(pending <= most_pending, "{pending} were pending at once");
         assert!(opened <= most_opened, "{opened} were opened");
+    }
+}
+
+table!(logins_do_not_pile_up_beside_a_working_connection: swap, except kubernetes bucket
+    => "an HTTP client begins a dial each second, and closes it at the connect timeout");
+
+/// The server handles one login at a time, so each further one delays all that follow.
+async fn logins_do_not_pile_up_beside_a_working_connection(store: Deployment) {
+    let client = connect_with_defaults(&store.url).await;
+    let kept = hold(&client, "kept", LONG_TTL / 2).await;
+    let servers = slow_down_all(&store, 1).await;
+    store.each_proxy(Proxy::cut);
+    let callers = Callers::start(&client).await;
+    for _ in 0..3 {
+        renewed(&kept).await;
+    }
+    callers.granted(CALLERS).await;
+    for counts in servers {
+        let pending = counts.peak.load(SeqCst);
+        assert!(pending <= 9, "{pending} were pending at once");
+    }
+}
+
+table!(renewals_keep_the_only_connection_open: swap);
+
+/// No new connection gets through, so the renewals share the only one with a busy caller.
+async fn renewals_keep_the_only_connection_open(store: Deployment) {
+    let client = connect_with_defaults(&store.url).await;
+    let kept = hold(&client, "kept", LONG_TTL / 10).await;
+    slow_down_all(&store, 0).await;
+    store.each_proxy(|it| it.distance(Duration::from_millis(10)));
+    let other = client.lock("other").with_wait(SOON);
+    for _ in 0..8 {
+        let deadline = kept.deadline();
+        while kept.deadline() == deadline {
+            other.acquire().await.unwrap().release().await.unwrap();
+            kept.check().unwrap();
+        }
     }
 }
 
@@ -182,21 +218,32 @@ struct Counts {
     peak: AtomicU32,
 }
 
-/// Makes each new connection of `proxy` wait for `server`. As in a server's queue, it stays pending
-/// if the client leaves.
-async fn slow_down(proxy: &Proxy, server: SocketAddr) -> Arc<Counts> {
+async fn slow_down_all(store: &Deployment, workers: usize) -> Vec<Arc<Counts>> {
+    let mut servers = Vec::new();
+    for (proxy, server) in store.proxies().zip(&store.servers) {
+        servers.push(slow_down(proxy, *server, workers).await);
+    }
+    servers
+}
+
+/// Makes each new connection of `proxy` wait for `server`, which accepts them with so many `workers`.
+/// As in a server's queue, a connection stays pending if the client leaves.
+async fn slow_down(proxy: &Proxy, server: SocketAddr, workers: usize) -> Arc<Counts> {
+    let workers = Arc::new(Semaphore::new(workers));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     proxy.redirect(listener.local_addr().unwrap());
     let counts = Arc::new(Counts::default());
     let shared = Arc::clone(&counts);
     tokio::spawn(async move {
         while let Ok((mut client, _)) = listener.accept().await {
-            let counts = Arc::clone(&shared);
+            let (counts, workers) = (Arc::clone(&shared), Arc::clone(&workers));
             tokio::spawn(async move {
                 counts.opened.fetch_add(1, SeqCst);
                 let pending = counts.pending.fetch_add(1, SeqCst) + 1;
                 counts.peak.fetch_max(pending, SeqCst);
+                let worker = workers.acquire().await;
                 sleep(ACCEPT_DELAY).await;
+                drop(worker);
                 counts.pending.fetch_sub(1, SeqCst);
                 let mut server = TcpStream::connect(server).await?;
                 client.set_nodelay(true)?;

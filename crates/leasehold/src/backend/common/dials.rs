@@ -25,13 +25,16 @@ const JITTER: Duration = Duration::from_millis(20);
 /// The lower limit is the usual one divided by this.
 const CAUTION_DIVISOR: usize = 8;
 
+/// How many times longer the pause is while fast replies show that the pool can do without a dial.
+const PATIENCE: u32 = 4;
+
 /// The dials of one store.
 #[derive(Debug)]
 pub(crate) struct DialLimiter {
     clock: Clock,
     /// How many dials may usually be pending.
     limit: usize,
-    /// At the limit, a pending dial delays the next by this much, or by a second beside fast replies.
+    /// At the limit, a pending dial delays the next by this much, or longer beside fast replies.
     /// It cannot block the next, because it may have gone to a dead server.
     pause: Duration,
     state: Mutex<State>,
@@ -142,7 +145,7 @@ impl DialLimiter {
             return now;
         }
         match state.last_reply > newest {
-            true => newest.after(hedge::DELAY),
+            true => newest.after(self.pause * PATIENCE),
             false => newest.after(self.pause),
         }
     }

@@ -39,7 +39,7 @@ const TABLE_LOCK: &str = "a table lock blocks the lock tables, as LOCK TABLES, A
 /// The longest that one attempt waits for a table lock, with its probe.
 const TABLE_LOCK_WAIT: Duration = Duration::from_secs(2);
 
-/// When a background query starts over. No caller and no lease waits for it.
+/// When a background query starts over.
 const POLL_LIFETIME: Duration = Duration::from_secs(60);
 
 /// How long a request waits for a poll's connection, at least and at most, before it opens another.
@@ -142,6 +142,7 @@ impl Link {
     pub(super) async fn poll(&self, statement: &str) -> Result<Reply, Error> {
         let context = Context {
             lifetime: Some(POLL_LIFETIME),
+            is_background: true,
             ..Context::default()
         };
         let _polling = self.polling.acquire().await;

@@ -297,8 +297,10 @@ impl Pool {
                 };
                 return self.next_returned(Context::default(), is_usable).await;
             }
-            // Not scaled by the latency: the slower the server, the more a login costs.
-            self.sleep(hedge::DELAY).await;
+            // Not scaled by the latency: the slower the server, the more a login costs. A renewal
+            // should end before its repeat begins, because the loser's connection is closed.
+            let divisor = 1 + u32::from(context.is_urgent());
+            self.sleep(hedge::DELAY / divisor).await;
             self.next_returned(context, |it| self.is_fresh(it)).await
         };
         let opened = tokio::select! { biased;
@@ -398,6 +400,9 @@ impl Lent<'_> {
             let latency = config.clock.now() - sent;
             self.pool.latency.record(latency);
             self.pool.congestion.record(latency);
+            if !self.pool.congestion.is_present() {
+                self.pool.logins.report_reply();
+            }
         }
         let mut answer = answer.unwrap_or_else(|| Err(Error::timed_out()));
         if !answer.as_ref().is_err_and(|it| it.number.is_none()) {
