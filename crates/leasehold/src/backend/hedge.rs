@@ -48,7 +48,7 @@ pub(crate) struct Context {
     pub(crate) shortest_ttl: Option<Duration>,
     /// It repeats an unanswered request, so the usual connections may be dead.
     pub(crate) is_repeat: bool,
-    /// No caller and no lease waits for it, whatever its lifetime is.
+    /// It is not urgent despite its lifetime, because no lease depends on it.
     pub(crate) is_background: bool,
     /// Until when an acquire can afford to back off from a crowd of concurrent writes.
     pub(crate) backoff_deadline: Option<Instant>,

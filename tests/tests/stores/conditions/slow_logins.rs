@@ -107,9 +107,20 @@ table!(renewals_keep_the_only_connection_open: swap);
 
 /// No new connection gets through, so the renewals share the only one with a busy caller.
 async fn renewals_keep_the_only_connection_open(store: Deployment) {
+    share_the_only_connection(&store, LONG_TTL / 10).await;
+}
+
+table!(short_renewals_keep_the_only_connection_open: swap);
+
+/// With a short TTL, the repeat of a renewal comes sooner.
+async fn short_renewals_keep_the_only_connection_open(store: Deployment) {
+    share_the_only_connection(&store, Duration::from_secs(2)).await;
+}
+
+async fn share_the_only_connection(store: &Deployment, ttl: Duration) {
     let client = connect_with_defaults(&store.url).await;
-    let kept = hold(&client, "kept", LONG_TTL / 10).await;
-    slow_down_all(&store, 0).await;
+    let kept = hold(&client, "kept", ttl).await;
+    slow_down_all(store, 0).await;
     store.each_proxy(|it| it.distance(Duration::from_millis(10)));
     let other = client.lock("other").with_wait(SOON);
     for _ in 0..8 {

@@ -25,8 +25,8 @@ const JITTER: Duration = Duration::from_millis(20);
 /// The lower limit is the usual one divided by this.
 const CAUTION_DIVISOR: usize = 8;
 
-/// How many times longer the pause is while fast replies show that the pool can do without a dial.
-const PATIENCE: u32 = 4;
+/// Each reply restarts the pause, because the pool can do without a dial. This limits the total.
+const MAX_PAUSES: u32 = 4;
 
 /// The dials of one store.
 #[derive(Debug)]
@@ -34,7 +34,7 @@ pub(crate) struct DialLimiter {
     clock: Clock,
     /// How many dials may usually be pending.
     limit: usize,
-    /// At the limit, a pending dial delays the next by this much, or longer beside fast replies.
+    /// At the limit, a pending dial delays the next by this much, or longer while replies arrive.
     /// It cannot block the next, because it may have gone to a dead server.
     pause: Duration,
     state: Mutex<State>,
@@ -144,10 +144,8 @@ impl DialLimiter {
         if !is_full && now - oldest < state.overdue_after() {
             return now;
         }
-        match state.last_reply > newest {
-            true => newest.after(self.pause * PATIENCE),
-            false => newest.after(self.pause),
-        }
+        let latest = newest.after(self.pause * MAX_PAUSES);
+        newest.max(state.last_reply).after(self.pause).min(latest)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -279,13 +277,25 @@ mod tests {
         let limiter = limiter();
         limiter.report_loss();
         let replies = async {
-            for _ in 0..15 {
+            for _ in 0..19 {
                 sleep(Duration::from_millis(100)).await;
                 limiter.report_reply();
             }
         };
         let (starts, ()) = tokio::join!(starts(&limiter, &[NEVER; 4]), replies);
         assert_eq!(starts, [0, 1000, 2000, 2250]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_longer_pause_ends_when_the_replies_stop() {
+        let limiter = limiter();
+        limiter.report_loss();
+        let reply = async {
+            sleep(Duration::from_millis(100)).await;
+            limiter.report_reply();
+        };
+        let (starts, ()) = tokio::join!(starts(&limiter, &[NEVER; 3]), reply);
+        assert_eq!(starts, [0, 350, 600]);
     }
 
     #[tokio::test(start_paused = true)]

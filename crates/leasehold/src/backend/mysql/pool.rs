@@ -299,8 +299,9 @@ impl Pool {
             }
             // Not scaled by the latency: the slower the server, the more a login costs. A renewal
             // should end before its repeat begins, because the loser's connection is closed.
-            let divisor = 1 + u32::from(context.is_urgent());
-            self.sleep(hedge::DELAY / divisor).await;
+            let ttl = context.lifetime.filter(|_| context.is_urgent());
+            let wait = ttl.map_or(hedge::DELAY, |it| (it / 8).min(hedge::DELAY / 2));
+            self.sleep(wait).await;
             self.next_returned(context, |it| self.is_fresh(it)).await
         };
         let opened = tokio::select! { biased;
