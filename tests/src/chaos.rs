@@ -74,7 +74,7 @@ impl Workload<'_> {
 
 /// Actors at one store.
 #[derive(Debug)]
-pub struct Crew {
+pub struct Actors {
     program: &'static str,
     url: String,
     workload: Vec<String>,
@@ -89,7 +89,7 @@ pub struct Crew {
     records_requests: bool,
 }
 
-impl Crew {
+impl Actors {
     /// Starts `processes` copies of `program` with the mixed workload.
     #[must_use]
     pub fn start(program: &'static str, url: &str, processes: usize, dice: Dice) -> Self {
@@ -110,7 +110,7 @@ impl Crew {
             workload.hold_ms.map_or("mixed".into(), |it| it.to_string()),
         ];
         words.extend(workload.names.iter().map(|&name| name.into()));
-        let mut crew = Self {
+        let mut actors = Self {
             program,
             url: url.into(),
             workload: words,
@@ -130,13 +130,13 @@ impl Crew {
             records_requests: workload.hold_ms.is_none(),
         };
         for _ in 0..workload.processes {
-            crew.spawn();
+            actors.spawn();
         }
-        for (_, actor) in &crew.actors {
+        for (_, actor) in &actors.actors {
             actor.expect("ready");
         }
-        crew.tell_all("start");
-        crew
+        actors.tell_all("start");
+        actors
     }
 
     /// Expects everything but mutual exclusion, for a store that may lose its locks.

@@ -1,12 +1,12 @@
 //! What the system tests share.
 
-pub mod alike;
 pub mod chaos;
 pub mod cluster;
+pub mod differential;
 pub mod fence;
 pub mod guide;
 pub mod holder;
-pub mod line;
+pub mod ordered_queue;
 pub mod registered;
 pub mod schedules;
 pub mod sequences;

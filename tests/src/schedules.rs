@@ -7,7 +7,7 @@ use std::{fmt, ops::Range};
 use leasehold_testkit::sim::{self, Outcome, Plan};
 
 use crate::{
-    line::{self, Etcd, ZooKeeper},
+    ordered_queue::{self, Etcd, ZooKeeper},
     registered::{Profile, Scenario},
     simulated::Setup,
 };
@@ -25,7 +25,7 @@ pub enum Simulated {
     /// The register store, over a connection that batches like PostgreSQL's.
     Batched(Scenario),
     /// The queue algorithm of etcd and ZooKeeper, over a simulated etcd.
-    Line,
+    OrderedQueue,
     /// The same over a simulated ZooKeeper.
     LineSessions,
 }
@@ -43,7 +43,7 @@ impl Simulated {
         Self::Batched(Scenario::Failover),
         Self::Batched(Scenario::Overflow),
         Self::Batched(Scenario::Overload),
-        Self::Line,
+        Self::OrderedQueue,
         Self::LineSessions,
     ];
 
@@ -53,7 +53,7 @@ impl Simulated {
         match self {
             Self::Memory => 2_000,
             Self::Register(_) => 1_000,
-            Self::Line => 400,
+            Self::OrderedQueue => 400,
             Self::Redis | Self::LineSessions => 200,
             Self::Batched(Scenario::Batches | Scenario::Failover) => 30,
             Self::Batched(Scenario::Overflow) => 6,
@@ -78,8 +78,8 @@ impl Simulated {
             Self::Register(profile) => profile.play(plan),
             Self::Redis => Setup::default().play(plan),
             Self::Batched(scenario) => scenario.play(plan),
-            Self::Line => line::play::<Etcd>(plan),
-            Self::LineSessions => line::play::<ZooKeeper>(plan),
+            Self::OrderedQueue => ordered_queue::play::<Etcd>(plan),
+            Self::LineSessions => ordered_queue::play::<ZooKeeper>(plan),
         }
     }
 
@@ -130,7 +130,7 @@ impl fmt::Display for Simulated {
             Self::Batched(Scenario::Failover) => "failover",
             Self::Batched(Scenario::Overflow) => "overflow",
             Self::Batched(Scenario::Overload) => "overload",
-            Self::Line => "line",
+            Self::OrderedQueue => "line",
             Self::LineSessions => "line-sessions",
         })
     }

@@ -5,7 +5,7 @@ use std::{ops::Range, time::Duration};
 use leasehold_testkit::spec::{Differences, Suite};
 
 use crate::{
-    line::{Cluster, Etcd, ZooKeeper},
+    ordered_queue::{Cluster, Etcd, ZooKeeper},
     registered::{Archive, Profile},
     simulated::Shore,
 };

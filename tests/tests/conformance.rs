@@ -35,13 +35,15 @@ mod kubernetes {
 
 /// The simulated etcd passes the same cases as the real one.
 mod line {
-    leasehold_testkit::conformance!(leasehold_tests::line::Cluster<leasehold_tests::line::Etcd>);
+    leasehold_testkit::conformance!(
+        leasehold_tests::ordered_queue::Cluster<leasehold_tests::ordered_queue::Etcd>
+    );
 }
 
 /// And so does the simulated ZooKeeper.
 mod line_sessions {
     leasehold_testkit::conformance!(
-        leasehold_tests::line::Cluster<leasehold_tests::line::ZooKeeper>
+        leasehold_tests::ordered_queue::Cluster<leasehold_tests::ordered_queue::ZooKeeper>
     );
 }
 

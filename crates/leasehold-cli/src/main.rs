@@ -9,7 +9,7 @@ use std::{
 use crate::{
     cli::{Cli, Color, Command, CrontabChild, Global},
     exit::{Exit, Problem},
-    output::{Format, Level, Talk},
+    output::{Format, Level, Reporter},
 };
 
 mod caller;
@@ -50,16 +50,16 @@ fn main() -> ExitCode {
 fn run(arguments: &[OsString]) -> Exit {
     match cli::parse(arguments) {
         Ok(cli) => {
-            let talk = talk(&cli.global);
+            let reporter = reporter(&cli.global);
             let scheme = cli.command.scheme();
-            let exit = match dispatch(cli, &talk) {
+            let exit = match dispatch(cli, &reporter) {
                 Ok(exit) => exit,
                 Err(problem) => {
-                    talk.problem(&problem);
+                    reporter.problem(&problem);
                     problem.exit(scheme)
                 }
             };
-            talk.flush();
+            reporter.flush();
             child::reaper::reap();
             exit
         }
@@ -72,26 +72,26 @@ fn run(arguments: &[OsString]) -> Exit {
             let scheme = usage::scheme(arguments);
             let format = usage::choice(arguments, "--log-format").unwrap_or(Format::Text);
             let colour = usage::choice(arguments, "--color").and_then(colour);
-            let talk = Talk::new(Level::Error, format, colour);
+            let reporter = Reporter::new(Level::Error, format, colour);
             let problem = usage::problem(&error, scheme);
             if usage::subcommand(arguments).as_deref() == Some("hold") {
                 commands::hold::report_problem(&problem);
             }
-            talk.problem(&problem);
-            talk.flush();
+            reporter.problem(&problem);
+            reporter.flush();
             scheme.usage()
         }
     }
 }
 
-fn talk(global: &Global) -> Talk {
+fn reporter(global: &Global) -> Reporter {
     let least = match (global.quiet, global.verbose) {
         (true, _) => Level::Error,
         (false, 0) => Level::Note,
         (false, 1) => Level::Info,
         (false, _) => Level::Debug,
     };
-    Talk::new(least, global.log_format, colour(global.color))
+    Reporter::new(least, global.log_format, colour(global.color))
 }
 
 const fn colour(choice: Color) -> Option<bool> {
@@ -102,7 +102,7 @@ const fn colour(choice: Color) -> Option<bool> {
     }
 }
 
-fn dispatch(cli: Cli, talk: &Talk) -> Result<Exit, Problem> {
+fn dispatch(cli: Cli, reporter: &Reporter) -> Result<Exit, Problem> {
     let Cli {
         mut global,
         command,
@@ -120,11 +120,11 @@ fn dispatch(cli: Cli, talk: &Talk) -> Result<Exit, Problem> {
         Command::Completions(args) => commands::completions::run(&args),
         Command::Man(args) => commands::man::run(&args),
         Command::Install(args) => commands::install::run(&args),
-        Command::Schedule(args) => commands::schedule::run(&args, &global, talk),
+        Command::Schedule(args) => commands::schedule::run(&args, &global, reporter),
         command => {
             signals::settle();
             if command.has_log() {
-                output::events::listen(talk.clone());
+                output::events::listen(reporter.clone());
             }
             // One thread: nothing here computes, and most commands last for milliseconds.
             let runtime = tokio::runtime::Builder::new_current_thread()
@@ -135,7 +135,7 @@ fn dispatch(cli: Cli, talk: &Talk) -> Result<Exit, Problem> {
                 let _context = runtime.enter();
                 global.password_runner = Some(password::Runner::start(command)?);
             }
-            let exit = runtime.block_on(commands::run_async(command, &global, talk));
+            let exit = runtime.block_on(commands::run_async(command, &global, reporter));
             // What is still going on in the background has had its time.
             runtime.shutdown_background();
             exit

@@ -13,7 +13,7 @@ use crate::{
     duration, env,
     exit::Problem,
     features,
-    output::{Level, Talk, escape},
+    output::{Level, Reporter, escape},
     password,
     time::CLOCK,
 };
@@ -45,19 +45,19 @@ impl Store {
     /// # Errors
     ///
     /// They cannot be used.
-    pub(crate) fn find(global: &Global, talk: &Talk) -> Result<Self, Problem> {
+    pub(crate) fn find(global: &Global, reporter: &Reporter) -> Result<Self, Problem> {
         let named = named(global)?;
         if global.url.as_deref().is_some_and(has_password) {
             let warning = "the password in --url can be seen by all users of this machine; \
                 use LEASEHOLD_URL or --password-file";
-            talk.say(Level::Warning, warning);
+            reporter.say(Level::Warning, warning);
         }
         let by_default = named.is_none();
         let url = named.unwrap_or_else(|| DEFAULT.into());
         check_url(&url)?;
         let prefix = match &global.prefix {
             Some(prefix) => Some(prefix.clone()),
-            None => env::prefix()?.inspect(|prefix| warn_if_odd(prefix, talk)),
+            None => env::prefix()?.inspect(|prefix| warn_if_odd(prefix, reporter)),
         };
         let mut builder = Client::builder()
             .caller_runtime()
@@ -112,12 +112,12 @@ impl Store {
 
     /// Says where a store is that nobody named: it is not shared with other users and machines.
     /// Only to those who watch: to a job that ran well, it would be a mail each time.
-    pub(crate) fn note(&self, talk: &Talk) {
-        if self.by_default && talk.is_watched() {
+    pub(crate) fn note(&self, reporter: &Reporter) {
+        if self.by_default && reporter.is_watched() {
             let message = format!("local store {self}; other users and machines do not see it");
-            talk.say(Level::Note, message);
+            reporter.say(Level::Note, message);
         } else {
-            talk.say(Level::Info, format!("using {self}"));
+            reporter.say(Level::Info, format!("using {self}"));
         }
     }
 
@@ -145,7 +145,11 @@ impl Store {
     /// # Cancel safety
     ///
     /// Safe.
-    pub(crate) async fn wait_for(&self, waiting: Waiting, talk: &Talk) -> Result<Client, Problem> {
+    pub(crate) async fn wait_for(
+        &self,
+        waiting: Waiting,
+        reporter: &Reporter,
+    ) -> Result<Client, Problem> {
         let lazy = self.builder.clone().connect_lazy(&self.url);
         let lazy = lazy.map_err(|error| self.problem(error))?;
         let limit = if waiting.no_wait {
@@ -166,7 +170,7 @@ impl Store {
                 };
                 let message = format!("cannot reach {self}: {reason}{goes_on}");
                 let level = if self.waits_quietly { Level::Info } else { Level::Warning };
-                talk.say_hinted(level, &message, error.as_ref().and_then(Error::hint));
+                reporter.say_hinted(level, &message, error.as_ref().and_then(Error::hint));
                 std::future::pending().await
             } => never,
         }
@@ -256,13 +260,13 @@ pub(crate) fn check_url(url: &str) -> Result<(), Problem> {
 }
 
 /// An env file easily leaves a prefix empty, quoted or padded, which selects other locks.
-fn warn_if_odd(prefix: &str, talk: &Talk) {
+fn warn_if_odd(prefix: &str, reporter: &Reporter) {
     if prefix.is_empty() || prefix.trim().trim_matches(['"', '\'', '\u{feff}']) != prefix {
         let warning = format!(
             "{} is {prefix:?} and is used literally; if that is intended, pass --prefix {prefix:?}",
             env::PREFIX
         );
-        talk.say(Level::Warning, warning);
+        reporter.say(Level::Warning, warning);
     }
 }
 

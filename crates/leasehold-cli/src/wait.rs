@@ -9,7 +9,7 @@ use crate::{
     cli::Waiting,
     commands::show::held,
     exit::{Exit, Problem},
-    output::{Level, Talk, events, lock},
+    output::{Level, Reporter, events, lock},
     signals::Signals,
     time::CLOCK,
 };
@@ -50,14 +50,14 @@ pub(crate) async fn acquire<T>(
     taking: impl Future<Output = Result<T, Error>>,
     waiting: Waiting,
     signals: &mut Signals,
-    talk: &Talk,
+    reporter: &Reporter,
 ) -> Result<T, Problem> {
     let ended = {
         let taking = async {
             tokio::select! {
                 biased;
                 taken = taking => taken,
-                () = keep_telling(client, names, talk), if !waiting.no_wait => {
+                () = keep_telling(client, names, reporter), if !waiting.no_wait => {
                     std::future::pending().await
                 }
             }
@@ -71,7 +71,7 @@ pub(crate) async fn acquire<T>(
         }
         Ended::Done(Err(error)) => Err(error.into()),
         Ended::Signal(signal) => {
-            leave(client, signals, talk).await;
+            leave(client, signals, reporter).await;
             Err(stopped(signal))
         }
     }
@@ -83,7 +83,7 @@ pub(crate) fn stopped(signal: Signal) -> Problem {
 }
 
 /// Waits until the store has nothing left of the wait, unless a second signal comes.
-pub(crate) async fn leave(client: &Client, signals: &mut Signals, talk: &Talk) {
+pub(crate) async fn leave(client: &Client, signals: &mut Signals, reporter: &Reporter) {
     let limit = FAREWELL.max(client.cleanup_timeout());
     let message = match unless_signalled(signals, client.shutdown(limit)).await {
         Ended::Done(Ok(())) => return,
@@ -91,7 +91,7 @@ pub(crate) async fn leave(client: &Client, signals: &mut Signals, talk: &Talk) {
         Ended::Signal(signal) => format!("{signal} arrived before the store responded"),
     };
     let message = format!("{message}; the name may stay taken until it expires");
-    talk.say(Level::Warning, message);
+    reporter.say(Level::Warning, message);
 }
 
 /// Why the lock was not to be had, with who has it.
@@ -136,7 +136,7 @@ pub(crate) fn not_a_lock(name: &str, holders: &[Holder]) -> Problem {
 }
 
 /// Says what is waited for: after a second, and then ever more rarely.
-async fn keep_telling(client: &Client, names: &[String], talk: &Talk) {
+async fn keep_telling(client: &Client, names: &[String], reporter: &Reporter) {
     let mut pause = Duration::from_secs(1);
     loop {
         CLOCK.sleep_until(CLOCK.now().after(pause)).await;
@@ -145,7 +145,7 @@ async fn keep_telling(client: &Client, names: &[String], talk: &Talk) {
             Ok(status) => situation(&status),
             Err(error) => format!("the store is unavailable: {error}"),
         };
-        talk.say(Level::Note, format!("waiting for {}: {news}", lock(name)));
+        reporter.say(Level::Note, format!("waiting for {}: {news}", lock(name)));
         pause = pause.saturating_mul(10).min(Duration::from_secs(3600));
     }
 }

@@ -410,7 +410,7 @@ impl ClientBuilder {
             named_process: self.process.unwrap_or_else(std::process::id),
             random: self.random,
             meter: self.meter,
-            call_limit: self.call_timeout,
+            call_timeout: self.call_timeout,
             defers_delivery: self.defers_delivery,
             bounds_waits: self.bounds_waits,
             delays_exit: match self.runtime {

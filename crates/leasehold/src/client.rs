@@ -279,7 +279,7 @@ impl Client {
     pub async fn ask_to_release(&self, name: &str, owner: &str) -> Result<bool> {
         let checked = Name::new(name)?;
         self.driver.check_connection(&checked).await?;
-        let call = self.driver.shared.backend.ask(&checked, owner);
+        let call = self.driver.shared.backend.ask_to_release(&checked, owner);
         let answer = self.bounded(call, "the request").await;
         answer.map_err(|error| error.with_lock_name(name))
     }
@@ -349,7 +349,7 @@ impl Client {
     pub async fn force_release(&self, name: &str, owner: &str) -> Result<bool> {
         let checked = Name::new(name)?;
         self.driver.check_connection(&checked).await?;
-        let call = self.driver.shared.backend.force(&checked, owner);
+        let call = self.driver.shared.backend.force_release(&checked, owner);
         let answer = self.bounded(call, "force").await;
         answer.map_err(|error| error.with_lock_name(name))
     }
@@ -446,7 +446,7 @@ impl Client {
     pub async fn drain(&self, limit: Duration) -> Result<Vec<Name>> {
         let held = self.quiesce(limit).await?;
         if held.is_empty() {
-            (self.shutdown(self.driver.shared.settings.call_limit)).await?;
+            (self.shutdown(self.driver.shared.settings.call_timeout)).await?;
         }
         Ok(held)
     }
@@ -483,7 +483,7 @@ impl Client {
         if !self.is_polling {
             shared.count_call();
         }
-        let until = shared.clock.now().after(shared.settings.call_limit);
+        let until = shared.clock.now().after(shared.settings.call_timeout);
         tokio::select! { biased;
             answer = call => answer.map_err(|it| shared.error(it)),
             () = shared.clock.sleep_until(until) => Err(shared.error(shared.no_answer(what))),

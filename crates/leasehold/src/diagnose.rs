@@ -160,7 +160,7 @@ async fn leftovers(client: &Client) -> Finding {
 
 /// The finding about something that could not be read.
 fn unread(check: Check, error: &Error) -> Finding {
-    let finding = check.unknown(error.to_string()).with_mend(TRY_AGAIN);
+    let finding = check.unknown(error.to_string()).with_fix(TRY_AGAIN);
     finding.caused_by(error.kind(), error.hint())
 }
 

@@ -157,7 +157,7 @@ async fn take_all(client: &Client, asks: &[LockSpec], wait: Duration) -> Result<
 
 /// `None` if one is held; `Unsupported` if the store cannot acquire so many atomically.
 async fn take_at_once(client: &Client, asks: &[LockSpec]) -> Result<Option<MultiGuard>> {
-    if !client.capabilities().many {
+    if !client.capabilities().multi_lock {
         return Err(Error::new(ErrorKind::Unsupported, "no atomic multi-lock"));
     }
     let held = try_all(client.driver(), asks).await?;

@@ -41,7 +41,7 @@ impl Client {
                 Ok(step) => step,
                 Err(failure) => {
                     let is_bound = cursor.is_some_and(|it| !it.is_text());
-                    if !(may_restart && is_bound && failure.is_passing()) {
+                    if !(may_restart && is_bound && failure.is_transient()) {
                         return Err(shared.error(failure));
                     }
                     (listing, cursor, read, may_restart) = (Listing::default(), None, 0, false);

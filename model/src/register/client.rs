@@ -224,7 +224,7 @@ impl Register {
         }
         // An attempt that is under way is left to itself.
         if let Some(Call::Sent(_, draft, _)) = client.call.take() {
-            client.name.desk.unanswered(&draft);
+            client.name.cache.unanswered(&draft);
             client.late = Some(draft);
         }
         self.go_on(client, now, next);

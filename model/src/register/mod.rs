@@ -121,11 +121,11 @@ pub enum Step {
     /// All clocks that can be set are set forward by an hour.
     Set,
     /// A client reads the value and decides what becomes of it.
-    Call(usize, Wish, Fate),
+    Call(usize, Wish, InjectedFault),
     /// A client reads the value, and is stopped before it has looked at its clock.
     Look(usize, Wish),
     /// It goes on.
-    Decide(usize, Fate),
+    Decide(usize, InjectedFault),
     /// Its write arrives, and the answer is heard.
     Write(usize),
     /// A write arrives that nobody waits for any more.
@@ -147,7 +147,7 @@ pub enum Wish {
 
 /// What becomes of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum InjectedFault {
     /// It arrives sooner or later, and its answer is heard.
     Heard,
     /// It arrives sooner or later, or never, and no answer is heard.
@@ -246,4 +246,4 @@ impl Model for Register {
     }
 }
 
-const FATES: [Fate; 2] = [Fate::Heard, Fate::Unheard];
+const FATES: [InjectedFault; 2] = [InjectedFault::Heard, InjectedFault::Unheard];

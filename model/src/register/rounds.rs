@@ -5,11 +5,11 @@ use std::{sync::Arc, time::Duration};
 use leasehold_core::{
     Instant,
     entry::Entry,
-    register::{Draft, Here, Known},
+    register::{Draft, Known, LocalClocks},
     round::{Conditions, Source, Step},
 };
 
-use super::{Asked, Call, Fate, FullGrant, HandOff, Mutant, Register, State};
+use super::{Asked, Call, FullGrant, HandOff, InjectedFault, Mutant, Register, State};
 
 /// The token that the store chooses for a claim. This model does not check tokens.
 const TOKEN: u64 = 7;
@@ -29,7 +29,7 @@ impl Register {
     }
 
     /// Continues that round up to its write, which has this `fate`.
-    pub(super) fn decide(&self, state: &mut State, at: usize, fate: Fate) -> Option<()> {
+    pub(super) fn decide(&self, state: &mut State, at: usize, fate: InjectedFault) -> Option<()> {
         match state.clients[at].call.take()? {
             Call::Read(asked, known, _) => {
                 let step = Step::Apply(Arc::unwrap_or_clone(known));
@@ -61,11 +61,11 @@ impl Register {
                 let name = &mut state.clients[at].name;
                 round.lost(name, draft.seen, winner, &self.conditions(asked.sent), || 0)
             };
-            return self.perform(state, at, asked, step, Some(Fate::Heard));
+            return self.perform(state, at, asked, step, Some(InjectedFault::Heard));
         };
         let name = &mut state.clients[at].name;
         match round.source() {
-            _ if round.is_repeat() => drop(name.desk.recall()),
+            _ if round.is_repeat() => drop(name.cache.recall()),
             Source::Assumed => name.claimed(&draft, version?),
             _ => name.wrote(&draft, version, false),
         }
@@ -86,7 +86,7 @@ impl Register {
         at: usize,
         mut asked: Asked,
         step: Step<u64>,
-        fate: Option<Fate>,
+        fate: Option<InjectedFault>,
     ) -> Option<()> {
         match step {
             Step::Claim(_) => state.clients[at].call = Some(Call::Claim(Arc::new(asked))),
@@ -135,8 +135,8 @@ impl Register {
         let is_entitled = !is_hint && !round.is_repeat() && self.is_entitled(state, at, &known);
         let is_held = |entry: &Entry| entry.members.iter().any(|it| it.expires > conditions.now);
         if is_entitled {
-            let mut desk = state.clients[at].name.desk.clone();
-            state.starved |= is_held(&desk.observe(&known, here.now));
+            let mut cache = state.clients[at].name.cache.clone();
+            state.starved |= is_held(&cache.observe(&known, here.now));
         }
         let skips_write = |draft: &Draft<u64>| match self.mutant {
             Mutant::TrustsHints => is_hint,
@@ -158,15 +158,15 @@ impl Register {
         asked: Arc<Asked>,
         draft: Draft<u64>,
         full_grant: Option<FullGrant>,
-        fate: Fate,
+        fate: InjectedFault,
     ) {
         let client = &mut state.clients[at];
-        if fate == Fate::Heard {
+        if fate == InjectedFault::Heard {
             client.call = Some(Call::Sent(asked, Arc::new(draft), full_grant));
             return;
         }
         if asked.round.source() != Source::Assumed && !asked.round.is_repeat() {
-            client.name.desk.unanswered(&draft);
+            client.name.cache.unanswered(&draft);
         }
         asked.round.failed(&mut client.name, true);
         client.late = Some(Arc::new(draft));
@@ -220,8 +220,8 @@ impl Register {
         }
     }
 
-    fn here(&self, state: &State, at: usize) -> Here {
-        Here {
+    fn here(&self, state: &State, at: usize) -> LocalClocks {
+        LocalClocks {
             now: self.clock(state, at),
             moment: self.moment(state, at),
             // No other write of anybody has it.

@@ -7,7 +7,7 @@ use std::{
 
 use leasehold_testkit::{proxy::Proxy, sim::dice::Dice};
 
-use super::{Crew, LIMIT, MIN_GRANTS, now};
+use super::{Actors, LIMIT, MIN_GRANTS, now};
 
 /// One kind of fault.
 #[derive(Clone, Copy, Debug)]
@@ -46,19 +46,19 @@ pub struct Chaos<'a> {
 impl Chaos<'_> {
     /// Injects the faults, and calls `during` with each before the network recovers. Returns when
     /// each network fault began and ended.
-    pub fn run(self, crew: &mut Crew, mut during: impl FnMut(Fault)) -> Vec<(u64, u64)> {
-        let (dice, ttl, proxies) = (crew.dice.split(), self.ttl_ms, self.proxies);
+    pub fn run(self, actors: &mut Actors, mut during: impl FnMut(Fault)) -> Vec<(u64, u64)> {
+        let (dice, ttl, proxies) = (actors.dice.split(), self.ttl_ms, self.proxies);
         let (begun, mut outages) = (Instant::now(), Vec::new());
         // A history without grants under faults would prove nothing.
-        while begun.elapsed() < self.span || crew.grants() < MIN_GRANTS {
+        while begun.elapsed() < self.span || actors.grants() < MIN_GRANTS {
             assert!(begun.elapsed() < self.span + LIMIT * 2, "too few grants");
             sleep(dice.millis(ttl * 3 / 10));
             let (fault, from) = (dice.pick(self.faults), now());
             match fault {
-                Fault::Kill => crew.kill_one(),
-                Fault::Pause if dice.chance(400) => crew.pause_one(dice.millis(ttl * 8 / 10)),
+                Fault::Kill => actors.kill_one(),
+                Fault::Pause if dice.chance(400) => actors.pause_one(dice.millis(ttl * 8 / 10)),
                 Fault::Pause => {
-                    crew.pause_one(Duration::from_millis(ttl) + dice.millis(ttl * 7 / 10))
+                    actors.pause_one(Duration::from_millis(ttl) + dice.millis(ttl * 7 / 10))
                 }
                 Fault::Network(inject) => proxies.iter().for_each(inject),
                 Fault::Partition => dice.pick(&Vec::from_iter(proxies)).black_hole(),

@@ -6,7 +6,7 @@ use leasehold_testkit::{proxy::Proxy, sim::dice::Dice};
 use tokio::runtime::Runtime;
 
 use super::Cluster;
-use crate::chaos::{Chaos, Crew, Fault, dice, now, span};
+use crate::chaos::{Actors, Chaos, Fault, dice, now, span};
 
 /// Runs `program`, an `actor`, under faults of processes, the network and one server at a time.
 /// `ttl` is for a store with one session timeout. A failed run leaves its history in `folder`.
@@ -16,7 +16,7 @@ pub fn at<C: Cluster>(mut cluster: C, ttl: Duration, program: &'static str, fold
         .map(|at| runtime.block_on(Proxy::start(cluster.address(at))))
         .collect();
     let addresses: Vec<_> = proxies.iter().map(Proxy::address).collect();
-    let mut crew = Crew::start(program, &cluster.url_of(&addresses, ttl), 3, dice.split());
+    let mut actors = Actors::start(program, &cluster.url_of(&addresses, ttl), 3, dice.split());
     let chaos = Chaos {
         faults: &[
             Fault::Kill,
@@ -33,12 +33,12 @@ pub fn at<C: Cluster>(mut cluster: C, ttl: Duration, program: &'static str, fold
         ttl_ms: 2000,
         resets: false,
     };
-    chaos.run(&mut crew, |fault| {
+    chaos.run(&mut actors, |fault| {
         if matches!(fault, Fault::Server) {
             disrupt(&mut cluster, &dice);
         }
     });
-    crew.check(&runtime, now(), folder);
+    actors.check(&runtime, now(), folder);
 }
 
 /// Restarts, pauses or isolates a server, the leader more often than not.

@@ -218,7 +218,7 @@ impl Shore {
         let mut freed = status.holders.len() == 1;
         for holder in status.holders {
             freed &= holder.mode == Mode::Exclusive;
-            let done = operator.force(&name, &holder.value).await;
+            let done = operator.force_release(&name, &holder.value).await;
             freed &= done.is_ok_and(|done| done);
         }
         freed

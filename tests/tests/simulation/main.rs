@@ -9,10 +9,10 @@ use leasehold_tests::schedules::Simulated;
 
 mod cron;
 mod job_records;
-mod line;
 mod memory;
 mod metrics;
 mod once_per;
+mod ordered_queue;
 mod progress;
 mod redis;
 mod redlock;

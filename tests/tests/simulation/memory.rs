@@ -11,7 +11,7 @@ use leasehold_testkit::{
     history::{Answer, Message, Record, What},
     sim::{self, Mutant, Outcome, Plan},
 };
-use leasehold_tests::schedules::Simulated::{Line, Memory};
+use leasehold_tests::schedules::Simulated::{Memory, OrderedQueue};
 
 use super::seeds;
 
@@ -28,7 +28,7 @@ fn kept_seeds_pass() {
         if !seed.is_empty() {
             let seed = seed.parse().unwrap();
             Memory.passes(seed..seed + 1);
-            Line.passes(seed..seed + 1);
+            OrderedQueue.passes(seed..seed + 1);
         }
     }
 }

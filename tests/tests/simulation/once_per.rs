@@ -95,7 +95,7 @@ impl Store {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Fate {
+enum InjectedFault {
     Succeeds,
     Fails,
     Crashes,
@@ -109,7 +109,7 @@ struct Call {
     /// How far the host's clock is behind, or the phase of its interval timer.
     skew: u32,
     length: u32,
-    fate: Fate,
+    fate: InjectedFault,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -166,12 +166,12 @@ impl Schedule {
         };
         let from = Instant::now();
         sleep(self.period / 1000 * call.length).await;
-        if call.fate == Fate::Succeeds {
+        if call.fate == InjectedFault::Succeeds {
             job.complete(&guard);
         }
         match call.fate {
             // To the store, a crash is a lease that is neither renewed nor released.
-            Fate::Crashes => drop(guard.into_lease().await.unwrap()),
+            InjectedFault::Crashes => drop(guard.into_lease().await.unwrap()),
             _ => guard.release().await.unwrap(),
         }
         Outcome::Ran {
@@ -187,7 +187,7 @@ impl Schedule {
             _ => None,
         });
         let runs: Vec<_> = runs.collect();
-        let counts = |run: &Call| !self.retry || run.fate == Fate::Succeeds;
+        let counts = |run: &Call| !self.retry || run.fate == InjectedFault::Succeeds;
         for &(call, outcome) in log {
             let came = self.arrival(call);
             let mut others = runs.iter().filter(|(run, ..)| run.seed != call.seed);
@@ -275,7 +275,11 @@ async fn play(period: Duration, periods: u32, lengths: &[u32], retry: bool) {
                     period,
                     skew: [0, below(20), below(tolerance)][below(3)] as u32,
                     length: lengths[below(lengths.len())],
-                    fate: [Fate::Succeeds, Fate::Fails, Fate::Crashes][below(3)],
+                    fate: [
+                        InjectedFault::Succeeds,
+                        InjectedFault::Fails,
+                        InjectedFault::Crashes,
+                    ][below(3)],
                 };
                 calls.push(call);
             }
@@ -304,7 +308,11 @@ async fn play_unaligned(store: Store, seed: u64, retry: bool) {
                 period,
                 skew: (phase + below(10)) as u32,
                 length: [1, 1, 5, 100, 700, 990, 1800][below(7)],
-                fate: [Fate::Succeeds, Fate::Fails, Fate::Crashes][below(3)],
+                fate: [
+                    InjectedFault::Succeeds,
+                    InjectedFault::Fails,
+                    InjectedFault::Crashes,
+                ][below(3)],
             });
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_testkit::progress::{self, Simulated, Symptom, Waiters};
 use leasehold_tests::{
     is_deep,
-    line::{Cluster, Etcd, ZooKeeper},
+    ordered_queue::{Cluster, Etcd, ZooKeeper},
     registered::{Archive, Profile},
     simulated::{Shore, redlock::Quorum},
 };

@@ -9,7 +9,7 @@ use leasehold_testkit::{
     sim::{self, Event, Faults, Mutant, Outcome, Plan},
 };
 use leasehold_tests::{
-    alike::{self, Pace},
+    differential::{self, Pace},
     schedules::Simulated::Redis,
     simulated::{
         Breakage::{self, Lacks},
@@ -233,7 +233,7 @@ fn differs(breakage: Option<Breakage>, seed: u64) -> bool {
             .build()
             .unwrap();
         runtime.block_on(async {
-            alike::answers(calm_server(breakage), Pace::FAST, seed, 150).await;
+            differential::answers(calm_server(breakage), Pace::FAST, seed, 150).await;
         });
     };
     std::thread::spawn(run).join().is_err()

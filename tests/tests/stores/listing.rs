@@ -347,8 +347,8 @@ macro_rules! forward_required_methods {
         async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
             self.0.list(prefix, after).await
         }
-        async fn force(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-            self.0.force(name, observed).await
+        async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+            self.0.force_release(name, observed).await
         }
         async fn ping(&self) -> Result<(), Failure> {
             self.0.ping().await

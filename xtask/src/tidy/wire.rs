@@ -48,7 +48,7 @@ pub(super) fn fix(tree: &Tree) -> Result<()> {
         return Ok(());
     };
     let right = mark(tree);
-    let mend = |line| {
+    let fix = |line| {
         if str::starts_with(line, MARK) {
             right.as_str()
         } else {
@@ -58,7 +58,7 @@ pub(super) fn fix(tree: &Tree) -> Result<()> {
     let text: String = page
         .text
         .lines()
-        .map(|line| format!("{}\n", mend(line)))
+        .map(|line| format!("{}\n", fix(line)))
         .collect();
     fs::write(root().join(PAGE), text).with_context(|| format!("cannot write {PAGE}"))
 }

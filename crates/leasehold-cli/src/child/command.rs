@@ -31,10 +31,10 @@ use tokio::{
 
 use super::{
     executable::{self, not_run},
-    family::Family,
     guard, handover,
-    messages::{Duty, Order, Report},
+    messages::{GuardConfig, Order, Report},
     plan::Plan,
+    process_tree::ProcessTree,
     reaper, terminal,
 };
 use crate::{
@@ -51,10 +51,10 @@ const LIMIT: Duration = Duration::from_secs(10);
 pub(crate) struct Command {
     /// `None` until the guard process has reported it.
     leader: Option<Pid>,
-    duty: Duty,
+    config: GuardConfig,
     /// `None` once it is gone: then this process watches the command and its descendants.
     guard: Option<Guard>,
-    family: Family,
+    tree: ProcessTree,
     deaths: unix::Signal,
     exit: Option<Exit>,
     is_gone: bool,
@@ -97,7 +97,7 @@ pub(crate) enum News {
 pub(crate) struct Ready {
     pid: Pid,
     way: StdUnixStream,
-    family: Box<Family>,
+    tree: Box<ProcessTree>,
     pub(super) terminal: Option<File>,
 }
 
@@ -110,7 +110,7 @@ impl Ready {
     pub(crate) fn start(command: &[OsString]) -> Result<Self, Problem> {
         executable::check(command)?;
         let spawn = || {
-            let family = Box::new(Family::found(Pid::this())?);
+            let tree = Box::new(ProcessTree::found(Pid::this())?);
             let (way, theirs) = StdUnixStream::pair()?;
             let terminal = terminal::open();
             let mut guard = process::Command::new(os::program()?);
@@ -123,7 +123,7 @@ impl Ready {
             Ok(Self {
                 pid,
                 way,
-                family,
+                tree,
                 terminal,
             })
         };
@@ -144,7 +144,7 @@ impl Ready {
         mut self,
         command: &[OsString],
         environment: Vec<(&str, String)>,
-        duty: Duty,
+        config: GuardConfig,
         plan: Plan,
         session: Option<OwnedFd>,
     ) -> Result<Command, Problem> {
@@ -154,7 +154,7 @@ impl Ready {
             handover::send(&self.way, session.as_ref()).map_err(|error| cannot_start(&error))?;
         }
         let set = |(name, value): (&str, String)| Order::Set(name.into(), value);
-        let orders = [Order::Duty(duty), Order::Plan(plan)].into_iter();
+        let orders = [Order::GuardConfig(config), Order::Plan(plan)].into_iter();
         let orders = orders.chain(environment.into_iter().map(set));
         let orders: String = orders
             .chain([Order::Begin])
@@ -177,9 +177,9 @@ impl Ready {
             };
             io::Result::Ok(Command {
                 leader: None,
-                duty,
+                config,
                 guard: Some(guard),
-                family: *self.family,
+                tree: *self.tree,
                 deaths,
                 exit: None,
                 is_gone: false,
@@ -227,7 +227,7 @@ impl Command {
 
     fn follow(&mut self, leader: Pid) {
         self.leader = Some(leader);
-        self.family.follow(leader, self.duty.daemons_stay);
+        self.tree.follow(leader, self.config.daemons_stay);
     }
 
     /// Its process id, unless the guard process was killed before it could report that.
@@ -267,7 +267,7 @@ impl Command {
                 News::Other
             }
             Some(Report::Terminating) => {
-                self.family.expect_signal(Signal::SIGTERM);
+                self.tree.expect_signal(Signal::SIGTERM);
                 News::Terminating
             }
             Some(Report::Left(descendants)) => News::Left(descendants),
@@ -291,7 +291,7 @@ impl Command {
         }
     }
 
-    /// Sends `signal` to it: see [`Family::signal`].
+    /// Sends `signal` to it: see [`ProcessTree::signal`].
     ///
     /// # Errors
     ///
@@ -300,18 +300,18 @@ impl Command {
         match &mut self.guard {
             Some(guard) => {
                 // In case this process has to take over.
-                self.family.expect_signal(signal);
+                self.tree.expect_signal(signal);
                 guard.say(&Order::Signal(signal as i32));
                 guard.unconfirmed.push_back((CLOCK.now(), signal));
                 Ok(())
             }
-            None => self.family.signal(signal),
+            None => self.tree.signal(signal),
         }
     }
 
     /// Says when it is to end if this process does not act.
     pub(crate) fn plan(&mut self, plan: Plan) {
-        self.family.expect_kill(plan.kill);
+        self.tree.expect_kill(plan.kill);
         if let Some(guard) = &mut self.guard
             && guard.told != Some(plan)
             && guard.say(&Order::Plan(plan))
@@ -324,9 +324,9 @@ impl Command {
     /// whether anybody is left.
     pub(crate) fn urge(&mut self) {
         if self.guard.is_none() && !self.is_gone {
-            let _ = self.family.urge();
-            let may_stay = self.duty.is_detached && !self.family.is_terminating();
-            self.is_gone = may_stay && self.exit.is_some() || self.family.is_gone();
+            let _ = self.tree.urge();
+            let may_stay = self.config.is_detached && !self.tree.is_terminating();
+            self.is_gone = may_stay && self.exit.is_some() || self.tree.is_gone();
             if self.is_gone {
                 // Both calls reap children, so the command's status may still be unread.
                 self.look();
@@ -353,10 +353,10 @@ impl Command {
         match &self.guard {
             Some(guard) => {
                 let is_silent = !guard.unconfirmed.is_empty();
-                let after_exit = self.exit.and_then(|_| self.family.pause());
+                let after_exit = self.exit.and_then(|_| self.tree.pause());
                 is_silent.then_some(Duration::from_millis(5)).or(after_exit)
             }
-            None => self.family.pause(),
+            None => self.tree.pause(),
         }
     }
 
@@ -370,7 +370,7 @@ impl Command {
         }
         let unconfirmed = self.guard.take().map(|guard| guard.unconfirmed);
         for (_, signal) in unconfirmed.into_iter().flatten() {
-            let _ = self.family.signal(signal);
+            let _ = self.tree.signal(signal);
         }
         News::Unguarded
     }
@@ -379,7 +379,7 @@ impl Command {
     /// process, and orphans, of which process 1 gets those of others too.
     fn look(&mut self) -> News {
         let mut news = News::Other;
-        for (pid, status) in self.family.changes() {
+        for (pid, status) in self.tree.changes() {
             if let Some(guard) = self.guard.as_mut().filter(|guard| guard.pid == pid) {
                 guard.is_dead |= Exit::of(status).is_some();
             } else if Some(pid) == self.leader && self.exit.is_none() {

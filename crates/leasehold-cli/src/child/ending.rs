@@ -73,14 +73,14 @@ impl Supervisor<'_> {
     /// Asks the command to end, on account of the lock.
     fn end(&mut self, why: &str, hint: Option<&str>) {
         self.ending = Some(CLOCK.now());
-        self.talk.say_hinted(Level::Warning, why, hint);
+        self.reporter.say_hinted(Level::Warning, why, hint);
         self.signal(Signal::SIGTERM);
     }
 
     fn kill(&mut self, why: &str) {
         if self.killed.is_none() {
             self.killed = Some(CLOCK.now());
-            self.talk.say(Level::Warning, why);
+            self.reporter.say(Level::Warning, why);
             self.signal(Signal::SIGKILL);
         }
     }
@@ -95,7 +95,7 @@ impl Supervisor<'_> {
     pub(super) fn say_unreachable(&mut self, error: &io::Error) {
         if !std::mem::replace(&mut self.said_unreachable, true) {
             let text = format!("cannot signal the command: {error}");
-            self.talk.say(Level::Warning, text);
+            self.reporter.say(Level::Warning, text);
         }
     }
 
@@ -107,7 +107,7 @@ impl Supervisor<'_> {
         match self.options.on_lost {
             OnLost::Warn => {
                 let message = "the command continues without the lock (--on-lost warn)";
-                self.talk.say_hinted(Level::Warning, message, hint);
+                self.reporter.say_hinted(Level::Warning, message, hint);
             }
             OnLost::Term if self.ending.is_none() => self.end("terminating the command", hint),
             OnLost::Term => {}
@@ -127,7 +127,7 @@ impl Supervisor<'_> {
             );
         } else {
             let text = "the guard process was killed: the command would now outlive this process";
-            self.talk.say(Level::Warning, text);
+            self.reporter.say(Level::Warning, text);
         }
     }
 
@@ -138,7 +138,7 @@ impl Supervisor<'_> {
             self.kill("interrupted a second time: killing the command");
             return;
         }
-        self.talk
+        self.reporter
             .say(Level::Info, format!("{signal} forwarded to the command"));
         self.signal(signal);
     }
@@ -154,7 +154,7 @@ impl Supervisor<'_> {
         if let Some(exit) = self.command.exit() {
             (self.on_exit)(exit, &names);
         }
-        self.talk.say(
+        self.reporter.say(
             Level::Note,
             format!(
                 "the command ended and left {names} running: holding the lock until that ends{}",
@@ -182,7 +182,7 @@ impl Supervisor<'_> {
         let hopeless = killed_long_ago && self.lost.is_some();
         if hopeless {
             let text = "the command cannot be killed and may still be running";
-            self.talk.say(Level::Warning, text);
+            self.reporter.say(Level::Warning, text);
         }
         hopeless
     }

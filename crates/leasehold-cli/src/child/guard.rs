@@ -23,16 +23,15 @@ use nix::{
 };
 
 use super::{
-    executable,
-    family::Family,
-    handover,
-    messages::{Duty, FORKED, Order, Report},
+    executable, handover,
+    messages::{FORKED, GuardConfig, Order, Report},
     plan::Plan,
+    process_tree::ProcessTree,
 };
 use crate::{
     exit::Exit,
     os::{self, Wakeups},
-    output::{Level, Talk},
+    output::{Level, Reporter},
     signals::stays_ignored,
     time::{CLOCK, Instant},
 };
@@ -57,17 +56,17 @@ pub(crate) fn run(command: &[OsString]) -> Exit {
 
 fn stand(command: &[OsString]) -> io::Result<()> {
     disregard_signals()?;
-    let mut family = Family::found(getppid())?;
+    let mut tree = ProcessTree::found(getppid())?;
     let mut wrapper = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     // The wrapper may wait for its lock for long before it says more, or give up.
     let Some(handover::Received { stdin, session }) = handover::receive(&wrapper)? else {
         return Ok(());
     };
     let mut orders = Orders::default();
-    let (mut duty, mut plan, mut environment) = (None, Plan::NEVER, Vec::new());
+    let (mut config, mut plan, mut environment) = (None, Plan::NEVER, Vec::new());
     loop {
         match orders.next() {
-            Some(Order::Duty(order)) => duty = Some(order),
+            Some(Order::GuardConfig(order)) => config = Some(order),
             Some(Order::Plan(order)) => plan = order,
             Some(Order::Set(name, value)) => environment.push((name, value)),
             Some(Order::Begin) => break,
@@ -76,7 +75,7 @@ fn stand(command: &[OsString]) -> io::Result<()> {
             None => {}
         }
     }
-    let duty = duty.ok_or(io::ErrorKind::InvalidData)?;
+    let config = config.ok_or(io::ErrorKind::InvalidData)?;
     if CLOCK.now() >= plan.term {
         // The wrapper was stopped between its look at the lock and its word.
         return tell(&mut wrapper, &Report::Gone);
@@ -90,26 +89,26 @@ fn stand(command: &[OsString]) -> io::Result<()> {
         Err(error) => return tell(&mut wrapper, &Report::failure(Report::Refused, &error)),
     };
     // Whatever fails from here on, the command does not outlive this process.
-    family.follow(leader, duty.daemons_stay);
-    family.expect_kill(plan.kill);
+    tree.follow(leader, config.daemons_stay);
+    tree.expect_kill(plan.kill);
     let mut guard = Guard {
-        family,
+        tree,
         leader,
         wrapper: Some(wrapper),
         orders,
-        duty,
-        plan: plan.late(duty.grace),
+        config,
+        plan: plan.late(config.grace),
         ended: None,
         shares_job: job.is_some(),
         is_stopped: false,
         named: false,
-        talk: None,
+        reporter: None,
         unsent: Vec::new(),
     };
     guard.report(&Report::Began(leader));
     let outcome = guard.watch();
     if outcome.is_err() {
-        guard.family.end();
+        guard.tree.end();
     }
     drop(session);
     outcome
@@ -183,12 +182,12 @@ fn tell(wrapper: &mut UnixStream, report: &Report) -> io::Result<()> {
 }
 
 struct Guard {
-    family: Family,
+    tree: ProcessTree,
     leader: Pid,
     /// `None` once it is dead.
     wrapper: Option<UnixStream>,
     orders: Orders,
-    duty: Duty,
+    config: GuardConfig,
     plan: Plan,
     /// The command was started in the wrapper's process group, and the wrapper stops with it.
     shares_job: bool,
@@ -197,7 +196,7 @@ struct Guard {
     ended: Option<Instant>,
     /// The descendants that outlived it were named.
     named: bool,
-    talk: Option<Talk>,
+    reporter: Option<Reporter>,
     /// What the wrapper has not taken yet, because it is stopped.
     unsent: Vec<u8>,
 }
@@ -235,8 +234,8 @@ impl Guard {
         let wakeups = Wakeups::open()?;
         loop {
             self.look();
-            let may_stay = self.duty.is_detached && !self.family.is_terminating();
-            if self.ended.is_some() && (may_stay || self.family.is_gone()) {
+            let may_stay = self.config.is_detached && !self.tree.is_terminating();
+            if self.ended.is_some() && (may_stay || self.tree.is_gone()) {
                 return self.leave();
             }
             self.act();
@@ -257,15 +256,15 @@ impl Guard {
             // If it died, there is nobody to be told.
             let _ = wrapper.write_all(&self.unsent);
         }
-        if let Some(talk) = &self.talk {
-            talk.flush();
+        if let Some(reporter) = &self.reporter {
+            reporter.flush();
         }
         Ok(())
     }
 
     /// Takes note of what happened to the command and its descendants.
     fn look(&mut self) {
-        for (pid, status) in self.family.changes() {
+        for (pid, status) in self.tree.changes() {
             // After the command's end, an orphan may have its process ID.
             if pid != self.leader || self.ended.is_some() {
                 continue;
@@ -299,11 +298,11 @@ impl Guard {
             self.say("the wrapper is unresponsive, terminating the command");
             self.signal(Signal::SIGTERM);
         } else {
-            let _ = self.family.urge();
+            let _ = self.tree.urge();
         }
         if !self.named && self.ended.is_some_and(|ended| now - ended >= PATIENCE) {
             self.named = true;
-            let left = self.family.living();
+            let left = self.tree.living();
             if !left.is_empty() {
                 self.report(&Report::Left(left));
             }
@@ -316,14 +315,14 @@ impl Guard {
         let naming = self.ended.filter(|_| !self.named);
         let naming = naming.map_or(Instant::MAX, |ended| ended.after(PATIENCE));
         let planned = self.plan.term.min(self.plan.kill).min(naming);
-        match self.family.pause() {
+        match self.tree.pause() {
             Some(pause) => planned.min(now.after(pause)),
             None => planned,
         }
     }
 
     fn signal(&mut self, signal: Signal) {
-        if let Err(error) = self.family.signal(signal) {
+        if let Err(error) = self.tree.signal(signal) {
             self.report(&Report::failure(Report::OutOfReach, &error));
         }
     }
@@ -342,8 +341,8 @@ impl Guard {
         while let Some(order) = self.orders.next() {
             match order {
                 Order::Plan(plan) => {
-                    self.family.expect_kill(plan.kill);
-                    self.plan = plan.late(self.duty.grace);
+                    self.tree.expect_kill(plan.kill);
+                    self.plan = plan.late(self.config.grace);
                 }
                 Order::Signal(number) => {
                     if let Ok(signal) = Signal::try_from(number) {
@@ -351,7 +350,7 @@ impl Guard {
                     }
                     self.report(&Report::Signalled);
                 }
-                Order::Duty(_) | Order::Set(..) | Order::Begin => {}
+                Order::GuardConfig(_) | Order::Set(..) | Order::Begin => {}
             }
         }
     }
@@ -359,17 +358,17 @@ impl Guard {
     /// The wrapper is dead: the command has the grace, if the lease lasts that long.
     fn be_alone(&mut self) {
         self.wrapper = None;
-        let Some(grace) = self.duty.grace else {
+        let Some(grace) = self.config.grace else {
             self.plan = Plan::NEVER;
-            self.family.expect_kill(Instant::MAX);
+            self.tree.expect_kill(Instant::MAX);
             return;
         };
-        if !self.family.is_gone() {
+        if !self.tree.is_gone() {
             self.say("the wrapper is gone, terminating the command");
             self.signal(Signal::SIGTERM);
         }
         self.plan = self.plan.ending(CLOCK.now(), grace);
-        self.family.expect_kill(self.plan.kill);
+        self.tree.expect_kill(self.plan.kill);
     }
 
     /// Tells the wrapper, in order, as soon as it takes it.
@@ -386,11 +385,11 @@ impl Guard {
     }
 
     fn say(&mut self, what: &str) {
-        let Some(format) = self.duty.format else {
+        let Some(format) = self.config.format else {
             return;
         };
-        self.talk
-            .get_or_insert_with(|| Talk::new(Level::Warning, format, None))
+        self.reporter
+            .get_or_insert_with(|| Reporter::new(Level::Warning, format, None))
             .say(Level::Warning, format!("guard process: {what}"));
     }
 }

@@ -30,7 +30,7 @@ impl Supervisor<'_> {
     /// The command was stopped. The shell only sees the wrapper, which therefore stops too.
     pub(super) fn on_stop(&self, signal: Signal) {
         let text = format!("the command was stopped by {signal}");
-        self.talk.say(Level::Info, text);
+        self.reporter.say(Level::Info, text);
         // TTIN and TTOU go to a whole process group anyway.
         if self.has_terminal && matches!(signal, Signal::SIGSTOP | Signal::SIGTSTP) {
             let leader = self.command.leader();
@@ -49,8 +49,8 @@ impl Supervisor<'_> {
         };
         let left = show(at - CLOCK.now());
         let text = format!("suspended and not renewing: {what} unless resumed within {left}");
-        self.talk.say(Level::Warning, text);
-        self.talk.flush();
+        self.reporter.say(Level::Warning, text);
+        self.reporter.flush();
         self.signals.suspend();
         self.signal_group(Signal::SIGCONT);
     }

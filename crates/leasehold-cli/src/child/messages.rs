@@ -12,7 +12,7 @@ pub(super) const FORKED: &str = "forked";
 
 /// How to watch over a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Duty {
+pub(crate) struct GuardConfig {
     /// How long after the wrapper's end the command may live; `None` to let it be.
     pub(crate) grace: Option<Duration>,
     /// Whether descendants with a session of their own may stay.
@@ -27,7 +27,7 @@ pub(crate) struct Duty {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
     /// How to watch over the command.
-    Duty(Duty),
+    GuardConfig(GuardConfig),
     /// The command is to have this variable in its environment.
     Set(String, String),
     /// Start the command.
@@ -66,11 +66,11 @@ pub(crate) enum Report {
 impl Order {
     pub(crate) fn to_line(&self) -> String {
         match self {
-            Self::Duty(duty) => {
-                let grace = duty.grace.map(|grace| grace.as_nanos().to_string());
+            Self::GuardConfig(config) => {
+                let grace = config.grace.map(|grace| grace.as_nanos().to_string());
                 let grace = grace.unwrap_or_else(|| "none".into());
-                let format = duty.format.map_or("none", Format::word);
-                let (daemons_stay, is_detached) = (duty.daemons_stay, duty.is_detached);
+                let format = config.format.map_or("none", Format::word);
+                let (daemons_stay, is_detached) = (config.daemons_stay, config.is_detached);
                 format!("duty {grace} {daemons_stay} {is_detached} {format}\n")
             }
             Self::Set(name, value) => format!("set {name} {value}\n"),
@@ -89,7 +89,7 @@ impl Order {
         }
         let words: Vec<&str> = line.split_whitespace().collect();
         Some(match words[..] {
-            ["duty", grace, daemons_stay, is_detached, format] => Self::Duty(Duty {
+            ["duty", grace, daemons_stay, is_detached, format] => Self::GuardConfig(GuardConfig {
                 grace: grace.parse().ok().map(Duration::from_nanos),
                 daemons_stay: daemons_stay.parse().ok()?,
                 is_detached: is_detached.parse().ok()?,
@@ -161,20 +161,20 @@ mod tests {
             term: Instant::from_nanos(7),
             kill: Instant::MAX,
         };
-        let duty = Duty {
+        let config = GuardConfig {
             grace: Some(Duration::from_millis(250)),
             daemons_stay: true,
             is_detached: false,
             format: Some(Format::Json),
         };
-        let nothing = Duty {
+        let nothing = GuardConfig {
             grace: None,
             format: None,
-            ..duty
+            ..config
         };
         for order in [
-            Order::Duty(duty),
-            Order::Duty(nothing),
+            Order::GuardConfig(config),
+            Order::GuardConfig(nothing),
             Order::Set("LEASEHOLD_NAME".into(), " a name ".into()),
             Order::Set("LEASEHOLD_HELD".into(), String::new()),
             Order::Begin,

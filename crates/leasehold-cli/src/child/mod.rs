@@ -3,7 +3,7 @@
 //! Three processes, each the parent of the next: the *wrapper*, which is this one, renews the lock
 //! and decides; the [`guard`] process starts the command and ends it, also when the wrapper is
 //! killed or stopped; the command is last. Both of the first two can find and end what the command
-//! leaves behind: see [`family`].
+//! leaves behind: see [`tree`].
 //!
 //! With a controlling terminal the command stays in the caller's process group, as under
 //! `flock(1)`. Without one it leads its own group, so that a signal from a supervisor reaches it
@@ -15,7 +15,7 @@ use nix::unistd::Pid;
 
 pub(crate) use self::{
     command::Ready,
-    family::Family,
+    process_tree::ProcessTree,
     remote::Remote,
     supervise::{OnLost, Options, Outcome, run},
 };
@@ -29,10 +29,10 @@ pub(crate) mod sentinel;
 mod command;
 mod ending;
 mod executable;
-mod family;
 mod handover;
 mod jobs;
 mod messages;
+mod process_tree;
 mod remote;
 mod supervise;
 mod terminal;

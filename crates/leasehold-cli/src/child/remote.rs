@@ -29,7 +29,7 @@ use super::{
 };
 use crate::{
     exit::{Exit, Problem},
-    output::{Level, Talk, word},
+    output::{Level, Reporter, word},
     signals::{Received, Signals},
     time::{CLOCK, Instant},
 };
@@ -57,12 +57,12 @@ impl Remote {
     /// # Errors
     ///
     /// The system is out of processes or descriptors.
-    pub(crate) fn start(store: String, talk: &Talk) -> Result<Self, Problem> {
+    pub(crate) fn start(store: String, reporter: &Reporter) -> Result<Self, Problem> {
         let sentinel = Sentinel::start().map_err(cannot_start)?;
         let (sender, answer) = oneshot::channel();
         let was_granted = Arc::<AtomicBool>::default();
-        let (talk, is_holding) = (talk.clone(), Arc::clone(&was_granted));
-        let read = move || read_answer(sender, &is_holding, &talk);
+        let (reporter, is_holding) = (reporter.clone(), Arc::clone(&was_granted));
+        let read = move || read_answer(sender, &is_holding, &reporter);
         thread::Builder::new().spawn(read).map_err(cannot_start)?;
         Ok(Self {
             sentinel,
@@ -172,13 +172,13 @@ impl Remote {
     }
 }
 
-fn read_answer(answer: oneshot::Sender<Exit>, was_granted: &AtomicBool, talk: &Talk) {
+fn read_answer(answer: oneshot::Sender<Exit>, was_granted: &AtomicBool, reporter: &Reporter) {
     let cancel = || {
         if !was_granted.load(Relaxed) {
             let _ = kill(getpid(), Signal::SIGTERM);
         }
     };
-    let Some(status) = read_status(talk) else {
+    let Some(status) = read_status(reporter) else {
         // Dropping `answer` then reports the failure.
         return cancel();
     };
@@ -186,7 +186,7 @@ fn read_answer(answer: oneshot::Sender<Exit>, was_granted: &AtomicBool, talk: &T
     if is_early {
         let message = "a status came before the lock was held, so it will be released at once";
         let hint = "wait for the event \"held\", do the work, and then write its status";
-        talk.say_hinted(Level::Warning, message, Some(hint));
+        reporter.say_hinted(Level::Warning, message, Some(hint));
     }
     let _ = answer.send(status);
     // The input may end now, so only the output tells whether the caller is still there.
@@ -205,7 +205,7 @@ fn wait_for_closed_output() -> bool {
 }
 
 /// The first exit status in the input. Any other line must not release the lock under the work.
-fn read_status(talk: &Talk) -> Option<Exit> {
+fn read_status(reporter: &Reporter) -> Option<Exit> {
     for line in io::stdin().lock().split(b'\n').map_while(Result::ok) {
         let line = String::from_utf8_lossy(&line);
         if let Ok(status) = line.trim().parse() {
@@ -214,7 +214,7 @@ fn read_status(talk: &Talk) -> Option<Exit> {
         let start: String = line.chars().take(20).collect();
         let message = format!("ignoring the input line {}", word(&start));
         let hint = "to release the lock, write an exit status from 0 to 255";
-        talk.say_hinted(Level::Warning, &message, Some(hint));
+        reporter.say_hinted(Level::Warning, &message, Some(hint));
     }
     None
 }

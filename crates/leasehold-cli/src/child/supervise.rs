@@ -6,13 +6,13 @@ use leasehold::{Client, Error, Loss, MultiGuard};
 
 use super::{
     command::{Command, News, Ready},
-    messages::Duty,
+    messages::GuardConfig,
     plan::Plan,
     terminal::Saved,
 };
 use crate::{
     exit::{Exit, Problem},
-    output::{Format, Level, Talk},
+    output::{Format, Level, Reporter},
     signals::{Received, Signals},
     time::{CLOCK, Instant},
 };
@@ -92,7 +92,7 @@ pub(crate) async fn run(
     environment: Vec<(&str, String)>,
     options: Options,
     signals: &mut Signals,
-    talk: &Talk,
+    reporter: &Reporter,
     on_exit: OnExit<'_>,
 ) -> Result<Outcome, Problem> {
     let has_terminal = ready.terminal.is_some();
@@ -103,10 +103,10 @@ pub(crate) async fn run(
     let plan = options.plan(lease.deadline());
     let session = client.session().filter(|_| !options.is_detached);
     let command = ready
-        .begin(command, environment, options.duty(), plan, session)
+        .begin(command, environment, options.config(), plan, session)
         .await?;
     if let Some(leader) = command.leader() {
-        talk.say(Level::Info, format!("the command runs as process {leader}"));
+        reporter.say(Level::Info, format!("the command runs as process {leader}"));
     }
     let mut supervisor = Supervisor {
         client,
@@ -115,7 +115,7 @@ pub(crate) async fn run(
         command,
         has_terminal,
         signals,
-        talk,
+        reporter,
         on_exit,
         own_exit: None,
         began: CLOCK.now(),
@@ -143,8 +143,8 @@ impl Options {
         }
     }
 
-    fn duty(self) -> Duty {
-        Duty {
+    fn config(self) -> GuardConfig {
+        GuardConfig {
             grace: (self.on_lost == OnLost::Term).then_some(self.grace),
             daemons_stay: self.daemons_stay,
             is_detached: self.is_detached,
@@ -161,7 +161,7 @@ pub(super) struct Supervisor<'a> {
     pub(super) command: Command,
     pub(super) has_terminal: bool,
     pub(super) signals: &'a mut Signals,
-    pub(super) talk: &'a Talk,
+    pub(super) reporter: &'a Reporter,
     pub(super) on_exit: OnExit<'a>,
     /// The command's status when `--max-hold` expired, if it had one by then.
     pub(super) own_exit: Option<Exit>,

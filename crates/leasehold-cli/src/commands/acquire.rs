@@ -5,7 +5,7 @@ use crate::{
     caller::Caller,
     cli::{Acquire, Global},
     exit::{Exit, Problem},
-    output::Talk,
+    output::Reporter,
     signals::Signals,
     store::Store,
     time::CLOCK,
@@ -17,12 +17,16 @@ use crate::{
 /// # Errors
 ///
 /// It was not acquired.
-pub(crate) async fn run(args: &Acquire, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
+pub(crate) async fn run(
+    args: &Acquire,
+    global: &Global,
+    reporter: &Reporter,
+) -> Result<Exit, Problem> {
     let mut signals = Signals::install()?;
     let (begun, caller) = (CLOCK.now(), Caller::find());
-    let store = Store::find(global, talk)?.held_by(caller.pid);
-    store.note(talk);
-    let connecting = store.wait_for(args.waiting, talk);
+    let store = Store::find(global, reporter)?.held_by(caller.pid);
+    store.note(reporter);
+    let connecting = store.wait_for(args.waiting, reporter);
     let client = match wait::unless_signalled(&mut signals, connecting).await {
         Ended::Done(client) => client?,
         Ended::Signal(signal) => return Err(wait::stopped(signal)),
@@ -38,11 +42,19 @@ pub(crate) async fn run(args: &Acquire, global: &Global, talk: &Talk) -> Result<
     }
     let lock = lock.with_wait(args.waiting.less(CLOCK.now() - begun));
     let (names, taking) = ([args.name.clone()], lock.acquire());
-    let guard = wait::acquire(&client, &names, taking, args.waiting, &mut signals, talk).await?;
-    let printed = lease::hand_out(&client, guard, global.json, talk).await;
+    let guard = wait::acquire(
+        &client,
+        &names,
+        taking,
+        args.waiting,
+        &mut signals,
+        reporter,
+    )
+    .await?;
+    let printed = lease::hand_out(&client, guard, global.json, reporter).await;
     if printed.is_err() {
         // A failed hand-over releases the lock in the background.
-        wait::leave(&client, &mut signals, talk).await;
+        wait::leave(&client, &mut signals, reporter).await;
     }
     printed.map(|()| Exit::YES)
 }

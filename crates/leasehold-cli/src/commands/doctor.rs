@@ -11,7 +11,7 @@ use crate::{
     cli::Global,
     exit::{Exit, Problem},
     os,
-    output::{self, Level, Talk, escape},
+    output::{self, Level, Reporter, escape},
     store::Store,
 };
 
@@ -32,9 +32,9 @@ const DESCENDANTS: Check = Check::new(
 /// # Errors
 ///
 /// It is not clear which store is meant.
-pub(crate) async fn run(global: &Global, talk: &Talk) -> Result<Exit, Problem> {
+pub(crate) async fn run(global: &Global, reporter: &Reporter) -> Result<Exit, Problem> {
     let advice = output::events::collect_advice();
-    let store = Store::find(global, talk)?;
+    let store = Store::find(global, reporter)?;
     let mut findings = match store.connect().await {
         Ok(client) => client.diagnose().await,
         Err(problem) => {
@@ -45,7 +45,7 @@ pub(crate) async fn run(global: &Global, talk: &Talk) -> Result<Exit, Problem> {
     // Advice that is no finding does not change the exit status.
     for advice in advice.try_iter() {
         if !findings.iter().any(|it| advice.ends_with(&it.to_string())) {
-            talk.say(Level::Warning, advice);
+            reporter.say(Level::Warning, advice);
         }
     }
     if !os::FINDS_ALL_DESCENDANTS {
@@ -63,7 +63,7 @@ pub(crate) async fn run(global: &Global, talk: &Talk) -> Result<Exit, Problem> {
         object.insert("findings".into(), findings.into());
         output::json(object)?;
     } else {
-        talk.say(Level::Info, format!("checked {store}"));
+        reporter.say(Level::Info, format!("checked {store}"));
         output::data(&text(&findings, global.verbose > 0))?;
     }
     Ok(if is_well { Exit::YES } else { Exit::NO })
@@ -83,8 +83,8 @@ fn text(findings: &[Finding], whole: bool) -> String {
         text.push_str(&format!("{word}: {topic}: {}\n", escape(&finding.seen)));
         text.push_str(&format!("  why   {}\n", finding.why));
         if finding.verdict > Verdict::Good {
-            let mend = finding.mend.replace('\n', "\n        ");
-            text.push_str(&format!("  fix   {mend}\n"));
+            let fix = finding.fix.replace('\n', "\n        ");
+            text.push_str(&format!("  fix   {fix}\n"));
         }
         text.push('\n');
     }
@@ -120,7 +120,7 @@ fn object_of(finding: &Finding) -> Value {
         "place": finding.place,
         "seen": finding.seen,
         "why": finding.why,
-        "mend": finding.mend,
+        "mend": finding.fix,
         "acknowledged": finding.is_acknowledged,
     })
 }

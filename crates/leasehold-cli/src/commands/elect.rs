@@ -9,7 +9,7 @@ use crate::{
     child::Ready,
     cli::{Elect, Global},
     exit::{Exit, Problem},
-    output::{Level, Talk, word},
+    output::{Level, Reporter, word},
     signals::Signals,
     time::CLOCK,
     wait::{self, Ended},
@@ -24,14 +24,18 @@ const PACE: Duration = Duration::from_secs(1);
 /// # Errors
 ///
 /// The command was not run.
-pub(crate) async fn run(args: &Elect, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
+pub(crate) async fn run(
+    args: &Elect,
+    global: &Global,
+    reporter: &Reporter,
+) -> Result<Exit, Problem> {
     let mut signals = Signals::for_command()?;
     let names = [args.name.clone()];
     let command = LockedCommand {
         names: &names,
         holding: &args.holding,
         global,
-        talk,
+        reporter,
         begun: CLOCK.now(),
         job: None,
     };
@@ -52,7 +56,7 @@ pub(crate) async fn run(args: &Elect, global: &Global, talk: &Talk) -> Result<Ex
         let exit = outcome.exit.get();
         let name = word(&args.name);
         let text = format!("the command exited with {exit}: campaigning for {name} again");
-        talk.say(Level::Note, text);
+        reporter.say(Level::Note, text);
         let clock = CLOCK;
         let pause = clock.sleep_until(clock.now().after(PACE));
         if let Ended::Signal(signal) = wait::unless_signalled(&mut signals, pause).await {

@@ -3,7 +3,7 @@
 use crate::{
     cli::Global,
     exit::{Exit, Problem},
-    output::{Level, Talk},
+    output::{Level, Reporter},
     store::Store,
 };
 
@@ -12,10 +12,10 @@ use crate::{
 /// # Errors
 ///
 /// One of them is away, or has given locks before.
-pub(crate) async fn run(global: &Global, talk: &Talk) -> Result<Exit, Problem> {
-    let store = Store::find(global, talk)?;
+pub(crate) async fn run(global: &Global, reporter: &Reporter) -> Result<Exit, Problem> {
+    let store = Store::find(global, reporter)?;
     store.first_start().await?;
-    talk.say(
+    reporter.say(
         Level::Info,
         format!("declared: {store} has never been used"),
     );

@@ -8,7 +8,7 @@ use crate::{
     child::{Remote, events},
     cli::{Global, Hold},
     exit::{Exit, Problem, Scheme},
-    output::Talk,
+    output::Reporter,
     signals::Signals,
     store,
 };
@@ -18,8 +18,8 @@ use crate::{
 /// # Errors
 ///
 /// The lock was not acquired.
-pub(crate) async fn run(args: Hold, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
-    let held = Box::pin(hold(args, global, talk)).await;
+pub(crate) async fn run(args: Hold, global: &Global, reporter: &Reporter) -> Result<Exit, Problem> {
+    let held = Box::pin(hold(args, global, reporter)).await;
     held.inspect_err(report_problem)
 }
 
@@ -35,7 +35,7 @@ pub(crate) fn report_problem(problem: &Problem) {
     events::last(event, exit, None, Some(problem));
 }
 
-async fn hold(args: Hold, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
+async fn hold(args: Hold, global: &Global, reporter: &Reporter) -> Result<Exit, Problem> {
     let Hold {
         mut run,
         require_url,
@@ -53,9 +53,9 @@ async fn hold(args: Hold, global: &Global, talk: &Talk) -> Result<Exit, Problem>
     }
     let address = store::address(url.as_deref().unwrap_or(store::DEFAULT));
     let mut signals = Signals::for_command()?;
-    let mut remote = Remote::start(address, talk)?;
-    let outcome = run_work(&run, Some(&mut remote), global, talk, &mut signals).await?;
-    let event = match (remote.was_granted(), Job::of(&run, talk)?) {
+    let mut remote = Remote::start(address, reporter)?;
+    let outcome = run_work(&run, Some(&mut remote), global, reporter, &mut signals).await?;
+    let event = match (remote.was_granted(), Job::of(&run, reporter)?) {
         _ if outcome.lost => "lost",
         (true, _) => "released",
         (false, Some(_)) => "skipped",

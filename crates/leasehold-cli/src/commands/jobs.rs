@@ -14,7 +14,7 @@ use crate::{
     cli::{Global, Jobs},
     duration,
     exit::{Exit, Problem},
-    output::{self, Level, Talk, escape, word},
+    output::{self, Level, Reporter, escape, word},
     records,
     store::Store,
     time,
@@ -25,7 +25,11 @@ use crate::{
 /// # Errors
 ///
 /// The store is unavailable, or has no periodic jobs.
-pub(crate) async fn run(args: &Jobs, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
+pub(crate) async fn run(
+    args: &Jobs,
+    global: &Global,
+    reporter: &Reporter,
+) -> Result<Exit, Problem> {
     let changes_pause = args.pause || args.resume;
     if args.crontab.is_some() && !args.names.is_empty() && !changes_pause {
         let message = "--crontab takes names only with --pause or --resume";
@@ -33,18 +37,18 @@ pub(crate) async fn run(args: &Jobs, global: &Global, talk: &Talk) -> Result<Exi
     }
     let crontab = args.crontab.as_ref();
     let crontab = crontab
-        .map(|it| CrontabJobs::load(it, global, talk))
+        .map(|it| CrontabJobs::load(it, global, reporter))
         .transpose()?;
-    let store = Store::find(global, talk)?;
+    let store = Store::find(global, reporter)?;
     let client = store.connect().await?;
     if args.forget {
-        return forget(&client, &args.names, global, talk).await;
+        return forget(&client, &args.names, global, reporter).await;
     }
     if changes_pause {
-        let change = pause::run(args, crontab.as_ref(), (&client, &store), global, talk);
+        let change = pause::run(args, crontab.as_ref(), (&client, &store), global, reporter);
         return Box::pin(change).await;
     }
-    let mut found = Found::read(args, crontab.as_ref(), &client, talk).await?;
+    let mut found = Found::read(args, crontab.as_ref(), &client, reporter).await?;
     found
         .jobs
         .iter_mut()
@@ -57,7 +61,7 @@ pub(crate) async fn run(args: &Jobs, global: &Global, talk: &Talk) -> Result<Exi
         output::json(found.object(&store, is_healthy))?;
     } else {
         if !found.jobs.is_empty() {
-            talk.say(Level::Info, format!("jobs in {store}"));
+            reporter.say(Level::Info, format!("jobs in {store}"));
         }
         let mut text = found.text(&store, global.verbose > 0);
         if text.is_empty() && found.damaged.is_empty() {
@@ -92,23 +96,23 @@ impl Found {
         args: &Jobs,
         crontab: Option<&CrontabJobs>,
         client: &Client,
-        talk: &Talk,
+        reporter: &Reporter,
     ) -> Result<Self, Problem> {
         let mut found = Self::default();
         if let Some(crontab) = crontab {
             for line in &crontab.jobs {
                 let context = Some((line, crontab.modified));
-                found.add(&line.name, context, client, talk).await?;
+                found.add(&line.name, context, client, reporter).await?;
             }
         } else if args.names.is_empty() {
             let prefix = args.name_prefix.as_deref().unwrap_or_default();
             let listing = client.job_listing(prefix).await?;
-            warn_of_damage(&listing.damaged, talk);
+            warn_of_damage(&listing.damaged, reporter);
             (found.jobs, found.damaged) = (listing.records, listing.damaged);
             found.paused = listing.paused_without_record;
         } else {
             for name in &args.names {
-                found.add(name, None, client, talk).await?;
+                found.add(name, None, client, reporter).await?;
             }
         }
         Ok(found)
@@ -120,7 +124,7 @@ impl Found {
         name: &str,
         line: Option<(&CrontabJob, SystemTime)>,
         client: &Client,
-        talk: &Talk,
+        reporter: &Reporter,
     ) -> Result<(), Problem> {
         let keeps_record = line.is_none_or(|it| it.0.keeps_record);
         let mut record = None;
@@ -128,7 +132,7 @@ impl Found {
             match client.job(name).await {
                 Ok(found) => record = found,
                 Err(error) => {
-                    self.damaged.push(report_damage(name, error, talk)?);
+                    self.damaged.push(report_damage(name, error, reporter)?);
                     return Ok(());
                 }
             }
@@ -247,21 +251,21 @@ fn listing(jobs: &[JobRecord], is_verbose: bool) -> String {
 }
 
 /// Warns of the jobs that a listing leaves out because their records are `damaged`.
-pub(super) fn warn_of_damage(damaged: &[String], talk: &Talk) {
+pub(super) fn warn_of_damage(damaged: &[String], reporter: &Reporter) {
     for name in damaged {
         let message = format!("the record of {} is damaged", word(name));
-        talk.say_hinted(Level::Warning, &message, Some(&repair(name)));
+        reporter.say_hinted(Level::Warning, &message, Some(&repair(name)));
     }
 }
 
 /// Reports an error that concerns only the record of `name`, and passes on any other.
-fn report_damage(name: &str, error: Error, talk: &Talk) -> Result<String, Problem> {
+fn report_damage(name: &str, error: Error, reporter: &Reporter) -> Result<String, Problem> {
     if !matches!(error.kind(), ErrorKind::Invalid | ErrorKind::Protocol) {
         return Err(error.into());
     }
     let problem = Problem::from(error);
     let hint = problem.hint.clone().unwrap_or_else(|| repair(name));
-    talk.problem(&problem.hint(hint));
+    reporter.problem(&problem.hint(hint));
     Ok(name.into())
 }
 
@@ -296,23 +300,23 @@ async fn forget(
     client: &Client,
     names: &[String],
     global: &Global,
-    talk: &Talk,
+    reporter: &Reporter,
 ) -> Result<Exit, Problem> {
     let (mut missing, mut damaged) = (Vec::new(), Vec::new());
     for name in names {
         match client.forget_job(name).await {
             Ok(true) => {}
             Ok(false) => {
-                talk.say(Level::Note, format!("{} has no record", word(name)));
+                reporter.say(Level::Note, format!("{} has no record", word(name)));
                 missing.push(name);
             }
-            Err(error) => damaged.push(report_damage(name, error, talk)?),
+            Err(error) => damaged.push(report_damage(name, error, reporter)?),
         }
         if let Ok(Some(pause)) = client.job_pause(name).await {
             let name = word(name);
             let message = format!("{name} stays paused {}", records::pause(&pause));
             let hint = format!("to end that, use leasehold jobs --resume {name}");
-            talk.say_hinted(Level::Note, &message, Some(&hint));
+            reporter.say_hinted(Level::Note, &message, Some(&hint));
         }
     }
     if global.json {

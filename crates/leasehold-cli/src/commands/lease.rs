@@ -8,7 +8,7 @@ use serde_json::json;
 use super::show;
 use crate::{
     exit::Problem,
-    output::{self, Level, Talk},
+    output::{self, Level, Reporter},
     time::{CLOCK, Instant},
 };
 
@@ -40,7 +40,7 @@ pub(crate) async fn hand_out(
     client: &Client,
     guard: Guard,
     json: bool,
-    talk: &Talk,
+    reporter: &Reporter,
 ) -> Result<(), Problem> {
     let asked = CLOCK.now();
     let lease = guard.into_lease().await?;
@@ -50,7 +50,7 @@ pub(crate) async fn hand_out(
         Ok(false) => "stdout is closed".into(),
         Err(error) => error.to_string(),
     };
-    talk.say(
+    reporter.say(
         Level::Warning,
         "releasing the lock: its lease would be lost",
     );

@@ -8,7 +8,7 @@ use crate::{
     cli::{Global, List},
     duration,
     exit::{Exit, Problem},
-    output::{self, Level, Talk, escape, word},
+    output::{self, Level, Reporter, escape, word},
     records,
     store::Store,
 };
@@ -18,8 +18,12 @@ use crate::{
 /// # Errors
 ///
 /// It cannot be found out.
-pub(crate) async fn run(args: &List, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
-    let store = Store::find(global, talk)?;
+pub(crate) async fn run(
+    args: &List,
+    global: &Global,
+    reporter: &Reporter,
+) -> Result<Exit, Problem> {
+    let store = Store::find(global, reporter)?;
     let client = store.connect().await?;
     let prefix = &args.prefix_of_names;
     let Overview {
@@ -46,7 +50,7 @@ pub(crate) async fn run(args: &List, global: &Global, talk: &Talk) -> Result<Exi
             "no lock{which} is held or waited for in {store}\n"
         ))?;
     } else if !locks.is_empty() {
-        talk.say(Level::Info, format!("locks in {store}"));
+        reporter.say(Level::Info, format!("locks in {store}"));
         output::data(&text(&locks, &jobs, global.verbose > 0))?;
     }
     missing.map_or(Ok(Exit::YES), |error| {

@@ -3,7 +3,7 @@
 use crate::{
     cli::{Command, Global},
     exit::{Exit, Problem},
-    output::Talk,
+    output::Reporter,
 };
 
 pub(crate) mod completions;
@@ -44,29 +44,29 @@ mod watch;
 pub(crate) async fn run_async(
     command: Command,
     global: &Global,
-    talk: &Talk,
+    reporter: &Reporter,
 ) -> Result<Exit, Problem> {
     match command {
         // On the heap: what waits for a lock is large, and every other command would pay for it.
-        Command::Run(args) => Box::pin(run::run(&args, global, talk)).await,
-        Command::Hold(args) => Box::pin(hold::run(args, global, talk)).await,
-        Command::Elect(args) => Box::pin(elect::run(&args, global, talk)).await,
-        Command::Acquire(args) => Box::pin(acquire::run(&args, global, talk)).await,
-        Command::Renew(args) => renew::run(&args, global, talk).await,
-        Command::Release(args) => release::run(&args, global, talk).await,
-        Command::Status(args) => status::run(&args, global, talk).await,
-        Command::List(args) => list::run(&args, global, talk).await,
-        Command::Jobs(args) => Box::pin(jobs::run(&args, global, talk)).await,
-        Command::Crontab(args) => Box::pin(crontab::run(&args, global, talk)).await,
-        Command::CrontabChild(args) => Box::pin(crontab::run_child(args, global, talk)).await,
-        Command::Watch(args) => Box::pin(watch::run(&args, global, talk)).await,
+        Command::Run(args) => Box::pin(run::run(&args, global, reporter)).await,
+        Command::Hold(args) => Box::pin(hold::run(args, global, reporter)).await,
+        Command::Elect(args) => Box::pin(elect::run(&args, global, reporter)).await,
+        Command::Acquire(args) => Box::pin(acquire::run(&args, global, reporter)).await,
+        Command::Renew(args) => renew::run(&args, global, reporter).await,
+        Command::Release(args) => release::run(&args, global, reporter).await,
+        Command::Status(args) => status::run(&args, global, reporter).await,
+        Command::List(args) => list::run(&args, global, reporter).await,
+        Command::Jobs(args) => Box::pin(jobs::run(&args, global, reporter)).await,
+        Command::Crontab(args) => Box::pin(crontab::run(&args, global, reporter)).await,
+        Command::CrontabChild(args) => Box::pin(crontab::run_child(args, global, reporter)).await,
+        Command::Watch(args) => Box::pin(watch::run(&args, global, reporter)).await,
         #[cfg(feature = "serve")]
-        Command::Serve(args) => Box::pin(serve::run(&args, global, talk)).await,
+        Command::Serve(args) => Box::pin(serve::run(&args, global, reporter)).await,
         #[cfg(not(feature = "serve"))]
         Command::Serve(_) => Err(crate::features::missing("the dashboard", "serve")),
-        Command::Doctor(_) => Box::pin(doctor::run(global, talk)).await,
-        Command::FirstStart(_) => first_start::run(global, talk).await,
-        Command::Schedule(args) => schedule::run(&args, global, talk),
+        Command::Doctor(_) => Box::pin(doctor::run(global, reporter)).await,
+        Command::FirstStart(_) => first_start::run(global, reporter).await,
+        Command::Schedule(args) => schedule::run(&args, global, reporter),
         Command::Fence(args) => fence::run(&args),
         Command::Completions(args) => completions::run(&args),
         Command::Man(args) => man::run(&args),

@@ -15,7 +15,7 @@ use crate::{
     cli::{Global, Jobs},
     env,
     exit::{Exit, Problem},
-    output::{self, Level, Talk, escape, word},
+    output::{self, Level, Reporter, escape, word},
     records::{self, State},
     store::Store,
     time::Wall,
@@ -36,16 +36,16 @@ pub(super) async fn run(
     crontab: Option<&CrontabJobs>,
     (client, store): (&Client, &Store),
     global: &Global,
-    talk: &Talk,
+    reporter: &Reporter,
 ) -> Result<Exit, Problem> {
-    let names = select(args, crontab, client, talk).await?;
+    let names = select(args, crontab, client, reporter).await?;
     let mut has_failed = crontab.is_some_and(|it| it.has_errors);
     if names.is_empty() {
         let kind = if args.pause { "cron" } else { "paused" };
         let message = format!("no {kind} job has that prefix in {store}");
         match crontab {
-            Some(_) => talk.say(Level::Error, "the crontab has no valid job"),
-            None => talk.say_hinted(Level::Error, &message, Some(STORE_HINT)),
+            Some(_) => reporter.say(Level::Error, "the crontab has no valid job"),
+            None => reporter.say_hinted(Level::Error, &message, Some(STORE_HINT)),
         }
         has_failed |= args.pause;
     }
@@ -64,7 +64,7 @@ pub(super) async fn run(
                 reports.push(report);
                 continue;
             }
-            Ok(None) => talk.say(
+            Ok(None) => reporter.say(
                 Level::Note,
                 format!("{} is not paused in {store}", word(name)),
             ),
@@ -77,7 +77,7 @@ pub(super) async fn run(
                 break;
             }
             Err(problem) => {
-                talk.problem(&problem);
+                reporter.problem(&problem);
                 has_failed = true;
             }
         }
@@ -85,14 +85,14 @@ pub(super) async fn run(
     }
     // Printing comes last, because counting the runs of a long pause can take seconds.
     print(&reports, &unchanged, store, args.pause, global.json)?;
-    reports.iter().for_each(|it| it.warn_of_period(talk));
+    reports.iter().for_each(|it| it.warn_of_period(reporter));
     if let Some(problem) = outage {
-        talk.problem(&problem);
+        reporter.problem(&problem);
         let message = format!("these jobs may be unchanged: {}", list(&unchanged));
         return Err(Problem::usage(message).hint("repeat the command when the store is back"));
     }
     if let Some(crontab) = crontab.filter(|_| args.pause) {
-        warn_of_wrong_store(crontab, &reports, store, talk);
+        warn_of_wrong_store(crontab, &reports, store, reporter);
     }
     // Only a job that is named must have been paused. A deploy may have added a line to the crontab.
     let is_done = !reports.is_empty() && (unchanged.is_empty() || args.names.is_empty());
@@ -133,7 +133,7 @@ async fn select(
     args: &Jobs,
     crontab: Option<&CrontabJobs>,
     client: &Client,
-    talk: &Talk,
+    reporter: &Reporter,
 ) -> Result<Vec<String>, Problem> {
     if let Some(crontab) = crontab.filter(|_| args.names.is_empty()) {
         return Ok(crontab.jobs.iter().map(|it| it.name.clone()).collect());
@@ -142,7 +142,7 @@ async fn select(
         return Ok(args.names.clone());
     };
     let listing = client.job_listing(prefix).await?;
-    warn_of_damage(&listing.damaged, talk);
+    warn_of_damage(&listing.damaged, reporter);
     let (mut names, mut periodic) = (Vec::new(), Vec::new());
     for job in listing.records {
         if job.cron.is_none() {
@@ -152,11 +152,11 @@ async fn select(
         }
     }
     if args.pause {
-        talk.say(Level::Note, PREFIX_NOTE);
+        reporter.say(Level::Note, PREFIX_NOTE);
         if !periodic.is_empty() {
             let periodic = list(&periodic);
             let message = format!("these jobs have a period, so they keep running: {periodic}");
-            talk.say(Level::Note, message);
+            reporter.say(Level::Note, message);
         }
         return Ok(names);
     }
@@ -179,7 +179,12 @@ fn list(names: &[String]) -> String {
 
 /// A crontab can be paused in any store, so only the lack of records reveals a wrong one. That
 /// is known only if the command has covered every line that keeps a record.
-fn warn_of_wrong_store(crontab: &CrontabJobs, reports: &[Report<'_>], store: &Store, talk: &Talk) {
+fn warn_of_wrong_store(
+    crontab: &CrontabJobs,
+    reports: &[Report<'_>],
+    store: &Store,
+    reporter: &Reporter,
+) {
     let lacks_record = |line: &CrontabJob| {
         let report = reports.iter().find(|it| it.name == line.name);
         report.is_some_and(|it| it.record.is_none() && it.error.is_none())
@@ -192,7 +197,7 @@ fn warn_of_wrong_store(crontab: &CrontabJobs, reports: &[Report<'_>], store: &St
             " (no --prefix or LEASEHOLD_PREFIX)"
         };
         let message = format!("no job of the crontab has a record in {store}{prefix}");
-        talk.say_hinted(Level::Warning, &message, Some(RUNNER_HINT));
+        reporter.say_hinted(Level::Warning, &message, Some(RUNNER_HINT));
     }
 }
 
@@ -297,13 +302,13 @@ impl<'a> Report<'a> {
     }
 
     /// Only a crontab's line can be paused although its record shows a period.
-    fn warn_of_period(&self, talk: &Talk) {
+    fn warn_of_period(&self, reporter: &Reporter) {
         if self.record.as_ref().is_some_and(|it| it.cron.is_none()) {
             let message = format!(
                 "the last run of {} had a period, and calls with --once-per ignore a pause",
                 word(self.name)
             );
-            talk.say(Level::Warning, message);
+            reporter.say(Level::Warning, message);
         }
     }
 

@@ -13,7 +13,7 @@ use crate::{
     cli::{Global, Run, Schedule, Waiting},
     duration,
     exit::{Exit, Problem, Scheme},
-    output::{Level, Talk, escape, lock, word},
+    output::{Level, Reporter, escape, lock, word},
     records::{self, State},
     store::{self, Store},
     time::{self, CLOCK, Instant},
@@ -37,12 +37,12 @@ pub(super) struct Job<'a> {
     give_up: Instant,
     /// Whether `--allow-overlap` could be added to the options.
     could_overlap: bool,
-    talk: &'a Talk,
+    reporter: &'a Reporter,
 }
 
 impl<'a> Job<'a> {
     /// `None` for a plain run.
-    pub(super) fn of(args: &'a Run, talk: &'a Talk) -> Result<Option<Self>, Problem> {
+    pub(super) fn of(args: &'a Run, reporter: &'a Reporter) -> Result<Option<Self>, Problem> {
         let (options, cron) = (&args.schedule, args.schedule.cron()?);
         if cron.is_none() && options.once_per.is_none() {
             return Ok(None);
@@ -59,7 +59,7 @@ impl<'a> Job<'a> {
             also: &args.also,
             give_up: CLOCK.now().after(wait),
             could_overlap,
-            talk,
+            reporter,
         }))
     }
 
@@ -93,14 +93,14 @@ impl<'a> Job<'a> {
             return;
         }
         let record = async {
-            let client = Store::find(global, self.talk)?.connect().await?;
+            let client = Store::find(global, self.reporter)?.connect().await?;
             let job = self.configure(&client.lock(self.name));
             let status = problem.exit(Scheme::Run).get();
             Ok::<_, Problem>(job.fail_to_start(status.into()).await?)
         };
         if let Err(problem) = record.await {
             let message = format!("job record not written: {problem}");
-            self.talk.say(Level::Info, message);
+            self.reporter.say(Level::Info, message);
         }
     }
 
@@ -124,7 +124,8 @@ impl<'a> Job<'a> {
         let explain = async {
             if let Some(note) = &note {
                 CLOCK.sleep_until(CLOCK.now().after(NOTE_AFTER)).await;
-                self.talk.say_hinted(Level::Note, note, Some(EXPIRY_HINT));
+                self.reporter
+                    .say_hinted(Level::Note, note, Some(EXPIRY_HINT));
             }
             std::future::pending().await
         };
@@ -195,7 +196,7 @@ impl<'a> Job<'a> {
     /// lists the jobs that were told, because a reboot empties the store itself.
     pub(super) fn warn_of_local_store(&self, global: &Global) {
         // A terminal has had the store's own note.
-        let is_heard = self.talk.says(Level::Warning) && !self.talk.is_watched();
+        let is_heard = self.reporter.says(Level::Warning) && !self.reporter.is_watched();
         if !is_heard || !matches!(store::named(global), Ok(None)) {
             return;
         }
@@ -215,7 +216,8 @@ impl<'a> Job<'a> {
         );
         let hint = "set LEASEHOLD_URL in the crontab or the unit, which reads no shell profile; \
                     file: confirms the local store";
-        self.talk.say_hinted(Level::Warning, &message, Some(hint));
+        self.reporter
+            .say_hinted(Level::Warning, &message, Some(hint));
     }
 
     /// How the run has ended. An error proves that its command never started.
@@ -247,7 +249,8 @@ impl<'a> Job<'a> {
         );
         let hint = "if its work is incomplete, run it again with --now; a command that exits with \
                     another status is retried";
-        self.talk.say_hinted(Level::Warning, &message, Some(hint));
+        self.reporter
+            .say_hinted(Level::Warning, &message, Some(hint));
     }
 
     fn describe(&self, skip: &JobSkip) -> Problem {
@@ -264,16 +267,16 @@ impl<'a> Job<'a> {
     pub(super) async fn explain(&self, client: &Client, skip: &JobSkip) -> Problem {
         let problem = self.describe(skip);
         // With `-v`, every skip is printed later.
-        let is_silent = !self.talk.says(Level::Info);
+        let is_silent = !self.reporter.says(Level::Info);
         let is_dropped = matches!(skip.reason(), SkipReason::Busy | SkipReason::Paused);
         if is_dropped && self.options.logs_busy_skips && is_silent {
-            self.talk.say(Level::Note, escape(&skip.to_string()));
+            self.reporter.say(Level::Note, escape(&skip.to_string()));
         }
         let has_run = matches!(
             skip.reason(),
             SkipReason::AlreadyStarted | SkipReason::Taken
         );
-        if !has_run || !self.talk.is_watched() {
+        if !has_run || !self.reporter.is_watched() {
             return problem;
         }
         let message = problem.message;

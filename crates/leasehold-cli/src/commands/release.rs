@@ -8,7 +8,7 @@ use crate::{
     check,
     cli::{Global, Release, Waiting},
     exit::{Exit, Problem},
-    output::{self, Level, Talk, lock, word},
+    output::{self, Level, Reporter, lock, word},
     store::Store,
     wait::not_a_lock,
 };
@@ -18,12 +18,16 @@ use crate::{
 /// # Errors
 ///
 /// It was not held any more, or the store does not answer.
-pub(crate) async fn run(args: &Release, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
+pub(crate) async fn run(
+    args: &Release,
+    global: &Global,
+    reporter: &Reporter,
+) -> Result<Exit, Problem> {
     let given = args.lease.as_deref().map(given).transpose()?;
-    let store = Store::find(global, talk)?;
-    let client = store.wait_for(Waiting::NOT, talk).await?;
+    let store = Store::find(global, reporter)?;
+    let client = store.wait_for(Waiting::NOT, reporter).await?;
     if let Some(name) = &args.force {
-        return force(&client, name, args, global.json, talk).await;
+        return force(&client, name, args, global.json, reporter).await;
     }
     if let Some(given) = given {
         let released = client.release(given).await;
@@ -54,7 +58,7 @@ async fn force(
     name: &str,
     args: &Release,
     json: bool,
-    talk: &Talk,
+    reporter: &Reporter,
 ) -> Result<Exit, Problem> {
     let holders = client.inspect(name).await?.holders;
     if holders.iter().any(|it| it.kind == HolderKind::WrongType) {
@@ -62,12 +66,16 @@ async fn force(
     }
     let mut hit = Vec::new();
     for victim in choose(&holders, name, args)? {
-        if eviction::evict(client, name, victim, &|level, text| talk.say(level, text)).await? {
+        if eviction::evict(client, name, victim, &|level, text| {
+            reporter.say(level, text)
+        })
+        .await?
+        {
             let message = format!("{}: force-released {victim}", lock(name));
             // Nothing in the store tells a holder that has stopped from one whose lease has ended.
             let hint = "its work may still be running, so check that it has stopped";
             let may_run = victim.kind != HolderKind::Kept;
-            talk.say_hinted(Level::Note, &message, may_run.then_some(hint));
+            reporter.say_hinted(Level::Note, &message, may_run.then_some(hint));
             hit.push(Value::from(victim.value.as_str()));
         }
     }
@@ -77,7 +85,7 @@ async fn force(
             Some(held) if args.owner.is_some() => format!("{held}, and not by that owner"),
             _ => "not held".into(),
         };
-        talk.say(Level::Note, format!("{} is {how}", lock(name)));
+        reporter.say(Level::Note, format!("{} is {how}", lock(name)));
     }
     if json {
         output::json(Map::from_iter([

@@ -6,7 +6,7 @@ use super::lease;
 use crate::{
     cli::{Global, Renew, Waiting},
     exit::{Exit, Problem},
-    output::{self, Talk},
+    output::{self, Reporter},
     store::Store,
     time::CLOCK,
 };
@@ -17,9 +17,13 @@ use crate::{
 /// # Errors
 ///
 /// It was lost, or the store does not answer.
-pub(crate) async fn run(args: &Renew, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
+pub(crate) async fn run(
+    args: &Renew,
+    global: &Global,
+    reporter: &Reporter,
+) -> Result<Exit, Problem> {
     let given = lease::read(&args.lease)?;
-    match renew(&given, args, global, talk).await {
+    match renew(&given, args, global, reporter).await {
         Ok(()) => Ok(Exit::YES),
         Err(problem) => {
             if !global.json {
@@ -30,11 +34,16 @@ pub(crate) async fn run(args: &Renew, global: &Global, talk: &Talk) -> Result<Ex
     }
 }
 
-async fn renew(given: &Lease, args: &Renew, global: &Global, talk: &Talk) -> Result<(), Problem> {
+async fn renew(
+    given: &Lease,
+    args: &Renew,
+    global: &Global,
+    reporter: &Reporter,
+) -> Result<(), Problem> {
     let ttl = args.ttl.unwrap_or(given.ttl().get());
     Ttl::new(ttl).map_err(Error::from)?;
-    let store = Store::find(global, talk)?;
-    let client = store.wait_for(Waiting::NOT, talk).await?;
+    let store = Store::find(global, reporter)?;
+    let client = store.wait_for(Waiting::NOT, reporter).await?;
     let asked = CLOCK.now();
     let renewed = client.renew(given, ttl).await;
     let renewed = renewed?;

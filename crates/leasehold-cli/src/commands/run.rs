@@ -10,7 +10,7 @@ use crate::{
     child::{Outcome, Ready, Remote},
     cli::{Global, Run},
     exit::{Exit, Problem, Scheme},
-    output::Talk,
+    output::Reporter,
     signals::Signals,
     time::CLOCK,
     wait,
@@ -21,9 +21,9 @@ use crate::{
 /// # Errors
 ///
 /// The command was not run.
-pub(crate) async fn run(args: &Run, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
+pub(crate) async fn run(args: &Run, global: &Global, reporter: &Reporter) -> Result<Exit, Problem> {
     let mut signals = Signals::for_command()?;
-    let outcome = Box::pin(run_work(args, None, global, talk, &mut signals)).await?;
+    let outcome = Box::pin(run_work(args, None, global, reporter, &mut signals)).await?;
     Ok(outcome.exit)
 }
 
@@ -32,7 +32,7 @@ pub(super) async fn run_work(
     args: &Run,
     remote: Option<&mut Remote>,
     global: &Global,
-    talk: &Talk,
+    reporter: &Reporter,
     signals: &mut Signals,
 ) -> Result<Outcome, Problem> {
     let mut names = vec![args.name.clone()];
@@ -41,9 +41,9 @@ pub(super) async fn run_work(
         names: &names,
         holding: &args.holding,
         global,
-        talk,
+        reporter,
         begun: CLOCK.now(),
-        job: Job::of(args, talk)?,
+        job: Job::of(args, reporter)?,
     };
     command.check()?;
     let job = command.job.as_ref();

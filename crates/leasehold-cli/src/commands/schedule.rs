@@ -10,7 +10,7 @@ use crate::{
     cli::{Global, Preview},
     duration,
     exit::{Exit, Problem},
-    output::{self, Level, Talk},
+    output::{self, Level, Reporter},
     time::{self, Wall},
 };
 
@@ -19,10 +19,10 @@ use crate::{
 /// # Errors
 ///
 /// The schedule is invalid.
-pub(crate) fn run(args: &Preview, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
+pub(crate) fn run(args: &Preview, global: &Global, reporter: &Reporter) -> Result<Exit, Problem> {
     let cron = args.cron()?;
     if let Some(advice) = cron.advice() {
-        talk.say(Level::Warning, advice);
+        reporter.say(Level::Warning, advice);
     }
     let mut all = vec![cron.next_after(args.after.unwrap_or_else(time::now))?];
     while all.len() < args.count as usize
@@ -32,7 +32,7 @@ pub(crate) fn run(args: &Preview, global: &Global, talk: &Talk) -> Result<Exit, 
     }
     let after = |it: &Occurrence, time: SystemTime| time.duration_since(it.at).unwrap_or_default();
     if all.iter().any(|it| after(it, it.next) >= Ttl::MAX_HOLD) {
-        talk.say(
+        reporter.say(
             Level::Warning,
             "the schedule pauses for 366 days or more, so a job's record expires before it is overdue",
         );

@@ -4,7 +4,7 @@ use super::show;
 use crate::{
     cli::{Global, Status},
     exit::{Exit, Problem},
-    output::{self, Level, Talk},
+    output::{self, Level, Reporter},
     records,
     store::Store,
 };
@@ -14,8 +14,12 @@ use crate::{
 /// # Errors
 ///
 /// It cannot be found out.
-pub(crate) async fn run(args: &Status, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
-    let store = Store::find(global, talk)?;
+pub(crate) async fn run(
+    args: &Status,
+    global: &Global,
+    reporter: &Reporter,
+) -> Result<Exit, Problem> {
+    let store = Store::find(global, reporter)?;
     let client = store.connect().await?;
     let (status, job, pause) = tokio::join!(
         client.inspect(&args.name),
@@ -23,7 +27,8 @@ pub(crate) async fn run(args: &Status, global: &Global, talk: &Talk) -> Result<E
         client.job_pause(&args.name)
     );
     // A client may be allowed to read the lock, and not its record.
-    let job = job.inspect_err(|error| talk.say(Level::Debug, format!("no job record: {error}")));
+    let job =
+        job.inspect_err(|error| reporter.say(Level::Debug, format!("no job record: {error}")));
     let (status, job) = (status?, job.ok().flatten());
     let pause = pause.unwrap_or_else(|_| job.as_ref()?.pause.clone());
     if global.json {
@@ -32,7 +37,7 @@ pub(crate) async fn run(args: &Status, global: &Global, talk: &Talk) -> Result<E
         object.extend(pause.map(|it| ("pause".into(), records::pause_object(&it))));
         output::json(object)?;
     } else {
-        talk.say(Level::Info, format!("asked {store}"));
+        reporter.say(Level::Info, format!("asked {store}"));
         let mut text = show::text(&status, job.as_ref(), &store, global.verbose > 0);
         text.extend(pause.as_ref().map(records::pause_line));
         output::data(&text)?;

@@ -14,7 +14,7 @@ use crate::{
     duration, env,
     exit::{Exit, Problem, Scheme},
     nested,
-    output::{Level, Talk},
+    output::{Level, Reporter},
     signals::Signals,
     store::Store,
     time::{CLOCK, Instant},
@@ -36,7 +36,7 @@ pub(super) struct LockedCommand<'a> {
     pub(super) names: &'a [String],
     pub(super) holding: &'a Holding,
     pub(super) global: &'a Global,
-    pub(super) talk: &'a Talk,
+    pub(super) reporter: &'a Reporter,
     /// When `--wait` began, which covers both connecting and acquiring.
     pub(super) begun: Instant,
     /// Only for a scheduled job.
@@ -69,14 +69,14 @@ impl LockedCommand<'_> {
     ///
     /// The store cannot be reached, a signal came, or a run around this one holds the lock.
     pub(super) async fn connect(&self, signals: &mut Signals) -> Result<Client, Problem> {
-        let mut store = Store::find(self.global, self.talk)?.with_ttl(self.holding.ttl);
+        let mut store = Store::find(self.global, self.reporter)?.with_ttl(self.holding.ttl);
         if let Some(process) = self.holding.process {
             store = store.held_by(process);
         }
-        store.note(self.talk);
+        store.note(self.reporter);
         // Boxed, because the future is large.
         let ready = Box::pin(async {
-            let client = store.wait_for(self.waiting(), self.talk).await?;
+            let client = store.wait_for(self.waiting(), self.reporter).await?;
             let ttl = self.holding.ttl.unwrap_or(client.capabilities().ttl.get());
             self.grace(ttl)?;
             nested::check_environment(&client, self.names).await?;
@@ -117,7 +117,7 @@ impl LockedCommand<'_> {
         match result {
             // Treated like a loss just after the start, so that `elect --again` campaigns again.
             Err(problem) if problem.exit(Scheme::Run) == Exit::LOST => {
-                self.talk.problem(&problem);
+                self.reporter.problem(&problem);
                 Ok(Outcome {
                     lost: true,
                     ..Outcome::of(Exit::LOST)
@@ -142,7 +142,8 @@ impl LockedCommand<'_> {
             unearned.extend(guards.map(|it| (it.name().clone(), it.owner().clone())));
         }
         let left = held.remainder();
-        let outcome = await_release(held.release(), None, left, &result, signals, self.talk).await;
+        let outcome =
+            await_release(held.release(), None, left, &result, signals, self.reporter).await;
         for (name, owner) in unearned {
             let _ = client.force_release(name.as_str(), owner.as_str()).await;
         }
@@ -190,7 +191,8 @@ impl LockedCommand<'_> {
                 never = notifier.send_if_overdue(notice, self.global.call_timeout) => match never {},
             }
         };
-        let released = await_release(finish, Some(&stop), left, &result, signals, self.talk).await;
+        let released =
+            await_release(finish, Some(&stop), left, &result, signals, self.reporter).await;
         // The ending is reported by now, so a signal no longer changes the exit status.
         result.map(|outcome| if released.lost { released } else { outcome })
     }
@@ -215,13 +217,22 @@ impl LockedCommand<'_> {
         let (mut environment, command) =
             (env::for_command(held, self.names), self.holding.command());
         environment.retain(|it| !(options.is_detached && it.0 == env::HELD));
-        let (lock, command, talk) = ((client, held), (ready, &*command), self.talk);
+        let (lock, command, reporter) = ((client, held), (ready, &*command), self.reporter);
         let on_exit = |exit: Exit, descendants: &str| {
             if let Some(run) = run {
                 run.command_exited(exit.get().into(), descendants);
             }
         };
-        child::run(lock, command, environment, options, signals, talk, &on_exit).await
+        child::run(
+            lock,
+            command,
+            environment,
+            options,
+            signals,
+            reporter,
+            &on_exit,
+        )
+        .await
     }
 
     /// Remote work cannot be killed, so its lease ends one TTL after `--max-hold`.
@@ -238,7 +249,7 @@ impl LockedCommand<'_> {
         signals: &mut Signals,
     ) -> Result<Acquired<'_>, Problem> {
         // Cron would mail the notes of a job that waits.
-        let is_silent = self.job.is_some() && !self.talk.is_watched();
+        let is_silent = self.job.is_some() && !self.reporter.is_watched();
         let waiting = if is_silent {
             Waiting::NOT
         } else {
@@ -264,13 +275,18 @@ impl LockedCommand<'_> {
             }
         };
         match Box::pin(wait::acquire(
-            client, names, taking, waiting, signals, self.talk,
+            client,
+            names,
+            taking,
+            waiting,
+            signals,
+            self.reporter,
         ))
         .await
         {
             Ok(Ok(acquired)) => Ok(acquired),
             Ok(Err(problem)) => {
-                wait::leave(client, signals, self.talk).await;
+                wait::leave(client, signals, self.reporter).await;
                 Err(problem)
             }
             Err(problem) if problem.is_busy() => Ok(Acquired::Conflict(problem)),
@@ -327,13 +343,16 @@ impl LockedCommand<'_> {
         {
             None => Err(problem),
             Some(code) => {
-                if code == 0 && self.job.is_some() && self.talk.is_watched() {
-                    self.talk
-                        .say_hinted(Level::Note, &problem.message, problem.hint.as_deref());
+                if code == 0 && self.job.is_some() && self.reporter.is_watched() {
+                    self.reporter.say_hinted(
+                        Level::Note,
+                        &problem.message,
+                        problem.hint.as_deref(),
+                    );
                 } else if code == 0 {
-                    self.talk.say(Level::Info, &problem.message);
+                    self.reporter.say(Level::Info, &problem.message);
                 } else {
-                    self.talk.problem(&problem);
+                    self.reporter.problem(&problem);
                 }
                 Ok(Outcome::of(Exit::Code(code)))
             }
@@ -349,7 +368,7 @@ async fn await_release(
     left: Duration,
     result: &Result<Outcome, Problem>,
     signals: &mut Signals,
-    talk: &Talk,
+    reporter: &Reporter,
 ) -> Outcome {
     let unstarted = |it: &Problem| Outcome::of(it.exit(Scheme::Run));
     let outcome = result.as_ref().map_or_else(unstarted, |it| *it);
@@ -361,7 +380,7 @@ async fn await_release(
             another = signals.next() => {
                 stop.inspect(|it| it.cancel());
                 if signal.replace(another).is_some() {
-                    talk.say(Level::Warning, unreleased(left));
+                    reporter.say(Level::Warning, unreleased(left));
                     break;
                 }
             }
@@ -371,11 +390,11 @@ async fn await_release(
                     // The loss is reported already.
                     Err(_) if outcome.lost => {}
                     Err(error) if error.kind() == ErrorKind::Lost => {
-                        talk.say_hinted(Level::Warning, &error.to_string(), error.hint());
+                        reporter.say_hinted(Level::Warning, &error.to_string(), error.hint());
                         return Outcome { exit: Exit::LOST, lost: true, ..outcome };
                     }
                     Err(error) => {
-                        talk.say(Level::Warning, format!("{error}; {}", unreleased(left)));
+                        reporter.say(Level::Warning, format!("{error}; {}", unreleased(left)));
                     }
                 }
                 break;

@@ -22,15 +22,15 @@ use tracing_subscriber::{
     registry::{LookupSpan, Registry},
 };
 
-use super::{Level, Talk, escape, lock};
+use super::{Level, Reporter, escape, lock};
 use crate::{
     duration,
     time::{self, CLOCK, Instant},
 };
 
-/// From now on, what the library reports is said by `talk`.
-pub(crate) fn listen(talk: Talk) {
-    let subscriber = Registry::default().with(Listener(talk));
+/// From now on, what the library reports is said by `reporter`.
+pub(crate) fn listen(reporter: Reporter) {
+    let subscriber = Registry::default().with(Listener(reporter));
     // Fails only when there is a subscriber already, and then that one is told.
     let _ = tracing::subscriber::set_global_default(subscriber);
 }
@@ -79,7 +79,7 @@ pub(crate) fn refusal() -> Option<String> {
 
 static REFUSAL: Mutex<Option<(Instant, String)>> = Mutex::new(None);
 
-struct Listener(Talk);
+struct Listener(Reporter);
 
 impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Listener {
     fn enabled(&self, metadata: &tracing::Metadata<'_>, _: Context<'_, S>) -> bool {

@@ -8,13 +8,13 @@ use std::{
 use serde_json::{Map, Value};
 
 pub(crate) use self::{
+    reporter::{Format, Level, Reporter, Stream},
     screen::{Key, Screen},
-    talk::{Format, Level, Stream, Talk},
 };
 
 pub(crate) mod events;
+mod reporter;
 mod screen;
-mod talk;
 
 use crate::exit::Problem;
 

@@ -38,7 +38,7 @@ use tokio::{
 
 use super::LONGEST;
 use crate::{
-    child::{Family, pid_of, reaper},
+    child::{ProcessTree, pid_of, reaper},
     exit::{Exit, Problem},
     os,
     time::CLOCK,
@@ -144,7 +144,7 @@ fn answer_requests(command: &OsStr) -> io::Result<()> {
     SigSet::empty().thread_set_mask()?;
     // If it were ignored, as it may have been in the caller, there would be no exit status.
     signal_hook::flag::register(Signal::SIGCHLD as i32, Arc::default())?;
-    let mut orphans = Family::found(getppid())?;
+    let mut orphans = ProcessTree::found(getppid())?;
     let wrapper = Arc::new(StdUnixStream::from(
         io::stdin().as_fd().try_clone_to_owned()?,
     ));

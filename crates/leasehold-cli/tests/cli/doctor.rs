@@ -17,7 +17,7 @@ fn redis(settings: &[&str]) -> RedisServer {
     RedisServer::start_with(&[&GOOD, settings].concat())
 }
 
-/// What is to be mended, each as `verdict topic: mend`.
+/// What is to be mended, each as `verdict topic: fix`.
 fn complaints(said: &Said) -> Vec<String> {
     let object = said.json();
     let findings = object["findings"].as_array().expect("findings").iter();
@@ -25,8 +25,8 @@ fn complaints(said: &Said) -> Vec<String> {
     let bad = findings.filter(|it| it["verdict"] == "risk" || it["verdict"] == "danger");
     let bad: Vec<String> = bad
         .map(|it| {
-            let [verdict, topic, mend] = ["verdict", "topic", "mend"].map(|key| word(it, key));
-            format!("{verdict} {topic}: {mend}")
+            let [verdict, topic, fix] = ["verdict", "topic", "mend"].map(|key| word(it, key));
+            format!("{verdict} {topic}: {fix}")
         })
         .collect();
     assert_eq!(said.code(), i32::from(!bad.is_empty()), "{said:?}");
@@ -34,13 +34,13 @@ fn complaints(said: &Said) -> Vec<String> {
     bad
 }
 
-/// Fails unless the one complaint about this store is about `topic` and names the `mend`. That no
+/// Fails unless the one complaint about this store is about `topic` and names the `fix`. That no
 /// lock can be had then is a complaint too.
-fn finds(store: &Store, topic: &str, mend: &str) {
+fn finds(store: &Store, topic: &str, fix: &str) {
     let said = store.ask(["doctor", "--json"]);
     let mut found = complaints(&said);
     found.retain(|it| !it.starts_with("danger acquire: "));
-    let is_it = |it: &String| it.contains(&format!(" {topic}: ")) && it.contains(mend);
+    let is_it = |it: &String| it.contains(&format!(" {topic}: ")) && it.contains(fix);
     assert!(found.len() == 1 && is_it(&found[0]), "{topic}: {found:#?}");
 }
 
@@ -86,16 +86,16 @@ fn good_stores_have_no_complaint() {
 }
 
 #[test]
-fn each_fault_of_a_redis_is_found_with_its_mend() {
+fn each_fault_of_a_redis_is_found_with_its_fix() {
     let evicting = ["--maxmemory", "100mb", "--maxmemory-policy", "volatile-ttl"];
-    for (settings, topic, mend) in [
+    for (settings, topic, fix) in [
         (&evicting[..], "eviction", "noeviction"),
         (&["--maxmemory", "1mb"], "memory", "raise maxmemory"),
         (&["--appendonly", "no"], "persistence", "appendonly"),
         (&["--appendfsync", "no"], "fsync", "everysec"),
     ] {
         let server = redis(settings);
-        finds(&Store::at(&server.url()), topic, mend);
+        finds(&Store::at(&server.url()), topic, fix);
     }
     let server = redis(&[]);
     let port = server.address().port().to_string();
@@ -266,8 +266,8 @@ mod elsewhere {
         let postgres = PostgresServer::start();
         finds(&Store::at(&postgres.url()), "commits", "fsync");
         let mariadb = MariadbServer::start();
-        let mend = "innodb_flush_log_at_trx_commit";
-        finds(&Store::at(&mariadb.url()), "commits", mend);
+        let fix = "innodb_flush_log_at_trx_commit";
+        finds(&Store::at(&mariadb.url()), "commits", fix);
         assert_refusal(&format!(
             "postgres://nobody:wrong@{}/postgres",
             postgres.address()

@@ -163,7 +163,7 @@ impl Entry {
     }
 
     /// Tells the holder whose owner value is `observed` to let go. Answers who that is.
-    pub fn ask(&self, observed: &str, turn: &mut Turn<'_>) -> Option<&Member> {
+    pub fn ask_to_release(&self, observed: &str, turn: &mut Turn<'_>) -> Option<&Member> {
         let mut members = self.members.iter().filter(|member| !member.kept);
         let holder = members.find(|member| member.owner.as_str() == observed)?;
         turn.tell(&holder.owner, holder.session.as_ref(), News::Revoked);
@@ -171,7 +171,7 @@ impl Entry {
     }
 
     /// Ends the lease whose owner value is `observed`; then serves the queue.
-    pub fn force(&mut self, observed: &str, turn: &mut Turn<'_>) -> bool {
+    pub fn force_release(&mut self, observed: &str, turn: &mut Turn<'_>) -> bool {
         let expected = self.begin(turn);
         let victim = self
             .members

@@ -59,8 +59,8 @@ impl Command {
             Self::Downgrade(it) => Answer::Renewed(entry.downgrade(it, turn)),
             Self::Annotate(it, note) => Answer::Renewed(entry.annotate(it, note.as_deref(), turn)),
             Self::Release(owner, hold) => Answer::Released(entry.release(owner, *hold, turn)),
-            Self::Ask(observed) => Answer::Found(entry.ask(observed, turn).is_some()),
-            Self::Force(observed) => Answer::Found(entry.force(observed, turn)),
+            Self::Ask(observed) => Answer::Found(entry.ask_to_release(observed, turn).is_some()),
+            Self::Force(observed) => Answer::Found(entry.force_release(observed, turn)),
         }
     }
 

@@ -1,7 +1,7 @@
 //! One name in a store that can replace a value if it is still the one that was read.
 //!
 //! A client reads the [`Value`], runs its [`Command`]s on it, and writes back what came out, on
-//! condition that nobody was faster. What a process has to know for that is its [`Desk`].
+//! condition that nobody was faster. What a process has to know for that is its [`NameCache`].
 //!
 //! # Time without a common clock
 //!
@@ -21,12 +21,12 @@ use crate::{
 
 mod age;
 mod command;
-mod sights;
+mod expiries;
 #[cfg(test)]
 mod tests;
 mod value;
 
-use sights::Sights;
+use expiries::ObservedExpiries;
 
 pub use age::{Age, Moment};
 pub use command::{Answer, Command, Everyone};
@@ -61,7 +61,7 @@ impl<V> Known<V> {
 /// The place and moment at which a value is changed.
 #[derive(Clone, Debug)]
 #[allow(clippy::exhaustive_structs)] // whoever writes fills in every field
-pub struct Here {
+pub struct LocalClocks {
     /// This process's clock, read after the value had arrived.
     pub now: Instant,
     /// What the clocks of this machine show.
@@ -94,7 +94,7 @@ pub struct Draft<V> {
 
 impl<V> Draft<V> {
     /// Gives `owner` its full TTL at once, if this draft hands it the lock. Once the draft is
-    /// written, the grant counts from before the [`Here`] that it was made with.
+    /// written, the grant counts from before the [`LocalClocks`] that it was made with.
     pub fn extend_hand_off(&mut self, owner: &Owner) -> Option<Grant> {
         let ttl = self.before.queue.iter().find(|it| it.owner == *owner)?.ttl;
         let token = self.notices.iter().find_map(|it| match it.news {
@@ -112,36 +112,36 @@ impl<V> Draft<V> {
 
 /// What one process knows of a name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Desk<V> {
-    sights: Sights,
+pub struct NameCache<V> {
+    expiries: ObservedExpiries,
     /// What was written last, to begin with.
     last: Option<Known<V>>,
     /// A write without an answer expects this version. It may still arrive.
     doubt: Option<Option<V>>,
 }
 
-impl<V> Default for Desk<V> {
+impl<V> Default for NameCache<V> {
     fn default() -> Self {
         Self {
-            sights: Sights::default(),
+            expiries: ObservedExpiries::default(),
             last: None,
             doubt: None,
         }
     }
 }
 
-impl<V: Clone + PartialEq> Desk<V> {
+impl<V: Clone + PartialEq> NameCache<V> {
     /// Whether anything would be lost with this: an end that has passed has to be remembered for as
     /// long as its line is there, or it would be seen for the first time again.
     #[must_use]
     pub fn matters(&self) -> bool {
-        self.doubt.is_some() || !self.sights.are_none()
+        self.doubt.is_some() || !self.expiries.are_none()
     }
 
     /// Whether all that held or waited is over, and perhaps still there.
     #[must_use]
     pub fn is_over(&self, now: Instant) -> bool {
-        self.sights.are_over(now)
+        self.expiries.are_over(now)
     }
 
     /// What this process wrote last, if nobody has asked for it since.
@@ -164,16 +164,16 @@ impl<V: Clone + PartialEq> Desk<V> {
     /// Takes in what was read. It had arrived before `now`.
     pub fn observe(&mut self, known: &Known<V>, now: Instant) -> Entry {
         let age = known.age.unwrap_or_default();
-        let entry = self.sights.observe(&known.value, now, age);
+        let entry = self.expiries.observe(&known.value, now, age);
         // What is remembered may be old, and must not displace what was seen since.
         if known.age.is_some() {
-            self.sights.remember(&known.value, &entry);
+            self.expiries.remember(&known.value, &entry);
         }
         entry
     }
 
     /// What `known` becomes by `commands`.
-    pub fn draft(&mut self, known: Known<V>, commands: &[Command], here: Here) -> Draft<V> {
+    pub fn draft(&mut self, known: Known<V>, commands: &[Command], here: LocalClocks) -> Draft<V> {
         self.draft_above(0, known, commands, here)
     }
 
@@ -184,7 +184,7 @@ impl<V: Clone + PartialEq> Desk<V> {
         base: u64,
         known: Known<V>,
         commands: &[Command],
-        here: Here,
+        here: LocalClocks,
     ) -> Draft<V> {
         let before = self.observe(&known, here.now);
         let Known {
@@ -244,7 +244,7 @@ impl<V: Clone + PartialEq> Desk<V> {
     /// `draft` was written, and has this `version`; `None` when the value was removed.
     pub fn wrote(&mut self, draft: &Draft<V>, version: Option<V>) {
         self.doubt = None;
-        self.sights.remember(&draft.value, &draft.entry);
+        self.expiries.remember(&draft.value, &draft.entry);
         self.last = version.map(|version| Known {
             version: Some(version),
             value: draft.value.clone(),

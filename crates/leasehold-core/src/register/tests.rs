@@ -27,8 +27,8 @@ fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
 }
 
-fn at(now: Instant, write: u64) -> Here {
-    Here {
+fn at(now: Instant, write: u64) -> LocalClocks {
+    LocalClocks {
         now,
         moment: Moment::default(),
         write,
@@ -59,11 +59,11 @@ fn none() -> Known<u64> {
 }
 
 /// One that took the lock at [`HERE`].
-fn taken() -> (Desk<u64>, Draft<u64>) {
-    let mut desk = Desk::default();
-    let draft = desk.draft(none(), &[Command::Acquire(request(1))], at(HERE, 1));
-    desk.wrote(&draft, Some(1));
-    (desk, draft)
+fn taken() -> (NameCache<u64>, Draft<u64>) {
+    let mut cache = NameCache::default();
+    let draft = cache.draft(none(), &[Command::Acquire(request(1))], at(HERE, 1));
+    cache.wrote(&draft, Some(1));
+    (cache, draft)
 }
 
 fn is_granted(draft: &Draft<u64>) -> bool {
@@ -73,33 +73,36 @@ fn is_granted(draft: &Draft<u64>) -> bool {
 #[test]
 fn a_lease_is_over_a_ttl_after_it_was_first_seen_and_not_before() {
     let (_, first) = taken();
-    let mut desk = Desk::default();
-    let seen = |desk: &mut Desk<u64>, now| {
-        let draft = desk.draft(
+    let mut cache = NameCache::default();
+    let seen = |cache: &mut NameCache<u64>, now| {
+        let draft = cache.draft(
             read(&first, seconds(0)),
             &[Command::Acquire(request(2))],
             at(now, 2),
         );
         is_granted(&draft)
     };
-    assert!(!seen(&mut desk, THERE));
-    assert!(!seen(&mut desk, THERE.after(TTL - seconds(1))));
-    assert!(!seen(&mut Desk::default(), THERE.after(TTL)), "a stranger");
-    assert!(seen(&mut desk, THERE.after(TTL)));
+    assert!(!seen(&mut cache, THERE));
+    assert!(!seen(&mut cache, THERE.after(TTL - seconds(1))));
+    assert!(
+        !seen(&mut NameCache::default(), THERE.after(TTL)),
+        "a stranger"
+    );
+    assert!(seen(&mut cache, THERE.after(TTL)));
 }
 
 #[test]
 fn what_somebody_else_writes_says_how_much_is_left() {
-    let (mut desk, _) = taken();
-    let known = desk.recall().expect("it was written");
+    let (mut cache, _) = taken();
+    let known = cache.recall().expect("it was written");
     let mut waits = request(2);
     waits.wait = Some(crate::Wait::new(0, None, TTL));
-    let later = desk.draft(
+    let later = cache.draft(
         known,
         &[Command::Acquire(waits)],
         at(HERE.after(seconds(10)), 2),
     );
-    let stranger = Desk::default().observe(&read(&later, seconds(0)), THERE);
+    let stranger = NameCache::default().observe(&read(&later, seconds(0)), THERE);
     assert_eq!(stranger.members[0].expires, THERE.after(seconds(20)));
 }
 
@@ -118,8 +121,8 @@ fn a_promise_sets_the_end_anew_though_it_seems_to_be_the_same() {
         ..
     } = request(1);
     let renewal = Renewal::new(name, owner.clone(), mode, grant.token, ttl);
-    let mut desk = Desk::default();
-    let renewed = desk.draft(
+    let mut cache = NameCache::default();
+    let renewed = cache.draft(
         read(&first, seconds(0)),
         &[Command::Renew(renewal)],
         at(THERE, 2),
@@ -137,7 +140,7 @@ fn clocks_that_can_be_set_have_to_say_it_twice() {
     let (_, first) = taken();
     let tries = |known, write| {
         let attempt = [Command::Acquire(request(u128::from(write)))];
-        Desk::default().draft(known, &attempt, at(THERE, write))
+        NameCache::default().draft(known, &attempt, at(THERE, write))
     };
     let early = tries(read(&first, TTL - seconds(1)), 2);
     assert!(!is_granted(&early) && !early.matters);
@@ -154,7 +157,7 @@ const HOLD: Duration = Duration::from_secs(1800);
 fn hourly_job(ttl: Duration) -> (Draft<u64>, [Command; 1]) {
     let mut job = request(1);
     job.min_hold = Some(HOLD);
-    let draft = Desk::default().draft(none(), &[Command::Acquire(job.clone())], at(HERE, 1));
+    let draft = NameCache::default().draft(none(), &[Command::Acquire(job.clone())], at(HERE, 1));
     let Answer::Attempt(Attempt::Granted(grant)) = draft.answers[0] else {
         panic!("{draft:?}")
     };
@@ -182,14 +185,16 @@ fn obstacle(draft: &Draft<u64>) -> (bool, Duration) {
 fn a_crashed_job_is_confirmed_within_its_ttl_not_its_minimum_hold() {
     let (crashed, renewal) = hourly_job(TTL);
     let attempt = [Command::Acquire(request(2))];
-    let early = Desk::default().draft(read(&crashed, HOLD - seconds(1)), &attempt, at(THERE, 2));
+    let early =
+        NameCache::default().draft(read(&crashed, HOLD - seconds(1)), &attempt, at(THERE, 2));
     assert_eq!(obstacle(&early), (false, HOLD));
 
-    let mut desk = Desk::default();
-    let noted = desk.draft(read(&crashed, HOLD * 2), &attempt, at(THERE, 2));
+    let mut cache = NameCache::default();
+    let noted = cache.draft(read(&crashed, HOLD * 2), &attempt, at(THERE, 2));
     assert_eq!(obstacle(&noted), (true, TTL));
     let again = |value: &Draft<u64>, after| {
-        desk.clone()
+        cache
+            .clone()
             .draft(read(value, seconds(0)), &attempt, at(THERE.after(after), 4))
     };
     assert_eq!(
@@ -199,7 +204,7 @@ fn a_crashed_job_is_confirmed_within_its_ttl_not_its_minimum_hold() {
     assert!(is_granted(&again(&noted, TTL)));
 
     // The clocks were set, and the holder is alive.
-    let renewed = Desk::default().draft(read(&noted, seconds(0)), &renewal, at(HERE, 3));
+    let renewed = NameCache::default().draft(read(&noted, seconds(0)), &renewal, at(HERE, 3));
     assert_eq!(obstacle(&again(&renewed, TTL)), (false, TTL));
 }
 
@@ -207,10 +212,14 @@ fn a_crashed_job_is_confirmed_within_its_ttl_not_its_minimum_hold() {
 fn a_confirmation_lasts_as_long_as_the_longest_renewal() {
     let (mut last, _) = hourly_job(TTL);
     for (write, ttl) in [(2, TTL * 10), (3, TTL)] {
-        last = Desk::default().draft(read(&last, seconds(0)), &hourly_job(ttl).1, at(HERE, write));
+        last = NameCache::default().draft(
+            read(&last, seconds(0)),
+            &hourly_job(ttl).1,
+            at(HERE, write),
+        );
     }
     let attempt = [Command::Acquire(request(2))];
-    let noted = Desk::default().draft(read(&last, HOLD * 2), &attempt, at(THERE, 4));
+    let noted = NameCache::default().draft(read(&last, HOLD * 2), &attempt, at(THERE, 4));
     assert_eq!(obstacle(&noted), (true, TTL * 10));
 }
 
@@ -219,7 +228,7 @@ fn six_hours_are_beyond_doubt() {
     let (_, first) = taken();
     let attempt = [Command::Acquire(request(2))];
     let known = read(&first, TTL + age::BEYOND_DOUBT);
-    assert!(is_granted(&Desk::default().draft(
+    assert!(is_granted(&NameCache::default().draft(
         known,
         &attempt,
         at(THERE, 2)
@@ -229,48 +238,48 @@ fn six_hours_are_beyond_doubt() {
 /// A job that is kept from running again for a while: nobody works under that.
 #[test]
 fn a_minimum_hold_ends_as_soon_as_clocks_say_so() {
-    let (mut desk, _) = taken();
-    let known = desk.recall().expect("it was written");
+    let (mut cache, _) = taken();
+    let known = cache.recall().expect("it was written");
     let release = [Command::Release(owner(1), Some(TTL))];
-    let kept = desk.draft(known, &release, at(HERE, 2));
+    let kept = cache.draft(known, &release, at(HERE, 2));
     assert_eq!(kept.answers, [Answer::Released(crate::Released::Kept)]);
     for (age, is_free) in [(TTL - seconds(1), false), (TTL, true)] {
         let attempt = [Command::Acquire(request(3))];
-        let draft = Desk::default().draft(read(&kept, age), &attempt, at(THERE, 3));
+        let draft = NameCache::default().draft(read(&kept, age), &attempt, at(THERE, 3));
         assert_eq!(is_granted(&draft), is_free);
     }
 }
 
 #[test]
 fn a_release_that_finds_nothing_still_overtakes_a_write_in_doubt() {
-    let mut desk = Desk::default();
-    let lost = desk.draft(none(), &[Command::Acquire(request(1))], at(HERE, 1));
-    desk.unanswered(&lost);
+    let mut cache = NameCache::default();
+    let lost = cache.draft(none(), &[Command::Acquire(request(1))], at(HERE, 1));
+    cache.unanswered(&lost);
     let release = [Command::Release(owner(1), None)];
-    assert!(desk.draft(none(), &release, at(HERE, 2)).matters);
+    assert!(cache.draft(none(), &release, at(HERE, 2)).matters);
     let other = Known {
         version: Some(7),
         ..none()
     };
-    desk.draft(other, &release, at(HERE, 3));
+    cache.draft(other, &release, at(HERE, 3));
     assert!(
-        !desk.draft(none(), &release, at(HERE, 4)).matters,
+        !cache.draft(none(), &release, at(HERE, 4)).matters,
         "it cannot win any more"
     );
 }
 
 #[test]
 fn a_waiter_hears_which_of_its_attempts_was_written() {
-    let (mut desk, first) = taken();
+    let (mut cache, first) = taken();
     let mut waits = request(2);
     waits.wait = Some(crate::Wait::new(7, None, TTL));
-    let queued = desk.draft(
+    let queued = cache.draft(
         read(&first, seconds(0)),
         &[Command::Acquire(waits)],
         at(HERE, 2),
     );
     let release = [Command::Release(owner(1), None)];
-    let released = desk.draft(read(&queued, seconds(0)), &release, at(HERE, 3));
+    let released = cache.draft(read(&queued, seconds(0)), &release, at(HERE, 3));
     assert!(
         matches!(released.notices[0].news, News::Granted { seq: 7, .. }),
         "{:?}",
@@ -311,7 +320,7 @@ fn an_age_needs_clocks_that_agree() {
 /// Runs `command` on a server that has restored `draft`, after grants up to token 100 were lost.
 fn after_failover(draft: &Draft<u64>, command: Command) -> Draft<u64> {
     let here = at(THERE, draft.value.write + 1);
-    Desk::default().draft_above(100, read(draft, seconds(0)), &[command], here)
+    NameCache::default().draft_above(100, read(draft, seconds(0)), &[command], here)
 }
 
 fn tokens(draft: &Draft<u64>) -> Vec<u64> {
@@ -326,7 +335,7 @@ fn a_restored_shared_lock_passes_on_no_old_token() {
         request.mode = Mode::Read;
         Command::Acquire(request)
     };
-    let first = Desk::default().draft(none(), &[reader(1)], at(HERE, 1));
+    let first = NameCache::default().draft(none(), &[reader(1)], at(HERE, 1));
     let second = after_failover(&first, reader(2));
     let third = after_failover(&second, reader(3));
     assert_eq!(tokens(&third), [7, 101, 101]);
@@ -354,14 +363,14 @@ fn a_restored_grant_is_claimed_under_a_new_token() {
 /// A release that hands the lock to a waiter, and a third process that saw that waiter at
 /// [`THERE`]. The releaser reads the waiter's line for the first time, so by its clock the line and
 /// the new lease end together.
-fn hand_off() -> (Draft<u64>, Desk<u64>) {
+fn hand_off() -> (Draft<u64>, NameCache<u64>) {
     let mut waits = request(2);
     waits.wait = Some(crate::Wait::new(0, None, patience(Ttl::DEFAULT)));
     let (wait, release) = (Command::Acquire(waits), Command::Release(owner(1), None));
-    let queued = Desk::default().draft(read(&taken().1, seconds(0)), &[wait], at(HERE, 2));
-    let mut third = Desk::default();
+    let queued = NameCache::default().draft(read(&taken().1, seconds(0)), &[wait], at(HERE, 2));
+    let mut third = NameCache::default();
     third.observe(&read(&queued, seconds(0)), THERE);
-    let released = Desk::default().draft(read(&queued, seconds(0)), &[release], at(HERE, 3));
+    let released = NameCache::default().draft(read(&queued, seconds(0)), &[release], at(HERE, 3));
     let (waiter, holder) = (&released.before.queue[0], &released.entry.members[0]);
     assert_eq!(waiter.alive_until, holder.expires);
     (released, third)

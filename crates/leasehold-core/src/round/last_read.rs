@@ -31,7 +31,7 @@ impl LastRead {
 
     /// A holder that still keeps `request` out, unless the read may be older than `since`.
     /// `since` is on the clock of [`Conditions`](super::Conditions), and `now` on that of
-    /// [`Here`](super::Here).
+    /// [`LocalClocks`](super::Here).
     pub fn blocker(mut self, request: &Request, since: Instant, now: Instant) -> Option<Holder> {
         self.holders.retain(|it| it.expires > now);
         let is_granted = self.holders.iter().any(|it| it.owner == request.owner);
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
     use crate::{
         Mode, Ttl,
-        register::{Command, Desk, Known},
+        register::{Command, Known, NameCache},
         round::tests::{NOW, here, request},
     };
 
@@ -68,10 +68,10 @@ mod tests {
     fn draft(commands: &[Command]) -> Draft<u64> {
         let mut brief = permit(1);
         brief.ttl = Ttl::from_millis(1000).unwrap();
-        let (mut known, mut desk) = (Known::absent(), Desk::default());
+        let (mut known, mut cache) = (Known::absent(), NameCache::default());
         let acquires = [brief, permit(2)].map(Command::Acquire);
-        known.value = desk.draft(known.clone(), &acquires, here()).value;
-        desk.draft(known, commands, here())
+        known.value = cache.draft(known.clone(), &acquires, here()).value;
+        cache.draft(known, commands, here())
     }
 
     #[test]

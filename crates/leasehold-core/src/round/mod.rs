@@ -12,12 +12,12 @@ use core::{mem, time::Duration};
 
 use crate::{
     Attempt, Instant,
-    register::{Answer, Command, Desk, Draft, Here, Known},
+    register::{Answer, Command, Draft, Known, LocalClocks, NameCache},
 };
 
-mod admission;
 mod last_read;
 mod name;
+mod pacing;
 mod poll;
 mod progress;
 mod retry;
@@ -25,9 +25,9 @@ mod shedding;
 #[cfg(test)]
 mod tests;
 
-pub use admission::Conditions;
 pub use last_read::LastRead;
 pub use name::NameState;
+pub use pacing::Conditions;
 pub use poll::Holds;
 pub use retry::{Retries, longest_renewal};
 
@@ -77,7 +77,7 @@ pub enum Step<V> {
     Apply(Known<V>),
     /// Write the draft, which was made after that instant. A win ends the round with the draft's
     /// answers, and a loss goes to [`Round::lost`]. Except in a repeat, the caller must report a
-    /// win to [`NameState::wrote`], and an unanswered or cancelled write to [`Desk::unanswered`].
+    /// win to [`NameState::wrote`], and an unanswered or cancelled write to [`NameCache::unanswered`].
     Write(Draft<V>, Instant),
     /// Wait until then, call [`Round::retain`], and then [`Round::resume`].
     Pause(Instant),
@@ -134,14 +134,14 @@ impl<V: Clone + PartialEq> Round<V> {
         }
         // If the client dies, a late grant with a minimum hold would cost a scheduled run.
         let may_claim = matches!(&*self.commands, [Command::Acquire(it)] if it.min_hold.is_none());
-        if may_claim && conditions.can_claim && !name.desk.matters() {
+        if may_claim && conditions.can_claim && !name.cache.matters() {
             self.source = Source::Assumed;
             let deadline = conditions.now.after(CLAIM_TIMEOUT);
             return Step::Claim(*name.claim_deadline.insert(deadline));
         }
         self.retries.start(conditions.now);
         let remembered = name.recall(&self.commands, conditions);
-        match (hint.and_then(|it| name.desk.hinted(it)), remembered) {
+        match (hint.and_then(|it| name.cache.hinted(it)), remembered) {
             (Some(known), _) => self.take(known, Source::Hinted),
             (None, Some(known)) => self.take(known, Source::Remembered),
             (None, None) => self.read_at(None),
@@ -149,17 +149,17 @@ impl<V: Clone + PartialEq> Round<V> {
     }
 
     /// The value that a claim creates if the store chooses `token`. A free name is always granted.
-    pub fn claim(&self, token: u64, here: Here) -> Draft<V> {
+    pub fn claim(&self, token: u64, here: LocalClocks) -> Draft<V> {
         let mut free = Known::absent();
         free.floor = token.saturating_sub(1);
-        Desk::default().draft(free, &self.commands, here)
+        NameCache::default().draft(free, &self.commands, here)
     }
 
     /// A read or a claim has returned `known`.
     pub fn read(&mut self, name: &mut NameState<V>, known: Known<V>) -> Step<V> {
         if !self.is_repeat() {
             name.claim_deadline = None;
-            name.desk.recall();
+            name.cache.recall();
         } else if self.lost_version.as_ref() == Some(&known.version) {
             return Step::Locked;
         }
@@ -173,7 +173,7 @@ impl<V: Clone + PartialEq> Round<V> {
         known: Known<V>,
         base: u64,
         conditions: &Conditions,
-        here: Here,
+        here: LocalClocks,
     ) -> Step<V> {
         let name = self.copy.as_mut().unwrap_or(name);
         self.retries.start(conditions.now);
@@ -212,9 +212,9 @@ impl<V: Clone + PartialEq> Round<V> {
         // Until the version changes, a copy of this write may still be committing. The retry may
         // have other commands, and only its write can stop that copy.
         let may_commit = winner.as_ref().is_none_or(|it| it.version == seen);
-        let desk = &mut self.copy.as_mut().unwrap_or(name).desk;
+        let cache = &mut self.copy.as_mut().unwrap_or(name).cache;
 
-        desk.lost(seen.clone(), may_commit);
+        cache.lost(seen.clone(), may_commit);
         self.lost_version = Some(seen);
         // An outdated memory or hint is no sign of a race.
         let is_race = self.source == Source::Store;

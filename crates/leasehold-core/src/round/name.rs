@@ -4,8 +4,8 @@ use alloc::{borrow::Cow, string::String, vec::Vec};
 use core::time::Duration;
 
 use super::{
-    Answer, Command, Conditions, Desk, Draft, Here, Holds, Known, LastRead, admission::Admission,
-    shedding::Shedding,
+    Answer, Command, Conditions, Draft, Holds, Known, LastRead, LocalClocks, NameCache,
+    pacing::QueuePacing, shedding::Shedding,
 };
 use crate::{Attempt, Busy, Instant, register::Everyone};
 
@@ -15,46 +15,46 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// One name in one process.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct NameState<V> {
-    pub desk: Desk<V>,
+    pub cache: NameCache<V>,
     /// Until when an unanswered claim may still be granted.
     pub claim_deadline: Option<Instant>,
     /// When a retry last found another's write, unless a write has succeeded since.
     pub overtaken_at: Option<Instant>,
     pub last_read: Option<LastRead>,
     pub holds: Holds,
-    admission: Admission,
+    pacing: QueuePacing,
     shedding: Shedding,
 }
 
 impl<V> Default for NameState<V> {
     fn default() -> Self {
         Self {
-            desk: Desk::default(),
+            cache: NameCache::default(),
             claim_deadline: None,
             overtaken_at: None,
             last_read: None,
             holds: Holds::default(),
-            admission: Admission::default(),
+            pacing: QueuePacing::default(),
             shedding: Shedding::default(),
         }
     }
 }
 
 impl<V: Clone + PartialEq> NameState<V> {
-    /// As [`Desk::draft_above`], but attempts that are not admitted find the name busy.
+    /// As [`NameCache::draft_above`], but attempts that are not admitted find the name busy.
     pub fn draft(
         &mut self,
         known: Known<V>,
         commands: &[Command],
         base: u64,
         conditions: &Conditions,
-        mut here: Here,
+        mut here: LocalClocks,
     ) -> Draft<V> {
         let now = here.now;
         let mut commands = Cow::Borrowed(commands);
         let stored = &known.value.entry;
-        let observe = || self.desk.observe(&known, now);
-        let refused = (self.admission).admit(stored, observe, &mut commands, conditions, &mut here);
+        let observe = || self.cache.observe(&known, now);
+        let refused = (self.pacing).admit(stored, observe, &mut commands, conditions, &mut here);
         for &index in &refused {
             commands.to_mut()[index] = Command::EXPIRE;
         }
@@ -62,7 +62,7 @@ impl<V: Clone + PartialEq> NameState<V> {
         let spare =
             (self.shedding.is_active(conditions.now)).then(|| (known.clone(), here.clone()));
         let is_fresh = known.age.is_some();
-        let mut draft = self.desk.draft_above(base, known, &commands, here);
+        let mut draft = self.cache.draft_above(base, known, &commands, here);
         if is_fresh {
             (self.shedding).observe(&draft.before.queue, &commands, now, conditions);
         }
@@ -73,7 +73,7 @@ impl<V: Clone + PartialEq> NameState<V> {
                 commands.to_mut()[index] = Command::EXPIRE;
             }
             if !shed.is_empty() {
-                draft = self.desk.draft_above(base, known, &commands, here);
+                draft = self.cache.draft_above(base, known, &commands, here);
             }
         }
         if !refused.is_empty() || !shed.is_empty() {
@@ -96,15 +96,15 @@ impl<V: Clone + PartialEq> NameState<V> {
     /// The store has granted the claim that `draft` describes.
     pub fn claimed(&mut self, draft: &Draft<V>, version: V) {
         self.claim_deadline = None;
-        self.desk.wrote(draft, Some(version));
+        self.cache.wrote(draft, Some(version));
     }
 
     /// The store has written `draft`. With `forget`, the value's age will tell its expiry again.
     pub fn wrote(&mut self, draft: &Draft<V>, version: Option<V>, forget: bool) {
         self.overtaken_at = None;
         match forget {
-            true => self.desk = Desk::default(),
-            false => self.desk.wrote(draft, version),
+            true => self.cache = NameCache::default(),
+            false => self.cache.wrote(draft, version),
         }
     }
 
@@ -114,7 +114,7 @@ impl<V: Clone + PartialEq> NameState<V> {
         commands: &[Command],
         conditions: &Conditions,
     ) -> Option<Known<V>> {
-        let last = self.desk.recall()?;
+        let last = self.cache.recall()?;
         let queue = &last.value.entry.queue;
         let needs_read = |command: &Command| match command {
             // Otherwise the last writer would win every race.

@@ -2,7 +2,7 @@
 
 use core::{mem, time::Duration};
 
-use super::admission::SHORT_QUEUE;
+use super::pacing::SHORT_QUEUE;
 use crate::{Instant, Mode, entry::Waiter};
 
 /// The average covers so many lengths of the queue.

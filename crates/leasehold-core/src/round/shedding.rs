@@ -13,7 +13,7 @@ use core::{ops::Range, time::Duration};
 
 use super::{
     Command, Conditions, Draft,
-    admission::SHORT_QUEUE,
+    pacing::SHORT_QUEUE,
     progress::{Progress, hand_offs},
 };
 use crate::{Instant, Owner, entry::Waiter};

@@ -19,8 +19,8 @@ const fn read(at: Option<Instant>, opens: bool) -> Step<u64> {
     Step::Read { at, opens }
 }
 
-pub(super) fn here() -> Here {
-    Here {
+pub(super) fn here() -> LocalClocks {
+    LocalClocks {
         now: NOW,
         moment: Moment::default(),
         write: 1,

@@ -2,7 +2,7 @@
 
 use std::ptr;
 
-use leasehold_core::store::line::holders;
+use leasehold_core::store::ordered_queue::holders;
 
 use super::{Check, Violation, hold::Op};
 

@@ -169,8 +169,16 @@ pub async fn b02_a_lease_that_ended_is_not_adopted(store: &Store) {
 /// Who adopted a lease is told to let go as one that acquired it: long before the next renewal.
 pub async fn b02_an_adopted_guard_is_told_to_let_go(store: &Store) {
     let (one, two) = (client(store).await, client(store).await);
-    let (detach, asks) = (one.capabilities().detach, one.capabilities().asks);
-    if super::lacks(detach, "detach") || super::lacks(one.capabilities().tells, "tells") {
+    let (detach, asks) = (
+        one.capabilities().detach,
+        one.capabilities().release_requests,
+    );
+    if super::lacks(detach, "detach")
+        || super::lacks(
+            one.capabilities().notifies_revocation,
+            "notifies_revocation",
+        )
+    {
         return;
     }
     let operator = client(store).await;

@@ -135,7 +135,7 @@ pub async fn b02_who_is_asked_to_let_go_keeps_the_others_out_until_it_has(store:
     let owner = guard.owner().to_string();
     assert!(!two.ask_to_release("asked", "somebody else").await.unwrap());
     let asked = two.ask_to_release("asked", &owner).await.unwrap();
-    assert_eq!(asked, one.capabilities().asks);
+    assert_eq!(asked, one.capabilities().release_requests);
     if !asked {
         guard.check().unwrap();
         return;

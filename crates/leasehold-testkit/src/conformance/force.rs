@@ -9,8 +9,11 @@ use super::{
     peer::{name, request},
 };
 
-async fn force(peer: &Peer, text: &str, observed: &str) -> bool {
-    peer.backend.force(&name(text), observed).await.unwrap()
+async fn force_release(peer: &Peer, text: &str, observed: &str) -> bool {
+    peer.backend
+        .force_release(&name(text), observed)
+        .await
+        .unwrap()
 }
 
 /// Only what was observed is ended: another owner in its place stays.
@@ -19,19 +22,19 @@ pub async fn only_the_observed_lease_ends(store: &Store) {
     let old = peer.take("observed").await;
     peer.release("observed", &old.owner).await;
     let new = peer.take("observed").await;
-    assert!(!force(&operator, "observed", old.owner.as_str()).await);
-    assert!(!force(&operator, "observed", "").await);
-    assert!(!force(&operator, "observed", "something else").await);
-    assert!(!force(&operator, "never locked", new.owner.as_str()).await);
+    assert!(!force_release(&operator, "observed", old.owner.as_str()).await);
+    assert!(!force_release(&operator, "observed", "").await);
+    assert!(!force_release(&operator, "observed", "something else").await);
+    assert!(!force_release(&operator, "never locked", new.owner.as_str()).await);
     assert_eq!(peer.holders("observed").await, [new.owner.as_str()]);
-    assert!(force(&operator, "observed", new.owner.as_str()).await);
+    assert!(force_release(&operator, "observed", new.owner.as_str()).await);
     assert!(peer.status("observed").await.is_free());
     assert_eq!(
         peer.release("observed", &new.owner).await,
         Released::NotOurs
     );
     assert!(
-        !force(&operator, "observed", new.owner.as_str()).await,
+        !force_release(&operator, "observed", new.owner.as_str()).await,
         "only once"
     );
 }
@@ -39,7 +42,10 @@ pub async fn only_the_observed_lease_ends(store: &Store) {
 /// The one that was put out is told.
 pub async fn the_victim_is_told(store: &Store) {
     let (mut victim, operator) = (Peer::join(store).await, Peer::join(store).await);
-    if super::lacks(victim.backend.capabilities().tells, "tells") {
+    if super::lacks(
+        victim.backend.capabilities().notifies_revocation,
+        "notifies_revocation",
+    ) {
         return;
     }
     // A store may learn where its clients are only from those that wait: let it be one.
@@ -48,7 +54,7 @@ pub async fn the_victim_is_told(store: &Store) {
     victim.release("other", &wait.owner).await;
     victim.release("other", &other.owner).await;
     let lease = victim.take("victim").await;
-    assert!(force(&operator, "victim", lease.owner.as_str()).await);
+    assert!(force_release(&operator, "victim", lease.owner.as_str()).await);
     let event = victim.event(&lease.owner).await;
     assert_eq!(event, Event::Revoked { owner: lease.owner });
 }
@@ -59,7 +65,7 @@ pub async fn the_first_waiter_is_served(store: &Store) {
     let lease = peer.take("forced").await;
     let (first, _) = waiter.queue("forced").await;
     let (second, _) = waiter.queue("forced").await;
-    assert!(force(&peer, "forced", lease.owner.as_str()).await);
+    assert!(force_release(&peer, "forced", lease.owner.as_str()).await);
     if waiter.backend.capabilities().hand_off {
         let token = waiter.notified_of_turn(&first, 0).await;
         assert!(token > lease.grant.token);
@@ -81,7 +87,7 @@ pub async fn a_waiter_is_not_forced(store: &Store) {
     }
     peer.take("waited").await;
     let (wait, _) = peer.queue("waited").await;
-    assert!(!force(&peer, "waited", wait.owner.as_str()).await);
+    assert!(!force_release(&peer, "waited", wait.owner.as_str()).await);
     assert_eq!(peer.waiters("waited").await, [wait.owner.as_str()]);
 }
 
@@ -104,6 +110,6 @@ pub async fn a_kept_name_is_freed(store: &Store) {
     );
     let holder = peer.status("kept").await.holders.remove(0);
     assert_eq!(holder.kind, HolderKind::Kept);
-    assert!(force(&peer, "kept", &holder.value).await);
+    assert!(force_release(&peer, "kept", &holder.value).await);
     assert!(peer.status("kept").await.is_free());
 }

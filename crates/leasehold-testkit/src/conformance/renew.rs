@@ -62,7 +62,7 @@ pub async fn b02_a_renewal_never_creates(store: &Store) {
     let forced = peer.take("forced").await;
     assert!(
         peer.backend
-            .force(&forced.name, forced.owner.as_str())
+            .force_release(&forced.name, forced.owner.as_str())
             .await
             .unwrap()
     );
@@ -160,7 +160,7 @@ pub async fn a_large_batch_is_answered_in_full(store: &Store) {
         for answer in &answers {
             match answer {
                 Ok(Renewed::Renewed(_)) => {}
-                Err(failure) if failure.is_passing() && begun.elapsed() < SOON => {}
+                Err(failure) if failure.is_transient() && begun.elapsed() < SOON => {}
                 other => panic!("not renewed: {other:?}"),
             }
         }

@@ -18,7 +18,7 @@ fn requests(peer: &Peer, names: &[&str]) -> Vec<Request> {
 pub async fn all_are_taken_or_none(store: &Store) {
     let (peer, other) = (Peer::join(store).await, Peer::join(store).await);
     let names = ["{several}/c", "{several}/a", "{several}/b"];
-    if !peer.backend.capabilities().many {
+    if !peer.backend.capabilities().multi_lock {
         let refused = peer
             .backend
             .acquire_all(&requests(&peer, &names))
@@ -67,7 +67,7 @@ pub async fn all_are_taken_or_none(store: &Store) {
 pub async fn taking_several_never_barges(store: &Store) {
     let (peer, other) = (Peer::join(store).await, Peer::join(store).await);
     let able = peer.backend.capabilities();
-    let has_all = able.many && able.shared && able.fair;
+    let has_all = able.multi_lock && able.shared && able.fair;
     if super::lacks(has_all, "many, shared and fair") {
         return;
     }

@@ -152,7 +152,7 @@ impl From<&Result<Renewed, Failure>> for Answer {
 
 fn failed(failure: &Failure) -> Answer {
     Answer::Failed {
-        passing: failure.is_passing(),
+        passing: failure.is_transient(),
     }
 }
 

@@ -66,7 +66,7 @@ pub async fn a_multi_lock_finishes_on_a_slow_store(network: &impl Network) {
     let lock = client.lock_all(["a", "b"]).with_wait(WAITS[0]);
     let outcome = lock.acquire().await.map(drop);
     assert!(
-        outcome.is_ok() || !client.capabilities().many,
+        outcome.is_ok() || !client.capabilities().multi_lock,
         "{outcome:?}"
     );
 }

@@ -4,13 +4,13 @@ use std::{fs, path::Path, process::Command};
 
 use tempfile::TempDir;
 
-use super::{account::run, home, leash::Leash};
+use super::{account::run, child_guard::ChildGuard, home};
 
 /// A process with a folder and the words that start it, again and again.
 #[derive(Debug)]
 pub(super) struct Member {
     // In this order: the process ends before its data goes.
-    process: Option<Leash>,
+    process: Option<ChildGuard>,
     folder: TempDir,
     words: Vec<String>,
     /// Shared by tests until the program ends.
@@ -40,7 +40,11 @@ impl Member {
     /// Starts the process, without waiting for what it does.
     pub(super) fn launch(&mut self) {
         let (program, arguments) = self.words.split_first().expect("words were set");
-        self.process = Some(Leash::start(program.as_ref(), arguments, self.folder()));
+        self.process = Some(ChildGuard::start(
+            program.as_ref(),
+            arguments,
+            self.folder(),
+        ));
     }
 
     /// The process that was started last.
@@ -76,7 +80,7 @@ impl Member {
             .args(["-Rp", from, to]));
     }
 
-    fn running(&self) -> &Leash {
+    fn running(&self) -> &ChildGuard {
         self.process.as_ref().expect("the server was not killed")
     }
 }

@@ -10,7 +10,7 @@ use std::{
 
 use tempfile::TempDir;
 
-use super::{Port, find, home, leash::Leash, require, resp};
+use super::{Port, child_guard::ChildGuard, find, home, require, resp};
 
 /// A server of this test's own, with append-only persistence so that a restart can keep the data.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub struct RedisServer {
     prefix: Vec<String>,
     arguments: Vec<String>,
     folder: TempDir,
-    process: Option<Leash>,
+    process: Option<ChildGuard>,
     port: Port,
 }
 
@@ -155,7 +155,7 @@ impl RedisServer {
         );
     }
 
-    fn running(&self) -> &Leash {
+    fn running(&self) -> &ChildGuard {
         self.process.as_ref().expect("the server was not killed")
     }
 
@@ -176,7 +176,7 @@ impl RedisServer {
         .collect();
         arguments.splice(..0, self.prefix.iter().cloned());
         arguments.extend(self.arguments.iter().cloned());
-        let process = Leash::start(&self.program, &arguments, self.folder.path());
+        let process = ChildGuard::start(&self.program, &arguments, self.folder.path());
         let begun = Instant::now();
         while begun.elapsed() < Duration::from_secs(60) && process.is_alive() {
             // It answers before it has read its data.

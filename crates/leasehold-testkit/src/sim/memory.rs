@@ -9,12 +9,12 @@ use super::{
 };
 
 /// The memory store, and a way to it for each client that loses, delays and repeats messages.
-pub(crate) struct Ether {
+pub(crate) struct SimNetwork {
     store: Memory,
     setting: Setting,
 }
 
-impl Ether {
+impl SimNetwork {
     pub(crate) fn new(setting: &Setting) -> Self {
         Self {
             store: Memory::with_clock(setting.clocks[0].clone()),
@@ -23,7 +23,7 @@ impl Ether {
     }
 }
 
-impl Stage for Ether {
+impl Stage for SimNetwork {
     type Way = Wire;
 
     async fn enter(&self, client: usize) -> Wire {

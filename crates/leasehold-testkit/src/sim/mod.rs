@@ -15,7 +15,7 @@ use std::{
     thread,
 };
 
-use self::memory::Ether;
+use self::memory::SimNetwork;
 pub use self::{
     mutant::Mutant,
     plan::{Event, Faults, Plan},
@@ -52,12 +52,12 @@ macro_rules! pass_on {
             self.$store.scan(prefix, cursor).await
         }
 
-        async fn ask(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-            self.$store.ask(name, observed).await
+        async fn ask_to_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+            self.$store.ask_to_release(name, observed).await
         }
 
-        async fn force(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-            self.$store.force(name, observed).await
+        async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+            self.$store.force_release(name, observed).await
         }
 
         fn explain_timeout(&self, name: &Name) -> Option<Failure> {
@@ -128,7 +128,7 @@ impl Outcome {
 #[must_use]
 pub fn run(plan: Plan, mutant: Option<Mutant>) -> Outcome {
     let expect = plan.expect();
-    run_on(plan, &expect, mutant, Ether::new)
+    run_on(plan, &expect, mutant, SimNetwork::new)
 }
 
 /// Runs `plan` on a stage of one's own.

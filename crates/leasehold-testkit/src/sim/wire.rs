@@ -42,7 +42,7 @@ pub(crate) struct Wire {
 }
 
 /// What becomes of one request.
-struct Fate {
+struct InjectedFault {
     refused: bool,
     request_lost: bool,
     reply_lost: bool,
@@ -67,7 +67,7 @@ impl Wire {
         }
     }
 
-    fn fate(&self) -> Fate {
+    fn fate(&self) -> InjectedFault {
         let (weather, dice) = (&self.weather, &self.dice);
         let faults = weather.faults();
         let cut_off = weather.is_cut_off(self.client);
@@ -81,7 +81,7 @@ impl Wire {
             };
             dice.millis(faults.latency) + dice.millis(late)
         };
-        Fate {
+        InjectedFault {
             refused: roll(faults.refused) || (cut_off && !silent),
             request_lost: roll(faults.request_lost) || cut_off,
             reply_lost: roll(faults.reply_lost),

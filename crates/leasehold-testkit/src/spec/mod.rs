@@ -151,7 +151,7 @@ impl<'a> Suite<'a> {
 
     /// [`simulate`](Self::simulate) on the memory store.
     pub fn simulate_memory(&self) {
-        self.simulate(sim::memory::Ether::new);
+        self.simulate(sim::memory::SimNetwork::new);
     }
 
     /// Runs through a package on the store at `url`. `adapter` makes the command for one client,

@@ -24,7 +24,7 @@ pub struct Capabilities {
     /// A minimum hold outlives the release and the process.
     pub min_hold: bool,
     /// Several locks are taken in one step.
-    pub many: bool,
+    pub multi_lock: bool,
     /// A writer can become a reader without letting go.
     pub downgrade: bool,
     /// A holder can publish a note, which elections need.
@@ -32,9 +32,9 @@ pub struct Capabilities {
     /// A holder whose process is gone is noticed at once, not after its TTL.
     pub notices_death: bool,
     /// A holder can be asked to let go, and keeps the others out until it has.
-    pub asks: bool,
+    pub release_requests: bool,
     /// A holder that was put out by force hears of it at once, not at its next renewal.
-    pub tells: bool,
+    pub notifies_revocation: bool,
     /// An owner asks once: each further attempt needs a new owner, and nothing is kept of one that
     /// was not granted.
     pub fresh_owners: bool,
@@ -63,12 +63,12 @@ impl Capabilities {
             hand_off: false,
             detach: false,
             min_hold: false,
-            many: false,
+            multi_lock: false,
             downgrade: false,
             notes: false,
             notices_death: false,
-            asks: false,
-            tells: true,
+            release_requests: false,
+            notifies_revocation: true,
             fresh_owners: false,
             reuses_keys: false,
             networked: false,

@@ -49,8 +49,16 @@ pub(crate) trait ErasedBackend: fmt::Debug + Send + Sync + 'static {
         prefix: &'a str,
         cursor: Option<&'a Cursor>,
     ) -> Reply<'a, Result<ScanStep, Failure>>;
-    fn ask<'a>(&'a self, name: &'a Name, observed: &'a str) -> Reply<'a, Result<bool, Failure>>;
-    fn force<'a>(&'a self, name: &'a Name, observed: &'a str) -> Reply<'a, Result<bool, Failure>>;
+    fn ask_to_release<'a>(
+        &'a self,
+        name: &'a Name,
+        observed: &'a str,
+    ) -> Reply<'a, Result<bool, Failure>>;
+    fn force_release<'a>(
+        &'a self,
+        name: &'a Name,
+        observed: &'a str,
+    ) -> Reply<'a, Result<bool, Failure>>;
     fn ping(&self) -> Reply<'_, Result<(), Failure>>;
     fn diagnose(&self) -> Reply<'_, Result<Vec<Finding>, Failure>>;
     fn clock(&self) -> Option<Clock>;
@@ -125,12 +133,20 @@ impl<B: Backend> ErasedBackend for B {
     ) -> Reply<'a, Result<ScanStep, Failure>> {
         tracked(self, move || Backend::scan(self, prefix, cursor))
     }
-    fn ask<'a>(&'a self, name: &'a Name, observed: &'a str) -> Reply<'a, Result<bool, Failure>> {
-        tracked(self, move || Backend::ask(self, name, observed))
+    fn ask_to_release<'a>(
+        &'a self,
+        name: &'a Name,
+        observed: &'a str,
+    ) -> Reply<'a, Result<bool, Failure>> {
+        tracked(self, move || Backend::ask_to_release(self, name, observed))
     }
 
-    fn force<'a>(&'a self, name: &'a Name, observed: &'a str) -> Reply<'a, Result<bool, Failure>> {
-        tracked(self, move || Backend::force(self, name, observed))
+    fn force_release<'a>(
+        &'a self,
+        name: &'a Name,
+        observed: &'a str,
+    ) -> Reply<'a, Result<bool, Failure>> {
+        tracked(self, move || Backend::force_release(self, name, observed))
     }
     fn ping(&self) -> Reply<'_, Result<(), Failure>> {
         tracked(self, move || Backend::ping(self))
@@ -237,11 +253,11 @@ impl Backend for AnyBackend {
     async fn scan(&self, prefix: &str, cursor: Option<&Cursor>) -> Result<ScanStep, Failure> {
         self.0.scan(prefix, cursor).await
     }
-    async fn ask(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        self.0.ask(name, observed).await
+    async fn ask_to_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+        self.0.ask_to_release(name, observed).await
     }
-    async fn force(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        self.0.force(name, observed).await
+    async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+        self.0.force_release(name, observed).await
     }
     async fn ping(&self) -> Result<(), Failure> {
         self.0.ping().await

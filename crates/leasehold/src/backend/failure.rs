@@ -134,7 +134,7 @@ impl Failure {
 
     /// Whether the driver should try again: the store was away, not the request wrong.
     #[must_use]
-    pub const fn is_passing(&self) -> bool {
+    pub const fn is_transient(&self) -> bool {
         matches!(self.0.kind, ErrorKind::Unavailable | ErrorKind::Ambiguous)
     }
 

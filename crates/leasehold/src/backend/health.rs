@@ -12,15 +12,15 @@ use crate::error::ErrorKind;
 pub struct Check {
     topic: &'static str,
     why: &'static str,
-    mend: &'static str,
+    fix: &'static str,
 }
 
 impl Check {
-    /// A look at `topic`, a word or two. `why` says what happens if it is not in order, and `mend`
+    /// A look at `topic`, a word or two. `why` says what happens if it is not in order, and `fix`
     /// how to put it in order.
     #[must_use]
-    pub const fn new(topic: &'static str, why: &'static str, mend: &'static str) -> Self {
-        Self { topic, why, mend }
+    pub const fn new(topic: &'static str, why: &'static str, fix: &'static str) -> Self {
+        Self { topic, why, fix }
     }
 
     /// It is in order.
@@ -56,7 +56,7 @@ impl Check {
             place: None,
             seen: seen.into(),
             why: self.why,
-            mend: self.mend.into(),
+            fix: self.fix.into(),
             is_acknowledged: false,
         }
     }
@@ -91,7 +91,7 @@ pub struct Finding {
     /// What happens if it is not in order.
     pub why: &'static str,
     /// How to put it in order.
-    pub mend: Cow<'static, str>,
+    pub fix: Cow<'static, str>,
     /// The URL option `acknowledge` names its topic: an operator has accepted it.
     pub is_acknowledged: bool,
 }
@@ -106,8 +106,8 @@ impl Finding {
 
     /// The same with a better way to mend it.
     #[must_use]
-    pub fn with_mend(mut self, mend: impl Into<Cow<'static, str>>) -> Self {
-        self.mend = mend.into();
+    pub fn with_fix(mut self, fix: impl Into<Cow<'static, str>>) -> Self {
+        self.fix = fix.into();
         self
     }
 
@@ -116,15 +116,15 @@ impl Finding {
     #[must_use]
     pub fn caused_by(self, kind: ErrorKind, hint: Option<&str>) -> Self {
         match (hint, kind) {
-            (Some(hint), _) => self.with_mend(hint.to_owned()),
+            (Some(hint), _) => self.with_fix(hint.to_owned()),
             (_, ErrorKind::Denied) => self
-                .with_mend("the store refuses this client: check its credentials and permissions"),
-            (_, ErrorKind::Invalid) => self.with_mend("correct the URL or the setting"),
+                .with_fix("the store refuses this client: check its credentials and permissions"),
+            (_, ErrorKind::Invalid) => self.with_fix("correct the URL or the setting"),
             (_, ErrorKind::Unsupported) => {
-                self.with_mend("use a server that has this feature, and no proxy that filters it")
+                self.with_fix("use a server that has this feature, and no proxy that filters it")
             }
             (_, ErrorKind::Protocol) => {
-                self.with_mend("check that the URL has the right scheme and port for this server")
+                self.with_fix("check that the URL has the right scheme and port for this server")
             }
             _ => self,
         }
@@ -134,6 +134,6 @@ impl Finding {
 /// In one line: what happens, what was seen, how to mend it.
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({}): {}", self.why, self.seen, self.mend)
+        write!(f, "{} ({}): {}", self.why, self.seen, self.fix)
     }
 }

@@ -359,13 +359,13 @@ pub(crate) async fn staggered<T, E: Send, F: Future<Output = Result<T, E>> + Sen
 /// Whether a call that fails after `elapsed`, and has left nothing in the store, is worth a second
 /// attempt. An idle connection may have been dropped, but a timeout must not be spent twice.
 pub(crate) fn is_worth_a_retry(failure: &Failure, elapsed: Duration, timeout: Duration) -> bool {
-    failure.is_passing() && elapsed < timeout / 4 * 3
+    failure.is_transient() && elapsed < timeout / 4 * 3
 }
 
 /// How soon a failed clean-up is retried. A denial lasts until a password or certificate is
 /// rotated, and each try may ask the source of the password.
 pub(crate) fn cleanup_pause(failure: &Failure) -> Duration {
-    CLEANUP * if failure.is_passing() { 1 } else { 4 }
+    CLEANUP * if failure.is_transient() { 1 } else { 4 }
 }
 
 #[cfg(test)]

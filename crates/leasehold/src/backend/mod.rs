@@ -52,6 +52,11 @@ pub mod health;
 pub(crate) mod hedge;
 #[cfg(feature = "kubernetes")]
 pub mod kubernetes;
+mod listing;
+pub mod memory;
+#[cfg(feature = "mysql-store")]
+pub mod mysql;
+pub mod node;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 #[cfg_attr(
     not(all(feature = "etcd", feature = "zookeeper")),
@@ -59,12 +64,7 @@ pub mod kubernetes;
 )]
 #[doc(hidden)] // public only for the simulated stores of this project's tests
 #[allow(clippy::exhaustive_enums, clippy::exhaustive_structs)]
-pub mod line;
-mod listing;
-pub mod memory;
-#[cfg(feature = "mysql-store")]
-pub mod mysql;
-pub mod node;
+pub mod ordered_queue;
 #[cfg(feature = "postgres-store")]
 pub mod postgres;
 #[cfg(feature = "redis")]
@@ -159,7 +159,7 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
 
     /// Takes all of these locks or none, without waiting; `None` when one is not to be had.
     ///
-    /// Requires [`Capabilities::many`]. Behaviour:
+    /// Requires [`Capabilities::multi_lock`]. Behaviour:
     /// - one atomic step in the store; `Unsupported` for more than that can take
     /// - each as by [`acquire`](Self::acquire) without waiting: it never goes past a live waiter
     fn acquire_all(
@@ -235,7 +235,7 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// Tells the holder whose owner value is `observed` that it is to let go, by the event of a
     /// forced release, and leaves its lease as it is. `false` if nobody was told: it does not hold,
     /// does not listen, or the store cannot tell.
-    fn ask(
+    fn ask_to_release(
         &self,
         _name: &Name,
         _observed: &str,
@@ -250,7 +250,7 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// - only if the observed value still holds, compared in the store in the same step
     /// - never removes what is not a lock
     /// - the victim is told by an event, the first waiters that fit are granted
-    fn force(
+    fn force_release(
         &self,
         name: &Name,
         observed: &str,

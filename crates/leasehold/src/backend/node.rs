@@ -112,7 +112,11 @@ pub trait Session: fmt::Debug + Send + Sync + 'static {
     }
 
     /// Ends the lease whose owner value is `observed`, and tells those that listen.
-    fn force<'a>(&'a self, name: &'a Name, observed: &'a str) -> Reply<'a, Result<bool, Failure>>;
+    fn force_release<'a>(
+        &'a self,
+        name: &'a Name,
+        observed: &'a str,
+    ) -> Reply<'a, Result<bool, Failure>>;
 }
 
 /// Some names, and where their scan continues unless it has ended.

@@ -165,12 +165,12 @@ impl Backend for TokenBase {
         Ok(step)
     }
 
-    async fn ask(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        self.below.ask(name, observed).await
+    async fn ask_to_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+        self.below.ask_to_release(name, observed).await
     }
 
-    async fn force(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        self.below.force(name, observed).await
+    async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+        self.below.force_release(name, observed).await
     }
 
     async fn ping(&self) -> Result<(), Failure> {

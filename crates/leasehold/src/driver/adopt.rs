@@ -64,12 +64,12 @@ pub(crate) async fn release(driver: &Driver, lease: &Lease) -> Result<()> {
     state.lock().await_verdict(valid_until);
     let finished = || {
         state.wait_for(|it| {
-            let is_refused = matches!(&it.release, Some(Err(failure)) if !failure.is_passing());
+            let is_refused = matches!(&it.release, Some(Err(failure)) if !failure.is_transient());
             let is_done = !it.lifecycle.phase().is_pending();
             (is_done || is_refused && it.release_attempts > earlier).then_some(())
         })
     };
-    let limit = shared.settings.call_limit;
+    let limit = shared.settings.call_timeout;
     if shared.clock.within(limit, finished()).await.is_none() && state.lock().copies.is_undecided()
     {
         shared.clock.within(limit, finished()).await;
@@ -99,7 +99,7 @@ async fn reserve(driver: &Arc<Driver>, lease: &Lease, renew: Renew) -> Result<Ca
     let reason = "the store has not answered the earlier calls on this lease";
     let reserved = shared
         .clock
-        .within(shared.settings.call_limit, reserved)
+        .within(shared.settings.call_timeout, reserved)
         .await;
     let caller = reserved.unwrap_or_else(|| Err(shared.error(Failure::unavailable(reason))))?;
     let checked = shared.check_connection(&lease.name, Instant::MAX).await;
@@ -122,7 +122,7 @@ fn begin(driver: &Driver, lease: &Lease, renew: Renew, event: Event) -> Result<A
 /// Renews `lease` without binding it to this process.
 async fn detach(driver: &Driver, lease: &Lease, now: Instant, what: &str) -> Result<Ttl> {
     let (shared, renewal) = (&driver.shared, lease.renewal());
-    let until = now.after(shared.settings.call_limit);
+    let until = now.after(shared.settings.call_timeout);
     let send = || shared.backend.detach(&renewal);
     let answer = shared.timeout(until, what, shared.retried(send));
     let answer = answer.await.map_err(|it| shared.error(it))?;

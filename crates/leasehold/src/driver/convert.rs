@@ -42,7 +42,9 @@ async fn send(call: &Caller, conversion: Conversion) -> Result<()> {
         Conversion::HandOver => call.renewal(call.ttl()),
         Conversion::Downgrade => call.capped_renewal(call.ttl(), sent),
     };
-    let until = sent.after(shared.settings.call_limit).min(call.deadline());
+    let until = sent
+        .after(shared.settings.call_timeout)
+        .min(call.deadline());
     // A renewal that was decided on before goes first.
     shared.renewing.idle().await;
     let (request, what) = match conversion {

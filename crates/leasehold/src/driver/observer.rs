@@ -75,7 +75,7 @@ impl Observer {
                 match (inner.lifecycle.lease().state(), &inner.release) {
                     (State::Lost(loss), _) => return Some(loss),
                     (_, Some(Ok(Released::NotOurs))) => return Some(Loss::Missing),
-                    (_, Some(Err(failure))) if !failure.is_passing() => return None,
+                    (_, Some(Err(failure))) if !failure.is_transient() => return None,
                     _ if !matches!(inner.lifecycle.phase(), Phase::Releasing(_)) => return None,
                     _ => {}
                 }

@@ -46,7 +46,7 @@ pub(crate) struct Settings {
     pub(crate) random: Random,
     pub(crate) meter: Meter,
     /// How long one request may take that has no tighter limit of its own.
-    pub(crate) call_limit: Duration,
+    pub(crate) call_timeout: Duration,
     /// A guard has not reached its caller until [`Guard::deliver`](crate::Guard::deliver).
     pub(crate) defers_delivery: bool,
     /// A call returns soon after its wait has ended, and leaves its clean-up to the background.
@@ -199,7 +199,7 @@ impl Shared {
         };
         // Only slow reads may put the repeat beyond the timeout. A write can be slow on its own.
         let latest = self.latencies.last().max(self.read_latency.last());
-        let latency = (self.read_latency.get()).max(latest.min(self.settings.call_limit / 4));
+        let latency = (self.read_latency.get()).max(latest.min(self.settings.call_timeout / 4));
         let attempt = || Box::pin(hedge::backed_up(&self.clock, latency, read(), read));
         self.retried(attempt).await
     }
@@ -231,7 +231,7 @@ impl Shared {
         deadline: Instant,
     ) -> Result<(), Failure> {
         let now = self.clock.now();
-        let (spare, call_limit) = ((deadline - now) / 2, self.settings.call_limit);
+        let (spare, call_timeout) = ((deadline - now) / 2, self.settings.call_timeout);
         // A read can take several round trips.
         let expected = 4 * self.latencies.last();
         if self.latencies.silence(now) < hedge::DELAY
@@ -240,7 +240,7 @@ impl Shared {
         {
             return Ok(());
         }
-        let limit = spare.min(call_limit);
+        let limit = spare.min(call_timeout);
         let context = Context {
             is_connection_check: true,
             ..Context::current()
@@ -248,8 +248,8 @@ impl Shared {
         let check = Box::pin(context.scope(self.inspect(name)));
         match self.clock.within(limit, check).await {
             // An outage must not cost the call timeout twice.
-            Some(Err(it)) if it.is_passing() && !self.is_worth_a_retry(&it, now) => Err(it),
-            None if limit == call_limit && expected < limit => Err(self.no_answer("the request")),
+            Some(Err(it)) if it.is_transient() && !self.is_worth_a_retry(&it, now) => Err(it),
+            None if limit == call_timeout && expected < limit => Err(self.no_answer("the request")),
             // The request has its own errors, and may succeed where the read was refused or late.
             _ => Ok(()),
         }
@@ -262,7 +262,11 @@ impl Shared {
 
     /// Whether a call that was `begun` then, and has left nothing in the store, is tried again.
     pub(super) fn is_worth_a_retry(&self, failure: &Failure, begun: Instant) -> bool {
-        hedge::is_worth_a_retry(failure, self.clock.now() - begun, self.settings.call_limit)
+        hedge::is_worth_a_retry(
+            failure,
+            self.clock.now() - begun,
+            self.settings.call_timeout,
+        )
     }
 
     /// Renews one lease.
@@ -274,7 +278,7 @@ impl Shared {
     /// How long a caller waits for a clean-up that changes nothing for it: a second, or a few round
     /// trips of a slow store.
     pub(crate) fn cleanup_timeout(&self) -> Duration {
-        let round_trips = (4 * self.latencies.last()).min(self.settings.call_limit);
+        let round_trips = (4 * self.latencies.last()).min(self.settings.call_timeout);
         round_trips.max(Duration::from_secs(1))
     }
 

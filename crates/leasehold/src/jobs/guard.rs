@@ -185,7 +185,7 @@ impl JobGuard {
         if let (Some(retries), None) = (self.state.channel.retries.get(), &self.state.recorder) {
             let (clock, limit) = (
                 &retries.clock,
-                self.client.driver().shared.settings.call_limit,
+                self.client.driver().shared.settings.call_timeout,
             );
             let timeout = clock.sleep_until(clock.now().after(limit));
             if retries.allow(timeout).await.is_some() {

@@ -247,7 +247,7 @@ impl OwnMarker {
         let timeout = async {
             observer.ended().await;
             ended.cancel();
-            let until = shared.clock.now().after(shared.settings.call_limit);
+            let until = shared.clock.now().after(shared.settings.call_timeout);
             shared.clock.sleep_until(until).await;
         };
         tokio::select! { biased; () = &mut update => return, () = timeout => {} }

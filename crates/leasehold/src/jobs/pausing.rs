@@ -272,7 +272,7 @@ impl Snapshot {
         match self.update_record(&note).await {
             Ok(()) => {}
             // The client of a job that keeps no record need not be allowed to write one.
-            Err(failure) if self.entries.holders.is_empty() && !failure.is_passing() => {
+            Err(failure) if self.entries.holders.is_empty() && !failure.is_transient() => {
                 self.record_writer.log(&failure);
             }
             Err(failure) => {

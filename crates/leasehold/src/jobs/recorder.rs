@@ -105,7 +105,7 @@ impl Recorder {
             recorder.show_ended(&ended, &is_stored).await
         };
         let shared = &writer.shared;
-        let limit = shared.settings.call_limit * 2;
+        let limit = shared.settings.call_timeout * 2;
         if shared.clock.within(limit, write).await.is_none() && !is_stored.is_cancelled() {
             recorder.warn_of_missing_result(&ended, "not show that");
         }
@@ -134,7 +134,7 @@ impl Recorder {
         let (run, is_closing) = (channel.get(), observer.is_closing());
         let entry = self.entry(Kind::Started);
         let shared = &self.writer.shared;
-        let (clock, limit) = (&shared.clock, shared.settings.call_limit);
+        let (clock, limit) = (&shared.clock, shared.settings.call_timeout);
         let until = clock.now().after(limit);
         let loss = match loss {
             None => clock.within(limit, observer.released()).await.flatten(),

@@ -79,7 +79,7 @@ impl RunState {
             return release::release(caller).await;
         };
         let shared = &caller.driver.shared;
-        let timeout = shared.clock.now().after(shared.settings.call_limit);
+        let timeout = shared.clock.now().after(shared.settings.call_timeout);
         // An outage can outlast the minimum hold, and a free lock without a final marker is retried.
         let marker = async {
             #[cfg(feature = "cron")]
@@ -108,7 +108,7 @@ impl RunState {
         let marker = async {
             #[cfg(feature = "cron")]
             if let (Claim::Occurrence(claim), MarkerAction::Remove) = (&self.claim, run.marker()) {
-                let limit = shared.settings.call_limit;
+                let limit = shared.settings.call_timeout;
                 shared.clock.within(limit, claim.marker.remove()).await;
             }
         };

@@ -102,8 +102,12 @@ impl Writer {
     /// Removes the last of `owners` first, so that an older entry never outlives its successor.
     pub(super) async fn remove(&self, owners: &[&Owner]) -> Result<(), Failure> {
         for owner in owners.iter().rev() {
-            self.call(self.shared.backend.force(&self.name, owner.as_str()))
-                .await?;
+            self.call(
+                self.shared
+                    .backend
+                    .force_release(&self.name, owner.as_str()),
+            )
+            .await?;
         }
         Ok(())
     }
@@ -118,7 +122,7 @@ impl Writer {
         loop {
             match request().await {
                 Ok(answer) => return Some(answer),
-                Err(failure) if failure.is_passing() => {}
+                Err(failure) if failure.is_transient() => {}
                 Err(failure) => {
                     self.log(&failure);
                     return None;
@@ -145,7 +149,7 @@ impl Writer {
         let shared = &self.shared;
         let answer = shared
             .clock
-            .within(shared.settings.call_limit, request)
+            .within(shared.settings.call_timeout, request)
             .await;
         answer.unwrap_or_else(|| Err(shared.no_answer("the request")))
     }

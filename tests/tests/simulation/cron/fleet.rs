@@ -244,9 +244,9 @@ impl<B: Backend> Backend for Mortal<B> {
         self.send(self.0.list(prefix, after)).await
     }
 
-    async fn force(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+    async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
         self.trace('!', name, observed, None);
-        self.send(self.0.force(name, observed)).await
+        self.send(self.0.force_release(name, observed)).await
     }
 
     async fn ping(&self) -> Result<(), Failure> {

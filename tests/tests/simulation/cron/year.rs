@@ -36,7 +36,7 @@ const ZONES: [(&str, [u32; 2]); 3] = [
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Fate {
+enum InjectedFault {
     Succeeds,
     Fails,
     Crashes,
@@ -51,7 +51,7 @@ struct Call {
     /// How far that is behind the true time.
     behind: Duration,
     length: Duration,
-    fate: Fate,
+    fate: InjectedFault,
     /// The host has not switched to the cron schedule yet.
     period: Option<Duration>,
 }
@@ -126,10 +126,10 @@ impl Crontab {
                 .filter(|_| below(30) == 0)
                 .unwrap_or(SECOND + part(self.ttl / 4)),
             fate: match below(12) {
-                0 => Fate::Fails,
-                1 => Fate::Crashes,
-                2 => Fate::CrashesEarly(i64::from(1 + below(4))),
-                _ => Fate::Succeeds,
+                0 => InjectedFault::Fails,
+                1 => InjectedFault::Crashes,
+                2 => InjectedFault::CrashesEarly(i64::from(1 + below(4))),
+                _ => InjectedFault::Succeeds,
             },
             period: self.options.period.filter(|_| below(2) == 0),
         };
@@ -139,7 +139,7 @@ impl Crontab {
     async fn call(self: Arc<Self>, call: Call, occurrence: Occurrence) -> (Call, Outcome) {
         self.fleet.sleep_until(call.at + call.behind).await;
         let process = self.fleet.process(call.at);
-        if let Fate::CrashesEarly(requests) = call.fate {
+        if let InjectedFault::CrashesEarly(requests) = call.fate {
             process.crash_after(requests);
         }
         let lock = process.client.lock("job").with_ttl(self.ttl);
@@ -154,7 +154,7 @@ impl Crontab {
             Err(error) if error.kind() == ErrorKind::Busy => return (call, Outcome::Blocked),
             Err(error) => panic!("{call:?}: {error}"),
         };
-        if matches!(call.fate, Fate::CrashesEarly(_)) {
+        if matches!(call.fate, InjectedFault::CrashesEarly(_)) {
             process.crash_after(0);
             return (call, Outcome::Died);
         }
@@ -171,11 +171,14 @@ impl Crontab {
         sleep(call.length).await;
         let to = self.fleet.now();
         match call.fate {
-            Fate::Succeeds => job.complete(&guard),
-            Fate::Crashes => process.crash_after(0),
+            InjectedFault::Succeeds => job.complete(&guard),
+            InjectedFault::Crashes => process.crash_after(0),
             _ => {}
         }
-        assert_eq!(guard.release().await.is_err(), call.fate == Fate::Crashes);
+        assert_eq!(
+            guard.release().await.is_err(),
+            call.fate == InjectedFault::Crashes
+        );
         let alert = alert.await.unwrap();
         (call, Outcome::Ran { from, to, alert })
     }
@@ -242,7 +245,7 @@ impl Crontab {
             if earlier.clone().any(|it| it.to > run.from) {
                 return Err("two runs overlap");
             }
-            let counts = |it: &Run| !self.options.retry || it.fate == Fate::Succeeds;
+            let counts = |it: &Run| !self.options.retry || it.fate == InjectedFault::Succeeds;
             if earlier.any(|it| it.occurrence == *occurrence && counts(it)) {
                 return Err("an occurrence ran twice");
             }
@@ -255,7 +258,7 @@ impl Crontab {
             let is_hurried = span(call.at, occurrence.deadline) < self.ttl + self.skew;
             let lingers = if is_hurried { DAY * 99 } else { Duration::ZERO };
             let ends = |run: &Run| {
-                if run.fate == Fate::Crashes {
+                if run.fate == InjectedFault::Crashes {
                     run.to + lingers
                 } else {
                     run.to
@@ -267,7 +270,7 @@ impl Crontab {
                         || has_died
                         || own().any(|it| {
                             !self.options.retry
-                                || it.fate == Fate::Succeeds
+                                || it.fate == InjectedFault::Succeeds
                                 || ends(it) + SECOND >= came
                         })
                 }
@@ -295,7 +298,7 @@ impl Crontab {
         runs: &[Run],
     ) -> Result<bool, &'static str> {
         let is_changing = |run: &Run| {
-            let unsure = if run.fate == Fate::Crashes {
+            let unsure = if run.fate == InjectedFault::Crashes {
                 self.ttl
             } else {
                 Duration::ZERO
@@ -320,7 +323,9 @@ impl Crontab {
         match record.is_overdue() {
             true if at <= due.deadline || is_started => Err("a false overdue alert"),
             false if is_missed => Err("a miss is not reported"),
-            _ if finished.is_some_and(|it| record.has_failed() != (it.fate != Fate::Succeeds)) => {
+            _ if finished
+                .is_some_and(|it| record.has_failed() != (it.fate != InjectedFault::Succeeds)) =>
+            {
                 Err("the record is wrong about the last result")
             }
             _ => Ok(is_missed),
@@ -333,7 +338,7 @@ struct Run {
     occurrence: Occurrence,
     from: SystemTime,
     to: SystemTime,
-    fate: Fate,
+    fate: InjectedFault,
     alert: Option<JobMiss>,
 }
 

@@ -67,7 +67,7 @@ impl Backend for Scripted {
         unreachable!()
     }
 
-    async fn force(&self, _: &Name, _: &str) -> Result<bool, Failure> {
+    async fn force_release(&self, _: &Name, _: &str) -> Result<bool, Failure> {
         unreachable!()
     }
 

@@ -123,7 +123,7 @@ async fn another_owner_of_the_same_key_neither_shares_nor_ends_the_hold() {
 
     let released = store.release(&name, &earlier, None).await.unwrap();
     assert_eq!(released, Released::NotOurs);
-    assert!(!store.force(&name, earlier.as_str()).await.unwrap());
+    assert!(!store.force_release(&name, earlier.as_str()).await.unwrap());
     let mut rival = request(&earlier);
     store.acquire(&rival).await.unwrap_err();
     rival.wait = Some(Wait::new(1, None, LONG));

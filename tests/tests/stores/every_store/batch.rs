@@ -258,7 +258,7 @@ impl Batch {
                 Ok(answer) => is_right(*answer),
                 // Renewals may fail together.
                 Err(_) if item.call == Renew && !self.denied.is_empty() => true,
-                Err(failure) => failure.is_passing() || self.denied.contains(&name),
+                Err(failure) => failure.is_transient() || self.denied.contains(&name),
             };
             let is_unsent = !in_doubt && answer.as_ref().is_err_and(|it| it.sent() == Sent::No);
             let is_intact = match &item.rival {

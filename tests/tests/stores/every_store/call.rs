@@ -49,7 +49,7 @@ pub(super) fn supported(can: Capabilities) -> Vec<(Call, Before)> {
     let table = [
         (true, Take, new),
         (!can.fresh_owners, Take, &[Own, Taken]),
-        (can.many, TakeAll, new),
+        (can.multi_lock, TakeAll, new),
         (can.fair, Queue, new),
         (true, Renew, held),
         (can.downgrade, Downgrade, held),
@@ -114,7 +114,7 @@ impl Item {
     pub(super) async fn lose(mut self, rival: AnyBackend) -> Self {
         let Renewal { name, owner, .. } = &self.lease;
         if matches!(self.before, Gone | Taken) {
-            retry("force", || rival.force(name, owner.as_str())).await;
+            retry("force", || rival.force_release(name, owner.as_str())).await;
         }
         if matches!(self.before, Busy | Taken) {
             let lease = take(&rival, &ClientId::new(1), name.as_str(), Mode::Exclusive).await;
@@ -158,7 +158,7 @@ impl Item {
                 Released::Kept => Answer::Kept,
                 Released::NotOurs => Answer::NotHeld,
             },
-            Force if store.force(name, owner.as_str()).await? => Answer::Ended,
+            Force if store.force_release(name, owner.as_str()).await? => Answer::Ended,
             Force => Answer::NotHeld,
             Inspect => {
                 let attach = async { store.attach(&ClientId::new(Random::system().bits())) };

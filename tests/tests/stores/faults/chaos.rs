@@ -13,7 +13,7 @@ use leasehold_testkit::{
     servers::{Data, RedisServer},
 };
 use leasehold_tests::{
-    chaos::{Chaos, Crew, Fault, Workload, assert_none, dice, now, span},
+    chaos::{Actors, Chaos, Fault, Workload, assert_none, dice, now, span},
     holder::file_url,
     is_deep,
     waits::{self, Terms},
@@ -23,13 +23,13 @@ use tokio::runtime::Runtime;
 
 use crate::common::{ACTOR, HISTORIES};
 
-pub(crate) fn start(url: &str, workload: Workload) -> Crew {
-    Crew::start_with(ACTOR, url, workload, dice())
+pub(crate) fn start(url: &str, workload: Workload) -> Actors {
+    Actors::start_with(ACTOR, url, workload, dice())
 }
 
 /// Ends a run whose faults are over, and returns its checked history.
-pub(crate) fn check(crew: Crew) -> Vec<Record> {
-    crew.check(&Runtime::new().unwrap(), now(), Path::new(HISTORIES))
+pub(crate) fn check(actors: Actors) -> Vec<Record> {
+    actors.check(&Runtime::new().unwrap(), now(), Path::new(HISTORIES))
 }
 
 /// Waits until only the fencing counters are left.
@@ -58,9 +58,9 @@ fn process_faults() -> Chaos<'static> {
 #[test]
 fn processes_at_a_file_exclude_each_other_whatever_befalls_them() {
     let home = tempdir().unwrap();
-    let mut crew = start(&file_url(home.path()), Workload::MIXED);
-    process_faults().run(&mut crew, drop);
-    check(crew.with_idle_limit(Duration::from_secs(30)));
+    let mut actors = start(&file_url(home.path()), Workload::MIXED);
+    process_faults().run(&mut actors, drop);
+    check(actors.with_idle_limit(Duration::from_secs(30)));
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn processes_at_a_server_exclude_each_other_whatever_befalls_the_network() {
     let (dice, runtime, mut server) = (dice(), Runtime::new().unwrap(), RedisServer::start());
     let proxies = [runtime.block_on(Proxy::start(server.address()))];
     let url = format!("redis://{}", proxies[0].address());
-    let mut crew = Crew::start(ACTOR, &url, 4, dice.split());
+    let mut actors = Actors::start(ACTOR, &url, 4, dice.split());
     let chaos = Chaos {
         faults: &[
             Fault::Kill,
@@ -84,7 +84,7 @@ fn processes_at_a_server_exclude_each_other_whatever_befalls_the_network() {
         proxies: &proxies,
         ..process_faults()
     };
-    chaos.run(&mut crew, |fault| {
+    chaos.run(&mut actors, |fault| {
         if matches!(fault, Fault::Server) {
             server.pause();
             sleep(dice.millis(1000));
@@ -95,7 +95,7 @@ fn processes_at_a_server_exclude_each_other_whatever_befalls_the_network() {
         }
         b04_every_entry_ends_by_itself(&server);
     });
-    check(crew);
+    check(actors);
 }
 
 /// No lock, queue or waiter is without an expiry; the fencing counter alone stays.
@@ -110,12 +110,12 @@ fn b04_every_entry_ends_by_itself(server: &RedisServer) {
 #[test]
 fn b34_a_store_that_forgets_is_noticed() {
     let server = RedisServer::start();
-    let mut crew = start(&server.url(), Workload::MIXED);
+    let mut actors = start(&server.url(), Workload::MIXED);
     for round in 1..=40 {
-        crew.wait_for_grants(round * 5);
+        actors.wait_for_grants(round * 5);
         server.cli(&["FLUSHALL"]);
     }
-    let (_, violations) = crew.finish(&Runtime::new().unwrap(), now());
+    let (_, violations) = actors.finish(&Runtime::new().unwrap(), now());
     let overlaps = violations.iter().any(|it| it.check == Check::Overlap);
     assert!(overlaps, "{violations:?}");
 }
@@ -128,9 +128,9 @@ fn check_lock_types(url: &str, chaos: Chaos) {
         processes,
         ..Workload::MIXED
     };
-    let (mut crew, span) = (start(url, workload), Duration::from_secs(seconds));
-    let outages = Chaos { span, ..chaos }.run(&mut crew, drop);
-    let records = check(crew);
+    let (mut actors, span) = (start(url, workload), Duration::from_secs(seconds));
+    let outages = Chaos { span, ..chaos }.run(&mut actors, drop);
+    let records = check(actors);
     let terms = Terms {
         ttl: workload.ttl,
         patience: Duration::from_secs(1),

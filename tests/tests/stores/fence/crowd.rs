@@ -11,7 +11,7 @@ use leasehold_tests::holder::{Holder, file_url};
 use nix::sys::signal::Signal;
 use tempfile::tempdir;
 
-use super::ground::{self, Ground, run};
+use super::fixture::{self, Fixture, run};
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_fenced");
 const TTL: Duration = Duration::from_millis(300);
@@ -22,9 +22,9 @@ const DISTURBED: u32 = 4;
 /// One crowd after another: two at once would only wait for each other.
 static ALONE: Mutex<()> = Mutex::new(());
 
-pub(crate) fn loses_nothing(ground: &Ground) {
+pub(crate) fn loses_nothing(fixture: &Fixture) {
     let enough = |tally: &Tally| tally.counted.len() >= 20 && tally.refused > 0;
-    let tally = crowd(ground, "count", enough);
+    let tally = crowd(fixture, "count", enough);
     eprintln!("{tally:?}");
     assert_eq!(
         tally.distinct(),
@@ -44,7 +44,7 @@ pub(crate) fn loses_nothing(ground: &Ground) {
 /// The control: the very same program with the fence open loses updates that it acknowledged.
 #[test]
 fn without_the_fence_the_same_crowd_loses_updates() {
-    let tally = crowd(&ground::sqlite(), "count-unfenced", |tally| {
+    let tally = crowd(&fixture::sqlite(), "count-unfenced", |tally| {
         // Two that counted the same: one of them overwrote the other.
         tally.distinct() < tally.counted.len()
     });
@@ -94,13 +94,13 @@ struct Member {
     resume: Option<Instant>,
 }
 
-fn crowd(ground: &Ground, work: &str, enough: impl Fn(&Tally) -> bool) -> Tally {
+fn crowd(fixture: &Fixture, work: &str, enough: impl Fn(&Tally) -> bool) -> Tally {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let home = tempdir().unwrap();
     let locks = file_url(home.path());
     let ttl = TTL.as_millis().to_string();
     let start = || Member {
-        process: Holder::start(PROGRAM, &[&locks, &ground.place, work, "counter", &ttl]),
+        process: Holder::start(PROGRAM, &[&locks, &fixture.place, work, "counter", &ttl]),
         resume: None,
     };
     let deep = std::env::var_os("LEASEHOLD_DEEP").is_some();
@@ -140,7 +140,7 @@ fn crowd(ground: &Ground, work: &str, enough: impl Fn(&Tally) -> bool) -> Tally 
         member.process.signal(Signal::SIGCONT);
         end(member, &mut tally);
     }
-    tally.value = run(ground.content("counter")).parse().unwrap();
+    tally.value = run(fixture.content("counter")).parse().unwrap();
     tally
 }
 

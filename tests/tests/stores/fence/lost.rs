@@ -10,7 +10,7 @@ use leasehold_testkit::proxy::Proxy;
 use leasehold_tests::{fence, topology::shared};
 use tokio::time::{sleep, timeout};
 
-use super::ground::run;
+use super::fixture::run;
 
 /// A write arrives and its answer does not. Before anybody looks, the next holder has claimed and
 /// written.

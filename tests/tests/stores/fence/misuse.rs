@@ -7,7 +7,7 @@ use leasehold::{
 use leasehold_testkit::servers::RedisServer;
 use leasehold_tests::fence::{self, http::Remote};
 
-use super::ground::run;
+use super::fixture::run;
 
 #[test]
 fn a_key_of_redis_that_is_used_otherwise_is_told_and_left_alone() {

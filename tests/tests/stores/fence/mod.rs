@@ -6,7 +6,7 @@
 #![allow(clippy::disallowed_methods)] // tests may read the clock and sleep
 
 mod crowd;
-mod ground;
+mod fixture;
 mod lost;
 mod misuse;
 mod scenario;
@@ -17,33 +17,33 @@ mod transaction;
 macro_rules! kinds {
     ($($(#[$slow:meta])? $kind:ident),+) => {
         $(mod $kind {
-            use super::{crowd, ground, scenario};
+            use super::{crowd, fixture, scenario};
 
             #[test]
             fn a_former_holder_that_was_stopped_past_its_ttl_is_refused() {
-                scenario::stopped_past_its_ttl(&ground::$kind());
+                scenario::stopped_past_its_ttl(&fixture::$kind());
             }
 
             #[test]
             #[ignore = "deep: many processes for several seconds"]
             fn a_crowd_that_is_stopped_and_killed_loses_no_acknowledged_update() {
-                crowd::loses_nothing(&ground::$kind());
+                crowd::loses_nothing(&fixture::$kind());
             }
 
             $(#[$slow])?
             #[test]
             fn of_16_contenders_only_rising_fencing_tokens_are_let_in() {
-                scenario::contenders(&ground::$kind());
+                scenario::contenders(&fixture::$kind());
             }
 
             #[test]
             fn the_kit_passes() {
-                scenario::kit(&ground::$kind());
+                scenario::kit(&fixture::$kind());
             }
 
             #[test]
             fn the_fencing_token_of_another_lock_is_refused() {
-                scenario::other_lock(&ground::$kind());
+                scenario::other_lock(&fixture::$kind());
             }
         })+
     };

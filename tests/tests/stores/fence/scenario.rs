@@ -16,15 +16,20 @@ use tokio::sync::Barrier;
 
 use super::{
     crowd::PROGRAM,
-    ground::{Ground, run},
+    fixture::{Fixture, run},
 };
 
 /// The scene of the whole matter: a holder is stopped past its lease, another takes over, and the
 /// first goes on as if nothing had happened.
-pub(crate) fn stopped_past_its_ttl(ground: &Ground) {
+pub(crate) fn stopped_past_its_ttl(fixture: &Fixture) {
     let home = tempdir().unwrap();
     let locks = file_url(home.path());
-    let hold = || Holder::start(PROGRAM, &[&locks, &ground.place, "hold", "stopped", "1000"]);
+    let hold = || {
+        Holder::start(
+            PROGRAM,
+            &[&locks, &fixture.place, "hold", "stopped", "1000"],
+        )
+    };
     let mut old = hold();
     let said = old.expect("read");
     let (first, count) = said.split_once(' ').unwrap();
@@ -47,14 +52,14 @@ pub(crate) fn stopped_past_its_ttl(ground: &Ground) {
     assert_eq!(old.line(), format!("stale {first} {second}"));
 }
 
-pub(crate) fn kit(ground: &Ground) {
-    run(async { with_fence!(&ground.place, fence => kit::check(&fence, "kit").await) });
+pub(crate) fn kit(fixture: &Fixture) {
+    run(async { with_fence!(&fixture.place, fence => kit::check(&fence, "kit").await) });
 }
 
-pub(crate) fn other_lock(ground: &Ground) {
+pub(crate) fn other_lock(fixture: &Fixture) {
     let error = run(async {
         let pass = Pass::of_lock(Name::new("invoices/41").unwrap(), FencingToken::MAX);
-        with_fence!(&ground.place, fence => fence.claim("invoices/42", pass).await.map(drop))
+        with_fence!(&fixture.place, fence => fence.claim("invoices/42", pass).await.map(drop))
     });
     let error = error.unwrap_err();
     assert!(matches!(error, Error::OtherLock { .. }), "{error:?}");
@@ -67,14 +72,14 @@ pub(crate) fn other_lock(ground: &Ground) {
 
 /// Sixteen at once, each with a fencing token of its own, append it for as long as they are let.
 /// What is there in the end rises, and has every append that was acknowledged.
-pub(crate) fn contenders(ground: &Ground) {
+pub(crate) fn contenders(fixture: &Fixture) {
     let start = Arc::new(Barrier::new(16));
     let (done, content) = run(async {
         let contenders: Vec<_> = (1..=16_u64)
             .map(|number| {
                 // Neither rising nor falling: 7 and 17 have no common factor.
                 let token = FencingToken::new(100 + number * 7 % 17).unwrap();
-                let contender = contend(ground.place.clone(), token, Arc::clone(&start));
+                let contender = contend(fixture.place.clone(), token, Arc::clone(&start));
                 tokio::spawn(contender)
             })
             .collect();
@@ -82,7 +87,7 @@ pub(crate) fn contenders(ground: &Ground) {
         for contender in contenders {
             done.push(contender.await.unwrap());
         }
-        (done, ground.content("race").await)
+        (done, fixture.content("race").await)
     });
     let order: Vec<u64> = content
         .split_whitespace()

@@ -12,7 +12,7 @@ use sqlx::{Connection, Executor, MySqlConnection, PgConnection};
 use tokio::time::{sleep, timeout};
 use tokio_postgres::NoTls;
 
-use super::ground::{Ground, mariadb, postgres, run, token};
+use super::fixture::{Fixture, mariadb, postgres, run, token};
 
 /// Far more than any of this takes.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -32,7 +32,7 @@ fn invalid(error: &Error, reason: &str, hint: &str) {
 
 /// What differs between the databases, as SQL.
 struct Dialect {
-    server: fn() -> Ground,
+    server: fn() -> Fixture,
     /// A table `fences` that somebody made from memory.
     nullable: &'static str,
     /// Makes the table lose what is written.

@@ -17,7 +17,7 @@ use leasehold_testkit::servers::EtcdCluster;
 use leasehold_tests::{fence, topology::shared};
 use object_store::{ObjectStoreExt, memory::InMemory};
 
-use super::ground::{run, token};
+use super::fixture::{run, token};
 use crate::common::connect;
 
 /// What `etcdctl txn` answers: it takes comparisons, what is done if they hold, and what if not.

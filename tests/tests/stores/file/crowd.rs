@@ -26,9 +26,9 @@ fn crowd(names: u32, seconds: u64) -> Vec<usize> {
         ttl: Duration::from_secs(30),
         ..Workload::CONTENDED
     };
-    let crew = start(&file_url(home.path()), workload).without_errors();
+    let actors = start(&file_url(home.path()), workload).without_errors();
     std::thread::sleep(Duration::from_secs(seconds));
-    let mut cycles = shares(&check(crew), CROWD);
+    let mut cycles = shares(&check(actors), CROWD);
     cycles.sort_unstable();
     eprintln!("{} names: {cycles:?} cycles in {seconds} s", names.len());
     cycles

@@ -10,8 +10,8 @@ use leasehold_testkit::{
 use tokio::time::{Duration, Instant, sleep};
 
 use super::{
+    fixture::{LONG, say},
     foreign::{Ctl, Driver, Foreign},
-    ground::{LONG, say},
     queue::{self, Queue},
 };
 use crate::common::connect;

@@ -11,8 +11,8 @@
 )]
 
 mod etcd;
+mod fixture;
 mod foreign;
-mod ground;
 mod install;
 mod queue;
 mod redisson;
@@ -20,7 +20,7 @@ mod string_lock;
 mod symfony;
 mod zookeeper;
 
-use ground::{require_all, say};
+use fixture::{require_all, say};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep: it installs libraries"]

@@ -6,7 +6,7 @@ use leasehold::{Client, ErrorKind, Guard, backend::HolderKind};
 use leasehold_tests::cluster::Cluster;
 use tokio::task::JoinHandle;
 
-use super::{foreign::Foreign, ground::LONG};
+use super::{fixture::LONG, foreign::Foreign};
 use crate::common::until;
 
 /// Two clients of theirs and two of ours at one store.

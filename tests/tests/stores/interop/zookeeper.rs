@@ -5,8 +5,8 @@ use std::process::Command;
 use leasehold_testkit::servers::ZooKeeperEnsemble;
 
 use super::{
+    fixture::say,
     foreign::{Driver, Foreign},
-    ground::say,
     queue::{self, Queue},
 };
 use crate::common::connect;

@@ -124,7 +124,9 @@ async fn a_restored_lease_passes_no_old_token_to_a_reader() {
             matches!(early, Attempt::Busy(_)),
             "{early:?} after {writer}"
         );
-        new.force(&first.name, first.owner.as_str()).await.unwrap();
+        new.force_release(&first.name, first.owner.as_str())
+            .await
+            .unwrap();
         let late = attempt(&new, 2, Mode::Read).await;
         assert!(
             matches!(late, Attempt::Granted(it) if it.token > writer),
@@ -195,7 +197,9 @@ async fn a_restored_minimum_hold_admits_readers_under_a_new_token() {
         .await
         .unwrap();
     let backup = namespace.lease("job");
-    old.force(&first.name, first.owner.as_str()).await.unwrap();
+    old.force_release(&first.name, first.owner.as_str())
+        .await
+        .unwrap();
     let writer = cycle(&namespace.client().await.lock("job")).await;
     replace(&namespace, backup, true);
     // These writes remove the signs of the restore from `managedFields`.

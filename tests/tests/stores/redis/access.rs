@@ -44,7 +44,7 @@ async fn b17_the_documented_rights_are_enough() {
         assert!(
             holder
                 .redis
-                .force(&name("a"), waiting.owner.as_str())
+                .force_release(&name("a"), waiting.owner.as_str())
                 .await
                 .unwrap()
         );

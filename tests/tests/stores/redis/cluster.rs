@@ -10,7 +10,7 @@ use leasehold_testkit::{
     servers::{RedisCluster, RedisServer},
     sim::dice::Dice,
 };
-use leasehold_tests::chaos::{Crew, now};
+use leasehold_tests::chaos::{Actors, now};
 use tokio::{
     runtime::Runtime,
     time::{sleep, timeout},
@@ -213,7 +213,7 @@ fn b20_locks_in_a_cluster_are_in_use_through_twenty_failovers() {
 #[ignore = "deep: there are 16384 slots"]
 fn b15_locks_are_in_use_through_a_full_reshard() {
     let cluster = RedisCluster::start();
-    let crew = Crew::start(ACTOR, &cluster.url(), 3, Dice::new(now()));
+    let actors = Actors::start(ACTOR, &cluster.url(), 3, Dice::new(now()));
     // One after another, as operators do it; the first keeps a slot until it has others, because a
     // primary without any becomes a replica.
     for (slots, to) in [
@@ -226,5 +226,5 @@ fn b15_locks_are_in_use_through_a_full_reshard() {
         cluster.wait_until_whole();
     }
     let runtime = Runtime::new().unwrap();
-    crew.check(&runtime, now(), Path::new(env!("CARGO_TARGET_TMPDIR")));
+    actors.check(&runtime, now(), Path::new(env!("CARGO_TARGET_TMPDIR")));
 }

@@ -35,7 +35,7 @@ async fn renewal_cost(
         |(_, answers)| {
             !answers
                 .iter()
-                .any(|it| it.as_ref().is_err_and(Failure::is_passing))
+                .any(|it| it.as_ref().is_err_and(Failure::is_transient))
         },
     )
     .await;

@@ -8,7 +8,7 @@ use leasehold_testkit::{
     sim::dice::Dice,
 };
 use leasehold_tests::{
-    chaos::{Crew, Workload, grants},
+    chaos::{Actors, Workload, grants},
     holder::Holder,
 };
 use tokio::runtime::Runtime;
@@ -19,7 +19,7 @@ const WAITERS: usize = 64;
 /// Far more than anything takes that ends at all.
 const LONG: Duration = Duration::from_secs(60);
 
-fn start(url: &str, cycles: usize, ttl_seconds: u64) -> Crew {
+fn start(url: &str, cycles: usize, ttl_seconds: u64) -> Actors {
     let workload = Workload {
         tasks: WAITERS / Workload::CONTENDED.processes,
         cycles,
@@ -106,21 +106,21 @@ fn b11_everybody_gets_its_turn_though_pushes_are_lost() {
 #[ignore = "deep: many processes for several seconds"]
 fn b12_nobody_is_left_behind_by_kills_restarts_and_cut_connections() {
     let mut server = RedisServer::start_with(&["--appendfsync", "always"]);
-    let mut crew = start(&server.url(), 12, 2);
-    crew.wait_for_grants(WAITERS);
-    crew.kill_one();
-    crew.wait_for_grants(WAITERS * 2);
+    let mut actors = start(&server.url(), 12, 2);
+    actors.wait_for_grants(WAITERS);
+    actors.kill_one();
+    actors.wait_for_grants(WAITERS * 2);
     server.cli(&["SCRIPT", "FLUSH"]);
     server.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]);
-    crew.wait_for_grants(WAITERS * 3);
+    actors.wait_for_grants(WAITERS * 3);
     server.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]);
-    crew.kill_one();
+    actors.kill_one();
     server.restart(Data::Kept);
-    crew.wait_for_grants(WAITERS * 4);
+    actors.wait_for_grants(WAITERS * 4);
     server.pause();
     std::thread::sleep(Duration::from_millis(300));
     server.resume();
-    assert!(grants(&check(crew)).len() >= WAITERS * 12);
+    assert!(grants(&check(actors)).len() >= WAITERS * 12);
     nothing_left(&server);
 }
 

@@ -2,7 +2,7 @@
 
 use leasehold::backend::redis::Config;
 use leasehold_testkit::servers::RedisServer;
-use leasehold_tests::alike::{self, Pace};
+use leasehold_tests::differential::{self, Pace};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn random_operations_are_answered_alike() {
@@ -10,6 +10,6 @@ async fn random_operations_are_answered_alike() {
     for seed in 1..=20 {
         server.cli(&["FLUSHALL"]);
         let config = Config::from_url(&server.url()).unwrap();
-        alike::answers(config, Pace::SLOW, seed, 150).await;
+        differential::answers(config, Pace::SLOW, seed, 150).await;
     }
 }

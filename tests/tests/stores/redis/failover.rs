@@ -14,7 +14,7 @@ use leasehold::{
 };
 use leasehold_testkit::{servers::RedisServer, sim::dice::Dice};
 use leasehold_tests::{
-    chaos::{Crew, now},
+    chaos::{Actors, now},
     holder::Holder,
 };
 use tempfile::NamedTempFile;
@@ -121,7 +121,7 @@ async fn a_panic_while_reconnecting_fails_the_waiters() {
 /// be forgotten with a primary; all else that is promised holds, and in the end nothing is left.
 pub(super) fn locks_are_in_use_through_twenty_failovers(mut servers: impl Replaceable) {
     let dice = Dice::new(now());
-    let crew = Crew::start(ACTOR, &servers.url(), 3, dice).at_a_store_that_forgets();
+    let actors = Actors::start(ACTOR, &servers.url(), 3, dice).at_a_store_that_forgets();
     for round in 0..20 {
         let key = if round % 4 < 2 { "lock:a" } else { "lock:b" };
         servers.wait_until_whole();
@@ -133,7 +133,7 @@ pub(super) fn locks_are_in_use_through_twenty_failovers(mut servers: impl Replac
         sleep(Duration::from_millis(500));
     }
     let runtime = Runtime::new().unwrap();
-    crew.check(&runtime, now(), Path::new(env!("CARGO_TARGET_TMPDIR")));
+    actors.check(&runtime, now(), Path::new(env!("CARGO_TARGET_TMPDIR")));
 }
 
 /// Locks that would not be renewed for minutes are checked at once when another server is the

@@ -49,7 +49,13 @@ async fn b14_a_forgotten_script_is_sent_again() {
     flush();
     assert_eq!(peer.redis.list("", None).await.unwrap().entries.len(), 1);
     flush();
-    assert!(!peer.redis.force(&name("a"), "nobody").await.unwrap());
+    assert!(
+        !peer
+            .redis
+            .force_release(&name("a"), "nobody")
+            .await
+            .unwrap()
+    );
     flush();
     assert_eq!(peer.release(&lease.0).await.unwrap(), Released::Released);
     let release = scripts().into_iter().find(|it| it.name() == "release");

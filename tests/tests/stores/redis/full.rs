@@ -122,7 +122,10 @@ async fn a_full_server_lets_a_holder_do_all_that_ends_or_keeps_its_lease() {
     let (name, owner) = (&kept.0.name, &kept.0.owner);
     let release = peer.redis.release(name, owner, Some(LONG)).await;
     assert_eq!(release.unwrap(), Released::Kept);
-    let force = peer.redis.force(&seen.0.name, seen.0.owner.as_str()).await;
+    let force = peer
+        .redis
+        .force_release(&seen.0.name, seen.0.owner.as_str())
+        .await;
     assert!(force.unwrap());
     let failure = peer.redis.acquire_all(&[peer.request("m")]).await;
     assert_eq!(failure.unwrap_err().sent(), Sent::No);

@@ -54,7 +54,10 @@ async fn pass(holder: &Peer, waiter: &mut Peer, text: &str, mode: Mode) {
         (listed[0].name.as_str(), listed[0].holders.len()),
         (text, 1)
     );
-    let force = holder.redis.force(&name(text), owner.as_str()).await;
+    let force = holder
+        .redis
+        .force_release(&name(text), owner.as_str())
+        .await;
     assert!(force.unwrap(), "{text}");
     waiter
         .event_like(|event| matches!(event, Event::Revoked { owner: of } if *of == owner))

@@ -33,7 +33,7 @@ async fn a_lock_that_too_few_replicas_have_is_had_only_by_those_who_do_not_insis
     replica.pause();
     let (request, several) = (strict.request("a"), ["c", "d"].map(|it| strict.request(it)));
     let (first, waiting) = (strict.try_ask(&request).await, strict.waiting("e"));
-    assert!(first.is_err_and(|it| it.is_passing() && it.message().contains("0 of 1")));
+    assert!(first.is_err_and(|it| it.is_transient() && it.message().contains("0 of 1")));
     // WAIT counts too few, and then it fails.
     for permission in ["+wait", "-wait"] {
         primary.cli(&["ACL", "SETUSER", "default", permission]);

@@ -30,7 +30,13 @@ async fn b18_a_key_of_another_type_is_named_and_never_touched() {
     assert!(matches!(peer.ask(&waiting).await, Attempt::Queued(_)));
     assert_eq!(peer.release(&waiting).await.unwrap(), Released::NotOurs);
     for observed in ["hash", "", "1"] {
-        assert!(!peer.redis.force(&name("x"), observed).await.unwrap());
+        assert!(
+            !peer
+                .redis
+                .force_release(&name("x"), observed)
+                .await
+                .unwrap()
+        );
     }
     assert_eq!(server.cli(&["HGETALL", "lock:x"]), "redisson\n1");
     assert_eq!(server.cli(&["PTTL", "lock:x"]), "-1");
@@ -47,9 +53,9 @@ async fn b04_a_value_without_expiry_is_reported_and_left_alone() {
     let listed = peer.redis.list("", None).await.unwrap().entries;
     assert_eq!(listed[0].holders[0].remaining, None);
     assert_eq!(server.cli(&["PTTL", "lock:x"]), "-1");
-    assert!(!peer.redis.force(&name("x"), "other").await.unwrap());
+    assert!(!peer.redis.force_release(&name("x"), "other").await.unwrap());
     assert_eq!(server.cli(&["GET", "lock:x"]), "uuid");
-    assert!(peer.redis.force(&name("x"), "uuid").await.unwrap());
+    assert!(peer.redis.force_release(&name("x"), "uuid").await.unwrap());
     assert_eq!(server.cli(&["EXISTS", "lock:x"]), "0");
 }
 
@@ -78,7 +84,7 @@ async fn a_value_that_is_no_text_is_shown_so_that_it_can_be_named() {
     server.cli(&["EVAL", script, "1", "lock:x"]);
     let shown = holder(&peer, "x").await.value;
     assert_eq!(shown, r"\xff\x00a\x5cb");
-    assert!(peer.redis.force(&name("x"), &shown).await.unwrap());
+    assert!(peer.redis.force_release(&name("x"), &shown).await.unwrap());
     peer.take("x").await;
 }
 
@@ -111,8 +117,14 @@ async fn b18_a_foreign_value_of_any_size_is_named_by_its_beginning() {
     let shown = queued.holder.unwrap();
     assert_eq!(shown.kind, HolderKind::Foreign);
     assert!(shown.value.len() < 10_000 && blob.starts_with(&shown.value));
-    assert!(!peer.redis.force(&name("x"), &shown.value).await.unwrap());
-    assert!(peer.redis.force(&name("x"), &blob).await.unwrap());
+    assert!(
+        !peer
+            .redis
+            .force_release(&name("x"), &shown.value)
+            .await
+            .unwrap()
+    );
+    assert!(peer.redis.force_release(&name("x"), &blob).await.unwrap());
 }
 
 #[tokio::test]
@@ -159,6 +171,11 @@ async fn a_large_foreign_value_is_abbreviated_and_can_be_force_released() {
         "{stale}"
     );
     server.cli(&["SETRANGE", "lock:x", "1000000", "b"]);
-    assert!(!peer.redis.force(&name("x"), &stale).await.unwrap());
-    assert!(peer.redis.force(&name("x"), &shown().await).await.unwrap());
+    assert!(!peer.redis.force_release(&name("x"), &stale).await.unwrap());
+    assert!(
+        peer.redis
+            .force_release(&name("x"), &shown().await)
+            .await
+            .unwrap()
+    );
 }

@@ -55,9 +55,9 @@ fn delete_locks(nodes: &Nodes, victims: &[usize], dice: &Dice, span: Duration, p
 fn run(count: usize, faults: &[Fault], enough: usize, deletes: bool) {
     let (mut nodes, runtime, dice) = (Nodes::start(count), Runtime::new().unwrap(), Dice::new(20));
     let (proxies, url) = runtime.block_on(nodes.behind_proxies());
-    let mut crew = start(&format!("{url}?max_ttl=1s"), WORKLOAD);
+    let mut actors = start(&format!("{url}?max_ttl=1s"), WORKLOAD);
     let (begun, span, mut round) = (Instant::now(), Duration::from_millis(800), 0);
-    while round < faults.len() || crew.grants() < enough {
+    while round < faults.len() || actors.grants() < enough {
         assert!(begun.elapsed() < Duration::from_secs(1_800), "too slow");
         let fault = faults[round % faults.len()];
         let mut order = Vec::from_iter(0..count);
@@ -94,9 +94,9 @@ fn run(count: usize, faults: &[Fault], enough: usize, deletes: bool) {
         round += 1;
     }
     if deletes {
-        crew = crew.at_a_store_that_forgets();
+        actors = actors.at_a_store_that_forgets();
     }
-    check(crew);
+    check(actors);
 }
 
 #[test]
@@ -123,11 +123,11 @@ fn fencing_tokens_are_unique_and_in_order_even_while_locks_vanish() {
     let (nodes, runtime, dice) = (Nodes::start(3), Runtime::new().unwrap(), Dice::new(20));
     let (_proxies, url) = runtime.block_on(nodes.behind_proxies());
     let names = &["a"];
-    let mut crew = start(&format!("{url}?max_ttl=1s"), Workload { names, ..WORKLOAD });
+    let mut actors = start(&format!("{url}?max_ttl=1s"), Workload { names, ..WORKLOAD });
     let begun = Instant::now();
-    while begun.elapsed() < Duration::from_secs(6) || crew.grants() < 100 {
+    while begun.elapsed() < Duration::from_secs(6) || actors.grants() < 100 {
         assert!(begun.elapsed() < Duration::from_secs(120), "too slow");
         delete_locks(&nodes, &[0, 1, 2], &dice, Duration::from_secs(1), 3);
     }
-    check(crew.at_a_store_that_forgets());
+    check(actors.at_a_store_that_forgets());
 }

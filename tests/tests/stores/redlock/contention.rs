@@ -79,9 +79,9 @@ fn everybody_gets_a_share() {
     };
     let (mut all_shares, mut stretches) = ([0; CONTENDERS], Vec::new());
     for _ in 0..rounds {
-        let mut crew = start(&nodes.0.url(), workload).without_errors();
-        crew.wait_for_grants(size(400, 2_000));
-        let records = check(crew);
+        let mut actors = start(&nodes.0.url(), workload).without_errors();
+        actors.wait_for_grants(size(400, 2_000));
+        let records = check(actors);
         for (sum, share) in all_shares.iter_mut().zip(shares(&records, CONTENDERS)) {
             *sum += share;
         }

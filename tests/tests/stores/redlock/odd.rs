@@ -133,8 +133,12 @@ impl Session for OddSession {
         self.0.list(prefix, after)
     }
 
-    fn force<'a>(&'a self, name: &'a Name, observed: &'a str) -> Reply<'a, Result<bool, Failure>> {
-        self.0.force(name, observed)
+    fn force_release<'a>(
+        &'a self,
+        name: &'a Name,
+        observed: &'a str,
+    ) -> Reply<'a, Result<bool, Failure>> {
+        self.0.force_release(name, observed)
     }
 }
 

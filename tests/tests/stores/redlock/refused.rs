@@ -221,7 +221,7 @@ async fn a_panic_in_the_tasks_of_the_nodes_is_a_permanent_error() {
     let connected = Redlock::connect(vec![Arc::new(Broken)], Settings::new()).await;
     let failure = connected.unwrap_err();
     assert!(
-        !failure.is_passing() && failure.message().contains("panicked"),
+        !failure.is_transient() && failure.message().contains("panicked"),
         "{failure}"
     );
 }

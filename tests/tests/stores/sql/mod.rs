@@ -71,7 +71,7 @@ async fn table_defect(url: &str) -> Option<(Reaction, String)> {
         Ok(client) => {
             let mut findings = client.diagnose().await.into_iter();
             let found = findings.find(|it| it.topic == "table" && it.verdict > Verdict::Good)?;
-            Some((Reaction::Reports(found.verdict), statement(&found.mend)))
+            Some((Reaction::Reports(found.verdict), statement(&found.fix)))
         }
     }
 }

@@ -23,7 +23,7 @@ use crate::{
     commands,
     exit::{Exit, Problem, Scheme},
     os,
-    output::{self, Level, Talk},
+    output::{self, Level, Reporter},
     signals::{CANCEL, Signals},
     time,
 };
@@ -63,7 +63,11 @@ pub(super) fn prepare(
     Listener::attach(command, &job.input)
 }
 
-pub(super) async fn run(args: CrontabCall, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
+pub(super) async fn run(
+    args: CrontabCall,
+    global: &Global,
+    reporter: &Reporter,
+) -> Result<Exit, Problem> {
     let CrontabCall {
         late,
         last,
@@ -98,7 +102,7 @@ pub(super) async fn run(args: CrontabCall, global: &Global, talk: &Talk) -> Resu
     *wait = wait.or(Some(Duration::MAX)).filter(|_| !late && !by_hand);
     let (cron, began) = (run.schedule.cron()?.filter(|_| !by_hand), time::now());
     let is_repetitive = once && cron.as_ref().is_some_and(|it| is_throttled(it, began));
-    let ran = commands::run::run_work(&run, None, global, talk, &mut signals);
+    let ran = commands::run::run_work(&run, None, global, reporter, &mut signals);
     let mut problem = match Box::pin(ran).await {
         // The command's own alarm.
         Ok(outcome) if outcome.exit == CANCELLED => return Ok(Exit::Code(CANCELLED.get())),
@@ -114,7 +118,7 @@ pub(super) async fn run(args: CrontabCall, global: &Global, talk: &Talk) -> Resu
     // The call in the occurrence's own minute reports its loss.
     let is_late_loss = late && has_given_up;
     if is_late_loss || exit == CANCELLED || is_outage && is_repetitive {
-        talk.say(Level::Info, &problem.message);
+        reporter.say(Level::Info, &problem.message);
         return Ok(if is_late_loss { Exit::YES } else { exit });
     }
     if is_outage {

@@ -15,11 +15,11 @@ use crate::{
     commands::{show::millis, table::table},
     duration,
     exit::{Exit, Problem},
-    output::{self, Level, Talk, escape, word},
+    output::{self, Level, Reporter, escape, word},
     time::{self, Wall},
 };
 
-pub(super) fn run(path: &Path, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
+pub(super) fn run(path: &Path, global: &Global, reporter: &Reporter) -> Result<Exit, Problem> {
     let mut crontab = Crontab::parse(&file::read(path)?.0)?;
     let settings = Settings::of(&crontab, global)?;
     let source = path.to_string_lossy();
@@ -27,17 +27,17 @@ pub(super) fn run(path: &Path, global: &Global, talk: &Talk) -> Result<Exit, Pro
     check_graces(&crontab, &settings, &mut advice);
     crontab.errors.extend(advice.errors);
     crontab.errors.sort_by_key(|it| it.line);
-    crontab.report_errors(&source, talk);
-    (advice.warnings.iter()).for_each(|it| it.report(Level::Warning, &source, talk));
-    (advice.notes.iter()).for_each(|it| it.report(Level::Note, &source, talk));
+    crontab.report_errors(&source, reporter);
+    (advice.warnings.iter()).for_each(|it| it.report(Level::Warning, &source, reporter));
+    (advice.notes.iter()).for_each(|it| it.report(Level::Note, &source, reporter));
     if settings.require_store().is_err() {
         let message = "the file names no store, so the runner needs LEASEHOLD_URL or --url";
-        talk.say(Level::Note, message);
+        reporter.say(Level::Note, message);
     }
     if settings.require_password().is_err() {
         let message = "the store's URL has a user but no password, so the runner needs \
                        --password-file or --password-command";
-        talk.say(Level::Note, message);
+        reporter.say(Level::Note, message);
     }
     let now = time::now();
     let next = |job: &Job| job.cron.next_after(now).ok().map(|it| it.at);

@@ -33,7 +33,7 @@ use crate::{
     cli::Global,
     env,
     exit::Exit,
-    output::{Format, Level, Talk, word},
+    output::{Format, Level, Reporter, word},
     signals::CANCEL,
     time,
 };
@@ -66,7 +66,7 @@ pub(super) struct Children<'a> {
     open_files: Option<u64>,
     last_failure: Option<Exit>,
     global: &'a Global,
-    talk: &'a Talk,
+    reporter: &'a Reporter,
 }
 
 enum Child {
@@ -93,7 +93,12 @@ impl Loaded {
 }
 
 impl<'a> Children<'a> {
-    pub(super) fn new(mode: Mode, pending: Sender<()>, global: &'a Global, talk: &'a Talk) -> Self {
+    pub(super) fn new(
+        mode: Mode,
+        pending: Sender<()>,
+        global: &'a Global,
+        reporter: &'a Reporter,
+    ) -> Self {
         Self {
             running: BTreeMap::new(),
             ended: Vec::new(),
@@ -102,7 +107,7 @@ impl<'a> Children<'a> {
             open_files: exec::raise_open_files(),
             last_failure: None,
             global,
-            talk,
+            reporter,
         }
     }
 
@@ -129,7 +134,7 @@ impl<'a> Children<'a> {
             Ok((pid, link)) => self.add(pid, Child::Call(call, link), loaded),
             Err(error) => {
                 let message = format!("{}: cannot start a process: {error}", word(&call.name));
-                self.talk.say(Level::Error, message);
+                self.reporter.say(Level::Error, message);
                 self.report_result(&call, None, Exit::USAGE, loaded);
             }
         }
@@ -191,7 +196,7 @@ impl<'a> Children<'a> {
         match command.and_then(|mut it| it.args(name).stdin(Stdio::null()).spawn()) {
             Ok(child) => self.add(pid_of(&child), Child::Probe, loaded),
             Err(error) => self
-                .talk
+                .reporter
                 .say(Level::Warning, format!("cannot try the store: {error}")),
         }
     }
@@ -208,7 +213,7 @@ impl<'a> Children<'a> {
             _ => Level::Note,
         };
         relay::report(
-            self.talk,
+            self.reporter,
             &call.name,
             level,
             "cancelled",
@@ -237,7 +242,7 @@ impl<'a> Children<'a> {
             }
             Err(error) => {
                 let message = format!("cannot look for late occurrences: {error}");
-                self.talk.say(Level::Warning, message);
+                self.reporter.say(Level::Warning, message);
             }
         }
     }
@@ -309,7 +314,7 @@ impl<'a> Children<'a> {
                             .filter(|it| loaded.agrees_on(current, &it.name)),
                     );
                 }
-                Child::Hook(hook) => hook.report_end(exit, self.talk),
+                Child::Hook(hook) => hook.report_end(exit, self.reporter),
             }
         }
         next
@@ -356,7 +361,7 @@ impl<'a> Children<'a> {
                 .start_hook(call, job, exit, loaded)
                 .unwrap_or_else(|error| {
                     let (name, hook) = (word(&call.name), env::ON_FAILURE);
-                    (self.talk).say(
+                    (self.reporter).say(
                         Level::Warning,
                         format!("{name}: cannot start {hook}: {error}"),
                     );
@@ -365,7 +370,7 @@ impl<'a> Children<'a> {
         }
         match link.and_then(|it| it.relay.as_ref()) {
             Some(relay) => relay.report(end),
-            None => end.report_failure(&call.name, self.talk),
+            None => end.report_failure(&call.name, self.reporter),
         }
     }
 
@@ -397,8 +402,8 @@ impl<'a> Children<'a> {
         style: Option<Style>,
     ) -> io::Result<(Pid, Option<Relay>)> {
         command.envs(self.open_files.map(|it| (env::OPEN_FILES, it.to_string())));
-        let relay =
-            style.map(|it| Relay::start(&mut command, job, it, self.talk, self.pending.clone()));
+        let relay = style
+            .map(|it| Relay::start(&mut command, job, it, self.reporter, self.pending.clone()));
         let relay = relay.transpose()?;
         Ok((pid_of(&command.spawn()?), relay))
     }

@@ -17,7 +17,7 @@ use super::file::{Crontab, Job};
 use crate::{
     env,
     exit::Exit,
-    output::{self, Format, Level, Talk, escape},
+    output::{self, Format, Level, Reporter, escape},
     signals,
 };
 
@@ -64,11 +64,11 @@ pub(crate) fn exec(announcement: &OsStr, shell: &OsStr, arguments: &[OsString]) 
     }
     let _ = output::bytes(announcement.as_encoded_bytes());
     let error = command.args(arguments).exec();
-    let talk = Talk::new(Level::Error, Format::Text, None);
-    talk.say(
+    let reporter = Reporter::new(Level::Error, Format::Text, None);
+    reporter.say(
         Level::Error,
         escape(&format!("cannot run {}: {error}", shell.display())),
     );
-    talk.flush();
+    reporter.flush();
     Exit::NOT_FOUND
 }

@@ -23,7 +23,7 @@ use crate::{
     cli::Run,
     env,
     exit::{Problem, Scheme},
-    output::{Level, Talk, escape, word},
+    output::{Level, Reporter, escape, word},
     usage,
 };
 
@@ -86,12 +86,12 @@ impl Finding {
         Self { line, problem }
     }
 
-    pub(super) fn report(&self, level: Level, source: &str, talk: &Talk) {
+    pub(super) fn report(&self, level: Level, source: &str, reporter: &Reporter) {
         let Problem { message, hint, .. } = &self.problem;
         let hint = hint.iter().map(|it| format!("; {it}")).collect::<String>();
         let message = escape(&format!("{source}:{}: {message}{hint}", self.line));
         let facts = Map::from_iter([("line".into(), json!(self.line))]);
-        talk.say_with(level, &message, facts);
+        reporter.say_with(level, &message, facts);
     }
 }
 
@@ -234,9 +234,9 @@ impl Crontab {
         own == other
     }
 
-    pub(super) fn report_errors(&self, source: &str, talk: &Talk) {
+    pub(super) fn report_errors(&self, source: &str, reporter: &Reporter) {
         for error in &self.errors {
-            error.report(Level::Error, source, talk);
+            error.report(Level::Error, source, reporter);
         }
     }
 

@@ -17,7 +17,7 @@ use super::{exec::EXEC, queue::Call, relay::Relay};
 use crate::{
     duration, env,
     exit::Exit,
-    output::{Level, Talk, word},
+    output::{Level, Reporter, word},
     time::{CLOCK, Instant, Wall},
 };
 
@@ -66,13 +66,13 @@ impl Hook {
         }
     }
 
-    pub(super) fn report_end(&self, exit: Exit, talk: &Talk) {
+    pub(super) fn report_end(&self, exit: Exit, reporter: &Reporter) {
         let what = match self.deadline {
             _ if exit == Exit::YES => return,
             Some(_) => format!("failed (status {})", exit.get()),
             None => format!("was killed after {}", duration::show(TIME_LIMIT)),
         };
         let message = format!("{}: {} {what}", word(&self.job), env::ON_FAILURE);
-        talk.say(Level::Warning, message);
+        reporter.say(Level::Warning, message);
     }
 }

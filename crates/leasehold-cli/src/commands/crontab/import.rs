@@ -20,7 +20,7 @@ use crate::{
     cli::CrontabImport,
     env,
     exit::{Exit, Problem},
-    output::{self, Level, Talk, word},
+    output::{self, Level, Reporter, word},
 };
 
 const NO_NAMESPACE: &str = "another crontab in the same store can get the same names, and would then \
@@ -31,7 +31,7 @@ const CLOSING_NOTES: [&str; 2] = [
     "remove the old lines from cron on every host before you start the runner on any",
 ];
 
-pub(super) fn run(args: &CrontabImport, talk: &Talk) -> Result<Exit, Problem> {
+pub(super) fn run(args: &CrontabImport, reporter: &Reporter) -> Result<Exit, Problem> {
     if args.file == Path::new("-") && io::stdin().is_terminal() {
         let hint = "give a file, or run crontab -l | leasehold crontab import > app.cron";
         return Err(Problem::usage("no crontab is given").hint(hint));
@@ -48,11 +48,11 @@ pub(super) fn run(args: &CrontabImport, talk: &Talk) -> Result<Exit, Problem> {
     );
     notes.sort_by_key(|it| it.line);
     // The line numbers are those of the output, which is the file that the user will edit.
-    (notes.iter()).for_each(|it| it.report(Level::Note, "output", talk));
-    crontab.report_errors("output", talk);
+    (notes.iter()).for_each(|it| it.report(Level::Note, "output", reporter));
+    crontab.report_errors("output", reporter);
     if converted != text {
         let namespace = args.namespace.is_none().then_some(NO_NAMESPACE);
-        (namespace.into_iter().chain(CLOSING_NOTES)).for_each(|it| talk.say(Level::Note, it));
+        (namespace.into_iter().chain(CLOSING_NOTES)).for_each(|it| reporter.say(Level::Note, it));
     }
     Ok(if crontab.errors.is_empty() {
         Exit::YES

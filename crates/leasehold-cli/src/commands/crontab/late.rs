@@ -8,7 +8,7 @@ use super::file::{Job, Options};
 use crate::{
     cli::Global,
     exit::{Exit, Problem},
-    output::{self, Level, Talk},
+    output::{self, Level, Reporter},
     store::Store,
 };
 
@@ -21,9 +21,13 @@ pub(super) fn prepare<'a>(command: &mut Command, jobs: impl Iterator<Item = &'a 
 }
 
 /// A failure is only logged: the calls in an occurrence's own minute report what is wrong.
-pub(super) async fn run(jobs: &[String], global: &Global, talk: &Talk) -> Result<Exit, Problem> {
+pub(super) async fn run(
+    jobs: &[String],
+    global: &Global,
+    reporter: &Reporter,
+) -> Result<Exit, Problem> {
     let answer = async {
-        let client = Store::find(global, talk)?.connect().await?;
+        let client = Store::find(global, reporter)?.connect().await?;
         let mut options = Options::new();
         for job in jobs {
             let arguments: Vec<String> = serde_json::from_str(job).unwrap_or_default();
@@ -35,7 +39,7 @@ pub(super) async fn run(jobs: &[String], global: &Global, talk: &Talk) -> Result
                 Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error.into()),
                 // Such as one damaged record.
                 Err(error) => {
-                    talk.say(Level::Info, error.to_string());
+                    reporter.say(Level::Info, error.to_string());
                     false
                 }
             };
@@ -44,7 +48,7 @@ pub(super) async fn run(jobs: &[String], global: &Global, talk: &Talk) -> Result
         Ok::<_, Problem>(())
     };
     if let Err(problem) = Box::pin(answer).await {
-        talk.say(
+        reporter.say(
             Level::Info,
             format!("cannot look for late occurrences: {problem}"),
         );

@@ -12,7 +12,7 @@ pub(crate) use self::{
 use crate::{
     cli::{Crontab, CrontabAction, CrontabChild, Global},
     exit::{Exit, Problem},
-    output::Talk,
+    output::Reporter,
 };
 
 mod advice;
@@ -39,22 +39,26 @@ mod syntax;
 mod tests;
 mod ttl;
 
-pub(super) async fn run(args: &Crontab, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
+pub(super) async fn run(
+    args: &Crontab,
+    global: &Global,
+    reporter: &Reporter,
+) -> Result<Exit, Problem> {
     match &args.action {
-        CrontabAction::Import(args) => import::run(args, talk),
-        CrontabAction::Check { file } => check::run(file, global, talk),
-        CrontabAction::Run(args) => runner::run(args, global, talk).await,
+        CrontabAction::Import(args) => import::run(args, reporter),
+        CrontabAction::Check { file } => check::run(file, global, reporter),
+        CrontabAction::Run(args) => runner::run(args, global, reporter).await,
     }
 }
 
 pub(super) async fn run_child(
     args: CrontabChild,
     global: &Global,
-    talk: &Talk,
+    reporter: &Reporter,
 ) -> Result<Exit, Problem> {
     match args {
-        CrontabChild::Call(args) => call::run(*args, global, talk).await,
-        CrontabChild::Late { jobs } => late::run(&jobs, global, talk).await,
-        CrontabChild::Probe { name } => probe::run(name.as_deref(), global, talk).await,
+        CrontabChild::Call(args) => call::run(*args, global, reporter).await,
+        CrontabChild::Late { jobs } => late::run(&jobs, global, reporter).await,
+        CrontabChild::Probe { name } => probe::run(name.as_deref(), global, reporter).await,
     }
 }

@@ -8,7 +8,7 @@ use super::{
     file::{self, Crontab},
     settings::Settings,
 };
-use crate::{cli::Global, exit::Problem, output::Talk};
+use crate::{cli::Global, exit::Problem, output::Reporter};
 
 pub(crate) struct CrontabJobs {
     /// The valid lines, in the file's order.
@@ -29,7 +29,7 @@ pub(crate) struct CrontabJob {
 impl CrontabJobs {
     /// The library reads some settings from the environment, so this process starts again with
     /// the file's, unless it has them.
-    pub(crate) fn load(path: &Path, global: &Global, talk: &Talk) -> Result<Self, Problem> {
+    pub(crate) fn load(path: &Path, global: &Global, reporter: &Reporter) -> Result<Self, Problem> {
         file::require_regular(path)?;
         let (text, modified) = file::read(path)?;
         let crontab = Crontab::parse(&text)?;
@@ -43,7 +43,7 @@ impl CrontabJobs {
                 .map_or_else(|it| it, |mut it| it.args(arguments).exec());
             return Err(Problem::usage(format!("cannot start a process: {error}")));
         }
-        crontab.report_errors(&path.to_string_lossy(), talk);
+        crontab.report_errors(&path.to_string_lossy(), reporter);
         let jobs = crontab.jobs.into_iter().map(|job| CrontabJob {
             keeps_record: !job.run.schedule.no_record,
             allows_overlap: job.run.schedule.allow_overlap,

@@ -3,14 +3,18 @@
 use crate::{
     cli::Global,
     exit::{Exit, Problem},
-    output::{Level, Talk},
+    output::{Level, Reporter},
     store::Store,
 };
 
 /// Connects, and reads the lock `name`. A failure is only a warning, because the store may be back
 /// in time for the jobs.
-pub(super) async fn run(name: Option<&str>, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
-    let store = Store::find(global, talk)?;
+pub(super) async fn run(
+    name: Option<&str>,
+    global: &Global,
+    reporter: &Reporter,
+) -> Result<Exit, Problem> {
+    let store = Store::find(global, reporter)?;
     let probe = async {
         let client = store.connect().await?;
         if let Some(name) = name {
@@ -19,11 +23,11 @@ pub(super) async fn run(name: Option<&str>, global: &Global, talk: &Talk) -> Res
         Ok::<_, Problem>(())
     };
     match Box::pin(probe).await {
-        Ok(()) => talk.say(Level::Info, format!("{store} is available")),
+        Ok(()) => reporter.say(Level::Info, format!("{store} is available")),
         Err(problem) => {
             let message =
                 format!("cannot use the store: {problem}; each job will try again when it is due");
-            talk.say_hinted(Level::Warning, &message, problem.hint.as_deref());
+            reporter.say_hinted(Level::Warning, &message, problem.hint.as_deref());
         }
     }
     Ok(Exit::YES)

@@ -22,7 +22,7 @@ use crate::{
     duration,
     exit::Exit,
     os,
-    output::{Level, Stream, Talk, word},
+    output::{Level, Reporter, Stream, word},
     time::{CLOCK, Instant},
 };
 
@@ -63,12 +63,12 @@ pub(super) struct Relay {
 
 impl End {
     /// Names the job after its output, where there is no log.
-    pub(super) fn report_failure(&self, job: &str, talk: &Talk) {
+    pub(super) fn report_failure(&self, job: &str, reporter: &Reporter) {
         if self.exit != Exit::YES && !self.is_throttled {
             let status = self.exit.get();
             let facts = Map::from_iter([("status".into(), json!(status))]);
             let message = format!("failed (status {status})");
-            report(talk, job, Level::Error, "failed", &message, facts);
+            report(reporter, job, Level::Error, "failed", &message, facts);
         }
     }
 }
@@ -79,7 +79,7 @@ impl Relay {
         command: &mut Command,
         job: &str,
         style: Style,
-        talk: &Talk,
+        reporter: &Reporter,
         pending: Sender<()>,
     ) -> io::Result<Self> {
         let [stdout, stderr, running] = [io::pipe()?, io::pipe()?, io::pipe()?];
@@ -87,7 +87,7 @@ impl Relay {
         let log = Log {
             job: job.into(),
             style,
-            talk: talk.clone(),
+            reporter: reporter.clone(),
             started: None,
             pipes: [Some(stdout.0), Some(stderr.0), Some(running.0)],
             partial: Default::default(),
@@ -111,7 +111,7 @@ impl Relay {
 struct Log {
     job: String,
     style: Style,
-    talk: Talk,
+    reporter: Reporter,
     started: Option<Instant>,
     /// Stdout, stderr, and the one that the runner closes at the child's end.
     pipes: [Option<PipeReader>; 3],
@@ -167,7 +167,7 @@ impl Log {
         }
         if self.style == Style::Raw {
             self.read_ready();
-            end.report_failure(&self.job, &self.talk);
+            end.report_failure(&self.job, &self.reporter);
         } else {
             self.report_end(end.exit, end.took);
         }
@@ -220,7 +220,7 @@ impl Log {
             // Not within a UTF-8 character.
             let is_full = line.len() >= MAX_LINE + if byte & 0xc0 == 0x80 { 3 } else { 0 };
             if byte == b'\n' || is_full {
-                self.talk.relay(&self.job, Self::STREAMS[index], line);
+                self.reporter.relay(&self.job, Self::STREAMS[index], line);
                 line.clear();
             }
             line.extend((byte != b'\n').then_some(byte));
@@ -230,7 +230,7 @@ impl Log {
     fn flush(&mut self, index: usize) {
         let line = std::mem::take(&mut self.partial[index]);
         if !line.is_empty() {
-            self.talk.relay(&self.job, Self::STREAMS[index], &line);
+            self.reporter.relay(&self.job, Self::STREAMS[index], &line);
         }
     }
 
@@ -264,14 +264,14 @@ impl Log {
     }
 
     fn report(&self, level: Level, event: &str, message: &str, facts: Map<String, Value>) {
-        report(&self.talk, &self.job, level, event, message, facts);
-        self.talk.flush();
+        report(&self.reporter, &self.job, level, event, message, facts);
+        self.reporter.flush();
     }
 }
 
 /// Logs an `event` of `job`.
 pub(super) fn report(
-    talk: &Talk,
+    reporter: &Reporter,
     job: &str,
     level: Level,
     event: &str,
@@ -279,5 +279,5 @@ pub(super) fn report(
     mut facts: Map<String, Value>,
 ) {
     facts.extend([("job".into(), json!(job)), ("event".into(), json!(event))]);
-    talk.say_with(level, &format!("{}: {message}", word(job)), facts);
+    reporter.say_with(level, &format!("{}: {message}", word(job)), facts);
 }

@@ -25,7 +25,7 @@ use super::{
 use crate::{
     cli::{CrontabRun, Global},
     exit::{Exit, Problem},
-    output::{Level, Talk, escape, word},
+    output::{Level, Reporter, escape, word},
     signals::{CANCEL, Signals},
     store::Store,
     time::{self, CLOCK},
@@ -36,7 +36,11 @@ const POLL: Duration = Duration::from_secs(2);
 /// How long a stopping runner waits for the reader of its log.
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) async fn run(args: &CrontabRun, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
+pub(super) async fn run(
+    args: &CrontabRun,
+    global: &Global,
+    reporter: &Reporter,
+) -> Result<Exit, Problem> {
     let mut signals = Signals::install()?;
     let mut deaths = signal(SignalKind::child())
         .map_err(|error| Problem::usage(format!("cannot handle signals: {error}")))?;
@@ -46,8 +50,8 @@ pub(super) async fn run(args: &CrontabRun, global: &Global, talk: &Talk) -> Resu
         None => Mode::Foreground,
     };
     let (pending, mut logged) = mpsc::channel(1);
-    let children = Children::new(mode, pending, global, talk);
-    let mut runner = Runner::new(&args.file, mode, children, global, talk)?;
+    let children = Children::new(mode, pending, global, reporter);
+    let mut runner = Runner::new(&args.file, mode, children, global, reporter)?;
     match &args.now {
         Some(name) => runner.start_by_hand(name)?,
         None => runner.tick(),
@@ -75,7 +79,7 @@ struct Runner<'a> {
     path: &'a Path,
     mode: Mode,
     global: &'a Global,
-    talk: &'a Talk,
+    reporter: &'a Reporter,
     /// What the last read of the file gave, which may not be the crontab in use.
     seen: Result<Vec<u8>, String>,
     loaded: Arc<Loaded>,
@@ -94,7 +98,7 @@ impl<'a> Runner<'a> {
         mode: Mode,
         children: Children<'a>,
         global: &'a Global,
-        talk: &'a Talk,
+        reporter: &'a Reporter,
     ) -> Result<Self, Problem> {
         if mode == Mode::Foreground {
             file::require_regular(path)?;
@@ -107,12 +111,12 @@ impl<'a> Runner<'a> {
             .iter()
             .try_for_each(|it| file::require_regular(it))?;
         // For its errors and warnings about the options.
-        Store::find(global, talk)?;
+        Store::find(global, reporter)?;
         let mut runner = Self {
             path,
             mode,
             global,
-            talk,
+            reporter,
             seen: Ok(text),
             loaded,
             minute: 0,
@@ -125,11 +129,11 @@ impl<'a> Runner<'a> {
             runner.report_load();
             runner.children.probe(&runner.loaded);
         } else if mode == Mode::ByHand
-            || talk.is_watched()
+            || reporter.is_watched()
             || should_report_errors(modified, time::now())
         {
             let crontab = &runner.loaded.crontab;
-            crontab.report_errors(&path.to_string_lossy(), talk);
+            crontab.report_errors(&path.to_string_lossy(), reporter);
             runner.has_reported_errors = !crontab.errors.is_empty();
         }
         Ok(runner)
@@ -199,21 +203,21 @@ impl<'a> Runner<'a> {
             }
             Err(mut problem) => {
                 problem.message += "; the previous jobs stay in use";
-                is_logged.then(|| self.talk.problem(&problem));
+                is_logged.then(|| self.reporter.problem(&problem));
             }
         }
     }
 
     fn report_load(&self) {
         let (source, crontab) = (self.path.to_string_lossy(), &self.loaded.crontab);
-        crontab.report_errors(&source, self.talk);
+        crontab.report_errors(&source, self.reporter);
         for error in ttl::grace_errors(crontab, self.loaded.settings.default_ttl(), time::now()) {
-            error.report(Level::Error, &source, self.talk);
+            error.report(Level::Error, &source, self.reporter);
         }
         let version = env!("CARGO_PKG_VERSION");
         let count = crontab.jobs.len();
         let jobs = if count == 1 { "job" } else { "jobs" };
-        (self.talk).say(
+        (self.reporter).say(
             Level::Note,
             format!(
                 "{}: loaded {count} {jobs} (leasehold {version})",
@@ -290,7 +294,7 @@ impl<'a> Runner<'a> {
                     "stopping when the running jobs have ended; another signal terminates them"
                 }
             };
-            self.talk.say(Level::Note, message);
+            self.reporter.say(Level::Note, message);
         }
         self.is_stopping = true;
         self.cancel_queued();

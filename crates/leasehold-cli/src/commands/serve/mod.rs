@@ -9,7 +9,7 @@ use self::{access::Access, board::Board, site::Site};
 use crate::{
     cli::{Global, Serve},
     exit::{Exit, Problem},
-    output::{Level, Talk, escape},
+    output::{Level, Reporter, escape},
     password,
     reader::Reader,
     signals,
@@ -29,7 +29,11 @@ mod stream;
 /// # Errors
 ///
 /// It may not listen there, or the store cannot be reached at first.
-pub(crate) async fn run(args: &Serve, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
+pub(crate) async fn run(
+    args: &Serve,
+    global: &Global,
+    reporter: &Reporter,
+) -> Result<Exit, Problem> {
     let secret = args
         .secret_file
         .as_deref()
@@ -40,20 +44,20 @@ pub(crate) async fn run(args: &Serve, global: &Global, talk: &Talk) -> Result<Ex
         return Err(Problem::usage(message)
             .hint("require a secret with --secret-file PATH, or listen on 127.0.0.1"));
     }
-    signals::until_terminated(Box::pin(serve(args, secret, global, talk))).await
+    signals::until_terminated(Box::pin(serve(args, secret, global, reporter))).await
 }
 
 async fn serve(
     args: &Serve,
     secret: Option<String>,
     global: &Global,
-    talk: &Talk,
+    reporter: &Reporter,
 ) -> Result<Exit, Problem> {
     let refused = |error: io::Error| {
         let message = format!("cannot listen on {}: {error}", args.listen);
         Problem::usage(message).hint("choose another address with --listen IP:PORT")
     };
-    let store = Store::find(global, talk)?;
+    let store = Store::find(global, reporter)?;
     let client = store.connect().await?;
     let listener = TcpListener::bind(args.listen).await.map_err(refused)?;
     let address: SocketAddr = listener.local_addr().map_err(refused)?;
@@ -64,10 +68,10 @@ async fn serve(
         board: Arc::clone(&board),
         prefix: args.prefix_of_names.clone(),
         access: Access::new(address.ip().is_loopback(), secret),
-        talk: talk.clone(),
+        reporter: reporter.clone(),
     });
     let pages = Router::new().fallback(site::answer).with_state(site);
-    talk.say(
+    reporter.say(
         Level::Note,
         format!("http://{address} shows the locks in {store}"),
     );
@@ -82,7 +86,7 @@ async fn serve(
                 match look {
                     Ok(mut look) => {
                         if let Some(error) = look.jobs_denied.as_ref().filter(|_| !has_warned) {
-                            talk.say(Level::Warning, format!("job records are not shown: {error}"));
+                            reporter.say(Level::Warning, format!("job records are not shown: {error}"));
                             has_warned = true;
                         }
                         look.jobs.iter_mut().for_each(|job| args.overdue.apply(job));

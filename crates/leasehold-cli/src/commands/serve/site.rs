@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::{access::Access, board::Board, stream};
 use crate::{
     commands::eviction,
-    output::{Level, Talk, lock},
+    output::{Level, Reporter, lock},
 };
 
 const PAGE: &str = include_str!("page/index.html");
@@ -37,7 +37,7 @@ pub(super) struct Site {
     /// Only names with this prefix are on the board.
     pub(super) prefix: String,
     pub(super) access: Access,
-    pub(super) talk: Talk,
+    pub(super) reporter: Reporter,
 }
 
 /// Answers a request.
@@ -151,7 +151,7 @@ impl Site {
         };
         let said = Mutex::new(Vec::new());
         let say = |level, text: String| {
-            self.talk.say(level, &text);
+            self.reporter.say(level, &text);
             said.lock()
                 .unwrap_or_else(PoisonError::into_inner)
                 .push(text);

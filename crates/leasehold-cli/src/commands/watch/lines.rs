@@ -5,29 +5,29 @@ use serde_json::{Map, Value, json};
 use super::super::show;
 use crate::{
     exit::{Exit, Problem},
-    output::{self, Level, Talk},
+    output::{self, Level, Reporter},
     reader::{Change, Reader},
     time,
 };
 
 /// Prints what happens until nobody reads it any more.
-pub(super) async fn run(mut reader: Reader, talk: &Talk) -> Result<Exit, Problem> {
+pub(super) async fn run(mut reader: Reader, reporter: &Reporter) -> Result<Exit, Problem> {
     let (mut is_away, mut is_slow) = (false, false);
     loop {
         let lines: String = match reader.look().await {
             Ok(look) => {
                 if std::mem::take(&mut is_away) {
-                    talk.say(Level::Note, "the store is available again");
+                    reporter.say(Level::Note, "the store is available again");
                 }
                 let was_slow = std::mem::replace(&mut is_slow, look.slow.is_some());
                 if let Some(reason) = look.slow.filter(|_| !was_slow) {
-                    talk.say(Level::Warning, format!("events are late: {reason}"));
+                    reporter.say(Level::Warning, format!("events are late: {reason}"));
                 }
                 look.changes.iter().map(line).collect()
             }
             Err(error) => {
                 if !std::mem::replace(&mut is_away, true) {
-                    talk.say(Level::Warning, error.to_string());
+                    reporter.say(Level::Warning, error.to_string());
                 }
                 continue;
             }

@@ -3,7 +3,7 @@
 use crate::{
     cli::{Global, Watch},
     exit::{Exit, Problem},
-    output::{Screen, Talk},
+    output::{Reporter, Screen},
     reader::Reader,
     signals,
     store::Store,
@@ -18,16 +18,20 @@ mod table;
 /// # Errors
 ///
 /// The store cannot be reached at first, or nothing can be printed.
-pub(crate) async fn run(args: &Watch, global: &Global, talk: &Talk) -> Result<Exit, Problem> {
+pub(crate) async fn run(
+    args: &Watch,
+    global: &Global,
+    reporter: &Reporter,
+) -> Result<Exit, Problem> {
     let is_live = Screen::is_there() && !global.json;
     let watch = Box::pin(async {
-        let store = Store::find(global, talk)?;
+        let store = Store::find(global, reporter)?;
         let client = store.connect().await?;
         let reader = Reader::new(client.clone(), args.prefix_of_names.clone());
         if is_live {
             live::run(reader, client, &store).await
         } else {
-            lines::run(reader, talk).await
+            lines::run(reader, reporter).await
         }
     });
     if is_live {

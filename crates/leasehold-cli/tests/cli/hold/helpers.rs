@@ -111,7 +111,10 @@ fn never_overlaps(language: &str, kind: Kind) {
     if kind.has("jobs") {
         holds_and_is_busy_skipped_or_killed(program, &Store::at(&servers.url()));
     }
-    let can_ask = Client::connect(&servers.url()).unwrap().capabilities().asks;
+    let can_ask = Client::connect(&servers.url())
+        .unwrap()
+        .capabilities()
+        .release_requests;
     let applies = |fault: &Fault| match fault {
         Fault::Partition => kind.has("proxy"),
         Fault::ForceRelease => can_ask,

@@ -182,7 +182,7 @@ fn whoever_finds_an_expired_lease_serves_the_queue() {
     assert_eq!(world.granted(), [(owner(3), 0)]);
     world.queue(4, Mode::Exclusive);
     world.pass(10_000);
-    assert!(!world.force(3));
+    assert!(!world.force_release(3));
     assert_eq!(world.granted(), [(owner(4), 0)]);
 }
 

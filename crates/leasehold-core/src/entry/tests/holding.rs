@@ -201,13 +201,13 @@ fn force_ends_the_observed_lease_only_and_tells_its_holder() {
     let mut world = World::new();
     world.take(1, Mode::Read);
     world.take(2, Mode::Read);
-    assert!(!world.force(3));
-    assert!(world.force(1));
+    assert!(!world.force_release(3));
+    assert!(world.force_release(1));
     assert_eq!(world.notices.len(), 1);
     assert_eq!(world.notices[0].owner, owner(1));
     assert_eq!(world.notices[0].news, News::Revoked);
     assert_eq!(world.holders(), [owner(2)]);
-    assert!(!world.force(1));
+    assert!(!world.force_release(1));
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn force_ends_a_minimum_hold() {
     world.take(1, Mode::Exclusive);
     world.release_after(1, 5_000);
     world.queue(2, Mode::Exclusive);
-    assert!(world.force(1));
+    assert!(world.force_release(1));
     assert_eq!(world.granted(), [(owner(2), 0)]);
 }
 

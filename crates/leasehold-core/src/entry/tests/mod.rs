@@ -146,11 +146,11 @@ impl World {
     }
 
     pub(super) fn ask_to_go(&mut self, number: u128) -> bool {
-        self.turn(|entry, turn| entry.ask(owner(number).as_str(), turn).is_some())
+        self.turn(|entry, turn| entry.ask_to_release(owner(number).as_str(), turn).is_some())
     }
 
-    pub(super) fn force(&mut self, number: u128) -> bool {
-        self.turn(|entry, turn| entry.force(owner(number).as_str(), turn))
+    pub(super) fn force_release(&mut self, number: u128) -> bool {
+        self.turn(|entry, turn| entry.force_release(owner(number).as_str(), turn))
     }
 
     pub(super) fn status(&mut self) -> Status {

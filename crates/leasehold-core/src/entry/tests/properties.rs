@@ -155,7 +155,7 @@ impl Run {
                     .members
                     .iter()
                     .any(|it| it.owner == owner(number) && self.life(it) != Life::Over);
-                prop_assert_eq!(self.world.force(number), was);
+                prop_assert_eq!(self.world.force_release(number), was);
                 prop_assert!(!self.world.holders().contains(&owner(number)) || !was);
             }
         }

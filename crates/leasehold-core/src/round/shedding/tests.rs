@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     Attempt, ClientId, Label, Mode, Request, Ttl, Wait,
-    register::{Answer, Desk, Here, Known},
+    register::{Answer, Known, LocalClocks, NameCache},
     round::{
         NameState,
         tests::{NOW, POSTGRES, here, request},
@@ -73,7 +73,7 @@ impl Scene {
         let mut commands = Vec::from([Command::Acquire(holder)]);
         commands.extend((100..120).map(|it| rival(it, mode, patience)));
         let mut stored = Known::absent();
-        stored.value = (Desk::default().draft(stored.clone(), &commands, here())).value;
+        stored.value = (NameCache::default().draft(stored.clone(), &commands, here())).value;
         let (name, now) = (NameState::default(), NOW);
         Self { name, stored, now }
     }
@@ -102,7 +102,7 @@ impl Scene {
             write_latency: WRITE,
             ..POSTGRES
         };
-        let here = Here { now, ..here() };
+        let here = LocalClocks { now, ..here() };
         let draft = (self.name).draft(self.stored.clone(), commands, 0, &conditions, here);
         self.stored.value = draft.value;
         let is_shed =

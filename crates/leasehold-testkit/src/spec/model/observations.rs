@@ -367,7 +367,8 @@ impl Model {
             expect(is_due && is_left, Rule::Expiry, "it has not expired");
             let guard = lock.guards.last().filter(|it| it.is_live());
             let is_deaf = guard.zip(lock.notified).is_some_and(|(guard, at)| {
-                self.able.tells && !self.was_faulty(guard.client, at.min(guard.began), now)
+                self.able.notifies_revocation
+                    && !self.was_faulty(guard.client, at.min(guard.began), now)
             });
             expect(is_deaf, Rule::Notified, "its guard has not noticed");
             if self.is_waiting(lock) && !self.was_faulty(lock.terms.client, now, now) {

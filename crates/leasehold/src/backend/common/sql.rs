@@ -66,7 +66,7 @@ pub(crate) fn table_findings(defects: Vec<Defect>) -> Result<Vec<Finding>, Failu
         };
         Ok(TABLE
             .found(verdict, problem)
-            .with_mend(format!("run: {fix}")))
+            .with_fix(format!("run: {fix}")))
     };
     defects.into_iter().map(judge).collect()
 }

@@ -147,7 +147,7 @@ impl<T: Transport> Batcher<T> {
         for (at, reply) in replies.into_iter().enumerate() {
             let _ = reply.send(match &outcome {
                 Ok(all) => Shared::Ended(part_of(all, at)),
-                Err(Trouble::Failed(it)) if it.is_passing() => {
+                Err(Trouble::Failed(it)) if it.is_transient() => {
                     Shared::Ended(Err(it.clone().into()))
                 }
                 Err(Trouble::Failed(it)) => Shared::Refused(it.sent()),

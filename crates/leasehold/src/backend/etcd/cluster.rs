@@ -155,7 +155,7 @@ async fn identify(member: &Members) -> Option<Header> {
     let anonymous = member.anonymous().ok()?;
     match anonymous.call(rpc::STATUS, &StatusRequest {}).await {
         Ok(Reply::<StatusResponse> { value, .. }) => value.header,
-        Err(Trouble::Failed(failure)) if failure.is_passing() => None,
+        Err(Trouble::Failed(failure)) if failure.is_transient() => None,
         Err(_) => {
             let read = empty_read(&member.config().prefix);
             let reply: Reply<RangeResponse> = member.call(rpc::RANGE, &read).await.ok()?;

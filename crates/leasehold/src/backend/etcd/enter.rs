@@ -3,7 +3,7 @@
 use leasehold_core::Name;
 
 use super::{
-    leases::{Hook, Lease},
+    leases::{EntryLeases, Lease},
     retry::Trouble,
     steps::Keys,
     store::{
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::backend::{
     Failure, Sent,
-    line::{Entered, Entry, Form, New, On, Queue, Steps, Who, unique},
+    ordered_queue::{Entered, Entry, Form, New, On, Queue, QueueStore, Who, unique},
 };
 
 /// What servers take in one transaction by default: comparisons, and operations of each branch.
@@ -24,7 +24,7 @@ impl<T: Transport> Keys<T> {
     /// One transaction creates all, on condition that nobody is there, or came since.
     pub(super) async fn create_entries(
         &self,
-        new: &[New<Hook>],
+        new: &[New<EntryLeases>],
         on: On<'_>,
     ) -> Result<Entered, Failure> {
         if new.len() >= LIMIT {
@@ -42,7 +42,8 @@ impl<T: Transport> Keys<T> {
         if matches!(on, On::Any | On::Tail) && is_key_taken(&queues, new) {
             return Ok(Entered::Orphaned);
         }
-        let has_ended = |(queue, new): (&Queue, &New<Hook>)| queue.is_kept_by(&new.form.owner);
+        let has_ended =
+            |(queue, new): (&Queue, &New<EntryLeases>)| queue.is_kept_by(&new.form.owner);
         if matches!(on, On::Free) && queues.iter().zip(new).any(has_ended) {
             return Ok(Entered::Out(queues));
         }
@@ -52,7 +53,7 @@ impl<T: Transport> Keys<T> {
         {
             queues = Box::pin(self.append(new, &names)).await?;
         }
-        let own = |(queue, new): (&Queue, &New<Hook>)| {
+        let own = |(queue, new): (&Queue, &New<EntryLeases>)| {
             let mut entries = queue.entries.iter();
             entries.find(|entry| entry.is_of(&new.form.owner)).cloned()
         };
@@ -74,7 +75,11 @@ impl<T: Transport> Keys<T> {
     }
 
     /// Sends a transaction that may create these entries.
-    async fn submit(&self, new: &[New<Hook>], txn: &TxnRequest) -> Result<TxnResponse, Failure> {
+    async fn submit(
+        &self,
+        new: &[New<EntryLeases>],
+        txn: &TxnRequest,
+    ) -> Result<TxnResponse, Failure> {
         let answer = match new {
             [one] => self.batcher.txn(one.name.as_str(), txn).await,
             _ => self.store.txn(txn).await,
@@ -97,7 +102,11 @@ impl<T: Transport> Keys<T> {
     }
 
     /// Creates the entries whoever is in front, and reads their queues.
-    async fn append(&self, new: &[New<Hook>], names: &[Name]) -> Result<Vec<Queue>, Failure> {
+    async fn append(
+        &self,
+        new: &[New<EntryLeases>],
+        names: &[Name],
+    ) -> Result<Vec<Queue>, Failure> {
         let mut txn = TxnRequest::default();
         for new in new {
             let key = self.prefix.entry(&new.name, &new.form.owner);
@@ -107,7 +116,7 @@ impl<T: Transport> Keys<T> {
         }
         self.submit(new, &txn).await?;
         let queues = self.read(names, false).await.map_err(Failure::maybe_sent)?;
-        let is_in = |(queue, new): (&Queue, &New<Hook>)| {
+        let is_in = |(queue, new): (&Queue, &New<EntryLeases>)| {
             queue.entries.iter().any(|it| it.is_of(&new.form.owner))
         };
         if !queues.iter().zip(new).all(is_in) {
@@ -116,7 +125,7 @@ impl<T: Transport> Keys<T> {
         Ok(queues)
     }
 
-    fn entry_into(&self, new: &[New<Hook>], on: On<'_>) -> TxnRequest {
+    fn entry_into(&self, new: &[New<EntryLeases>], on: On<'_>) -> TxnRequest {
         let prefix = &self.prefix;
         let mut txn = TxnRequest::default();
         for (at, new) in new.iter().enumerate() {
@@ -150,7 +159,7 @@ impl<T: Transport> Keys<T> {
     /// The queues as they are after a transaction of [`entry_into`](Self::entry_into).
     fn queues_after(
         &self,
-        new: &[New<Hook>],
+        new: &[New<EntryLeases>],
         names: &[Name],
         on: On<'_>,
         answer: &TxnResponse,
@@ -185,7 +194,7 @@ impl<T: Transport> Keys<T> {
         }
     }
 
-    fn created(&self, new: &New<Hook>, now: i64) -> Entry {
+    fn created(&self, new: &New<EntryLeases>, now: i64) -> Entry {
         let key = self.prefix.entry(&new.name, &new.form.owner);
         Entry {
             key: String::from_utf8_lossy(&key).into_owned(),
@@ -214,7 +223,7 @@ fn has_newcomer((now, before): (&Queue, &Queue)) -> bool {
 }
 
 /// Whether another owner has one of the keys, as a clone of this process's machine would.
-fn is_key_taken(queues: &[Queue], new: &[New<Hook>]) -> bool {
+fn is_key_taken(queues: &[Queue], new: &[New<EntryLeases>]) -> bool {
     queues.iter().zip(new).any(|(queue, new)| {
         let owner = &new.form.owner;
         let is_rival = |it: &Entry| it.unique.as_deref() == Some(unique(owner)) && !it.is_of(owner);
@@ -223,6 +232,6 @@ fn is_key_taken(queues: &[Queue], new: &[New<Hook>]) -> bool {
 }
 
 /// All leases that something of these may hang on.
-fn leases(new: &[New<Hook>]) -> impl Iterator<Item = &Lease> {
+fn leases(new: &[New<EntryLeases>]) -> impl Iterator<Item = &Lease> {
     new.iter().flat_map(|new| new.session.leases())
 }

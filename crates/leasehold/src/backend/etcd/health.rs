@@ -194,8 +194,8 @@ fn no_status(failure: &Failure) -> Finding {
 fn unreadable(check: Check, failure: &Failure) -> Finding {
     let finding = check.unknown(failure.message());
     match is_forbidden(failure.message()) {
-        true => finding.with_mend("run doctor as a user with the root role"),
-        false if failure.is_passing() => finding.with_mend("run doctor again"),
+        true => finding.with_fix("run doctor as a user with the root role"),
+        false if failure.is_transient() => finding.with_fix("run doctor again"),
         false => finding.caused_by(failure.kind(), failure.hint()),
     }
 }
@@ -204,10 +204,10 @@ fn member(status: &StatusResponse) -> Vec<Finding> {
     let (leaderless, alarms): (Vec<&str>, Vec<&str>) =
         (status.errors.iter().map(String::as_str)).partition(|it| it.contains("no leader"));
     let state = if status.is_learner {
-        let mend = "remove it from the URL, or run etcdctl member promote";
+        let fix = "remove it from the URL, or run etcdctl member promote";
         MEMBER
             .risk("a learner, which serves no locks")
-            .with_mend(mend)
+            .with_fix(fix)
     } else if leaderless.is_empty() {
         MEMBER.good("reachable")
     } else {

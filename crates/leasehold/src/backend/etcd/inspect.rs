@@ -16,7 +16,7 @@ use super::{
     wire::{KeyValue, RangeRequest, TxnRequest},
 };
 use crate::{
-    backend::{Failure, line::Queue},
+    backend::{Failure, ordered_queue::Queue},
     error::ErrorKind,
 };
 

@@ -23,7 +23,7 @@ use tokio::{sync::mpsc, try_join};
 
 use super::{lease_limit::LeaseLimit, revoker::Abandoned, transport::Transport};
 use crate::{
-    backend::{Failure, Sent, line::Session},
+    backend::{Failure, Sent, ordered_queue::Session},
     clock::Clock,
     error::ErrorKind,
 };
@@ -97,7 +97,7 @@ impl Lease {
 
 /// What an entry hangs on, or will once it is there.
 #[derive(Clone, Debug)]
-pub struct Hook {
+pub struct EntryLeases {
     pub(super) whole: Lease,
     /// For one that has to wait.
     waiting: Option<Lease>,
@@ -105,7 +105,7 @@ pub struct Hook {
     waits: Arc<OnceLock<(bool, Option<Lease>)>>,
 }
 
-impl Hook {
+impl EntryLeases {
     pub(super) fn new(whole: Lease, waiting: Option<Lease>) -> Self {
         Self {
             whole,
@@ -163,7 +163,7 @@ impl Hook {
     }
 }
 
-impl Session for Hook {
+impl Session for EntryLeases {
     fn id(&self) -> i64 {
         self.lease().id()
     }
@@ -211,7 +211,7 @@ impl Leases {
         ttl: Ttl,
         waiting: Option<Ttl>,
         give_up: impl Future<Output = ()> + Send,
-    ) -> Result<Hook, Failure> {
+    ) -> Result<EntryLeases, Failure> {
         if let Some(hook) = self.spare_hook(clock, ttl, waiting) {
             return Ok(hook);
         }
@@ -246,16 +246,16 @@ impl Leases {
     }
 
     /// A hook of spare leases. It takes none unless it can take all.
-    fn spare_hook(&self, clock: &Clock, ttl: Ttl, waiting: Option<Ttl>) -> Option<Hook> {
+    fn spare_hook(&self, clock: &Clock, ttl: Ttl, waiting: Option<Ttl>) -> Option<EntryLeases> {
         let whole = self.reuse(clock, ttl, SLACK)?;
         let Some(waiting) = waiting.filter(|it| *it < ttl) else {
-            return Some(Hook::new(whole, None));
+            return Some(EntryLeases::new(whole, None));
         };
         let Some(waiting) = self.reuse(clock, waiting, SLACK) else {
             self.keep_for_later(&whole);
             return None;
         };
-        Some(Hook::new(whole, Some(waiting)))
+        Some(EntryLeases::new(whole, Some(waiting)))
     }
 
     /// What an entry for `ttl` can hang on, or one for `waiting` if it has to wait.
@@ -265,7 +265,7 @@ impl Leases {
         clock: &Clock,
         ttl: Ttl,
         waiting: Option<Ttl>,
-    ) -> Result<Hook, Failure> {
+    ) -> Result<EntryLeases, Failure> {
         let whole = self.lease(store, clock, ttl);
         let waiting = async {
             match waiting.filter(|waiting| *waiting < ttl) {
@@ -274,7 +274,7 @@ impl Leases {
             }
         };
         let (whole, waiting) = try_join!(whole, waiting)?;
-        Ok(Hook::new(whole, waiting))
+        Ok(EntryLeases::new(whole, waiting))
     }
 
     /// The last retired lease for `ttl` that lasts for more than `span`. It drops later ones.
@@ -323,14 +323,14 @@ impl Leases {
         &self,
         store: &impl Transport,
         clock: &Clock,
-        hooks: &[Hook],
+        hooks: &[EntryLeases],
         since: Option<Instant>,
     ) -> Result<Vec<bool>, Failure> {
         let is_old = |lease: &&Lease| {
             let is_short = |until| since.is_none_or(|since| until < since.after(lease.0.terms.ttl));
             lease.kept().is_some_and(is_short)
         };
-        let leases = hooks.iter().flat_map(Hook::leases);
+        let leases = hooks.iter().flat_map(EntryLeases::leases);
         let old: Vec<Lease> = leases.filter(is_old).cloned().collect();
         if !old.is_empty() {
             let sent = clock.now();
@@ -352,7 +352,7 @@ impl Leases {
                 ));
             }
         }
-        let lives = |hook: &Hook| hook.leases().all(|lease| lease.kept().is_some());
+        let lives = |hook: &EntryLeases| hook.leases().all(|lease| lease.kept().is_some());
         Ok(hooks.iter().map(lives).collect())
     }
 

@@ -14,7 +14,7 @@ use tokio::{sync::watch, time::timeout};
 use tonic::{Request, Streaming, client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
 
-pub(super) use self::router::{Route, Ticket};
+pub(super) use self::router::{AuthToken, Route};
 use self::{
     login::Logins,
     router::{Router, with_headers},

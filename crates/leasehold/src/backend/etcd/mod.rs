@@ -33,7 +33,7 @@ use crate::{
     backend::{
         self, Activity, Backend, Capabilities, Failure, Finding,
         hedge::Context,
-        line::{self, Line},
+        ordered_queue::{self, OrderedQueue},
     },
     clock::Clock,
     task::spawn,
@@ -73,7 +73,7 @@ pub mod wire;
 /// A store on an etcd cluster.
 pub struct Etcd {
     config: Config,
-    line: Arc<Line<Keys<Store>>>,
+    line: Arc<OrderedQueue<Keys<Store>>>,
     /// Ends the tasks.
     _stop: DropGuard,
 }
@@ -122,7 +122,7 @@ pub fn capabilities() -> Capabilities {
         hand_off: true,
         detach: true,
         min_hold: true,
-        many: true,
+        multi_lock: true,
         downgrade: true,
         notes: true,
         reuses_keys: true,
@@ -136,7 +136,7 @@ impl Backend for Etcd {
         capabilities()
     }
 
-    line::delegate!();
+    ordered_queue::delegate!();
 
     async fn ping(&self) -> Result<(), Failure> {
         health::ping(&self.line.steps.store).await

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::backend::{
     common::text::printable,
-    line::{Entry, Form, Queue, Who, unique},
+    ordered_queue::{Entry, Form, Queue, Who, unique},
 };
 
 /// Those of `kvs` that belong to `name`, as they were at `revision`.

@@ -118,7 +118,7 @@ impl Tries {
                 (failure, remedy == Remedy::AnotherMember)
             }
             Err(failure) => {
-                let again = failure.is_passing() || tls::refusal_in(failure.message()).is_some();
+                let again = failure.is_transient() || tls::refusal_in(failure.message()).is_some();
                 (failure, again)
             }
         };

@@ -8,7 +8,7 @@ use super::{
     batch::Batcher,
     inspect,
     keys::{Prefix, Span},
-    leases::{Hook, Leases},
+    leases::{EntryLeases, Leases},
     read,
     retry::{Reply, Trouble},
     store::{
@@ -22,7 +22,7 @@ use super::{
 use crate::{
     backend::{
         Failure,
-        line::{Blocker, Entered, Entry, Form, New, On, Queue, Removed, Steps, Who},
+        ordered_queue::{Blocker, Entered, Entry, Form, New, On, Queue, QueueStore, Removed, Who},
     },
     clock::Clock,
 };
@@ -45,8 +45,8 @@ pub struct Keys<T> {
     pub(super) call_timeout: Duration,
 }
 
-impl<T: Transport> Steps for Keys<T> {
-    type Session = Hook;
+impl<T: Transport> QueueStore for Keys<T> {
+    type Session = EntryLeases;
 
     const MOVES: bool = true;
 
@@ -58,7 +58,7 @@ impl<T: Transport> Steps for Keys<T> {
         self.store.term()
     }
 
-    async fn session(&self, ttl: Ttl, waiting: Option<Ttl>) -> Result<Hook, Failure> {
+    async fn session(&self, ttl: Ttl, waiting: Option<Ttl>) -> Result<EntryLeases, Failure> {
         let Self { store, clock, .. } = self;
         self.leases.hook(&**store, clock, ttl, waiting).await
     }
@@ -68,7 +68,7 @@ impl<T: Transport> Steps for Keys<T> {
         ttl: Ttl,
         waiting: Option<Ttl>,
         abandoned: impl Future<Output = ()> + Send,
-    ) -> Result<Hook, Failure> {
+    ) -> Result<EntryLeases, Failure> {
         let (store, clock) = (&*self.store, &self.clock);
         let give_up = async {
             clock.within(self.call_timeout, abandoned).await;
@@ -77,24 +77,24 @@ impl<T: Transport> Steps for Keys<T> {
         hook.await
     }
 
-    fn spare_session(&self, ttl: Ttl, span: Duration) -> Option<Hook> {
+    fn spare_session(&self, ttl: Ttl, span: Duration) -> Option<EntryLeases> {
         let lease = self.leases.reuse(&self.clock, ttl, span)?;
-        Some(Hook::new(lease, None))
+        Some(EntryLeases::new(lease, None))
     }
 
-    async fn keep(&self, sessions: &[Hook], since: Instant) -> Result<Vec<bool>, Failure> {
+    async fn keep(&self, sessions: &[EntryLeases], since: Instant) -> Result<Vec<bool>, Failure> {
         let Self { store, clock, .. } = self;
         self.leases
             .keep(&**store, clock, sessions, Some(since))
             .await
     }
 
-    async fn renew(&self, sessions: &[Hook], _: Instant) -> Result<Vec<bool>, Failure> {
+    async fn renew(&self, sessions: &[EntryLeases], _: Instant) -> Result<Vec<bool>, Failure> {
         let Self { store, clock, .. } = self;
         self.leases.keep(&**store, clock, sessions, None).await
     }
 
-    async fn retire(&self, session: Hook) -> Result<(), Failure> {
+    async fn retire(&self, session: EntryLeases) -> Result<(), Failure> {
         for lease in session.leases_to_retire() {
             self.leases.retire(&*self.store, lease.clone()).await?;
         }
@@ -110,7 +110,7 @@ impl<T: Transport> Steps for Keys<T> {
         Ok(queues)
     }
 
-    async fn enter(&self, new: &[New<Hook>], on: On<'_>) -> Result<Entered, Failure> {
+    async fn enter(&self, new: &[New<EntryLeases>], on: On<'_>) -> Result<Entered, Failure> {
         self.create_entries(new, on).await
     }
 
@@ -118,7 +118,7 @@ impl<T: Transport> Steps for Keys<T> {
         &self,
         entry: &Entry,
         form: &Form,
-        session: Option<&Hook>,
+        session: Option<&EntryLeases>,
         source: Option<&Entry>,
     ) -> Result<Option<Entry>, Failure> {
         let lease = session.map_or(entry.session, |it| it.lease().id());
@@ -151,7 +151,7 @@ impl<T: Transport> Steps for Keys<T> {
         name: &Name,
         entry: &Entry,
         form: &Form,
-        session: &Hook,
+        session: &EntryLeases,
     ) -> Result<(Queue, bool), Failure> {
         let (key, span) = (entry.key.as_bytes(), self.prefix.queue(name.as_str()));
         let txn = TxnRequest {

@@ -20,7 +20,7 @@ pub use super::{
     watch::{Command, Hearing, News, Watch},
 };
 use crate::{
-    backend::{Failure, line::Line},
+    backend::{Failure, ordered_queue::OrderedQueue},
     clock::Clock,
     task::spawn,
 };
@@ -62,7 +62,7 @@ pub fn start<T: Transport>(
     transport: Arc<T>,
     config: &Config,
     clock: Clock,
-) -> (Arc<Line<Keys<T>>>, Hearing) {
+) -> (Arc<OrderedQueue<Keys<T>>>, Hearing) {
     let (watcher, hearing) = Watcher::new();
     let (abandon, abandoned) = mpsc::unbounded_channel();
     let keys = Keys {
@@ -74,7 +74,7 @@ pub fn start<T: Transport>(
         clock: clock.clone(),
         call_timeout: config.call_timeout,
     };
-    let line = Line::new(keys, clock.clone());
+    let line = OrderedQueue::new(keys, clock.clone());
     // A client that stops drops its leases, whose holders may still count on them.
     let revoker = revoker::run(transport, clock, abandoned);
     spawn(line.stop.clone().run_until_cancelled_owned(revoker));

@@ -18,7 +18,7 @@ use tonic::Streaming;
 use super::{
     failure::{self, Remedy},
     keys::Span,
-    members::Ticket,
+    members::AuthToken,
     rpc,
     store::Store,
     stream::Outgoing,
@@ -228,7 +228,7 @@ impl Hearer {
                     };
                     self.follow(stream).await?
                 }
-                Err(failure) if failure.is_passing() => End::Broken,
+                Err(failure) if failure.is_transient() => End::Broken,
                 Err(_) => End::Refused,
             };
             match end {
@@ -242,7 +242,7 @@ impl Hearer {
 
     /// A stream keeps the token with which it was opened, so a new login may help once. After that
     /// all watches end for a while.
-    async fn refused(&mut self, ticket: Option<&Ticket>) -> Option<()> {
+    async fn refused(&mut self, ticket: Option<&AuthToken>) -> Option<()> {
         if !std::mem::replace(&mut self.was_refused, true) {
             self.store.members.logins.discard(ticket);
             return Some(());

@@ -39,16 +39,15 @@ mod batch;
 mod boot;
 mod call;
 mod config;
-mod desk;
 mod failure;
 mod gate;
 mod health;
 mod inspect;
 mod integrity;
 mod log;
+mod notifier;
 mod pin;
 mod place;
-mod post;
 mod rights;
 mod schema;
 mod session;
@@ -56,6 +55,7 @@ mod start;
 mod table;
 mod watch;
 mod worker;
+mod write_queue;
 
 #[cfg(test)]
 mod tests;
@@ -64,12 +64,12 @@ pub use config::Config;
 
 use batch::Batch;
 use call::{Call, Claim};
-use desk::Desk;
 use inspect::Reader;
 use integrity::Integrity;
+use notifier::Notifier;
 use place::Place;
-use post::Post;
 use session::Session;
+use write_queue::WriteQueue;
 
 /// A store in a file of this machine.
 ///
@@ -85,10 +85,10 @@ pub struct File {
 struct Parts {
     place: Place,
     calls: mpsc::Sender<Call>,
-    desk: Arc<Desk>,
+    write_queue: Arc<WriteQueue>,
     session: Arc<Session>,
     integrity: Arc<Integrity>,
-    post: Arc<Post>,
+    notifier: Arc<Notifier>,
     reader: Arc<Reader>,
 }
 
@@ -110,7 +110,7 @@ impl File {
         if let Some(finding) = health::second_default(&place, &config) {
             tracing::warn!("{finding}");
         }
-        let (calls, queue) = mpsc::channel(desk::QUEUE);
+        let (calls, queue) = mpsc::channel(write_queue::QUEUE);
         let (sender, opened) = oneshot::channel();
         let thread = {
             let (config, place) = (config.clone(), place.clone());
@@ -131,10 +131,10 @@ impl File {
             parts: Some(Parts {
                 place,
                 calls,
-                desk: opened.desk,
+                write_queue: opened.write_queue,
                 session: opened.session,
                 integrity: opened.integrity,
-                post: opened.post,
+                notifier: opened.notifier,
                 reader: opened.reader,
             }),
             config,
@@ -182,7 +182,7 @@ impl File {
             if parts.calls.send(call).await.is_err() {
                 return Err(Failure::panicked());
             }
-            parts.desk.attend();
+            parts.write_queue.attend();
             answer
                 .await
                 .unwrap_or_else(|_| Err(Failure::panicked().maybe_sent()))
@@ -284,25 +284,25 @@ impl Backend for File {
             hand_off: true,
             detach: true,
             min_hold: true,
-            many: true,
+            multi_lock: true,
             downgrade: true,
             notes: true,
             notices_death: true,
-            asks: true,
+            release_requests: true,
             ..Capabilities::new("file")
         }
     }
 
     fn attach(&self, client: &ClientId) -> Events {
         match self.parts() {
-            Ok(parts) => parts.post.attach(client),
+            Ok(parts) => parts.notifier.attach(client),
             Err(_) => mpsc::channel(1).1,
         }
     }
 
     async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
         let (key, request) = (self.key(&request.name), request.clone());
-        let post = Arc::clone(&self.parts()?.post);
+        let notifier = Arc::clone(&self.parts()?.notifier);
         self.call(1, Dropped::GivesUp, move |batch| {
             let session = Some(batch.own_session()?);
             let answer =
@@ -310,9 +310,9 @@ impl Backend for File {
             // Here, so that it comes before any news of a grant.
             match (&answer, request.wait) {
                 (Attempt::Queued(queued), Some(wait)) => {
-                    post.watch(&request.owner, &key, queued.ticket, wait.patience);
+                    notifier.watch(&request.owner, &key, queued.ticket, wait.patience);
                 }
-                _ => post.unwatch(&request.owner),
+                _ => notifier.unwatch(&request.owner),
             }
             Ok(answer)
         })
@@ -330,9 +330,9 @@ impl Backend for File {
         min_hold: Option<Duration>,
     ) -> Result<Released, Failure> {
         let (key, owner) = (self.key(name), owner.clone());
-        let post = Arc::clone(&self.parts()?.post);
+        let notifier = Arc::clone(&self.parts()?.notifier);
         self.call(1, Dropped::GoesOn, move |batch| {
-            post.unwatch(&owner);
+            notifier.unwatch(&owner);
             batch.change(&key, |entry, turn| entry.release(&owner, min_hold, turn))
         })
         .await
@@ -387,11 +387,11 @@ impl Backend for File {
             .await
     }
 
-    async fn ask(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+    async fn ask_to_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
         let (key, observed) = (self.key(name), observed.to_owned());
         self.call(1, Dropped::GivesUp, move |batch| {
             batch.change(&key, |entry, turn| {
-                let holder = entry.ask(&observed, turn);
+                let holder = entry.ask_to_release(&observed, turn);
                 // No process listens for a detached lease.
                 holder.is_some_and(|holder| holder.session.is_some())
             })
@@ -399,10 +399,10 @@ impl Backend for File {
         .await
     }
 
-    async fn force(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+    async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
         let (key, observed) = (self.key(name), observed.to_owned());
         self.call(1, Dropped::GoesOn, move |batch| {
-            batch.change(&key, |entry, turn| entry.force(&observed, turn))
+            batch.change(&key, |entry, turn| entry.force_release(&observed, turn))
         })
         .await
     }
@@ -432,9 +432,9 @@ impl Drop for File {
     fn drop(&mut self) {
         match self.parts.take() {
             Some(parts) if process::id() == self.process => {
-                parts.post.close();
+                parts.notifier.close();
                 drop(parts.calls);
-                parts.desk.wake();
+                parts.write_queue.wake();
             }
             // The files are the parent's; closing SQLite's here would reach for them.
             parts => std::mem::forget(parts),

@@ -195,7 +195,7 @@ mod tests {
         for name in ["twin", "dangling", ".", "missing/locks.db", "real/locks.db"] {
             let failure = place(name).unwrap_err();
             assert!(failure.hint().is_some(), "{name}: {failure}");
-            assert!(!failure.is_passing(), "{name}: {failure}");
+            assert!(!failure.is_transient(), "{name}: {failure}");
         }
     }
 }

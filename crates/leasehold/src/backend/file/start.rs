@@ -11,25 +11,25 @@ use super::{
     boot,
     call::Call,
     config::Config,
-    desk::Desk,
     gate::{Gate, Pass},
     inspect::Reader,
     integrity::{self, Integrity},
     log::Log,
+    notifier::Notifier,
     place::Place,
-    post::Post,
     schema,
     session::{self, Session, Sessions},
     worker::Worker,
+    write_queue::WriteQueue,
 };
 
 /// What the opened store's handle needs of it.
 #[derive(Debug)]
 pub(super) struct Opened {
-    pub(super) desk: Arc<Desk>,
+    pub(super) write_queue: Arc<WriteQueue>,
     pub(super) session: Arc<Session>,
     pub(super) integrity: Arc<Integrity>,
-    pub(super) post: Arc<Post>,
+    pub(super) notifier: Arc<Notifier>,
     pub(super) reader: Arc<Reader>,
 }
 
@@ -42,13 +42,13 @@ pub(super) fn run(
 ) {
     match open(config, place, calls, &opened) {
         Ok(Some(handle)) => {
-            let desk = Arc::clone(&handle.desk);
+            let write_queue = Arc::clone(&handle.write_queue);
             // If nobody waits any more, the handle comes back here and its session ends.
             if let Err(Ok(handle)) = opened.send(Ok(handle)) {
-                handle.post.close();
+                handle.notifier.close();
                 return;
             }
-            desk.keep();
+            write_queue.keep();
         }
         Ok(None) => {}
         Err(failure) => drop(opened.send(Err(failure))),
@@ -82,7 +82,7 @@ fn open(
     )?);
     let integrity = Arc::new(Integrity::record(&place, &session)?);
     let reader = Arc::new(Reader::new(Arc::clone(&integrity), &place, config));
-    let post = Post::open(
+    let notifier = Notifier::open(
         &place,
         session.id(),
         config,
@@ -97,9 +97,9 @@ fn open(
             batch.sweep()?;
             batch.commit()
         })
-        .inspect_err(|_| post.close())?;
+        .inspect_err(|_| notifier.close())?;
     drop(pass);
-    post.send(letters);
+    notifier.send(letters);
     let worker = Worker {
         gate: gate.belongs_to_this_boot(),
         connection,
@@ -108,14 +108,14 @@ fn open(
         boot,
         session: Arc::clone(session.id()),
         integrity: Arc::clone(&integrity),
-        post: Arc::clone(&post),
+        notifier: Arc::clone(&notifier),
         place,
     };
     Ok(Some(Opened {
-        desk: Arc::new(Desk::new(worker, calls)),
+        write_queue: Arc::new(WriteQueue::new(worker, calls)),
         session,
         integrity,
-        post,
+        notifier,
         reader,
     }))
 }

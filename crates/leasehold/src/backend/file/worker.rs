@@ -11,8 +11,8 @@ use super::{
     gate::{Gate, Pass},
     integrity::Integrity,
     log::{self, Log},
+    notifier::Notifier,
     place::Place,
-    post::Post,
     schema,
     session::Sessions,
 };
@@ -29,7 +29,7 @@ pub(super) struct Worker {
     pub(super) boot: String,
     pub(super) session: Arc<str>,
     pub(super) integrity: Arc<Integrity>,
-    pub(super) post: Arc<Post>,
+    pub(super) notifier: Arc<Notifier>,
 }
 
 /// A turn to write. The transaction ends before the gate opens.
@@ -71,7 +71,10 @@ impl Worker {
                 let done = batch.commit();
                 drop(pass);
                 // Those who wait for the lock come before those who gave it up.
-                (replies, done.map(|letters| self.post.send(letters)).err())
+                (
+                    replies,
+                    done.map(|letters| self.notifier.send(letters)).err(),
+                )
             }
             Err(failure) => {
                 let replies = calls.map(|it| (it.work)(Err(failure.clone())));

@@ -39,7 +39,7 @@ pub(super) fn rejected(api: &Api, request: &Request<'_>, reply: &Reply) -> Failu
             })
         }
         429 => Failure::unavailable(format!("{server} throttled the request to {verb} a Lease"))
-            .with_hint(health::throttling().mend),
+            .with_hint(health::throttling().fix),
         408 | 410 | 500.. => {
             let message = format!("{server} failed to {verb} a Lease ({status}): {reason}");
             Failure::new(ErrorKind::Unavailable, request.effect(), message)

@@ -56,7 +56,7 @@ impl Kubernetes {
     /// Safe: nothing is written.
     pub async fn connect(config: Config) -> Result<Self, Failure> {
         let opened = config.clone().open(Self::open).await;
-        if !opened.as_ref().is_err_and(Failure::is_passing) || !proxy::has_fallback() {
+        if !opened.as_ref().is_err_and(Failure::is_transient) || !proxy::has_fallback() {
             return opened;
         }
         let config = Config {

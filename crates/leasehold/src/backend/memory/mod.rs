@@ -114,10 +114,10 @@ impl Backend for Memory {
             hand_off: true,
             detach: true,
             min_hold: true,
-            many: true,
+            multi_lock: true,
             downgrade: true,
             notes: true,
-            asks: true,
+            release_requests: true,
             ..Capabilities::new("memory")
         }
     }
@@ -178,14 +178,15 @@ impl Backend for Memory {
         self.lock().list(prefix, after)
     }
 
-    async fn ask(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        self.lock()
-            .run(name, |entry, turn| entry.ask(observed, turn).is_some())
+    async fn ask_to_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+        self.lock().run(name, |entry, turn| {
+            entry.ask_to_release(observed, turn).is_some()
+        })
     }
 
-    async fn force(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+    async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
         self.lock()
-            .run(name, |entry, turn| entry.force(observed, turn))
+            .run(name, |entry, turn| entry.force_release(observed, turn))
     }
 
     async fn ping(&self) -> Result<(), Failure> {

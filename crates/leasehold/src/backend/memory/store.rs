@@ -157,7 +157,9 @@ impl Store {
         let name = name.clone();
         let holders = entry.members.iter().map(|it| it.owner.clone());
         for owner in holders.collect::<Vec<_>>() {
-            self.operate(&name, |entry, turn| entry.force(owner.as_str(), turn));
+            self.operate(&name, |entry, turn| {
+                entry.force_release(owner.as_str(), turn)
+            });
         }
     }
 

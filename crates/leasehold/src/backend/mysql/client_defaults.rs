@@ -61,7 +61,7 @@ pub(super) fn ignored(endpoint: &Endpoint, address: &str) -> Vec<Finding> {
     if endpoint.mode != Mode::Disable {
         let stricter = settings.iter().find(|it| it.mode() > Some(endpoint.mode));
         let fix = "option files are not applied; set ssl-mode and ssl-ca in the URL";
-        findings.extend(stricter.map(|it| TLS.risk(seen(it)).with_mend(fix)));
+        findings.extend(stricter.map(|it| TLS.risk(seen(it)).with_fix(fix)));
     }
     findings
 }

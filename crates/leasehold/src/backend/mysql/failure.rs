@@ -94,7 +94,7 @@ impl Error {
     /// Whether the server has declined an optional query, and may still carry locks.
     pub(super) fn is_declined(&self) -> bool {
         // The first statement of a request is the guard, and a login comes before that.
-        self.is_unsupported() || self.completed > 0 && !self.failure.is_passing()
+        self.is_unsupported() || self.completed > 0 && !self.failure.is_transient()
     }
 
     /// The same for a request that was `sent` or not.

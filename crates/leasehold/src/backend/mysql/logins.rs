@@ -203,7 +203,7 @@ impl Ticket {
                 }
                 // The server has refused the login, or the peer has closed the connection, as a
                 // load balancer without a server does. Recovery from those must be prompt.
-                Some(error) if error.number.is_some() || error.failure.is_passing() => {}
+                Some(error) if error.number.is_some() || error.failure.is_transient() => {}
                 Some(error) => {
                     tally.aborted += 1;
                     tally.refusal = Some((self.begun, error.failure.clone()));

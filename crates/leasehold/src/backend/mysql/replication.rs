@@ -78,7 +78,7 @@ async fn count(link: &Link, spellings: [&str; 2]) -> Result<Option<u64>, Error> 
 
 pub(super) fn fallen_back() -> Finding {
     let finding = REPLICAS.risk("semi-synchronous replication has fallen back to asynchronous");
-    finding.with_mend("reconnect a replica; semi_sync=require refuses such writes")
+    finding.with_fix("reconnect a replica; semi_sync=require refuses such writes")
 }
 
 impl Topology {
@@ -92,7 +92,7 @@ impl Topology {
         }
         if !settings.is_on("sql_log_bin") {
             let finding = REPLICAS.risk("sql_log_bin is off, so locks are not replicated");
-            return vec![finding.with_mend("do not switch it off in init_connect")];
+            return vec![finding.with_fix("do not switch it off in init_connect")];
         }
         if let Some(semi_sync) = SemiSync::of(settings) {
             return self.semi_sync(semi_sync);
@@ -112,8 +112,8 @@ impl Topology {
         let (acking, awaited) = (acking.unwrap_or(0), number("wait_for_slave_count"));
         let (all, awaited) = (self.replicas.unwrap_or(0).max(acking), awaited.unwrap_or(1));
         let mut findings = Vec::new();
-        let mut risk = |seen: String, mend: &'static str| {
-            findings.push(REPLICAS.risk(seen).with_mend(mend));
+        let mut risk = |seen: String, fix: &'static str| {
+            findings.push(REPLICAS.risk(seen).with_fix(fix));
         };
         if all > awaited {
             let seen = format!("commits wait for {awaited} of {all}, {acking} semi-synchronous");
@@ -148,7 +148,7 @@ impl Topology {
         let splits = ["pc.ignore_sb = true", "pc.ignore_quorum = true"];
         if let Some(option) = splits.into_iter().find(|it| options.contains(it)) {
             let finding = PRIMARIES.danger(format!("Galera runs with {option}"));
-            return vec![finding.with_mend("remove it from wsrep_provider_options")];
+            return vec![finding.with_fix("remove it from wsrep_provider_options")];
         }
         let follows = self.settings.cluster().is_none() && self.sources.unwrap_or(0) > 0;
         let seen = "this server is writable, and replicates from another";

@@ -201,7 +201,7 @@ fn findings(rows: &[Row]) -> Result<Vec<Finding>, Failure> {
 }
 
 fn refused(failure: Failure) -> Failure {
-    if failure.is_passing() {
+    if failure.is_transient() {
         return failure;
     }
     let message = format!(

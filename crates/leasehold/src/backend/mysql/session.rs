@@ -90,7 +90,7 @@ impl Session {
         };
         let attempt = |address| async move {
             match open(address).await {
-                Err(error) if error.failure.is_passing() => Err(io::Error::other(error.failure)),
+                Err(error) if error.failure.is_transient() => Err(io::Error::other(error.failure)),
                 opened => Ok(opened),
             }
         };

@@ -67,7 +67,7 @@ pub(super) fn replication_query(tag: i64) -> String {
 
 pub(super) fn replication(reply: Result<Vec<Row>, Failure>) -> Result<Vec<Finding>, Failure> {
     let rows = match reply {
-        Err(refusal) if !refusal.is_passing() => {
+        Err(refusal) if !refusal.is_transient() => {
             return Ok(vec![STANDBYS.unknown(refusal.message())]);
         }
         rows => rows?,

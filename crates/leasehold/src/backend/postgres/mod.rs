@@ -76,7 +76,7 @@ impl Postgres {
         let (Err(failure), Some(fallback)) = (&opened, fallback) else {
             return opened;
         };
-        if failure.is_passing() && failure.message() != failure::read_only().message() {
+        if failure.is_transient() && failure.message() != failure::read_only().message() {
             return opened;
         }
         let Ok(store) = fallback.open(Self::open).await else {

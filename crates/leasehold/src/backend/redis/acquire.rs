@@ -5,11 +5,12 @@ use std::{collections::BTreeSet, sync::atomic::Ordering};
 use leasehold_core::{Attempt, FencingToken, Grant, Owner, Renewal, Request};
 
 use super::{
-    Redis, findings,
+    Redis,
+    batcher::BatchedOp,
+    findings,
     keys::Keys,
     reply::{self, grant},
     script::{ACQUIRE, ACQUIRE_ALL, Call},
-    together::Deed,
     wire,
 };
 use crate::{
@@ -24,7 +25,7 @@ impl Redis {
     /// The lock, a place in its queue, or who has it.
     pub(super) async fn take(&self, request: &Request) -> Result<Attempt, Failure> {
         self.config.check_name(&request.name);
-        self.together.settle(&request.owner).await;
+        self.batcher.settle(&request.owner).await;
         let giver = self.giver(&request.name).await?;
         self.listen(&request.owner);
         let attempt = match self.take_free(request).await? {
@@ -49,8 +50,8 @@ impl Redis {
         if request.mode.is_shared() || self.contended.is(name) {
             return Ok(None);
         }
-        let deed = Deed::Take(lifetime(request));
-        match self.together.run(deed, name, owner).await {
+        let op = BatchedOp::Take(lifetime(request));
+        match self.batcher.run(op, name, owner).await {
             // Its slot is on the move: the whole call waits for that.
             Err(fault) if fault.is_elsewhere() => Ok(None),
             token => {

@@ -213,7 +213,7 @@ pub(super) fn rejects_eval(error: &RedisError) -> bool {
 pub(super) fn is_declined(failure: &Failure) -> bool {
     match failure.kind() {
         ErrorKind::Denied => failure.message().starts_with(LACKS),
-        _ => !failure.is_passing(),
+        _ => !failure.is_transient(),
     }
 }
 

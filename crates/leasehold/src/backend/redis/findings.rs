@@ -220,7 +220,7 @@ pub(super) fn failover_timeout(timeout: Duration) -> Finding {
 pub(super) fn replicas(info: &str, policy: Replicas) -> Finding {
     if field(info, "upstash_version").is_some() {
         let finding = REPLICAS.risk("Upstash replicates with eventual consistency");
-        return finding.with_mend("check fencing tokens, or use another store");
+        return finding.with_fix("check fencing tokens, or use another store");
     }
     let Some(Ok(count)) = field(info, "connected_slaves").map(str::parse::<u32>) else {
         return REPLICAS.unknown(NOT_TOLD);
@@ -229,13 +229,13 @@ pub(super) fn replicas(info: &str, policy: Replicas) -> Finding {
         "add ?replicas=require:{count} to the URL of every client; locks then expire while a \
          replica is down"
     );
-    let risk = |seen: String| REPLICAS.risk(seen).with_mend(require_all);
+    let risk = |seen: String| REPLICAS.risk(seen).with_fix(require_all);
     match policy {
         Replicas::Require(wanted) if count < wanted => REPLICAS
             .danger(format!(
                 "{count} connected and {wanted} required: nothing can be acquired"
             ))
-            .with_mend("start more replicas, or require fewer"),
+            .with_fix("start more replicas, or require fewer"),
         Replicas::Require(wanted) if count > wanted => risk(format!(
             "{count}, of which {wanted} must acknowledge: a failover can promote another"
         )),

@@ -32,7 +32,7 @@ impl Redis {
         let is_alone = connections.len() == 1 && missing.is_none();
         let mut findings = match missing {
             Some(failure) if connections.is_empty() => return Err(failure),
-            Some(it) if it.is_passing() => vec![SHARD.danger(it.message())],
+            Some(it) if it.is_transient() => vec![SHARD.danger(it.message())],
             Some(it) => vec![SHARD.danger(it.message()).caused_by(it.kind(), it.hint())],
             None => Vec::new(),
         };

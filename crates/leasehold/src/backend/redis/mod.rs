@@ -32,6 +32,7 @@ use leasehold_core::{
     Attempt, ClientId, Grant, Name, Owner, Released, Renewal, Renewed, Request, Status,
 };
 
+use self::{batcher::Batcher, contended::Contended, push::Router, servers::Servers};
 pub use self::{
     config::Config,
     connection::{Dialed, Stream},
@@ -40,13 +41,13 @@ pub use self::{
     replication::Replicas,
     script::{Script, scripts},
 };
-use self::{contended::Contended, push::Router, servers::Servers, together::Together};
 use super::{
     Activity, Backend, Capabilities, Cursor, Events, Failure, Finding, Page, Replies, ScanStep,
 };
 use crate::clock::Clock;
 
 mod acquire;
+mod batcher;
 mod cluster;
 mod config;
 mod connection;
@@ -65,7 +66,6 @@ mod reply;
 mod script;
 mod sentinel;
 mod servers;
-mod together;
 mod topology;
 mod wire;
 
@@ -79,7 +79,7 @@ pub struct Redis {
     /// The server is a proxy in front of shards, and has refused keys of several slots.
     hides_shards: AtomicBool,
     contended: Contended,
-    together: Together,
+    batcher: Batcher,
 }
 
 impl Redis {
@@ -108,7 +108,7 @@ impl Redis {
         let router = Arc::new(Router::of(&config));
         let servers = Arc::new(Servers::open(config.clone(), Arc::clone(&router)).await?);
         Ok(Self {
-            together: Together::new(&servers, config.prefix()),
+            batcher: Batcher::new(&servers, config.prefix()),
             config,
             servers,
             router,
@@ -137,10 +137,10 @@ impl Backend for Redis {
         capabilities.hand_off = true;
         capabilities.detach = true;
         capabilities.min_hold = true;
-        capabilities.many = true;
+        capabilities.multi_lock = true;
         capabilities.downgrade = true;
         capabilities.notes = true;
-        capabilities.asks = true;
+        capabilities.release_requests = true;
         capabilities.networked = true;
         capabilities
     }
@@ -171,7 +171,7 @@ impl Backend for Redis {
     }
 
     async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
-        self.together.settle(&renewal.owner).await;
+        self.batcher.settle(&renewal.owner).await;
         // No lease hangs on a connection, so there is nothing else to do.
         let renewed = self.renew_one(renewal).await;
         self.forget(&renewal.owner).await;
@@ -202,11 +202,11 @@ impl Backend for Redis {
         self.scan_step(prefix, cursor).await
     }
 
-    async fn ask(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+    async fn ask_to_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
         self.tell(name, observed).await
     }
 
-    async fn force(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+    async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
         self.put_out(name, observed).await
     }
 

@@ -349,7 +349,11 @@ impl Session for RedisSession {
         Box::pin(async move { health::examine(&self.connection, &self.config, true).await })
     }
 
-    fn force<'a>(&'a self, name: &'a Name, observed: &'a str) -> Reply<'a, Result<bool, Failure>> {
+    fn force_release<'a>(
+        &'a self,
+        name: &'a Name,
+        observed: &'a str,
+    ) -> Reply<'a, Result<bool, Failure>> {
         Box::pin(async move {
             let call = Call::new(&FORCE, &Keys::new(&self.prefix, name).all())
                 .arg(wire::bytes(observed))

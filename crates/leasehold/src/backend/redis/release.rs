@@ -5,9 +5,10 @@ use std::{sync::Arc, time::Duration};
 use leasehold_core::{HolderKind, Name, Owner, Released};
 
 use super::{
-    Redis, failure, reply,
+    Redis,
+    batcher::BatchedOp,
+    failure, reply,
     script::{Call, DROP, FORCE, RELEASE},
-    together::Deed,
     wire,
 };
 use crate::{backend::Failure, error::ErrorKind, task::spawn};
@@ -20,7 +21,7 @@ impl Redis {
         owner: &Owner,
         min_hold: Option<Duration>,
     ) -> Result<Released, Failure> {
-        self.together.settle(owner).await;
+        self.batcher.settle(owner).await;
         let mut released = None;
         if min_hold.is_none() && !self.contended.is(name) {
             released = self.give_up_free(name, owner).await?;
@@ -78,7 +79,7 @@ impl Redis {
 
     /// Gives up a lock with the few words that do where nobody waits for it; none if they do not.
     async fn give_up_free(&self, name: &Name, owner: &Owner) -> Result<Option<Released>, Failure> {
-        match self.together.run(Deed::Drop, name, owner).await {
+        match self.batcher.run(BatchedOp::Drop, name, owner).await {
             // On the move: the whole call knows what to do then.
             Err(fault) if fault.is_elsewhere() => Ok(None),
             Ok(0) => {

@@ -173,13 +173,13 @@ impl Watch {
             match answer.unwrap_or_else(|_| Err(Failure::panicked())) {
                 Ok(answer) => found.push(answer),
                 // A permanent error says more than a transient one.
-                Err(failure) if refused.as_ref().is_none_or(Failure::is_passing) => {
+                Err(failure) if refused.as_ref().is_none_or(Failure::is_transient) => {
                     refused = Some(failure);
                 }
                 Err(_) => {}
             }
             // Once one has responded, the others get as long again, or time for a new connection.
-            if !found.is_empty() || refused.as_ref().is_some_and(|it| !it.is_passing()) {
+            if !found.is_empty() || refused.as_ref().is_some_and(|it| !it.is_transient()) {
                 limit = limit.min((hedge::DELAY + GRACE).max(self.clock.now() - began));
             }
             // Going back to an earlier state takes everybody's answer, or their timeouts.
@@ -270,7 +270,7 @@ impl Sentinel {
                 Ok(found)
             }
             Err(failure) => {
-                line.take_if(|_| failure.is_passing());
+                line.take_if(|_| failure.is_transient());
                 Err(self.name(&failure))
             }
         }

@@ -58,10 +58,10 @@ fn vote(voter: &Voter) -> Finding {
     );
     match exclusion {
         Exclusion::SameAs(_) | Exclusion::HasReplicas => {
-            finding.with_mend("list standalone servers, each once")
+            finding.with_fix("list standalone servers, each once")
         }
         other => match other.hint() {
-            Some(hint) => finding.with_mend(hint.to_owned()),
+            Some(hint) => finding.with_fix(hint.to_owned()),
             None => finding,
         },
     }

@@ -242,10 +242,10 @@ impl Backend for Redlock {
         }
     }
 
-    async fn force(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+    async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
         let answers = inspect::ask(&self.nodes, |session| {
             let (name, observed) = (name.clone(), observed.to_owned());
-            async move { session.force(&name, &observed).await }
+            async move { session.force_release(&name, &observed).await }
         });
         let answers = answers.await?;
         let ended = answers

@@ -89,7 +89,7 @@ impl NodeTask {
                     }
                     self.set(Connection::Connecting);
                 }
-                Err(failure) if failure.is_passing() => {
+                Err(failure) if failure.is_transient() => {
                     self.set(Connection::Unavailable(failure));
                     self.sleep(TIMER).await;
                 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_core::{
     ClientId, Instant,
     entry::{Entry, News, Notice},
-    register::{Answer, Command, Draft, Here, Known, Moment, Value},
+    register::{Answer, Command, Draft, Known, LocalClocks, Moment, Value},
     round::Conditions,
 };
 
@@ -180,8 +180,8 @@ impl<R: Register> Shared<R> {
     }
 
     /// The place and moment of a new write.
-    pub(super) fn here(&self) -> Here {
-        Here {
+    pub(super) fn here(&self) -> LocalClocks {
+        LocalClocks {
             now: self.now(),
             moment: self.moment(),
             write: self.random.bits(),

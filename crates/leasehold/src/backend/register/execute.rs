@@ -202,7 +202,7 @@ impl<R: Register> Drop for Unanswered<'_, R> {
     fn drop(&mut self) {
         let Self(shared, drafts) = *self;
         for Encoded { name, next, .. } in drafts {
-            shared.names.at(name, |it| it.desk.unanswered(next));
+            shared.names.at(name, |it| it.cache.unanswered(next));
             // The store notifies only other processes of a hand-off.
             for notice in &next.notices {
                 if let News::Granted { .. } = notice.news {

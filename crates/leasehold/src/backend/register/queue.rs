@@ -104,7 +104,7 @@ impl<V: Clone + PartialEq> Names<V> {
     pub(super) fn expired(&self, now: Instant) -> Vec<Name> {
         let names = self.lock();
         let idle = names.iter().filter(|(_, it)| !it.is_served);
-        let over = idle.filter(|(_, it)| it.state.desk.is_over(now));
+        let over = idle.filter(|(_, it)| it.state.cache.is_over(now));
         over.map(|(name, _)| name.clone()).collect()
     }
 
@@ -219,7 +219,7 @@ impl<V: Clone + PartialEq> Names<V> {
     pub(super) fn mark_passed(&self, name: &Name) {
         if let Some(slot) = self.lock().get_mut(name) {
             slot.is_passed = true;
-            slot.state.desk.recall();
+            slot.state.cache.recall();
         }
     }
 
@@ -268,7 +268,7 @@ impl<V: Clone + PartialEq> Slot<NameState<V>> {
 
     fn matters(&self) -> bool {
         let has_task = self.is_served || self.repeaters > 0;
-        has_task || self.state.desk.matters() || self.state.claim_deadline.is_some()
+        has_task || self.state.cache.matters() || self.state.claim_deadline.is_some()
     }
 }
 

@@ -14,7 +14,7 @@ use std::{
 use leasehold_core::{
     Instant, Mode, Name, Owner,
     entry::Member,
-    register::{Age, Desk, Here, Known, Moment, Stamp, Value, WRITTEN},
+    register::{Age, Known, LocalClocks, Moment, NameCache, Stamp, Value, WRITTEN},
 };
 
 /// For how long an observation counts. Later, the value may have been freed and cleaned up.
@@ -75,7 +75,7 @@ impl History {
         name: &Name,
         expected: Option<Position>,
         known: &mut Known<V>,
-        here: &Here,
+        here: &LocalClocks,
     ) {
         if !expected.is_some_and(|it| it.is_after(&known.value)) {
             return self.record(name, &known.value, known.age.unwrap_or_default(), here.now);
@@ -156,7 +156,7 @@ impl Observation {
         }
     }
 
-    fn reinstate<V: Clone + PartialEq>(&mut self, known: &mut Known<V>, here: &Here) {
+    fn reinstate<V: Clone + PartialEq>(&mut self, known: &mut Known<V>, here: &LocalClocks) {
         let write = *self.rollback.get_or_insert_with(|| {
             // Each may have renewed just before the rollback.
             for it in self.holders.iter_mut().filter(|it| !it.kept) {
@@ -166,7 +166,7 @@ impl Observation {
             here.write
         });
         // The value's age applies to its own lines, and not to the reinstated ones.
-        known.value.entry = Desk::default().observe(known, WRITTEN);
+        known.value.entry = NameCache::default().observe(known, WRITTEN);
         known.age = Some(Age::default());
         let value = &mut known.value;
         for holder in &self.holders {

@@ -267,7 +267,7 @@ impl<R: Register> Shared<R> {
         by_store: Option<Duration>,
     ) -> Status {
         let now = self.now();
-        let look = |it: &mut NameState<_>| it.desk.observe(known, now);
+        let look = |it: &mut NameState<_>| it.cache.observe(known, now);
         let entry = if known.value.entry.is_empty() {
             self.names.known(name, look)
         } else {
@@ -296,11 +296,11 @@ impl<R: Register> Backend for RegisterStore<R> {
             hand_off: tells,
             detach: true,
             min_hold: true,
-            many: self.shared.register.writes_several(),
+            multi_lock: self.shared.register.writes_several(),
             downgrade: true,
             notes: true,
-            asks: tells,
-            tells,
+            release_requests: tells,
+            notifies_revocation: tells,
             networked: true,
             ttl: pace.ttl,
             watch_every_ms: pace.watch_every_ms,
@@ -428,14 +428,14 @@ impl<R: Register> Backend for RegisterStore<R> {
             .await
     }
 
-    async fn ask(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+    async fn ask_to_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
         if !self.shared.register.tells() {
             return Ok(false);
         }
         self.find(name, Command::Ask(observed.into())).await
     }
 
-    async fn force(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+    async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
         self.find(name, Command::Force(observed.into())).await
     }
 

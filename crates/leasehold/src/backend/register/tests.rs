@@ -191,7 +191,7 @@ async fn what_is_no_lock_is_said_so_and_stays() {
         .values
         .insert("x".into(), (1, text.clone()));
     let failure = store(&cells, "a").acquire(&request(1)).await.unwrap_err();
-    assert!(!failure.is_passing(), "{failure:?}");
+    assert!(!failure.is_transient(), "{failure:?}");
     assert_eq!(cells.0.lock().unwrap().values["x"], (1, text));
 }
 
@@ -204,7 +204,7 @@ async fn a_panic_fails_its_caller_and_the_name_stays_usable() {
     let again = tokio::time::timeout(Ttl::DEFAULT.get(), store.acquire(&request(2))).await;
     assert!(matches!(again, Ok(Ok(Attempt::Granted(_)))), "{again:?}");
     assert!(
-        !failure.is_passing() && failure.sent() == Sent::Maybe,
+        !failure.is_transient() && failure.sent() == Sent::Maybe,
         "{failure:?}"
     );
 }

@@ -7,7 +7,7 @@ use leasehold_core::Name;
 use super::{keys, read, steps::Nodes, transport::Transport};
 use crate::backend::{
     Cursor, Failure, ScanStep,
-    line::{self, Line, Queue, Steps as _},
+    ordered_queue::{self, OrderedQueue, Queue, QueueStore as _},
 };
 
 /// How many names a page of a listing looks at.
@@ -28,7 +28,7 @@ pub(super) async fn list(
 
 /// ZooKeeper lists only all children at once, so the cursor keeps them, with the index of the next.
 pub(super) async fn scan(
-    line: &Line<Nodes<impl Transport>>,
+    line: &OrderedQueue<Nodes<impl Transport>>,
     prefix: &str,
     cursor: Option<&Cursor>,
 ) -> Result<ScanStep, Failure> {
@@ -38,7 +38,7 @@ pub(super) async fn scan(
         None => (nodes.authorized(|| names(nodes, prefix)).await?.into(), 0),
     };
     let to = names.len().min(from + PAGE);
-    let entries = line::statuses(line, &names[from..to]).await?;
+    let entries = ordered_queue::statuses(line, &names[from..to]).await?;
     let next = (to < names.len()).then(|| Cursor::new((names, to)));
     Ok(ScanStep::new(entries, next))
 }

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use leasehold_core::{Mode, Owner};
 use percent_encoding::percent_decode_str;
 
-use crate::backend::line::unique;
+use crate::backend::ordered_queue::unique;
 
 /// The node under which the names are.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -34,7 +34,7 @@ use self::{
 };
 use super::{
     Activity, Backend, Capabilities, Event, Failure, Finding,
-    line::{self, Line},
+    ordered_queue::{self, OrderedQueue},
 };
 use crate::{backend, task::spawn};
 
@@ -55,7 +55,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Locks as ephemeral nodes of a ZooKeeper.
 pub struct ZooKeeper {
-    line: Arc<Line<Nodes<Sessions>>>,
+    line: Arc<OrderedQueue<Nodes<Sessions>>>,
     /// Ends the tasks, and with them the session.
     _stop: DropGuard,
 }
@@ -117,7 +117,7 @@ pub fn capabilities() -> Capabilities {
     capabilities.permits = true;
     capabilities.fair = true;
     capabilities.hand_off = true;
-    capabilities.many = true;
+    capabilities.multi_lock = true;
     capabilities.downgrade = true;
     capabilities.notes = true;
     capabilities.networked = true;
@@ -129,7 +129,7 @@ impl Backend for ZooKeeper {
         capabilities()
     }
 
-    line::delegate!();
+    ordered_queue::delegate!();
 
     async fn scan(
         &self,

@@ -1,6 +1,6 @@
 //! Reading nodes, several in one request, and the queue that they make.
 
-use leasehold_core::{Mode, store::line};
+use leasehold_core::{Mode, store::ordered_queue};
 use zookeeper_client::{Error, MultiReadResult, Stat};
 
 use super::{
@@ -11,7 +11,7 @@ use super::{
 use crate::backend::{
     Failure,
     common::text::one_line,
-    line::{Entry, Form, Queue, Who, unique},
+    ordered_queue::{Entry, Form, Queue, Who, unique},
 };
 
 /// How many nodes one request reads: its answer stays far below what servers and clients take.
@@ -166,7 +166,7 @@ impl Draft {
             return unread(&self.entries);
         }
         let modes: Vec<Mode> = self.entries.iter().map(|entry| entry.mode).collect();
-        let holders = line::holders(&modes);
+        let holders = ordered_queue::holders(&modes);
         let mut paths = unread(&self.entries[..holders]);
         let phase = |entry: &Entry| entry.form().is_some_and(|form| form.phase.is_some());
         // A waiter watches the last holder, and could not tell from an unread node what is new.

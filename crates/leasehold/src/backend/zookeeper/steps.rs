@@ -15,8 +15,8 @@ use super::{
 use crate::{
     backend::{
         Failure,
-        line::{
-            Blocker, Entered, Entry, Form, New, On, Queue, Removed, Session as _, Steps, Who,
+        ordered_queue::{
+            Blocker, Entered, Entry, Form, New, On, Queue, QueueStore, Removed, Session as _, Who,
             unique,
         },
     },
@@ -39,7 +39,7 @@ pub struct Nodes<T> {
     pub(super) clock: Clock,
 }
 
-impl<T: Transport> Steps for Nodes<T> {
+impl<T: Transport> QueueStore for Nodes<T> {
     type Session = T::Session;
 
     const MOVES: bool = false;
@@ -158,7 +158,7 @@ impl<T: Transport> Steps for Nodes<T> {
             };
             let entered: Result<_, Failure> = entered.await;
             if let Err(failure) = &entered
-                && !failure.is_passing()
+                && !failure.is_transient()
             {
                 for (entry, _) in &created {
                     self.remove(entry, false, false)

@@ -14,7 +14,7 @@ pub use super::{
 use crate::{
     backend::{
         Failure,
-        line::{self, Line},
+        ordered_queue::{self, OrderedQueue},
     },
     clock::Clock,
 };
@@ -35,7 +35,7 @@ pub trait Transport: fmt::Debug + Send + Sync + 'static {
 /// The requests of a session, which are executed in the order of sending. Those that the steps
 /// pipeline are sent by the call: `sync`, `list`, `list_all`, `get_all`, `create` and
 /// `create_containers`.
-pub trait Requests: line::Session {
+pub trait Requests: ordered_queue::Session {
     /// How long the servers keep the session's nodes after they last heard from it.
     fn timeout(&self) -> Ttl;
 
@@ -87,7 +87,7 @@ pub trait Requests: line::Session {
     }
 
     /// Fails if a new node has no validity, or if other users may delete it against the URL's wish.
-    fn check_node(&self, _parent: &str, _node: &line::Entry) -> impl Reply<(), Failure> {
+    fn check_node(&self, _parent: &str, _node: &ordered_queue::Entry) -> impl Reply<(), Failure> {
         async { Ok(()) }
     }
 
@@ -102,12 +102,12 @@ pub fn start<T: Transport>(
     transport: Arc<T>,
     config: &Config,
     clock: Clock,
-) -> Result<Arc<Line<Nodes<T>>>, Failure> {
+) -> Result<Arc<OrderedQueue<Nodes<T>>>, Failure> {
     let nodes = Nodes {
         sessions: transport,
         tree: config.tree()?,
         layout: config.layout,
         clock: clock.clone(),
     };
-    Ok(Line::new(nodes, clock))
+    Ok(OrderedQueue::new(nodes, clock))
 }

@@ -51,7 +51,7 @@ async fn attempt(driver: &Arc<Driver>, specs: &[LockSpec]) -> Result<Attempted> 
     driver.check_usable()?;
     let shared = &driver.shared;
     shared.count_call();
-    let until = shared.clock.now().after(shared.settings.call_limit);
+    let until = shared.clock.now().after(shared.settings.call_timeout);
     let permit = shared.admission.admit(until, Instant::MAX).await;
     let permit = permit.map_err(|it| shared.error(it))?;
     // Read before anything is sent: the validity of what is granted counts from here.
@@ -66,7 +66,7 @@ async fn attempt(driver: &Arc<Driver>, specs: &[LockSpec]) -> Result<Attempted> 
         callers.push(caller);
     }
     callers.iter().for_each(|it| it.report(Event::Send));
-    let until = sent.after(shared.settings.call_limit);
+    let until = sent.after(shared.settings.call_timeout);
     let answer = shared
         .timeout(until, "the request", shared.backend.acquire_all(&requests))
         .await;

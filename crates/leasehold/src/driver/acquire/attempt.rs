@@ -95,7 +95,7 @@ impl<'a> Acquiring<'a> {
         let was_extended = may_complete_hand_off && limit == self.deadlines.hand_off(sent);
         match answer {
             // The store has answered that the lock is held, and the wait is over.
-            Ok(Err(it)) if was_extended && it.is_passing() && shared.clock.now() >= give_up => {
+            Ok(Err(it)) if was_extended && it.is_transient() && shared.clock.now() >= give_up => {
                 self.cut_off()
             }
             Ok(answer) => self.take_in(answer),

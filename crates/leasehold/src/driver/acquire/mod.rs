@@ -152,7 +152,7 @@ impl<'a> Acquiring<'a> {
     ) -> Result<Self> {
         let shared = &driver.shared;
         let (began, settings) = (shared.clock.now(), &shared.settings);
-        let deadlines = Deadlines::new(began, wait, settings.call_limit, settings.bounds_waits);
+        let deadlines = Deadlines::new(began, wait, settings.call_timeout, settings.bounds_waits);
         let terms = Terms {
             ttl: spec.ttl,
             drift: settings.drift,
@@ -212,7 +212,7 @@ impl<'a> Acquiring<'a> {
                 self.machine.answered(now, &answer, dice)
             }
             Err(failure) => {
-                let is_transient = failure.is_passing() || self.may_be_rotation(&failure, now);
+                let is_transient = failure.is_transient() || self.may_be_rotation(&failure, now);
                 let next = self.machine.failed(now, is_transient, dice);
                 self.telemetry.failed(&failure);
                 if is_transient

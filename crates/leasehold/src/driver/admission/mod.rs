@@ -255,7 +255,7 @@ impl Shared {
 
     /// Learns from a request other than an attempt, and says whether it met no queue.
     fn replied(&self, span: &Range<Instant>) -> bool {
-        let took = (span.end - span.start).min(self.settings.call_limit);
+        let took = (span.end - span.start).min(self.settings.call_timeout);
         self.admission.state().limit.replied(took, span.end)
     }
 }

@@ -53,7 +53,7 @@ pub(crate) async fn release_after(
     let deadline = guard.deadline();
     guard.lock().await_verdict(deadline);
     ready.await;
-    let answer = send(&call, guard.driver.shared.settings.call_limit).await;
+    let answer = send(&call, guard.driver.shared.settings.call_timeout).await;
     if let State::Lost(loss) = guard.lock().lifecycle.lease().state() {
         return Err(guard.explain_loss(lost(&guard.name, loss)));
     }
@@ -97,7 +97,7 @@ pub(super) fn outcome(
         Ok(Released::Released | Released::Kept) => Ok(()),
         Ok(Released::NotOurs) => Err(lost(&state.name, Loss::Missing)),
         Err(failure) => {
-            let is_retried = failure.is_passing() && state.lock().lifecycle.phase().is_pending();
+            let is_retried = failure.is_transient() && state.lock().lifecycle.phase().is_pending();
             let mut error = shared.error(failure).with_lock_name(state.name.as_str());
             if is_retried {
                 error = error.with_hint(format!(
@@ -142,7 +142,7 @@ pub(super) async fn send(call: &Caller, limit: Duration) -> Result<Released, Fai
     let last_try = until.min(begun.after(attempts.lifetime));
     loop {
         let answer = attempts.next(until).await;
-        if !answer.as_ref().is_err_and(Failure::is_passing) {
+        if !answer.as_ref().is_err_and(Failure::is_transient) {
             return answer;
         }
         attempts.pause(last_try).await;
@@ -158,7 +158,7 @@ pub(super) async fn clear_for_retry(callers: &[Caller], failure: &Failure, begun
     let Some(shared) = callers.first().map(|it| &it.driver.shared) else {
         return false;
     };
-    if !failure.is_passing() {
+    if !failure.is_transient() {
         return false;
     }
     // The background task withdraws them side by side.
@@ -169,7 +169,7 @@ pub(super) async fn clear_for_retry(callers: &[Caller], failure: &Failure, begun
             caller.wait_for(is_done).await;
         }
     };
-    let left = begun.after(shared.settings.call_limit) - shared.clock.now();
+    let left = begun.after(shared.settings.call_timeout) - shared.clock.now();
     let limit = left.max(shared.cleanup_timeout());
     let is_done = shared.clock.within(limit, withdrawn).await.is_some();
     let results = Vec::from_iter(callers.iter().filter_map(|it| it.lock().release.clone()));

@@ -86,7 +86,7 @@ impl Shared {
             }
         };
         if !expedited.is_empty() {
-            let limit = MAX_DELAY.min(self.settings.call_limit);
+            let limit = MAX_DELAY.min(self.settings.call_timeout);
             Box::pin(self.clock.within(limit, attempted)).await;
         }
         (states.iter()).any(|it| matches!(it.lock().release, Some(Ok(_))))

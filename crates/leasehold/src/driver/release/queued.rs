@@ -158,7 +158,7 @@ impl Shared {
             return;
         }
         let end = self.queued.next_ticket.load(Relaxed);
-        let limit = MAX_DELAY.min(self.settings.call_limit);
+        let limit = MAX_DELAY.min(self.settings.call_timeout);
         let attempted = |it: &mut Inner| {
             (it.release_attempts > 0 || !it.lifecycle.phase().is_pending()).then_some(())
         };

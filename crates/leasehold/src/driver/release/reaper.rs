@@ -83,13 +83,13 @@ impl Job {
         while attempts.wait_for_turn(until).await {
             // One permit per attempt, so that a release that backs off delays no other.
             let permit = permits.acquire().await;
-            let limit = shared.clock.now().after(shared.settings.call_limit);
+            let limit = shared.clock.now().after(shared.settings.call_timeout);
             let Err(failure) = attempts.next(limit).await else {
                 return;
             };
             drop(permit);
             // A denial may be the gap in a rotation of credentials.
-            let may_pass = failure.is_passing() || failure.kind() == crate::ErrorKind::Denied;
+            let may_pass = failure.is_transient() || failure.kind() == crate::ErrorKind::Denied;
             if !may_pass || shared.clock.now() >= until {
                 break;
             }

@@ -59,7 +59,7 @@ async fn send(
 ) -> Result<()> {
     let shared = &guard.driver.shared;
     let sent = shared.clock.now();
-    let until = sent.after(shared.settings.call_limit);
+    let until = sent.after(shared.settings.call_timeout);
     let answer = while_held(guard, shared.timeout(until, what, request)).await?;
     if let Ok(answer) = answer {
         guard.report(Event::Extended { sent, answer });

@@ -229,7 +229,7 @@ impl<'a> Round<'a> {
         if lock(&self.open).remove(&at).is_none() {
             return;
         }
-        if answer.as_ref().is_err_and(|it| !it.is_passing()) {
+        if answer.as_ref().is_err_and(|it| !it.is_transient()) {
             lock(&self.refused).push(self.batch[at].clone());
         }
         let Due { held, renewal, .. } = &self.batch[at];
@@ -314,7 +314,7 @@ async fn renew_refused(shared: &Arc<Shared>, mut refused: Vec<Due>) {
         let shared = Arc::clone(shared);
         async move {
             let round = Round::new(&shared, slice::from_ref(&due), None);
-            let limit = shared.settings.call_limit;
+            let limit = shared.settings.call_timeout;
             shared.clock.within(limit, round.request()).await?.ok()
         }
     };
@@ -363,7 +363,7 @@ async fn republish(shared: &Arc<Shared>, held: &Arc<LockState>) {
         return;
     }
     let renewal = held.capped_renewal(held.ttl(), now);
-    let until = now.after(shared.settings.call_limit).min(held.deadline());
+    let until = now.after(shared.settings.call_timeout).min(held.deadline());
     tokio::select! { biased;
         _ = decided.until_polled(caught(shared.backend.annotate(&renewal, Some(&note)))) => {}
         () = shared.clock.sleep_until(until) => {}

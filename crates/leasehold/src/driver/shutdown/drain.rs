@@ -45,7 +45,7 @@ impl Driver {
             shared.pending.idle().await;
             shared.observers.idle().await;
         };
-        (shared.clock.within(shared.settings.call_limit, settled)).await;
+        (shared.clock.within(shared.settings.call_timeout, settled)).await;
         Ok(Vec::new())
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     client,
-    shaky::{Call, Fate, Shaky},
+    shaky::{Call, InjectedFault, Shaky},
 };
 use crate::{
     Client, ErrorKind, Loss,
@@ -25,10 +25,10 @@ async fn b05_a_grant_known_by_its_push_alone_is_given_back() {
     let guard = good.lock("job").acquire().await.expect("free");
     // The first attempt enters the queue and is never answered; the push comes when little of the
     // lease is left; what would confirm it is lost, and then nothing can be sent any more.
-    shaky.plan(Call::Acquire, Fate::NoAnswer);
-    shaky.plan(Call::Renew, Fate::Unsent);
+    shaky.plan(Call::Acquire, InjectedFault::NoAnswer);
+    shaky.plan(Call::Renew, InjectedFault::Unsent);
     for _ in 0..200 {
-        shaky.plan(Call::Acquire, Fate::Unsent);
+        shaky.plan(Call::Acquire, InjectedFault::Unsent);
     }
     let lock = bad.lock("job").with_ttl(Duration::from_secs(3));
     let limit = Duration::from_secs(4);
@@ -46,8 +46,8 @@ async fn an_attempt_cut_by_the_time_limit_is_a_timeout() {
     let (shaky, bad, good) = both(&memory);
     let _guard = good.lock("job").acquire().await.expect("free");
     // The sign of life that is due after 3 s is under way when the time is up.
-    shaky.plan(Call::Acquire, Fate::Good);
-    shaky.plan(Call::Acquire, Fate::Late(Duration::from_secs(2)));
+    shaky.plan(Call::Acquire, InjectedFault::Good);
+    shaky.plan(Call::Acquire, InjectedFault::Late(Duration::from_secs(2)));
     let lock = bad.lock("job");
     let told = lock.with_wait(Duration::from_millis(3_900)).acquire().await;
     let told = told.expect_err("held by another");
@@ -60,7 +60,7 @@ async fn an_attempt_cut_by_the_time_limit_is_a_timeout() {
 async fn a_wait_shorter_than_the_way_to_the_store_has_an_answer() {
     let (shaky, bad, _) = both(&Memory::new());
     let lock = bad.lock("job").with_wait(Duration::from_millis(50));
-    let late = Fate::Late(Duration::from_millis(400));
+    let late = InjectedFault::Late(Duration::from_millis(400));
     shaky.plan(Call::Acquire, late);
     let _guard = lock.acquire().await.expect("free");
     shaky.plan(Call::Acquire, late);
@@ -73,7 +73,7 @@ async fn a_wait_shorter_than_the_way_to_the_store_has_an_answer() {
 async fn a_short_wait_has_time_to_confirm_its_grant() {
     let (shaky, bad, good) = both(&Memory::new());
     let guard = good.lock("job").acquire().await.expect("free");
-    shaky.plan(Call::Renew, Fate::Late(Duration::from_millis(400)));
+    shaky.plan(Call::Renew, InjectedFault::Late(Duration::from_millis(400)));
     let lock = bad.lock("job").with_wait(Duration::from_millis(50));
     let (next, released) = tokio::join!(biased; lock.acquire(), guard.release());
     released.expect("held");
@@ -85,9 +85,9 @@ async fn a_store_away_at_the_end_is_not_called_held_by_another() {
     let memory = Memory::new();
     let (shaky, bad, good) = both(&memory);
     let _guard = good.lock("job").acquire().await.expect("free");
-    shaky.plan(Call::Acquire, Fate::Good);
-    shaky.plan(Call::Acquire, Fate::Swallowed);
-    (0..2).for_each(|_| shaky.plan(Call::Release, Fate::Swallowed));
+    shaky.plan(Call::Acquire, InjectedFault::Good);
+    shaky.plan(Call::Acquire, InjectedFault::Swallowed);
+    (0..2).for_each(|_| shaky.plan(Call::Release, InjectedFault::Swallowed));
     let lock = bad.lock("job");
     let told = lock.with_wait(Duration::from_millis(3_900)).acquire().await;
     assert_eq!(told.expect_err("no answer").kind(), ErrorKind::Ambiguous);
@@ -98,8 +98,8 @@ async fn confirming_a_push_keeps_to_the_time_limit() {
     let memory = Memory::new();
     let (shaky, bad, good) = both(&memory);
     let guard = good.lock("job").acquire().await.expect("free");
-    shaky.plan(Call::Acquire, Fate::NoAnswer);
-    (0..9).for_each(|_| shaky.plan(Call::Renew, Fate::Swallowed));
+    shaky.plan(Call::Acquire, InjectedFault::NoAnswer);
+    (0..9).for_each(|_| shaky.plan(Call::Renew, InjectedFault::Swallowed));
     let lock = bad.lock("job").with_ttl(Duration::from_secs(3));
     let clock = bad.clock();
     let began = clock.now();
@@ -141,7 +141,7 @@ async fn a_release_is_tried_for_as_long_as_an_extended_lease_lives() {
     let hour = Duration::from_secs(3_600);
     guard.extend(hour).await.expect("held");
     for _ in 0..200 {
-        shaky.plan(Call::Release, Fate::Unsent);
+        shaky.plan(Call::Release, InjectedFault::Unsent);
     }
     drop(guard);
     let next = good.lock("job").with_wait(hour / 2).acquire().await;
@@ -155,7 +155,10 @@ async fn an_adoption_answered_too_late_is_no_guard() {
     let lock = good.lock("job").with_ttl(Duration::from_secs(1));
     let guard = lock.acquire().await.expect("free");
     let lease = guard.into_lease().await.expect("handed over");
-    shaky.plan(Call::Detach, Fate::Late(Duration::from_millis(950)));
+    shaky.plan(
+        Call::Detach,
+        InjectedFault::Late(Duration::from_millis(950)),
+    );
     let told = bad.adopt(lease).await.expect_err("too late");
     assert_eq!(told.kind(), ErrorKind::Unavailable);
     bad.driver().shared.pending.idle().await;
@@ -188,7 +191,10 @@ async fn a_late_answer_about_the_writer_does_not_release_the_reader() {
     let (shaky, bad, good) = both(&memory);
     let rw_lock = bad.rw_lock("job").with_ttl(Duration::from_secs(3));
     let writer = rw_lock.write().await.expect("free");
-    shaky.plan(Call::Renew, Fate::NotOurs(Duration::from_millis(500)));
+    shaky.plan(
+        Call::Renew,
+        InjectedFault::NotOurs(Duration::from_millis(500)),
+    );
     tokio::time::sleep(Duration::from_millis(1_200)).await;
     let (name, owner) = (writer.name().clone(), writer.owner().clone());
     let token = writer.fencing_token();
@@ -230,7 +236,10 @@ async fn a_minimum_hold_does_not_lengthen_the_renewals() {
 async fn force_before_the_guard_is_there_is_noticed_at_once() {
     let memory = Memory::new();
     let (shaky, bad, good) = both(&memory);
-    shaky.plan(Call::Acquire, Fate::Late(Duration::from_millis(200)));
+    shaky.plan(
+        Call::Acquire,
+        InjectedFault::Late(Duration::from_millis(200)),
+    );
     let lock = bad.lock("job");
     let waiter = tokio::spawn(async move { lock.acquire().await });
     tokio::time::sleep(Duration::from_millis(100)).await;
@@ -252,8 +261,8 @@ async fn a_waiter_outlasts_the_denials_of_a_rotation_but_not_a_revocation() {
         let memory = Memory::new();
         let (shaky, bad, good) = both(&memory);
         let guard = good.lock("job").acquire().await.expect("free");
-        (0..answers).for_each(|_| shaky.plan(Call::Acquire, Fate::Good));
-        (0..denials).for_each(|_| shaky.plan(Call::Acquire, Fate::Denied));
+        (0..answers).for_each(|_| shaky.plan(Call::Acquire, InjectedFault::Good));
+        (0..denials).for_each(|_| shaky.plan(Call::Acquire, InjectedFault::Denied));
         let waiter = tokio::spawn(async move { bad.lock("job").acquire().await.map(drop) });
         tokio::time::sleep(Duration::from_secs(40)).await;
         assert_eq!(waiter.is_finished(), !is_served);

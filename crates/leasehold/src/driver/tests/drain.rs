@@ -6,7 +6,7 @@ use tokio::time::sleep;
 
 use super::{
     client,
-    shaky::{Call, Fate, Shaky},
+    shaky::{Call, InjectedFault, Shaky},
 };
 use crate::{Client, ErrorKind, JobOutcome, backend::memory::Memory};
 
@@ -49,7 +49,7 @@ async fn the_last_release_arrives_although_it_must_be_repeated() {
     let shaky = Shaky::new(&memory);
     let leaving = Client::new(shaky.clone()).unwrap();
     let guard = leaving.lock("job").acquire().await.unwrap();
-    (0..4).for_each(|_| shaky.plan(Call::Release, Fate::Unsent));
+    (0..4).for_each(|_| shaky.plan(Call::Release, InjectedFault::Unsent));
     let (held, ()) = tokio::join!(biased; leaving.quiesce(MINUTE), async { drop(guard) });
     assert_eq!(held.unwrap(), []);
     assert!(client(&memory).inspect("job").await.unwrap().is_free());
@@ -97,7 +97,10 @@ async fn a_grant_in_flight_is_undone_and_uses_up_no_period() {
     let shaky = Shaky::new(&memory);
     let leaving = Client::new(shaky.clone()).unwrap();
     let _own = leaving.lock("own").acquire().await.unwrap();
-    shaky.plan(Call::Acquire, Fate::Late(Duration::from_millis(500)));
+    shaky.plan(
+        Call::Acquire,
+        InjectedFault::Late(Duration::from_millis(500)),
+    );
     let job = leaving.lock("job").once_per(60 * MINUTE);
     let (taken, _) = tokio::join!(biased; job.acquire(), leaving.drain(MINUTE));
     assert_eq!(taken.unwrap_err().kind(), ErrorKind::Unavailable);
@@ -112,7 +115,10 @@ async fn an_adoption_in_flight_is_refused_and_leaves_its_lease() {
     let _own = leaving.lock("own").acquire().await.unwrap();
     let lease = other.lock("lease").acquire().await.unwrap();
     let lease = lease.into_lease().await.unwrap();
-    shaky.plan(Call::Detach, Fate::Late(Duration::from_millis(500)));
+    shaky.plan(
+        Call::Detach,
+        InjectedFault::Late(Duration::from_millis(500)),
+    );
     let drain = leaving.drain(Duration::from_secs(1));
     let (adopted, _) = tokio::join!(biased; leaving.adopt(lease.clone()), drain);
     assert_eq!(adopted.unwrap_err().kind(), ErrorKind::Unavailable);
@@ -124,7 +130,10 @@ async fn a_downgrade_in_flight_is_running_work() {
     let shaky = Shaky::new(&Memory::new());
     let client = Client::new(shaky.clone()).unwrap();
     let writer = client.rw_lock("rw").write().await.unwrap();
-    shaky.plan(Call::Downgrade, Fate::Late(Duration::from_millis(500)));
+    shaky.plan(
+        Call::Downgrade,
+        InjectedFault::Late(Duration::from_millis(500)),
+    );
     let (reader, held) = tokio::join!(biased; writer.downgrade(), client.drain(MINUTE));
     assert_eq!(held.unwrap().len(), 1);
     reader.unwrap().check().unwrap();

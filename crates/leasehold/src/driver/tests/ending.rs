@@ -8,7 +8,7 @@ use std::{
 use super::{
     super::Shared,
     client,
-    shaky::{Call, Fate, Shaky},
+    shaky::{Call, InjectedFault, Shaky},
 };
 use crate::{
     Client, ErrorKind, Loss, Renew, RunError,
@@ -34,7 +34,7 @@ async fn an_extension_under_way_is_told_of_a_shutdown_at_once() {
     let shaky = Shaky::new(&Memory::new());
     let client = Client::new(shaky.clone()).expect("a runtime is there");
     let guard = client.lock("job").acquire().await.expect("free");
-    shaky.plan(Call::Renew, Fate::Swallowed);
+    shaky.plan(Call::Renew, InjectedFault::Swallowed);
     let clock = client.clock();
     let extension = tokio::spawn(async move { guard.extend(Duration::from_secs(60)).await });
     tokio::time::sleep(Duration::from_millis(10)).await;
@@ -61,7 +61,7 @@ async fn an_adoption_does_not_outlive_the_shutdown() {
     let lease = guard.into_lease().await.expect("handed over");
     let shaky = Shaky::new(&memory);
     let leaving = Client::new(shaky.clone()).expect("a runtime is there");
-    shaky.plan(Call::Detach, Fate::Late(Duration::from_secs(1)));
+    shaky.plan(Call::Detach, InjectedFault::Late(Duration::from_secs(1)));
     let adopter = leaving.clone();
     let adoption = tokio::spawn(async move { adopter.adopt(lease).await });
     tokio::time::sleep(Duration::from_millis(10)).await;
@@ -76,7 +76,7 @@ async fn shutdown_waits_for_a_release_under_way() {
     let client = Client::new(shaky.clone()).expect("a runtime is there");
     let guard = client.lock("job").acquire().await.expect("free");
     // The caller's request and its repeats.
-    (0..4).for_each(|_| shaky.plan(Call::Release, Fate::Swallowed));
+    (0..4).for_each(|_| shaky.plan(Call::Release, InjectedFault::Swallowed));
     let release = tokio::spawn(guard.release());
     tokio::time::sleep(Duration::from_millis(10)).await;
     client
@@ -92,7 +92,7 @@ async fn shutdown_tells_of_a_release_that_was_refused() {
     let shaky = Shaky::new(&Memory::new());
     let client = Client::new(shaky.clone()).expect("a runtime is there");
     let _guard = client.lock("job").acquire().await.expect("free");
-    (0..1_000).for_each(|_| shaky.plan(Call::Release, Fate::Denied));
+    (0..1_000).for_each(|_| shaky.plan(Call::Release, InjectedFault::Denied));
     let told = client.shutdown(Duration::from_secs(300)).await;
     let error = told.expect_err("refused");
     assert_eq!(error.kind(), ErrorKind::Ambiguous);
@@ -111,7 +111,7 @@ async fn a_release_that_is_denied_during_a_rotation_is_retried() {
     let shaky = Shaky::new(&Memory::new());
     let client = Client::new(shaky.clone()).expect("a runtime is there");
     let guard = client.lock("job").acquire().await.expect("free");
-    (0..3).for_each(|_| shaky.plan(Call::Release, Fate::Denied));
+    (0..3).for_each(|_| shaky.plan(Call::Release, InjectedFault::Denied));
     let told = guard.release().await;
     assert_eq!(told.expect_err("denied").kind(), ErrorKind::Denied);
     client.driver().shared.pending.idle().await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::shaky::{Call, Fate, Shaky};
+use super::shaky::{Call, InjectedFault, Shaky};
 use crate::{
     Client, Loss, Renew,
     backend::{Event, memory::Memory},
@@ -64,7 +64,7 @@ async fn constant_flushes_cause_about_one_renewal_a_second() {
 #[tokio::test(start_paused = true)]
 async fn a_flush_that_overtakes_the_reply_with_a_grant_is_noticed() {
     let (store, client) = connect(&Memory::new());
-    store.plan(Call::Acquire, Fate::Late(10 * MILLISECOND));
+    store.plan(Call::Acquire, InjectedFault::Late(10 * MILLISECOND));
     let lock = client.lock("job");
     let flush = async {
         sleep(5 * MILLISECOND).await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     client,
-    shaky::{Call, Fate, Shaky},
+    shaky::{Call, InjectedFault, Shaky},
 };
 use crate::{
     Client, ErrorKind,
@@ -64,7 +64,7 @@ async fn a_lease_whose_release_is_pending_can_be_released_but_not_adopted() {
     let client = Client::new(shaky.clone()).expect("a runtime is there");
     let guard = client.lock("job").acquire().await.expect("free");
     let lease = guard.into_lease().await.expect("handed over");
-    shaky.plan(Call::Release, Fate::Swallowed);
+    shaky.plan(Call::Release, InjectedFault::Swallowed);
     drop(client.adopt(lease.clone()).await.expect("still there"));
     tokio::time::sleep(Duration::from_secs(1)).await;
     let again = client.adopt(lease.clone()).await;

@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::shaky::{Call, Fate, Shaky};
+use super::shaky::{Call, InjectedFault, Shaky};
 use crate::{Client, Renew, backend::memory::Memory};
 
 #[tokio::test(start_paused = true)]
 async fn failed_and_cancelled_calls_leave_no_state_in_the_client() {
     let ttl = Duration::from_secs(1);
     let fates = [
-        Fate::Unsent,
-        Fate::NoAnswer,
-        Fate::Swallowed,
-        Fate::Late(ttl * 2),
+        InjectedFault::Unsent,
+        InjectedFault::NoAnswer,
+        InjectedFault::Swallowed,
+        InjectedFault::Late(ttl * 2),
     ];
     for call in [Call::Acquire, Call::Renew, Call::Release, Call::Detach] {
         for fate in fates {

@@ -6,7 +6,7 @@ use tokio::time::sleep;
 
 use super::{
     client,
-    shaky::{Call, Fate, Shaky},
+    shaky::{Call, InjectedFault, Shaky},
 };
 use crate::{
     Client, ErrorKind, Lease, Loss, Renew,
@@ -35,7 +35,7 @@ async fn a_request_to_release_during_a_hand_over_is_obeyed() {
     let client = Client::new(shaky.clone()).expect("a runtime is there");
     let guard = client.lock("job").acquire().await.expect("free");
     let owner = guard.owner().clone();
-    shaky.plan(Call::Detach, Fate::Late(SECOND));
+    shaky.plan(Call::Detach, InjectedFault::Late(SECOND));
     let (lease, ()) = tokio::join!(guard.into_lease(), async {
         shaky.tell(Event::Revoked { owner });
     });
@@ -83,11 +83,11 @@ async fn a_release_overtakes_a_renewal_or_an_adoption_of_its_lease() {
         assert!(client.inspect("job").await.expect("answered").is_free());
     };
     let first = lease(&memory).await;
-    shaky.plan(Call::Detach, Fate::Late(SECOND));
+    shaky.plan(Call::Detach, InjectedFault::Late(SECOND));
     let (renewed, ()) = tokio::join!(biased; client.renew(&first, SECOND), release(first.clone()));
     renewed.expect("it came first");
     let second = lease(&memory).await;
-    shaky.plan(Call::Detach, Fate::Late(SECOND));
+    shaky.plan(Call::Detach, InjectedFault::Late(SECOND));
     let (adopted, ()) = tokio::join!(biased; client.adopt(second.clone()), release(second));
     assert_eq!(adopted.expect_err("released").kind(), ErrorKind::Lost);
 }
@@ -98,14 +98,14 @@ async fn renewals_and_adoptions_of_one_lease_take_turns() {
     let (lease, shaky) = (lease(&memory).await, Shaky::new(&memory));
     let client = Client::new(shaky.clone()).expect("a runtime is there");
     let renew = || client.renew(&lease, SECOND);
-    shaky.plan(Call::Detach, Fate::Late(SECOND));
+    shaky.plan(Call::Detach, InjectedFault::Late(SECOND));
     let (first, second) = tokio::join!(biased; renew(), renew());
     first.and(second).expect("renewed");
-    shaky.plan(Call::Detach, Fate::Late(SECOND));
+    shaky.plan(Call::Detach, InjectedFault::Late(SECOND));
     let (renewed, guard) = tokio::join!(biased; renew(), client.adopt(lease.clone()));
     let guard = renewed.and(guard).expect("adopted");
     guard.into_lease().await.expect("handed over");
-    shaky.plan(Call::Detach, Fate::Late(SECOND));
+    shaky.plan(Call::Detach, InjectedFault::Late(SECOND));
     let adopt = || client.adopt(lease.clone());
     let (guard, twice) = tokio::join!(biased; adopt(), adopt());
     assert!(guard.expect("adopted").is_held());
@@ -184,7 +184,7 @@ async fn a_repeated_release_of_a_lease_waits_for_a_new_attempt() {
     let memory = Memory::new();
     let (lease, shaky) = (lease(&memory).await, Shaky::new(&memory));
     let client = Client::new(shaky.clone()).expect("a runtime is there");
-    shaky.plan(Call::Release, Fate::Denied);
+    shaky.plan(Call::Release, InjectedFault::Denied);
     let denied = client.release(lease.clone()).await;
     assert_eq!(denied.expect_err("denied").kind(), ErrorKind::Denied);
     client.release(lease).await.expect("allowed again");
@@ -195,7 +195,7 @@ async fn the_one_renewal_of_an_adopted_lease_is_retried_and_extends_nothing() {
     let memory = Memory::new();
     let (lease, shaky) = (lease(&memory).await, Shaky::new(&memory));
     let client = Client::new(shaky.clone()).expect("a runtime is there");
-    (0..2).for_each(|_| shaky.plan(Call::Renew, Fate::Unsent));
+    (0..2).for_each(|_| shaky.plan(Call::Renew, InjectedFault::Unsent));
     let guard = client.adopt_with(lease, Renew::Never).await.expect("held");
     let deadline = guard.deadline();
     sleep(10 * SECOND).await;
@@ -214,8 +214,8 @@ async fn a_release_of_a_lease_whose_retry_hangs_is_ambiguous() {
     let memory = Memory::new();
     let (lease, shaky) = (lease(&memory).await, Shaky::new(&memory));
     let client = Client::new(shaky.clone()).expect("a runtime is there");
-    shaky.plan(Call::Release, Fate::Unsent);
-    (0..9).for_each(|_| shaky.plan(Call::Release, Fate::NoAnswer));
+    shaky.plan(Call::Release, InjectedFault::Unsent);
+    (0..9).for_each(|_| shaky.plan(Call::Release, InjectedFault::NoAnswer));
     let error = client.release(lease).await.expect_err("no reply");
     assert_eq!(error.kind(), ErrorKind::Ambiguous);
 }
@@ -237,8 +237,8 @@ async fn a_cron_run_does_not_start_after_a_loss_before_its_delivery() {
     for end in [Memory::revoke, Memory::lose] {
         let memory = Memory::new();
         let shaky = Shaky::new(&memory);
-        shaky.plan(Call::Acquire, Fate::Good);
-        shaky.plan(Call::Acquire, Fate::Late(SECOND * 3));
+        shaky.plan(Call::Acquire, InjectedFault::Good);
+        shaky.plan(Call::Acquire, InjectedFault::Late(SECOND * 3));
         let lock = Client::new(shaky).unwrap().lock("job").with_ttl(SECOND * 2);
         let job = lock
             .cron(crate::Cron::new("@hourly", "UTC").unwrap())

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     client,
-    shaky::{Call, Fate, Shaky},
+    shaky::{Call, InjectedFault, Shaky},
 };
 use crate::{Client, Drift, ErrorKind, Loss, Renew, backend::memory::Memory};
 
@@ -60,7 +60,10 @@ async fn b07_the_shortest_lease_on_a_slow_line_is_held_or_given_back() {
     let slow = Client::new(shaky.clone()).expect("a runtime is there");
     let lock = slow.lock("job").with_ttl(Duration::from_millis(100));
     for millis in [0, 20, 50, 80, 86, 95, 99, 150] {
-        shaky.plan(Call::Acquire, Fate::Late(Duration::from_millis(millis)));
+        shaky.plan(
+            Call::Acquire,
+            InjectedFault::Late(Duration::from_millis(millis)),
+        );
         match lock.try_acquire().await {
             Ok(guard) => {
                 let guard = guard.expect("free");

@@ -6,7 +6,7 @@ use tokio::time::sleep;
 
 use super::{
     client,
-    shaky::{Call, Fate, Shaky},
+    shaky::{Call, InjectedFault, Shaky},
 };
 use crate::{Client, backend::memory::Memory};
 
@@ -17,7 +17,7 @@ const OUTAGE: Duration = Duration::from_secs(6);
 /// waits long for the retry budget.
 async fn client_with_backlog() -> (Client, Shaky) {
     let store = Shaky::new(&Memory::new());
-    (0..2000).for_each(|_| store.plan(Call::Release, Fate::Unsent));
+    (0..2000).for_each(|_| store.plan(Call::Release, InjectedFault::Unsent));
     let client = Client::new(store.clone()).unwrap();
     for index in 0..100 {
         drop(client.lock(index.to_string()).acquire().await.unwrap());
@@ -55,7 +55,7 @@ async fn no_kind_of_try_is_refused_because_of_its_clients_overdue_release() {
 async fn a_try_expedites_the_withdrawal_of_a_grant_whose_reply_was_lost() {
     let (client, store) = client_with_backlog().await;
     let lock = client.lock("job");
-    store.plan(Call::Acquire, Fate::Cut);
+    store.plan(Call::Acquire, InjectedFault::Cut);
     lock.try_acquire().await.unwrap_err();
     store.recover();
     assert!(lock.try_acquire().await.unwrap().is_some());
@@ -66,7 +66,7 @@ async fn a_release_is_expedited_only_once() {
     let (client, store) = client_with_backlog().await;
     sleep(OUTAGE).await;
     store.recover();
-    store.plan(Call::Release, Fate::Unsent);
+    store.plan(Call::Release, InjectedFault::Unsent);
     for _ in 0..3 {
         assert!(client.lock("7").try_acquire().await.unwrap().is_none());
     }
@@ -78,7 +78,7 @@ async fn a_try_waits_for_an_expedited_release_for_a_second_at_most() {
     let (client, store) = client_with_backlog().await;
     sleep(OUTAGE).await;
     store.recover();
-    (0..100).for_each(|_| store.plan(Call::Release, Fate::Swallowed));
+    (0..100).for_each(|_| store.plan(Call::Release, InjectedFault::Swallowed));
     let begun = client.clock().now();
     for _ in 0..2 {
         assert!(client.lock("7").try_acquire().await.unwrap().is_none());
@@ -90,7 +90,7 @@ async fn a_try_waits_for_an_expedited_release_for_a_second_at_most() {
 async fn a_try_that_fails_leaves_the_release_for_a_later_one_to_expedite() {
     let (client, store) = client_with_backlog().await;
     sleep(OUTAGE).await;
-    (0..2).for_each(|_| store.plan(Call::Acquire, Fate::Unsent));
+    (0..2).for_each(|_| store.plan(Call::Acquire, InjectedFault::Unsent));
     client.lock("7").try_acquire().await.unwrap_err();
     store.recover();
     assert!(client.lock("7").try_acquire().await.unwrap().is_some());

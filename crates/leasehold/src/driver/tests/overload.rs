@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::{task::JoinSet, time::sleep};
 
-use super::shaky::{Call, Fate, Shaky};
+use super::shaky::{Call, InjectedFault, Shaky};
 use crate::{Client, Error, ErrorKind, Guard, backend::memory::Memory, random::Random};
 
 const TTL: Duration = Duration::from_secs(10);
@@ -99,8 +99,8 @@ async fn multi_locks_are_held_back_too() {
 #[tokio::test(start_paused = true)]
 async fn attempts_that_hang_do_not_hold_back_the_others() {
     let store = Shaky::new(&Memory::new());
-    let quick = Fate::Late(Duration::from_millis(1));
-    for fate in [Fate::Swallowed, quick, quick].repeat(300) {
+    let quick = InjectedFault::Late(Duration::from_millis(1));
+    for fate in [InjectedFault::Swallowed, quick, quick].repeat(300) {
         store.plan(Call::Acquire, fate);
     }
     let client = Client::new(store).unwrap();
@@ -113,7 +113,10 @@ async fn attempts_that_hang_do_not_hold_back_the_others() {
 async fn high_latency_alone_costs_no_lock() {
     let store = Shaky::new(&Memory::new());
     for _ in 0..10_000 {
-        store.plan(Call::Renew, Fate::Late(Duration::from_millis(1500)));
+        store.plan(
+            Call::Renew,
+            InjectedFault::Late(Duration::from_millis(1500)),
+        );
     }
     let client = Client::builder().ttl(TTL).build(store).unwrap();
     let (guards, _) = ask_for(&client, 1000, TTL).await;
@@ -125,7 +128,7 @@ async fn high_latency_alone_costs_no_lock() {
 async fn a_window_full_of_hung_attempts_admits_others() {
     let store = Shaky::new(&Memory::new());
     for _ in 0..64 {
-        store.plan(Call::Acquire, Fate::Swallowed);
+        store.plan(Call::Acquire, InjectedFault::Swallowed);
     }
     let client = Client::new(store).unwrap();
     let (guards, _) = ask_for(&client, 100, Duration::from_secs(1)).await;
@@ -136,7 +139,7 @@ async fn a_window_full_of_hung_attempts_admits_others() {
 async fn renewals_that_time_out_on_one_shard_do_not_pause_acquisitions() {
     let store = Shaky::new(&Memory::new());
     for _ in 0..10_000 {
-        store.plan(Call::Renew, Fate::Partial(Duration::from_secs(1)));
+        store.plan(Call::Renew, InjectedFault::Partial(Duration::from_secs(1)));
     }
     let client = Client::builder().ttl(TTL).random(Random::seeded(1));
     let client = client.build(store).unwrap();
@@ -154,7 +157,7 @@ async fn network_distance_is_not_overload() {
     let store = Shaky::new(&Memory::new());
     for call in [Call::Acquire, Call::Renew] {
         for _ in 0..2000 {
-            store.plan(call, Fate::Late(Duration::from_millis(70)));
+            store.plan(call, InjectedFault::Late(Duration::from_millis(70)));
         }
     }
     let ttl = Duration::from_secs(1);

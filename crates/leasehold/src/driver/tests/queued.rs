@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use super::{
     client,
-    shaky::{Call, Fate, Shaky},
+    shaky::{Call, InjectedFault, Shaky},
 };
 use crate::{Client, Semaphore, backend::memory::Memory};
 
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A client whose releases all meet `fate`.
-fn client_with_releases(fate: Fate) -> Client {
+fn client_with_releases(fate: InjectedFault) -> Client {
     let store = Shaky::new(&Memory::new());
     (0..100).for_each(|_| store.plan(Call::Release, fate));
     Client::new(store).unwrap()
@@ -53,7 +53,10 @@ async fn every_kind_of_try_follows_the_drops_before_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_try_waits_for_one_attempt_and_a_second_at_most() {
-    for (fate, expected) in [(Fate::Unsent, Duration::ZERO), (Fate::Swallowed, SECOND)] {
+    for (fate, expected) in [
+        (InjectedFault::Unsent, Duration::ZERO),
+        (InjectedFault::Swallowed, SECOND),
+    ] {
         let client = client_with_releases(fate);
         let both = client.lock_all(["a", "b"]);
         drop(both.acquire().await.unwrap());
@@ -67,7 +70,7 @@ async fn a_try_waits_for_one_attempt_and_a_second_at_most() {
 
 #[tokio::test(start_paused = true)]
 async fn a_try_waits_for_no_release_that_is_not_in_its_way() {
-    let client = client_with_releases(Fate::Swallowed);
+    let client = client_with_releases(InjectedFault::Swallowed);
     let lock = client.rw_lock("a");
     drop(lock.read().await.unwrap());
     let begun = client.clock().now();
@@ -78,7 +81,7 @@ async fn a_try_waits_for_no_release_that_is_not_in_its_way() {
 
 #[tokio::test(start_paused = true)]
 async fn a_try_takes_a_free_permit_without_waiting_for_a_release() {
-    let client = client_with_releases(Fate::Swallowed);
+    let client = client_with_releases(InjectedFault::Swallowed);
     let pool = client.semaphore("a", 2);
     drop(pool.acquire().await.unwrap());
     let begun = client.clock().now();
@@ -88,7 +91,7 @@ async fn a_try_takes_a_free_permit_without_waiting_for_a_release() {
 
 #[tokio::test(start_paused = true)]
 async fn a_full_semaphore_retries_one_try_for_each_dropped_permit() {
-    let client = client_with_releases(Fate::Swallowed);
+    let client = client_with_releases(InjectedFault::Swallowed);
     let pool = client.semaphore("a", 3);
     let one = pool.acquire().await.unwrap();
     drop((one, pool.acquire_many(2).await.unwrap()));
@@ -98,7 +101,7 @@ async fn a_full_semaphore_retries_one_try_for_each_dropped_permit() {
 
 #[tokio::test(start_paused = true)]
 async fn dropped_permits_allow_no_more_retries_than_the_limit() {
-    let client = client_with_releases(Fate::NoAnswer);
+    let client = client_with_releases(InjectedFault::NoAnswer);
     let pool = client.semaphore("a", 2);
     for _ in 0..3 {
         drop(pool.acquire().await.unwrap());
@@ -110,7 +113,7 @@ async fn dropped_permits_allow_no_more_retries_than_the_limit() {
 
 #[tokio::test(start_paused = true)]
 async fn every_try_for_all_permits_waits_for_a_dropped_one() {
-    let client = client_with_releases(Fate::Swallowed);
+    let client = client_with_releases(InjectedFault::Swallowed);
     let pool = client.semaphore("a", 2);
     drop(pool.acquire().await.unwrap());
     let waited = waiting_tries(&client, &pool, 2, 2).await;

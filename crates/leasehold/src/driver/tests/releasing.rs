@@ -6,7 +6,7 @@ use tokio::{sync::oneshot, time::sleep};
 
 use super::{
     client,
-    shaky::{Call, Fate, Shaky},
+    shaky::{Call, InjectedFault, Shaky},
 };
 use crate::{
     Client, ErrorKind, Guard, Lease,
@@ -33,7 +33,7 @@ async fn a_release_is_tried_until_the_store_is_back() {
     let (shaky, client) = on_a_bad_line(&Memory::new());
     let guard = client.lock("job").acquire().await.expect("free");
     for _ in 0..4 {
-        shaky.plan(Call::Release, Fate::Unsent);
+        shaky.plan(Call::Release, InjectedFault::Unsent);
     }
     guard.release().await.expect("confirmed in the end");
     assert_eq!(shaky.released(), 1);
@@ -44,10 +44,10 @@ async fn a_release_whose_answer_was_lost_is_a_release() {
     let memory = Memory::new();
     let (shaky, client) = on_a_bad_line(&memory);
     let guard = client.lock("job").acquire().await.expect("free");
-    shaky.plan(Call::Release, Fate::Cut);
+    shaky.plan(Call::Release, InjectedFault::Cut);
     guard.release().await.expect("released by the first try");
     let lease = lease(&memory).await;
-    shaky.plan(Call::Release, Fate::Cut);
+    shaky.plan(Call::Release, InjectedFault::Cut);
     client.release(lease).await.expect("here too");
     assert_eq!(shaky.released(), 4);
 }
@@ -71,7 +71,7 @@ async fn a_late_push_does_not_overtake_a_release() {
         let lock = holder.lock("job").with_min_hold(LIMIT * 10);
         let guard = lock.acquire().await.expect("free");
         let push = push(&guard);
-        shaky.plan(Call::Release, Fate::Unsent);
+        shaky.plan(Call::Release, InjectedFault::Unsent);
         let release = async {
             match way {
                 "release" => guard.release().await.expect("not lost"),
@@ -155,10 +155,10 @@ async fn several_locks_are_released_under_one_limit() {
     let names = (0..6).map(|at| format!("job/{at}"));
     let all = client.lock_all(names).acquire().await.expect("free");
     for _ in 0..5 {
-        shaky.plan(Call::Release, Fate::Swallowed);
+        shaky.plan(Call::Release, InjectedFault::Swallowed);
     }
-    shaky.plan(Call::Release, Fate::Good);
-    (0..99).for_each(|_| shaky.plan(Call::Release, Fate::Swallowed));
+    shaky.plan(Call::Release, InjectedFault::Good);
+    (0..99).for_each(|_| shaky.plan(Call::Release, InjectedFault::Swallowed));
     let begun = client.clock().now();
     all.release().await.expect_err("five are not answered");
     let took = client.clock().now() - begun;
@@ -199,7 +199,7 @@ async fn a_release_is_tried_for_as_long_as_an_unanswered_extension_may_last() {
     let shaky = Shaky::new(&Memory::new());
     let client = Client::new(shaky.clone()).expect("a runtime is there");
     let guard = client.lock("job").acquire().await.expect("free");
-    (0..2).for_each(|_| shaky.plan(Call::Renew, Fate::Cut));
+    (0..2).for_each(|_| shaky.plan(Call::Renew, InjectedFault::Cut));
     let extension = guard.extend(Duration::from_secs(3600)).await;
     extension.expect_err("unanswered");
     shaky.memory.unavailable(true);

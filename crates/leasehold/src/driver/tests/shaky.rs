@@ -34,7 +34,7 @@ pub(super) enum Call {
 
 /// What becomes of one call.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Fate {
+pub(super) enum InjectedFault {
     /// As without a bad line; to leave a call alone.
     Good,
     /// Refused before anything was sent.
@@ -74,7 +74,7 @@ impl fmt::Debug for BoxedWork {
 
 #[derive(Debug, Default)]
 struct Line {
-    planned: VecDeque<(Call, Fate)>,
+    planned: VecDeque<(Call, InjectedFault)>,
     events: Option<mpsc::Sender<Event>>,
     released: usize,
     /// Releases of names that begin so are refused unsent.
@@ -127,7 +127,7 @@ impl Shaky {
     }
 
     /// The next call of this kind that nothing is planned for ends so.
-    pub(super) fn plan(&self, call: Call, fate: Fate) {
+    pub(super) fn plan(&self, call: Call, fate: InjectedFault) {
         self.line().planned.push_back((call, fate));
     }
 
@@ -192,23 +192,25 @@ impl Shaky {
 
     async fn pass_as<T>(
         &self,
-        fate: Fate,
+        fate: InjectedFault,
         execute: impl Future<Output = T> + Send,
     ) -> Result<T, Failure> {
         match fate {
-            Fate::Good => Ok(execute.await),
-            Fate::Unsent => Err(Failure::unavailable("unsent")),
-            Fate::Denied => Err(Failure::new(ErrorKind::Denied, Sent::No, "denied")),
-            Fate::NoAnswer => {
+            InjectedFault::Good => Ok(execute.await),
+            InjectedFault::Unsent => Err(Failure::unavailable("unsent")),
+            InjectedFault::Denied => Err(Failure::new(ErrorKind::Denied, Sent::No, "denied")),
+            InjectedFault::NoAnswer => {
                 execute.await;
                 std::future::pending().await
             }
-            Fate::Cut => {
+            InjectedFault::Cut => {
                 execute.await;
                 Err(Failure::no_answer("cut"))
             }
-            Fate::Swallowed => std::future::pending().await,
-            Fate::Late(span) | Fate::NotOurs(span) | Fate::Partial(span) => {
+            InjectedFault::Swallowed => std::future::pending().await,
+            InjectedFault::Late(span)
+            | InjectedFault::NotOurs(span)
+            | InjectedFault::Partial(span) => {
                 let answer = execute.await;
                 tokio::time::sleep(span).await;
                 Ok(answer)
@@ -222,10 +224,10 @@ impl Shaky {
 }
 
 impl Line {
-    fn next(&mut self, call: Call) -> Fate {
+    fn next(&mut self, call: Call) -> InjectedFault {
         let at = self.planned.iter().position(|(of, _)| *of == call);
         at.and_then(|at| self.planned.remove(at))
-            .map_or(Fate::Good, |(_, fate)| fate)
+            .map_or(InjectedFault::Good, |(_, fate)| fate)
     }
 
     fn deliver(&mut self, event: Event) {
@@ -284,10 +286,10 @@ impl Backend for Shaky {
         let fate = self.line().next(Call::Renew);
         let answers = self.pass_as(fate, Backend::renew(&self.memory, renewals));
         match answers.await {
-            Ok(answers) if matches!(fate, Fate::NotOurs(_)) => {
+            Ok(answers) if matches!(fate, InjectedFault::NotOurs(_)) => {
                 answers.iter().map(|_| Ok(Renewed::NotOurs)).collect()
             }
-            Ok(mut answers) if matches!(fate, Fate::Partial(_)) => {
+            Ok(mut answers) if matches!(fate, InjectedFault::Partial(_)) => {
                 answers[0] = Err(Failure::no_answer("timeout"));
                 answers
             }
@@ -336,8 +338,8 @@ impl Backend for Shaky {
         Backend::list(&self.memory, prefix, after).await
     }
 
-    async fn force(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        Backend::force(&self.memory, name, observed).await
+    async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+        Backend::force_release(&self.memory, name, observed).await
     }
 
     async fn ping(&self) -> Result<(), Failure> {

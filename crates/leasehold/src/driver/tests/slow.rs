@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::shaky::{Call, Fate, Shaky};
+use super::shaky::{Call, InjectedFault, Shaky};
 use crate::{Client, Renew, backend::memory::Memory, random::Random};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -20,8 +20,8 @@ async fn a_late_reply_counts_from_before_its_own_request() {
     let (store, client) = connect(0);
     let guard = client.lock("job").acquire().await.unwrap();
     let first = guard.deadline();
-    store.plan(Call::Renew, Fate::Late(8 * SECOND));
-    (0..99).for_each(|_| store.plan(Call::Renew, Fate::Swallowed));
+    store.plan(Call::Renew, InjectedFault::Late(8 * SECOND));
+    (0..99).for_each(|_| store.plan(Call::Renew, InjectedFault::Swallowed));
     sleep(20 * SECOND).await;
     let gained = guard.deadline() - first;
     assert!((9 * SECOND..=11 * SECOND).contains(&gained), "{gained:?}");
@@ -30,7 +30,7 @@ async fn a_late_reply_counts_from_before_its_own_request() {
 #[tokio::test(start_paused = true)]
 async fn a_silent_connection_delays_a_call_by_a_second() {
     // If the silent release was executed, only its own reply can tell that from a loss.
-    for (fate, seconds) in [(Fate::Swallowed, 2), (Fate::NoAnswer, 6)] {
+    for (fate, seconds) in [(InjectedFault::Swallowed, 2), (InjectedFault::NoAnswer, 6)] {
         let (store, client) = connect(0);
         let guard = client.lock("job").acquire().await.unwrap();
         store.plan(Call::Renew, fate);
@@ -58,8 +58,8 @@ async fn a_multi_lock_does_not_blame_the_store_for_its_own_pause() {
 #[tokio::test(start_paused = true)]
 async fn a_store_that_is_known_to_be_slow_gets_no_repeats() {
     let (store, client) = connect(0);
-    store.plan(Call::Acquire, Fate::Late(3 * SECOND));
-    store.plan(Call::Release, Fate::Late(3 * SECOND));
+    store.plan(Call::Acquire, InjectedFault::Late(3 * SECOND));
+    store.plan(Call::Release, InjectedFault::Late(3 * SECOND));
     let guard = client.lock("job").acquire().await.unwrap();
     guard.release().await.unwrap();
     assert_eq!(store.released(), 1);
@@ -69,8 +69,8 @@ async fn a_store_that_is_known_to_be_slow_gets_no_repeats() {
 async fn a_slow_reply_to_a_repeat_counts() {
     let (store, client) = connect(0);
     let guard = client.lock("job").acquire().await.unwrap();
-    store.plan(Call::Renew, Fate::Swallowed);
-    (0..99).for_each(|_| store.plan(Call::Renew, Fate::Late(7 * SECOND)));
+    store.plan(Call::Renew, InjectedFault::Swallowed);
+    (0..99).for_each(|_| store.plan(Call::Renew, InjectedFault::Late(7 * SECOND)));
     sleep(60 * SECOND).await;
     guard.check().unwrap();
 }
@@ -82,7 +82,7 @@ async fn a_slow_release_still_reports_a_loss() {
         let guard = client.lock("job").acquire().await.unwrap();
         let lease = guard.into_lease().await.unwrap();
         sleep(60 * SECOND).await;
-        (0..9).for_each(|_| store.plan(Call::Release, Fate::Late(latency)));
+        (0..9).for_each(|_| store.plan(Call::Release, InjectedFault::Late(latency)));
         assert!(client.release(lease).await.unwrap_err().loss().is_some());
     }
 }
@@ -91,7 +91,7 @@ async fn a_slow_release_still_reports_a_loss() {
 async fn the_first_reply_to_a_release_counts_although_a_repeat_passes_it() {
     for is_lost in [false, true] {
         let (store, client) = connect(0);
-        store.plan(Call::Release, Fate::Late(4 * SECOND));
+        store.plan(Call::Release, InjectedFault::Late(4 * SECOND));
         let work = async |_: &_| is_lost.then(|| store.memory.lose("job"));
         let outcome = client.lock("job").run(work).await;
         assert_eq!(outcome.is_err(), is_lost);
@@ -103,16 +103,16 @@ async fn the_first_reply_to_a_release_counts_although_a_repeat_passes_it() {
 async fn a_call_without_a_wait_is_retried_once_after_its_withdrawal() {
     let (store, client) = connect(0);
     let job = |name| client.lock(name).once_per(3600 * SECOND);
-    store.plan(Call::Acquire, Fate::Cut);
+    store.plan(Call::Acquire, InjectedFault::Cut);
     assert!(job("lost grant").acquire().await.unwrap().is_some());
 
-    (0..2).for_each(|_| store.plan(Call::Acquire, Fate::Cut));
+    (0..2).for_each(|_| store.plan(Call::Acquire, InjectedFault::Cut));
     job("twice").acquire().await.unwrap_err();
     assert!(client.inspect("twice").await.unwrap().is_free());
 
     store.break_off("not withdrawn");
-    store.plan(Call::Acquire, Fate::Cut);
-    store.plan(Call::Acquire, Fate::Denied);
+    store.plan(Call::Acquire, InjectedFault::Cut);
+    store.plan(Call::Acquire, InjectedFault::Denied);
     let error = job("not withdrawn").acquire().await.unwrap_err();
     assert!(error.to_string().contains("cut"), "{error}");
 }
@@ -126,7 +126,7 @@ async fn a_repeat_obeys_the_renewal_policy() {
         let (store, client) = connect(0);
         let lock = client.lock("job").with_renew(renew);
         let _guard = lock.acquire().await.unwrap();
-        (0..5).for_each(|_| store.plan(Call::Renew, Fate::Swallowed));
+        (0..5).for_each(|_| store.plan(Call::Renew, InjectedFault::Swallowed));
         sleep(34 * SECOND).await;
         assert!(lock.inspect().await.unwrap().is_free(), "{renew:?}");
     }
@@ -138,7 +138,7 @@ async fn a_long_ttl_does_not_delay_the_retry_of_a_failed_renewal() {
     let lock = client.lock("job").with_ttl(3600 * SECOND);
     let guard = lock.acquire().await.unwrap();
     let first = guard.deadline();
-    (0..999).for_each(|_| store.plan(Call::Renew, Fate::Unsent));
+    (0..999).for_each(|_| store.plan(Call::Renew, InjectedFault::Unsent));
     sleep(1400 * SECOND).await;
     assert_eq!(guard.deadline(), first);
     store.recover();
@@ -147,7 +147,7 @@ async fn a_long_ttl_does_not_delay_the_retry_of_a_failed_renewal() {
 }
 
 /// Whether a holder survives that its renewals meet `fate` for `span`, however they are timed.
-async fn survives(ttl: Duration, fate: Fate, span: Duration) -> bool {
+async fn survives(ttl: Duration, fate: InjectedFault, span: Duration) -> bool {
     for seed in 0..40 {
         let (store, client) = connect(seed.into());
         let guard = client.lock("job").with_ttl(ttl).acquire().await.unwrap();
@@ -178,11 +178,14 @@ async fn a_ttl_tolerates_what_the_manual_says() {
     for [ttl, outage, _outage_of_run, latency] in rows {
         // The table leaves two seconds for reconnecting, which this store does not need.
         let outage = outage + 2 * SECOND;
-        for fate in [Fate::Unsent, Fate::Swallowed] {
+        for fate in [InjectedFault::Unsent, InjectedFault::Swallowed] {
             assert!(survives(ttl, fate, outage).await, "{ttl:?} {fate:?}");
             assert!(!survives(ttl, fate, ttl * 7 / 10).await);
         }
-        assert!(survives(ttl, Fate::Late(latency), 3 * ttl).await, "{ttl:?}");
+        assert!(
+            survives(ttl, InjectedFault::Late(latency), 3 * ttl).await,
+            "{ttl:?}"
+        );
     }
 }
 
@@ -190,8 +193,8 @@ async fn a_ttl_tolerates_what_the_manual_says() {
 async fn doctor_reports_the_latency_also_if_a_later_step_fails() {
     use crate::backend::health::Verdict::{Danger, Risk};
     let (store, client) = connect(0);
-    store.plan(Call::Acquire, Fate::Late(2 * SECOND));
-    store.plan(Call::Release, Fate::Denied);
+    store.plan(Call::Acquire, InjectedFault::Late(2 * SECOND));
+    store.plan(Call::Release, InjectedFault::Denied);
     let findings = client.diagnose().await;
     let verdicts = Vec::from_iter(findings.iter().map(|it| (it.topic, it.verdict)));
     assert!(verdicts.contains(&("wrong owner", Danger)), "{findings:?}");

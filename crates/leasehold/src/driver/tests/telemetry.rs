@@ -10,7 +10,7 @@ use tracing::{Dispatch, Instrument, level_filters::LevelFilter, subscriber::Defa
 
 use super::{
     client,
-    shaky::{Call, Fate, Shaky},
+    shaky::{Call, InjectedFault, Shaky},
 };
 use crate::{Client, ErrorKind, Renew, backend::memory::Memory};
 
@@ -76,7 +76,7 @@ async fn a_release_that_is_unconfirmed_or_of_unknown_outcome_is_logged() {
     let client = Client::new(store.clone()).expect("a runtime is there");
     tracing::warn!("listening");
     Log::settle();
-    store.plan(Call::Release, Fate::Cut);
+    store.plan(Call::Release, InjectedFault::Cut);
     client
         .lock("cut")
         .run(async |_| ())
@@ -230,7 +230,7 @@ async fn finished_work_does_not_wait_for_a_store_that_hangs() {
     let client = Client::new(shaky.clone()).expect("a runtime is there");
     let clock = client.clock();
     let begun = clock.now();
-    shaky.plan(Call::Release, Fate::Swallowed);
+    shaky.plan(Call::Release, InjectedFault::Swallowed);
     let work = client.lock("job").run(async |_| 7).await;
     assert_eq!(work.expect("done"), 7);
     assert!(clock.now() - begun <= Duration::from_secs(1));
@@ -246,7 +246,10 @@ async fn a_lock_that_came_too_late_is_told() {
     let client = Client::new(shaky.clone()).expect("a runtime is there");
     let lock = client.lock("job").with_ttl(Duration::from_millis(100));
     for _ in 0..2 {
-        shaky.plan(Call::Acquire, Fate::Late(Duration::from_millis(150)));
+        shaky.plan(
+            Call::Acquire,
+            InjectedFault::Late(Duration::from_millis(150)),
+        );
         let guard = lock.acquire().await.expect("at the second try");
         guard.release().await.expect("held");
         Log::settle();

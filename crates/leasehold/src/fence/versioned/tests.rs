@@ -5,7 +5,7 @@ use crate::fence::memory::Memory;
 
 /// What becomes of the next write of content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum InjectedFault {
     /// It is made, and no answer comes.
     AnswerLost,
     /// It is made, and sent again by a client that tells how the second one ended.
@@ -18,7 +18,7 @@ enum Fate {
 #[derive(Clone)]
 struct Shaky {
     memory: Memory,
-    next: Arc<Mutex<Option<Fate>>>,
+    next: Arc<Mutex<Option<InjectedFault>>>,
     /// Who claims right after that write, or before it when it is overtaken.
     successor: Option<FencingToken>,
     /// How often the successor writes.
@@ -26,7 +26,7 @@ struct Shaky {
 }
 
 impl Shaky {
-    fn new(fate: Fate, successor: Option<u64>, writes: usize) -> Self {
+    fn new(fate: InjectedFault, successor: Option<u64>, writes: usize) -> Self {
         Self {
             memory: Memory::default(),
             next: Arc::new(Mutex::new(Some(fate))),
@@ -60,17 +60,17 @@ impl Versioned for Shaky {
         content: Option<&[u8]>,
     ) -> Result<Option<u64>> {
         let fate = content.and_then(|_| self.next.lock().unwrap().take());
-        if fate == Some(Fate::Overtaken) {
+        if fate == Some(InjectedFault::Overtaken) {
             self.succeed(resource).await;
         }
         let replaced = self.memory.replace(resource, seen, line, content).await;
         match fate {
-            None | Some(Fate::Overtaken) => replaced,
+            None | Some(InjectedFault::Overtaken) => replaced,
             Some(fate) => {
                 assert!(replaced.unwrap().is_some());
                 self.succeed(resource).await;
                 match fate {
-                    Fate::AnswerLost => Err(Error::store("the connection broke")),
+                    InjectedFault::AnswerLost => Err(Error::store("the connection broke")),
                     _ => Ok(None),
                 }
             }
@@ -92,7 +92,7 @@ async fn written(store: Shaky) -> (Result<()>, Vec<u8>) {
 
 #[tokio::test]
 async fn a_write_whose_answer_was_lost_or_repeated_is_recognised() {
-    for fate in [Fate::AnswerLost, Fate::Repeated] {
+    for fate in [InjectedFault::AnswerLost, InjectedFault::Repeated] {
         // Also after others: 16 writes are remembered, and the claim is one.
         for (successor, writes) in [(None, 0), (Some(33), 14), (Some(34), 0), (Some(34), 14)] {
             let (told, content) = written(Shaky::new(fate, successor, writes)).await;
@@ -105,17 +105,17 @@ async fn a_write_whose_answer_was_lost_or_repeated_is_recognised() {
 
 #[tokio::test]
 async fn a_write_that_was_overtaken_is_stale_or_made_again() {
-    let (told, content) = written(Shaky::new(Fate::Overtaken, Some(34), 3)).await;
+    let (told, content) = written(Shaky::new(InjectedFault::Overtaken, Some(34), 3)).await;
     assert!(told.unwrap_err().is_stale());
     assert_eq!(content, b"another's");
-    let (told, content) = written(Shaky::new(Fate::Overtaken, Some(33), 3)).await;
+    let (told, content) = written(Shaky::new(InjectedFault::Overtaken, Some(33), 3)).await;
     told.unwrap();
     assert_eq!(content, b"mine");
 }
 
 #[tokio::test]
 async fn a_write_that_nobody_remembers_is_not_called_stale() {
-    for fate in [Fate::Repeated, Fate::Overtaken] {
+    for fate in [InjectedFault::Repeated, InjectedFault::Overtaken] {
         let (told, _) = written(Shaky::new(fate, Some(34), 30)).await;
         assert!(matches!(told, Err(Error::Store(_))), "{fate:?}: {told:?}");
     }

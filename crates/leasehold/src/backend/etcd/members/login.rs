@@ -15,7 +15,7 @@ use tonic::Request;
 
 use super::{
     lock,
-    router::{Router, Ticket},
+    router::{AuthToken, Router},
 };
 use crate::{
     backend::{
@@ -47,7 +47,7 @@ pub(in crate::backend::etcd) struct Logins {
 }
 
 /// The outcome of a login, once it has one. The login ends when all clones are dropped.
-type SharedOutcome = watch::Receiver<Option<Result<Ticket, Failure>>>;
+type SharedOutcome = watch::Receiver<Option<Result<AuthToken, Failure>>>;
 
 impl Logins {
     pub(super) fn new(router: Arc<Router>) -> Self {
@@ -68,18 +68,18 @@ impl Logins {
     }
 
     /// The token that requests carry now, if any.
-    pub(in crate::backend::etcd) fn current(&self) -> Option<Ticket> {
+    pub(in crate::backend::etcd) fn current(&self) -> Option<AuthToken> {
         lock(&self.router.ticket).clone()
     }
 
     /// Makes the next request log in, unless a newer token has replaced the `refused` one.
-    pub(in crate::backend::etcd) fn discard(&self, refused: Option<&Ticket>) {
+    pub(in crate::backend::etcd) fn discard(&self, refused: Option<&AuthToken>) {
         lock(&self.router.ticket).take_if(|it| Some(&*it) == refused);
     }
 
     /// The token for a request, or `None` without a user. If there is no token, it joins the running
     /// login or starts one, whose repeats count as lost after `limit`.
-    pub(super) async fn ticket(&self, limit: Duration) -> Result<Option<Ticket>, Failure> {
+    pub(super) async fn ticket(&self, limit: Duration) -> Result<Option<AuthToken>, Failure> {
         let Some(user) = &self.router.config.username else {
             return Ok(None);
         };
@@ -133,7 +133,7 @@ struct Login {
 impl Login {
     /// Tokens expire while the connection lives. So that a slow source costs no lock then, a holder
     /// asks it only once the last password is refused. Others ask it first.
-    async fn run(&self) -> Result<Ticket, Failure> {
+    async fn run(&self) -> Result<AuthToken, Failure> {
         let last = lock(&self.last_password).clone();
         let mut refused = None;
         if let Some(last) = last.filter(|_| self.router.config.activity.is_holding()) {
@@ -151,7 +151,7 @@ impl Login {
     }
 
     /// Logs in, unless logins are backing off. All members have the same users.
-    async fn attempt(&self, password: &str) -> Result<Ticket, Failure> {
+    async fn attempt(&self, password: &str) -> Result<AuthToken, Failure> {
         let current = async { Some(password.into()) };
         let activity = &self.router.config.activity;
         let attempt = activity.admit_login("etcd", current).await?;
@@ -170,7 +170,7 @@ impl Login {
     /// first copy stays alive, unless its connection is dead.
     ///
     /// An attempt that `follows_refusal` sends no copies, because the backoff counts it once.
-    async fn hedged(&self, password: &str, follows_refusal: bool) -> Result<Ticket, Failure> {
+    async fn hedged(&self, password: &str, follows_refusal: bool) -> Result<AuthToken, Failure> {
         let config = &self.router.config;
         let timeout = config.call_timeout.saturating_mul(CALL_TIMEOUTS);
         let timeout = timeout.max(config.connect_timeout);
@@ -180,12 +180,12 @@ impl Login {
             return clock.within(timeout, only).await.ok_or_else(timed_out)?;
         }
         let mut is_first = true;
-        let send = || -> Reply<'_, Result<Result<Ticket, Failure>, Failure>> {
+        let send = || -> Reply<'_, Result<Result<AuthToken, Failure>, Failure>> {
             let is_first = mem::take(&mut is_first);
             let limit = if is_first { timeout } else { self.limit };
             Box::pin(async move {
                 match self.authenticate(password, limit).await {
-                    Err(failure) if failure.is_passing() && !is_first => Err(failure),
+                    Err(failure) if failure.is_transient() && !is_first => Err(failure),
                     outcome => Ok(outcome),
                 }
             })
@@ -197,7 +197,7 @@ impl Login {
         outcome.await.ok_or_else(timed_out)??
     }
 
-    async fn authenticate(&self, password: &str, limit: Duration) -> Result<Ticket, Failure> {
+    async fn authenticate(&self, password: &str, limit: Duration) -> Result<AuthToken, Failure> {
         let request = Request::new(LoginRequest {
             name: self.user.clone(),
             password: password.into(),
@@ -213,7 +213,7 @@ impl Login {
             // Whatever became of it, the request proper was not sent.
             Err(status) => return Err(failure::from_status(&status).0.unsent()),
         };
-        let mut ticket: Ticket = answer
+        let mut ticket: AuthToken = answer
             .parse()
             .map_err(|_| failure::garbage("a malformed auth token"))?;
         ticket.set_sensitive(true);

@@ -38,7 +38,7 @@ use crate::{
 const LARGEST_ANSWER: usize = 64 << 20;
 
 /// An auth token.
-pub(in crate::backend::etcd) type Ticket = MetadataValue<Ascii>;
+pub(in crate::backend::etcd) type AuthToken = MetadataValue<Ascii>;
 
 /// The connection to the member in use.
 pub(super) struct Router {
@@ -50,7 +50,7 @@ pub(super) struct Router {
     /// When probes have replaced connections that still delivered replies.
     pub(super) left_busy_at: Mutex<Vec<Instant>>,
     /// The token of the last login, until a member refuses it.
-    pub(super) ticket: Mutex<Option<Ticket>>,
+    pub(super) ticket: Mutex<Option<AuthToken>>,
 }
 
 #[derive(Clone, Debug)]
@@ -198,7 +198,7 @@ impl Router {
 }
 
 /// A member without a leader must say so rather than wait.
-pub(super) fn with_headers<T>(body: T, ticket: Option<Ticket>) -> Request<T> {
+pub(super) fn with_headers<T>(body: T, ticket: Option<AuthToken>) -> Request<T> {
     let mut request = Request::new(body);
     let headers = request.metadata_mut();
     headers.insert("hasleader", MetadataValue::from_static("true"));

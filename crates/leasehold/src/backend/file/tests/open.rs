@@ -73,7 +73,7 @@ async fn a_damaged_store_is_refused() {
     ] {
         fs::write(home.path(), content).unwrap();
         let failure = refusal(home.config()).await;
-        assert!(!failure.is_passing(), "{failure}");
+        assert!(!failure.is_transient(), "{failure}");
         assert!(failure.message().contains("locks.db"), "{failure}");
         assert_eq!(fs::read(home.path()).unwrap(), content);
     }

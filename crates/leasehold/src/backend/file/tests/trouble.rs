@@ -116,7 +116,7 @@ async fn a_removed_database_stops_those_who_had_it_open() {
         "{failure}"
     );
     let failure = a.file.inspect(&request.name).await.unwrap_err();
-    assert!(!failure.is_passing(), "{failure}");
+    assert!(!failure.is_transient(), "{failure}");
 }
 
 #[tokio::test]
@@ -148,7 +148,7 @@ async fn a_missing_log_is_named_with_the_process_that_still_uses_it() {
         let config = home.config().with_connect_limit(Duration::from_secs(2));
         let failure = File::open(config).await.unwrap_err();
         let process = format!("process {}", std::process::id());
-        assert!(failure.is_passing(), "{failure}");
+        assert!(failure.is_transient(), "{failure}");
         assert!(failure.message().contains(name), "{failure}");
         assert!(failure.message().contains(&process), "{failure}");
         assert_eq!(a.event().await, Event::SessionLost);
@@ -164,7 +164,7 @@ async fn a_panic_on_the_writer_thread_fails_only_its_callers() {
         .file
         .call::<()>(1, super::super::Dropped::GivesUp, |_| panic!("on purpose"));
     let failure = call.await.unwrap_err();
-    assert!(!failure.is_passing(), "{failure}");
+    assert!(!failure.is_transient(), "{failure}");
     for _ in 0..200 {
         a.file.ping().await.unwrap();
     }
@@ -175,7 +175,7 @@ fn a_lost_race_for_the_wal_index_is_transient() {
     let code = rusqlite::ffi::Error::new(rusqlite::ffi::SQLITE_PROTOCOL);
     let error = rusqlite::Error::SqliteFailure(code, None);
     let failure = super::super::failure::sql("locks.db".as_ref(), error);
-    assert!(failure.is_passing(), "{failure}");
+    assert!(failure.is_transient(), "{failure}");
 }
 
 #[tokio::test]

@@ -119,7 +119,7 @@ async fn retry_without_tls(
         if error.number.is_some_and(|it| !matches!(it, 1045 | 3159)) {
             return error;
         }
-        let kind = if cause.is_passing() {
+        let kind = if cause.is_transient() {
             cause.kind()
         } else {
             error.failure.kind()

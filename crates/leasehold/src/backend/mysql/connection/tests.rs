@@ -80,9 +80,9 @@ async fn only_optional_tls_falls_back_and_never_to_a_cleartext_password() {
     };
     cleartext(Disabled).await.unwrap();
     let error = cleartext(Preferred).await.unwrap_err();
-    assert!(error.failure.is_passing(), "{error:?}");
+    assert!(error.failure.is_transient(), "{error:?}");
     let unknown_database = log_in(options(Preferred), b"\xff\x19\x04#42000no").await;
-    assert!(!unknown_database.unwrap_err().failure.is_passing());
+    assert!(!unknown_database.unwrap_err().failure.is_transient());
 }
 
 #[tokio::test]

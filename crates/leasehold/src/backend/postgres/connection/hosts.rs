@@ -89,14 +89,14 @@ pub(crate) async fn diagnose(config: &Config) -> Vec<Finding> {
 
 fn judge(config: &Config, survey: &Survey) -> Finding {
     if let Err(failure) = check(config, survey) {
-        let mend = failure.hint().unwrap_or_default().to_owned();
-        return HOSTS.danger(failure.message()).with_mend(mend);
+        let fix = failure.hint().unwrap_or_default().to_owned();
+        return HOSTS.danger(failure.message()).with_fix(fix);
     }
     let mut hosts = config.servers.iter().zip(survey);
     match hosts.find_map(|(server, host)| Some((server, host.as_ref().err()?))) {
         Some((server, failure)) => HOSTS
             .unknown(format!("{server} could not be checked: {failure}"))
-            .with_mend("check that it is a standby, or remove it from the URL"),
+            .with_fix("check that it is a standby, or remove it from the URL"),
         None => HOSTS.good(format!("{} hosts, with one primary", survey.len())),
     }
 }
@@ -128,7 +128,7 @@ async fn survey(config: &Config, id: u64, mut end: Instant, grace: Duration) -> 
         if host.as_ref().is_ok_and(|it| it.is_writable) {
             let now = clock.now();
             end = end.min(now.after((now - begun).min(LONGEST_GRACE).max(grace)));
-        } else if end == Instant::MAX && host.as_ref().err().is_none_or(Failure::is_passing) {
+        } else if end == Instant::MAX && host.as_ref().err().is_none_or(Failure::is_transient) {
             // It may restart or be promoted long before a silent host times out.
             probes.spawn(probe(index, hedge::DELAY));
         }

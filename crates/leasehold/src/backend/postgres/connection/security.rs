@@ -95,7 +95,7 @@ impl Security {
         let mut this = Self::new(mode, [ca, cert, key]);
         if keyword("PGSERVICE")?.is_some() {
             let finding = TLS.risk("PGSERVICE is set, and service files are not read");
-            (this.findings).push(finding.with_mend("put the service's settings into the URL"));
+            (this.findings).push(finding.with_fix("put the service's settings into the URL"));
         }
         Ok(Self {
             binding,

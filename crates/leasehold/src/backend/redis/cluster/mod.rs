@@ -100,7 +100,7 @@ impl Cluster {
             while let Some(connected) = connecting.join_next().await {
                 match connected {
                     Ok(Ok(())) => return Ok(slots),
-                    Ok(Err(refused)) if failure.is_passing() => failure = refused,
+                    Ok(Err(refused)) if failure.is_transient() => failure = refused,
                     _ => {}
                 }
             }

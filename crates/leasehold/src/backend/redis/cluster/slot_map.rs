@@ -352,11 +352,11 @@ impl SlotMap {
             let (address, view) = match answer.unwrap_or_else(|_| Err(Failure::panicked())) {
                 Ok(answer) => answer,
                 Err(refused) => {
-                    if !refused.is_passing() {
+                    if !refused.is_transient() {
                         limit = limit.min(hedge::DELAY.max(elapsed()));
                     }
                     // A permanent error says more than a transient one.
-                    failure = if failure.is_passing() {
+                    failure = if failure.is_transient() {
                         refused
                     } else {
                         failure

@@ -143,7 +143,7 @@ impl ConnectionManager {
 
 /// The cause why there is no connection, as the failure of a request that was never sent.
 fn unsent(cause: &Failure) -> Failure {
-    let kind = if cause.is_passing() {
+    let kind = if cause.is_transient() {
         ErrorKind::Unavailable
     } else {
         cause.kind()
@@ -290,7 +290,7 @@ impl Reconnector {
     ) {
         *attempts += 1;
         tracing::debug!(%failure, attempts, "no connection");
-        self.shared.set(match failure.is_passing() {
+        self.shared.set(match failure.is_transient() {
             true => State::Down(*attempts, failure),
             false => State::Refused(calls, failure),
         });

@@ -397,7 +397,7 @@ impl Connection {
             Ok(()) => Ok(true),
             Err(Fault::Disconnected(failure)) => Err(failure),
             Err(refusal) => match Failure::from(refusal) {
-                failure if failure.is_passing() => Err(failure),
+                failure if failure.is_transient() => Err(failure),
                 failure => {
                     if self.warns_of_polling {
                         tracing::warn!(%failure, "no notifications: waiters poll");

@@ -115,7 +115,12 @@ async fn a_waiter_closes_a_deleted_lock_for_newcomers_and_for_its_holder() {
     waiter.release(&name(), &waits.owner, None).await.unwrap();
     assert!(try_lock(&newcomer, 3, Mode::Read).await.is_none());
     assert!(!renews(&holder, &held).await);
-    assert!(newcomer.force(&name(), held.owner.as_str()).await.unwrap());
+    assert!(
+        newcomer
+            .force_release(&name(), held.owner.as_str())
+            .await
+            .unwrap()
+    );
     assert!(try_lock(&waiter, 4, Mode::Exclusive).await.is_some());
 }
 

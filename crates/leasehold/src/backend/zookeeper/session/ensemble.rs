@@ -115,7 +115,9 @@ async fn has_node(
     ready.cancelled().await;
     let client = match opened {
         // The server may have started since.
-        Err(failure) if is_early && failure.is_passing() => dialer.try_connect(connector()).await?,
+        Err(failure) if is_early && failure.is_transient() => {
+            dialer.try_connect(connector()).await?
+        }
         opened => opened?,
     };
     let (synced, stat) = tokio::join!(client.sync("/"), client.check_stat(node));

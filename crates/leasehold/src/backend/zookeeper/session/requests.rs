@@ -7,7 +7,7 @@ use zookeeper_client::{CreateMode, Error, MultiReadResult, MultiWriteResult, Sta
 
 use super::{Session, Sessions};
 use crate::backend::{
-    Failure, line,
+    Failure, ordered_queue,
     zookeeper::transport::{Reply, Requests, Transport, Tree},
 };
 
@@ -20,7 +20,7 @@ impl Transport for Sessions {
 }
 
 /// Entries are ephemeral: they end with the session that created them.
-impl line::Session for Arc<Session> {
+impl ordered_queue::Session for Arc<Session> {
     fn id(&self) -> i64 {
         self.id
     }
@@ -127,7 +127,7 @@ impl Requests for Arc<Session> {
         self.check_usable()
     }
 
-    async fn check_node(&self, parent: &str, node: &line::Entry) -> Result<(), Failure> {
+    async fn check_node(&self, parent: &str, node: &ordered_queue::Entry) -> Result<(), Failure> {
         self.observe(node.created).await?;
         self.check_usable()?;
         self.is_guarded(parent, &node.key).await

@@ -180,7 +180,7 @@ impl Sessions {
                 }
                 Err(failure) => {
                     tracing::warn!(target: "leasehold", error = %failure, "no session");
-                    if !failure.is_passing() {
+                    if !failure.is_transient() {
                         let _ = self.refusals.send(failure);
                     }
                 }
@@ -238,9 +238,9 @@ mod tests {
             refusals: Refusals::new(1),
             unattended: CancellationToken::new(),
         };
-        assert!(sessions.current().await.unwrap_err().is_passing());
+        assert!(sessions.current().await.unwrap_err().is_transient());
         // Drops the future, as a panic does.
         let _ = tokio::time::timeout(Duration::ZERO, sessions.keep(drop)).await;
-        assert!(!sessions.current().await.unwrap_err().is_passing());
+        assert!(!sessions.current().await.unwrap_err().is_transient());
     }
 }

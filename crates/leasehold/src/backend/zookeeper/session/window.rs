@@ -92,7 +92,7 @@ mod tests {
         let config = Config::new(servers.clone());
         let dialer = Dialer::new(&config, &servers, Refusals::new(1)).unwrap();
         let window = Box::pin(dialer.estimate_window()).await;
-        assert!(window.unwrap_err().is_passing());
+        assert!(window.unwrap_err().is_transient());
     }
 
     #[tokio::test]

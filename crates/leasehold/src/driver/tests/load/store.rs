@@ -261,8 +261,8 @@ impl Backend for Store {
         self.memory.list(prefix, after).await
     }
 
-    async fn force(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
-        self.memory.force(name, observed).await
+    async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+        self.memory.force_release(name, observed).await
     }
 
     async fn ping(&self) -> Result<(), Failure> {

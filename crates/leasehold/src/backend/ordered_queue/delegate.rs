@@ -1,0 +1,75 @@
+//! The methods of `Backend` that are the same for every store with ordered queues.
+//!
+//! A macro, because the stores are public types, while `OrderedQueue` and `QueueStore` are no part of the API.
+
+/// Expands inside `impl Backend` for a type with a field `line`, where `backend`, `line` and
+/// `Failure` are in scope.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __delegate_to_queue {
+    () => {
+        fn attach(&self, client: &backend::ClientId) -> backend::Events {
+            self.line.attach(client)
+        }
+
+        async fn acquire(&self, request: &backend::Request) -> Result<backend::Attempt, Failure> {
+            (self.line).check_names(self.activities(), std::slice::from_ref(request));
+            ordered_queue::acquire(&self.line, request).await
+        }
+
+        async fn acquire_all(
+            &self,
+            requests: &[backend::Request],
+        ) -> Result<Option<Vec<backend::Grant>>, Failure> {
+            self.line.check_names(self.activities(), requests);
+            ordered_queue::acquire_all(&self.line, requests).await
+        }
+
+        async fn renew(&self, all: &[backend::Renewal]) -> Vec<Result<backend::Renewed, Failure>> {
+            ordered_queue::renew(&self.line, all).await
+        }
+
+        async fn release(
+            &self,
+            name: &backend::Name,
+            owner: &backend::Owner,
+            min_hold: Option<std::time::Duration>,
+        ) -> Result<backend::Released, Failure> {
+            ordered_queue::release(&self.line, name, owner, min_hold).await
+        }
+
+        async fn detach(&self, renewal: &backend::Renewal) -> Result<backend::Renewed, Failure> {
+            ordered_queue::detach(&self.line, renewal).await
+        }
+
+        async fn downgrade(&self, renewal: &backend::Renewal) -> Result<backend::Renewed, Failure> {
+            ordered_queue::downgrade(&self.line, renewal).await
+        }
+
+        async fn annotate(
+            &self,
+            renewal: &backend::Renewal,
+            note: Option<&str>,
+        ) -> Result<backend::Renewed, Failure> {
+            ordered_queue::annotate(&self.line, renewal, note).await
+        }
+
+        async fn inspect(&self, name: &backend::Name) -> Result<backend::Status, Failure> {
+            ordered_queue::inspect(&self.line, name).await
+        }
+
+        async fn list(&self, prefix: &str, after: Option<&str>) -> Result<backend::Page, Failure> {
+            ordered_queue::list(&self.line, prefix, after).await
+        }
+
+        async fn force_release(
+            &self,
+            name: &backend::Name,
+            observed: &str,
+        ) -> Result<bool, Failure> {
+            ordered_queue::force_release(&self.line, name, observed).await
+        }
+    };
+}
+
+pub use __delegate_to_queue as delegate;

@@ -1,0 +1,94 @@
+//! Looking at what is held and waited for, and ending a lease as an operator.
+
+use std::time::Duration;
+
+use leasehold_core::{Name, Status};
+
+use super::{Entry, OrderedQueue, Queue, QueueStore};
+use crate::backend::{Failure, Page, Sent};
+
+/// Who holds `name` and who waits for it.
+pub async fn inspect<S: QueueStore>(
+    line: &OrderedQueue<S>,
+    name: &Name,
+) -> Result<Status, Failure> {
+    let queues = line.steps.read(std::slice::from_ref(name), true).await?;
+    let queue = queues.into_iter().next().unwrap_or_default();
+    Ok(status(line, &queue))
+}
+
+/// A page of the names that begin with `prefix`.
+pub async fn list<S: QueueStore>(
+    line: &OrderedQueue<S>,
+    prefix: &str,
+    after: Option<&str>,
+) -> Result<Page, Failure> {
+    let (queues, next) = line.steps.list(prefix, after).await?;
+    let taken = queues.iter().filter(|queue| !queue.entries.is_empty());
+    Ok(Page::new(
+        taken.map(|queue| status(line, queue)).collect(),
+        next,
+    ))
+}
+
+/// Those of `names` that are held or waited for.
+pub async fn statuses<S: QueueStore>(
+    line: &OrderedQueue<S>,
+    names: &[Name],
+) -> Result<Vec<Status>, Failure> {
+    let queues = line.steps.read(names, true).await?;
+    let taken = queues.iter().filter(|queue| !queue.entries.is_empty());
+    Ok(taken.map(|queue| status(line, queue)).collect())
+}
+
+/// Ends the lease of a holder that is called `observed`.
+pub async fn force_release<S: QueueStore>(
+    line: &OrderedQueue<S>,
+    name: &Name,
+    observed: &str,
+) -> Result<bool, Failure> {
+    let queues = line.steps.read(std::slice::from_ref(name), true).await?;
+    let queue = queues.into_iter().next().unwrap_or_default();
+    let holders = &queue.entries[..queue.holders()];
+    let Some(victim) = holders.iter().find(|entry| entry.is_called(observed)) else {
+        return Ok(false);
+    };
+    // A removal spares a later entry with the same key, so this is what was observed.
+    match line.steps.remove(victim, false, false).await {
+        Ok(removed) => Ok(removed.was_there),
+        // Its reply may have been lost. It does not matter who has removed the entry.
+        Err(failure) if failure.sent() == Sent::Maybe => match line.reread(name, victim).await {
+            Ok(None) => Ok(true),
+            _ => Err(failure),
+        },
+        Err(failure) => Err(failure),
+    }
+}
+
+/// The remaining time of this client's entries is known exactly: their tasks end them.
+fn status<S: QueueStore>(line: &OrderedQueue<S>, queue: &Queue) -> Status {
+    let mut status = queue.status(line.clock.wall_micros());
+    let name = Name::new(queue.name.clone()).ok();
+    let left = |entry: &Entry| -> Option<Duration> {
+        let handle = line.registry.find(name.as_ref()?, &entry.form()?.owner)?;
+        let shared = handle.shared();
+        (shared.session == Some(entry.session)).then(|| shared.deadline - line.clock.now())
+    };
+    // Wall clocks count only for a minimum hold whose session the store has restarted.
+    let left_of_hold = |entry: &Entry| {
+        let (until, _) = entry.form()?.until.filter(|it| it.1 < line.steps.term())?;
+        Some(Duration::from_micros(
+            until.saturating_sub(line.clock.wall_micros()),
+        ))
+    };
+    let (holders, waiters) = queue.entries.split_at(status.holders.len());
+    for (holder, entry) in status.holders.iter_mut().zip(holders) {
+        holder.remaining = left(entry)
+            .or_else(|| left_of_hold(entry))
+            .or(holder.remaining);
+    }
+    for (waiter, entry) in status.waiters.iter_mut().zip(waiters) {
+        waiter.alive_for = left(entry).unwrap_or(waiter.alive_for);
+    }
+    status
+}

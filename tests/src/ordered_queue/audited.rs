@@ -1,0 +1,237 @@
+//! Enters each confirmation of a simulated store's backend in the server's ledger.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use leasehold::{
+    backend::{Backend, Capabilities, EVENT_BUFFER, Event, Events, Failure, Page, Status},
+    clock::Clock,
+};
+use leasehold_core::{
+    Attempt, ClientId, FencingToken, Grant, Name, Owner, Released, Renewal, Renewed, Request, Ttl,
+    acquisition::handed_over,
+};
+use leasehold_testkit::sim::{self, Stage};
+use tokio::sync::mpsc;
+
+use super::{
+    Cluster, Handle, Link, Protocol,
+    ledger::{Call, Promise},
+};
+
+/// A [`Cluster`] whose handles are [`Audited`].
+pub(super) struct AuditedCluster<P>(pub(super) Cluster<P>);
+
+#[derive(Debug)]
+pub(super) struct Audited<P: Protocol> {
+    store: Handle<P>,
+    auditor: Arc<Auditor>,
+}
+
+#[derive(Debug)]
+struct Auditor {
+    link: Arc<Link>,
+    /// Each owner's attempts. A pushed grant and a minimum hold count from one of them.
+    attempts: Mutex<BTreeMap<Owner, Vec<(Request, Call)>>>,
+}
+
+impl<P: Protocol> Audited<P> {
+    pub(super) fn new(store: Handle<P>) -> Self {
+        let auditor = Arc::new(Auditor {
+            link: Arc::clone(&store.link),
+            attempts: Mutex::default(),
+        });
+        Self { store, auditor }
+    }
+}
+
+impl Auditor {
+    fn attempt(&self, request: &Request) -> Call {
+        let call = self.link.begin_call();
+        let mut attempts = self.attempts.lock().unwrap();
+        let own = attempts.entry(request.owner.clone()).or_default();
+        own.push((request.clone(), call.clone()));
+        call
+    }
+
+    fn granted(&self, request: &Request, call: Call, token: FencingToken, validity: Ttl) {
+        let promise = Promise {
+            name: request.name.clone(),
+            owner: request.owner.clone(),
+            token,
+            call,
+            validity: validity.get(),
+            is_exclusive: !request.mode.is_shared(),
+        };
+        self.link.server.audit(|it| it.add(promise));
+    }
+
+    fn renewed(&self, renewal: &Renewal, call: Call, answer: Renewed, is_exclusive: bool) {
+        let Renewed::Renewed(ttl) = answer else {
+            return;
+        };
+        let promise = Promise {
+            name: renewal.name.clone(),
+            owner: renewal.owner.clone(),
+            token: renewal.token,
+            call,
+            validity: ttl.get(),
+            is_exclusive,
+        };
+        self.link.server.audit(|it| it.add(promise));
+    }
+
+    fn pushed(&self, owner: &Owner, token: FencingToken, seq: u32) {
+        let attempts = self.attempts.lock().unwrap();
+        let mut own = attempts[owner].iter();
+        if let Some((request, call)) = own.find(|it| it.0.wait.is_some_and(|it| it.seq == seq)) {
+            self.granted(request, call.clone(), token, handed_over(request.ttl));
+        }
+    }
+
+    /// The least that remains of a minimum hold; `None` for the owner of another client.
+    fn rest_of_hold(&self, owner: &Owner, min_hold: Duration) -> Option<Duration> {
+        let began = self.attempts.lock().unwrap().get(owner)?[0].1.sent;
+        Some(began.after(min_hold) - self.link.clock.now())
+    }
+}
+
+impl<P: Protocol> Backend for Audited<P> {
+    fn capabilities(&self) -> Capabilities {
+        self.store.capabilities()
+    }
+
+    fn attach(&self, client: &ClientId) -> Events {
+        let mut events = self.store.attach(client);
+        let auditor = Arc::clone(&self.auditor);
+        let (sender, receiver) = mpsc::channel(EVENT_BUFFER);
+        tokio::spawn(async move {
+            while let Some(event) = events.recv().await {
+                if let Event::Granted {
+                    owner, token, seq, ..
+                } = &event
+                {
+                    auditor.pushed(owner, *token, *seq);
+                }
+                let _ = sender.send(event).await;
+            }
+        });
+        receiver
+    }
+
+    async fn acquire(&self, request: &Request) -> Result<Attempt, Failure> {
+        let call = self.auditor.attempt(request);
+        let attempt = self.store.acquire(request).await?;
+        if let Attempt::Granted(it) = &attempt {
+            self.auditor.granted(request, call, it.token, it.first);
+        }
+        Ok(attempt)
+    }
+
+    async fn acquire_all(&self, requests: &[Request]) -> Result<Option<Vec<Grant>>, Failure> {
+        let calls = Vec::from_iter(requests.iter().map(|it| (it, self.auditor.attempt(it))));
+        let grants = self.store.acquire_all(requests).await?;
+        for ((request, call), it) in calls.into_iter().zip(grants.iter().flatten()) {
+            self.auditor.granted(request, call, it.token, it.first);
+        }
+        Ok(grants)
+    }
+
+    async fn renew(&self, renewals: &[Renewal]) -> Vec<Result<Renewed, Failure>> {
+        let call = self.store.link.begin_call();
+        let answers = self.store.renew(renewals).await;
+        for (renewal, answer) in renewals.iter().zip(&answers) {
+            if let Ok(answer) = answer {
+                self.auditor.renewed(renewal, call.clone(), *answer, false);
+            }
+        }
+        answers
+    }
+
+    async fn release(
+        &self,
+        name: &Name,
+        owner: &Owner,
+        min_hold: Option<Duration>,
+    ) -> Result<Released, Failure> {
+        let hold = min_hold.and_then(|it| self.auditor.rest_of_hold(owner, it));
+        let server = &self.store.link.server;
+        server.audit(|it| it.release(owner, hold.unwrap_or_default()));
+        self.store.release(name, owner, min_hold).await
+    }
+
+    async fn detach(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
+        let call = self.store.link.begin_call();
+        let answer = self.store.detach(renewal).await?;
+        let is_exclusive = !renewal.mode.is_shared();
+        self.auditor.renewed(renewal, call, answer, is_exclusive);
+        Ok(answer)
+    }
+
+    async fn downgrade(&self, renewal: &Renewal) -> Result<Renewed, Failure> {
+        let link = &self.store.link;
+        let call = link.begin_call();
+        link.server.audit(|it| it.downgrade(&renewal.owner));
+        let answer = self.store.downgrade(renewal).await?;
+        self.auditor.renewed(renewal, call, answer, false);
+        Ok(answer)
+    }
+
+    async fn annotate(&self, renewal: &Renewal, note: Option<&str>) -> Result<Renewed, Failure> {
+        let call = self.store.link.begin_call();
+        let answer = self.store.annotate(renewal, note).await?;
+        self.auditor.renewed(renewal, call, answer, false);
+        Ok(answer)
+    }
+
+    async fn inspect(&self, name: &Name) -> Result<Status, Failure> {
+        self.store.inspect(name).await
+    }
+
+    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Failure> {
+        self.store.list(prefix, after).await
+    }
+
+    async fn force_release(&self, name: &Name, observed: &str) -> Result<bool, Failure> {
+        let server = &self.store.link.server;
+        server.audit(|it| it.void(observed, i64::MAX));
+        self.store.force_release(name, observed).await
+    }
+
+    async fn ping(&self) -> Result<(), Failure> {
+        self.store.ping().await
+    }
+
+    fn clock(&self) -> Option<Clock> {
+        self.store.clock()
+    }
+}
+
+impl<P: Protocol> Stage for AuditedCluster<P> {
+    type Way = Audited<P>;
+
+    async fn enter(&self, client: usize) -> Audited<P> {
+        Audited::new(self.0.handle(client))
+    }
+
+    async fn befall(&self, event: &sim::Event) -> Vec<String> {
+        // It may now remove a lease that it has adopted, sooner than its last holder was told.
+        if let sim::Event::Leap(client, _) = event {
+            self.0.server.audit(|it| it.forget_client(*client));
+        }
+        self.0.befall(event).await
+    }
+
+    async fn trouble(&self) {}
+
+    fn clear(&self) {
+        self.0.clear();
+    }
+
+    async fn left(&self) -> Vec<(String, String)> {
+        self.0.left().await
+    }
+}
