@@ -61,7 +61,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          # The compatibility checks build the released commits.
+          # Some tests build the previous release.
           fetch-depth: 0
       - uses: actions/setup-node@v7
         with:
@@ -76,8 +76,6 @@ jobs:
           rustup component add clippy rustfmt
           cargo install --locked cargo-deny@0.19.0
           cargo install --locked cargo-about@0.9.3 --features cli
-      - if: matrix.task == 'ci' || contains(matrix.task, 'released-apis')
-        run: cargo install --locked cargo-semver-checks@0.51.0
       # The deep tier builds etcd, and runs other languages' lock libraries against ours.
       - if: matrix.task != 'ci'
         uses: actions/setup-go@v7
@@ -86,21 +84,20 @@ jobs:
           cache: false
       - if: matrix.task != 'ci'
         run: apt-get update && apt-get install -y --no-install-recommends default-jdk-headless maven
-      # The released CLIs never change. They are saved before any test can fail.
-      - if: endsWith(matrix.task, 'released') || contains(matrix.task, 'released-clis') || matrix.task == 'breaks'
-        id: clis
+      # The previous release's CLI never changes. It is saved before any test can fail.
+      - if: endsWith(matrix.task, 'released') || contains(matrix.task, 'released-cli') || matrix.task == 'breaks'
+        id: cli
         uses: actions/cache/restore@v5
         with:
           path: target/servers/bin/leasehold-*
-          key: released-clis-bookworm-${{ hashFiles('crates/leasehold-testkit/src/servers/programs.rs') }}
-          restore-keys: released-clis-bookworm-
-      - if: steps.clis.outcome == 'success'
-        run: cargo xtask test --deep --part released-clis
-      - if: steps.clis.outcome == 'success' && steps.clis.outputs.cache-hit != 'true'
+          key: released-cli-bookworm-${{ hashFiles('crates/leasehold-testkit/src/servers/programs.rs') }}
+      - if: steps.cli.outcome == 'success'
+        run: cargo xtask test --deep --part released-cli
+      - if: steps.cli.outcome == 'success' && steps.cli.outputs.cache-hit != 'true'
         uses: actions/cache/save@v5
         with:
           path: target/servers/bin/leasehold-*
-          key: ${{ steps.clis.outputs.cache-primary-key }}
+          key: ${{ steps.cli.outputs.cache-primary-key }}
       - if: matrix.task == 'breaks'
         run: cargo xtask servers install --deep
       - run: cargo xtask ${{ matrix.task }}

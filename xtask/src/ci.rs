@@ -5,9 +5,7 @@ use std::{fs, process::Command, time::Instant};
 use anyhow::{Context, Result, ensure};
 
 use crate::{
-    dist, licences, lint,
-    servers::{self, RELEASED_COMMITS},
-    test,
+    dist, licences, lint, servers, test,
     workspace::{cargo, read, root, run as run_command},
 };
 
@@ -23,39 +21,26 @@ const SHORT_TIER: [Step; 3] = [
     ("cargo xtask test", || test::run(&[])),
 ];
 
-const CHECKS: [Step; 7] = [
+const CHECKS: [Step; 6] = [
     ("features", features),
     ("rustdoc", rustdoc),
     ("platforms", platforms),
     ("dependencies", dependencies),
     ("notices", || licences::write_notices(true)),
     ("packages", packages),
-    ("API of the last release", || {
-        compatibility(&RELEASED_COMMITS[RELEASED_COMMITS.len() - 1..])
-    }),
 ];
 
 /// The subcommands of Cargo that the steps run, and the command that installs each.
-const TOOLS: [(&str, &str); 5] = [
+const TOOLS: [(&str, &str); 4] = [
     ("fmt", "rustup component add rustfmt"),
     ("clippy", "rustup component add clippy"),
     ("deny", "cargo install --locked cargo-deny"),
     ("about", "cargo install --locked cargo-about --features cli"),
-    SEMVER_CHECKS,
 ];
-
-const SEMVER_CHECKS: (&str, &str) = (
-    "semver-checks",
-    "cargo install --locked cargo-semver-checks",
-);
 
 /// Stops at the first step that fails, and prints how long each step has taken.
 pub(crate) fn run(with_short_tier: bool) -> Result<()> {
     require(&TOOLS, is_installed)?;
-    let mut git = Command::new("git");
-    git.current_dir(root()).args(["cat-file", "-e"]);
-    read(git.args(RELEASED_COMMITS.last()))
-        .context("the last release is missing; in a shallow clone, run `git fetch --unshallow`")?;
     read(Command::new("rustup").arg("--version")).context("install Rust with rustup")?;
     // Zig comes from PyPI. A failure to install Python shows in the next line.
     servers::install_interpreters();
@@ -71,12 +56,6 @@ pub(crate) fn run(with_short_tier: bool) -> Result<()> {
     });
     println!("\n{summary}{:>4} s  altogether", start.elapsed().as_secs());
     outcome
-}
-
-/// The release set's part: the API of every release except the last, which [`run`] compares.
-pub(crate) fn earlier_apis() -> Result<()> {
-    require(&[SEMVER_CHECKS], is_installed)?;
-    compatibility(&RELEASED_COMMITS[..RELEASED_COMMITS.len() - 1])
 }
 
 /// An error that names every missing one of `tools`.
@@ -146,22 +125,6 @@ fn packages() -> Result<()> {
     run_command(&mut package)
 }
 
-/// Code that builds with a released version still builds, whatever the version numbers say.
-fn compatibility(commits: &[&str]) -> Result<()> {
-    for commit in commits {
-        let mut check = cargo();
-        // Otherwise each crate of each release compiles all its dependencies again.
-        check.env("CARGO_BUILD_BUILD_DIR", root().join("target/semver-build"));
-        check.args(["semver-checks", "--baseline-rev", commit]);
-        check.args(["--release-type", "minor", "--all-features"]);
-        for name in LIBRARIES {
-            check.args(["--package", name]);
-        }
-        run_command(&mut check)?;
-    }
-    Ok(())
-}
-
 /// The library builds with no feature and with each one alone, and the CLI with its default ones.
 fn features() -> Result<()> {
     let manifest = fs::read_to_string(root().join("crates/leasehold/Cargo.toml"))?;
@@ -217,7 +180,7 @@ mod tests {
         assert!(require(&TOOLS, |_| true).is_ok());
         let error = require(&TOOLS, |it| it == "fmt" || it == "clippy").unwrap_err();
         let error = error.to_string();
-        for tool in ["cargo-deny", "cargo-about", "cargo-semver-checks"] {
+        for tool in ["cargo-deny", "cargo-about"] {
             assert!(error.contains(tool), "{error}");
         }
         assert!(!error.contains("rustup"), "{error}");

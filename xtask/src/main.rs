@@ -8,7 +8,7 @@
 //! | `test [--slow\|--deep] NAME...` | the tests of a store, or of `cli`, `python`, `node` or `java` |
 //! | `test --posix [NAME...]` | the CLI, file store and package tests on the portable code that macOS uses |
 //! | `lint` | rustfmt, clippy, `bindings lint` (ruff, mypy, Biome and tsc) and `java lint` |
-//! | `ci [--checks-only]` | `lint` and the tests, which the option skips; then each feature alone, rustdoc, packaging and `cargo semver-checks` |
+//! | `ci [--checks-only]` | `lint` and the tests, which the option skips; then each feature alone, rustdoc and packaging |
 //! | `tidy [--fix]` | refuses what breaks a rule that a machine can check |
 //! | `model [--deep]` | checks the quorum exhaustively: minutes, or hours with `--deep` |
 //! | `breaks [TEXT\|--since REV]` | breaks the rules in `tests/breaks.txt`, one by one: does a test notice? |

@@ -8,7 +8,7 @@ use std::{env, fmt, fs, process::Command, sync::Mutex};
 
 use anyhow::{Context, Result, ensure};
 
-pub(crate) use self::programs::{RELEASED_COMMITS, find};
+pub(crate) use self::programs::{PREVIOUS_RELEASE, find};
 use self::{
     catalog::{
         CURRENT_ETCD, CURRENT_JAVA, DEEP, INTERPRETERS, JAVA, LINTERS, PACKAGING, SHORT, Server,

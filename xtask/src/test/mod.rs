@@ -63,8 +63,8 @@ fn run_scope(scope: &Scope) -> Result<Tally> {
         anyhow::Ok((built, missing.unwrap_or_default()))
     })?;
     missing.deny_in_ci()?;
-    if scope.needs_releases() {
-        released::build_clis()?;
+    if scope.needs_previous_cli() {
+        released::build_cli()?;
     }
     thread::scope(|threads| {
         // These checks mostly wait for servers to start.

@@ -6,7 +6,7 @@ use super::{
     on_posix, packaging, run_scope,
     scope::{RELEASED, SIMULATION, Scope, Selection, Tests, Tier},
 };
-use crate::{ci, dist, released};
+use crate::{dist, released};
 
 /// The purpose of a part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -15,7 +15,7 @@ pub(super) enum Set {
     Slow,
     /// More seeds, other server versions and other builds.
     Soak,
-    /// Packaging, installs and the CLIs of earlier releases.
+    /// Packaging, installs and the CLI of the previous release.
     Release,
 }
 
@@ -69,9 +69,8 @@ const fn part(set: Set, name: &'static str, content: Content) -> Part {
 /// The slow set is last, because it takes the tests that the others leave.
 #[rustfmt::skip]
 const PARTS: &[Part] = &[
-    part(Release, "released-clis", Task(released::build_clis)),
+    part(Release, "released-cli", Task(released::build_cli)),
     part(Release, "released", Only(&RELEASED)),
-    part(Release, "released-apis", Task(ci::earlier_apis)),
     part(Release, "neighbours", Only(&[("--bin xtask", "neighbours::")])),
     part(Release, "dist-cli", Task(|| packaging(|| dist::run(&["cli"])))),
     part(Release, "dist", Task(|| packaging(|| dist::run(&[])))),
@@ -126,8 +125,8 @@ const PARTS: &[Part] = &[
     part(Slow, "rest", Rest),
 ];
 
-/// Runs the deployment suite with the static CLI that a release ships. The rows that need earlier
-/// releases belong to the part `released`.
+/// Runs the deployment suite with the static CLI that a release ships. The tests that need the
+/// previous release belong to the part `released`.
 fn deploy_static_cli() -> Result<()> {
     let cli = dist::released_static_cli()?;
     let cli = cli.to_str().context("the checkout's path is not UTF-8")?;
@@ -262,7 +261,7 @@ mod tests {
             let parts = scopes().filter(|it| needs(&it.1));
             parts.map(|it| it.0.name).collect()
         };
-        assert_eq!(parts(Scope::needs_releases), ["released"]);
+        assert_eq!(parts(Scope::needs_previous_cli), ["released"]);
         let java = [
             "install-java",
             "java-versions",

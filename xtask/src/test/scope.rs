@@ -39,7 +39,7 @@ pub(super) type Tests = (&'static str, &'static str);
 
 pub(super) const SIMULATION: &str = "--test simulation";
 
-/// The tests that run the CLIs of earlier releases.
+/// The tests that run the CLI of the previous release.
 pub(super) const RELEASED: [Tests; 2] = [
     ("--test cli", "released:: released_and_new_"),
     ("--test deployments", "released_and_new_"),
@@ -153,8 +153,8 @@ impl Scope {
             })
     }
 
-    /// Whether the CLIs of earlier releases must be built.
-    pub(super) fn needs_releases(&self) -> bool {
+    /// Whether the CLI of the previous release must be built.
+    pub(super) fn needs_previous_cli(&self) -> bool {
         let runs = |&(program, filters): &Tests| {
             self.runs(program) && self.skipped(program).all(|it| !filters.starts_with(it))
         };
@@ -224,7 +224,9 @@ mod tests {
     #[test]
     fn the_quick_tier_builds_each_target_once_and_needs_no_package() {
         let scope = Scope::parse(&["--quick"]).unwrap();
-        assert!(scope.tier == Tier::Quick && !scope.needs_packages() && !scope.needs_releases());
+        assert!(
+            scope.tier == Tier::Quick && !scope.needs_packages() && !scope.needs_previous_cli()
+        );
         assert_eq!(
             scope.targets().join(" "),
             "--bin leasehold --bin xtask --lib --test conformance --test simulation --test urls"
@@ -235,7 +237,7 @@ mod tests {
     fn only_what_is_selected_is_prepared() {
         let needs = |arguments: &[&str]| {
             let scope = Scope::parse(arguments).unwrap();
-            (scope.needs_packages(), scope.needs_releases())
+            (scope.needs_packages(), scope.needs_previous_cli())
         };
         assert_eq!(needs(&[]), (true, false));
         assert_eq!(needs(&["etcd"]), (false, false));

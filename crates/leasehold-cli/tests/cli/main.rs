@@ -29,6 +29,8 @@ mod hold;
 mod input;
 mod install;
 #[cfg(feature = "system-tests")]
+mod interface;
+#[cfg(feature = "system-tests")]
 mod jobs;
 mod kit;
 mod leases;

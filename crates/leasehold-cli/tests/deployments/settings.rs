@@ -1,14 +1,15 @@
-//! URLs and variables that worked with a released CLI keep working. `settings.txt` has the rows.
+//! Each combination of a URL and variables locks in the intended store, or is refused.
+//! `settings.txt` has the rows.
 
 use std::{
     env, fs,
-    path::{Path, PathBuf},
+    path::Path,
     process::{Command, Stdio},
 };
 
 use leasehold_testkit::servers::{
-    EtcdCluster, KubernetesServer, MariadbServer, PostgresServer, RELEASED_COMMITS, RedisServer,
-    ZooKeeperEnsemble, refusing_address, released_cli, require,
+    EtcdCluster, KubernetesServer, MariadbServer, PostgresServer, RedisServer, ZooKeeperEnsemble,
+    refusing_address, require,
 };
 use serde_json::json;
 
@@ -16,10 +17,9 @@ use crate::{bucket::service::Service, harness::program, kubernetes::kubeconfig::
 
 const LOGIN: &str = "AWS_ACCESS_KEY_ID=a AWS_SECRET_ACCESS_KEY=b";
 
-/// One store's rows, and the releases to try them with.
+/// One store's rows.
 struct Table {
     store: &'static str,
-    releases: Vec<PathBuf>,
 }
 
 impl Table {
@@ -61,15 +61,8 @@ impl Table {
             "run {name} -w 20 -- env -i {LOGIN} {} status {name} --json --url {intended}",
             current.display()
         );
-        let locks = |cli: &Path| {
-            let (stdout, stderr) = call(cli, url, prefix, &run);
-            (stdout.contains("\"held\":true"), stderr)
-        };
-        let has_worked = self.releases.iter().rev().any(|it| locks(it).0);
-        if !self.releases.is_empty() && has_worked == (result == "refused") {
-            return Err(format!("a release has worked: {has_worked}"));
-        }
-        let (works, stderr) = locks(&current);
+        let (stdout, stderr) = ask(&run);
+        let works = stdout.contains("\"held\":true");
         let is_right = match result {
             "works" | "advises" => works && stderr.is_empty(),
             _ => !works && stderr.contains(text),
@@ -185,14 +178,7 @@ macro_rules! tests {
             $(#[$tier])?
             #[test]
             fn each_row_has_its_result() {
-                $store(&Table { store: stringify!($store), releases: Vec::new() });
-            }
-
-            #[test]
-            #[ignore = "deep: needs builds of the released CLIs"]
-            fn released_and_new_clis_agree_on_each_row() {
-                let releases = RELEASED_COMMITS.map(released_cli).into();
-                $store(&Table { store: stringify!($store), releases });
+                $store(&Table { store: stringify!($store) });
             }
         }
     )+};

@@ -63,8 +63,6 @@ pub enum Check {
     NeedlessLoss,
     /// A client did what its state machines would not have done.
     Client,
-    /// Never reported. Kept for programs that name it.
-    Store,
 }
 
 /// A check that failed.

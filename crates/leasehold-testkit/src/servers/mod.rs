@@ -12,7 +12,7 @@ pub use self::{
     port::{Port, refusing_address},
     postgres::{PgBouncer, PostgresServer},
     process::pause_client,
-    programs::{RELEASED_COMMITS, find},
+    programs::{PREVIOUS_RELEASE, find},
     redis::{Data, RedisServer},
     s3::S3Server,
     sentinel::SentinelSet,
@@ -55,11 +55,8 @@ pub fn require(program: &str) -> PathBuf {
     find(program).unwrap_or_else(|| panic!("{}", programs::missing_message(program)))
 }
 
-/// The first six released commits, oldest first.
-pub const RELEASES: [&str; 6] = *RELEASED_COMMITS.first_chunk().unwrap();
-
-/// The CLI of a released commit, as [`require`] finds it.
+/// The CLI of the previous release, as [`require`] finds it.
 #[must_use]
-pub fn released_cli(commit: &str) -> PathBuf {
-    require(&format!("leasehold-{commit}"))
+pub fn previous_cli() -> PathBuf {
+    require(&format!("leasehold-{PREVIOUS_RELEASE}"))
 }

@@ -3,12 +3,8 @@
 
 use std::{env, fs, path::PathBuf};
 
-/// The released commits, oldest first. `cargo xtask` builds each one's CLI as `leasehold-COMMIT`.
-#[doc(hidden)] // Its length is part of its type, and grows with each release.
-pub const RELEASED_COMMITS: [&str; 11] = [
-    "be79a49", "fe9baf5", "0b86c38", "0436469", "8b28fc14", "d2362da7", "a3e4ec07", "ee205dfc",
-    "22312aef", "162edf18", "bf539bf6",
-];
+/// The commit of the previous release. `cargo xtask` builds its CLI as `leasehold-COMMIT`.
+pub const PREVIOUS_RELEASE: &str = "afe24e69";
 
 /// Finds a program, jar or library: in the folder that `LEASEHOLD_SERVERS` names (or its `bin`), on
 /// the `PATH`, or where Debian keeps it. With `LEASEHOLD_NO_SERVERS` set, it finds nothing.

@@ -11,7 +11,7 @@ use std::{
 use leasehold_testkit::{
     on_deployments,
     proxy::Proxy,
-    servers::{RedisServer, released_cli, require},
+    servers::{RedisServer, previous_cli, require},
 };
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -403,9 +403,9 @@ on_deployments! {
 }
 
 on_deployments! {
-    #[ignore = "deep: takes three minutes, and needs a build of the released CLI"]
+    #[ignore = "deep: takes three minutes, and needs the previous release"]
     released_and_new_runners_obey_a_pause_of_their_whole_crontab: jobs => |kind| {
-        let (store, released) = (&Store::on(kind), released_cli("22312aef"));
+        let (store, released) = (&Store::on(kind), previous_cli());
         run_through_a_pause(store, &released);
         // It also reads the copy that a long pause makes of a run.
         let read = |cli: &Path| {

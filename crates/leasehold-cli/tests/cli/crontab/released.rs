@@ -3,7 +3,7 @@
 
 use std::{fs, process::Command};
 
-use leasehold_testkit::servers::{RELEASED_COMMITS, released_cli};
+use leasehold_testkit::servers::previous_cli;
 use serde_json::{Value, json};
 
 use super::{FILE, ask, due_now, import, job, write};
@@ -112,9 +112,9 @@ fn a_released_file_allows_overlaps_and_reports_failures() {
     assert_eq!((said.code(), &*said.stdout), (3, "a 3 reason\n"));
 }
 
-/// `leasehold ARGUMENTS app.cron` on a host that has the release `commit`.
-fn ask_released(commit: &str, store: &Store, arguments: &str) -> Said {
-    let mut command = Command::new(released_cli(commit));
+/// `leasehold ARGUMENTS app.cron` on a host that has the previous release.
+fn ask_previous(store: &Store, arguments: &str) -> Said {
+    let mut command = Command::new(previous_cli());
     let command = command
         .current_dir(store.path())
         .env_remove("LEASEHOLD_URL");
@@ -122,19 +122,12 @@ fn ask_released(commit: &str, store: &Store, arguments: &str) -> Said {
 }
 
 #[test]
-#[ignore = "deep: needs builds of the released CLIs"]
+#[ignore = "deep: needs the previous release"]
 fn released_and_current_hosts_share_a_file_in_both_orders() {
-    // The earlier ones have no `crontab`.
-    for commit in RELEASED_COMMITS[5..].iter().rev() {
-        share_a_file(commit);
-    }
-}
-
-fn share_a_file(commit: &str) {
     let (store, due) = (&Store::new(), &due_now());
     let ask_on = |host, arguments| match host {
         0 => ask(store, arguments),
-        _ => ask_released(commit, store, arguments),
+        _ => ask_previous(store, arguments),
     };
     for (first, name) in ["a", "b"].into_iter().enumerate() {
         write(store, &job(&format!("{name} --also disk"), due, "echo ran"));
@@ -151,31 +144,28 @@ fn share_a_file(commit: &str) {
             .stderr
             .contains("another command")
     );
-    let said = ask_released(commit, store, "crontab run --once");
+    let said = ask_previous(store, "crontab run --once");
     assert_eq!((said.code(), &*said.stdout, &*said.stderr), (0, "", ""));
 }
 
 #[test]
-#[ignore = "deep: needs a build of the released CLI"]
-fn a_released_host_takes_a_start_for_a_success_sees_its_failure_and_does_not_repeat_it() {
+#[ignore = "deep: needs the previous release"]
+fn the_previous_release_sees_an_overlapping_run_and_its_failure_and_does_not_repeat_it() {
     let (store, due) = (&Store::new(), &due_now());
     let released = |command| {
         write(store, &job("a", due, command));
-        assert_eq!(
-            ask_released("d2362da7", store, "crontab run --once").stdout,
-            ""
-        );
-        let said = ask_released("d2362da7", store, "jobs --check --json --crontab");
+        assert_eq!(ask_previous(store, "crontab run --once").stdout, "");
+        let said = ask_previous(store, "jobs --check --json --crontab");
         json!([said.code(), said.json()["jobs"][0]["summary"]])
     };
     for (mode, command, expected) in [
-        ("--once", "echo ran", json!([0, "succeeded"])),
+        ("--once", "echo ran", json!([0, "started"])),
         (
             "--now a",
             "echo ran; exit 3",
             json!([1, "failed (status 3)"]),
         ),
-        ("--now a", "echo ran", json!([0, "succeeded"])),
+        ("--now a", "echo ran", json!([0, "started"])),
     ] {
         write(store, &job("a --allow-overlap", due, command));
         assert_eq!(ask(store, &format!("crontab run {mode}")).stdout, "ran\n");

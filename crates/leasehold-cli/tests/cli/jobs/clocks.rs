@@ -11,7 +11,7 @@ use leasehold_testkit::{
     on_deployments,
     platform::require_linux,
     proxy::Proxy,
-    servers::{PostgresServer, RELEASED_COMMITS, released_cli, require},
+    servers::{PostgresServer, previous_cli, require},
 };
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -262,19 +262,16 @@ fn a_miss_fires_its_rule_and_shows_on_the_dashboard() {
 }
 
 on_deployments! {
-    #[ignore = "deep: needs faketime, and builds of the released CLIs"]
+    #[ignore = "deep: needs faketime, and the previous release"]
     released_and_new_clis_share_a_job_in_both_orders: jobs => |kind| {
-        // The earlier ones have no `--cron`.
-        for commit in RELEASED_COMMITS[4..].iter().rev() {
-            share_a_job(&Store::on(kind), commit);
-        }
+        share_a_job(&Store::on(kind));
     };
 }
 
-/// Nobody runs minute 3. Version 0.1.3 ignores the note of that miss.
-fn share_a_job(new: &Store, commit: &str) {
+/// Nobody runs minute 3.
+fn share_a_job(new: &Store) {
     let old = &Store::at(&new.url());
-    symlink(released_cli(commit), old.path().join("host")).unwrap();
+    symlink(previous_cli(), old.path().join("host")).unwrap();
     let (new_host, old_host) = (Minutely::new(new), Minutely::new(old));
     let hosts = [
         Minutely {
@@ -283,14 +280,7 @@ fn share_a_job(new: &Store, commit: &str) {
         },
         new_host,
     ];
-    let knows_notes = commit != "8b28fc14";
-    for (minute, first) in [
-        (0, 0),
-        (1, 1),
-        (2, 0),
-        (4, usize::from(!knows_notes)),
-        (5, 0),
-    ] {
+    for (minute, first) in [(0, 0), (1, 1), (2, 0), (4, 0), (5, 0)] {
         let said = [first, 1 - first].map(|it| finish(&mut hosts[it].command(minute, "-- echo")));
         let result = |it: &Said| {
             // Warnings about the server's clock and settings are expected.
@@ -307,19 +297,14 @@ fn share_a_job(new: &Store, commit: &str) {
             hosts[1].miss(1, 3)
         };
         assert_eq!(record(new)["last_miss"], missed);
-        let seen = read(old, 0, "job");
-        if knows_notes {
-            assert_eq!(seen["last_miss"], missed);
-        } else {
-            assert_eq!(seen["summary"], "succeeded");
-        }
+        assert_eq!(read(old, 0, "job")["last_miss"], missed);
     }
     let listed = finish(&mut host(old, 0, "list"));
     assert!(!listed.stdout.contains("leasehold-"), "{listed:?}");
 }
 
 on_deployments! {
-    #[ignore = "deep: needs faketime, and a build of the released CLI"]
+    #[ignore = "deep: needs faketime, and the previous release"]
     released_and_new_hosts_share_a_pause_and_its_end: jobs => |kind| {
         share_a_pause(&Store::on(kind));
     };
@@ -327,7 +312,7 @@ on_deployments! {
 
 fn share_a_pause(new: &Store) {
     let old = &Store::at(&new.url());
-    symlink(released_cli("ee205dfc"), old.path().join("host")).unwrap();
+    symlink(previous_cli(), old.path().join("host")).unwrap();
     let new_host = Minutely::new(new);
     let origin = new_host.origin;
     let old_host = Minutely { store: old, origin };

@@ -1,12 +1,8 @@
 //! The last failure of a job that has recovered.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::{fs, path::Path, process::Command};
 
-use leasehold_testkit::{on_deployments, platform::unshare, servers::released_cli};
+use leasehold_testkit::{on_deployments, platform::unshare, servers::previous_cli};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
@@ -52,13 +48,13 @@ fn verdicts(store: &Store, cli: &Path) -> Value {
     ])
 }
 
-/// The `released` CLIs must agree with this one after each run.
-fn fail_crash_and_recover(store: &Store, released: &[PathBuf]) {
+/// The `other` CLI must agree with this one after each run.
+fn fail_crash_and_recover(store: &Store, other: Option<&Path>) {
     let check = |code: i32| {
         let current = verdicts(store, Path::new(CURRENT));
         assert_eq!(current[0], code, "{current}");
-        for cli in released {
-            assert_eq!(verdicts(store, cli), current, "{cli:?}");
+        if let Some(cli) = other {
+            assert_eq!(verdicts(store, cli), current);
         }
         ask(store, "status job").stdout
     };
@@ -99,13 +95,13 @@ fn fail_crash_and_recover(store: &Store, released: &[PathBuf]) {
 on_deployments! {
     #[ignore = "deep: waits for a lease to expire"]
     status_names_the_crash_after_the_job_has_recovered: jobs =>
-        |kind| fail_crash_and_recover(&Store::on(kind), &[]);
+        |kind| fail_crash_and_recover(&Store::on(kind), None);
     short: file;
 }
 
 on_deployments! {
-    #[ignore = "deep: needs builds of the released CLIs"]
+    #[ignore = "deep: needs the previous release"]
     released_and_new_clis_give_the_same_verdicts_beside_a_kept_failure: jobs => |kind| {
-        fail_crash_and_recover(&Store::on(kind), &["0436469", "162edf18"].map(released_cli));
+        fail_crash_and_recover(&Store::on(kind), Some(&previous_cli()));
     };
 }

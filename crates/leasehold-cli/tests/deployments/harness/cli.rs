@@ -167,9 +167,9 @@ pub(crate) fn on_new_machine(url: &str) -> (Command, TempDir) {
     (command, home)
 }
 
-/// The CLI of a released commit, with its working directory.
-pub(crate) fn released(commit: &str, url: &str) -> (Command, TempDir) {
-    let mut command = Command::new(leasehold_testkit::servers::released_cli(commit));
+/// The CLI of the previous release, with its working directory.
+pub(crate) fn previous(url: &str) -> (Command, TempDir) {
+    let mut command = Command::new(leasehold_testkit::servers::previous_cli());
     let home = tempfile::tempdir().unwrap();
     (command.env_clear().env("LEASEHOLD_URL", url)).current_dir(&home);
     command.env("PATH", env::var_os("PATH").unwrap());

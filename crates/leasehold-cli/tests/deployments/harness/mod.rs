@@ -10,7 +10,7 @@ use leasehold_testkit::proxy::Proxy;
 use tokio::runtime::Runtime;
 
 pub(crate) use self::{
-    cli::{doctor, on_new_machine as cli, program, released as released_cli},
+    cli::{doctor, on_new_machine as cli, previous as previous_cli, program},
     workload::Workload,
 };
 use self::{history::Tolerance, workload::Plan};

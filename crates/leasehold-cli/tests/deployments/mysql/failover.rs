@@ -3,7 +3,7 @@
 use leasehold_testkit::{proxy::Proxy, servers::MariadbServer};
 
 use super::{LONG_TTL, Run, cycle, primary, replica, replicas::lossless_primary, user};
-use crate::harness::{Deployment, cli, doctor, proxy, released_cli};
+use crate::harness::{Deployment, cli, doctor, previous_cli, proxy};
 
 /// An address that can move to another server, and the URL of the user `app` there.
 fn endpoint(server: &MariadbServer) -> (Proxy, String) {
@@ -56,45 +56,43 @@ fn a_failover_to_a_semi_synchronous_replica_loses_no_lock() {
 }
 
 #[test]
-#[ignore = "deep: needs builds of the released CLIs"]
+#[ignore = "deep: needs the previous release"]
 fn released_and_new_clients_exclude_each_other_across_a_mysql_failover() {
-    for release in leasehold_testkit::servers::RELEASED_COMMITS {
-        let primary = primary(&[]);
-        let replica = replica(&primary, &[]);
-        user(&primary);
-        let (endpoint, url) = endpoint(&primary);
-        let new = |arguments: &str| Run::start(&url, arguments);
-        let old = |arguments: &str| Run::with(released_cli(release, &url), arguments);
-        let assert_excluded = || {
-            for mut rival in [new("a --no-wait -E 7"), old("b --no-wait -E 7")] {
-                assert_eq!(rival.token(), None);
-                assert_eq!(
-                    rival.child.wait().unwrap().code(),
-                    Some(7),
-                    "{}",
-                    rival.stderr()
-                );
-            }
-        };
-        let mut holders = [old("a --ttl=1m"), new("b --ttl=1m")];
-        let mut last = holders.each_mut().map(|it| it.token().unwrap());
-        assert_excluded();
-        endpoint.refuse();
-        replica.catch_up(&primary);
-        replica.promote();
-        endpoint.redirect(replica.address());
-        endpoint.recover();
-        assert_excluded();
-        drop(holders.map(Run::finish));
-        for swapped in [true, false] {
-            let [a, b] = if swapped { ["b", "a"] } else { ["a", "b"] };
-            let mut runs = [old(a), new(b)];
-            let mut next = runs.each_mut().map(|it| it.token().unwrap());
-            next.rotate_left(swapped.into());
-            assert!(next[0] > last[0] && next[1] > last[1], "{next:?} {last:?}");
-            drop(runs.map(Run::finish));
-            last = next;
+    let primary = primary(&[]);
+    let replica = replica(&primary, &[]);
+    user(&primary);
+    let (endpoint, url) = endpoint(&primary);
+    let new = |arguments: &str| Run::start(&url, arguments);
+    let old = |arguments: &str| Run::with(previous_cli(&url), arguments);
+    let assert_excluded = || {
+        for mut rival in [new("a --no-wait -E 7"), old("b --no-wait -E 7")] {
+            assert_eq!(rival.token(), None);
+            assert_eq!(
+                rival.child.wait().unwrap().code(),
+                Some(7),
+                "{}",
+                rival.stderr()
+            );
         }
+    };
+    let mut holders = [old("a --ttl=1m"), new("b --ttl=1m")];
+    let mut last = holders.each_mut().map(|it| it.token().unwrap());
+    assert_excluded();
+    endpoint.refuse();
+    replica.catch_up(&primary);
+    replica.promote();
+    endpoint.redirect(replica.address());
+    endpoint.recover();
+    assert_excluded();
+    drop(holders.map(Run::finish));
+    for swapped in [true, false] {
+        let [a, b] = if swapped { ["b", "a"] } else { ["a", "b"] };
+        let mut runs = [old(a), new(b)];
+        let mut next = runs.each_mut().map(|it| it.token().unwrap());
+        next.rotate_left(swapped.into());
+        assert!(next[0] > last[0] && next[1] > last[1], "{next:?} {last:?}");
+        drop(runs.map(Run::finish));
+        last = next;
     }
 }
 
@@ -181,25 +179,23 @@ fn tokens_rise_when_a_mysql_failover_is_undone() {
 }
 
 #[test]
-#[ignore = "deep: needs builds of the released CLIs"]
+#[ignore = "deep: needs the previous release"]
 fn released_and_new_clients_exclude_each_other_when_a_mysql_failover_is_undone() {
-    for release in leasehold_testkit::servers::RELEASED_COMMITS {
-        let primary = primary(&[]);
-        let replica = replica(&primary, &[]);
-        let (first, (_endpoint, second)) = (user(&primary), endpoint(&replica));
-        let mut tokens = vec![cycle(&first, "a")];
-        replica.catch_up(&primary);
-        replica.promote();
-        for url in [&second, &first] {
-            let (new, old) = (|| cli(url), || released_cli(release, url));
-            for (holder, rival) in [(new(), old()), (old(), new())] {
-                let mut holder = Run::with(holder, "a");
-                tokens.push(holder.token().unwrap());
-                let mut rival = Run::with(rival, "a --no-wait -E 7");
-                assert_eq!(rival.child.wait().unwrap().code(), Some(7));
-                holder.finish();
-            }
+    let primary = primary(&[]);
+    let replica = replica(&primary, &[]);
+    let (first, (_endpoint, second)) = (user(&primary), endpoint(&replica));
+    let mut tokens = vec![cycle(&first, "a")];
+    replica.catch_up(&primary);
+    replica.promote();
+    for url in [&second, &first] {
+        let (new, old) = (|| cli(url), || previous_cli(url));
+        for (holder, rival) in [(new(), old()), (old(), new())] {
+            let mut holder = Run::with(holder, "a");
+            tokens.push(holder.token().unwrap());
+            let mut rival = Run::with(rival, "a --no-wait -E 7");
+            assert_eq!(rival.child.wait().unwrap().code(), Some(7));
+            holder.finish();
         }
-        assert!(tokens.is_sorted_by(|a, b| a < b), "{release}: {tokens:?}");
     }
+    assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
 }

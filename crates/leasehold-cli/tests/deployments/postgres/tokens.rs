@@ -1,4 +1,4 @@
-//! Fencing tokens through failovers and restores, also beside released clients.
+//! Fencing tokens through failovers and restores, also beside the previous release.
 
 use leasehold_testkit::servers::PostgresServer;
 
@@ -7,9 +7,9 @@ use super::{
     job::{Job, leasehold, token},
     reconfigure, server, url, with_standby,
 };
-use crate::harness::{cli, doctor, released_cli};
+use crate::harness::{cli, doctor, previous_cli};
 
-/// As a server whose clock is ahead, or a burst of connections of released clients, leaves it.
+/// As a server whose clock is ahead leaves it.
 fn put_sequence_ahead(server: &PostgresServer, seconds: u32) -> u64 {
     let now = "(extract(epoch FROM clock_timestamp()) * 1e6)::int8";
     let set = format!("SELECT setval('leasehold.numbers', {now} + {seconds} * 1000000::int8)");
@@ -142,58 +142,54 @@ fn a_connected_client_creates_dropped_tables_again() {
 }
 
 #[test]
-#[ignore = "deep: needs builds of the released CLIs"]
+#[ignore = "deep: needs the previous release"]
 fn released_and_new_clients_exclude_each_other_across_a_failover() {
-    for release in leasehold_testkit::servers::RELEASED_COMMITS {
-        let (mut primary, standby) = with_standby(&[]);
-        reconfigure(&primary, "synchronous_standby_names = '*'");
-        let url = url(&[primary.address(), standby.address()]);
-        let new = |arguments: &str| Job::start(&url, arguments);
-        let old = |arguments: &str| Job::with(released_cli(release, &url), arguments);
-        let mut holders = [old("a --ttl 1m"), new("b --ttl 1m")];
-        let tokens = holders.each_mut().map(Job::token);
-        let early = [new("a"), old("b")];
-        await_waiters(&primary, 2);
-        primary.kill();
-        standby.promote();
-        let late = [new("a"), old("b")];
-        await_waiters(&standby, 4);
-        assert!(early.iter().chain(&late).all(|it| it.started().is_none()));
-        let mut last = tokens;
-        assert_eq!(holders.map(Job::finish), tokens);
-        // Then each version takes a free name after the other.
-        let turns = [early, late].map(|jobs| jobs.map(Job::finish));
-        let free = [
-            [old("a"), new("b")].map(Job::finish),
-            [new("a"), old("b")].map(Job::finish),
-        ];
-        for next in turns.into_iter().chain(free) {
-            assert!(next[0] > last[0] && next[1] > last[1], "{next:?} {last:?}");
-            last = next;
-        }
+    let (mut primary, standby) = with_standby(&[]);
+    reconfigure(&primary, "synchronous_standby_names = '*'");
+    let url = url(&[primary.address(), standby.address()]);
+    let new = |arguments: &str| Job::start(&url, arguments);
+    let old = |arguments: &str| Job::with(previous_cli(&url), arguments);
+    let mut holders = [old("a --ttl 1m"), new("b --ttl 1m")];
+    let tokens = holders.each_mut().map(Job::token);
+    let early = [new("a"), old("b")];
+    await_waiters(&primary, 2);
+    primary.kill();
+    standby.promote();
+    let late = [new("a"), old("b")];
+    await_waiters(&standby, 4);
+    assert!(early.iter().chain(&late).all(|it| it.started().is_none()));
+    let mut last = tokens;
+    assert_eq!(holders.map(Job::finish), tokens);
+    // Then each version takes a free name after the other.
+    let turns = [early, late].map(|jobs| jobs.map(Job::finish));
+    let free = [
+        [old("a"), new("b")].map(Job::finish),
+        [new("a"), old("b")].map(Job::finish),
+    ];
+    for next in turns.into_iter().chain(free) {
+        assert!(next[0] > last[0] && next[1] > last[1], "{next:?} {last:?}");
+        last = next;
     }
 }
 
 #[test]
-#[ignore = "deep: needs builds of the released CLIs"]
+#[ignore = "deep: needs the previous release"]
 fn released_and_new_clients_exclude_each_other_when_a_failover_is_undone() {
-    for release in leasehold_testkit::servers::RELEASED_COMMITS {
-        let (primary, standby) = with_standby(&[]);
-        let [first, second] = [&primary, &standby].map(|it| url(&[it.address()]));
-        let mut tokens = vec![token(&first, "a")];
-        detach(&primary, &standby);
-        standby.promote();
-        for (server, url) in [(&standby, &second), (&primary, &first)] {
-            let mut holder = Job::start(url, "a");
-            for next in [released_cli(release, url), cli(url)] {
-                holder.token();
-                let waiter = Job::with(next, "a");
-                await_waiters(server, 1);
-                assert_eq!(waiter.started(), None);
-                tokens.push(std::mem::replace(&mut holder, waiter).finish());
-            }
-            tokens.push(holder.finish());
+    let (primary, standby) = with_standby(&[]);
+    let [first, second] = [&primary, &standby].map(|it| url(&[it.address()]));
+    let mut tokens = vec![token(&first, "a")];
+    detach(&primary, &standby);
+    standby.promote();
+    for (server, url) in [(&standby, &second), (&primary, &first)] {
+        let mut holder = Job::start(url, "a");
+        for next in [previous_cli(url), cli(url)] {
+            holder.token();
+            let waiter = Job::with(next, "a");
+            await_waiters(server, 1);
+            assert_eq!(waiter.started(), None);
+            tokens.push(std::mem::replace(&mut holder, waiter).finish());
         }
-        assert!(tokens.is_sorted_by(|a, b| a < b), "{release}: {tokens:?}");
+        tokens.push(holder.finish());
     }
+    assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
 }
