@@ -45,9 +45,9 @@ pub enum Design {
     /// As shipped: a new server continues from the later of its clock and the client's, and tokens
     /// jump only if they are ahead of both.
     Epoch,
-    /// They rely on the server's clock, as version 0.1.0 does.
+    /// They rely on the server's clock.
     ClockOnly,
-    /// Tokens jump on every new server, as in version 0.1.1.
+    /// Tokens jump on every new server.
     AlwaysJump,
     /// After every start, tokens continue from the server's clock plus the gap.
     JumpAtStart,
@@ -83,8 +83,6 @@ pub struct Epoch {
     pub store: Store,
     /// How its clients work.
     pub design: Design,
-    /// How a released client works that makes calls too.
-    pub released: Option<Design>,
     /// The faults that can happen.
     pub faults: &'static [Fault],
     /// How many happen in total.
@@ -166,8 +164,6 @@ pub enum Step {
     Old(Call),
     /// A call of a new process.
     New(Call),
-    /// An exclusive lock for a new process of a released version.
-    Released,
     /// All holders release the lock or expire.
     Free,
     /// Replication stops, or a backup is taken.
@@ -366,7 +362,7 @@ impl Model for Epoch {
         for call in calls.into_iter().take(if self.shares { 4 } else { 1 }) {
             steps.extend([Step::Old(call), Step::New(call)]);
         }
-        steps.extend([Step::Released, Step::Free]);
+        steps.push(Step::Free);
         if state.faults < self.fault_limit && state.calls >= self.copied_calls {
             steps.push(Step::Copy);
             for &fault in self.faults {
@@ -384,11 +380,6 @@ impl Model for Epoch {
                 next.client = client;
             }
             Step::New(call) => self.call(&mut next, &mut Client::default(), call)?,
-            Step::Released => {
-                let design = self.released?;
-                let released = Self { design, ..*self };
-                released.call(&mut next, &mut Client::default(), Call::Write)?;
-            }
             Step::Free => {
                 next.data.members.clear();
                 if self.store == Store::Postgres {

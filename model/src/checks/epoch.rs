@@ -14,7 +14,6 @@ const fn shared(store: Store, calls: u8, design: Design) -> Model {
     Model {
         store,
         design,
-        released: None,
         faults: &[Restart, Failover, Restore, Rollback],
         fault_limit: 2,
         calls,
@@ -92,10 +91,6 @@ pub fn hold(effort: Effort) -> Vec<Report> {
         ("epoch: a clock is behind after a jump", with(behind(store, calls, Epoch), |it| {
             (it.has_jumped, it.fault_limit) = (true, 1);
         })),
-        ("epoch: beside 0.1.0", with(undone(store, calls, Epoch), |it| it.released = Some(ClockOnly))),
-        ("epoch: beside 0.1.1, one fault", with(behind(store, calls, Epoch), |it| {
-            (it.released, it.fault_limit) = (Some(AlwaysJump), 1);
-        })),
     ];
     check(models, &[], effort)
 }
@@ -119,7 +114,6 @@ pub fn found_broken(effort: Effort) -> Vec<Report> {
         ("no token shows that a clock was ahead", with(ahead(store, 3, Epoch), |it| it.copied_calls = 0)),
         ("a client's clock is ahead", with(undone(store, 3, Epoch), |it| it.client_offset = GAP)),
         ("a failback revives a shared lock", with(undone(store, 3, Epoch), |it| it.shares = true)),
-        ("a jump of 0.1.1 is undone", with(undone(store, 3, Epoch), |it| it.released = Some(AlwaysJump))),
     ];
     let mut reports = check(models, &[RISING], effort);
     for (name, faults) in [

@@ -17,7 +17,6 @@ mod answers;
 mod changes;
 mod free;
 mod hand_off;
-mod released;
 mod turns;
 mod votes;
 
@@ -297,6 +296,7 @@ fn filled(keys: &Keys, text: &str) -> String {
             "HELD" => return keys.held().to_owned(),
             "NOTES" => return keys.notes().to_owned(),
             "OTHER" => return other().lock().to_owned(),
+            "OTHER_NOTES" => return other().notes().to_owned(),
             "VOTES" => return VOTES.into(),
             "-" => return String::new(),
             word => word,
@@ -344,7 +344,7 @@ fn call_script(server: &RedisServer, keys: &Keys, call: &str) -> String {
     };
     let count = words.clone().count();
     let given: Vec<&str> = match script {
-        "take_free" => of_each([Keys::lock, Keys::queue, Keys::fence], count / 2),
+        "take_free" => of_each([Keys::lock, Keys::queue, Keys::fence], count.div_ceil(2)),
         "drop_free" => of_each([Keys::lock, Keys::notes, Keys::queue], count),
         "renew" | "drop" => vec![keys.lock()],
         "renew_shared" => vec![keys.lock(), keys.held()],

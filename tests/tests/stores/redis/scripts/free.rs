@@ -42,6 +42,30 @@ pub(super) const CASES: &[Case] = &[
         ],
     ),
     (
+        "one time serves both",
+        &[],
+        "take_free A B 60000",
+        "~1 1000000000000000..9000000000000000",
+        &[
+            ("PTTL LOCK", "50000..60000"),
+            ("PTTL OTHER", "50000..60000"),
+        ],
+    ),
+    (
+        "a counter that is no number gives way to the clock",
+        &["SET FENCE sixteen-letters!"],
+        "take_free A 60000",
+        "1000000000000000..7000000000000000",
+        &[("GET FENCE", "1000000000000000..7000000000000000")],
+    ),
+    (
+        "a counter of another type fails only its own lock",
+        &["DEL FENCE", "HSET FENCE field value"],
+        "take_free A B 60000",
+        "0 1000000000000000..9000000000000000",
+        &[("EXISTS LOCK", "0"), ("EXISTS OTHER", "1")],
+    ),
+    (
         "the one that is free is taken, whatever the other is",
         &["SET OTHER C~0 PX 60000"],
         "take_free A B 60000 60000",
@@ -61,6 +85,25 @@ pub(super) const CASES: &[Case] = &[
         "drop_free A",
         "1",
         &[("EXISTS LOCK NOTES", "0")],
+    ),
+    (
+        "two are released, each with its note",
+        &[
+            "SET LOCK A~0",
+            "HSET NOTES A text",
+            "SET OTHER B~0",
+            "HSET OTHER_NOTES B text",
+        ],
+        "drop_free A B",
+        "1",
+        &[("EXISTS LOCK NOTES OTHER OTHER_NOTES", "0")],
+    ),
+    (
+        "a key of another type stays, and the other lock is released",
+        &["HSET LOCK field value", "SET OTHER B~0"],
+        "drop_free A B",
+        "0 1",
+        &[("EXISTS LOCK", "1"), ("EXISTS OTHER", "0")],
     ),
     (
         "what another has stays",
