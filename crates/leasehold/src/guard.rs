@@ -325,9 +325,7 @@ impl Guard {
         if self.mode().is_shared() {
             return Ok(self);
         }
-        let mut reader = Self::new(convert::downgrade(self.caller).await?);
-        reader.run = self.run.filter(|it| it.survives_downgrade());
-        Ok(reader)
+        Ok(Self::new(convert::downgrade(self.caller).await?))
     }
 
     /// Stops renewal without releasing the lock, so that another process can

@@ -125,51 +125,8 @@ impl Lock {
         run::flatten(self.run(work).await)
     }
 
-    /// Runs `work` on one host per `period`; `None` on the others.
-    ///
-    /// A run that fails or crashes is not repeated in its period. [`OncePer`] can retry it, and
-    /// explains how the hosts' calls must be timed. For work that returns a `Result`, use
-    /// [`OncePer::run_fallible`].
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let client = leasehold::Client::connect("memory:").await?;
-    /// # async fn send_report() {}
-    /// const HOUR: std::time::Duration = std::time::Duration::from_secs(3600);
-    /// let report = client.lock("report");
-    /// let here = report.run_once_per(HOUR, async |_| send_report().await).await?;
-    /// assert!(here.is_some());
-    /// let there = report.run_once_per(HOUR, async |_| send_report().await).await?;
-    /// assert!(there.is_none());
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// As [`run`](Self::run). [`RunError::NotAcquired`] with `Busy` when the run of an earlier
-    /// period still holds the lock; this period is then skipped.
-    ///
-    /// # Cancel safety
-    ///
-    /// As [`run`](Self::run).
-    pub async fn run_once_per<T, F>(
-        &self,
-        period: Duration,
-        work: F,
-    ) -> Result<Option<T>, RunError<T>>
-    where
-        F: AsyncFnOnce(&Guard) -> T,
-    {
-        match self.once_per(period).acquire().await {
-            Ok(Some(guard)) => guard.run(work).await.map(Some),
-            Ok(None) => Ok(None),
-            Err(error) => Err(RunError::NotAcquired(error)),
-        }
-    }
-
-    /// This lock as a periodic job: [`run_once_per`](Self::run_once_per) with more control.
+    /// This lock as a job that runs on one host per `period`. [`OncePer`] has an example, and
+    /// explains how the hosts' calls must be timed.
     pub fn once_per(&self, period: Duration) -> OncePer {
         OncePer::new(self.terms.clone(), Timing::Period(period))
     }

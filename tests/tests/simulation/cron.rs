@@ -8,7 +8,8 @@
 use std::time::{Duration, SystemTime};
 
 use leasehold::{
-    Client, Cron, ErrorKind, HolderKind, JobEnding, JobGuard, JobOutcome, JobRecord, OncePer,
+    Client, Cron, ErrorKind, HolderKind, JobCall, JobEnding, JobGuard, JobOutcome, JobRecord,
+    OncePer,
 };
 use tokio::time::{sleep, timeout};
 
@@ -118,15 +119,16 @@ async fn an_early_call_waits_and_a_late_one_never_cancels_the_next() {
 async fn a_live_run_blocks_the_next_occurrence_until_a_later_call() {
     for fleet in fleets() {
         let guard = job(&fleet.client(), "*/10 * * * *")
-            .acquire()
+            .call()
             .await
             .unwrap()
+            .into_run()
             .unwrap();
         let blocked = job(&fleet.at(MINUTE * 10).await, "*/10 * * * *")
-            .acquire()
+            .call()
             .await;
         assert_eq!(blocked.unwrap_err().kind(), ErrorKind::Busy);
-        guard.release().await.unwrap();
+        guard.finish(JobEnding::Failed(None)).await.unwrap();
         let later = job(&fleet.at(MINUTE * 14).await, "*/10 * * * *");
         assert_eq!(call(&later).await, Some(MINUTE * 10));
     }
@@ -136,9 +138,9 @@ async fn a_live_run_blocks_the_next_occurrence_until_a_later_call() {
 async fn a_manual_run_just_before_an_occurrence_does_not_pass_for_its_run() {
     for fleet in fleets() {
         let manual = job(&fleet.at(MINUTE * 59).await, "@hourly");
-        let _guard = manual.acquire_now().await.unwrap();
+        let _guard = manual.call_now().await.unwrap();
         let late = job(&fleet.at(MINUTE * 80).await, "@hourly");
-        assert_eq!(late.acquire().await.unwrap_err().kind(), ErrorKind::Busy);
+        assert_eq!(late.call().await.unwrap_err().kind(), ErrorKind::Busy);
     }
 }
 
@@ -149,8 +151,8 @@ async fn a_manual_run_belongs_to_an_occurrence_that_a_fast_host_has_started() {
         let fast = fleet.process(new_year() + HOUR).client;
         assert_eq!(call(&job(&fast, "@hourly")).await, Some(HOUR));
         let manual = job(&fleet.at(MINUTE * 59).await, "@hourly");
-        let guard = manual.acquire_now().await.unwrap();
-        assert_eq!(guard.occurrence(), Some(new_year() + HOUR));
+        let guard = manual.call_now().await.unwrap();
+        assert_eq!(guard.guard().occurrence(), Some(new_year() + HOUR));
     }
 }
 
@@ -159,15 +161,16 @@ async fn neither_a_crash_nor_a_manual_run_nor_a_force_release_repeats_an_occurre
     for fleet in fleets() {
         let process = fleet.process(fleet.now());
         let guard = job(&process.client, "@daily")
-            .acquire()
+            .call()
             .await
             .unwrap()
+            .into_run()
             .unwrap();
         process.crash_after(0);
         let client = fleet.client();
         assert!(
             client
-                .force_release("job", guard.owner().as_str())
+                .force_release("job", guard.guard().owner().as_str())
                 .await
                 .unwrap()
         );
@@ -248,7 +251,7 @@ async fn a_host_that_is_far_behind_neither_repeats_nor_displaces_a_run() {
 async fn a_call_that_is_paused_beyond_its_deadline_repeats_nothing() {
     for (step, fleet) in (0..12).flat_map(|step| fleets().map(move |it| (step, it))) {
         let paused = job(&fleet.client(), "* * * * *");
-        let mut paused = Box::pin(paused.acquire());
+        let mut paused = Box::pin(paused.call());
         if timeout(Duration::from_millis(step * 4), &mut paused)
             .await
             .is_ok()
@@ -261,10 +264,10 @@ async fn a_call_that_is_paused_beyond_its_deadline_repeats_nothing() {
             client.force_release("job", &holder.value).await.unwrap();
         }
         // A grant that was still on its way blocks this call.
-        let other = job(&client, "* * * * *").acquire().await.map(drop);
+        let other = job(&client, "* * * * *").call().await.map(drop);
         assert!(other.err().is_none_or(|it| it.kind() == ErrorKind::Busy));
         sleep(MINUTE * 5).await;
-        assert!(!matches!(paused.await, Ok(Some(_))), "{step}");
+        assert!(!matches!(paused.await, Ok(JobCall::Run(_))), "{step}");
     }
 }
 
@@ -272,7 +275,7 @@ async fn a_call_that_is_paused_beyond_its_deadline_repeats_nothing() {
 async fn a_call_that_is_cancelled_at_any_step_leaves_the_occurrence_unused() {
     for (step, fleet) in (0..20).flat_map(|step| fleets().map(move |it| (step, it))) {
         let cancelled = job(&fleet.client(), "@daily");
-        let result = timeout(Duration::from_millis(step * 4), cancelled.acquire()).await;
+        let result = timeout(Duration::from_millis(step * 4), cancelled.call()).await;
         let has_started = result.is_ok();
         drop(result);
         let later = call(&job(&fleet.at(SECOND).await, "@daily")).await;

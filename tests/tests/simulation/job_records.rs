@@ -16,7 +16,7 @@ use std::{
 };
 
 use leasehold::{
-    Client, ErrorKind, JobOutcome, JobRecord, OncePer,
+    Client, ErrorKind, JobEnding, JobOutcome, JobRecord, OncePer,
     backend::{
         Failure,
         register::{Change, Found, Register, RegisterStore, Settings, Written},
@@ -176,7 +176,7 @@ async fn succeed(job: &OncePer) {
 async fn a_new_reader_sees_a_crash_within_a_ttl_and_the_recovery_from_a_partition() {
     let fleet = Fleet::new();
     let (job, link) = fleet.job(HOUR);
-    let _guard = job.acquire().await.unwrap().unwrap();
+    let _guard = job.call().await.unwrap().into_run().unwrap();
     for _ in 0..2 {
         sleep(MINUTE * 5).await;
         let skewed = fleet.host_ahead_by(MINUTE * 20).0.job("job").await;
@@ -188,7 +188,7 @@ async fn a_new_reader_sees_a_crash_within_a_ttl_and_the_recovery_from_a_partitio
         link.block(Some(RECORD));
         sleep(TTL + LATENCY * 10).await;
         assert_eq!(fleet.outcome().await, JobOutcome::Crashed);
-        let refusal = fleet.job(HOUR).0.acquire_now().await.unwrap_err();
+        let refusal = fleet.job(HOUR).0.call_now().await.unwrap_err();
         assert_eq!(refusal.kind(), ErrorKind::Busy);
         link.block(None);
     }
@@ -197,7 +197,14 @@ async fn a_new_reader_sees_a_crash_within_a_ttl_and_the_recovery_from_a_partitio
 #[tokio::test(start_paused = true)]
 async fn a_hung_run_stays_on_record_beyond_ten_periods() {
     let fleet = Fleet::new();
-    let _guard = fleet.job(MINUTE * 2).0.acquire().await.unwrap().unwrap();
+    let _guard = fleet
+        .job(MINUTE * 2)
+        .0
+        .call()
+        .await
+        .unwrap()
+        .into_run()
+        .unwrap();
     sleep(MINUTE * 45).await;
     assert_eq!(fleet.outcome().await, JobOutcome::Running);
     assert!(fleet.record().await.is_overdue());
@@ -212,7 +219,7 @@ async fn repeated_crashes_keep_the_last_success_and_few_entries_until_all_expire
     for run in 1..6 {
         sleep_until(fleet.start + period * run).await;
         let (job, link) = fleet.job(period);
-        let _guard = job.acquire().await.unwrap().unwrap();
+        let _guard = job.call().await.unwrap().into_run().unwrap();
         sleep(TTL).await;
         let record = fleet.record().await;
         assert_eq!(record.last_run.outcome, JobOutcome::Running);
@@ -272,10 +279,10 @@ async fn a_dropped_guard_has_failed_and_a_shutdown_terminates() {
         .once_per(HOUR)
         .with_record(true)
         .with_retry_failed(true);
-    drop(job.acquire().await.unwrap());
+    drop(job.call().await.unwrap());
     sleep(TTL).await;
     assert_eq!(fleet.outcome().await, JobOutcome::Failed);
-    let _guard = job.acquire().await.unwrap().unwrap();
+    let _guard = job.call().await.unwrap().into_run().unwrap();
     client.shutdown(TTL).await.unwrap();
     assert!(fleet.rows.lock().unwrap()[RECORD].1.contains("terminated"));
 }
@@ -287,8 +294,8 @@ async fn a_manual_run_clears_an_overdue_job_and_does_not_shift_its_schedule() {
     assert!(!fleet.is_overdue_at(65).await);
     assert!(fleet.is_overdue_at(67).await);
     sleep(MINUTE * 40).await;
-    let guard = fleet.job(HOUR).0.acquire_now().await.unwrap();
-    guard.release().await.unwrap();
+    let guard = fleet.job(HOUR).0.call_now().await.unwrap();
+    guard.finish(JobEnding::Failed(None)).await.unwrap();
     assert!(!fleet.is_overdue_at(125).await);
     assert!(fleet.is_overdue_at(127).await);
     succeed(&fleet.job(HOUR).0.unaligned(true)).await;
@@ -304,16 +311,17 @@ async fn of_two_manual_runs_one_takes_over_the_hold_and_no_scheduled_call_gets_i
     let [one, other, scheduled] = [(); 3].map(|()| fleet.job(HOUR).0);
     let calls = async {
         for _ in 0..100 {
-            assert!(scheduled.acquire().await.unwrap().is_none());
+            assert!(scheduled.call().await.unwrap().into_run().is_none());
         }
     };
-    let (one, other, ()) = tokio::join!(
-        Box::pin(one.acquire_now()),
-        Box::pin(other.acquire_now()),
-        calls
-    );
+    let (one, other, ()) =
+        tokio::join!(Box::pin(one.call_now()), Box::pin(other.call_now()), calls);
     assert_ne!(one.is_ok(), other.is_ok());
-    one.or(other).unwrap().release().await.unwrap();
+    one.or(other)
+        .unwrap()
+        .finish(JobEnding::Failed(None))
+        .await
+        .unwrap();
     for (minute, is_free) in [(29, false), (31, true)] {
         sleep_until(fleet.start + MINUTE * minute).await;
         assert_eq!(
@@ -345,10 +353,12 @@ fn the_blocking_api_records_a_job() {
 async fn a_loss_that_only_the_release_finds_terminates_the_run() {
     let fleet = Fleet::new();
     let job = fleet.job(HOUR).0;
-    let guard = job.acquire().await.unwrap().unwrap();
+    let guard = job.call().await.unwrap().into_run().unwrap();
     fleet.rows.lock().unwrap().remove("job");
-    job.complete(&guard);
-    assert_eq!(guard.release().await.unwrap_err().kind(), ErrorKind::Lost);
+    assert_eq!(
+        guard.finish(JobEnding::Succeeded).await.unwrap_err().kind(),
+        ErrorKind::Lost
+    );
     assert_eq!(fleet.outcome().await, JobOutcome::Terminated);
     assert_eq!(fleet.record().await.last_success, None);
 }

@@ -12,7 +12,7 @@ use std::{
 };
 
 use leasehold::{
-    Client, ErrorKind, RunError,
+    Client, ErrorKind, JobCall, JobEnding, RunError,
     backend::{
         Failure,
         memory::Memory,
@@ -158,21 +158,19 @@ impl Schedule {
         let lock = client.lock("job").with_ttl(self.ttl());
         let job = lock.once_per(self.period).with_retry_failed(self.retry);
         let job = job.unaligned(self.unaligned);
-        let guard = match job.acquire().await {
-            Ok(Some(guard)) => guard,
-            Ok(None) => return Outcome::Skipped,
+        let run = match job.call().await {
+            Ok(JobCall::Run(run)) => run,
+            Ok(JobCall::Skipped(_)) => return Outcome::Skipped,
             Err(error) if error.kind() == ErrorKind::Busy => return Outcome::Blocked,
             Err(error) => panic!("{call:?}: {error}"),
         };
         let from = Instant::now();
         sleep(self.period / 1000 * call.length).await;
-        if call.fate == InjectedFault::Succeeds {
-            job.complete(&guard);
-        }
         match call.fate {
+            InjectedFault::Succeeds => run.finish(JobEnding::Succeeded).await.unwrap(),
             // To the store, a crash is a lease that is neither renewed nor released.
-            InjectedFault::Crashes => drop(guard.into_lease().await.unwrap()),
-            _ => guard.release().await.unwrap(),
+            InjectedFault::Crashes => drop(run.guard().hand_over().await.unwrap()),
+            _ => run.finish(JobEnding::Failed(None)).await.unwrap(),
         }
         Outcome::Ran {
             from,
@@ -370,9 +368,10 @@ async fn work_that_fails_or_is_cancelled_can_be_retried() {
 #[tokio::test(start_paused = true)]
 async fn a_hold_left_by_a_longer_period_is_reported() {
     let lock = Store::Memory(Memory::new()).client(0, DAY).lock("job");
-    lock.run_once_per(7 * DAY, async |_| ()).await.unwrap();
+    let work = async |_: &_| Ok::<_, ()>(());
+    lock.once_per(7 * DAY).run(work).await.unwrap();
     sleep(DAY).await;
-    let daily = lock.run_once_per(DAY, async |_| ()).await;
+    let daily = lock.once_per(DAY).run(work).await;
     assert!(
         matches!(&daily, Err(RunError::NotAcquired(it)) if it.kind() == ErrorKind::Busy),
         "{daily:?}"
@@ -383,12 +382,11 @@ async fn a_hold_left_by_a_longer_period_is_reported() {
 async fn a_paused_caller_does_not_repeat_a_successful_period() {
     let lock = Store::Memory(Memory::new()).client(0, DAY).lock("job");
     let job = lock.once_per(10 * MINUTE).with_retry_failed(true);
-    let guard = job.acquire().await.unwrap().unwrap();
-    let mut paused = Box::pin(job.acquire());
+    let guard = job.call().await.unwrap().into_run().unwrap();
+    let mut paused = Box::pin(job.call());
     let undecided = tokio::time::timeout(Duration::from_millis(100), &mut paused);
     assert!(undecided.await.is_err());
-    job.complete(&guard);
-    guard.release().await.unwrap();
+    guard.finish(JobEnding::Succeeded).await.unwrap();
     sleep(6 * MINUTE).await;
     assert_eq!(paused.await.unwrap_err().kind(), ErrorKind::Busy);
 }

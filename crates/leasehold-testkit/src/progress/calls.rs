@@ -24,7 +24,7 @@ const CALLS: [(&str, Call); 6] = [
     ("once_per", |client, name| {
         Box::pin(async move {
             let job = client.lock(name).once_per(3600 * SECOND);
-            Ok(!client.capabilities().min_hold || job.acquire().await?.is_some())
+            Ok(!client.capabilities().min_hold || job.call().await?.into_run().is_some())
         })
     }),
     ("inspect", |client, name| {

@@ -12,7 +12,8 @@ use std::{
 
 use futures_core::Stream;
 use leasehold::{
-    Client, Error, Guard, HolderKind, Leadership, Loss, MultiGuard, OncePer, Renew, Result, Status,
+    Client, Error, Guard, HolderKind, JobEnding, JobGuard, Leadership, Loss, MultiGuard, Renew,
+    Result, Status,
 };
 
 use super::{
@@ -36,7 +37,8 @@ struct Slot {
 }
 
 enum Handle {
-    One(Guard, Option<Box<OncePer>>),
+    One(Guard),
+    Job(JobGuard),
     Many(MultiGuard),
     Leader(Leadership),
 }
@@ -104,7 +106,7 @@ impl Rust {
 
     async fn acquire(&self, step: &Step) -> Result<Reply> {
         let (client, name) = (&self.client, step.name.as_str());
-        let (one, hold) = (|it| Handle::One(it, None), Duration::from_millis(step.hold));
+        let (one, hold) = (Handle::One, Duration::from_millis(step.hold));
         let handle = match step.kind {
             Kind::Mutex if step.is_multi() => {
                 let all = configure!(client.lock_all(step.names()), step);
@@ -132,8 +134,8 @@ impl Rust {
             }
             Kind::Job | Kind::RetriedJob => {
                 let job = configure!(client.lock(name), step).once_per(hold * 2);
-                let job = Box::new(job.with_retry_failed(step.kind == Kind::RetriedJob));
-                job.acquire().await?.map(|it| Handle::One(it, Some(job)))
+                let job = job.with_retry_failed(step.kind == Kind::RetriedJob);
+                job.call().await?.into_run().map(Handle::Job)
             }
         };
         Ok(handle.map_or(Reply::Declined, |it| self.keep(step.lock, it)))
@@ -141,28 +143,24 @@ impl Rust {
 
     /// The calls that take a guard by value.
     async fn consume(&self, handle: Handle, step: &Step) -> Result<Reply> {
-        if let Handle::One(guard, Some(job)) = &handle
-            && step.call != Call::Drop
-        {
-            job.complete(guard);
-        }
         match (step.call, handle) {
             (Call::Drop, _) => {}
-            (Call::Downgrade, Handle::One(guard, job)) => {
-                return Ok(self.keep(step.lock, Handle::One(guard.downgrade().await?, job)));
+            (Call::Downgrade, Handle::One(guard)) => {
+                return Ok(self.keep(step.lock, Handle::One(guard.downgrade().await?)));
             }
-            (Call::IntoLease, Handle::One(guard, _)) => {
+            (Call::IntoLease, Handle::One(guard)) => {
                 return Ok(Reply::Lease(guard.into_lease().await?.to_string()));
             }
             (Call::IntoLease, handle) => return handle.borrow(step).await,
-            (Call::Run, Handle::One(guard, _)) => guard.run(async |_| ()).await?,
+            (Call::Run, Handle::One(guard)) => guard.run(async |_| ()).await?,
             (Call::Run, Handle::Many(guards)) => guards.run(async |_| ()).await?,
-            (Call::ReleaseShared, Handle::One(guard, _)) => {
+            (Call::ReleaseShared, Handle::One(guard)) => {
                 let last = guard.share();
                 last.clone().release().await?;
                 last.release().await?;
             }
-            (_, Handle::One(guard, _)) => guard.release().await?,
+            (_, Handle::One(guard)) => guard.release().await?,
+            (_, Handle::Job(run)) => run.finish(JobEnding::Succeeded).await?,
             (_, Handle::Many(guards)) => guards.release().await?,
             (_, Handle::Leader(leadership)) => leadership.resign().await?,
         }
@@ -176,7 +174,7 @@ impl Rust {
         Ok(match step.call {
             Call::Adopt => {
                 let guard = client.adopt_with(value.parse()?, policy(step)).await?;
-                self.keep(step.lock, Handle::One(guard, None))
+                self.keep(step.lock, Handle::One(guard))
             }
             Call::Renew => {
                 let ttl = Duration::from_millis(step.ttl);
@@ -221,7 +219,8 @@ impl Rust {
 impl Handle {
     fn guards(&self) -> &[Guard] {
         match self {
-            Self::One(guard, _) => slice::from_ref(guard),
+            Self::One(guard) => slice::from_ref(guard),
+            Self::Job(run) => run.locks().guards(),
             Self::Many(all) => all.guards(),
             Self::Leader(leadership) => slice::from_ref(leadership.guard()),
         }

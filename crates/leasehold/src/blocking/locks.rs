@@ -9,6 +9,7 @@ use super::{
 use crate::{
     election::Leader,
     error::{Error, Result},
+    jobs::JobGuard,
     run::{self, RunError},
 };
 
@@ -44,28 +45,27 @@ impl OncePer {
     ///
     /// # Errors
     ///
-    /// As [`Lock::run_once_per`].
+    /// As [`Lock::run`], with the errors of [`crate::OncePer::call`].
     #[allow(clippy::type_complexity, reason = "that of the async API")]
     pub fn run<T, E>(
         &self,
         work: impl FnOnce(&Guard) -> Result<T, E>,
     ) -> Result<Option<Result<T, E>>, RunError<Result<T, E>>> {
-        let guard = block_on(self.0.acquire()).map_err(RunError::NotAcquired)?;
-        let work = |guard: &Guard| work(guard).inspect(|_| self.0.complete(&guard.0));
-        guard.map(|guard| Guard(guard).run(work)).transpose()
+        let call = block_on(self.0.call()).map_err(RunError::NotAcquired)?;
+        call.into_run().map(|run| run_job(run, work)).transpose()
     }
 
-    /// Runs `work` as a [manual run](crate::OncePer::acquire_now), which is never skipped.
+    /// Runs `work` as a [manual run](crate::OncePer::call_now), which is never skipped.
     ///
     /// # Errors
     ///
-    /// As [`Lock::run`], with the errors of [`crate::OncePer::acquire_now`].
+    /// As [`Lock::run`], with the errors of [`crate::OncePer::call_now`].
     pub fn run_now<T, E>(
         &self,
         work: impl FnOnce(&Guard) -> Result<T, E>,
     ) -> Result<Result<T, E>, RunError<Result<T, E>>> {
-        let guard = block_on(self.0.acquire_now()).map_err(RunError::NotAcquired)?;
-        Guard(guard).run(|guard| work(guard).inspect(|_| self.0.complete(&guard.0)))
+        let run = block_on(self.0.call_now()).map_err(RunError::NotAcquired)?;
+        run_job(run, work)
     }
 
     /// [`run`](Self::run) for work that returns a `Result`, with one error type for both.
@@ -93,6 +93,14 @@ impl OncePer {
     }
 }
 
+/// A blocking job has no `with_also`, so its run has only one lock.
+fn run_job<T, E>(
+    run: JobGuard,
+    work: impl FnOnce(&Guard) -> Result<T, E>,
+) -> Result<Result<T, E>, RunError<Result<T, E>>> {
+    Guard(run.into_guard()).run(|guard| work(guard).inspect(|_| guard.0.report_success()))
+}
+
 #[cfg(feature = "cron")]
 impl Guard {
     forward! { Guard: #[must_use] fn occurrence(&self) -> Option<std::time::SystemTime>; }
@@ -106,21 +114,6 @@ impl Lock {
     forward! { Lock:
         async fn acquire(&self) -> Guard => Guard;
         async fn try_acquire(&self) -> Option<Guard> => |it| it.map(Guard);
-    }
-
-    /// Runs `work` once per `period`, of all hosts that come for it: `None` on the others.
-    ///
-    /// # Errors
-    ///
-    /// As [`crate::Lock::run_once_per`]; but work that blocks cannot be stopped when the lock is
-    /// lost, as for [`run`](Self::run).
-    pub fn run_once_per<T>(
-        &self,
-        period: Duration,
-        work: impl FnOnce(&Guard) -> T,
-    ) -> Result<Option<T>, RunError<T>> {
-        let guard = block_on(self.0.once_per(period).acquire()).map_err(RunError::NotAcquired)?;
-        guard.map(|guard| Guard(guard).run(work)).transpose()
     }
 
     /// Acquires the lock, runs `work` under it, and releases it. Work that blocks cannot be stopped

@@ -94,6 +94,7 @@ impl JobGuard {
 
     /// Records that the run's command has exited with `status`, and that the processes named in
     /// `descendants` keep the run alive. Only the first call counts.
+    #[doc(hidden)]
     pub fn command_exited(&self, status: i32, descendants: &str) {
         if let Some(recorder) = &self.state.recorder {
             recorder.command_exited(status, descendants);
@@ -135,6 +136,7 @@ impl JobGuard {
     /// # Cancel safety
     ///
     /// As [`finish`](Self::finish).
+    #[doc(hidden)]
     pub fn finish_with_retries(
         self,
         ending: JobEnding,
@@ -152,7 +154,7 @@ impl JobGuard {
     }
 
     /// The guard of a run that has no other locks.
-    pub(super) fn into_guard(mut self) -> Guard {
+    pub(crate) fn into_guard(mut self) -> Guard {
         self.locks.guards.swap_remove(self.index)
     }
 
@@ -215,6 +217,15 @@ impl JobGuard {
             is_answered &= retries.allow(release::settled(&guard.caller)).await == Some(true);
         }
         if is_answered { Ok(()) } else { released }
+    }
+}
+
+impl Guard {
+    /// Marks the run that this lock belongs to as successful.
+    pub(crate) fn report_success(&self) {
+        if let Some(run) = &self.run {
+            run.report(&self.caller, Event::End(JobEnding::Succeeded));
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use leasehold_core::{JobEnding, run};
+use leasehold_core::run;
 
 #[cfg(feature = "cron")]
 use super::occurrence;
@@ -15,7 +15,6 @@ use super::{
 };
 use crate::{
     error::{Error, ErrorKind, Result},
-    guard::Guard,
     terms::Terms,
 };
 
@@ -97,6 +96,7 @@ impl OncePer {
     /// # Errors
     ///
     /// `Invalid` below one second, where network latency alone would decide who runs.
+    #[doc(hidden)]
     pub fn check_period(period: Duration) -> Result<()> {
         if period < Duration::from_secs(1) {
             let error = Error::new(ErrorKind::Invalid, "a period must be at least 1s");
@@ -129,7 +129,7 @@ impl OncePer {
     ///
     /// The record is written beside the work, and never affects whether the job runs or what it
     /// returns. The release waits for it, at most for the call timeout. A recorded run ends when
-    /// its guard is released, lost, downgraded or handed over.
+    /// its lock is released or lost.
     pub const fn with_record(mut self, record: bool) -> Self {
         self.record = record;
         self
@@ -163,15 +163,17 @@ impl OncePer {
     /// holder is known to be alive. Its [wait](Self::with_wait) then only covers outages and crashes.
     /// Default: `false`.
     #[cfg(feature = "cron")]
+    #[doc(hidden)]
     pub const fn with_skip_at_once(mut self, at_once: bool) -> Self {
         self.skips_at_once = at_once;
         self
     }
 
-    /// Set this for a call that follows [`is_due`](Self::is_due). The call then reads the job's
+    /// Set this for a call that follows `is_due`. The call then reads the job's
     /// record again while it waits. If the record is gone, another host may have run the occurrence
     /// before the store was emptied, so the call fails as busy. Default: `false`.
     #[cfg(feature = "cron")]
+    #[doc(hidden)]
     pub const fn with_late_start(mut self, is_late_start: bool) -> Self {
         self.is_late_start = is_late_start;
         self
@@ -180,6 +182,7 @@ impl OncePer {
     /// Stores a 16-bit digest of `command` in the markers of a cron job. A call that is skipped
     /// because another command has run under the same name then warns, at most once an hour.
     #[cfg(feature = "cron")]
+    #[doc(hidden)]
     pub fn with_command(mut self, command: &str) -> Self {
         let [.., high, low] = super::wire::digest(command).to_be_bytes();
         self.command = Some(u16::from_be_bytes([high, low]));
@@ -277,35 +280,6 @@ impl OncePer {
         Ok(run)
     }
 
-    /// [`call`](Self::call) with a plain guard; `None` if the call is skipped. Report the ending
-    /// with [`complete`](Self::complete), [`fail`](Self::fail) or [`abort`](Self::abort).
-    ///
-    /// # Errors
-    ///
-    /// As [`call`](Self::call), and `Invalid` after [`with_also`](Self::with_also).
-    ///
-    /// # Cancel safety
-    ///
-    /// As [`call`](Self::call).
-    pub async fn acquire(&self) -> Result<Option<Guard>> {
-        self.require_single_lock()?;
-        Ok(self.call().await?.into_run().map(JobGuard::into_guard))
-    }
-
-    /// [`call_now`](Self::call_now) with a plain guard, as from [`acquire`](Self::acquire).
-    ///
-    /// # Errors
-    ///
-    /// As [`call_now`](Self::call_now), and `Invalid` after [`with_also`](Self::with_also).
-    ///
-    /// # Cancel safety
-    ///
-    /// As [`call_now`](Self::call_now).
-    pub async fn acquire_now(&self) -> Result<Guard> {
-        self.require_single_lock()?;
-        Ok(self.call_now().await?.into_guard())
-    }
-
     /// Instead of a scheduled call whose work cannot start, records a failure with an exit status.
     ///
     /// It takes no lock and uses up no period. It records nothing if the call would be skipped or
@@ -318,6 +292,7 @@ impl OncePer {
     /// # Cancel safety
     ///
     /// Safe: the failure may have been recorded.
+    #[doc(hidden)]
     pub async fn fail_to_start(&self, status: i32) -> Result<()> {
         if !self.record {
             return Ok(());
@@ -348,34 +323,13 @@ impl OncePer {
     ///
     /// Safe: it changes nothing.
     #[cfg(feature = "cron")]
+    #[doc(hidden)]
     pub async fn is_due(&self) -> Result<bool> {
         let Timing::Cron(cron) = &self.timing else {
             return Ok(false);
         };
         let call = occurrence::Call::new(self, cron)?;
         call.may_start_late().await
-    }
-
-    /// Marks the run under `guard` as successful, so that its release uses up the period. Only
-    /// needed after [`with_retry_failed`](Self::with_retry_failed) or
-    /// [`with_record`](Self::with_record).
-    pub fn complete(&self, guard: &Guard) {
-        set_ending(guard, JobEnding::Succeeded);
-    }
-
-    /// Records the run under `guard` as failed with an exit status. A run that is released without
-    /// any result is recorded as failed too.
-    pub fn fail(&self, guard: &Guard, status: i32) {
-        set_ending(guard, JobEnding::Failed(Some(status)));
-    }
-
-    /// Records the run under `guard` as terminated, as by a signal or a time limit.
-    pub fn abort(&self, guard: &Guard) {
-        let ending = JobEnding::Terminated {
-            status: None,
-            is_complete: false,
-        };
-        set_ending(guard, ending);
     }
 
     /// The state of a run that has just got its lock.
@@ -403,14 +357,6 @@ impl OncePer {
         manual_runs.refuse_call(&self.terms).await
     }
 
-    fn require_single_lock(&self) -> Result<()> {
-        if self.also.is_empty() {
-            return Ok(());
-        }
-        let error = Error::new(ErrorKind::Invalid, "one guard cannot hold several locks");
-        Err(error.with_hint("after with_also, use call, call_now or a run method"))
-    }
-
     /// A job inside `leasehold run NAME` would skip because of its own wrapper, which would then
     /// report a success.
     async fn refuse_enclosing_run(&self) -> Result<()> {
@@ -424,11 +370,5 @@ impl OncePer {
         Err(Error::new(ErrorKind::Invalid, message)
             .with_lock_name(name)
             .with_hint("start the program without leasehold run"))
-    }
-}
-
-fn set_ending(guard: &Guard, ending: JobEnding) {
-    if let Some(state) = &guard.run {
-        state.report(&guard.caller, run::Event::End(ending));
     }
 }

@@ -90,7 +90,7 @@ pub struct JobRun {
     pub duration: Option<Duration>,
     /// The fencing token of its lock.
     pub fencing_token: FencingToken,
-    /// Whether [`OncePer::acquire_now`](crate::OncePer::acquire_now) started it.
+    /// Whether [`OncePer::call_now`](crate::OncePer::call_now) started it.
     pub manual: bool,
     /// Whether it was terminated by a force-release.
     pub force_released: bool,

@@ -28,7 +28,7 @@ impl OncePer {
         F: AsyncFnOnce(&Guard) -> Result<T, E>,
     {
         match self.call().await.map_err(RunError::NotAcquired)? {
-            JobCall::Run(run) => self.supervise(run, work).await.map(Some),
+            JobCall::Run(run) => Self::supervise(run, work).await.map(Some),
             JobCall::Skipped(_) => Ok(None),
         }
     }
@@ -47,7 +47,7 @@ impl OncePer {
         F: AsyncFnOnce(&Guard) -> Result<T, E>,
     {
         let run = self.call_now().await.map_err(RunError::NotAcquired)?;
-        self.supervise(run, work).await
+        Self::supervise(run, work).await
     }
 
     /// [`run`](Self::run) for work that returns a `Result`, with one error type for both.
@@ -85,7 +85,6 @@ impl OncePer {
     }
 
     async fn supervise<T, E, F>(
-        &self,
         run: JobGuard,
         work: F,
     ) -> Result<Result<T, E>, RunError<Result<T, E>>>
@@ -95,7 +94,7 @@ impl OncePer {
         let JobGuard { locks, index, .. } = run;
         let work = async move |locks: &MultiGuard| {
             let guard = &locks.guards[index];
-            work(guard).await.inspect(|_| self.complete(guard))
+            work(guard).await.inspect(|_| guard.report_success())
         };
         locks.run(work).await
     }

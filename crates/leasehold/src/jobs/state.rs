@@ -120,11 +120,6 @@ impl RunState {
         tokio::join!(biased; marker, record);
     }
 
-    /// A period needs no marker, so a downgraded guard can still complete it.
-    pub(crate) const fn survives_downgrade(&self) -> bool {
-        matches!(self.claim, Claim::Period(_))
-    }
-
     pub(crate) async fn flushed(&self) {
         self.channel.flushed().await;
     }

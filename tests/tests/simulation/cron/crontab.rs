@@ -1,7 +1,5 @@
 //! The rules that only a crontab's lines have: late starts, prompt skips, and their commands.
 
-use leasehold::Guard;
-
 use super::*;
 
 impl Fleet {
@@ -22,10 +20,9 @@ impl Fleet {
     }
 
     /// Starts the run of midnight, which renews its lease every 10 s.
-    async fn overrun(&self) -> (OncePer, Guard) {
+    async fn overrun(&self) -> JobGuard {
         let job = self.hourly(Duration::ZERO).await;
-        let guard = job.acquire().await.unwrap().unwrap();
-        (job, guard)
+        start(&job, false).await.unwrap().unwrap()
     }
 }
 
@@ -83,8 +80,10 @@ async fn a_late_start_that_waits_through_an_outage_repeats_no_run_whatever_the_s
                 }
             };
             let outage = process.disconnect_after(0, MINUTE * 5);
-            let ((), (), run) = tokio::join!(biased; outage, meanwhile, line.acquire());
-            let outcome = run.map(|it| it.is_some()).map_err(|it| it.kind());
+            let ((), (), run) = tokio::join!(biased; outage, meanwhile, line.call());
+            let outcome = run
+                .map(|it| it.into_run().is_some())
+                .map_err(|it| it.kind());
             assert_eq!(outcome, expected, "{other_runs} {lost:?}");
         }
     }
@@ -104,11 +103,10 @@ async fn a_call_that_did_not_start_is_no_history_for_a_late_start() {
 #[tokio::test(start_paused = true)]
 async fn a_skipped_occurrence_never_starts_late_but_a_blocked_one_does() {
     for (skips, fleet) in both_ways() {
-        let (first, guard) = fleet.overrun().await;
+        let guard = fleet.overrun().await;
         let blocked = fleet.hourly(HOUR).await.with_skip_if_busy(skips);
-        assert_eq!(blocked.acquire().await.is_ok(), skips);
-        first.complete(&guard);
-        guard.release().await.unwrap();
+        assert_eq!(blocked.call().await.is_ok(), skips);
+        guard.finish(JobEnding::Succeeded).await.unwrap();
         assert_eq!(fleet.starts_late(HOUR + MINUTE * 2, false).await, !skips);
         assert!(fleet.starts_late(HOUR * 2 + MINUTE, false).await);
     }

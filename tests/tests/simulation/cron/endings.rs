@@ -12,7 +12,7 @@ const LEGEND: &str = "\
 const ENDINGS: [&str; 12] = [
     "success",
     "failure",
-    "failure, then complete()",
+    "failure, then success",
     "stopped",
     "stopped with status 0",
     "descendants stopped",
@@ -59,7 +59,7 @@ impl Setting {
             other.force_release("job", owner).await.unwrap();
             sleep(SECOND).await;
         }
-        end(&job, run, ending).await;
+        end(run, ending).await;
         let mut end = process.trace();
         sleep(SECOND).await;
         let background = process.trace();
@@ -75,16 +75,16 @@ impl Setting {
     }
 }
 
-async fn end(job: &OncePer, run: JobGuard, ending: &str) {
+async fn end(run: JobGuard, ending: &str) {
     if ending.starts_with("detached") {
         run.detach().await;
     }
     let reported = match ending {
         "success" | "force-released" | "detached success" => JobEnding::Succeeded,
         "failure" | "detached failure" => JobEnding::Failed(Some(3)),
-        "failure, then complete()" => {
-            job.fail(run.guard(), 3);
-            job.complete(run.guard());
+        "failure, then success" => {
+            run.set_ending(JobEnding::Failed(Some(3)));
+            run.set_ending(JobEnding::Succeeded);
             return run.locks().finish().await.unwrap();
         }
         "stopped" => terminated(None, false),

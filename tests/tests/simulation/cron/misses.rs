@@ -205,16 +205,12 @@ async fn an_overrun_that_is_skipped_on_purpose_is_no_miss() {
         let every = async |minute| {
             job(&fleet.at(MINUTE * minute).await, "*/5 * * * *").with_skip_if_busy(is_quiet)
         };
-        let (first, guard) = (
-            every(0).await,
-            every(0).await.acquire().await.unwrap().unwrap(),
-        );
+        let guard = start(&every(0).await, false).await.unwrap().unwrap();
         for minute in [5, 5, 10] {
-            let skipped = every(minute).await.acquire().await;
-            assert_eq!(skipped.is_ok_and(|it| it.is_none()), is_quiet);
+            let skipped = every(minute).await.call().await;
+            assert_eq!(skipped.is_ok_and(|it| it.into_run().is_none()), is_quiet);
         }
-        first.complete(&guard);
-        guard.release().await.unwrap();
+        guard.finish(JobEnding::Succeeded).await.unwrap();
         fleet.at(MINUTE * 14 + SECOND * 45).await;
         assert_eq!(fleet.record().await.is_overdue(), !is_quiet);
         call(&every(20).await).await.unwrap();
@@ -232,7 +228,7 @@ async fn a_run_that_dies_at_any_write_of_its_record_does_not_stay_running() {
     for (requests, fleet) in (1..6).flat_map(|it| fleets().map(move |fleet| (it, fleet))) {
         let process = fleet.process(fleet.now());
         let hourly = process.client.lock("job").once_per(HOUR).with_record(true);
-        let _guard = hourly.acquire().await.unwrap().unwrap();
+        let _guard = hourly.call().await.unwrap().into_run().unwrap();
         process.crash_after(requests);
         if let Some(record) = fleet.at(MINUTE * 2).await.job("job").await.unwrap() {
             assert_eq!(record.last_run.outcome, JobOutcome::Crashed, "{requests}");

@@ -14,15 +14,16 @@ async fn call_with_data(client: &Client, name: &str) -> Result<Option<JobGuard>,
 async fn one_of_the_waiting_calls_follows_an_earlier_run_and_none_queues() {
     for fleet in fleets() {
         let earlier = job(&fleet.client(), "@hourly")
-            .acquire()
+            .call()
             .await
             .unwrap()
+            .into_run()
             .unwrap();
         let waiting = async || call(&job(&fleet.at(HOUR).await, "@hourly").with_wait(DAY)).await;
         let end = async {
             let status = fleet.at(MINUTE * 70).await.inspect("job").await.unwrap();
             assert!(status.waiters.is_empty());
-            earlier.release().await.unwrap();
+            earlier.finish(JobEnding::Failed(None)).await.unwrap();
         };
         let (one, other, ()) = tokio::join!(biased; waiting(), waiting(), end);
         assert_eq!(one.xor(other), Some(HOUR));
@@ -32,14 +33,14 @@ async fn one_of_the_waiting_calls_follows_an_earlier_run_and_none_queues() {
 #[tokio::test(start_paused = true)]
 async fn waiting_fails_at_its_limit_or_at_the_deadline() {
     for (is_short, fleet) in both_ways() {
-        let _earlier = job(&fleet.client(), "@hourly").acquire().await.unwrap();
+        let _earlier = job(&fleet.client(), "@hourly").call().await.unwrap();
         let (wait, end) = if is_short {
             (MINUTE, HOUR + MINUTE)
         } else {
             (DAY, MINUTE * 90)
         };
         let late = job(&fleet.at(HOUR).await, "@hourly").with_wait(wait);
-        assert_eq!(late.acquire().await.unwrap_err().kind(), ErrorKind::Busy);
+        assert_eq!(late.call().await.unwrap_err().kind(), ErrorKind::Busy);
         let ended = fleet.now().duration_since(new_year()).unwrap();
         assert!(
             ended.abs_diff(end) < SECOND * 15 && ended <= MINUTE * 90,
@@ -72,19 +73,19 @@ async fn a_job_waits_only_on_request_and_not_through_a_drain() {
     let lock = process.client.lock("job").with_wait(HOUR);
     let job = lock.cron(Cron::new("@hourly", "UTC").unwrap());
     let calls = async {
-        assert!(job.acquire().await.unwrap_err().is_retryable());
+        assert!(job.call().await.unwrap_err().is_retryable());
         let patient = job.clone().with_wait(HOUR);
         let drain = async {
             sleep(MINUTE).await;
             process.client.drain(SECOND).await
         };
-        assert!(tokio::join!(biased; patient.acquire(), drain).0.is_err());
+        assert!(tokio::join!(biased; patient.call(), drain).0.is_err());
         assert!(fleet.now() < new_year() + MINUTE * 2);
     };
     tokio::join!(biased; process.disconnect_after(0, MINUTE * 5), calls);
     let periodic = fleet.client().lock("job").once_per(HOUR).with_wait(HOUR);
     assert_eq!(
-        periodic.acquire().await.unwrap_err().kind(),
+        periodic.call().await.unwrap_err().kind(),
         ErrorKind::Invalid
     );
 }
@@ -94,12 +95,12 @@ async fn a_host_that_dies_before_its_marker_is_reported_and_not_taken_for_a_run(
     for (waits, fleet) in both_ways() {
         let dead = fleet.process(fleet.now());
         dead.crash_after(1);
-        job(&dead.client, "@hourly").acquire().await.unwrap_err();
+        job(&dead.client, "@hourly").call().await.unwrap_err();
         let healthy = job(&fleet.at(SECOND * 5).await, "@hourly");
         let error = healthy
             .with_wait(HOUR * waits.into())
             .with_skip_if_busy(waits)
-            .acquire()
+            .call()
             .await
             .unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Busy);
@@ -117,15 +118,15 @@ async fn a_host_with_a_period_is_never_doubled_and_counts_if_it_shows_its_run() 
         for fleet in fleets() {
             let host = fleet.process(fleet.now());
             let periodic = host.client.lock("job").once_per(MINUTE).with_record(record);
-            let _guard = periodic.acquire().await.unwrap().unwrap();
+            let _guard = periodic.call().await.unwrap().into_run().unwrap();
             let other = job(&fleet.at(SECOND).await, "* * * * *").with_wait(HOUR);
             if crashes {
                 host.crash_after(0);
             }
             let result = other
-                .acquire()
+                .call()
                 .await
-                .map(|it| it.is_some())
+                .map(|it| it.into_run().is_some())
                 .map_err(|it| it.kind());
             assert_eq!(
                 result,
@@ -224,12 +225,12 @@ async fn a_manual_run_of_the_scheduled_call_fails_after_an_outage_or_the_deadlin
     for (is_late, fleet) in both_ways() {
         let process = fleet.process(fleet.now());
         let job = job(&process.client, "@hourly").with_wait(HOUR);
-        let _guard = job.acquire_now().await.unwrap();
+        let _guard = job.call_now().await.unwrap();
         let nested = if is_late {
             fleet.at(MINUTE * 45).await;
-            job.acquire().await
+            job.call().await
         } else {
-            tokio::join!(biased; process.disconnect_after(0, SECOND * 10), job.acquire()).1
+            tokio::join!(biased; process.disconnect_after(0, SECOND * 10), job.call()).1
         };
         assert_eq!(nested.unwrap_err().kind(), ErrorKind::Busy);
         assert!(fleet.now() < new_year() + MINUTE * (1 + 45 * u32::from(is_late)));
@@ -292,11 +293,16 @@ async fn an_overrun_is_skipped_only_if_it_renews_before_the_deadline() {
             let job = client.lock("job").with_ttl(ttl).cron(cron);
             job.with_wait(HOUR).with_skip_if_busy(true)
         };
-        let _earlier = every(fleet.client()).acquire().await.unwrap().unwrap();
-        let result = every(fleet.at(MINUTE).await).acquire().await;
+        let _earlier = every(fleet.client())
+            .call()
+            .await
+            .unwrap()
+            .into_run()
+            .unwrap();
+        let result = every(fleet.at(MINUTE).await).call().await;
         assert!(fleet.now() <= new_year() + SECOND * 91);
         if renews {
-            assert!(result.unwrap().is_none());
+            assert!(result.unwrap().into_run().is_none());
         } else {
             assert_eq!(result.unwrap_err().kind(), ErrorKind::Busy);
         }
@@ -308,13 +314,7 @@ async fn other_locks_are_held_during_a_closure_and_never_silently_dropped() {
     let client = Fleet::new(false, new_year()).client();
     let job = job(&client, "@hourly").with_also(["data"]);
     let period = client.lock("job").once_per(HOUR).with_also(["data"]);
-    for error in [
-        job.acquire().await.err(),
-        job.acquire_now().await.err(),
-        period.call().await.err(),
-    ] {
-        assert_eq!(error.unwrap().kind(), ErrorKind::Invalid);
-    }
+    assert_eq!(period.call().await.unwrap_err().kind(), ErrorKind::Invalid);
     let data = job.run_fallible(async |guard| {
         assert_eq!(guard.name().as_str(), "job");
         client.inspect("data").await
@@ -333,7 +333,7 @@ async fn a_blocked_call_promises_a_later_run_only_before_its_deadline() {
         let client = fleet.at(HOUR).await;
         for (wait, hint) in [(MINUTE, "can still run it"), (HOUR, "run it by hand")] {
             let waiting = job(&client, "@hourly").with_wait(wait);
-            let error = waiting.acquire().await.unwrap_err();
+            let error = waiting.call().await.unwrap_err();
             assert!(error.hint().unwrap().contains(hint), "{error:?}");
         }
     }

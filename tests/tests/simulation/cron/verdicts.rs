@@ -88,7 +88,7 @@ async fn a_shortened_period_fails_the_check_and_names_its_cure() {
                 .with_record(true)
         };
         for hour in 1..4 {
-            let error = hourly(hour).await.acquire().await.unwrap_err();
+            let error = hourly(hour).await.call().await.unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Busy);
             assert!(error.hint().unwrap().contains("shortened"), "{error}");
             let record = fleet.record().await;
@@ -138,9 +138,10 @@ async fn a_failure_to_start_uses_up_nothing_and_replaces_no_run_of_its_period() 
         );
         let _guard = hourly(HOUR + SECOND)
             .await
-            .acquire()
+            .call()
             .await
             .unwrap()
+            .into_run()
             .unwrap();
         sleep(SECOND).await;
         let record = fleet.record().await;

@@ -6,7 +6,9 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use leasehold::{Cron, ErrorKind, JobMiss, JobRecord, Occurrence, random::Random};
+use leasehold::{
+    Cron, ErrorKind, JobCall, JobEnding, JobMiss, JobRecord, Occurrence, random::Random,
+};
 use tokio::{task::JoinHandle, time::sleep};
 
 use super::{
@@ -147,10 +149,10 @@ impl Crontab {
             .period
             .map_or_else(|| lock.cron(self.cron.clone()), |it| lock.once_per(it));
         let job = job.with_record(true).with_retry_failed(self.options.retry);
-        let guard = match job.acquire().await {
+        let run = match job.call().await {
             _ if process.has_crashed() => return (call, Outcome::Died),
-            Ok(Some(guard)) => guard,
-            Ok(None) => return (call, Outcome::Skipped),
+            Ok(JobCall::Run(run)) => run,
+            Ok(JobCall::Skipped(_)) => return (call, Outcome::Skipped),
             Err(error) if error.kind() == ErrorKind::Busy => return (call, Outcome::Blocked),
             Err(error) => panic!("{call:?}: {error}"),
         };
@@ -160,7 +162,7 @@ impl Crontab {
         }
         let from = self.fleet.now();
         if call.period.is_none() {
-            assert_eq!(guard.occurrence(), Some(occurrence.at));
+            assert_eq!(run.guard().occurrence(), Some(occurrence.at));
             let start = from - call.behind + Duration::from_millis(1);
             assert!(
                 (occurrence.at..occurrence.deadline + SECOND).contains(&start),
@@ -171,12 +173,12 @@ impl Crontab {
         sleep(call.length).await;
         let to = self.fleet.now();
         match call.fate {
-            InjectedFault::Succeeds => job.complete(&guard),
+            InjectedFault::Succeeds => run.set_ending(JobEnding::Succeeded),
             InjectedFault::Crashes => process.crash_after(0),
             _ => {}
         }
         assert_eq!(
-            guard.release().await.is_err(),
+            run.finish(JobEnding::Failed(None)).await.is_err(),
             call.fate == InjectedFault::Crashes
         );
         let alert = alert.await.unwrap();

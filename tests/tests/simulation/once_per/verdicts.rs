@@ -122,7 +122,7 @@ impl Job {
             .once_per(Duration::from_secs(self.period))
             .with_retry_failed(self.retry)
             .unaligned(self.unaligned);
-        let outcome = tokio::time::timeout(super::DAY, job.acquire()).await;
+        let outcome = tokio::time::timeout(super::DAY, job.call()).await;
         let error = outcome.expect("the wait is bounded").err();
         (error.map(|it| it.kind()), start.elapsed().as_secs())
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::Guard;
+use leasehold::{Guard, JobCall, JobEnding};
 use leasehold_testkit::servers::EtcdCluster;
 use leasehold_tests::cluster::LONG;
 use tokio::{task::JoinSet, time::sleep};
@@ -43,10 +43,10 @@ async fn a_restart_does_not_cost_a_periodic_job_its_next_period() {
     let runs = async |name: &str, period: Duration| {
         let client = connect(&url).await;
         let job = client.lock(name).with_ttl(PERIOD / 4).once_per(period);
-        let Ok(Some(guard)) = job.unaligned(name == "unaligned").acquire().await else {
+        let Ok(JobCall::Run(run)) = job.unaligned(name == "unaligned").call().await else {
             return false;
         };
-        guard.release().await.is_ok()
+        run.finish(JobEnding::Succeeded).await.is_ok()
     };
     assert!(runs("aligned", PERIOD).await && runs("unaligned", PERIOD).await);
     assert!(runs("longer hold", PERIOD * 100).await);

@@ -26,9 +26,9 @@ pub(super) async fn check(client: &Client, expected: &Value, format: &str) {
 
     let before = &records[0];
     let job = client.lock(&before.name).once_per(before.period);
-    let guard = job.with_record(true).acquire_now().await.unwrap();
-    let token = guard.fencing_token();
-    guard.release().await.unwrap();
+    let guard = job.with_record(true).call_now().await.unwrap();
+    let token = guard.guard().fencing_token();
+    guard.finish(JobEnding::Failed(None)).await.unwrap();
     let after = client.job(&before.name).await.unwrap().unwrap();
     assert!(token > before.last_run.fencing_token, "{format}");
     assert_eq!(after.last_run.fencing_token, token, "{format}");
@@ -66,8 +66,8 @@ pub(super) async fn check_pauses(client: &Client) {
     let cron = Cron::new(&expression, "UTC").unwrap();
     for (name, runs) in [("report é", false), ("sync", true)] {
         assert_eq!(client.job_pause(name).await.unwrap().is_none(), runs);
-        let guard = client.lock(name).cron(cron.clone()).acquire().await;
-        assert_eq!(guard.unwrap().is_some(), runs, "{name}");
+        let guard = client.lock(name).cron(cron.clone()).call().await;
+        assert_eq!(guard.unwrap().into_run().is_some(), runs, "{name}");
     }
 }
 
@@ -96,8 +96,8 @@ pub(super) async fn check_crontab_and_long_pauses(client: &Client, restored_at: 
     let expression = format!("{} {} * * *", *MINUTE % 60, *MINUTE / 60 % 24);
     let cron = Cron::new(&expression, "UTC").unwrap();
     for (name, runs) in [("report é", false), ("new-line", false), ("other", true)] {
-        let guard = client.lock(name).cron(cron.clone()).acquire().await;
-        assert_eq!(guard.unwrap().is_some(), runs, "{name}");
+        let guard = client.lock(name).cron(cron.clone()).call().await;
+        assert_eq!(guard.unwrap().into_run().is_some(), runs, "{name}");
     }
 }
 
@@ -133,7 +133,11 @@ async fn check_markers(client: &Client, report: &JobRecord, format: &str) {
     let cron = Cron::new(&expression, "UTC").unwrap();
     let call = async |name: &str, retry_failed: bool| {
         let job = client.lock(name).cron(cron.clone());
-        job.with_retry_failed(retry_failed).acquire().await.unwrap()
+        job.with_retry_failed(retry_failed)
+            .call()
+            .await
+            .unwrap()
+            .into_run()
     };
     let clear = async |name: &str| {
         for holder in client.inspect(name).await.unwrap().holders {
@@ -151,13 +155,13 @@ async fn check_markers(client: &Client, report: &JobRecord, format: &str) {
         assert!(guard.is_none(), "{format}: {name} runs again");
     }
     let retry = call("sync", true).await.expect(format);
-    retry.release().await.unwrap();
+    retry.finish(JobEnding::Failed(None)).await.unwrap();
 
     clear(&format!("leasehold-run.{}", report.name)).await;
     let guard = call(&report.name, false).await.expect(format);
-    let token = guard.fencing_token();
+    let token = guard.guard().fencing_token();
     assert!(token > report.last_run.fencing_token, "{format}");
-    guard.release().await.unwrap();
+    guard.finish(JobEnding::Failed(None)).await.unwrap();
 }
 
 /// A reader dates runs by the age of their entries, and a restored entry is as old as when it was

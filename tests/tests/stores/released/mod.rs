@@ -101,7 +101,6 @@ async fn the_last_failure_of_a_job_that_has_recovered() {
     jobs::check_last_failures(&connect(&server[0].url()).await).await;
 }
 
-/// 0.1.8 added these conversions.
 #[test]
 fn a_fencing_token_converts_to_integers() {
     let token = FencingToken::new(7).unwrap();

@@ -81,7 +81,7 @@ async fn every_kind_of_acquisition_is_refused_at_once() {
         client.lock("a").try_acquire().await.unwrap_err(),
         client.lock_all(["a", "b"]).acquire().await.unwrap_err(),
         client.adopt(lease).await.unwrap_err(),
-        (client.lock("a").once_per(MINUTE).acquire().await).unwrap_err(),
+        (client.lock("a").once_per(MINUTE).call().await).unwrap_err(),
     ];
     for error in errors {
         assert!(error.to_string().contains("shutting down"), "{error}");
@@ -102,7 +102,7 @@ async fn a_grant_in_flight_is_undone_and_uses_up_no_period() {
         InjectedFault::Late(Duration::from_millis(500)),
     );
     let job = leaving.lock("job").once_per(60 * MINUTE);
-    let (taken, _) = tokio::join!(biased; job.acquire(), leaving.drain(MINUTE));
+    let (taken, _) = tokio::join!(biased; job.call(), leaving.drain(MINUTE));
     assert_eq!(taken.unwrap_err().kind(), ErrorKind::Unavailable);
     assert!(client(&memory).inspect("job").await.unwrap().is_free());
 }

@@ -247,7 +247,7 @@ async fn a_cron_run_does_not_start_after_a_loss_before_its_delivery() {
             sleep(SECOND).await;
             end(&memory, "job");
         };
-        let (manual, ()) = tokio::join!(biased; job.acquire_now(), lose);
+        let (manual, ()) = tokio::join!(biased; job.call_now(), lose);
         assert_eq!(manual.unwrap_err().kind(), ErrorKind::Lost);
         sleep(SECOND).await;
         let markers = client(&memory).inspect("leasehold-run.job").await.unwrap();

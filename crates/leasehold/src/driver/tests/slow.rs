@@ -104,16 +104,16 @@ async fn a_call_without_a_wait_is_retried_once_after_its_withdrawal() {
     let (store, client) = connect(0);
     let job = |name| client.lock(name).once_per(3600 * SECOND);
     store.plan(Call::Acquire, InjectedFault::Cut);
-    assert!(job("lost grant").acquire().await.unwrap().is_some());
+    assert!(job("lost grant").call().await.unwrap().into_run().is_some());
 
     (0..2).for_each(|_| store.plan(Call::Acquire, InjectedFault::Cut));
-    job("twice").acquire().await.unwrap_err();
+    job("twice").call().await.unwrap_err();
     assert!(client.inspect("twice").await.unwrap().is_free());
 
     store.break_off("not withdrawn");
     store.plan(Call::Acquire, InjectedFault::Cut);
     store.plan(Call::Acquire, InjectedFault::Denied);
-    let error = job("not withdrawn").acquire().await.unwrap_err();
+    let error = job("not withdrawn").call().await.unwrap_err();
     assert!(error.to_string().contains("cut"), "{error}");
 }
 

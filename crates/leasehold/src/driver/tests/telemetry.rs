@@ -273,5 +273,5 @@ async fn a_cron_run_does_not_start_after_a_logger_has_blocked_beyond_its_lease()
     let _listening = tracing::subscriber::set_default(blocked.finish());
     let leap_day = crate::Cron::new("7 7 29 2 *", "UTC").unwrap();
     let job = client.lock("job").cron(leap_day).with_record(true);
-    assert_eq!(job.acquire_now().await.unwrap_err().kind(), ErrorKind::Lost);
+    assert_eq!(job.call_now().await.unwrap_err().kind(), ErrorKind::Lost);
 }

@@ -91,8 +91,8 @@ async fn a_job_runs_on_an_overloaded_client() {
         for number in 0..10 {
             sleep(2 * SECOND).await;
             let lock = service.clients[0].lock(format!("job-{number}"));
-            let run = lock.once_per(3600 * SECOND).acquire().await;
-            runs += usize::from(matches!(run, Ok(Some(_))));
+            let run = lock.once_per(3600 * SECOND).call().await;
+            runs += usize::from(matches!(run, Ok(crate::JobCall::Run(_))));
         }
         runs
     };
