@@ -24,7 +24,7 @@ impl ObservedExpiries {
     /// least `age` earlier.
     ///
     /// A line whose end nobody has set since it was first seen keeps the end that it had then. A
-    /// waiter that became a holder is a new line, although version 0.1.0 may leave it its stamp.
+    /// waiter that became a holder is a new line, even if it has kept the waiter's stamp.
     pub(super) fn observe(&self, value: &Value, now: Instant, age: Age) -> Entry {
         let mut entry = value.entry.clone();
         let end = |owner: &Owner, token: u64, end: Instant, age: Age| {

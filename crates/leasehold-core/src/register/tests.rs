@@ -384,7 +384,7 @@ fn a_hand_off_gives_the_lease_a_new_stamp() {
 #[test]
 fn a_waiters_deadline_does_not_end_the_lease_that_it_is_handed() {
     let (mut released, mut third) = hand_off();
-    // Version 0.1.0 leaves the waiter's stamp on the lease.
+    // A stored lease can have the waiter's stamp.
     released.value.stamps.get_mut(&owner(2)).unwrap().write = 2;
     let (seen, ttl) = (THERE.after(seconds(2)), handed_over(Ttl::DEFAULT).get());
     let mut is_free = |now| {

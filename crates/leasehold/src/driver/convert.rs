@@ -11,7 +11,7 @@ use crate::{error::Result, lease::Lease};
 /// Detaches the lease from this process, and returns it for another to adopt.
 pub(crate) async fn hand_over(guard: &Caller) -> Result<Lease> {
     let call = guard.call(Event::Convert(Conversion::HandOver))?;
-    // A released version would remove the key's next owner when it releases this lease.
+    // A client that released this lease by its key alone would remove the key's next owner.
     guard.driver.shared.retire_key(&guard.name, &guard.owner);
     send(&call, Conversion::HandOver).await?;
     let lifecycle = &guard.lock().lifecycle;

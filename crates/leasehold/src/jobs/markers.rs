@@ -42,9 +42,9 @@ pub(crate) struct Marker {
     pub(crate) token: FencingToken,
     /// Whether the occurrence is used up even for callers that retry failures.
     pub(crate) is_final: bool,
-    /// By its host's clock; 1970 in a marker of an earlier version.
+    /// By its host's clock; 1970 if the stored marker lacks the field.
     pub(crate) started: SystemTime,
-    /// Unknown in a marker of an earlier version.
+    /// Unknown if the stored marker lacks the field.
     pub(crate) schedule: Option<ScheduleId>,
     /// The digest of the command, if it is a crontab's line.
     pub(crate) command: Option<u16>,
@@ -82,7 +82,7 @@ impl Marker {
             first.as_secs(),
         );
         text.extend(user.map(|it| format!(",user={it}")));
-        // Not `cron`, or earlier versions would report a conflict after a change of schedule.
+        // A pause stores `schedule`, because `cron` means the schedule of a run.
         let schedule = cron.map(|it| format!(",schedule={}", it.to_string().replace(',', ";")));
         let room = Label::MAX_BYTES.saturating_sub(text.len());
         text.extend(schedule.filter(|it| it.len() <= room));

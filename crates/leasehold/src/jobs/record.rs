@@ -435,7 +435,7 @@ impl Stored<'_> {
     /// How long ago the store got it.
     fn age(&self) -> Option<Duration> {
         let Self { entry, holder, .. } = self;
-        // A copy of an earlier version does not say how long it lasts.
+        // A stored copy without `hold` does not say how long it lasts.
         let is_known = entry.hold.is_some() || entry.lag.is_zero() || holder.held_for.is_some();
         let hold = entry.hold.unwrap_or(entry.plan.retention());
         let left = holder

@@ -37,7 +37,7 @@ pub(super) enum Kind {
     Ended(JobOutcome),
     /// A call that failed without getting the lock. It has the token of the run before it.
     Unstarted,
-    /// No run, and unknown to versions before 0.1.4.
+    /// A fact about the job that is no run.
     Note(Note),
 }
 
@@ -72,7 +72,7 @@ pub(super) enum Note {
 pub(crate) struct ScheduleId {
     /// The expression and the zone; empty if the label had no room for them.
     pub(super) text: Arc<str>,
-    /// Unknown if an earlier version has left out the text.
+    /// Unknown if the stored label has neither the text nor an `id`.
     pub(super) digest: Option<u32>,
 }
 
@@ -207,7 +207,7 @@ impl Entry {
         let kind = match self.kind {
             Kind::Heartbeat => "alive",
             Kind::Started => "started",
-            // With a flag, which versions before 0.1.5 ignore.
+            // The stored format has this as a success with the flag `detached`.
             Kind::Ended(JobOutcome::Started) => "succeeded",
             Kind::Ended(outcome) => outcome.as_str(),
             Kind::Unstarted => "unstarted",
@@ -238,7 +238,7 @@ impl Entry {
         }
         text.extend(self.user.as_ref().map(|user| format!(",user={user}")));
         text.extend(plan.unaligned.then_some(",unaligned"));
-        // Version 0.1.2 would ignore the period of a `manual` run, and repeat that of the last one.
+        // In the stored format, a cron job's manual run has the flag `now`.
         let manual = plan.cron.as_ref().map_or(",manual", |_| ",now");
         text.extend(plan.manual.then_some(manual));
         text.extend(self.revoked.then_some(",revoked"));

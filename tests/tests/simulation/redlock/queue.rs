@@ -338,7 +338,7 @@ async fn gaps(quorum: &Quorum) -> Vec<usize> {
     is_held.split(|it| *it).map(|it| it.len() * 5).collect()
 }
 
-/// Other libraries and earlier releases need such gaps.
+/// Other libraries need such gaps.
 #[tokio::test(start_paused = true)]
 async fn a_queue_that_never_empties_leaves_the_lock_free_now_and_then() {
     let (quorum, clients) = start(3, 3).await;

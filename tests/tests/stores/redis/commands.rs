@@ -121,7 +121,7 @@ async fn only_the_scripts_that_the_server_lacks_are_loaded() {
     assert_eq!(loads(), all);
     cycle(&connect(&server.url()).await.lock("a")).await;
     assert_eq!((loads(), calls_of(&server, &["eval"])), (all, 0));
-    // The ACL of earlier releases.
+    // An ACL may forbid the check for loaded scripts.
     server.cli(&["ACL", "SETUSER", "default", "-script|exists"]);
     connect(&server.url()).await;
     assert_eq!(loads(), all);

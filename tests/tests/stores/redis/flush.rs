@@ -76,7 +76,7 @@ async fn a_flush_of_another_database_costs_no_lock() {
 }
 
 #[tokio::test]
-async fn nobody_tracks_under_the_released_acl_with_resp2_or_on_redlock() {
+async fn nobody_tracks_without_the_permission_with_resp2_or_on_redlock() {
     let server = RedisServer::start();
     let mut released = documented();
     released.retain(|it| *it != "+client|tracking");

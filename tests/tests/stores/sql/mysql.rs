@@ -160,7 +160,7 @@ async fn truncated_tables_keep_working() {
     db.run("TRUNCATE leasehold_locks; TRUNCATE leasehold_news")
         .await;
     assert!(lock_and_release(&client, "x").await > before);
-    // Version 0.1.0 needs this row.
+    // A new client puts this row back.
     db.client().await;
     assert_eq!(db.count("leasehold_locks WHERE name = '~removed'").await, 1);
 }
@@ -285,16 +285,16 @@ async fn a_new_process_deletes_expired_notifications_while_it_waits() {
 
 const EPOCH: &str = "UPDATE leasehold_locks SET entry = 'restored' WHERE name = '~removed'";
 
-/// The floor as released clients read it.
-const RELEASED_FLOOR: &str = "leasehold_locks WHERE name = '~removed' AND is_free \
+/// The floor as it is stored.
+const STORED_FLOOR: &str = "leasehold_locks WHERE name = '~removed' AND is_free \
     AND token > TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) + 4000000000";
 
 #[tokio::test]
-async fn tokens_jump_once_for_an_announced_restore_and_released_clients_follow() {
+async fn tokens_jump_once_for_an_announced_restore_and_the_floor_is_stored() {
     let mut db = Database::new("jump").await;
     let client = db.client().await;
     let first = lock_and_release(&client, "x").await.get();
-    assert_eq!(db.count(RELEASED_FLOOR).await, 0);
+    assert_eq!(db.count(STORED_FLOOR).await, 0);
     db.run(EPOCH).await;
     let start = |name: u32| {
         let url = db.url.clone();
@@ -303,7 +303,7 @@ async fn tokens_jump_once_for_an_announced_restore_and_released_clients_follow()
     for token in (0..4).map(start).collect::<JoinSet<_>>().join_all().await {
         assert_eq!((token.get() - first) >> 32, 1);
     }
-    assert_eq!(db.count(RELEASED_FLOOR).await, 1);
+    assert_eq!(db.count(STORED_FLOOR).await, 1);
 
     // A client that has seen the jump notices its loss, although the server seems the same.
     let ahead = lock_and_release(&client, "x").await;

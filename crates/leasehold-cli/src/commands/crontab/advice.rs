@@ -22,9 +22,8 @@ use crate::{
     output::{escape, word},
 };
 
-pub(super) const OVERLAP_STEPS: &str = "upgrade every host to 0.1.5 or later first, and keep the \
-    application's own locks, such as those of withoutOverlapping or preventOverlapping, in a store \
-    that the hosts share";
+pub(super) const OVERLAP_HINT: &str = "keep the application's own locks, such as those of \
+    withoutOverlapping or preventOverlapping, in a store that the hosts share";
 
 const PERCENT_HINT: &str = "write \\% for a literal %";
 
@@ -290,11 +289,7 @@ impl Advice {
         {
             let message =
                 format!("one long task of {framework} makes it lose the tasks of the next minutes");
-            self.note(
-                job,
-                message,
-                format!("add --allow-overlap; {OVERLAP_STEPS}"),
-            );
+            self.note(job, message, format!("add --allow-overlap; {OVERLAP_HINT}"));
         }
         if shell::ends_in_filter(command) {
             let message = "the command ends in grep, so the job fails whenever that prints nothing";

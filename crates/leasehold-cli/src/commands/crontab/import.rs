@@ -146,7 +146,7 @@ impl Output {
                 let message = format!(
                     "{framework}'s scheduler must start every minute, so it gets --allow-overlap"
                 );
-                self.note(message, advice::OVERLAP_STEPS);
+                self.note(message, advice::OVERLAP_HINT);
             }
         }
         let ending = line

@@ -196,10 +196,7 @@ fn import_allows_overlap_for_dispatchers_unless_they_are_under_flock() {
             framework.is_some(),
             "{said:?}"
         );
-        for note in framework
-            .into_iter()
-            .flat_map(|it| [it, "upgrade every host", "own locks"])
-        {
+        for note in framework.into_iter().flat_map(|it| [it, "own locks"]) {
             assert!(said.stderr.contains(note), "{said:?}");
         }
     }

@@ -80,7 +80,7 @@ fn a_deploy_to_a_new_release_folder_renames_no_job_and_no_lock() {
     };
     let first = names("/srv/releases/20270101100000");
     assert_eq!(first, names("/srv/releases/20270102113000"));
-    // The hashes of these are those of 0.1.5, so a later release must propose the same.
+    // Stored crontabs have these hashes, so a later release must propose the same.
     assert_eq!(first, names("/srv/releases/"));
     assert_ne!(first, names("/opt/releases/20270101100000"));
 }

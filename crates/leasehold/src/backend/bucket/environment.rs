@@ -42,7 +42,7 @@ pub(super) fn settings<K: FromStr + PartialEq>(
             if is_among::<K>(option, options.iter().map(|it| it.0))
                 && is_among::<K>(&key, rivals.split(' '))
             {
-                // Earlier versions obey the variable, and so may use another store.
+                // Other tools obey the variable, so the user may expect another store.
                 if options.iter().all(|it| it.1 != value) && !is_in("0 false", &value) {
                     warnings::advise(format!("{name} is ignored, because the URL sets {option}"));
                 }

@@ -131,7 +131,7 @@ pub(super) fn admit(place: &Place) -> Result<(), Failure> {
                 .collect::<Vec<u64>>()
         })
     };
-    // One stands for all, since each has passed this check. Those of version 0.1.0 are empty.
+    // One stands for all, since each has passed this check. An empty one describes no files.
     let described = records().find(|it| !it.is_empty());
     let Some(record) = described.or_else(|| records().next()) else {
         return Ok(());

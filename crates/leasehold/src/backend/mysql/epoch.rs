@@ -64,7 +64,7 @@ pub(super) struct Epoch {
 
 /// The row `~removed`.
 struct Stored<'a> {
-    /// `None` if the row is missing, empty if only released clients have used it.
+    /// `None` if the row is missing, empty if no epoch has been recorded in it.
     entry: Option<&'a str>,
     base: u64,
     /// Microseconds since the base was set.
@@ -252,7 +252,7 @@ impl Epoch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
     Current,
-    /// The tables are new, or only released clients have used them.
+    /// The tables have no epoch yet.
     Unrecorded,
     /// Commits may have been lost since it was recorded.
     Outdated,

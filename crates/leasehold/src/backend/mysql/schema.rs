@@ -113,7 +113,7 @@ pub(super) async fn prepare(link: &Link) -> Result<(), Failure> {
     for finding in findings.iter().flatten() {
         link.config().acknowledged.log(finding, link.config());
     }
-    // Clients of version 0.1.0 panic without this row.
+    // `insert_if_missing` adds no lock's row while this one is missing.
     if !has_removed && link.query(HAS_REMOVED).await?.rows.is_empty() {
         link.execute(&raise_removed(0)).await?;
     }

@@ -1,5 +1,5 @@
 //! The row that a hand-off has written, sent ahead of its notification so that the new holder can
-//! renew without a read. Released versions ignore it.
+//! renew without a read.
 //!
 //! ```text
 //! leasehold1 row <version> <key>

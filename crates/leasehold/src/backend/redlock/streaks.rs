@@ -1,6 +1,6 @@
 //! Leaves a busy lock free now and then, for clients outside the queue.
 //!
-//! Other libraries poll, and older releases and very distant waiters lose every race against the
+//! Other libraries poll, and very distant waiters lose every race against the
 //! releaser or its successor. Nobody can see such clients, so the pauses happen in any case.
 
 use std::{collections::HashMap, time::Duration};

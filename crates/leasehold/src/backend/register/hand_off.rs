@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use super::{interface::Register, store::Shared};
 use crate::backend::{HandOff, Name};
 
-/// Tells a client that one of its waiters is about to get the lock. Released versions ignore it.
+/// Tells a client that one of its waiters is about to get the lock.
 pub(crate) const NEXT_UP: &str = "leasehold1 next";
 
 /// How many waiters are told so: in a fast queue, one poll interval passes before the last one's turn.

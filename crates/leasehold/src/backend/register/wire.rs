@@ -13,8 +13,8 @@
 //! is `exclusive`, `read` or permits such as `2/5`; a note is percent-encoded behind a `=`, or `-`
 //! for none; a minimum hold of zero is none.
 //!
-//! The `-` may be followed by the longest validity promised to the holder, in milliseconds. Version
-//! 0.1.0 ignores and drops that, and then all of `left` counts as promised.
+//! The `-` may be followed by the longest validity promised to the holder, in milliseconds. Without
+//! that number, all of `left` counts as promised.
 
 use std::{fmt::Write, time::Duration};
 

@@ -3,7 +3,7 @@
 //! Each acquisition scans the keys of its name, deleted ones included. With reuse, a client adds
 //! only as many keys to a name as it has had concurrent acquisitions of it.
 //!
-//! Released versions derive the key from the owner's first field, so that field is what repeats.
+//! The stored format derives the key from the owner's first field, so that field is what repeats.
 //! Safety does not depend on when a key is reused: requests compare the whole owner or a revision.
 //! Only a key that others identify by its name alone must be [retired](Keys::retire).
 

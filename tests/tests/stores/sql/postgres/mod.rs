@@ -187,7 +187,7 @@ async fn fencing_tokens_rise_after_lost_commits() {
         for name in ["stale row", "no row"] {
             let token = lock_and_release(&after, name).await;
             assert!(token > lost, "{name}: {token} after {lost}");
-            // Version 0.1.0 draws its tokens from the sequence alone.
+            // The sequence itself has moved past the token.
             let next = db.number("SELECT last_value + 64 FROM leasehold.numbers");
             assert!(next.await > token.get());
         }
