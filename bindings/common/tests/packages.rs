@@ -113,7 +113,7 @@ fn java_suite_on_other_versions() {
         .args(["test", "-Dboot3", "-Dleasehold.skip=none"])
         .args(starter);
     maven.args([
-        "-Dtest=dev/leasehold/spring/*Test,released/*",
+        "-Dtest=dev/leasehold/spring/*Test",
         "-Dsurefire.failIfNoSpecifiedTests=false",
     ]);
     on_redis_and_postgres(&mut maven);

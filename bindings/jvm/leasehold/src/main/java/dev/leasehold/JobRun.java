@@ -16,6 +16,8 @@ import java.util.OptionalLong;
  * @param duration how long it took; that is unknown after a crash
  * @param fencingToken its fencing token
  * @param manual whether it was started by hand
+ * @param detached whether only its start is known, as with {@code --allow-overlap}; it then counts
+ *     as succeeded
  */
 public record JobRun(
     Outcome outcome,
@@ -25,7 +27,8 @@ public record JobRun(
     Instant startedAt,
     Optional<Duration> duration,
     long fencingToken,
-    boolean manual) {
+    boolean manual,
+    boolean detached) {
   /** How a run ended. */
   public enum Outcome {
     /** It has not ended yet. */
@@ -49,6 +52,7 @@ public record JobRun(
         json.get("startedAt").instant(),
         json.get("duration").optional(Json::duration),
         json.get("fencingToken").number(),
-        json.get("manual").isTrue());
+        json.get("manual").isTrue(),
+        json.get("detached").isTrue());
   }
 }

@@ -23,6 +23,7 @@ class JavaLockTest extends Fixture {
     assertThat(same.tryLock()).isTrue();
     same.lockInterruptibly();
     assertThat(same.guard()).isSameAs(lock.guard());
+    assertThatThrownBy(lock::newCondition).isInstanceOf(UnsupportedOperationException.class);
     assertThat(locks.readLock("a").asJavaLock().tryLock()).isFalse();
     assertThat(
             new Task<>(() -> lock.tryLock(20, MILLISECONDS) || lock.isHeldByCurrentThread()).get())

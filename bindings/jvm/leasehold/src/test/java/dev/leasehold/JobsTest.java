@@ -33,6 +33,9 @@ class JobsTest extends Fixture {
     assertThat(record.period()).isEqualTo(ofDays(1));
     assertThat(record.dueAt()).isAfter(Instant.now());
     assertThat(record.lastSuccess()).contains(record.lastRun());
+    assertThat(record.lastFailure()).isEmpty();
+    assertThat(record.healthy()).isTrue();
+    assertThat(record.missed() || record.lastRun().detached()).isFalse();
     assertThat(record.lastRun().fencingToken()).isEqualTo(token);
     assertThat(record.lastRun().pid()).isEqualTo(ProcessHandle.current().pid());
     assertThat(record.lastRun().startedAt())
@@ -62,7 +65,9 @@ class JobsTest extends Fixture {
             failure(retried.callAsync(guard -> CompletableFuture.failedFuture(new IOException()))))
         .isInstanceOf(IOException.class);
     assertThat(retried.callAsync(guard -> completedFuture("sent")).get()).contains("sent");
-    assertThat(recordWith(JobRun.Outcome.SUCCEEDED).failed()).isFalse();
+    JobRecord recovered = recordWith(JobRun.Outcome.SUCCEEDED);
+    assertThat(recovered.failed()).isFalse();
+    assertThat(recovered.lastFailure().map(JobRun::outcome)).contains(JobRun.Outcome.FAILED);
   }
 
   @Test
@@ -115,9 +120,25 @@ class JobsTest extends Fixture {
     assertThat(locks.jobMisses(""))
         .containsExactly(new JobMiss("late", 2, due.minus(ofHours(1)), true))
         .isEqualTo(locks.jobMissesAsync("late").get());
+    assertThat(locks.jobs("late")).singleElement().matches(it -> it.missed() && !it.healthy());
     assertThat(locks.isJobHealthy("late")).isFalse();
     assertThat(locks.isJobHealthy("rep")).isFalse();
     assertThat(locks.isJobHealthyAsync("report").get()).isTrue();
+  }
+
+  @Test
+  void aRunWithoutTheLockIsASuccessWithAFlag() throws Exception {
+    String run = "job1,succeeded,token=1,start=0,elapsed=0,period=60000,detached";
+    locks.readLock("leasehold-job.report").withLabel(run).acquire().intoLease();
+    assertThat(recordWith(JobRun.Outcome.SUCCEEDED).lastRun().detached()).isTrue();
+  }
+
+  @Test
+  void theRecordHasTheAllowanceForALateRun() throws Exception {
+    job.withOverdueAfter(ofHours(2)).runNow(Guard::check);
+    assertThat(recordWith(JobRun.Outcome.SUCCEEDED).overdue()).isFalse();
+    assertThat(locks.inspect("leasehold-job.report").holders())
+        .anyMatch(it -> it.description().contains("grace=7200000"));
   }
 
   @Test

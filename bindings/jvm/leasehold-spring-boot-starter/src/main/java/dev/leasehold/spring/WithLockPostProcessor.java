@@ -49,16 +49,9 @@ public final class WithLockPostProcessor extends BeanVisitor
   /** Uses the {@link Leasehold} bean of the context that it is in. */
   public WithLockPostProcessor() {}
 
-  /** Uses the {@link Leasehold} bean of {@code beans}. */
-  public WithLockPostProcessor(ConfigurableListableBeanFactory beans) {
-    this.beans = beans;
-  }
-
   @Override
   public void setBeanFactory(BeanFactory beans) {
-    if (this.beans == null) {
-      this.beans = (ConfigurableListableBeanFactory) beans;
-    }
+    this.beans = (ConfigurableListableBeanFactory) beans;
   }
 
   /** After the transaction's proxy is made, and before listeners and schedulers take the bean. */

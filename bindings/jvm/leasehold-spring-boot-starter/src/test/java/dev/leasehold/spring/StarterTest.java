@@ -87,6 +87,24 @@ class StarterTest {
   }
 
   @Test
+  void theTimeLimitsAndTheInterruptAreBound() {
+    runner
+        .withPropertyValues(
+            "leasehold.default-wait=2m",
+            "leasehold.connect-timeout=3m",
+            "leasehold.call-timeout=4m",
+            "leasehold.shedlock.interrupt-on-loss=true")
+        .run(
+            context -> {
+              LeaseholdProperties it = context.getBean(LeaseholdProperties.class);
+              assertThat(List.of(it.defaultWait(), it.connectTimeout(), it.callTimeout()))
+                  .map(Duration::toMinutes)
+                  .containsExactly(2L, 3L, 4L);
+              assertThat(it.shedlock().interruptOnLoss()).isTrue();
+            });
+  }
+
+  @Test
   void editorsGetMetadata() throws Exception {
     Path metadata = Path.of("target/classes/META-INF/spring-configuration-metadata.json");
     assertThat(Files.readString(metadata))

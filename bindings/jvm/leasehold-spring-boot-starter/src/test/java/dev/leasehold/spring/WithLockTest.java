@@ -118,6 +118,15 @@ class WithLockTest {
         .containsOnlyKeys("eu/7");
   }
 
+  /** Versions exclude each other only while they compute the same names. */
+  @Test
+  void aListOrARecordNamesTheLockOfItsText() throws Exception {
+    assertThat(service.call(List.of(7, 9), LockContext::currentGuard).fencingTokens())
+        .containsOnlyKeys("eu/[7, 9]");
+    assertThat(service.call(new Order("a"), LockContext::currentGuard).fencingTokens())
+        .containsOnlyKeys("eu/Order[id=a]");
+  }
+
   @Test
   void aMissingOrUnstableKeyIsAnError() {
     for (Object key :

@@ -43,7 +43,7 @@ import org.springframework.transaction.support.TransactionOperations;
       "org.springframework.boot.autoconfigure.transaction.TransactionAutoConfiguration",
       "org.springframework.boot.transaction.autoconfigure.TransactionAutoConfiguration"
     })
-@EnableConfigurationProperties({LeaseholdProperties.class, StoreProperties.class})
+@EnableConfigurationProperties(LeaseholdProperties.class)
 public final class LeaseholdAutoConfiguration {
   private static final String HEALTH_IS_ENABLED =
       "${management.health.leasehold.enabled:${management.health.defaults.enabled:true}}";
@@ -67,8 +67,8 @@ public final class LeaseholdAutoConfiguration {
   }
 
   @Bean
-  StartupCheck leaseholdStartupCheck(ObjectProvider<Leasehold> clients, StoreProperties store) {
-    return new StartupCheck(clients, store.failFast());
+  StartupCheck leaseholdStartupCheck(ObjectProvider<Leasehold> clients, LeaseholdProperties properties) {
+    return new StartupCheck(clients, properties.failFast());
   }
 
   @Configuration(proxyBeanMethods = false)
@@ -78,12 +78,11 @@ public final class LeaseholdAutoConfiguration {
     @Bean(destroyMethod = "")
     Leasehold leasehold(
         LeaseholdProperties properties,
-        StoreProperties store,
         ObjectProvider<LeaseholdCustomizer> customizers,
         GracefulShutdown shutdown,
         ApplicationContext context) {
       Leasehold.Builder builder =
-          properties.applyTo(StoreAddress.builder(properties, store, context));
+          properties.applyTo(StoreAddress.builder(properties, context));
       customizers.orderedStream().forEach(it -> it.customize(builder));
       return shutdown.adopt(builder.build());
     }
@@ -123,8 +122,8 @@ public final class LeaseholdAutoConfiguration {
   static class ScheduledTasks {
     @Bean
     SchedulerLockCheck leaseholdSchedulerLockCheck(
-        ConfigurableListableBeanFactory beans, StoreProperties store) {
-      return new SchedulerLockCheck(beans, store.failFast());
+        ConfigurableListableBeanFactory beans, LeaseholdProperties properties) {
+      return new SchedulerLockCheck(beans, properties.failFast());
     }
   }
 

@@ -14,7 +14,10 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  *
  * @param url URL of the lock store, such as redis://HOST or a JDBC URL. Required unless
  *     leasehold.store is set.
+ * @param store Store whose connection settings are taken from the application, in place of a URL.
+ * @param failFast Whether the application fails to start if it cannot use the store.
  * @param prefix Prefix of every lock name. The default depends on the store.
+ * @param username User of the store, unless the URL has one before its "@".
  * @param password Password of the store. It replaces the one in the URL.
  * @param passwordFile File that has the password. It is read for each new connection.
  * @param defaultTtl How long a lock outlives a holder that crashed. The default is 30 s, or 60 s in
@@ -32,7 +35,10 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
 @ConfigurationProperties("leasehold")
 public record LeaseholdProperties(
     @Nullable String url,
+    @Nullable Store store,
+    boolean failFast,
     @Nullable String prefix,
+    @Nullable String username,
     @Nullable String password,
     @Nullable String passwordFile,
     @Nullable Duration defaultTtl,
@@ -44,6 +50,16 @@ public record LeaseholdProperties(
     @DefaultValue("30s") Duration shutdownTimeout,
     @DefaultValue List<String> metricGroups,
     @DefaultValue Shedlock shedlock) {
+
+  /** The values of {@code leasehold.store}. */
+  public enum Store {
+    /** The application's PostgreSQL, MySQL or MariaDB database. */
+    DATASOURCE,
+    /** The application's Redis. */
+    REDIS,
+    /** A store in this process, for tests. */
+    MEMORY
+  }
 
   /**
    * The properties {@code leasehold.shedlock.*}.

@@ -18,7 +18,7 @@ import org.springframework.context.annotation.Import;
       "org.springframework.boot.transaction.autoconfigure.TransactionAutoConfiguration"
     })
 @ConditionalOnMissingBean(LeaseholdAutoConfiguration.class)
-@EnableConfigurationProperties({LeaseholdProperties.class, StoreProperties.class})
+@EnableConfigurationProperties(LeaseholdProperties.class)
 @Import({
   LeaseholdAutoConfiguration.Annotation.class,
   LeaseholdAutoConfiguration.ShedLock.class,

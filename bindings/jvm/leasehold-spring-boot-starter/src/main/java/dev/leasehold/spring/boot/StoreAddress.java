@@ -33,13 +33,13 @@ record StoreAddress(
   static final StoreAddress MEMORY = new StoreAddress("memory:", null, null, null);
 
   static Leasehold.Builder builder(
-      LeaseholdProperties properties, StoreProperties more, ApplicationContext context) {
-    StoreAddress address = of(properties.url(), more.store(), context);
+      LeaseholdProperties properties, ApplicationContext context) {
+    StoreAddress address = of(properties.url(), properties.store(), context);
     if (address.url().equals(MEMORY.url())) {
       // A test overrides the store, and inherits the login of the real one.
       return Leasehold.builder(MEMORY.url());
     }
-    String username = StringUtils.hasText(more.username()) ? more.username() : address.username();
+    String username = StringUtils.hasText(properties.username()) ? properties.username() : address.username();
     JdbcUrl.of(address.url())
         .filter(it -> properties.prefix() == null)
         .ifPresent(it -> warnOfSharedLocks(it, address.schema()));
@@ -50,11 +50,11 @@ record StoreAddress(
       builder.passwordFile(Path.of(properties.passwordFile()));
       // The client refuses two passwords.
       return StringUtils.hasLength(password) ? builder.password(password) : builder;
-    } else if (password != null && (more.store() == null || !password.isEmpty())) {
+    } else if (password != null && (properties.store() == null || !password.isEmpty())) {
       return builder.password(password);
     }
     Callable<String> source = address.password();
-    if (source instanceof LoginSource login && StringUtils.hasText(more.username())) {
+    if (source instanceof LoginSource login && StringUtils.hasText(properties.username())) {
       return builder.password(login.password());
     }
     return source == null ? builder : builder.password(source);
@@ -67,7 +67,7 @@ record StoreAddress(
   }
 
   private static StoreAddress of(
-      @Nullable String url, StoreProperties.@Nullable Store store, ApplicationContext context) {
+      @Nullable String url, LeaseholdProperties.@Nullable Store store, ApplicationContext context) {
     if (store == null) {
       if (url == null || url.isBlank()) {
         throw new InvalidArgumentException(
