@@ -2,7 +2,7 @@
 
 import * as timers from 'node:timers' // jsdom replaces the global timers
 import { addon, type Client, type Completion, type Host } from './native'
-import type { VerboseLogRecord } from './types'
+import type { LogRecord } from './types'
 
 export function warn(message: string): void {
   process.emitWarning(message, 'LeaseholdWarning')
@@ -12,7 +12,7 @@ export function warn(message: string): void {
 class Dispatcher {
   readonly callbacks = new Map<number, (completion: Completion) => void>()
   readonly host: Host = new addon.Host(() => this.#dispatch())
-  logger: (record: VerboseLogRecord) => void = (record) => warn(record.message)
+  logger: (record: LogRecord) => void = (record) => warn(record.message)
   isVerbose = false
   /** The open stores of `leasehold/testing`. The last one receives the calls of every client. */
   testStores: Client[] = []

@@ -12,7 +12,7 @@ export interface JobRun {
   /** Whether it was started by hand, with `runNow` or `leasehold run --now`. */
   manual: boolean
   /** Whether only its start is known, as with `--allow-overlap`. It then counts as succeeded. */
-  detached?: boolean
+  detached: boolean
 }
 
 /** Consecutive occurrences of a `cron` job that no host ran. */
@@ -33,13 +33,13 @@ export interface JobRecord {
   dueAt: Date
   lastRun: JobRun
   lastSuccess: JobRun | null
-  /** The last run that failed, was terminated or crashed, even if the job has recovered since. `jobs` always sets it. */
-  lastFailure?: JobRun | null
-  /** Whether a run has noticed missed occurrences in the last 15 minutes. `jobs` always sets it. */
-  missed?: boolean
-  lastMiss?: JobMiss | null
-  /** The verdict of `leasehold jobs --check`: neither failed, overdue nor missed. `jobs` always sets it. */
-  healthy?: boolean
+  /** The last run that failed, was terminated or crashed, even if the job has recovered since. */
+  lastFailure: JobRun | null
+  /** Whether a run has noticed missed occurrences in the last 15 minutes. */
+  missed: boolean
+  lastMiss: JobMiss | null
+  /** The verdict of `leasehold jobs --check`: neither failed, overdue nor missed. */
+  healthy: boolean
 }
 
 /** @internal */

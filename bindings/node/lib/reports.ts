@@ -4,28 +4,24 @@ import { inspect } from 'node:util'
 import { settle } from './calls'
 import { dispatcher, warn } from './dispatcher'
 import type { Feed } from './native'
-import type { LockEvent, LogRecord, VerboseLogRecord } from './types'
+import type { LockEvent, LogRecord } from './types'
 
 /** How many calls of an async hook may be unsettled. */
 const MAX_PENDING = 65_536
 
 /**
+ * Sends the library's warnings to `log` instead of `process.emitWarning`.
+ *
  * With `verbose`, `log` also learns why a job's call was skipped. If the environment has
  * `LEASEHOLD_DEBUG=1`, it also gets the steps of each lock.
  */
-export function setLogger(
-  log: (record: VerboseLogRecord) => void,
-  options: { verbose: boolean },
-): void
-/** Sends the library's warnings to `log` instead of `process.emitWarning`. */
-export function setLogger(log: (record: LogRecord) => void): void
 export function setLogger(log: (record: LogRecord) => void, options?: { verbose: boolean }): void {
   if (typeof log !== 'function') throw new TypeError('the logger must be a function')
-  dispatcher.logger = log as (record: VerboseLogRecord) => void
+  dispatcher.logger = log
   dispatcher.isVerbose = Boolean(options?.verbose)
 }
 
-export async function log(record: VerboseLogRecord): Promise<void> {
+export async function log(record: LogRecord): Promise<void> {
   const { logger, isVerbose } = dispatcher
   if (!isVerbose && (record.level === 'debug' || record.level === 'info')) return
   try {

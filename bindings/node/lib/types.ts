@@ -125,12 +125,7 @@ export interface LockEvent {
 }
 
 export interface LogRecord {
-  level: 'warn' | 'error'
-  message: string
-}
-
-/** What a `verbose` logger gets. The two lower levels are for skipped jobs and the debug log. */
-export interface VerboseLogRecord {
+  /** Only a `verbose` logger gets `debug` and `info`, for skipped jobs and the debug log. */
   level: 'debug' | 'info' | 'warn' | 'error'
   message: string
 }

@@ -20,6 +20,15 @@ test('a failure and its retry are recorded only on request', async (locks) => {
   assert.deepEqual(await locks.jobs('other'), [])
 })
 
+test('a record has its verdicts and the allowance for a late run', unixOnly, async (locks) => {
+  await locks.oncePer('job', '1h', { record: true, overdueAfter: '2h' }).run(() => {})
+  const [{ healthy, overdue, missed, lastMiss, lastRun }] = await locks.jobs()
+  assert.deepEqual([healthy, overdue, missed, lastMiss], [true, false, false, null])
+  assert.equal(lastRun.detached, false)
+  const store = ['--url', redis, '--prefix', 'a record has its verdicts and the allowance for a late run']
+  assert.match((await cli(...store, 'jobs', '--json')).stdout, /"overdue_after_ms": ?7200000/)
+})
+
 test('an occurrence runs once within its deadline, and again by hand', async (locks) => {
   const at = new Date((Math.floor(Date.now() / 60_000) - 90) * 60_000)
   const daily = `${at.getUTCMinutes()} ${at.getUTCHours()} * * *`

@@ -1,10 +1,12 @@
 """Scheduled jobs, their manual runs and their records."""
 
 import asyncio
+import json
 import signal
 import subprocess
 import sys
 from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import asdict, replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
 
@@ -76,7 +78,7 @@ class Cron(Case):
                 job.run(lambda: None)
                 self.assertEqual(sum("already started" in it for it in logs.output), calls)
 
-    def test_a_miss_is_reported_beside_the_items_of_the_record(self) -> None:
+    def test_a_miss_is_reported(self) -> None:
         _, at = daily(0)
         expression, start = f"{at.minute} * * * *", int(at.timestamp() - 3 * 3600) * 1000
         plan = f"token=1,start={start},elapsed=0,period=3600000,cron={expression} UTC"
@@ -85,8 +87,8 @@ class Cron(Case):
         old.acquire().into_lease()
         self.locks.cron("job", expression, timezone="UTC", record=True).run(occurrence)
         [record] = self.locks.jobs()
-        self.assertEqual((record.missed, record.last_miss), (True, (2, at - timedelta(hours=1))))
-        self.assertEqual(len(record), 7)
+        miss = leasehold.JobMiss(occurrences=2, last=at - timedelta(hours=1))
+        self.assertEqual((record.missed, record.last_miss), (True, miss))
         self.assertEqual((record.failed, record.overdue, record.healthy), (False, False, False))
 
     def test_a_run_without_the_lock_is_a_success_with_a_flag(self) -> None:
@@ -94,7 +96,7 @@ class Cron(Case):
         self.locks.lock("leasehold-job.a", shared=True, label=label).acquire().into_lease()
         self.locks.cron("b", daily(0)[0], timezone="UTC", record=True).run(occurrence)
         started, other = (it.last_run for it in self.locks.jobs())
-        self.assertEqual((started.outcome, started.duration, len(started)), ("succeeded", 0, 8))
+        self.assertEqual((started.outcome, started.duration), ("succeeded", 0))
         self.assertEqual((started.detached, other.detached), (True, False))
 
     def test_a_wrong_schedule_is_refused_at_once(self) -> None:
@@ -146,6 +148,19 @@ class Manual(Case):
 class Records(Case):
     url = REDIS
 
+    def test_a_copy_of_a_record_has_all_of_its_fields(self) -> None:
+        self.locks.once_per("job", "1h", record=True).run(lambda: None)
+        [record] = self.locks.jobs()
+        self.assertIn("healthy=True", repr(record))
+        self.assertIs(replace(record, name="other").healthy, True)
+        self.assertIs(asdict(record)["last_run"]["detached"], False)
+
+    @unix_only
+    def test_the_record_has_the_allowance_for_a_late_run(self) -> None:
+        self.locks.once_per("job", "1h", record=True, overdue_after="2h").run(lambda: None)
+        report = cli("--url", REDIS, "--prefix", self.id(), "jobs", "--json")
+        self.assertEqual(json.loads(report)["jobs"][0]["overdue_after_ms"], 7_200_000)
+
     def test_a_failure_and_its_retry_are_recorded_only_on_request(self) -> None:
         self.locks.once_per("unrecorded", "1h").run(lambda: None)
         job = self.locks.once_per("job", "1h", record=True, retry_failed=True)
@@ -157,7 +172,7 @@ class Records(Case):
         job.run(until, lambda: self.locks.jobs()[0].last_run.outcome == "running")
         [record] = asyncio.run(self.locks.jobs_async("j"))
         self.assertEqual((record.failed, record.last_success), (False, record.last_run))
-        self.assertEqual((record.last_failure, len(record)), (failure, 7))
+        self.assertEqual(record.last_failure, failure)
         self.assertLess(abs(datetime.now(UTC) - record.last_run.started_at), timedelta(minutes=5))
         self.assertEqual(self.locks.jobs("other"), [])
         self.assertEqual(sorted(it.name for it in self.locks.list()), ["job", "unrecorded"])

@@ -1,11 +1,15 @@
 """The records of periodic jobs."""
 
 import json
+from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal
 
 
-class _RunTuple(NamedTuple):
+@dataclass(frozen=True)
+class JobRun:
+    """One run of a periodic job."""
+
     outcome: Literal["running", "succeeded", "failed", "terminated", "crashed"]
     status: int | None
     """The exit status of a CLI command that failed, or that has left descendants running."""
@@ -17,19 +21,12 @@ class _RunTuple(NamedTuple):
     fencing_token: int
     manual: bool
     """Whether it was started by hand, with `run_now` or `leasehold run --now`."""
-
-
-class JobRun(_RunTuple):
-    """One run of a periodic job.
-
-    `detached` is an attribute only, so the tuple keeps its eight items.
-    """
-
-    detached: bool = False
+    detached: bool
     """Whether only its start is known, as with `--allow-overlap`. It then counts as succeeded."""
 
 
-class JobMiss(NamedTuple):
+@dataclass(frozen=True)
+class JobMiss:
     """Consecutive occurrences of a `cron` job that no host ran."""
 
     occurrences: int
@@ -37,7 +34,10 @@ class JobMiss(NamedTuple):
     """The scheduled time of the last of them."""
 
 
-class _JobTuple(NamedTuple):
+@dataclass(frozen=True)
+class JobRecord:
+    """The last run, the last success and the last failure of a periodic job."""
+
     name: str
     period: float
     """In seconds. For a `cron` job, it is the time from the last start to the next occurrence."""
@@ -47,21 +47,12 @@ class _JobTuple(NamedTuple):
     due_at: datetime
     last_run: JobRun
     last_success: JobRun | None
-
-
-class JobRecord(_JobTuple):
-    """The last run, the last success and the last failure of a periodic job.
-
-    `healthy`, `missed`, `last_miss` and `last_failure` are attributes only, so the tuple keeps its
-    seven items.
-    """
-
-    healthy: bool = False
+    healthy: bool
     """The verdict of `leasehold jobs --check`: neither `failed`, `overdue` nor `missed`."""
-    missed: bool = False
+    missed: bool
     """Whether a run has noticed missed occurrences in the last 15 minutes."""
-    last_miss: JobMiss | None = None
-    last_failure: JobRun | None = None
+    last_miss: JobMiss | None
+    last_failure: JobRun | None
     """The last run that failed, was terminated or crashed, even if the job has recovered since."""
 
 
@@ -69,16 +60,10 @@ def to_records(text: str) -> list[JobRecord]:
     return list(json.loads(text, object_hook=_convert))
 
 
-def _convert(fields: dict[str, Any]) -> JobRecord | JobRun | JobMiss:
-    for key in fields.keys() & {"started_at", "due_at", "last"}:
-        fields[key] = datetime.fromtimestamp(fields[key], UTC)
-    if "outcome" in fields:
-        run = JobRun(*(fields[key] for key in JobRun._fields))
-        run.detached = fields["detached"]
-        return run
-    if "last" in fields:
-        return JobMiss(fields["count"], fields["last"])
-    record = JobRecord(*(fields[key] for key in JobRecord._fields))
-    record.missed, record.last_miss = fields["missed"], fields["last_miss"]
-    record.healthy, record.last_failure = fields["healthy"], fields["last_failure"]
-    return record
+def _convert(values: dict[str, Any]) -> JobRecord | JobRun | JobMiss:
+    for key in values.keys() & {"started_at", "due_at", "last"}:
+        values[key] = datetime.fromtimestamp(values[key], UTC)
+    if "last" in values:
+        return JobMiss(values["count"], values["last"])
+    kind = JobRun if "outcome" in values else JobRecord
+    return kind(**values)
