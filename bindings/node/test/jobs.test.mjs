@@ -25,7 +25,12 @@ test('a record has its verdicts and the allowance for a late run', unixOnly, asy
   const [{ healthy, overdue, missed, lastMiss, lastRun }] = await locks.jobs()
   assert.deepEqual([healthy, overdue, missed, lastMiss], [true, false, false, null])
   assert.equal(lastRun.detached, false)
-  const store = ['--url', redis, '--prefix', 'a record has its verdicts and the allowance for a late run']
+  const store = [
+    '--url',
+    redis,
+    '--prefix',
+    'a record has its verdicts and the allowance for a late run',
+  ]
   assert.match((await cli(...store, 'jobs', '--json')).stdout, /"overdue_after_ms": ?7200000/)
 })
 

@@ -165,7 +165,11 @@ fn the_previous_release_sees_an_overlapping_run_and_its_failure_and_does_not_rep
             "echo ran; exit 3",
             json!([1, "failed (status 3)"]),
         ),
-        ("--now a", "echo ran", json!([0, "started"])),
+        (
+            "--now a",
+            "echo ran",
+            json!([1, "started, previously failed (status 3)"]),
+        ),
     ] {
         write(store, &job("a --allow-overlap", due, command));
         assert_eq!(ask(store, &format!("crontab run {mode}")).stdout, "ran\n");

@@ -67,7 +67,8 @@ public final class LeaseholdAutoConfiguration {
   }
 
   @Bean
-  StartupCheck leaseholdStartupCheck(ObjectProvider<Leasehold> clients, LeaseholdProperties properties) {
+  StartupCheck leaseholdStartupCheck(
+      ObjectProvider<Leasehold> clients, LeaseholdProperties properties) {
     return new StartupCheck(clients, properties.failFast());
   }
 
@@ -81,8 +82,7 @@ public final class LeaseholdAutoConfiguration {
         ObjectProvider<LeaseholdCustomizer> customizers,
         GracefulShutdown shutdown,
         ApplicationContext context) {
-      Leasehold.Builder builder =
-          properties.applyTo(StoreAddress.builder(properties, context));
+      Leasehold.Builder builder = properties.applyTo(StoreAddress.builder(properties, context));
       customizers.orderedStream().forEach(it -> it.customize(builder));
       return shutdown.adopt(builder.build());
     }

@@ -32,14 +32,14 @@ record StoreAddress(
     @Nullable String schema) {
   static final StoreAddress MEMORY = new StoreAddress("memory:", null, null, null);
 
-  static Leasehold.Builder builder(
-      LeaseholdProperties properties, ApplicationContext context) {
+  static Leasehold.Builder builder(LeaseholdProperties properties, ApplicationContext context) {
     StoreAddress address = of(properties.url(), properties.store(), context);
     if (address.url().equals(MEMORY.url())) {
       // A test overrides the store, and inherits the login of the real one.
       return Leasehold.builder(MEMORY.url());
     }
-    String username = StringUtils.hasText(properties.username()) ? properties.username() : address.username();
+    String username =
+        StringUtils.hasText(properties.username()) ? properties.username() : address.username();
     JdbcUrl.of(address.url())
         .filter(it -> properties.prefix() == null)
         .ifPresent(it -> warnOfSharedLocks(it, address.schema()));
