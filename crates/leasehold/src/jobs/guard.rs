@@ -154,6 +154,7 @@ impl JobGuard {
     }
 
     /// The guard of a run that has no other locks.
+    #[cfg(feature = "blocking")]
     pub(crate) fn into_guard(mut self) -> Guard {
         self.locks.guards.swap_remove(self.index)
     }
