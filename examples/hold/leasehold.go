@@ -1,5 +1,5 @@
 // Package leasehold runs a function under a distributed lock. It needs the command
-// leasehold, version 0.1.5 or later, and the store's URL in LEASEHOLD_URL.
+// leasehold, and the store's URL in LEASEHOLD_URL.
 package leasehold
 
 import (

@@ -1,8 +1,8 @@
 <?php
 
 /**
- * Runs a function under a distributed lock. It needs PHP 8, the command leasehold, version 0.1.5
- * or later, and the store's URL in LEASEHOLD_URL.
+ * Runs a function under a distributed lock. It needs PHP 8, the command leasehold, and the
+ * store's URL in LEASEHOLD_URL.
  */
 
 declare(strict_types=1);

@@ -3,8 +3,8 @@
 require 'io/wait'
 require 'json'
 
-# Runs a block under a distributed lock. It needs the command leasehold, version 0.1.5 or later,
-# and the store's URL in LEASEHOLD_URL.
+# Runs a block under a distributed lock. It needs the command leasehold, and the
+# store's URL in LEASEHOLD_URL.
 module Leasehold
   # The base of the errors below. By itself it means wrong usage or configuration.
   class Error < StandardError; end

@@ -71,9 +71,7 @@ fn package(dist: &Path, program: &Path, arch: &str, launch: Launch<'_>) -> Resul
         put(&format!("{docs}/{name}"), &own(name)?)?;
     }
     put(&format!("{docs}/NEWS.md"), &own("CHANGELOG.md")?)?;
-    for page in ["upgrading.md", "upgrading-older.md"] {
-        put(&format!("{docs}/{page}"), &own(&format!("docs/{page}"))?)?;
-    }
+    put(&format!("{docs}/upgrading.md"), &own("docs/upgrading.md")?)?;
     put(
         &format!("{docs}/changelog"),
         changelog(&maintainer)?.as_bytes(),
