@@ -88,7 +88,7 @@ class Samples(unittest.TestCase):
             with self.locks.lock(f"orders/{number}"), on_postgres.lock(f"orders/{number}"):
                 pass
         for key in self.redis.scan_iter():
-            self.assertRegex(key, rb"^lock:\{\d+\}~fence$")
+            self.assertRegex(key, rb"^lock:\{\d+\}~fence(:epoch)?$")
         rows = "SELECT count(*) FROM leasehold.locks WHERE name LIKE 'orders/%'"
         self.assertEqual(self.value(rows), 0)
 

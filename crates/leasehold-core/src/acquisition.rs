@@ -148,6 +148,11 @@ impl Acquisition {
         self.terms.give_up
     }
 
+    /// Makes the wait longer by `span`.
+    pub fn extend(&mut self, span: Duration) {
+        self.terms.give_up = self.terms.give_up.after(span);
+    }
+
     /// Begins an attempt at `now`, before anything is sent, and says what a waiter sends with it.
     pub fn call(&mut self, now: Instant) -> Option<Wait> {
         self.spent = self.terms.fresh_owners;

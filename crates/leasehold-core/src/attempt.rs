@@ -210,6 +210,24 @@ impl Renewal {
     }
 }
 
+/// The lease of a valid guard, to be written again into a store that may have lost it. The times are
+/// on the holder's clock.
+#[doc(hidden)] // public only for the driver and the stores
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_structs)]
+pub struct Reclaim {
+    /// How it is held.
+    pub mode: Mode,
+    /// Under which fencing token.
+    pub token: FencingToken,
+    /// What is left of its validity, or of its minimum hold if that is more.
+    pub ttl: Ttl,
+    /// When it was granted, if it may have a minimum hold.
+    pub granted: Option<Instant>,
+    /// When the last request was sent that a store has confirmed.
+    pub confirmed: Instant,
+}
+
 /// The answer to one [`Renewal`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums)] // a driver that ignores an answer would be wrong

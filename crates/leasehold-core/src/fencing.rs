@@ -113,6 +113,11 @@ impl Counter {
         Self { last, base }
     }
 
+    /// Makes later tokens greater than `token`.
+    pub(crate) fn pass(&mut self, token: FencingToken) {
+        self.last = self.last.max(token.get());
+    }
+
     /// Whether a new holder may still get `token`: no lost grant can have had a greater one.
     pub(crate) const fn is_current(self, token: FencingToken) -> bool {
         token.get() > self.base

@@ -120,8 +120,15 @@ pub struct Lease {
     /// When the next renewal is due; none while one is under way, or when none are wanted.
     due: Option<Instant>,
     renews: bool,
-    /// One renewal is wanted until the store answers it, whatever the policy.
-    needs_renewal: bool,
+    /// The store may have less than it has promised. Whatever the policy, renewals ask for the whole
+    /// remaining validity until the store has answered one that was sent since `doubted`.
+    needs_check: bool,
+    /// The store may have lost what was sent before this.
+    doubted: Instant,
+    /// When the holder got the lock.
+    granted: Instant,
+    /// When the last request was sent that the store has confirmed.
+    confirmed: Instant,
     /// With [`Renew::WhileProgress`], how often progress is to be reported, and when it last was.
     progress: Option<(Duration, Instant)>,
     /// No renewal is planned because no progress was reported.
@@ -162,7 +169,10 @@ impl Lease {
             state: State::Held,
             due: None,
             renews: renew != Renew::Never,
-            needs_renewal: false,
+            needs_check: false,
+            doubted: Instant::ORIGIN,
+            granted: now,
+            confirmed: sent,
             progress,
             stalled: false,
         };
@@ -183,7 +193,10 @@ impl Lease {
             state: State::Released,
             due: None,
             renews: false,
-            needs_renewal: false,
+            needs_check: false,
+            doubted: Instant::ORIGIN,
+            granted: Instant::ORIGIN,
+            confirmed: Instant::ORIGIN,
             progress: None,
             stalled: false,
         }
@@ -267,9 +280,28 @@ impl Lease {
         ttl
     }
 
-    /// The TTL for a renewal that is sent at `now`; `None` if the holder has reported no progress.
+    /// The TTL for a renewal that is sent at `now`; `None` if the holder has reported no progress,
+    /// and there is nothing to check.
     #[must_use]
     pub fn renewal_ttl(&self, now: Instant) -> Option<Ttl> {
+        let promised = self.needs_check.then(|| self.promised(now));
+        self.wanted_ttl(now).max(promised)
+    }
+
+    /// What the store must still have at `now` for the deadline to be safe.
+    pub(crate) fn promised(&self, now: Instant) -> Ttl {
+        validity::ttl_for(now, self.deadline, self.drift)
+    }
+
+    pub(crate) const fn granted_at(&self) -> Instant {
+        self.granted
+    }
+
+    pub(crate) const fn confirmed_at(&self) -> Instant {
+        self.confirmed
+    }
+
+    fn wanted_ttl(&self, now: Instant) -> Option<Ttl> {
         if self
             .progress
             .is_some_and(|(span, last)| now > last.after(span))
@@ -298,7 +330,9 @@ impl Lease {
         match outcome {
             Outcome::Answered(Renewed::Renewed(ttl)) => {
                 self.prolong(sent, ttl);
-                (self.state, self.needs_renewal) = (State::Held, false);
+                self.state = State::Held;
+                // While the check is only due, this is the answer to an earlier renewal.
+                self.needs_check &= sent < self.doubted || self.due.is_some();
                 // A store can grant less than before, as when a session's timeout has shrunk.
                 let span = if self.covers_cap {
                     self.ttl
@@ -331,7 +365,13 @@ impl Lease {
             return self.state;
         }
         match answer {
-            Renewed::Renewed(ttl) => self.prolong(sent, ttl),
+            Renewed::Renewed(ttl) => {
+                self.prolong(sent, ttl);
+                // The check after a reconnect may have asked for the earlier deadline.
+                if sent < self.doubted {
+                    self.renew_once(now);
+                }
+            }
             Renewed::NotOurs => self.lose(Loss::Taken),
             Renewed::Missing => self.lose(Loss::Missing),
         }
@@ -349,16 +389,17 @@ impl Lease {
         }
     }
 
-    /// Makes a renewal due at once: the connection was lost and what the store has is to be seen.
+    /// Makes the planned renewal due at once, because the store may have deleted the lease.
     pub fn verify(&mut self, now: Instant) {
         if self.due.is_some() {
             self.plan(now);
         }
     }
 
-    /// Makes one renewal due at once, even for a lease that is otherwise never renewed.
+    /// Makes one renewal due at once, even for a lease that is otherwise never renewed, or has one in
+    /// flight. It restores an extension that the store has lost.
     pub(crate) const fn renew_once(&mut self, now: Instant) {
-        (self.due, self.needs_renewal) = (Some(now), true);
+        (self.due, self.needs_check, self.doubted) = (Some(now), true, now);
     }
 
     /// Ends the lease: the store said so.
@@ -380,6 +421,7 @@ impl Lease {
 
     fn prolong(&mut self, sent: Instant, ttl: Ttl) {
         self.asks(ttl);
+        self.confirmed = self.confirmed.max(sent);
         let fresh = validity::deadline(sent, ttl, self.drift).min(self.cap);
         self.deadline = self.deadline.max(fresh);
         // A TTL has whole milliseconds.
@@ -387,8 +429,9 @@ impl Lease {
     }
 
     fn plan(&mut self, due: Instant) {
-        let due = due.min(self.deadline);
-        self.due = ((self.renews || self.needs_renewal) && due < self.cap).then_some(due);
+        let check = self.due.filter(|_| self.needs_check);
+        let due = due.min(check.unwrap_or(self.deadline));
+        self.due = ((self.renews || self.needs_check) && due < self.cap).then_some(due);
     }
 }
 

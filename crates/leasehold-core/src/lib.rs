@@ -47,7 +47,9 @@ mod owner;
 mod status;
 mod ttl;
 
-pub use attempt::{Attempt, Busy, Grant, Queued, Released, Renewal, Renewed, Request, Wait};
+pub use attempt::{
+    Attempt, Busy, Grant, Queued, Reclaim, Released, Renewal, Renewed, Request, Wait,
+};
 pub use fencing::{Counter, FencingToken, FencingTokenError};
 pub use instant::Instant;
 pub use mode::{Mode, ModeError};

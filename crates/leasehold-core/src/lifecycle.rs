@@ -11,7 +11,7 @@
 use core::mem;
 
 use crate::{
-    FencingToken, Grant, Instant, Mode, Renewed, Ttl,
+    FencingToken, Grant, Instant, Mode, Reclaim, Renewed, Ttl,
     lease::{Lease, Loss, Outcome, State},
 };
 
@@ -318,7 +318,8 @@ impl Lifecycle {
             (_, Notification::Granted { .. } | Notification::Retry) => {}
             (_, Notification::Revoked) => self.lease.lose(Loss::Revoked),
             (_, Notification::SessionLost) => self.lease.lose(Loss::SessionEnded),
-            (_, Notification::Reconnected) => self.lease.verify(now),
+            (_, Notification::Reconnected) => self.lease.renew_once(now),
+            (_, Notification::Flushed) => self.lease.verify(now),
         }
     }
 
@@ -367,6 +368,27 @@ impl Lifecycle {
         (now < self.lease.deadline()).then(|| self.lease.begin_renewal(now))?
     }
 
+    /// The lease to write again in front of a request that is sent at `now`, if its guard is valid.
+    /// Once the guard is given up, only its release may do that, or the lock would return.
+    #[must_use]
+    pub fn reclaim(&self, now: Instant, is_release: bool) -> Option<Reclaim> {
+        let is_valid = match self.phase {
+            Phase::Granted(_) | Phase::Held | Phase::Converting(_) => self.lease.state().is_held(),
+            Phase::Releasing(_) => is_release && self.lease.state() == State::Released,
+            _ => false,
+        };
+        let (granted, min_hold) = (self.lease.granted_at(), self.terms.min_hold);
+        let rest_of_hold = min_hold.map(|it| granted.after(it) - now);
+        (is_valid && now < self.lease.deadline()).then(|| Reclaim {
+            mode: self.terms.mode,
+            token: self.token,
+            ttl: self.lease.promised(now).covering(rest_of_hold),
+            // A release may have dropped a minimum hold that the store knows.
+            granted: (min_hold.is_some() || is_release).then_some(granted),
+            confirmed: self.lease.confirmed_at(),
+        })
+    }
+
     /// The notifications that a waiter has not read.
     pub const fn inbox(&mut self) -> &mut Inbox {
         &mut self.inbox
@@ -396,3 +418,6 @@ impl Lifecycle {
         &self.lease
     }
 }
+
+#[cfg(test)]
+mod tests;

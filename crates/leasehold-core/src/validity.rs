@@ -74,6 +74,17 @@ pub fn deadline(sent: Instant, ttl: Ttl, drift: Drift) -> Instant {
     sent.after(kept.saturating_sub(MARGIN))
 }
 
+/// The TTL that a store must have at `now` for a lease that ends at `deadline` for its holder. It is
+/// rounded down, so that asking for it does not move the deadline.
+#[must_use]
+pub fn ttl_for(now: Instant, deadline: Instant, drift: Drift) -> Ttl {
+    let trusted = (deadline - now + MARGIN) * 1000 / (1000 - drift.rate_per_mille.min(500));
+    let ttl = trusted.saturating_add(drift.forward_step);
+    Ttl::clamped(ttl.saturating_sub(Duration::from_nanos(
+        (ttl.subsec_nanos() % 1_000_000).into(),
+    )))
+}
+
 /// The least validity that is worth handing to a caller: less, and the lock is given back.
 #[must_use]
 pub fn minimum(ttl: Ttl) -> Duration {

@@ -407,6 +407,7 @@ impl ClientBuilder {
         let settings = Settings {
             store,
             drift: self.drift,
+            token_base: self.token_base,
             named_process: self.process.unwrap_or_else(std::process::id),
             random: self.random,
             meter: self.meter,

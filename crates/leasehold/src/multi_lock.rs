@@ -209,9 +209,9 @@ struct WaitBudget<'a> {
     client: &'a Client,
     /// The lock that is read to see whether the store answers.
     probed: &'a Name,
-    give_up: Instant,
-    /// Without a wait, only the call timeout limits a step.
-    is_timed: bool,
+    began: Instant,
+    /// If it is zero, only the call timeout limits a step.
+    wait: Duration,
 }
 
 impl<'a> WaitBudget<'a> {
@@ -219,22 +219,30 @@ impl<'a> WaitBudget<'a> {
         Self {
             client,
             probed: &asks[0].name,
-            give_up: client.clock().now().after(wait),
-            is_timed: !wait.is_zero(),
+            began: client.clock().now(),
+            wait,
         }
     }
 
+    fn give_up(&self) -> Instant {
+        if self.wait.is_zero() {
+            return self.began;
+        }
+        let extension = self.client.driver().shared.grace_since(self.began);
+        self.began.after(self.wait).after(extension)
+    }
+
     fn left(&self) -> Duration {
-        self.give_up - self.client.clock().now()
+        self.give_up() - self.client.clock().now()
     }
 
     /// When a step that begins now must end.
     fn step_deadline(&self) -> Instant {
         let shared = &self.client.driver().shared;
-        if !self.is_timed || !shared.settings.bounds_waits {
+        if self.wait.is_zero() || !shared.settings.bounds_waits {
             return Instant::MAX;
         }
-        self.give_up.max(shared.clock.now()).after(OVERTIME)
+        self.give_up().max(shared.clock.now()).after(OVERTIME)
     }
 
     async fn bound<T>(&self, step: impl Future<Output = Result<T>>) -> Result<T> {

@@ -45,6 +45,10 @@ impl Store {
                 let (seconds, micros) = (self.now_us / 1_000_000, self.now_us % 1_000_000);
                 Reply::Array(vec![bulk(seconds), bulk(micros)])
             }
+            ("INFO", _) => bulk(format!(
+                "# Server\r\nredis_version:7.2.0\r\nredis_mode:standalone\r\nrun_id:{:040x}\r\n",
+                self.run
+            )),
             ("TYPE", _) => Reply::Status(match self.get(key) {
                 None => "none",
                 Some((Data::Text(_), _)) => "string",

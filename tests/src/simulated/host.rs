@@ -145,9 +145,9 @@ impl Process {
 
     /// The data, as of now.
     pub(super) fn store(&mut self) -> MutexGuard<'_, Store> {
-        let now_us = self.now_us();
+        let (now_us, run) = (self.now_us(), self.run);
         let mut store = self.server().store();
-        store.now_us = now_us;
+        (store.now_us, store.run) = (now_us, run);
         store
     }
 

@@ -15,6 +15,10 @@ pub(super) enum Mishap {
     Pause(Duration),
     /// What is on the connections of a client stays there for so long.
     Stall(usize, Duration),
+    /// The server saves its data.
+    Snapshot,
+    /// A new process after so long, with the data that was saved last.
+    Crash(Duration),
     /// A new process.
     Restart {
         /// After so long.
@@ -24,6 +28,14 @@ pub(super) enum Mishap {
         /// There are no data.
         empty: bool,
     },
+}
+
+/// A crash that loses some writes, in the first seconds of a schedule.
+pub(super) fn rollback(plan: &Plan) -> Vec<(Duration, Mishap)> {
+    let dice = Dice::new(plan.seed.rotate_left(31) ^ 0xc4a5);
+    let saved = dice.millis(500);
+    let crash = Mishap::Crash(dice.millis(1000));
+    vec![(saved, Mishap::Snapshot), (saved + dice.millis(700), crash)]
 }
 
 /// What happens, and when.

@@ -77,6 +77,8 @@ pub struct Store {
     pub published: Vec<(Vec<u8>, Vec<u8>, i64)>,
     /// Somebody was to be told who does not listen.
     pub deaf: bool,
+    /// Which process this is.
+    pub run: u64,
     /// Memory is full.
     pub full: bool,
     /// It became a replica.
@@ -145,6 +147,15 @@ impl Store {
         let there = self.get(key).is_some();
         self.keys.remove(key);
         there
+    }
+
+    /// Another store with these keys.
+    #[must_use]
+    pub fn snapshot(&self) -> Self {
+        Self {
+            keys: self.keys.clone(),
+            ..Self::default()
+        }
     }
 
     /// All keys.

@@ -26,10 +26,10 @@ use leasehold_testkit::{
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
-    Breakage, Data, Turn,
+    Breakage, Data, Store, Turn,
     connection::serve,
     host::{Host, Turns},
-    mishap::{Mishap, mishaps},
+    mishap::{Mishap, mishaps, rollback},
 };
 
 /// Longest time that making a connection takes.
@@ -43,6 +43,8 @@ pub struct Setup {
     pub mutant: Option<Mutant>,
     /// With a server that is broken on purpose.
     pub breakage: Option<Breakage>,
+    /// Instead of the usual mishaps, the server crashes once and returns with older data.
+    pub rolls_back: bool,
 }
 
 impl Setup {
@@ -58,22 +60,31 @@ impl Setup {
         // The connection is given up when an answer takes longer than a call may.
         let slowest = plan.call_timeout.as_millis() as u64 / 5;
         plan.faults.latency = plan.faults.latency.min(slowest);
-        let (expect, turns) = (expect(&plan), Turns::default());
+        let mishaps = match self.rolls_back {
+            true => rollback(&plan),
+            false => mishaps(&plan),
+        };
+        let (expect, turns) = (expect(&plan, &mishaps), Turns::default());
         let outcome = sim::run_on(plan, &expect, self.mutant, |setting| {
-            Shore::new(setting, self.breakage, Arc::clone(&turns))
+            let mut shore = Shore::new(setting, self.breakage, Arc::clone(&turns));
+            shore.mishaps.clone_from(&mishaps);
+            shore
         });
         let turns = turns.lock().unwrap().clone();
         (outcome, turns)
     }
 }
 
-fn expect(plan: &Plan) -> Expect {
+fn expect(plan: &Plan, mishaps: &[(Duration, Mishap)]) -> Expect {
     let mut expect = plan.expect();
     let forgets = |mishap: &Mishap| matches!(mishap, Mishap::Restart { empty: true, .. });
-    expect.exclusion &= !mishaps(plan).iter().any(|(_, mishap)| forgets(mishap));
-    expect.calm &= !mishaps(plan)
-        .iter()
-        .any(|(_, it)| !matches!(it, Mishap::Flush));
+    expect.exclusion &= !mishaps.iter().any(|(_, mishap)| forgets(mishap));
+    expect.calm &= !mishaps.iter().any(|(_, it)| !matches!(it, Mishap::Flush));
+    if mishaps.iter().any(|(_, it)| matches!(it, Mishap::Crash(_))) {
+        // The rollback restores leases that were released, and waiters that have left.
+        let restored = plan.longest() + Duration::from_secs(9);
+        expect.idle = expect.idle.map(|idle| idle + restored + Config::GRACE);
+    }
     if !plan.is_calm() {
         // A silent end is noticed by a call that is not answered, and again while connecting.
         let more = plan.call_timeout + 2 * CONNECT;
@@ -88,6 +99,7 @@ pub struct Shore {
     host: Host,
     net: Arc<Net>,
     setting: Setting,
+    mishaps: Vec<(Duration, Mishap)>,
 }
 
 /// What becomes of the bytes on their way.
@@ -184,6 +196,7 @@ impl Shore {
                 is_open: AtomicBool::new(false),
             }),
             setting: setting.clone(),
+            mishaps: mishaps(&setting.plan),
         }
     }
 
@@ -290,10 +303,16 @@ impl Stage for Shore {
     async fn trouble(&self) {
         self.net.is_open.store(true, Ordering::Relaxed);
         let began = Instant::now();
-        for (at, mishap) in mishaps(&self.setting.plan) {
+        let mut saved = Store::default();
+        for (at, mishap) in self.mishaps.clone() {
             sleep_until(began + at).await;
             let mut process = self.host.process();
             match mishap {
+                Mishap::Snapshot => saved = process.store().snapshot(),
+                Mishap::Crash(away) => {
+                    process.restart(away, Duration::ZERO, false);
+                    *process.store() = saved.snapshot();
+                }
                 Mishap::Flush => process.flush(),
                 Mishap::Kill(client) => process.kill_all(client),
                 Mishap::Pause(span) => process.pause(span),
@@ -321,7 +340,7 @@ impl Stage for Shore {
         let mut process = self.host.process();
         let store = process.store();
         let mut names = store.names();
-        names.retain(|name| !name.ends_with("~fence"));
+        names.retain(|name| !name.contains("}~fence"));
         // What else there is of a lock that somebody deleted is forgotten with its leases.
         let vanishes = |(_, event): &(_, Event)| matches!(event, Event::Vanish(_));
         if self.setting.plan.events.iter().any(vanishes) {

@@ -27,10 +27,6 @@ impl Process {
                 let empty = Reply::Array(Vec::new());
                 Reply::Array(vec![bulk("master"), Reply::Int(0), empty])
             }
-            ["INFO", "server"] => bulk(&format!(
-                "# Server\r\nredis_version:7.2.0\r\nredis_mode:standalone\r\nrun_id:{:040x}\r\n",
-                self.run
-            )),
             ["CLIENT", "ID"] => Reply::Int(self.connections.get(&key)?.id),
             ["CLIENT", "KILL", "ID", id] => Reply::Int(self.kill(id.parse().unwrap())),
             ["SCRIPT", "EXISTS", hashes @ ..] => {
@@ -56,7 +52,7 @@ impl Process {
                 let names = names.iter().map(|name| bulk(name)).collect();
                 Reply::Array(vec![bulk("0"), Reply::Array(names)])
             }
-            ["PUBLISH", _, _] => self.command(words),
+            ["PUBLISH", _, _] | ["INFO", "server"] | ["GET", _] | ["TIME"] => self.command(words),
             ["PING"] => Reply::Status("PONG"),
             other => Reply::Error(format!("ERR unknown command {other:?}")),
         };
@@ -66,7 +62,7 @@ impl Process {
     fn run(&mut self, sha: &str, count: &str, rest: &[&str]) -> Option<Reply> {
         let function = self.scripts.get(sha)?.clone();
         let (keys, words) = rest.split_at(count.parse().unwrap());
-        self.server().store().now_us = self.now_us();
+        drop(self.store());
         let reply = self.server().call(&function, keys, words);
         self.deliver();
         Some(reply)

@@ -14,6 +14,7 @@ mod metrics;
 mod once_per;
 mod ordered_queue;
 mod progress;
+mod reclaim;
 mod redis;
 mod redlock;
 mod register;

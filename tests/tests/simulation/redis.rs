@@ -86,14 +86,14 @@ fn plan(seed: u64, slant: fn(&mut Plan)) -> Plan {
 fn server(breakage: Breakage) -> Setup {
     Setup {
         breakage: Some(breakage),
-        mutant: None,
+        ..Setup::default()
     }
 }
 
 fn driver(mutant: Mutant) -> Setup {
     Setup {
         mutant: Some(mutant),
-        breakage: None,
+        ..Setup::default()
     }
 }
 

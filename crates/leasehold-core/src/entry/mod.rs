@@ -17,6 +17,7 @@ use crate::{
 mod change;
 mod member;
 mod queue;
+mod reclaim;
 mod settle;
 mod turn;
 

@@ -112,8 +112,10 @@ pub enum Notification {
     Retry,
     /// The holder was force-released, or is asked to release.
     Revoked,
-    /// Notifications may have been lost.
+    /// Notifications may have been lost, and so may the store's last writes.
     Reconnected,
+    /// The store has deleted keys, which may include this lease.
+    Flushed,
     /// The session that the client's leases belong to has ended.
     SessionLost,
 }

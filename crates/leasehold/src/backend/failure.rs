@@ -2,6 +2,8 @@
 
 use std::{error::Error as StdError, fmt, sync::Arc};
 
+use leasehold_core::Instant;
+
 use super::Page;
 use crate::error::ErrorKind;
 
@@ -25,6 +27,7 @@ struct Cause {
     sent: Sent,
     message: String,
     hint: Option<String>,
+    grace_end: Option<Instant>,
     partial: Option<Page>,
     source: Option<Arc<dyn StdError + Send + Sync>>,
 }
@@ -38,6 +41,7 @@ impl Failure {
             sent,
             message: message.into(),
             hint: None,
+            grace_end: None,
             partial: None,
             source: None,
         }))
@@ -65,6 +69,20 @@ impl Failure {
     pub(crate) fn contended() -> Self {
         Self::no_answer("the lock is contended, and every write lost to a concurrent one")
             .with_hint("move this client nearer to the store, or use Redis, etcd or ZooKeeper")
+    }
+
+    /// An acquire was not sent, because the store's grace period lasts until `end`.
+    #[cfg(feature = "redis")]
+    pub(crate) fn in_grace(end: Instant) -> Self {
+        let message = "the server has restarted or failed over, and grants no lock while the \
+                       holders restore theirs";
+        let mut failure = Self::unavailable(message).with_hint("retry in a few seconds");
+        failure.0.grace_end = Some(end);
+        failure
+    }
+
+    pub(crate) const fn grace_end(&self) -> Option<Instant> {
+        self.0.grace_end
     }
 
     /// This store cannot do that.
@@ -102,7 +120,7 @@ impl Failure {
     }
 
     /// The same failure of a step that precedes the request, which was therefore not sent.
-    #[cfg(feature = "etcd")]
+    #[cfg(any(feature = "etcd", feature = "redis"))]
     pub(crate) const fn unsent(mut self) -> Self {
         self.0.sent = Sent::No;
         self

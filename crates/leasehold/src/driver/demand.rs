@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold_core::{FencingToken, lifecycle::Phase};
+use leasehold_core::{FencingToken, Name, Owner, Reclaim, lifecycle::Phase};
 
 use super::{shared::Shared, state::LockState};
 use crate::backend::common::activity::{Demand, Owners};
@@ -40,6 +40,28 @@ impl Owners for Shared {
         let records = (!self.observers.is_idle()).then_some(Demand::Pending);
         let owners = self.registry.all().into_iter().map(|it| demand_of(&it));
         owners.chain(records).max().unwrap_or(Demand::Nothing)
+    }
+
+    fn stake(&self) -> Demand {
+        let now = self.clock.now();
+        let stake = |state: Arc<LockState>| {
+            let inner = state.lock();
+            match inner.lifecycle.phase() {
+                Phase::Acquiring(_) if inner.has_queued => Demand::Pending,
+                _ if inner.lifecycle.reclaim(now, true).is_some() => Demand::Holding,
+                _ => Demand::Nothing,
+            }
+        };
+        let stakes = self.registry.all().into_iter().map(stake);
+        stakes.max().unwrap_or(Demand::Nothing)
+    }
+
+    fn reclaim(&self, owner: &Owner, is_release: bool) -> Option<(Name, Reclaim)> {
+        let state = self.registry.get(owner)?;
+        let mut lease = (state.lock().lifecycle).reclaim(self.clock.now(), is_release)?;
+        let stored = lease.token.get().checked_sub(self.settings.token_base)?;
+        lease.token = FencingToken::new(stored).ok()?;
+        Some((state.name.clone(), lease))
     }
 }
 

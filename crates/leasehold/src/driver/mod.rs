@@ -36,6 +36,7 @@ pub(crate) mod adopt;
 pub(crate) mod caller;
 pub(crate) mod convert;
 mod demand;
+mod grace;
 mod host;
 mod latency;
 pub(crate) mod observer;

@@ -4,7 +4,7 @@ use std::{
     slice,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -41,6 +41,8 @@ pub(crate) struct Settings {
     pub(crate) drift: Drift,
     /// Where the store is, for errors; none where its own words say that.
     pub(crate) store: Option<Arc<str>>,
+    /// What is added to the store's fencing tokens.
+    pub(crate) token_base: u64,
     /// The process that owners name, for people.
     pub(crate) named_process: u32,
     pub(crate) random: Random,
@@ -84,6 +86,8 @@ pub(crate) struct Shared {
     unconfirmed: Mutex<(usize, String)>,
     /// When a waiter last insisted on a login.
     pub(super) insisted: Mutex<Option<Instant>>,
+    /// The end of the last grace period that a call has met, in nanoseconds.
+    pub(super) grace_end: AtomicU64,
     /// Ends the backoff of releases.
     pub(super) reconnected: Notify,
     /// Renewals that were decided on and that the store has not been given yet.
@@ -136,6 +140,7 @@ impl Shared {
             observers: Arc::default(),
             unconfirmed: Mutex::default(),
             insisted: Mutex::default(),
+            grace_end: AtomicU64::new(0),
             reconnected: Notify::new(),
             renewing: Arc::default(),
             host: crate::os::host_name(),

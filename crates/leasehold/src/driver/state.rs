@@ -47,6 +47,8 @@ pub(crate) struct Inner {
     pub(super) note: Option<String>,
     /// An adopted lease may have a value that this client does not know.
     pub(super) is_adopted: bool,
+    /// The store has given it a place in the queue.
+    pub(super) has_queued: bool,
     pub(super) origin: Option<Origin>,
     /// A runtime has shut down under this guard, so it is not renewed any more.
     pub(super) is_orphaned: bool,
@@ -99,6 +101,7 @@ impl LockState {
                 signals: Signals::default(),
                 note: None,
                 is_adopted: false,
+                has_queued: false,
                 origin: None,
                 is_orphaned: false,
                 release: None,

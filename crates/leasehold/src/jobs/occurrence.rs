@@ -247,21 +247,38 @@ impl<'a> Call<'a> {
         // After the read, because a pause before it could outlast the markers.
         let is_too_late = occurrence.is_past_deadline(self.job.terms.client.clock().wall());
         let is_used_up = self.is_used_up(&occurrence, &others);
-        if is_too_late || is_used_up {
+        let forgotten = self.may_be_forgotten(&occurrence);
+        if is_too_late || is_used_up || forgotten.is_some() {
             // All are retried in the background.
             let _ = own.cancel().await;
             let _ = release::release(&caller).await;
             release_all(&also).await;
-            return Ok(if is_used_up {
-                Attempt::Skipped(others, None)
-            } else {
-                Attempt::PastDeadline
+            return Ok(match forgotten {
+                _ if is_used_up => Attempt::Skipped(others, None),
+                Some(error) => Attempt::Unconfirmed(error),
+                None => Attempt::PastDeadline,
             });
         }
         let review = self.review(occurrence, others);
         let (state, guard) = self.deliver(caller, (run, flush), own, review, false)?;
         let run = JobGuard::new(&self.job.terms.client, state, guard, also);
         Ok(Attempt::Started(run))
+    }
+
+    /// The error for an occurrence whose marker the store may have lost in a crash or a failover.
+    fn may_be_forgotten(&self, occurrence: &Occurrence) -> Option<Error> {
+        let activities = self.job.terms.client.driver().shared.backend.activities();
+        let lost_before = activities.iter().filter_map(|it| *it.lost_before()).max()?;
+        (occurrence.at < lost_before && !self.job.retry_failed).then(|| {
+            let at = self.cron.local_time(occurrence.at);
+            let message = format!(
+                "the run of {at} is unconfirmed: the store has restarted or failed over since, and \
+                 may have forgotten it"
+            );
+            Error::new(ErrorKind::Busy, message)
+                .with_lock_name(self.spec.name.as_str())
+                .with_hint("check the hosts' logs; if the job did not run, run it with --now")
+        })
     }
 
     async fn start_by_hand(&self, caller: Caller) -> Result<(Arc<RunState>, Guard)> {

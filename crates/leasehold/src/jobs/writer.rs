@@ -67,7 +67,8 @@ impl Writer {
     ) -> Result<Option<Grant>, Failure> {
         let mut request = Request::new(self.name.clone(), owner.clone(), Mode::Read, self.ttl);
         request.min_hold = min_hold;
-        match self.call(self.shared.backend.acquire(&request)).await? {
+        let acquire = || self.call(self.shared.backend.acquire(&request));
+        match (self.shared.across_grace(acquire, |it| it.as_ref().err())).await? {
             Attempt::Granted(grant) => Ok(Some(grant)),
             Attempt::Ended => Ok(None),
             _ => {

@@ -37,7 +37,7 @@ pub(crate) fn nothing_left(server: &RedisServer) {
     let begun = Instant::now();
     loop {
         let keys = server.cli(&["KEYS", "*"]);
-        if keys.lines().all(|key| key.ends_with("~fence")) {
+        if keys.lines().all(|key| key.contains("}~fence")) {
             return;
         }
         assert!(begun.elapsed() < Duration::from_secs(60), "left: {keys}");
@@ -101,7 +101,7 @@ fn processes_at_a_server_exclude_each_other_whatever_befalls_the_network() {
 /// No lock, queue or waiter is without an expiry; the fencing counter alone stays.
 fn b04_every_entry_ends_by_itself(server: &RedisServer) {
     let keys = server.cli(&["KEYS", "*"]);
-    for key in keys.lines().filter(|key| !key.ends_with("~fence")) {
+    for key in keys.lines().filter(|key| !key.contains("}~fence")) {
         assert_ne!(server.cli(&["PTTL", key]), "-1", "{key} has no expiry");
     }
 }

@@ -20,7 +20,9 @@ async fn connect(server: &RedisServer) -> Client {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_lost_its_data_still_gives_rising_fencing_tokens() {
     let mut server = RedisServer::start();
-    let lock = connect(&server).await.lock("x").with_ttl(LONG);
+    // With a grace period, the holder would restore its lock.
+    let client = connect_with_defaults(&(server.url() + "?grace=0")).await;
+    let lock = client.lock("x").with_ttl(LONG);
     let guard = lock.acquire().await.unwrap();
     server.restart(Data::Lost);
     let loss = timeout(SOON * 3, guard.lost())

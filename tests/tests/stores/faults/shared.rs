@@ -33,7 +33,7 @@ async fn b31_ten_thousand_semaphores_leave_nothing_but_counters() {
     let keys = server.cli(&["KEYS", "*"]);
     let left: Vec<&str> = keys
         .lines()
-        .filter(|key| !key.ends_with("~fence"))
+        .filter(|key| !key.contains("}~fence"))
         .collect();
     assert!(left.is_empty(), "{left:?}");
 }

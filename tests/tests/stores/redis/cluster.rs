@@ -112,8 +112,8 @@ async fn a_lease_changes_hands_while_its_slot_migrates() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "deep: a failover takes seconds"]
-async fn b20_what_a_promoted_member_lacks_is_lost_at_once() {
-    failover::what_the_new_primary_lacks_is_lost_at_once(RedisCluster::start()).await;
+async fn b20_what_a_promoted_member_lacks_is_restored_at_once() {
+    failover::what_the_new_primary_lacks_is_restored_at_once(RedisCluster::start()).await;
 }
 
 /// The former primary answers when it resumes, before it learns of its successor.

@@ -49,7 +49,10 @@ async fn renewal_cost(
 #[tokio::test]
 async fn a_free_lock_costs_two_commands() {
     const TURNS: u64 = 100;
-    let (server, peer) = Peer::start().await;
+    let (server, first) = Peer::start().await;
+    // Only a server's first client notes its epoch.
+    first.take("earlier").await;
+    let peer = Peer::join(&server.url()).await;
     let before = calls(&server);
     for _ in 0..TURNS {
         let lease = peer.take("a").await;

@@ -25,7 +25,10 @@ use tokio::{
     time::timeout,
 };
 
-use super::peer::{LONG, SOON, dial, until};
+use super::{
+    crash::{EVERY_TYPE, check_history},
+    peer::{LONG, SOON, dial, until},
+};
 use crate::common::{ACTOR, connect_with_defaults};
 
 const HOLDER: &str = env!("CARGO_BIN_EXE_holder");
@@ -136,10 +139,28 @@ pub(super) fn locks_are_in_use_through_twenty_failovers(mut servers: impl Replac
     actors.check(&runtime, now(), Path::new(env!("CARGO_TARGET_TMPDIR")));
 }
 
+/// Twenty times, a replica that lacks the last writes replaces its primary.
+pub(super) fn lagging_replicas_admit_no_second_holder(servers: &impl Replaceable) {
+    let mut actors = Actors::start_with(ACTOR, &servers.url(), EVERY_TYPE, Dice::new(now()));
+    for name in EVERY_TYPE.names.iter().cycle().take(20) {
+        let key = format!("lock:{name}");
+        servers.wait_until_whole();
+        let (primary, grants) = (servers.primary(&key), actors.grants());
+        actors.wait_for_grants(grants + 10);
+        primary.cli(&["ACL", "SETUSER", "default", "-psync", "-sync"]);
+        primary.cli(&["CLIENT", "KILL", "TYPE", "replica"]);
+        actors.wait_for_grants(grants + 20);
+        servers.fail_over(&key);
+        primary.cli(&["ACL", "SETUSER", "default", "+psync", "+sync"]);
+    }
+    check_history(actors);
+}
+
 /// Locks that would not be renewed for minutes are checked at once when another server is the
-/// primary, and those are lost that it does not have.
-pub(super) async fn what_the_new_primary_lacks_is_lost_at_once(servers: impl Replaceable) {
-    let client = connect_with_defaults(&servers.url()).await;
+/// primary. Those that it does not have are restored, or lost without a grace period.
+pub(super) async fn what_the_new_primary_lacks_is_restored_at_once(servers: impl Replaceable) {
+    let client = connect_with_defaults(&(servers.url() + "?grace=0")).await;
+    let protected = connect_with_defaults(&servers.url()).await;
     let take = async |name: &str| client.lock(name).with_ttl(LONG).acquire().await.unwrap();
     let old: Guard = take("{x}/old").await;
     let primary = servers.primary("lock:{x}/old");
@@ -148,7 +169,13 @@ pub(super) async fn what_the_new_primary_lacks_is_lost_at_once(servers: impl Rep
     primary.cli(&["ACL", "SETUSER", "default", "-psync", "-sync"]);
     primary.cli(&["CLIENT", "KILL", "TYPE", "replica"]);
     let new = take("{x}/new").await;
+    let restored = protected.lock("{x}/restored").with_ttl(LONG);
+    let restored = restored.acquire().await.unwrap();
     servers.fail_over("lock:{x}/old");
+    let successor = servers.primary("lock:{x}/old");
+    let has_it = async || successor.try_cli(&["EXISTS", "lock:{x}/restored"]).ok();
+    until(has_it, |it| it.as_deref() == Some("1")).await;
+    restored.release().await.unwrap();
     let loss = timeout(SOON, new.lost())
         .await
         .expect("told long before it is renewed");

@@ -78,7 +78,7 @@ async fn b20_a_restarted_server_is_found_again_and_holders_are_told_to_check() {
     peer.reconnected().await;
     // B34: what the server forgot is missing, and is not put back.
     assert_eq!(peer.renew(&lease).await.unwrap(), Renewed::Missing);
-    assert_eq!(server.cli(&["DBSIZE"]), "0");
+    assert_eq!(server.cli(&["KEYS", "*"]), "lock:{3560}~fence:epoch");
     let next = peer.take("a").await;
     assert!(next.1.token > lease.1.token, "the clock went on");
 }

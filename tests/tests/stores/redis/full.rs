@@ -138,7 +138,7 @@ async fn a_full_server_refuses_several_locks_with_the_reason_and_takes_none() {
     let both = [peer.request("b"), peer.request("c")];
     let failure = peer.redis.acquire_all(&both).await.unwrap_err();
     assert!(failure.message().contains("memory"), "{failure}");
-    assert_eq!(server.cli(&["KEYS", "*"]), "");
+    assert_eq!(server.cli(&["KEYS", "*"]), "lock:{3560}~fence:epoch");
 }
 
 #[tokio::test]

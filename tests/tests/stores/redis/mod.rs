@@ -6,6 +6,7 @@ mod access;
 mod cluster;
 mod commands;
 pub(crate) mod cost;
+mod crash;
 mod crowd;
 mod differential;
 mod failover;

@@ -82,5 +82,5 @@ async fn b15_any_name_and_label_pass_through_every_call() {
         }
     }
     let left = server.cli(&["KEYS", "*"]);
-    assert!(left.lines().all(|key| key.ends_with("~fence")), "{left}");
+    assert!(left.lines().all(|key| key.contains("}~fence")), "{left}");
 }

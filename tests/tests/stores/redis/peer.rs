@@ -82,7 +82,12 @@ impl Peer {
     }
 
     pub(crate) async fn ask(&self, request: &Request) -> Attempt {
-        self.redis.acquire(request).await.unwrap()
+        let is_in_grace = |it: &Failure| it.message().contains("has restarted or failed over");
+        let answer = until(
+            async || self.try_ask(request).await,
+            |it| !it.as_ref().is_err_and(is_in_grace),
+        );
+        answer.await.unwrap()
     }
 
     pub(crate) async fn try_ask(&self, request: &Request) -> Result<Attempt, Failure> {

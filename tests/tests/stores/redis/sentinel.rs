@@ -141,8 +141,8 @@ async fn b20_a_former_primary_tells_no_waiter_that_it_holds() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "deep: a failover takes seconds"]
-async fn b20_what_a_promoted_replica_lacks_is_lost_at_once() {
-    failover::what_the_new_primary_lacks_is_lost_at_once(SentinelSet::start()).await;
+async fn b20_what_a_promoted_replica_lacks_is_restored_at_once() {
+    failover::what_the_new_primary_lacks_is_restored_at_once(SentinelSet::start()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -165,4 +165,40 @@ async fn b20_a_silent_sentinel_and_a_silent_primary_are_done_without() {
 #[ignore = "deep: failovers take seconds each"]
 fn b20_locks_behind_sentinels_are_in_use_through_twenty_failovers() {
     failover::locks_are_in_use_through_twenty_failovers(SentinelSet::start());
+}
+
+#[test]
+#[ignore = "deep: twenty failovers take minutes"]
+fn lagging_replicas_behind_sentinels_admit_no_second_holder() {
+    failover::lagging_replicas_admit_no_second_holder(&SentinelSet::of(2, 1));
+}
+
+/// Dead Sentinels alone stop nobody, also after a replica has been retired.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "deep: it waits for three leases to end"]
+async fn a_holder_stops_once_neither_sentinels_nor_replicas_confirm_its_primary() {
+    let set = SentinelSet::of(3, 1);
+    let (primary, ttl) = (set.server(0), std::time::Duration::from_secs(6));
+    let client = connect_with_defaults(&set.url()).await;
+    let guard = client.lock("a").with_ttl(ttl).acquire().await.unwrap();
+    let outlasts_its_deadline = async || {
+        let deadline = guard.deadline();
+        until(async || client.clock().now(), |now| *now > deadline).await;
+        guard.check().unwrap();
+    };
+    let cut_off = |replica| {
+        set.server(replica).cli(&["REPLICAOF", "NO", "ONE"]);
+        set.server(replica).pause();
+    };
+    cut_off(2);
+    outlasts_its_deadline().await;
+    set.pause_sentinel(0);
+    outlasts_its_deadline().await;
+    cycle(&client.lock("b")).await;
+    cut_off(1);
+    let loss = tokio::time::timeout(ttl * 5, guard.lost()).await;
+    assert_eq!(loss, Ok(leasehold::Loss::Expired));
+    let error = client.lock("c").try_acquire().await.unwrap_err();
+    assert!(error.to_string().contains("may be cut off"), "{error}");
+    assert!(primary.cli(&["ROLE"]).starts_with("master"));
 }

@@ -12,10 +12,10 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError, Weak,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst},
     },
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
-use leasehold_core::{ClientId, Instant};
+use leasehold_core::{ClientId, Instant, Name, Owner, Reclaim};
 use tokio::{runtime::Handle, sync::Notify};
 
 use super::{refusals::Refusals, warnings::Acknowledged};
@@ -41,6 +41,12 @@ pub(crate) enum Demand {
 /// A client, as its store sees it.
 pub(crate) trait Owners: Send + Sync {
     fn demand(&self) -> Demand;
+
+    /// What the store has confirmed to it, and so could lose: a lease, or a place in a queue.
+    fn stake(&self) -> Demand;
+
+    /// See [`Lifecycle::reclaim`](leasehold_core::lifecycle::Lifecycle::reclaim).
+    fn reclaim(&self, owner: &Owner, is_release: bool) -> Option<(Name, Reclaim)>;
 }
 
 /// The use of one open store. Clones share it.
@@ -64,6 +70,7 @@ struct State {
     /// Until when background work goes on without a request, in nanoseconds.
     awake_until: AtomicU64,
     calls: AtomicU64,
+    lost_before: Mutex<Option<SystemTime>>,
     /// Spares a busy client the lock in `resumed`.
     has_sleepers: AtomicBool,
     resumed: Notify,
@@ -90,6 +97,7 @@ impl Activity {
             in_flight: AtomicUsize::new(0),
             awake_until: AtomicU64::new(0),
             calls: AtomicU64::new(0),
+            lost_before: Mutex::default(),
             has_sleepers: AtomicBool::new(false),
             resumed: Notify::new(),
         })))
@@ -119,6 +127,35 @@ impl Activity {
 
     pub(crate) fn is_holding(&self) -> bool {
         self.demand() == Demand::Holding
+    }
+
+    /// The most that a client could lose in a crash of the store.
+    pub(crate) fn stake(&self) -> Demand {
+        let stakes = self.reporting().into_iter().map(|it| it.stake());
+        stakes.max().unwrap_or(Demand::Nothing)
+    }
+
+    /// The lease to write again in front of a request about `owner` that is sent now. The store asks
+    /// at that moment, because a request that has waited for a connection may be about a guard that
+    /// has been released since.
+    pub(crate) fn reclaim(&self, owner: &Owner, is_release: bool) -> Option<(Name, Reclaim)> {
+        let clients = self.reporting();
+        clients.iter().find_map(|it| it.reclaim(owner, is_release))
+    }
+
+    /// The time before which the store may have lost a write in a crash or a failover, on this client's
+    /// wall clock. The store sets it before it answers the first acquire after that loss.
+    pub(crate) fn lost_before(&self) -> MutexGuard<'_, Option<SystemTime>> {
+        (self.0.lost_before.lock()).unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn reporting(&self) -> Vec<Arc<dyn Owners>> {
+        let clients = self.clients();
+        clients
+            .values()
+            .flatten()
+            .filter_map(Weak::upgrade)
+            .collect()
     }
 
     pub(crate) fn is_idle(&self) -> bool {

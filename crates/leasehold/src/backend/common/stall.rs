@@ -87,6 +87,18 @@ impl StallDetector {
         Observed(stream, Arc::clone(self))
     }
 
+    /// A number that changes whenever the connection is used.
+    #[cfg(feature = "redis")]
+    pub(crate) fn traffic(&self) -> u64 {
+        self.phase.load(Relaxed)
+    }
+
+    /// Whether nothing has been read since the last write.
+    #[cfg(feature = "redis")]
+    pub(crate) fn is_silent(&self) -> bool {
+        self.traffic() % 2 == 1
+    }
+
     /// Probes sooner until the next response, for a lease that cannot spare the threshold.
     pub(crate) fn hurry(&self) {
         self.is_urgent.store(true, Relaxed);

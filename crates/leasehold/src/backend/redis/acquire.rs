@@ -186,11 +186,7 @@ fn whole(request: &Request, keys: &Keys, channel: &str) -> Call {
 /// Owner, mode, limit, weight, TTL and minimum hold, in the order in which the scripts take them.
 fn with_demand(call: Call, request: &Request) -> Call {
     let mode = request.mode;
-    let (letter, limit) = if mode.is_shared() {
-        ("s", mode.limit())
-    } else {
-        ("x", 0)
-    };
+    let (letter, limit) = wire::mode(mode);
     call.arg(request.owner.as_str())
         .arg(letter)
         .number(limit.into())

@@ -1,16 +1,17 @@
 //! Where the server is and how to talk to it.
 
-use std::{fmt, slice, time::Duration};
+use std::{fmt, slice, sync::Arc, time::Duration};
 
 use super::{
     connection::{Dialed, Dialer},
     keys::Prefix,
     replication::Replicas,
-    topology::{self, Address, Sentinels, Topology},
+    topology::{self, Address, Sentinels, Shard, Topology},
 };
 use crate::backend::{
     Failure, Name,
     common::{
+        duration::parse_seconds,
         password::{self, Password},
         setters::{config, setters},
         tls::Tls,
@@ -26,6 +27,8 @@ const SCHEMES: &str = "redis rediss redis-sentinel rediss-sentinel redis-cluster
 const IGNORED: &str = "client_name decode_responses dial_timeout encoding family \
     health_check_interval max_connections max_retries pool_size read_timeout retry_on_timeout \
     socket_keepalive socket_timeout timeout write_timeout ssl=false";
+
+const LONGEST_GRACE: Duration = Duration::from_secs(60);
 
 config! {
     /// Where a Redis or Valkey server is and how to talk to it.
@@ -44,6 +47,9 @@ config! {
         database: u32 = 0,
         protocol: Protocol = Protocol::Best,
         replicas: Replicas = Replicas::Off,
+        grace: Duration = Self::GRACE,
+        /// What a cluster's slot map knows of the one server at the address.
+        shard: Arc<Shard> = Arc::default(),
         dialer: Option<Dialer> = None,
     }
 }
@@ -65,6 +71,9 @@ impl Config {
     /// The default of [`Config::with_call_timeout`]: 5 s.
     pub const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
+    /// The default of [`Config::with_grace`]: 3 s.
+    pub const GRACE: Duration = Duration::from_secs(3);
+
     /// The configuration that a URL describes.
     ///
     /// - `redis://[user[:password]@]host[:port][/database]`, also `valkey://`
@@ -80,7 +89,8 @@ impl Config {
     /// Sentinels there are also `sentinel_user`, and `sentinel_password` or
     /// `sentinel_password_file`, since user and password of the URL are for the server. A
     /// certificate is always verified. That of a discovered server may name a host of the URL.
-    /// `replicas=prefer:1` or `replicas=require:1` is [`Config::with_replicas`].
+    /// `replicas=prefer:1` or `replicas=require:1` is [`Config::with_replicas`], and `grace=5s` is
+    /// [`Config::with_grace`].
     ///
     /// # Errors
     ///
@@ -105,6 +115,8 @@ impl Config {
             config.tls = Tls::from_url(url)?;
             let replicas = url.parsed("replicas", "off, prefer:N or require:N", replicas)?;
             config.replicas = replicas.unwrap_or(Replicas::Off);
+            let grace = url.parsed("grace", "a duration of up to a minute, or 0", grace)?;
+            config.grace = grace.unwrap_or(config.grace);
             let versions = [("2", Protocol::Resp2), ("3", Protocol::Resp3)];
             config.protocol = url
                 .choice("resp protocol", &versions)?
@@ -207,6 +219,14 @@ impl Config {
         self
     }
 
+    /// For how long no lock is granted after a restart or a failover, so that the holders can restore
+    /// theirs; a minute at most. Zero turns that protection off. All clients should agree on it.
+    #[must_use]
+    pub fn with_grace(mut self, grace: Duration) -> Self {
+        self.grace = grace.min(LONGEST_GRACE);
+        self
+    }
+
     /// Makes every connection by `dial` instead of connecting to the address, without TLS: for
     /// tests on a server that is simulated.
     #[must_use]
@@ -248,6 +268,10 @@ impl Config {
             ..self.clone()
         }
     }
+}
+
+fn grace(text: &str) -> Option<Duration> {
+    parse_seconds(text).ok().filter(|it| *it <= LONGEST_GRACE)
 }
 
 fn replicas(text: &str) -> Option<Replicas> {

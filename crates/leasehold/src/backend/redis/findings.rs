@@ -22,7 +22,7 @@ const EVICTION: Check = Check::new(
 );
 const PERSISTENCE: Check = Check::new(
     "persistence",
-    "a server restart loses locks that are still held",
+    "a restart forgets jobs, pauses, and the locks of holders that reconnect late",
     "set appendonly to yes",
 );
 const FSYNC: Check = Check::new(
@@ -49,6 +49,21 @@ const SENTINELS: Check = Check::new(
     "sentinels",
     "with one Sentinel down, the others have no majority for a failover",
     "run three Sentinels on separate machines",
+);
+const LISTED: Check = Check::new(
+    "listed sentinels",
+    "a holder that is cut off with the primary and the listed Sentinels keeps running",
+    "list all Sentinels in the URL",
+);
+pub(super) const PARTITION: Check = Check::new(
+    "partition",
+    "a holder that is cut off with the primary keeps running beside its successor",
+    "grant the user +wait",
+);
+const GRACE: Check = Check::new(
+    "grace period",
+    "holders cannot restore the locks that a crash or a failover loses",
+    "grant the user +info and all keys of the prefix, and remove grace=0 from the URL",
 );
 pub(super) const GROUP: Check = Check::new(
     "sentinel group",
@@ -122,6 +137,23 @@ pub(super) fn persistence(info: &str, fsync: &Value) -> Vec<Finding> {
         Some("0") => vec![PERSISTENCE.risk("appendonly no")],
         Some(_) => vec![PERSISTENCE.good("appendonly yes"), how_synced(fsync)],
     }
+}
+
+/// Whether locks survive a crash.
+pub(super) fn grace(lacks_epoch: bool, length: Duration) -> Finding {
+    match lacks_epoch {
+        _ if length.is_zero() => GRACE.risk("the URL turns it off"),
+        true => GRACE.risk("the server tells no run_id, or refuses the epoch key"),
+        false => GRACE.good(format!("{length:?} after a restart or a failover")),
+    }
+}
+
+pub(super) fn listed_sentinels(listed: usize, watchers: usize) -> Finding {
+    let seen = format!(
+        "the URL lists {listed} of {} Sentinels",
+        watchers.max(listed)
+    );
+    LISTED.found(verdict(listed < watchers, Verdict::Risk), seen)
 }
 
 /// Whether waiters can be told, or which rights that takes are `missing`.

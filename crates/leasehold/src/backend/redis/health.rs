@@ -10,8 +10,8 @@ use super::{
     connection::{Connection, RawConnection},
     failure,
     findings::{
-        REPLICA_CLOCK, ROLE, SHARD, SLOTS, clock, disk, eviction, memory, persistence,
-        replica_clock, replicas, verdict, version,
+        PARTITION, REPLICA_CLOCK, ROLE, SHARD, SLOTS, clock, disk, eviction, grace, memory,
+        persistence, replica_clock, replicas, verdict, version,
     },
     reply::{array, number, string},
     sentinel::Watch,
@@ -43,8 +43,16 @@ impl Redis {
                 async move { examine(&connection, &config, false).await },
             ));
         }
-        if let Some(sentinels) = Watch::new(&self.config) {
+        if let Some(sentinels) = Watch::new(&self.config, &self.router) {
             findings.extend(sentinels.diagnose().await);
+            for connection in &connections {
+                findings.push(
+                    match connection.ask(redis::cmd("WAIT").arg(0).arg(1)).await {
+                        Ok(_) => PARTITION.good("WAIT is allowed"),
+                        Err(fault) => PARTITION.risk(Failure::from(fault).message()),
+                    },
+                );
+            }
         }
         if let Some(count) = self.servers.slots_of_nobody() {
             let verdict = verdict(count > 0, Verdict::Danger);
@@ -87,6 +95,7 @@ pub(super) async fn examine(
     if votes {
         return Ok(findings);
     }
+    findings.push(grace(connection.lacks_epoch(), config.grace));
     findings.extend(persistence(info, fsync));
     findings.push(replicas(info, config.replicas));
     if let Some(server) = array(time).and_then(|parts| number(parts.first()?)) {

@@ -56,6 +56,12 @@ impl Prefix {
         [self.as_str(), name.as_str()].concat()
     }
 
+    /// When the primary whose lowest slot is `slot` was first used. It has the form of a companion key,
+    /// which every release's listing skips.
+    pub(super) fn epoch(&self, slot: u16) -> String {
+        format!("{self}{{{}}}~fence:epoch", slot::tag(slot))
+    }
+
     /// What a node that votes knows besides the locks.
     pub(super) fn votes(&self) -> String {
         format!("{self}~votes")

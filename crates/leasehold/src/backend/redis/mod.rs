@@ -17,8 +17,9 @@
 //! # Guarantees
 //!
 //! Mutual exclusion holds as long as the server keeps its data and its clock is not stepped.
-//! Eviction, a failover, or a restart without persistence can admit a second holder. Fencing
-//! tokens rise even then, unless the clock goes back by more than the outage.
+//! After a restart or a failover, no lock is granted for 3 seconds, in which the holders restore
+//! theirs. A holder that reconnects later can meet a second one, and so can one whose lock is
+//! evicted. Fencing tokens rise even then, unless the clock goes back by more than the outage.
 //!
 //! `docs/stores/redis.md` in Leasehold's repository has the setup, the options and all limits.
 
@@ -59,6 +60,7 @@ mod inspect;
 mod keys;
 mod node;
 mod push;
+mod recovery;
 mod release;
 mod renew;
 mod replication;

@@ -2,14 +2,21 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::{Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::Duration,
 };
 
 use leasehold_core::{ClientId, Name, Owner};
 use tokio::sync::mpsc;
 
-use super::{config::Config, keys::Prefix, replication::Replicas, topology::Topology, wire};
+use super::{
+    config::Config,
+    keys::Prefix,
+    recovery::Recovery,
+    replication::{LastQuorum, Replicas},
+    topology::Topology,
+    wire,
+};
 use crate::backend::{Event, common::listeners::Listeners, node::News};
 
 /// Knows the clients of this process and what they listen to.
@@ -17,6 +24,10 @@ use crate::backend::{Event, common::listeners::Listeners, node::News};
 pub(super) struct Router {
     prefix: Prefix,
     pub(super) listeners: Listeners,
+    /// `None` for a node among several, and without a grace period.
+    pub(super) recovery: Option<Arc<Recovery>>,
+    /// `None` without Sentinels.
+    pub(super) quorum: Option<Arc<LastQuorum>>,
     /// For a node among several: what is told to all.
     news: Option<mpsc::Sender<News>>,
     /// For a cluster, whose members all pass on what one of them publishes: the last grants told.
@@ -35,6 +46,8 @@ impl Router {
         Self {
             prefix,
             listeners: Listeners::default(),
+            recovery: None,
+            quorum: None,
             news: None,
             told: None,
             confirms: false,
@@ -49,6 +62,9 @@ impl Router {
         Self {
             told: matches!(config.topology, Topology::Cluster(_)).then(Mutex::default),
             confirms: config.replicas != Replicas::Off,
+            recovery: (!config.grace.is_zero()).then(|| Recovery::new(config.clock.clone()).into()),
+            quorum: matches!(config.topology, Topology::Sentinel(_))
+                .then(|| LastQuorum::new(config.clock.clone()).into()),
             ..Self::new(config.prefix().clone())
         }
     }
@@ -128,12 +144,22 @@ impl Router {
             }
             None if self.is_repeated(message) => {}
             None => match read(message) {
-                Some(Event::Granted { owner, .. }) if self.confirms => {
+                Some(Event::Granted { owner, .. }) if self.doubts_grants() => {
                     self.listeners.tell(Event::Again { owner });
                 }
                 event => event.into_iter().for_each(|it| self.listeners.tell(it)),
             },
         }
+    }
+
+    /// Whether a waiter must ask for a lock that it is told to have.
+    fn doubts_grants(&self) -> bool {
+        self.confirms
+            || self.quorum.as_ref().is_some_and(|it| !it.is_recent())
+            || self
+                .recovery
+                .as_deref()
+                .is_some_and(Recovery::may_be_in_grace)
     }
 
     /// Whether a grant was told already. Its lock may have been released since, and then the driver

@@ -46,7 +46,8 @@ impl Redis {
         const STEPS: usize = 100;
         let call = Call::new(&RELEASE, &self.keys(name).all())
             .arg(owner.as_str())
-            .number(wire::millis(min_hold));
+            .number(wire::millis(min_hold))
+            .about(owner);
         let reply = match self.servers.run_once(&call).await {
             Err(fault)
                 if fault.is_elsewhere() && self.drop_alone(name, owner, min_hold).await? =>

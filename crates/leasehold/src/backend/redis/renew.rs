@@ -144,6 +144,7 @@ impl Redis {
                     .arg(item.owner.as_str())
                     .number(item.mode.weight().into())
                     .number(item.ttl.as_millis())
+                    .about(&item.owner)
             });
         }
         let names = batch.iter().map(|item| self.prefix().lock(&item.name));
@@ -151,6 +152,7 @@ impl Redis {
         batch.iter().fold(call, |call, item| {
             call.arg(wire::exclusive(&item.owner, item.token))
                 .number(item.ttl.as_millis())
+                .about(&item.owner)
         })
     }
 }
@@ -161,6 +163,7 @@ fn with_lease(call: Call, renewal: &Renewal) -> Call {
         .number(renewal.token.get())
         .number(renewal.mode.weight().into())
         .number(renewal.ttl.as_millis())
+        .about(&renewal.owner)
 }
 
 fn read(

@@ -2,14 +2,25 @@
 
 use std::sync::LazyLock;
 
+use leasehold_core::Owner;
 use redis::{Arg, Cmd};
 
 /// A script that this backend runs on the server.
 #[derive(Debug)]
 pub struct Script {
     name: &'static str,
+    kind: Kind,
     text: String,
     sha: String,
+}
+
+/// What a script does to a lock. That decides what becomes of it in a grace period.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Acquire,
+    Release,
+    Change,
+    Read,
 }
 
 impl Script {
@@ -38,18 +49,23 @@ impl Script {
         command
     }
 
-    fn new(name: &'static str, text: &str) -> Self {
+    fn new(name: &'static str, kind: Kind, text: &str) -> Self {
         let text = text
             .replace("-- include common.lua\n", COMMON)
             .replace("-- include lease.lua\n", LEASE);
         let sha = redis::Script::new(&text).get_hash().to_owned();
-        Self { name, text, sha }
+        Self {
+            name,
+            kind,
+            text,
+            sha,
+        }
     }
 }
 
 /// All scripts, for audits and tests.
 #[must_use]
-pub fn scripts() -> [&'static Script; 18] {
+pub fn scripts() -> [&'static Script; 20] {
     [
         &TAKE_FREE,
         &DROP_FREE,
@@ -64,6 +80,8 @@ pub fn scripts() -> [&'static Script; 18] {
         &INSPECT,
         &FORCE,
         &RIGHTS,
+        &EPOCH,
+        &RECLAIM,
         &MARK,
         &VOTE,
         &RAISE,
@@ -76,35 +94,41 @@ const COMMON: &str = include_str!("scripts/common.lua");
 const LEASE: &str = include_str!("scripts/lease.lua");
 
 macro_rules! script {
-    ($constant:ident, $name:literal) => {
-        pub(super) static $constant: LazyLock<Script> =
-            LazyLock::new(|| Script::new($name, include_str!(concat!("scripts/", $name, ".lua"))));
+    ($constant:ident, $name:literal, $kind:ident) => {
+        pub(super) static $constant: LazyLock<Script> = LazyLock::new(|| {
+            let text = include_str!(concat!("scripts/", $name, ".lua"));
+            Script::new($name, Kind::$kind, text)
+        });
     };
 }
-script!(TAKE_FREE, "take_free");
-script!(DROP_FREE, "drop_free");
-script!(ACQUIRE, "acquire");
-script!(RELEASE, "release");
-script!(DROP, "drop");
-script!(RENEW, "renew");
-script!(RENEW_SHARED, "renew_shared");
-script!(ACQUIRE_ALL, "acquire_all");
-script!(DOWNGRADE, "downgrade");
-script!(ANNOTATE, "annotate");
-script!(INSPECT, "inspect");
-script!(FORCE, "force");
-script!(RIGHTS, "rights");
-script!(MARK, "mark");
-script!(VOTE, "vote");
-script!(RAISE, "raise");
-script!(EXTEND, "extend");
-script!(LEAVE, "leave");
+script!(TAKE_FREE, "take_free", Acquire);
+script!(DROP_FREE, "drop_free", Release);
+script!(ACQUIRE, "acquire", Acquire);
+script!(RELEASE, "release", Release);
+script!(DROP, "drop", Release);
+script!(RENEW, "renew", Change);
+script!(RENEW_SHARED, "renew_shared", Change);
+script!(ACQUIRE_ALL, "acquire_all", Acquire);
+script!(DOWNGRADE, "downgrade", Change);
+script!(ANNOTATE, "annotate", Change);
+script!(INSPECT, "inspect", Read);
+script!(FORCE, "force", Change);
+script!(RIGHTS, "rights", Read);
+script!(EPOCH, "epoch", Change);
+script!(RECLAIM, "reclaim", Change);
+script!(MARK, "mark", Change);
+script!(VOTE, "vote", Acquire);
+script!(RAISE, "raise", Change);
+script!(EXTEND, "extend", Change);
+script!(LEAVE, "leave", Release);
 
 /// One call of a script, by its hash.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Call {
     pub(super) script: &'static Script,
     pub(super) command: Cmd,
+    /// Those whose leases are reclaimed in front of it during a grace period.
+    pub(super) owners: Vec<Owner>,
 }
 
 impl Call {
@@ -121,7 +145,11 @@ impl Call {
         const BYTES: usize = 256;
         let mut command = Cmd::with_capacity(WORDS + 2 * keys, BYTES + bytes);
         command.arg("EVALSHA").arg(&script.sha).arg(keys);
-        Self { script, command }
+        Self {
+            script,
+            command,
+            owners: Vec::new(),
+        }
     }
 
     /// The first key: all are in its slot.
@@ -133,7 +161,28 @@ impl Call {
     }
 
     pub(super) fn is_release(&self) -> bool {
-        matches!(self.script.name, "release" | "drop" | "drop_free" | "leave")
+        self.script.kind == Kind::Release
+    }
+
+    pub(super) fn is_acquire(&self) -> bool {
+        self.script.kind == Kind::Acquire
+    }
+
+    pub(super) fn is_read(&self) -> bool {
+        self.script.kind == Kind::Read
+    }
+
+    /// The same call, but one that serves no waiter.
+    pub(super) fn quiet(self) -> Self {
+        match self.script.name {
+            "release" | "force" | "downgrade" => self.arg("quiet"),
+            _ => self,
+        }
+    }
+
+    pub(super) fn about(mut self, owner: &Owner) -> Self {
+        self.owners.push(owner.clone());
+        self
     }
 
     pub(super) fn arg(mut self, word: impl AsRef<[u8]>) -> Self {

@@ -7,19 +7,21 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use redis::{PushInfo, PushKind, Value};
-use tokio::sync::{Mutex, Notify};
+use tokio::sync::{Mutex, Notify, mpsc};
 
 use super::{
     config::Config,
     connection::RawConnection,
     failure, findings,
+    push::Router,
+    replication::LastQuorum,
     topology::{Address, Topology},
 };
 use crate::{
     backend::{Failure, Finding, Sent, common::stall, hedge},
     clock::Clock,
     error::ErrorKind,
-    task::JoinSet,
+    task::{JoinSet, spawn},
 };
 
 /// How often they are asked although they have told nothing.
@@ -35,6 +37,7 @@ pub(super) struct Watch {
     told: Arc<Notify>,
     /// The rank of the last answer that was used.
     last: Mutex<Option<(u64, Stage)>>,
+    quorum: Option<Arc<LastQuorum>>,
     service: String,
     clock: Clock,
 }
@@ -69,7 +72,7 @@ impl Found {
 
 impl Watch {
     /// The Sentinels of `config`, if it has any. Connects when they are asked.
-    pub(super) fn new(config: &Config) -> Option<Self> {
+    pub(super) fn new(config: &Config, router: &Router) -> Option<Self> {
         let Topology::Sentinel(sentinels) = &config.topology else {
             return None;
         };
@@ -91,6 +94,7 @@ impl Watch {
             sentinels: sentinels.addresses.iter().map(sentinel).collect(),
             told,
             last: Mutex::default(),
+            quorum: router.quorum.clone(),
             service: sentinels.service.clone(),
             clock: config.clock.clone(),
         })
@@ -106,6 +110,7 @@ impl Watch {
         let timeout = found.iter().filter_map(|it| it.failover_timeout).max();
         let conflict = conflict(&found, 0).map(|it| findings::GROUP.danger(it));
         let mut all = vec![findings::sentinels(watchers)];
+        all.push(findings::listed_sentinels(self.sentinels.len(), watchers));
         all.extend(timeout.map(findings::failover_timeout));
         all.extend(conflict);
         all
@@ -147,6 +152,31 @@ impl Watch {
             }
             let _ = self.clock.within(RECHECK, event).await;
         }
+    }
+
+    /// Whether half of the Sentinels name the primary at `address` now.
+    pub(super) async fn half_name(&self, address: &Address) -> bool {
+        let ask = |it: &Arc<Sentinel>| Arc::clone(it).ask(it.config.call_timeout);
+        // Detached at any end, so that a slow Sentinel keeps its connection.
+        let (sender, mut answers) = mpsc::unbounded_channel();
+        for answer in self.sentinels.iter().map(ask) {
+            let sender = sender.clone();
+            spawn(async move { sender.send(answer.await).is_ok() });
+        }
+        drop(sender);
+        let mut found = Vec::new();
+        while !self.is_half(&found, address) {
+            match answers.recv().await {
+                Some(answer) => found.extend(answer),
+                None => return false,
+            }
+        }
+        true
+    }
+
+    fn is_half(&self, found: &[Found], address: &Address) -> bool {
+        let names_it = |it: &&Found| it.stage == Stage::Current && it.address == *address;
+        2 * found.iter().filter(names_it).count() >= self.sentinels.len()
     }
 
     /// Closes the connections. The next query opens them again.
@@ -196,6 +226,14 @@ impl Watch {
             return Err(Failure::invalid(message).with_hint("list the Sentinels of one primary"));
         }
         let is_majority = found.len() > self.sentinels.len() / 2;
+        let has_quorum = |it: &Found| self.is_half(&found, &it.address);
+        if found
+            .iter()
+            .max_by_key(|it| it.rank())
+            .is_some_and(has_quorum)
+        {
+            self.quorum.iter().for_each(|it| it.note(began));
+        }
         let best = found.into_iter().max_by_key(Found::rank);
         // Epochs start over when the Sentinels are redeployed, but a minority may just be stale.
         if let (Some(best), Some((epoch, _))) = (&best, *last)

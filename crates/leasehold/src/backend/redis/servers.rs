@@ -10,6 +10,7 @@ use super::{
     connection::{Connection, ConnectionManager, Fault, Timeouts},
     push::Router,
     script::Call,
+    sentinel::Watch,
     topology::Topology,
 };
 use crate::backend::Failure;
@@ -105,6 +106,13 @@ impl Servers {
                 Err(failure) => vec![Err(failure); calls.len()],
             },
             Self::Cluster(cluster) => Box::pin(cluster.run_all(calls, timeouts)).await,
+        }
+    }
+
+    pub(super) fn sentinels(&self) -> Option<Arc<Watch>> {
+        match self {
+            Self::One(manager) => manager.sentinels.clone(),
+            Self::Cluster(_) => None,
         }
     }
 

@@ -1,6 +1,6 @@
 //! Where a server listens, and who knows which server it is.
 
-use std::{fmt, path::PathBuf};
+use std::{fmt, path::PathBuf, sync::atomic::AtomicU16};
 
 use crate::backend::common::password::Password;
 
@@ -22,6 +22,14 @@ pub(super) enum Topology {
     Cluster(Vec<Address>),
     /// The one at the address, which is a primary of a cluster.
     Member,
+}
+
+/// What a cluster's slot map knows of one primary. The default stands for a server that has all slots.
+#[derive(Debug, Default)]
+pub(super) struct Shard {
+    pub(super) lowest_slot: AtomicU16,
+    /// It has replaced a primary that this client knew.
+    pub(super) is_successor: bool,
 }
 
 /// Those that watch a primary and its replicas.

@@ -50,6 +50,14 @@ pub(super) fn shared(mode: Mode, token: FencingToken) -> String {
     format!("~shared:{};{token}", mode.limit())
 }
 
+/// The letter and the limit by which the scripts know a mode.
+pub(super) fn mode(mode: Mode) -> (&'static str, u32) {
+    match mode.is_shared() {
+        true => ("s", mode.limit()),
+        false => ("x", 0),
+    }
+}
+
 /// One that holds a name together with others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SharedMember {

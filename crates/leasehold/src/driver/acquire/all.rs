@@ -19,12 +19,16 @@ pub(crate) async fn try_all(
     specs: &[LockSpec],
 ) -> Result<Option<Vec<Caller>>> {
     let (shared, begun) = (&driver.shared, driver.shared.clock.now());
-    let (mut callers, mut sent, mut answer) = attempt(driver, specs).await?;
+    let ask = || {
+        let send = || attempt(driver, specs);
+        shared.across_grace(send, |it| it.as_ref().ok()?.2.as_ref().err())
+    };
+    let (mut callers, mut sent, mut answer) = ask().await?;
     if let Err(failure) = &answer
         && Box::pin(release::clear_for_retry(&callers, failure, begun)).await
     {
         let first = callers;
-        (callers, sent, answer) = Box::pin(attempt(driver, specs)).await?;
+        (callers, sent, answer) = Box::pin(ask()).await?;
         if let Ok(None) = answer {
             first.iter().for_each(release::withdraw_again);
         }
@@ -70,7 +74,8 @@ async fn attempt(driver: &Arc<Driver>, specs: &[LockSpec]) -> Result<Attempted> 
     let answer = shared
         .timeout(until, "the request", shared.backend.acquire_all(&requests))
         .await;
-    if let Some(spec) = specs.first() {
+    let was_asked = !answer.as_ref().is_err_and(|it| it.grace_end().is_some());
+    if let Some(spec) = specs.first().filter(|_| was_asked) {
         let sample = Sample::new(sent..until, shared.clock.now(), until - sent, spec.ttl);
         driver.attempt_ended(Some(permit), &spec.name, &sample, answer.is_ok());
     }

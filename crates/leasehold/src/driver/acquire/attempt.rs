@@ -3,13 +3,14 @@
 use std::mem;
 
 use leasehold_core::{
+    Instant,
     acquisition::{Next, Stop},
     lifecycle::Event,
 };
 
 use super::{Acquiring, AttemptKind};
 use crate::{
-    backend::hedge,
+    backend::{Failure, hedge},
     driver::admission::{FEW_CALLS, Permit, Sample},
 };
 
@@ -84,6 +85,13 @@ impl<'a> Acquiring<'a> {
                 }
             }
         };
+        if let Ok(Err(failure)) = &answer
+            && let Some(end) = failure.grace_end()
+        {
+            // The store was not asked, so this says nothing about its load.
+            drop(permit);
+            return self.await_grace(failure, end);
+        }
         if is_admitted {
             let (now, budget) = (shared.clock.now(), self.deadlines.first_timeout());
             let sample = Sample::new(sent..limit, now, budget, self.spec.ttl);
@@ -107,6 +115,24 @@ impl<'a> Acquiring<'a> {
                 reason.unwrap_or_else(|| shared.no_answer("the request"))
             )),
         }
+    }
+
+    /// Makes a fresh attempt at the `end` of a grace period, if the call may last so long.
+    fn await_grace(&mut self, failure: &Failure, end: Instant) -> Next {
+        self.driver.shared.note_grace(end);
+        let now = self.driver.shared.clock.now();
+        let give_up = match self.deadlines.waits() {
+            true => self.deadlines.give_up(),
+            false => now,
+        };
+        let Some(extension) = self.grace.extend(now, end, give_up) else {
+            return self.take_in(Err(failure.clone()));
+        };
+        self.caller.report(Event::Rejected);
+        self.deadlines.extend(extension);
+        self.machine.extend(extension);
+        self.next_attempt = AttemptKind::First;
+        Next::Sleep(end)
     }
 
     /// Returns the kind of the attempt that is sent now.

@@ -22,7 +22,7 @@ const OVERTIME: Duration = Duration::from_secs(1);
 /// Why an attempt is sent. That decides whether it may outlast the wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AttemptKind {
-    /// Nothing was sent yet, so nobody knows whether the lock is free.
+    /// Nothing was sent yet, or not since a grace period, so nobody knows whether the lock is free.
     First,
     /// It is a heartbeat, a poll or a retry.
     Repeat,
@@ -39,7 +39,8 @@ pub(super) enum AttemptKind {
 /// wait could otherwise never get a free lock, or would leave a grant behind. For example, a call
 /// that waits for 10 ms can spend a second each on its admission, its first attempt and its
 /// withdrawal. That is the worst case, and the reason for the documented bound: a call returns
-/// within 3 seconds of the end of its wait, or within 4 if it has a minimum hold.
+/// within 3 seconds of the end of its wait, or within 4 if it has a minimum hold. A grace period
+/// extends the wait itself.
 /// A client that awaits its clean-up, as the CLI does, sets no limit on the withdrawal.
 ///
 /// A call without a wait has no such end, so only the call timeout limits its steps.
@@ -49,6 +50,8 @@ pub(super) struct Deadlines {
     /// The end of the wait, if the call has one.
     give_up: Option<Instant>,
     call_timeout: Duration,
+    /// The time that grace periods have added to the call.
+    extension: Duration,
     /// How long after its wait the call still waits for its withdrawal.
     overtime: Duration,
     /// How long after its wait the call still takes a hand-off, once it has met a long queue.
@@ -66,6 +69,7 @@ impl Deadlines {
             began,
             give_up: (!wait.is_zero()).then(|| began.after(wait.min(LONGEST_WAIT))),
             call_timeout,
+            extension: Duration::ZERO,
             overtime: if bounds_waits {
                 OVERTIME
             } else {
@@ -89,12 +93,19 @@ impl Deadlines {
         self.give_up.unwrap_or(Instant::MAX)
     }
 
+    /// Moves every limit by `span`.
+    pub(super) fn extend(&mut self, span: Duration) {
+        self.extension += span;
+        self.give_up = self.give_up.map(|it| it.after(span));
+    }
+
     /// Until when an attempt may wait in the client for its admission.
     pub(super) fn admission(&self, kind: AttemptKind) -> Instant {
+        let began = self.began.after(self.extension);
         match (self.give_up, kind) {
-            (Some(give_up), AttemptKind::First) => give_up.max(self.began.after(FIRST_ANSWER)),
+            (Some(give_up), AttemptKind::First) => give_up.max(began.after(FIRST_ANSWER)),
             (Some(give_up), _) => give_up,
-            (None, _) => self.began.after(self.call_timeout),
+            (None, _) => began.after(self.call_timeout),
         }
     }
 

@@ -19,6 +19,7 @@ use self::{
 use super::{
     Driver,
     caller::Caller,
+    grace::GraceWait,
     release::{self, queued::Retries},
     telemetry::Telemetry,
 };
@@ -133,6 +134,7 @@ struct Acquiring<'a> {
     telemetry: &'a Telemetry,
     machine: Acquisition,
     deadlines: Deadlines,
+    grace: GraceWait,
     responses: Responses,
     caller: Caller,
     /// The owner of a failed first attempt, if a call without a wait has made a second.
@@ -167,6 +169,7 @@ impl<'a> Acquiring<'a> {
             telemetry,
             machine: Acquisition::new(terms),
             deadlines,
+            grace: GraceWait::default(),
             responses: Responses::default(),
             caller: spec.begin(driver, telemetry)?,
             withdrawn: None,
@@ -201,6 +204,7 @@ impl<'a> Acquiring<'a> {
                 let fresh_owners = shared.backend.capabilities().fresh_owners;
                 self.responses.answered(&answer, fresh_owners);
                 if matches!(answer, Attempt::Queued(_)) && self.hand_off.is_none() {
+                    self.caller.lock().has_queued = true;
                     self.hand_off = shared.backend.expect_hand_off(&self.caller.owner);
                 }
                 if matches!(&answer, Attempt::Queued(it) if it.place >= LONG_QUEUE)
@@ -247,10 +251,13 @@ impl<'a> Acquiring<'a> {
             it.lifecycle.inbox().recheck = inbox.recheck && inbox.grant.is_some();
             (inbox.grant.is_some() || inbox.recheck).then_some(inbox.grant)
         });
+        // After a grace period, even a wait that has ended gets its attempt.
+        let is_owed = self.next_attempt == AttemptKind::First;
         let grant = tokio::select! { biased;
             grant = notified => {
                 self.next_attempt = match grant {
                     Some(_) => AttemptKind::Repeat,
+                    None if is_owed => AttemptKind::First,
                     None => AttemptKind::Woken,
                 };
                 grant
@@ -260,7 +267,7 @@ impl<'a> Acquiring<'a> {
         let now = shared.clock.now();
         match grant {
             Some((token, seq)) => self.machine.pushed(now, token, seq),
-            None if (give_up..until).contains(&now) => Next::Call,
+            None if is_owed || (give_up..until).contains(&now) => Next::Call,
             None => self.machine.woke(now),
         }
     }

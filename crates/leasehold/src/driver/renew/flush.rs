@@ -1,4 +1,4 @@
-//! Renews the held leases early after the store has reported a flush.
+//! Renews the held leases early after the store has reported a flush or an eviction.
 //!
 //! The report is only a hint, because it does not name the database. Waiters are not woken: they
 //! would start before the holder has stopped.
@@ -41,8 +41,7 @@ fn check(shared: &Arc<Shared>, state: &Arc<LockState>) -> bool {
     if !state.lock().lifecycle.is_held() {
         return false;
     }
-    // For a holder, this notification means just that.
-    shared.report(state, Notified(Notification::Reconnected));
+    shared.report(state, Notified(Notification::Flushed));
     let due = state.lock().lifecycle.wake_at();
     due.is_some_and(|it| it <= shared.clock.now())
 }

@@ -27,7 +27,7 @@ use crate::{
             config::Config,
             connection::{ConnectionManager, Fault},
             push::Router,
-            topology::{Address, Topology},
+            topology::{Address, Shard, Topology},
         },
     },
     task::JoinSet,
@@ -47,6 +47,7 @@ const NOBODY: u16 = u16::MAX;
 pub(super) struct Node {
     address: Address,
     pub(super) manager: ConnectionManager,
+    shard: Arc<Shard>,
     is_replaced: AtomicBool,
 }
 
@@ -238,7 +239,12 @@ impl SlotMap {
     pub(super) fn moved(&self, slot: u16, there: &str) {
         let address = self.read(slot, there);
         let mut map = self.lock();
-        let number = map.place(&address, |address| self.connect(address));
+        // Until the next poll, it is taken for the successor of the slot's last owner.
+        let former = map
+            .owner(slot)
+            .map(|it| it.shard.lowest_slot.load(Ordering::SeqCst));
+        let lowest = former.unwrap_or(slot);
+        let number = map.place(&address, |address| self.connect(address, lowest, false));
         if let Some(owner) = map.owners.get_mut(usize::from(slot)) {
             *owner = number;
         }
@@ -250,13 +256,18 @@ impl SlotMap {
     pub(super) fn at(&self, slot: u16, there: &str) -> Arc<Node> {
         let address = self.read(slot, there);
         let mut map = self.lock();
-        let number = map.place(&address, |address| self.connect(address));
+        let number = map.place(&address, |address| self.connect(address, slot, false));
         Arc::clone(&map.nodes[usize::from(number)])
     }
 
-    fn connect(&self, address: &Address) -> Arc<Node> {
-        let config = self.config.at(address.clone());
+    fn connect(&self, address: &Address, lowest_slot: u16, is_successor: bool) -> Arc<Node> {
+        let mut config = self.config.at(address.clone());
+        config.shard = Arc::new(Shard {
+            lowest_slot: lowest_slot.into(),
+            is_successor,
+        });
         Arc::new(Node {
+            shard: Arc::clone(&config.shard),
             address: address.clone(),
             manager: ConnectionManager::start(config, Arc::clone(&self.router)),
             is_replaced: AtomicBool::new(false),
@@ -277,8 +288,14 @@ impl SlotMap {
         for (from, to, address) in &view.ranges {
             let known = map.nodes.iter().find(|node| node.address == *address);
             let known = known.map(Arc::clone);
+            let is_gone = |it: &Arc<Node>| view.ranges.iter().all(|range| range.2 != it.address);
             let number = fresh.place(address, |address| {
-                known.unwrap_or_else(|| self.connect(address))
+                let own = view.ranges.iter().filter(|range| range.2 == *address);
+                let lowest = own.map(|range| range.0).fold(*from, u16::min);
+                let is_successor = map.owner(*from).is_some_and(is_gone);
+                let node = known.unwrap_or_else(|| self.connect(address, lowest, is_successor));
+                node.shard.lowest_slot.store(lowest, Ordering::SeqCst);
+                node
             });
             if let Some(owners) = fresh.owners.get_mut(usize::from(*from)..=usize::from(*to)) {
                 owners.fill(number);
@@ -404,6 +421,11 @@ impl SlotMap {
 }
 
 impl Map {
+    fn owner(&self, slot: u16) -> Option<&Arc<Node>> {
+        self.nodes
+            .get(usize::from(*self.owners.get(usize::from(slot))?))
+    }
+
     /// The number of the node at `address`, which is made by `connect` if it is not there yet.
     fn place(&mut self, address: &Address, connect: impl FnOnce(&Address) -> Arc<Node>) -> u16 {
         let place = self.nodes.iter().position(|node| node.address == *address);

@@ -1,14 +1,22 @@
 //! What is asked of a server before it is trusted with a lock.
 
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::SeqCst},
+};
+
 use redis::{Pipeline, RedisError, Value, aio::MultiplexedConnection};
 
-use super::{Missing, RawConnection};
+use super::{Missing, RawConnection, epoch::Epoch};
 use crate::{
     backend::{
         Failure, Sent,
+        common::stall::StallDetector,
+        health::Verdict,
         redis::{
             config::{Config, Protocol},
             failure, findings,
+            replication::ReplicaCounts,
             reply::{array, field, number, string},
             script::{Call, scripts},
             topology::Topology,
@@ -28,14 +36,25 @@ pub(in crate::backend::redis) struct ServerInfo {
     pub(in crate::backend::redis) run: Option<String>,
     pub(in crate::backend::redis) has_replicas: Option<bool>,
     pub(in crate::backend::redis) missing: Missing,
+    pub(super) tells_role: bool,
+    pub(super) can_evict: bool,
+    /// The epoch, if the server has already noted this process.
+    pub(super) epoch: Option<Epoch>,
+    /// The server has yet to be told that this client has lost another process in an outage.
+    pub(super) is_witness: Arc<AtomicBool>,
+    /// They outlast a connection to the same process.
+    pub(in crate::backend::redis) replica_counts: Arc<ReplicaCounts>,
+    pub(super) stalls: Arc<StallDetector>,
 }
 
 /// Checks that the server is a primary that can carry locks, and loads the scripts that it lacks.
 pub(super) async fn run(
-    connection: &mut MultiplexedConnection,
+    raw: &mut RawConnection,
     config: &Config,
     before: Option<&ServerInfo>,
+    reads_epoch: bool,
 ) -> Result<ServerInfo, Failure> {
+    let connection = &mut raw.inner;
     let mut questions = Pipeline::new();
     questions.cmd("ROLE");
     questions.cmd("INFO").arg("server");
@@ -46,8 +65,17 @@ pub(super) async fn run(
         questions.arg(script.sha());
     }
     questions.add_command(Missing::query(config, false).command);
+    if reads_epoch {
+        // Only a read, so that a command such as `status` does not begin the grace period.
+        let slot = config.shard.lowest_slot.load(SeqCst);
+        questions
+            .cmd("GET")
+            .arg(config.prefix().epoch(slot))
+            .cmd("TIME");
+    }
     let replies = send(connection, &questions).await?;
-    let [role, info, client_id, memory, cached, missing] = &replies[..] else {
+    let received = config.clock.now();
+    let [role, info, client_id, memory, cached, missing, epoch @ ..] = &replies[..] else {
         return Err(failure::garbage("too few replies"));
     };
     let has_replicas = match refusal(role)? {
@@ -61,15 +89,27 @@ pub(super) async fn run(
     }
     missing.check(config.prefix())?;
     config.acknowledged.log(&missing.finding(), config);
+    let eviction = findings::eviction(string(memory).unwrap_or_default());
+    let same = before.filter(|it| it.run == run);
+    let replica_counts = same.map_or_else(Arc::default, |it| Arc::clone(&it.replica_counts));
+    replica_counts.note(received, count_replicas(role).unwrap_or(0));
     let server = ServerInfo {
         client_id: number(client_id),
+        tells_role: array(role).is_some(),
+        can_evict: eviction.verdict == Verdict::Danger,
+        epoch: match (epoch, &run) {
+            ([key, time], Some(run)) => Epoch::of_key(key, time, run, received),
+            _ => None,
+        },
+        is_witness: Arc::default(),
+        replica_counts,
+        stalls: Arc::clone(&raw.stalls),
         run,
         has_replicas,
         missing,
     };
     // A restarted or promoted server may have other settings.
     if before.is_none_or(|it| it.run != server.run) {
-        let eviction = findings::eviction(string(memory).unwrap_or_default());
         config.acknowledged.log(&eviction, config);
     }
     Ok(server)
@@ -160,7 +200,7 @@ pub(super) async fn ask_missing(
     }
 }
 
-fn is_noscript(reply: &Value) -> bool {
+pub(super) fn is_noscript(reply: &Value) -> bool {
     matches!(reply, Value::ServerError(error) if error.code() == "NOSCRIPT")
 }
 
@@ -179,15 +219,21 @@ async fn send(
 fn check_role(reply: &Value) -> Result<bool, Failure> {
     let parts = array(reply).unwrap_or_default();
     match parts.first().and_then(string) {
-        Some("master") => Ok(parts
-            .get(2)
-            .and_then(array)
-            .is_some_and(|it| !it.is_empty())),
+        Some("master") => Ok(count_replicas(reply) > Some(0)),
         Some("slave") => Err(replica()),
         Some("sentinel") => Err(Failure::unsupported("the server is a Sentinel")
             .with_hint("use a redis-sentinel:// URL")),
         _ => Err(failure::garbage(&format!("ROLE: {reply:?}"))),
     }
+}
+
+/// `None` unless this is a primary's reply to `ROLE`.
+pub(super) fn count_replicas(role: &Value) -> Option<u32> {
+    array(array(role)?.get(2)?)?.len().try_into().ok()
+}
+
+pub(super) fn is_replica(role: &Value) -> bool {
+    array(role).and_then(|it| string(it.first()?)) == Some("slave")
 }
 
 /// [`check_role`] for a server that refuses `ROLE`; `None` if it does not tell this way either.

@@ -40,6 +40,7 @@ pub(in crate::backend::redis) struct ConnectionManager {
     clock: Clock,
     activity: Activity,
     router: Arc<Router>,
+    pub(in crate::backend::redis) sentinels: Option<Arc<Watch>>,
     /// Ends the task that reconnects.
     _stop: DropGuard,
 }
@@ -71,6 +72,7 @@ impl ConnectionManager {
             clock: reconnector.config.clock.clone(),
             activity: reconnector.config.activity.clone(),
             router: Arc::clone(&reconnector.router),
+            sentinels: reconnector.sentinels.clone(),
             _stop: stop.clone().drop_guard(),
         };
         crate::task::spawn(async move {
@@ -102,7 +104,9 @@ impl ConnectionManager {
         match self.current() {
             Some(connection) => Ok(connection),
             // On the heap: each request would carry room for it.
-            None => Box::pin(self.reconnected()).await,
+            None => Box::pin(self.reconnected()).await.inspect_err(|_| {
+                self.router.recovery.iter().for_each(|it| it.call_failed());
+            }),
         }
     }
 
@@ -159,7 +163,7 @@ fn unsent(cause: &Failure) -> Failure {
 struct Reconnector {
     config: Config,
     /// Who knows where the server is, where it is not always the same.
-    sentinels: Option<Watch>,
+    sentinels: Option<Arc<Watch>>,
     router: Arc<Router>,
     shared: Arc<SharedState>,
 }
@@ -167,7 +171,7 @@ struct Reconnector {
 impl Reconnector {
     fn new(config: Config, router: Arc<Router>) -> Self {
         Self {
-            sentinels: Watch::new(&config),
+            sentinels: Watch::new(&config, &router).map(Arc::new),
             config,
             router,
             shared: Arc::new(SharedState::new(State::Connecting)),
@@ -182,6 +186,7 @@ impl Reconnector {
             None => {
                 let connection = self.replace(None, None, &mut backoff).await;
                 self.shared.set(State::Up(Arc::clone(&connection)));
+                self.router.recovery.iter().for_each(|it| it.reconnected());
                 connection
             }
         };
@@ -240,6 +245,7 @@ impl Reconnector {
     /// Gives requests the `connection` that replaces another.
     fn publish(&self, connection: &Arc<Connection>) {
         self.shared.set(State::Up(Arc::clone(connection)));
+        self.router.recovery.iter().for_each(|it| it.reconnected());
         self.router.listeners.tell(Event::Reconnected);
     }
 
@@ -388,6 +394,7 @@ impl Reconnector {
         let successor = tokio::select! { biased;
             () = connection.end() => None,
             () = moved => None,
+            () = connection.probe(&self.config, &self.router) => None,
             () = expired => None,
             new = connection.stalls.overtaken(clock, probe) => Some(new),
             new = connection.listener_stalls.overtaken(clock, probe) => Some(new),

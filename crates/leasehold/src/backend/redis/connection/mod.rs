@@ -18,7 +18,6 @@ use redis::{
 use tokio::sync::{OnceCell, Semaphore};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use self::handshake::ServerInfo;
 pub use self::transport::{Dialed, Stream};
 pub(super) use self::{
     commands::Missing,
@@ -26,6 +25,10 @@ pub(super) use self::{
     manager::ConnectionManager,
     timeout::Timeouts,
     transport::{Dialer, RawConnection},
+};
+use self::{
+    grace::Grace,
+    handshake::{ServerInfo, is_noscript},
 };
 use super::{
     config::{Config, Protocol},
@@ -46,8 +49,11 @@ use crate::{
 };
 
 mod commands;
+mod epoch;
+mod grace;
 mod handshake;
 mod manager;
+mod probe;
 mod timeout;
 mod transport;
 
@@ -64,6 +70,7 @@ pub(super) struct Connection {
     subscribed: Mutex<HashMap<String, Arc<OnceCell<bool>>>>,
     pub(super) address: Address,
     pub(super) server: ServerInfo,
+    grace: Grace,
     /// No more requests are sent. A child of `closed`.
     broken: CancellationToken,
     /// No more replies count.
@@ -146,23 +153,22 @@ impl Connection {
         before: Option<&ServerInfo>,
     ) -> Result<Self, Failure> {
         let closed = CancellationToken::new();
-        let (ended, router) = (closed.clone(), Arc::clone(router));
+        let (ended, pushes) = (closed.clone(), Arc::clone(router));
         let on_push = move |push: PushInfo| match push.kind {
             PushKind::Disconnection => ended.cancel(),
             PushKind::Message => {
                 if let [_, message] = &push.data[..] {
-                    data(message).into_iter().for_each(|it| router.route(it));
+                    data(message).into_iter().for_each(|it| pushes.route(it));
                 }
             }
             // An invalidation without keys stands for a flush.
             PushKind::Invalidate if push.data == [Value::Nil] => {
-                router.listeners.tell(Event::Flushed);
+                pushes.listeners.tell(Event::Flushed);
             }
             _ => {}
         };
-        let mut raw = RawConnection::open_resp3(config, on_push).await?;
-        let server = handshake::run(&mut raw.inner, config, before).await?;
-        Ok(Self::new(config, raw, server, closed))
+        let raw = RawConnection::open_resp3(config, on_push).await?;
+        Self::greet(config, router, before, raw, closed).await
     }
 
     async fn open_resp2(
@@ -170,9 +176,8 @@ impl Connection {
         router: &Arc<Router>,
         before: Option<&ServerInfo>,
     ) -> Result<Self, Failure> {
-        let mut raw = RawConnection::open(config).await?;
-        let server = handshake::run(&mut raw.inner, config, before).await?;
-        let mut this = Self::new(config, raw, server, CancellationToken::new());
+        let raw = RawConnection::open(config).await?;
+        let mut this = Self::greet(config, router, before, raw, CancellationToken::new()).await?;
         let (sink, stream) = transport::open_pubsub(config, &this.listener_stalls)
             .await?
             .split();
@@ -183,14 +188,19 @@ impl Connection {
         Ok(this)
     }
 
-    fn new(
+    /// Does the handshake.
+    async fn greet(
         config: &Config,
-        raw: RawConnection,
-        server: ServerInfo,
+        router: &Router,
+        before: Option<&ServerInfo>,
+        mut raw: RawConnection,
         closed: CancellationToken,
-    ) -> Self {
+    ) -> Result<Self, Failure> {
+        let recovery = router.recovery.clone();
+        let server = handshake::run(&mut raw, config, before, recovery.is_some()).await?;
         let broken = closed.child_token();
-        Self {
+        Ok(Self {
+            grace: Grace::new(config, recovery, &server, before),
             inner: raw.inner,
             listener: None,
             subscribed: Mutex::default(),
@@ -207,7 +217,7 @@ impl Connection {
             acks: AckCounter::default(),
             clock: config.clock.clone(),
             tasks: vec![raw.driver],
-        }
+        })
     }
 
     /// Makes sure that nothing of the connection `before` is executed any more.
@@ -268,8 +278,20 @@ impl Connection {
         self.stalls.time(&self.clock, reply).await
     }
 
-    /// Runs a script, by its hash if the server knows it.
+    /// Runs a script, as far as a grace period allows.
     pub(super) async fn run(&self, call: &Call) -> Result<Value, Fault> {
+        // On the heap: each request would carry room for it.
+        if !self.grace.passes(&[call])
+            && let Some(period) = Box::pin(self.grace_period()).await?
+        {
+            let mut answers = Box::pin(self.run_in_grace(&period, &[call], Timeouts::CALL)).await?;
+            return answers.pop().unwrap_or(Ok(Value::Nil));
+        }
+        self.send(call).await
+    }
+
+    /// Runs a script, by its hash if the server knows it.
+    async fn send(&self, call: &Call) -> Result<Value, Fault> {
         let end = match call.is_release() {
             true => &self.closed,
             false => &self.broken,
@@ -302,7 +324,25 @@ impl Connection {
         calls: &[C],
         timeouts: Timeouts,
     ) -> Vec<Result<Value, Fault>> {
-        let mut batch = Pipeline::new();
+        let answers = async {
+            if !self.grace.passes(calls)
+                && let Some(period) = Box::pin(self.grace_period()).await?
+            {
+                return Box::pin(self.run_in_grace(&period, calls, timeouts)).await;
+            }
+            let replies = self.send_all(Pipeline::new(), calls, timeouts).await?;
+            Ok(self.answers(calls, replies).await)
+        };
+        (answers.await).unwrap_or_else(|fault| vec![Err(fault); calls.len()])
+    }
+
+    /// The replies to `batch` and to the `calls` that follow it.
+    async fn send_all<C: Borrow<Call> + Sync>(
+        &self,
+        mut batch: Pipeline,
+        calls: &[C],
+        timeouts: Timeouts,
+    ) -> Result<Vec<Value>, Fault> {
         for call in calls {
             batch.add_command(call.borrow().command.clone());
         }
@@ -310,11 +350,17 @@ impl Connection {
             self.stalls.hurry();
         }
         let limit = timeouts.response.max(self.call_timeout);
-        let mut replies = match self.ask_within(&batch, limit).await {
-            Ok(replies) => replies.into_iter(),
-            Err(fault) => return vec![Err(fault); batch.len()],
-        };
-        let mut answers = Vec::with_capacity(batch.len());
+        self.ask_within(&batch, limit).await
+    }
+
+    /// What the `replies` to `calls` mean. A script that the server lacks is sent again.
+    async fn answers<C: Borrow<Call> + Sync>(
+        &self,
+        calls: &[C],
+        replies: Vec<Value>,
+    ) -> Vec<Result<Value, Fault>> {
+        let mut replies = replies.into_iter();
+        let mut answers = Vec::with_capacity(calls.len());
         for call in calls {
             let reply = replies.next().unwrap_or(Value::Nil);
             answers.push(
@@ -329,6 +375,12 @@ impl Connection {
 
     /// Runs a script at a member of a cluster that is about to get its slot.
     pub(super) async fn run_asking(&self, call: &Call) -> Result<Value, Fault> {
+        let mut call = call.clone();
+        if !self.grace.passes(&[&call])
+            && let Some(period) = self.grace_period().await?
+        {
+            call = period.admit(&call)?;
+        }
         let mut both = Pipeline::new();
         // By its text: the two go together, and cannot be followed by another try.
         both.cmd("ASKING").add_command(call.by_text());

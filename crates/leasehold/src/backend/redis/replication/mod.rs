@@ -4,7 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use leasehold_core::{Name, Renewal, Renewed};
 
-pub(super) use self::acks::AckCounter;
+pub(super) use self::{
+    acks::AckCounter,
+    partition::{LastQuorum, ReplicaCounts},
+};
 use super::{
     Redis,
     connection::{Connection, Timeouts},
@@ -12,6 +15,7 @@ use super::{
 use crate::{backend::Failure, task::JoinSet};
 
 mod acks;
+mod partition;
 
 /// How many replicas must acknowledge a lock before it counts as acquired.
 ///
@@ -31,9 +35,9 @@ pub enum Replicas {
 type Answers = Vec<Result<Renewed, Failure>>;
 
 impl Redis {
-    /// The connection to the server that is about to give a lock, if replicas are to have it too.
+    /// The connection to the server that is about to give a lock, if the grant may need a proof.
     pub(super) async fn giver(&self, name: &Name) -> Result<Option<Arc<Connection>>, Failure> {
-        if self.config.replicas == Replicas::Off {
+        if self.config.replicas == Replicas::Off && self.router.quorum.is_none() {
             return Ok(None);
         }
         // On the heap, as the other half: each request would carry room for it.
@@ -48,9 +52,14 @@ impl Redis {
         giver: Option<Arc<Connection>>,
         name: &Name,
     ) -> Result<(), Failure> {
-        let (Some(connection), Replicas::Prefer(wanted) | Replicas::Require(wanted)) =
-            (giver, self.config.replicas)
-        else {
+        let Some(connection) = giver else {
+            return Ok(());
+        };
+        let proof = self.prove_connected(&connection, name, true, self.config.call_timeout);
+        if let Some(proof) = proof.map(Box::pin) {
+            self.config.activity.off_caller(proof).await?;
+        }
+        let (Replicas::Prefer(wanted) | Replicas::Require(wanted)) = self.config.replicas else {
             return Ok(());
         };
         let limit = match self.config.replicas {
@@ -73,15 +82,21 @@ impl Redis {
 
     /// Runs `renew`, which must be idempotent. With `require`, a success that too few replicas
     /// acknowledge in time becomes a failure, so a holder on a partitioned primary expires
-    /// no later than its lease on the replicas.
+    /// no later than its lease on the replicas. Behind Sentinels, so does one on a primary that may be
+    /// cut off.
     pub(super) async fn replicated<F: Future<Output = Answers> + Send>(
         &self,
         renewals: &[Renewal],
         renew: impl Fn() -> F + Send,
     ) -> Answers {
-        let Replicas::Require(wanted) = self.config.replicas else {
-            return renew().await;
+        let wanted = match self.config.replicas {
+            Replicas::Require(wanted) => Some(wanted),
+            _ if self.router.quorum.is_some() => None,
+            _ => return renew().await,
         };
+        // A renewal without a guard completes a hand-off or an adoption.
+        let has_guard = |it: &Renewal| self.config.activity.reclaim(&it.owner, false).is_some();
+        let is_grant = !renewals.iter().any(has_guard);
         let clock = &self.config.clock;
         let response = Timeouts::of(renewals).response;
         // Only a connection that was up from start to end is known to have carried the renewal.
@@ -111,9 +126,19 @@ impl Redis {
         for (connection, group) in connections.into_iter().zip(groups) {
             // At random: a migrating slot rejects the marker, and must not fail every retry.
             if let Some(at) = (self.config.random.bits() as usize).checked_rem(group.len()) {
-                let confirmed =
-                    self.confirm(connection, &renewals[group[at].0].name, wanted, response);
-                waits.spawn(async move { (group, confirmed.await) });
+                let name = &renewals[group[at].0].name;
+                let connected = self.prove_connected(&connection, name, is_grant, response);
+                let copied = wanted.map(|wanted| self.confirm(connection, name, wanted, response));
+                if connected.is_none() && copied.is_none() {
+                    group
+                        .into_iter()
+                        .for_each(|(index, it)| answers[index] = Ok(it));
+                    continue;
+                }
+                waits.spawn(async move {
+                    let confirmed = tokio::try_join!(biased; if_any(connected), if_any(copied));
+                    (group, confirmed.map(drop))
+                });
             }
         }
         while let Some(Some(Ok((group, confirmed)))) =
@@ -155,6 +180,15 @@ impl Redis {
             };
             Err(failure)
         }
+    }
+}
+
+async fn if_any(
+    proof: Option<impl Future<Output = Result<(), Failure>> + Send>,
+) -> Result<(), Failure> {
+    match proof {
+        Some(proof) => Box::pin(proof).await,
+        None => Ok(()),
     }
 }
 

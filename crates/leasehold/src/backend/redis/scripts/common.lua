@@ -147,7 +147,7 @@ local function seat(state, owner, want, token)
     state = { kind = 'shared', value = value, limit = want.limit, token = token, used = 0 }
   end
   local member = owner .. int(want.weight)
-  if want.hold > 0 then member = member .. '@' .. int(now) end
+  if want.hold > 0 then member = member .. '@' .. int(want.granted or now) end
   call('ZADD', held, expiry, member)
   follow_holders()
   state.used = state.used + want.weight

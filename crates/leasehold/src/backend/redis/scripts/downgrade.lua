@@ -6,6 +6,7 @@
 -- KEYS[6]  notes     hash: holder -> its note
 -- ARGV[1]  owner     ARGV[2]  token     ARGV[3]  weight    ARGV[4]  ttl
 --                    the lease: lease.lua
+-- ARGV[5]  quiet     present in a grace period: no waiter is served
 --
 -- Returns  r         it is a reader's under the same fencing token, for a full ttl; or was before
 --          n, m      not ours, missing: nothing changed
@@ -17,7 +18,7 @@
 
 write_nothing()
 local state = look()
-local queued = call('EXISTS', queue) == 1
+local queued = not ARGV[5] and call('EXISTS', queue) == 1
 local result = renew(state)
 if result == 'r' and state.kind == 'exclusive' then
   local expiry = now + math.max(ttl, call('PTTL', lock))

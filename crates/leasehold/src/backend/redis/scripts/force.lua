@@ -5,6 +5,7 @@
 -- KEYS[6]  notes     hash: holder -> its note
 -- ARGV[1]  observed  the owner, or the value of the lock: whole, or as inspect.lua abbreviates it
 -- ARGV[2]  channel   of the client in the owner; empty for a foreign value
+-- ARGV[3]  quiet     present in a grace period: no waiter is served
 --
 -- Returns  1         it was there, and is gone
 --          0         something else is there, or nothing, or what is no lock
@@ -40,5 +41,5 @@ end
 write_nothing()
 local done, victim = remove(look())
 if victim and ARGV[2] ~= '' then try('PUBLISH', ARGV[2], 'revoked ' .. victim) end
-if call('EXISTS', queue) == 1 then settle(look()) end
+if not ARGV[3] and call('EXISTS', queue) == 1 then settle(look()) end
 return done and 1 or 0

@@ -6,6 +6,7 @@
 -- KEYS[6]  notes     hash: holder -> its note
 -- ARGV[1]  owner     unique per acquisition, ends in `;`
 -- ARGV[2]  hold      minimum hold in ms, counted from the grant; 0 for none
+-- ARGV[3]  quiet     present in a grace period: no waiter is served
 --
 -- Returns  1                released
 --          2                released, and the name stays taken for the rest of the minimum hold
@@ -18,7 +19,7 @@
 -- The usual hand-off first, from one that holds alone to the next that wants to. It does without
 -- the functions, for defining them would double its time. Whatever else there is to do, it leaves
 -- to what follows, and has written no more than a fencing token.
-local value = ARGV[2] == '0' and redis.pcall('GET', KEYS[1])
+local value = ARGV[2] == '0' and not ARGV[3] and redis.pcall('GET', KEYS[1])
 if type(value) == 'string' and string.sub(value, 1, #ARGV[1]) == ARGV[1] then
   local call, try = redis.call, redis.pcall
   local lock, fence, queue, waiters = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
@@ -93,6 +94,7 @@ if not state then
   forget(owner)
   state = look()
 end
+if ARGV[3] then return result end
 local _, _, left = settle(state)
 if left and left ~= 'again' then return { result, left } end
 return result
