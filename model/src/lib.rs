@@ -12,6 +12,8 @@
 //! - [`losses`] has clocks that are set. Nodes lose their counters, and still fencing tokens rise.
 //! - [`timed`] has clocks that run apart within bounds, restarts and renewals. Two holders never
 //!   both believe.
+//! - [`crash`] has a store that returns with older data. Holders that reconnect in its grace period
+//!   keep their locks, and nobody else gets them.
 //! - [`register`] has a store that only replaces values, and clients that do the rest, each by a
 //!   clock of its own. Two holders never both believe, and what a dead one held comes free.
 //! - [`sequence`] restates PostgreSQL's statements step by step, with a failover that loses
@@ -29,6 +31,7 @@
 pub mod checks;
 
 pub mod claim;
+pub mod crash;
 pub mod epoch;
 pub mod lifecycle;
 pub mod losses;

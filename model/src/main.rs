@@ -4,7 +4,7 @@
 
 use anyhow::{Result, bail};
 use leasehold_model::checks::{
-    Effort, claim, epoch, lifecycle, losses, register, sequence, timed, tokens,
+    Effort, claim, crash, epoch, lifecycle, losses, register, sequence, timed, tokens,
 };
 
 fn main() -> Result<()> {
@@ -29,6 +29,8 @@ fn main() -> Result<()> {
         sequence::found_broken,
         claim::hold,
         claim::found_broken,
+        crash::hold,
+        crash::found_broken,
         epoch::hold,
         epoch::found_broken,
     ] {

@@ -1,7 +1,9 @@
 //! The quick form of what `cargo xtask model` does at length.
 
 use leasehold_model::{
-    checks::{Effort, Report, claim, epoch, explore, losses, register, sequence, timed, tokens},
+    checks::{
+        Effort, Report, claim, crash, epoch, explore, losses, register, sequence, timed, tokens,
+    },
     lifecycle::Lifecycles,
 };
 
@@ -57,6 +59,16 @@ fn fencing_tokens_rise_wherever_clocks_are_inside_what_is_allowed() {
 #[test]
 fn each_missing_assumption_about_lost_counters_is_found_out() {
     none_complains(losses::found_broken(Effort::Quick));
+}
+
+#[test]
+fn a_holder_keeps_its_lock_through_a_rollback() {
+    none_complains(crash::hold(Effort::Quick));
+}
+
+#[test]
+fn each_broken_rule_of_the_grace_period_is_caught() {
+    none_complains(crash::found_broken(Effort::Quick));
 }
 
 #[test]

@@ -10,6 +10,7 @@ use std::{
 use stateright::{Checker, Expectation, HasDiscoveries, Model};
 
 pub mod claim;
+pub mod crash;
 pub mod epoch;
 pub mod lifecycle;
 pub mod losses;
