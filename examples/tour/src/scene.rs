@@ -70,7 +70,7 @@ impl fmt::Display for Scene {
         let title = match self {
             Self::Basic => "A lock is a key with an owner and a TTL",
             Self::Pause => "A paused holder writes too late, unless the write is fenced",
-            Self::Failover => "A Redis failover gives two holders",
+            Self::Failover => "A lock survives a crash of Redis, unless its holder is cut off",
             Self::Redlock => "Redlock keeps one holder when a server dies",
             Self::Etcd => "etcd keeps one holder when its leader dies",
             Self::ZooKeeper => "ZooKeeper keeps one holder when its leader dies",

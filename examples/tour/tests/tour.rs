@@ -10,7 +10,7 @@ const PAGE: &str = include_str!("../../../docs/how-it-works.md");
 const README: &str = include_str!("../README.md");
 
 #[test]
-#[ignore = "deep: it starts 13 servers, and waits for leases to end"]
+#[ignore = "deep: it starts 14 servers, and waits for leases to end"]
 fn the_tour_prints_what_the_manual_shows() {
     for program in ["redis-server", "etcd", "java", "zookeeper.jar"] {
         let _ = require(program);
@@ -27,6 +27,7 @@ fn the_tour_prints_what_the_manual_shows() {
 #[test]
 fn the_manual_quotes_a_scene_of_the_tour() {
     assert!(README.contains(block_after(PAGE, "$ cargo run -p tour 2\n")));
+    assert!(README.contains(block_after(PAGE, "$ cargo run -p tour 3\n")));
 }
 
 #[test]
