@@ -49,6 +49,8 @@ pub(super) fn begin(
     let mut counter = Counter::new(u64::try_from(token).unwrap_or(0));
     if known != boot {
         void_what_ended(transaction, place, clock.now(), last_used, is_same_start)?;
+        let shift = start.saturating_sub(started).saturating_mul(1_000_000);
+        carry_over_holds(transaction, shift, clock.now()).map_err(explain)?;
         // The last commits may be lost, and fencing tokens with them.
         counter.skip_forgotten(wall);
     }
@@ -62,9 +64,9 @@ pub(super) fn begin(
     Ok(())
 }
 
-/// Removes the locks of another run of the machine. Only the clock proves that there was one: it
-/// has begun anew, and shows less than when the store was last used. Otherwise what runs on without
-/// a process keeps its time, of which no more than a TTL can be left.
+/// Ends the leases of another run of the machine, and leaves their minimum holds. Only the clock
+/// proves that there was one: it has begun anew, and shows less than when the store was last used.
+/// Otherwise a detached lease keeps its time, of which no more than a TTL can be left.
 fn void_what_ended(
     transaction: &Connection,
     place: &Place,
@@ -79,12 +81,16 @@ fn void_what_ended(
         return Err(Failure::invalid(message).with_hint(share));
     }
     let explain = |error| failure::sql(&place.database, error);
-    if last_used.is_none_or(|last| now < last) {
+    let has_restarted = last_used.is_none_or(|last| now < last);
+    let sql = "UPDATE holders SET kept = 1, session = NULL, note = NULL
+               WHERE ? OR session IS NOT NULL";
+    transaction.execute(sql, [has_restarted]).map_err(explain)?;
+    if has_restarted {
         return transaction
-            .execute_batch("DELETE FROM holders; DELETE FROM waiters")
+            .execute_batch("DELETE FROM waiters")
             .map_err(explain);
     }
-    let sql = "SELECT ifnull(max(iif(session IS NULL, expires_ns, hold_until_ns)), 0) FROM holders";
+    let sql = "SELECT ifnull(max(expires_ns), 0) FROM holders WHERE NOT kept";
     let end: i64 = transaction
         .query_row(sql, [], |row| row.get(0))
         .map_err(explain)?;
@@ -98,6 +104,20 @@ fn void_what_ended(
     Err(Failure::invalid(message).with_hint(format!(
         "{share}; if the machine has restarted, wait until then"
     )))
+}
+
+/// Moves the minimum holds to the clock of this run, which began `shift` ns later by the wall clock.
+/// If the wall clock has gone back, a hold lasts at most its full length from `now`.
+fn carry_over_holds(transaction: &Connection, shift: i64, now: Instant) -> rusqlite::Result<()> {
+    let now = i64::try_from(now.as_nanos()).unwrap_or(i64::MAX);
+    let sql = "UPDATE holders SET
+                   hold_until_ns = hold_until_ns - max(?1, granted_ns - ?2),
+                   expires_ns = hold_until_ns - max(?1, granted_ns - ?2),
+                   granted_ns = max(granted_ns - max(?1, granted_ns - ?2), 0)
+               WHERE kept";
+    transaction.execute(sql, [shift, now])?;
+    let sql = "DELETE FROM holders WHERE kept AND hold_until_ns <= ?";
+    transaction.execute(sql, [now]).map(drop)
 }
 
 fn judge(offsets: &str) -> Result<(), Failure> {

@@ -4,7 +4,7 @@
 CREATE TABLE meta (
     only_row           INTEGER PRIMARY KEY CHECK (only_row = 1),
     boot_id            TEXT    NOT NULL, -- the start of the machine that all times below belong to
-    booted_utc_ms      INTEGER NOT NULL, -- when that was, by the wall clock: for people
+    booted_utc_ms      INTEGER NOT NULL, -- when that was, by the wall clock: for people, and the next boot
     last_fencing_token INTEGER NOT NULL  -- the largest given so far
 ) STRICT;
 

@@ -165,7 +165,7 @@ fn booted(home: &Home, id: &str, clock: &Clock) -> Config {
 }
 
 #[tokio::test]
-async fn a_restart_of_the_machine_frees_everything_and_tokens_go_on() {
+async fn a_restart_of_the_machine_frees_every_lease_and_tokens_go_on() {
     let home = Home::new();
     let clock = Clock::virtual_time();
     clock.leap(AN_HOUR);
@@ -181,6 +181,50 @@ async fn a_restart_of_the_machine_frees_everything_and_tokens_go_on() {
     assert!(b.status("x").await.is_free());
     let (_, after) = b.take("x").await;
     assert!(after.token.get() > before.token.get() + (1 << 32) - 1);
+}
+
+#[tokio::test]
+async fn a_minimum_hold_survives_a_restart_by_the_wall_clock() {
+    // The new run's uptime, the hours from one boot to the next by the wall clock, and what is left
+    // of a hold of ten hours that began one hour after the first boot.
+    for (uptime, between, left) in [(0, 3, 8), (2, 3, 6), (0, 12, 0), (2, 12, 0), (0, -999, 10)] {
+        let home = Home::new();
+        let clock = Clock::virtual_time();
+        clock.leap(AN_HOUR);
+        let a = Peer::open(booted(&home, "one", &clock)).await;
+        for name in ["running", "released"] {
+            let mut request = Request::new(
+                Name::new(name).unwrap(),
+                a.owner(),
+                Mode::Exclusive,
+                Ttl::DEFAULT,
+            );
+            request.min_hold = Some(AN_HOUR * 10);
+            a.file.acquire(&request).await.unwrap();
+            if name == "released" {
+                let release = a
+                    .file
+                    .release(&request.name, &request.owner, request.min_hold);
+                release.await.unwrap();
+            }
+        }
+        drop(a);
+        let sql = "UPDATE meta SET booted_utc_ms = booted_utc_ms - ? * 3600000";
+        let database = Connection::open(home.path()).unwrap();
+        database.execute(sql, [between]).unwrap();
+
+        let clock = Clock::virtual_time();
+        clock.leap(AN_HOUR * uptime);
+        let b = Peer::open(booted(&home, "two", &clock)).await;
+        for name in ["running", "released"] {
+            let holder = b.status(name).await.holders.pop();
+            let seconds = holder.map_or(0, |it| it.remaining.unwrap().as_secs());
+            assert!(
+                seconds.abs_diff(left * 3600) < 60,
+                "{uptime} {between}: {seconds}"
+            );
+        }
+    }
 }
 
 /// The first to come may go again before it has put the store in order.
