@@ -73,6 +73,13 @@ impl Browser {
         self.call("Page.navigate", json!({ "url": url }));
     }
 
+    /// Opens the page at `address`, with a `password` that the browser remembers.
+    pub(crate) fn log_in(&mut self, address: &str, password: &str) {
+        self.open(&format!("http://me:{password}@{address}/api/locks"));
+        self.wait_for("document.body.innerText.includes('observed_at')");
+        self.open(&format!("http://{address}/"));
+    }
+
     /// Shows `html` in place of a page.
     pub(crate) fn show(&mut self, html: &str) {
         let tree = self.call("Page.getFrameTree", json!({}));

@@ -58,7 +58,7 @@ fn a_lock_appears_on_the_page_passes_on_and_is_ended_by_a_click() {
     let store = Store::at(&server.url());
     let page = Page::with_secret(&store, "öffne dich €");
     let mut browser = Browser::start(1280, 720);
-    browser.open(&format!("http://{}/", page.address));
+    browser.log_in(&page.address, "öffne dich €");
     browser.wait_for("!document.getElementById('none').hidden");
     let mut runs = company(&store);
     let holder =
@@ -142,7 +142,7 @@ fn the_dashboard_tells_similar_names_apart_and_marks_stale_data() {
     }
     let page = Page::with_secret(&store, "s");
     let mut browser = Browser::start(1280, 640);
-    browser.open(&format!("http://{}/", page.address));
+    browser.log_in(&page.address, "s");
     browser.wait_for("rows.size === 3");
     let names = browser.run("[...rows.values()].map(it => it.cells[0].innerText).join(' ')");
     assert_eq!(names, r"job $'job\U0000200b' $'job\U0000202ex'");

@@ -207,7 +207,7 @@ fn a_lease_is_ended_by_those_who_know_the_secret() {
     let open = Page::start(&store, &[]);
     assert_eq!(end(&open, "Bearer ").status, 403);
     let page = Page::with_secret(&store, "open sesame");
-    assert_eq!(end(&page, "Bearer sesame").status, 403);
+    assert_eq!(end(&page, "Bearer sesame").status, 401);
     // What a browser remembers and sends by itself: "me:open sesame".
     assert_eq!(end(&page, "Basic bWU6b3BlbiBzZXNhbWU=").status, 403);
     assert!(store.is_held("j"));
@@ -227,6 +227,26 @@ fn other_machines_and_other_names_see_nothing_without_the_secret() {
     let asked = |headers: &str| page.ask("GET", "/api/locks", headers, "").status;
     assert_eq!(asked("Host: evil.example"), 401);
     assert_eq!(asked("Host: evil.example\r\nAuthorization: Bearer s"), 200);
+}
+
+/// A default nginx sends the address that it connects to as the host.
+#[test]
+fn a_secret_is_required_of_local_requests_too() {
+    let store = Store::new();
+    let page = Page::with_secret(&store, "s");
+    for path in [
+        "/",
+        "/page.js",
+        "/api/locks",
+        "/api/lock?name=a",
+        "/api/jobs",
+        "/metrics",
+    ] {
+        assert_eq!(page.get(path).status, 401, "{path}");
+        let known = format!("Host: {}\r\nAuthorization: Bearer s", page.address);
+        assert_eq!(page.ask("GET", path, &known, "").status, 200, "{path}");
+    }
+    assert_eq!(page.get("/healthz").status, 200);
 }
 
 #[test]
@@ -255,8 +275,12 @@ fn near_misses_of_the_secret_are_rejected() {
             );
             let local = format!("Host: localhost\r\n{header}");
             let ended = page.ask("POST", "/api/end", &local, r#"{"name":"j","owner":"o"}"#);
-            let may_end = status == 200 && !header.contains("Basic");
-            assert_eq!(ended.status, if may_end { 200 } else { 403 }, "{header}");
+            let is_password = status == 200 && header.contains("Basic");
+            assert_eq!(
+                ended.status,
+                if is_password { 403 } else { status },
+                "{header}"
+            );
         }
     }
 }

@@ -14,20 +14,21 @@ const SECRET: &str = "x-leasehold-secret";
 /// What a request has to show.
 #[derive(Debug)]
 pub(super) struct Access {
-    /// Only programs of this machine can connect.
-    is_local: bool,
+    /// Without one, the server listens only on loopback.
     secret: Option<String>,
 }
 
 impl Access {
-    pub(super) const fn new(is_local: bool, secret: Option<String>) -> Self {
-        Self { is_local, secret }
+    pub(super) const fn new(secret: Option<String>) -> Self {
+        Self { secret }
     }
 
-    /// Whether this request may see the locks: one of this machine, or one that knows the secret.
-    /// A browser asks in the name of every page that it shows: one whose host was made to lead here
-    /// is told by that name.
+    /// Whether this request may see the locks. A secret is always required, because a proxy makes
+    /// every request look local. Without one, the host's name keeps out DNS rebinding.
     pub(super) fn may_see(&self, headers: &HeaderMap) -> bool {
+        if self.has_secret() {
+            return self.knows(headers, true);
+        }
         let host = headers.get(HOST).and_then(|host| host.to_str().ok());
         let host = host.unwrap_or_default();
         let name = host.rsplit_once(':').map_or(host, |(name, port)| {
@@ -35,8 +36,7 @@ impl Access {
             if is_port { name } else { host }
         });
         let address = name.trim_matches(['[', ']']).parse::<IpAddr>();
-        let is_own = name == "localhost" || address.is_ok_and(|it| it.is_loopback());
-        self.is_local && is_own || self.knows(headers, true)
+        name == "localhost" || address.is_ok_and(|it| it.is_loopback())
     }
 
     /// Whether this request may end a lease. A browser adds a password that it remembers to every
@@ -120,12 +120,12 @@ mod tests {
 
     #[test]
     fn a_page_of_another_name_sees_nothing_without_the_secret() {
-        let open = Access::new(true, None);
+        let open = Access::new(None);
         assert!(open.may_see(&headers("127.0.0.1:7420", "")));
         assert!(open.may_see(&headers("[::1]:7420", "")));
         assert!(open.may_see(&headers("localhost", "")));
         assert!(!open.may_see(&headers("evil.example:7420", "")));
-        let guarded = Access::new(false, Some("a:b".into()));
+        let guarded = Access::new(Some("a:b".into()));
         assert!(!guarded.may_see(&headers("127.0.0.1:7420", "")));
         assert!(!guarded.may_see(&headers("locks.internal", "Bearer a:c")));
         assert!(guarded.may_see(&headers("locks.internal", "Bearer a:b")));
@@ -136,9 +136,9 @@ mod tests {
     #[test]
     fn a_lease_is_ended_only_by_who_gives_the_secret_for_it() {
         let headers = |shown| headers("127.0.0.1", shown);
-        let open = Access::new(true, None);
+        let open = Access::new(None);
         assert!(!open.may_end(&headers("Bearer ")));
-        let guarded = Access::new(true, Some("a:b".into()));
+        let guarded = Access::new(Some("a:b".into()));
         assert!(!guarded.may_end(&headers("")));
         assert!(!guarded.may_end(&headers("Basic bWU6YTpi")));
         assert!(guarded.may_end(&headers("Bearer a:b")));

@@ -67,7 +67,7 @@ async fn serve(
         client,
         board: Arc::clone(&board),
         prefix: args.prefix_of_names.clone(),
-        access: Access::new(address.ip().is_loopback(), secret),
+        access: Access::new(secret),
         reporter: reporter.clone(),
     });
     let pages = Router::new().fallback(site::answer).with_state(site);

@@ -123,10 +123,8 @@ impl Site {
         let host = headers.get(header::HOST).and_then(|it| it.to_str().ok());
         let host = host.unwrap_or_default();
         if self.access.has_secret() {
-            let reason = format!(
-                "requests for host {host:?} need the secret of --secret-file: as the password, \
-                 as a bearer token, or in the X-Leasehold-Secret header\n"
-            );
+            let reason = "send the secret of --secret-file: as the password, as a bearer token, or \
+                          in the X-Leasehold-Secret header\n";
             let challenge = "Basic realm=\"leasehold\", charset=\"UTF-8\"";
             let ask = [(header::WWW_AUTHENTICATE, challenge)];
             return (StatusCode::UNAUTHORIZED, ask, reason).into_response();
